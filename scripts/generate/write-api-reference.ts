@@ -137,6 +137,6 @@ if (!process.argv.includes('--check')) {
   mkdirSync(path.dirname(OUTPUT), { recursive: true });
   writeFileSync(OUTPUT, page);
 } else if (!existsSync(OUTPUT) || readFileSync(OUTPUT, 'utf8') !== page) {
-  console.error('docs/reference/typescript.md is out of date. Run `node scripts/generate/write-api-reference.ts`.');
+  console.error('docs/reference/typescript.md is out of date. Run `npm run generate`.');
   process.exitCode = 1;
 }

@@ -5,8 +5,10 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { CONFLICTS, type Conflict, type Outcome } from '../../src/combinations/conflicts.ts';
-import { FEATURES, type FeatureId, IMPLIED, ISLAND_TYPES } from '../../src/combinations/features.ts';
+import { FEATURES, type FeatureId, IMPLIED, ISLAND_TYPES, RUN_FEATURES } from '../../src/combinations/features.ts';
 import { asSentence, withSetting } from '../../src/combinations/lookup.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { STRATEGY_NAMES } from '../../src/protocol/run-file/outer-names.ts';
 
 const PAGE = 'docs/reference/feature-combinations.md';
 
@@ -104,6 +106,15 @@ function featureRow(id: FeatureId): readonly string[] {
   return [nameOf(id), trigger, IMPLIED[id]?.map((implied) => FEATURES[implied].name).join('; ') ?? '–'];
 }
 
+function strategyRow(strategy: string): readonly string[] {
+  const file = JSON.stringify({ data: 'a.txt', islands: 4, outer: { strategy } });
+  const job = resolveJob(parseRunFile(file, 'run.yaml'), 'run');
+  const on = Object.values(RUN_FEATURES).filter(
+    ({ key, valueIn }) => key.startsWith('outer.') && valueIn(job) !== false,
+  );
+  return [`\`${strategy}\``, on.map(({ name }) => name).join('; ') || '–'];
+}
+
 const text = `# Feature combinations
 
 <!-- Generated from src/combinations by scripts/generate/write-combinations.ts. Do not edit. -->
@@ -119,8 +130,8 @@ unless one of the two [implies](#features) a feature that is listed.
 | off | The run trains without one of the two features, and a notice says so. |
 | fallback | The run trains with a substitute, such as uploads to the host, and a notice says so. |
 
-An \`outer.strategy\` is a set of defaults, so it has the conflicts of the features that it turns on. For example,
-\`streaming\` turns on fragments, overlap and upload compression. [Features](#features) lists the key behind each name.
+An \`outer.strategy\` is a set of defaults, so it has the conflicts of the features that it
+[turns on](#strategies). [Features](#features) lists the key behind each name.
 
 Federated analytics trains no model, so its run file accepts no training keys.
 
@@ -144,6 +155,13 @@ ${IDS.filter((id) => CONFLICTS.some(({ feature }) => feature === id))
   .map(reasons)
   .join('\n\n')}
 
+## Strategies
+
+With secure aggregation, a strategy's upload compression is turned off with a notice. Only an explicit
+\`outer.upCodec\` is refused.
+
+${table(['`outer.strategy`', 'Turns on'], STRATEGY_NAMES.filter((name) => name !== 'auto').map(strategyRow))}
+
 ## Features
 
 A feature also has the conflicts of the features that it implies.
@@ -155,6 +173,6 @@ const file = path.resolve(import.meta.dirname, '../..', PAGE);
 if (!process.argv.includes('--check')) writeFileSync(file, text);
 else if (existsSync(file) && readFileSync(file, 'utf8') === text) console.log(`${PAGE} is current`);
 else {
-  console.log(`${PAGE} is stale: node scripts/generate/write-combinations.ts`);
+  console.log(`${PAGE} is stale: npm run generate`);
   process.exitCode = 1;
 }

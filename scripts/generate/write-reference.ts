@@ -151,7 +151,7 @@ for (const [name, text] of Object.entries(PAGES)) {
   const file = path.join(ROOT, 'docs/reference', name);
   if (!process.argv.includes('--check')) writeFileSync(file, text);
   else if (!existsSync(file) || readFileSync(file, 'utf8') !== text) {
-    console.error(`docs/reference/${name} is out of date. Run \`node scripts/generate/write-reference.ts\`.`);
+    console.error(`docs/reference/${name} is out of date. Run \`npm run generate\`.`);
     process.exitCode = 1;
   }
 }

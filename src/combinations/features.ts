@@ -215,7 +215,7 @@ export const CIRCUMSTANCES = {
   'large-base': { name: 'large base', when: 'A frozen base of more than 2 billion parameters' },
   'strategy-compression': {
     name: "the strategy's upload compression",
-    when: 'An `outer.strategy` that compresses uploads, such as `streaming`',
+    when: 'An `outer.strategy` that compresses uploads, such as `sparseloco`',
   },
   'adaptive-compression': { name: 'adaptive compression', when: 'Automatic for an island with a slow uplink' },
   'slow-downlinks': { name: 'slow-downlink handling', when: 'Automatic for an island with a slow downlink' },

@@ -1,0 +1,6 @@
+/** Regenerates the schemas and the reference pages: `npm run generate`. */
+import { execFileSync } from 'node:child_process';
+import path from 'node:path';
+
+for (const name of ['schema', 'reference', 'combinations', 'api-reference'])
+  execFileSync(process.execPath, [path.join(import.meta.dirname, `write-${name}.ts`)], { stdio: 'inherit' });

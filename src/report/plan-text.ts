@@ -140,12 +140,11 @@ const deadlineOf = (seconds: number): string =>
 function partLine(question: Question, plan: FoundPlan, all: NonNullable<Verdict['allIslands']>): string {
   const [obstacle] = all.obstacles;
   const islands = islandsIn(plan.islands);
-  const verdict = all.plan.calendarS >= plan.calendarS ? 'more islands would not finish sooner; ' : '';
   const otherwise =
     obstacle === undefined
       ? `all islands would take ${days(all.plan.calendarS)}, and end ${signed(all.plan.gap.likely)} over one cluster`
-      : `not all. ${obstacleText(obstacle, question, all.plan)}`;
-  return fact('islands', `${integer(islands)} of ${integer(islandsIn(question.groups))}: ${verdict}${otherwise}`);
+      : `a run on all islands is not feasible. ${obstacleText(obstacle, question, all.plan)}`;
+  return fact('islands', `${integer(islands)} of ${integer(islandsIn(question.groups))}: ${otherwise}`);
 }
 
 function exchangeLines(plan: FoundPlan): readonly string[] {

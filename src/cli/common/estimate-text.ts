@@ -25,6 +25,7 @@ export function planLines(plan: Plan, duration: (seconds: number) => string): re
       'exchange',
       `${count(plan.merges, 'merge')} of ${bytes(plan.bytesPerMerge)} per island, upload plus download: ${bytes(plan.bytesPerIsland)} in total`,
     ),
+    fact('', 'messages and receipts add a few kB per merge'),
     fact('', `initial model download per island: ${bytes(plan.bytesToBegin)}`),
     fact('', `per-step data-parallel in float32: ${bytes(plan.bytesPerIslandDataParallel)}`),
     fact(

@@ -87,6 +87,13 @@ const NOT_VALIDATED = offWith(
   },
 );
 
+const UNWEIGHTED_RULES = offWith(
+  'robust-averaging',
+  'the median, the trimmed mean and Krum weight all updates equally',
+  'Use geometric-median, which applies weights.',
+  IN_IGNORED_KEYS,
+);
+
 /** The first matching row is reported, so a row precedes those of the features that it implies. */
 const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   rl: [
@@ -363,6 +370,29 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       'outer.weightByExamples trusts the number of examples that a site reports, but {setting} is meant for sites that may lie',
       'Remove outer.weightByExamples.',
     ),
+    refuses(
+      ['site-weights', 'weighted-sampling'],
+      'outer.weightByExamples and outer.siteWeights both set the weights of the sites',
+      CHOOSE_ONE,
+    ),
+    refuses(
+      'rate-weights',
+      'outer.weightByExamples and {setting} both set the weights of the sites',
+      REMOVE_OR_STRATEGY,
+    ),
+  ],
+  'site-weights': [
+    refuses(
+      'site-dp',
+      'with {key} all islands have equal weight, so outer.siteWeights would have no effect',
+      'Remove outer.siteWeights, or sample islands by them: outer.sampling.by weight.',
+    ),
+    refuses('weighted-sampling', 'outer.siteWeights applies to either sampling or merging', CHOOSE_ONE, IN_SCHEMA),
+    UNWEIGHTED_RULES,
+  ],
+  'rate-weights': [
+    offWith(['site-dp', 'weighted-sampling'], 'with {setting}, all updates have equal weight', NONE, IN_IGNORED_KEYS),
+    UNWEIGHTED_RULES,
   ],
 
   'shared-momentum': [

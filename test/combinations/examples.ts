@@ -9,6 +9,8 @@ type Mapping = Readonly<Record<string, unknown>>;
 export type ExampleId = Exclude<RunFeatureId, 'analytics'>;
 
 const PLAN = { energy: { plan: { deadline: '2999-01-01T00:00:00Z' } }, stop: { tokens: 1e6 } };
+/** The first island of a simulated and of a hosted run. */
+const SITE_WEIGHTS = { 'home-1': 2, 'site-1': 2 };
 const MUON = { optimizer: 'muon' };
 
 /** The keys that turn each feature on, as the manual describes them. The features that it implies are added. */
@@ -40,6 +42,7 @@ const EXAMPLES: Readonly<Record<ExampleId, Mapping>> = {
   'minimum-quorum': { outer: { quorum: 2 } },
   'steps-by-speed': { outer: { stepsBySpeed: true } },
   sampling: { islands: 4, outer: { sampling: { sites: 3 } } },
+  'weighted-sampling': { outer: { sampling: { by: 'weight' }, siteWeights: SITE_WEIGHTS } },
   overlap: { outer: { overlapSteps: 1 } },
   'exact-overlap': { outer: { exactOverlap: true } },
   mixing: { outer: { mixingAlpha: 0.5 } },
@@ -52,6 +55,8 @@ const EXAMPLES: Readonly<Record<ExampleId, Mapping>> = {
   'robust-averaging': { outer: { averaging: 'median' } },
   'directional-averaging': { outer: { averaging: 'radial-directional' } },
   'example-weights': { outer: { weightByExamples: true } },
+  'site-weights': { outer: { siteWeights: SITE_WEIGHTS } },
+  'rate-weights': { outer: { weighting: 'tokens-times-rate' } },
   'upload-compression': { outer: { upCodec: 'int4' } },
   'download-compression': { outer: { downCodec: 'int4' } },
   'sparse-upload': { outer: { upCodec: 'top-1/4+int4' } },

@@ -87,11 +87,6 @@ export function checkOuter(job: Job): void {
       what: `The codec ${sparse} holds most of an update back for later, but with outer.errorFeedback false that part is never sent.`,
       remedy: 'Remove outer.errorFeedback, or choose a dense codec such as int2.',
     },
-    {
-      broken: outer.weightByExamples === true && (outer.siteWeights !== undefined || outer.weighting !== 'tokens'),
-      what: `outer.weightByExamples and outer.${outer.siteWeights === undefined ? 'weighting' : 'siteWeights'} both set the weights of the sites.`,
-      remedy: 'Remove one of them.',
-    },
     ...samplingLimits(job),
     ...secureRules(job),
     ...privacyRules(job),
@@ -141,7 +136,7 @@ function secureRules(job: Job): readonly Rule[] {
 }
 
 function privacyRules({ outer }: Job): readonly Rule[] {
-  const { secureAggregation, differentialPrivacy, siteWeights, sampling } = outer;
+  const { secureAggregation, differentialPrivacy } = outer;
   if (differentialPrivacy === undefined) return [];
   const { epsilon, noise } = differentialPrivacy;
   return [
@@ -149,11 +144,6 @@ function privacyRules({ outer }: Job): readonly Rule[] {
       broken: secureAggregation === undefined,
       what: 'With outer.differentialPrivacy each island adds only a share of the noise, which protects the sum but not individual updates.',
       remedy: 'Add outer.secureAggregation: {}.',
-    },
-    {
-      broken: siteWeights !== undefined && sampling?.by !== 'weight',
-      what: 'With outer.differentialPrivacy all islands have equal weight, so outer.siteWeights would have no effect.',
-      remedy: 'Remove outer.siteWeights, or sample islands by them: outer.sampling.by weight.',
     },
     {
       broken: epsilonOf(differentialPrivacy, 1) > epsilon,

@@ -1,11 +1,20 @@
-import { pino } from 'pino';
+import { levels, pino } from 'pino';
+import { HelioError } from '../util/errors.ts';
 import { escaped } from '../util/terminal-text.ts';
 import { describeCode, describeRecord } from './describe-record.ts';
 import type { ServeLine } from './records.ts';
 
+const LEVELS: readonly string[] = [...Object.keys(levels.values), 'silent'];
+
 /** Logs the output of `serve` to stderr as JSON. Invitations and codes are omitted, because they grant access. */
 export function jsonLog(): (line: ServeLine, run?: string) => void {
-  const level = process.env.HELIOTROPE_LOG_LEVEL ?? 'info';
+  const level = process.env.HELIOTROPE_LOG_LEVEL?.trim().toLowerCase() || 'info';
+  if (!LEVELS.includes(level))
+    throw new HelioError(
+      'HELIO-1006',
+      `HELIOTROPE_LOG_LEVEL is "${process.env.HELIOTROPE_LOG_LEVEL}".`,
+      `Set it to one of ${LEVELS.join(', ')}, or unset it.`,
+    );
   const stderr = pino.destination({ fd: 2, sync: true });
   const root = pino(
     { name: 'heliotrope', level, redact: ['invitation', '*.invitation'] },

@@ -147,10 +147,13 @@ describe('bad input fails with one clear message and leaves no partial output', 
   );
 
   it.each([
+    ['serve --log json', 'HELIOTROPE_LOG_LEVEL', /HELIO-1006 HELIOTROPE_LOG_LEVEL is "high".*debug, info, warn/s],
     ['train', 'HELIOTROPE_PRIORITY', /HELIO-1006 HELIOTROPE_PRIORITY is "high".*low or normal/s],
     ['serve', 'HELIOTROPE_SPILL_MB', /HELIO-1001 HELIOTROPE_SPILL_MB is "high"/],
   ])('%s with a wrong value in %s', (command, variable, message) => {
-    const refused = refusedBy((file) => runWarm([command, file, '--port', '0'], folder, { [variable]: 'high' }));
+    const refused = refusedBy((file) =>
+      runWarm([...command.split(' '), file, '--port', '0'], folder, { [variable]: 'high' }),
+    );
     return refused(variable, () => tinyRun(folder, 'variable'), 2, message);
   });
 

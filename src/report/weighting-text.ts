@@ -18,6 +18,8 @@ export function weightingText({ inner, outer }: Weighted): string {
   }
   if (['median', 'trimmed-mean', 'krum', 'multi-krum'].includes(outer.averaging))
     return `sites count equally, because outer.averaging ${outer.averaging} uses no weights`;
+  if (outer.sampling?.by === 'weight')
+    return 'sampled sites count equally, because outer.siteWeights sets how often each is sampled';
   if (outer.siteWeights !== undefined) return 'sites count by outer.siteWeights, whatever the size of their data';
   const equally = 'sites that train equally much count equally, whatever the size of their data';
   if (inner.differentialPrivacy !== undefined)
@@ -31,7 +33,18 @@ export function weightingText({ inner, outer }: Weighted): string {
 export function weightingNotices(job: Job): readonly string[] {
   const { name } = runKindOf(job);
   const isFederation = name === 'external' ? /^(fed|scaffold)/.test(job.outer.strategy) : job.data.private;
-  return name !== 'analytics' && (isFederation || job.outer.weightByExamples)
+  return name !== 'analytics' && (isFederation || job.outer.weightByExamples || job.outer.siteWeights !== undefined)
     ? [`In each merge, ${weightingText(job)}.`]
     : [];
+}
+
+/** Warns of names in `outer.siteWeights` that no island has, which may be misspelled. */
+export function unusedWeightNotices({ outer }: Weighted, islands: readonly string[]): readonly string[] {
+  const unused = Object.keys(outer.siteWeights ?? {}).filter((name) => !islands.includes(name));
+  const listed = (names: readonly string[]): string => names.slice(0, 10).join(', ') + (names.length > 10 ? ', …' : '');
+  return unused.length === 0
+    ? []
+    : [
+        `outer.siteWeights names ${listed(unused)}, but only these islands have joined: ${listed(islands)}. Check the spelling: an island that is not named has weight 1.`,
+      ];
 }

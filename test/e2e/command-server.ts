@@ -55,13 +55,18 @@ async function train(source: readonly string[]): Promise<Outcome> {
     const name = `island-${i + 1}`;
     const places = ['--state', path.join(folder, 'islands', name), '--run-folder', folder];
     // A resume moves the keys out of the run folder, and one process cannot name a key file for each island.
-    const key = `islands/${name}/island.key`;
+    const key = `islands/${name}/island.key` as const;
     if (source[0] === '--resume') copyFileSync(secretFile(folder, key), path.join(folder, key));
     return heliotrope('join', invitation, '--name', name, '--threads', '1', '--quiet', ...places);
   });
   const statuses = await Promise.all([host, ...islands]);
   const summary = serveLines().find((each) => each.kind === 'result')?.summary;
-  return { status: Math.max(...statuses), stdout: JSON.stringify(summary ?? null), stderr: output.stderr };
+  const notices = serveLines().flatMap((each) => (each.kind === 'notice' ? `${each.sentence}\n` : []));
+  return {
+    status: Math.max(...statuses),
+    stdout: JSON.stringify(summary ?? null),
+    stderr: output.stderr + notices.join(''),
+  };
 }
 
 // The host and each island of a run add signal listeners.

@@ -70,6 +70,16 @@ describe('every strategy and rule trains a real model', () => {
     expect(loss).toBeLessThan(validationLoss.before! - 0.5);
   });
 
+  it('warns of a site weight whose name no island has', async () => {
+    const outer = { innerSteps: 5, siteWeights: { 'iland-1': 5, 'island-2': 2 } };
+    const file = tinyRun(folder, 'misspelled', { outer, islands: 2, stop: { steps: 10 } });
+    const { status, stderr } = await trainInOneProcess(file, folder);
+    expect(status, stderr).toBe(0);
+    expect(stderr.match(/outer\.siteWeights names .*?\. /g)).toEqual([
+      'outer.siteWeights names iland-1, but only these islands have joined: island-1, island-2. ',
+    ]);
+  });
+
   it('rejects an unknown averaging rule and lists the valid ones', async () => {
     const { status, stderr } = await runWarm(
       ['train', tinyRun(folder, 'bad', { outer: { averaging: 'mode' } })],

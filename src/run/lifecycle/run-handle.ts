@@ -24,6 +24,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { faultText, type LiveRecord, type ServeLine } from '../../report/records.ts';
 import type { Summary } from '../../report/summary.ts';
+import { unusedWeightNotices } from '../../report/weighting-text.ts';
 import { openRlTask } from '../../rl/task.ts';
 import { adminTokenOf, isAdminToken, removeLocalToken, writeLocalToken } from '../../run-folder/admin-token.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
@@ -224,6 +225,7 @@ async function openParts(
   const checks = startVerification({ run, prepared, folder, say, data: shards, restorePoints, trusted });
   const initialTraffic = new InitialTraffic(earlier);
   let resultFetchers: RunServer['resultFetchers'] = [];
+  let hasMerged = false;
   // Undefined while `begin` replays a run that had already finished; no site is connected then.
   let started: RunServer | undefined;
   const server: RunServer = RunServer.begin(
@@ -268,6 +270,11 @@ async function openParts(
         journal.record(record, trafficOf);
         checkpoints.saw(record);
         initialTraffic.saw(record, trafficOf);
+        if (record.kind === 'merge' && !hasMerged && started !== undefined) {
+          hasMerged = true;
+          const names = allIslands(started.state.islands).map(({ name }) => name);
+          for (const notice of unusedWeightNotices(job, names)) say(notice);
+        }
         // Captured here, because islands disconnect as soon as they learn that the run has finished.
         if (record.kind === 'phase' && record.phase === 'finished') resultFetchers = started?.resultFetchers ?? [];
       },

@@ -159,7 +159,10 @@ describe('heliotrope train', () => {
     expect([all.startedAt, all.tokens]).toEqual([first.startedAt, reference.tokens]);
     expect(all.wallS).toBeGreaterThan(first.wallS);
     expect(all.energyWh).toBeGreaterThan(first.energyWh);
-    expect(all.bytesPerIsland).toBeGreaterThanOrEqual(reference.bytesPerIsland);
+    // A killed coordinator loses its last seconds of traffic counts, so the undisturbed run is no lower bound. Each
+    // further merge adds half a byte up and one byte down per parameter.
+    const resumedBytes = 1.5 * all.parameters * (all.merges - first.merges);
+    expect(all.bytesPerIsland).toBeGreaterThanOrEqual(first.bytesPerIsland + resumedBytes);
 
     const trace = JSON.parse(readFileSync(path.join(made, 'trace.json'), 'utf8')) as readonly {
       ph?: string;

@@ -199,6 +199,13 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     expect(errors).toEqual([]);
   });
 
+  it('passes accessibility checks on a desktop, where the buttons of a chart have labels', async () => {
+    await show(PAGES['the run']);
+    await page.locator('figure canvas').first().waitFor();
+    await page.mouse.move(0, 0);
+    await expectAccessible(page);
+  });
+
   it('can be navigated by keyboard', async () => {
     await show('/runs/second');
     const focused = () => page.evaluate<string>('document.activeElement.textContent.trim()');

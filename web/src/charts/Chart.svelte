@@ -110,11 +110,6 @@
   .tools {
     display: flex;
     margin-right: calc(-1 * var(--s2));
-    opacity: 0.75;
-  }
-  figure:hover .tools,
-  figure:focus-within .tools {
-    opacity: 1;
   }
   @media (max-width: 40rem) {
     figcaption {

@@ -98,7 +98,9 @@ it('a butterfly run finishes with consistent counts, also when reductions fail',
     expect([seed, world.state.merges]).toEqual([seed, world.merges.length]);
     failed += world.reductions.filter(({ lost }) => lost === null).length;
     for (const { lost } of world.reductions) partly += lost?.length ?? 0;
-    expect([seed, world.reductions.length > 0]).toEqual([seed, true]);
+    // Faults can leave one island for every merge, and then there is nothing to reduce.
+    if (world.merges.some(({ weights }) => weights.length > 1))
+      expect(world.reductions, `seed ${seed}`).not.toEqual([]);
   }
   if (IS_SOAK && ONE_SEED === undefined) expect([failed > 50, partly > 20]).toEqual([true, true]);
 });

@@ -36,10 +36,14 @@ async function setUp(offer: Partial<OfferTerms> = {}) {
     /** The provider is paid what the job has spent, and the tenant has the rest. @returns the unbilled merged tokens */
     async expectSettled(job: HostedJob): Promise<number> {
       expect(job).toMatchObject({ hasModel: true });
-      const { leases } = await provider.client.mine();
+      const { leases, payments } = await provider.client.mine();
       const { merges } = await alice.ask<Run>('GET', `/v1/runs/${job.id}`);
       expect(leases.reduce((sum, { billedMicro }) => sum + billedMicro, 0)).toBe(job.spentMicro);
-      expect((await alice.ask<TenantAccount>('GET', '/v1/tenant')).availableMicro).toBe(CREDITS * 1e6 - job.spentMicro);
+      // A restore can lose the answer to a check. The payment for that work is held until the objection is decided.
+      const held = payments.filter(({ standing }) => ['objected', 'disputed'].includes(standing.state));
+      const heldMicro = held.reduce((sum, { coveredMicro }) => sum + coveredMicro, 0);
+      const { availableMicro } = await alice.ask<TenantAccount>('GET', '/v1/tenant');
+      expect(availableMicro).toBe(CREDITS * 1e6 - job.spentMicro - heldMicro);
       expect(server.faults).toEqual([]);
       return leases.reduce((rest, { tokens }) => rest - tokens, merges * ROUND_TOKENS);
     },

@@ -21,7 +21,7 @@ from safetensors.torch import load_file
 import heliotrope
 from heliotrope.errors import HelioError
 from tests.forks import FORKED_PYTHON
-from tests.hosts import HELIOTROPE, MODEL_RUN, ROOT, TEXT_RUN, Host, hosting, needs_host
+from tests.hosts import HELIOTROPE, MODEL_RUN, NOVEL, ROOT, TEXT_RUN, Host, hosting, needs_host
 from tests.soak import IS_SOAK, in_soak
 from tests.torch.private_site import train_ones
 
@@ -205,11 +205,12 @@ def test_site_level_noise_and_its_ledger_hold_through_a_crash(
 def test_python_and_full_islands_share_a_masked_run(tmp_path: Path, start: Start) -> None:
     outer = {"strategy": "fedavg", "innerSteps": 10, "secureAggregation": {}}
     outer["weightByExamples"] = True
-    with hosting(tmp_path, {**TEXT_RUN, "islands": 3, "outer": outer, "stop": {"steps": 30}}) as host:
+    run = {**TEXT_RUN, "data": str(NOVEL), "islands": 3, "outer": outer, "stop": {"steps": 30}}
+    with hosting(tmp_path, run) as host:
         full = ("join", host.link, "--engine", "embedded", "--threads", "1", "--no-listen", "--name")
         sites = [start(host, name, *HELIOTROPE, *full, name) for name in NAMES[1:]]
         finish(host, start(host, "north", FORKED_PYTHON, "-m", "heliotrope", "join"), *sites)
-    # The shards are about equally large, so both kinds of island must count alike.
+    # The shards of a whole novel are about equally large, so both kinds of island must count alike.
     records = map(json.loads, (host.model.parent / "metrics.jsonl").read_text().splitlines())
     counts = [record["examples"] for record in records if record["kind"] == "examples"]
     assert counts == pytest.approx([counts[0]] * 3, rel=0.02)

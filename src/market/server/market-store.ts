@@ -40,6 +40,7 @@ export class MarketStore {
   #writing: Promise<void> | undefined;
   /** The write error that blocks all further writes, since they would depend on the lost one. */
   #failed: unknown;
+  #isClosed = false;
 
   private constructor(database: Database, market: string) {
     this.#database = database;
@@ -60,7 +61,7 @@ export class MarketStore {
   }
 
   #read(): Promise<{ readonly rows: readonly MarketChange[]; readonly head: ChainHead }> {
-    return this.#database.transact(async (transaction) => {
+    return this.#transact(async (transaction) => {
       const rows = await transaction.query('SELECT kind, id, value FROM helio_market_rows WHERE market = $1', [
         this.#market,
       ]);
@@ -97,7 +98,7 @@ export class MarketStore {
       const batch = this.#waiting;
       this.#waiting = [];
       try {
-        await this.#database.transact((transaction) =>
+        await this.#transact((transaction) =>
           insertAll(
             transaction,
             this.#market,
@@ -115,7 +116,7 @@ export class MarketStore {
 
   /** Records after the given number, oldest first. */
   journal(after: number, limit: number): Promise<readonly StoredJournalRecord[]> {
-    return this.#database.transact(async (transaction) => {
+    return this.#transact(async (transaction) => {
       const rows = await transaction.query(
         `SELECT number, text, content_hash, hash FROM helio_market_journal WHERE market = $1 AND number > $2
           ORDER BY number LIMIT ${limit}`,
@@ -127,7 +128,7 @@ export class MarketStore {
 
   /** The records that involve an account, oldest first. */
   recordsOf(account: string): Promise<readonly JournalRecord[]> {
-    return this.#database.transact(async (transaction) => {
+    return this.#transact(async (transaction) => {
       const rows = await transaction.query(
         `SELECT text FROM helio_market_journal WHERE market = $1 AND number IN
           (SELECT number FROM helio_market_accounts WHERE market = $2 AND account = $3) ORDER BY number`,
@@ -139,7 +140,14 @@ export class MarketStore {
 
   async close(): Promise<void> {
     await this.#writing;
+    this.#isClosed = true;
     await this.#database.close();
+  }
+
+  /** @throws HelioError HELIO-4002 after `close`: a stopping host still receives requests, and agents retry this code */
+  async #transact<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
+    if (this.#isClosed) throw new HelioError('HELIO-4002', 'The market is shutting down.', 'Try again in a minute.');
+    return this.#database.transact(work);
   }
 }
 

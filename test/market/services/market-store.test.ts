@@ -79,6 +79,18 @@ describe.each(here)('a market in %s', (_, newPlace) => {
     await again.close();
   });
 
+  it('rejects reads and writes after it has closed, with the error that agents retry', async () => {
+    const place = newPlace();
+    const store = await MarketStore.open(await place.open(), place.run);
+    await store.close();
+    const world = new World();
+    const writes: Promise<void>[] = [];
+    world.onDone = (done) => void writes.push(store.write(done));
+    world.fund('T', 20);
+    const outcomes = await Promise.allSettled([writes[0], store.load(), store.journal(0, 1)]);
+    expect(outcomes).toMatchObject(Array(3).fill({ reason: { code: 'HELIO-4002' } }));
+  });
+
   it('keeps every acknowledged command and no partial one, at any crash point', async () => {
     const death = fc.record({ queries: fc.nat(60), isAnswerLost: fc.boolean() });
     await fc.assert(

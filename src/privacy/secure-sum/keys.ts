@@ -20,7 +20,7 @@ const BASE_POINT = Uint8Array.from({ length: 32 }, (_, i) => (i === 0 ? 9 : 0));
 
 export function newMaskingKeys(random: Random): MaskingKeys {
   const secret = random(32);
-  // `getPublicKey` would first build a table, which costs as much as a dozen keys. Every island makes one at its start.
+  // `getPublicKey` would first build a table of multiples, which slows the start of every island.
   return { secret, public: base64url(x25519.scalarMult(secret, BASE_POINT)), agreed: new Map() };
 }
 

@@ -6,7 +6,7 @@ import { syncBuiltinESMExports } from 'node:module';
 import threads, { type Worker, type WorkerOptions } from 'node:worker_threads';
 import { afterAll } from 'vitest';
 
-/** Threads that have no state, or whose first call replaces it. */
+/** Threads that have no state, or whose first call replaces it, and that do not run ONNX Runtime. */
 const REUSABLE = /\/(aggregation|preparation|reader|shards)-thread\.ts$/;
 
 /** Applies to the rest of a test file. Not for tests of plug-ins, which a thread loads once, or of memory. */
@@ -17,6 +17,7 @@ export function reuseThreads(): void {
   class ReusedWorker extends Original {
     readonly entry: string;
     #pendingCalls = 0;
+    #hasStarted = false;
 
     constructor(entry: string | URL, options?: WorkerOptions) {
       super(entry, options);
@@ -26,6 +27,7 @@ export function reuseThreads(): void {
     lend(): this {
       this.ref();
       return this.on('message', (message) => {
+        this.#hasStarted = true;
         if (!('notice' in message)) this.#pendingCalls--;
       });
     }
@@ -36,7 +38,7 @@ export function reuseThreads(): void {
     }
 
     override async terminate(): Promise<number> {
-      if (this.#pendingCalls > 0 || this.threadId < 0) return this.end();
+      if (this.#pendingCalls > 0 || !this.#hasStarted || this.threadId < 0) return this.end();
       this.emit('exit', 1);
       for (const event of ['message', 'error', 'exit']) this.removeAllListeners(event);
       this.unref();

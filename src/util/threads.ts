@@ -1,5 +1,6 @@
 import { type MessagePort, parentPort, SHARE_ENV, Worker } from 'node:worker_threads';
 import { reviveFloatFiles } from './float-files.ts';
+import { NativeCallGuard } from './native-calls.ts';
 import { RemoteCalls, type Thread, type ThreadPort } from './remote-calls.ts';
 // Loaded before any worker starts, so that workers share its counters.
 import './process-usage.ts';
@@ -14,6 +15,7 @@ export interface ThreadOptions {
 export class ThreadClient implements Thread {
   readonly #worker: Worker;
   readonly #calls: RemoteCalls;
+  readonly #nativeCalls = new NativeCallGuard();
 
   /** `module` is the thread's entry, without a file extension. `what` names the thread in error messages. */
   constructor(module: URL, what: string, onNotice: (notice: unknown) => void = () => {}, options: ThreadOptions = {}) {
@@ -22,13 +24,17 @@ export class ThreadClient implements Thread {
     // Share the environment: native libraries would not see variables that the thread sets in a private copy.
     this.#worker = new Worker(new URL(`${module.href}${ending}`), {
       env: SHARE_ENV,
+      workerData: this.#nativeCalls.workerData,
       resourceLimits: maxYoungGenerationSizeMb === undefined ? {} : { maxYoungGenerationSizeMb },
       // Node would close a file when the thread that opened it ends, though another thread may still hold it.
       trackUnmanagedFds: options.sharesFiles !== true,
     });
     this.#calls = new RemoteCalls(portOf(this.#worker, options), what, onNotice);
     this.#worker.on('error', (error) => this.#calls.failAll(error));
-    this.#worker.on('exit', (code) => this.#calls.failAll(new Error(`exit code ${code}`)));
+    this.#worker.on('exit', (code) => {
+      this.#nativeCalls.release();
+      this.#calls.failAll(new Error(`exit code ${code}`));
+    });
   }
 
   call<T>(method: string, args: readonly unknown[], handOver: readonly ArrayBuffer[] = []): Promise<T> {
@@ -36,6 +42,7 @@ export class ThreadClient implements Thread {
   }
 
   async end(): Promise<void> {
+    await this.#nativeCalls.close();
     await this.#worker.terminate();
   }
 }

@@ -3,6 +3,7 @@ import { createRequire } from 'node:module';
 import type * as OnnxRuntime from 'onnxruntime-node';
 import { findOnnxRuntime, ONNX_PLATFORMS } from '../../../bin/runtime.mjs';
 import { HelioError } from '../../util/errors.ts';
+import { loadNative } from '../../util/native-calls.ts';
 
 type Library = typeof OnnxRuntime;
 
@@ -46,7 +47,8 @@ function load(): Library | HelioError {
 }
 
 // Loaded on import, so that the main thread holds the library before a worker thread does.
-const loaded = load();
+const loaded = loadNative(load);
+const backends = loaded instanceof HelioError ? [] : loadNative(loaded.listSupportedBackends);
 
 /** Why ONNX Runtime cannot be used on this machine; undefined when it can. */
 export const onnxRuntimeError = (): HelioError | undefined => (loaded instanceof HelioError ? loaded : undefined);
@@ -55,4 +57,10 @@ export const onnxRuntimeError = (): HelioError | undefined => (loaded instanceof
 export function onnxRuntime(): Library {
   if (loaded instanceof HelioError) throw loaded;
   return loaded;
+}
+
+/** The execution providers that the library knows. @throws HelioError HELIO-2003 as {@link onnxRuntime} does */
+export function onnxBackends(): ReturnType<Library['listSupportedBackends']> {
+  onnxRuntime();
+  return backends;
 }

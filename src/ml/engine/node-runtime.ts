@@ -1,10 +1,10 @@
-import type { InferenceSession } from 'onnxruntime-common';
 import { HelioError } from '../../util/errors.ts';
 import type { Graph } from './graph.ts';
 import type { Dialect } from './ir/ir.ts';
 import { isDynamic, sizeOf } from './ir/shape.ts';
 import { requireMemory } from './machine-memory.ts';
-import { onnxRuntime } from './native-library.ts';
+import { onnxBackends, onnxRuntime } from './native-library.ts';
+import { createSession, type NativeSession } from './native-session.ts';
 import { toOnnx } from './onnx.ts';
 import { COPY_STOPPER, untilCopying, withCopyStopper } from './output-copies.ts';
 import {
@@ -53,9 +53,9 @@ function disableTelemetry(): void {
  * provider, CoreML runs no product of two variable matrices, and DirectML leaves scatters to the CPU.
  */
 export function nodeProviders(): readonly Provider[] {
-  return onnxRuntime()
-    .listSupportedBackends()
-    .flatMap(({ name, bundled }) => (bundled && (name === 'cpu' || name === 'webgpu') ? [name] : []));
+  return onnxBackends().flatMap(({ name, bundled }) =>
+    bundled && (name === 'cpu' || name === 'webgpu') ? [name] : [],
+  );
 }
 
 /** @throws HelioError HELIO-2003 if the execution provider is not installed */
@@ -84,32 +84,29 @@ async function openSession(
   name: string,
   options: CompileOptions,
   amend = (model: Uint8Array): Uint8Array => model,
-): Promise<InferenceSession> {
+): Promise<NativeSession> {
   const resident = provider === 'webgpu' ? (options.resident ?? []) : [];
   try {
-    return await onnxRuntime().InferenceSession.create(
-      amend(toOnnx(graph, name, dialectOf(provider, options.threads))),
-      {
-        ...(resident.length === 0
-          ? {}
-          : { preferredOutputLocation: Object.fromEntries(resident.map((output) => [output, 'gpu-buffer'] as const)) }),
-        executionProviders: provider === 'cpu' ? ['cpu'] : [provider, 'cpu'],
-        graphOptimizationLevel: options.asBuilt === true ? 'disabled' : 'all',
-        intraOpNumThreads: options.threads,
-        interOpNumThreads: 1,
-        executionMode: 'sequential',
-        // Memory patterns use 50% more memory for no measurable speedup.
-        enableMemPattern: false,
-        enableCpuMemArena: options.savesMemory !== true,
-        logSeverityLevel: 3,
-        ...(options.profile === undefined ? {} : { enableProfiling: true, profileFilePrefix: options.profile }),
-        extra: {
-          session: { intra_op: { allow_spinning: '0' }, set_denormal_as_zero: '1' },
-          // These fusions would undo the transposes that `transposedInMemory` inserts (operators/linear.ts).
-          optimization: { disable_specified_optimizers: 'GemmTransposeFusion;MatmulTransposeFusion' },
-        },
+    return await createSession(amend(toOnnx(graph, name, dialectOf(provider, options.threads))), {
+      ...(resident.length === 0
+        ? {}
+        : { preferredOutputLocation: Object.fromEntries(resident.map((output) => [output, 'gpu-buffer'] as const)) }),
+      executionProviders: provider === 'cpu' ? ['cpu'] : [provider, 'cpu'],
+      graphOptimizationLevel: options.asBuilt === true ? 'disabled' : 'all',
+      intraOpNumThreads: options.threads,
+      interOpNumThreads: 1,
+      executionMode: 'sequential',
+      // Memory patterns use 50% more memory for no measurable speedup.
+      enableMemPattern: false,
+      enableCpuMemArena: options.savesMemory !== true,
+      logSeverityLevel: 3,
+      ...(options.profile === undefined ? {} : { enableProfiling: true, profileFilePrefix: options.profile }),
+      extra: {
+        session: { intra_op: { allow_spinning: '0' }, set_denormal_as_zero: '1' },
+        // These fusions would undo the transposes that `transposedInMemory` inserts (operators/linear.ts).
+        optimization: { disable_specified_optimizers: 'GemmTransposeFusion;MatmulTransposeFusion' },
       },
-    );
+    });
   } catch (error) {
     const detail = error instanceof Error ? error.message : String(error);
     if (detail.includes('Failed to get a WebGPU adapter'))
@@ -173,7 +170,7 @@ async function compileForCpu(graph: Graph, name: string, options: CompileOptions
       return { ...(await session.run(feeds, fetches)), ...into };
     },
     release: async () => {
-      if (options.profile !== undefined) session.endProfiling();
+      if (options.profile !== undefined) await session.endProfiling();
       await session.release();
     },
   };

@@ -4,12 +4,12 @@
  * The binding can leave an output on the GPU and take it as an input, but it has no upload, and its `download` throws
  * "not implemented" (js/node/src/tensor_helper.cc). Both copies are therefore made by running an identity graph.
  */
-import type { InferenceSession } from 'onnxruntime-common';
 import { HelioError } from '../../util/errors.ts';
 import { Graph } from './graph.ts';
+import type { NativeSession } from './native-session.ts';
 import type { CompileOptions, Feeds, Session, Tensor } from './session.ts';
 
-type OpenSession = (graph: Graph, name: string, options: CompileOptions) => Promise<InferenceSession>;
+type OpenSession = (graph: Graph, name: string, options: CompileOptions) => Promise<NativeSession>;
 
 function failed(cause: Error): never {
   throw new HelioError(
@@ -24,7 +24,7 @@ function failed(cause: Error): never {
 export class WebGpuMemory {
   readonly #open: OpenSession;
   /** ONNX Identity sessions that copy a tensor to or from the GPU, by direction and shape. */
-  readonly #copiers = new Map<string, Promise<InferenceSession>>();
+  readonly #copiers = new Map<string, Promise<NativeSession>>();
   /** Every GPU buffer that has not been freed. */
   readonly #buffers = new Set<Tensor>();
   /** The GPU copies of inputs that do not change, such as frozen weights. */
@@ -32,7 +32,7 @@ export class WebGpuMemory {
   readonly #usedOnce = new WeakSet<Tensor>();
   readonly #unreachable = new FinalizationRegistry<Tensor>((buffer) => this.#free(buffer));
   /** Sessions are closed together, because a buffer must not outlive the allocator of the session that made it. */
-  readonly #sessions: InferenceSession[] = [];
+  readonly #sessions: NativeSession[] = [];
   #users = 0;
 
   constructor(open: OpenSession) {
@@ -55,7 +55,7 @@ export class WebGpuMemory {
         return this.#adopted(results);
       },
       release: async () => {
-        if (options.profile !== undefined) session.endProfiling();
+        if (options.profile !== undefined) await session.endProfiling();
         if (--this.#users === 0) await this.#close();
       },
     };

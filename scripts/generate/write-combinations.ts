@@ -47,7 +47,9 @@ const table = (header: readonly string[], rows: readonly (readonly string[])[]):
 function cell(a: FeatureId, b: FeatureId): string {
   if (a === b) return '–';
   const conflict = conflictBetween(a, b);
-  return conflict === undefined ? 'yes' : `[${conflict.outcome}](#${anchorOf(conflict.feature)})`;
+  if (conflict === undefined) return 'yes';
+  const { outcome, feature, exceptWith } = conflict;
+  return `[${outcome}](#${anchorOf(feature)})${exceptWith === undefined ? '' : `, except with ${exceptWith}`}`;
 }
 
 function matrix(columns: readonly FeatureId[]): string {

@@ -32,9 +32,11 @@ export interface Conflict {
   readonly reportedIn?: string;
   /** An island that announces this capability does not have the conflict, whatever its type. */
   readonly unless?: Capability;
+  /** The value of the other feature's key with which the two work together. */
+  readonly exceptWith?: string;
 }
 
-type Details = Pick<Conflict, 'reportedIn' | 'unless'>;
+type Details = Pick<Conflict, 'reportedIn' | 'unless' | 'exceptWith'>;
 type Row = Omit<Conflict, 'feature'>;
 
 const row =
@@ -91,7 +93,7 @@ const UNWEIGHTED_RULES = offWith(
   'robust-averaging',
   'the median, the trimmed mean and Krum weight all updates equally',
   'Use geometric-median, which applies weights.',
-  IN_IGNORED_KEYS,
+  { ...IN_IGNORED_KEYS, exceptWith: 'geometric-median' },
 );
 
 /** The first matching row is reported, so a row precedes those of the features that it implies. */
@@ -387,7 +389,12 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       'with {key} all islands have equal weight, so outer.siteWeights would have no effect',
       'Remove outer.siteWeights, or sample islands by them: outer.sampling.by weight.',
     ),
-    refuses('weighted-sampling', 'outer.siteWeights applies to either sampling or merging', CHOOSE_ONE, IN_SCHEMA),
+    offWith(
+      'weighted-sampling',
+      'outer.siteWeights then sets how often each site is sampled, and sampled sites count equally',
+      NONE,
+      { reportedIn: 'src/report/weighting-text.ts' },
+    ),
     UNWEIGHTED_RULES,
   ],
   'rate-weights': [

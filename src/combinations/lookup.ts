@@ -17,7 +17,7 @@ export function conflictsOf(job: Job, circumstances: readonly CircumstanceId[] =
   };
   return CONFLICTS.flatMap(({ others, ...conflict }) => {
     const other = settingOf(conflict.feature) === false ? undefined : others.find((id) => settingOf(id) !== false);
-    if (other === undefined) return [];
+    if (other === undefined || settingOf(other) === conflict.exceptWith) return [];
     const fill = (text: string): string => withSetting(text, FEATURES[other], settingOf(other));
     return [{ ...conflict, other, reason: fill(conflict.reason), remedy: fill(conflict.remedy) }];
   });

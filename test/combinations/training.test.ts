@@ -119,7 +119,9 @@ function weightsIn(model: string): readonly number[] {
 async function expectTrained(name: string, ids: Features): Promise<void> {
   const { job } = await fetchHubDatasets(readRunFile(path.join(folder, `${name}.yaml`)).job, { say: () => {} });
   const prepared = ids.includes('external') ? undefined : await prepareRun(job, folder);
-  expect(ids.filter((id) => isExample(id) && RUN_FEATURES[id].valueIn(prepared?.job ?? job) === false)).toEqual([]);
+  const missing = ids.filter((id) => isExample(id) && RUN_FEATURES[id].valueIn(prepared?.job ?? job) === false);
+  // One key gives the weights for merging or for sampling.
+  expect(missing).toEqual(ids.includes('weighted-sampling') ? ids.filter((id) => id === 'site-weights') : []);
   // The loops define an external model, and the best model may be the first. Their validation loss has changed.
   if (prepared === undefined || isOn('keep-best', ids)) return;
   const untrained = path.join(folder, `${name}-untrained`);

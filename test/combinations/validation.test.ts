@@ -61,8 +61,6 @@ describe('pairs of run-file features', () => {
       const [first, second] = pair;
       // Two values of one key cannot be written into one file.
       if (RUN_FEATURES[first].key === RUN_FEATURES[second].key) continue;
-      // The same key gives the weights of both, and sampling by weight decides how they are used.
-      if (pair.includes('site-weights') && pair.includes('weighted-sampling')) continue;
       // The data decide the default of data.packing, so training.test.ts checks this pair.
       if (first === 'dpo' && second === 'packing') continue;
       // The schema refuses some pairs first, in its own words and with the key's position.
@@ -107,6 +105,12 @@ describe('pairs of run-file features', () => {
         pyTorchEngine: isAccepted([...pair, 'pytorch-engine']),
       });
     }
+  });
+
+  it('site weights are off with the median, but not with the geometric median', () => {
+    const job = jobWith('site-weights', 'robust-averaging');
+    expect(whyOff('site-weights', job)).toMatchObject({ other: 'robust-averaging' });
+    expect(whyOff('site-weights', { ...job, outer: { ...job.outer, averaging: 'geometric-median' } })).toBeUndefined();
   });
 
   it.each(EXAMPLE_IDS)('verification with %s', (id) => {

@@ -45,6 +45,6 @@ export function unusedWeightNotices({ outer }: Weighted, islands: readonly strin
   return unused.length === 0
     ? []
     : [
-        `outer.siteWeights names ${listed(unused)}, but only these islands have joined: ${listed(islands)}. Check the spelling: an island that is not named has weight 1.`,
+        `outer.siteWeights names ${listed(unused)}, but only these islands have joined so far: ${listed(islands)}. If no other will join, check the spelling: an island that is not named has weight 1.`,
       ];
 }

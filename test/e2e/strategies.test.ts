@@ -76,7 +76,7 @@ describe('every strategy and rule trains a real model', () => {
     const { status, stderr } = await trainInOneProcess(file, folder);
     expect(status, stderr).toBe(0);
     expect(stderr.match(/outer\.siteWeights names .*?\. /g)).toEqual([
-      'outer.siteWeights names iland-1, but only these islands have joined: island-1, island-2. ',
+      'outer.siteWeights names iland-1, but only these islands have joined so far: island-1, island-2. ',
     ]);
   });
 

@@ -118,7 +118,9 @@ function parseExactly<S extends z.ZodType>(
   value = withDefaults?.(value) ?? value;
   const result = schema.safeParse(value);
   if (result.success) return result.data;
-  const fault = asWritten(firstFault(result.error), names, written);
+  const [fault = asWritten(firstFault(result.error), names, written), ...otherUnknown] = unknownKeys(result.error)
+    .map((each) => asWritten(each, names, written))
+    .toSorted((a, b) => offsetOf(a.key) - offsetOf(b.key));
   const node = locate(document.contents, fault.key);
   const known = { names, keysAt: (path: KeyPath) => knownKeys(parts, value, path) };
   const { key, issue } = fault;
@@ -127,8 +129,24 @@ function parseExactly<S extends z.ZodType>(
     issue.code === 'unrecognized_keys' && known.keysAt(issue.path).length > 0
       ? unknownKeyRemedy(String(key.at(-1)), issue.path, known, explainUnknown?.(key, key.reduce(within, written)))
       : `See ${key[0] === undefined ? 'the list of keys' : `"${String(key[0])}"`} in ${published}.${example === undefined ? '' : ` Example: ${example}`}`;
-  return refuse(node?.offset ?? 0, describeFault(fault, node?.value), spellingRemedy(fault, node?.value) ?? remedy);
+  const others = otherUnknown.map((each) => each.key.join('.')).join(', ');
+  return refuse(
+    node?.offset ?? 0,
+    describeFault(fault, node?.value),
+    `${spellingRemedy(fault, node?.value) ?? remedy}${others && ` Other unknown keys include ${others}.`}`,
+  );
 }
+
+const MAX_UNKNOWN_KEYS = 10;
+
+/** Unknown keys outside unions. Zod lists a mapping's own after those of the mappings in it. */
+const unknownKeys = ({ issues }: z.ZodError): readonly Fault[] =>
+  issues
+    .toSorted((a, b) => a.path.length - b.path.length)
+    .flatMap((issue) =>
+      issue.code === 'unrecognized_keys' ? issue.keys.map((name) => ({ key: [...issue.path, name], issue })) : [],
+    )
+    .slice(0, MAX_UNKNOWN_KEYS);
 
 /** The fault with its key as the author spelled it, and with the standard names of the accepted values. */
 function asWritten({ key, issue }: Fault, names: KeyNames, document: unknown): Fault {

@@ -141,3 +141,9 @@ it.each([
   const schema = z.strictObject({ name: z.string().regex(/^[a-z0-9-]+$/) });
   expect(errorOf(schema, `name: ${name}`).remedy).toBe(remedy);
 });
+
+it('reports the first unknown key of a file, and lists the others', () => {
+  const { what, remedy } = errorOf(z.strictObject({ to: device }), 'form: 1\nto: { address: abc, prot: 1 }\nvia: 2');
+  expect(what).toBe('a.yaml:1:1: unknown key form.');
+  expect(remedy).toMatch(/ Other unknown keys include to\.prot, via\.$/);
+});

@@ -3,11 +3,13 @@
  * command that is invoked is loaded, so `--help` and `--version` load none.
  */
 
-import { existsSync } from 'node:fs';
+import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
 import { Command } from 'commander';
+import { orUndefined } from '../util/attempt.ts';
 import { withCommandPrefix } from '../util/command-prefix.ts';
+import { HelioError } from '../util/errors.ts';
 import { PACKAGE_FOLDER, VERSION } from '../util/package.ts';
 import { JSON_OPTION, withJson } from './common/arguments.ts';
 import { type Registrar, tell } from './common/context.ts';
@@ -98,6 +100,20 @@ function invokedCommand(args: readonly string[]): string | undefined {
   return first === 'help' ? second : first;
 }
 
+/** A folder that does not exist yet is created by the first run. */
+function requireRunsFolder(program: Command): void {
+  const { runs } = program.opts<{ runs: string }>();
+  const isOption = program.getOptionValueSource('runs') === 'cli';
+  // Most commands store no runs, so an unrelated file named `runs` must not stop them.
+  if (!isOption && process.env.HELIOTROPE_RUNS === undefined) return;
+  if (orUndefined(() => statSync(runs).isFile()))
+    throw new HelioError(
+      'HELIO-1006',
+      `${isOption ? '--runs' : 'HELIOTROPE_RUNS'} names ${runs}, which is a file.`,
+      'Name the folder that stores runs.',
+    );
+}
+
 /** @param finish receives the exit status of the command */
 export function programWith(commands: readonly Register[], finish: (status: number) => void): Command {
   const program: Command = new Command('heliotrope')
@@ -113,6 +129,7 @@ export function programWith(commands: readonly Register[], finish: (status: numb
     })
     .configureOutput({ writeOut: (text) => process.stdout.write(withCommandPrefix(text)) })
     .hook('preAction', refuseBothNames)
+    .hook('preAction', requireRunsFolder)
     .hook('preAction', useIncludedExamples)
     .exitOverride();
   const isJson = (): void => void program.setOptionValue('json', true);

@@ -15,7 +15,7 @@ import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
 import { beforeAll, describe, expect, it, vi } from 'vitest';
 import { SLOW_STEPS } from '../slow-steps.ts';
-import { LEARNING, type Outcome, run, runWarm, scratch, start, startWarm, tinyRun } from './command.ts';
+import { LEARNING, NOVEL, type Outcome, run, runWarm, scratch, start, startWarm, tinyRun } from './command.ts';
 
 const asRoot = process.getuid?.() === 0;
 const mayMount =
@@ -155,6 +155,15 @@ describe('bad input fails with one clear message and leaves no partial output', 
       runWarm([...command.split(' '), file, '--port', '0'], folder, { [variable]: 'high' }),
     );
     return refused(variable, () => tinyRun(folder, 'variable'), 2, message);
+  });
+
+  it.each([
+    ['--runs', ['--runs', NOVEL], {}],
+    ['HELIOTROPE_RUNS', [], { HELIOTROPE_RUNS: NOVEL }],
+  ])('a file in %s', async (source, options, environment) => {
+    const { status, stderr } = await runWarm(['runs', ...options], folder, environment);
+    expect(stderr).toContain(`HELIO-1006 ${source} names ${NOVEL}, which is a file.`);
+    expect(status).toBe(2);
   });
 
   it('reports a port that is in use', async () => {

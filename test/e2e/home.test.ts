@@ -59,10 +59,10 @@ describe('an island in a home', () => {
     const site = siteFile(folder, `evcc: { host: 127.0.0.1, port: ${port} }\npolicy: { mode: always }\n`);
     const island = start(['join', 'http://127.0.0.1:9/join/r', '--name', 'attic', '--site', site], folder);
     await asked.promise;
-    const sinceMs = performance.now();
     island.child.kill('SIGINT');
     expect(await island.done).toMatchObject({ status: 130, stderr: expect.stringContaining('attic: stopped') });
-    expect(performance.now() - sinceMs).toBeLessThan(4_000);
+    // An island that waits for the meter reports its timeout.
+    expect(island.stderr()).not.toContain('did not answer');
     silent.close();
   });
 

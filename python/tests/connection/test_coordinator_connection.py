@@ -60,9 +60,8 @@ async def test_wake_ends_a_wait() -> None:
     async with coordinator(Peer.stay) as route, Island(route) as attic:
         await attic.until("connected")
         asyncio.get_running_loop().call_later(0.1, attic.connection.wake)
-        began_s = time.monotonic()
-        assert await attic.connection.next(10) == "timeout"
-        assert time.monotonic() - began_s < 1
+        # Unless it is woken, this outlasts the test's time limit.
+        assert await attic.connection.next(86_400) == "timeout"
 
 
 @within_time

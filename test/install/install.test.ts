@@ -19,8 +19,12 @@ import {
   userEnvironment,
 } from './installed-copy.ts';
 import { resolvedFiles } from './resolved-files.ts';
+import { unpackInto } from './unpacked-copy.ts';
 
-/** The package is built and installed once, from a git URL. test/real/install.test.ts has the other combinations. */
+/**
+ * The package is built and installed once: from its tarball with this checkout's dependencies, and in the soak from a
+ * git URL. test/real/install.test.ts has the other combinations.
+ */
 
 const folder = realpathSync(mkdtempSync(path.join(tmpdir(), 'heliotrope-install-')));
 const env = userEnvironment(folder);
@@ -30,12 +34,13 @@ const NPM_INSTALL = ['npm', 'install', '--prefer-offline', '--no-audit'];
 
 beforeAll(async () => {
   const repository = path.join(folder, 'repository');
+  if (!IS_SOAK) return unpackInto(prefix, repository, env);
   await output([...NPM_INSTALL, '--global', '--prefix', prefix, commitSources(repository)], folder, env);
   rmSync(repository, { recursive: true });
 }, INSTALL_TIMEOUT_MS);
 afterAll(() => rmSync(folder, { recursive: true, force: true }), INSTALL_TIMEOUT_MS);
 
-describe('installed globally from a git URL', { timeout: INSTALL_TIMEOUT_MS }, () => {
+describe('installed globally', { timeout: INSTALL_TIMEOUT_MS }, () => {
   const heliotrope = path.join(prefix, 'bin/heliotrope');
   /** A program in this folder imports the package as it would in a project. */
   const project = path.join(prefix, 'lib');

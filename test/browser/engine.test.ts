@@ -50,8 +50,8 @@ describe.skipIf(findChromium() === undefined)('the engine in a browser', () => {
   afterAll(() => page?.close());
 
   it.each([
-    ['GPT-2 with AdamW', firstVariants(1, [1, 2]), gpt2],
     ['Llama with Muon', firstVariants(1, [2, 1]), llama],
+    ...(IS_SOAK ? [['GPT-2 with AdamW', [1, 2], gpt2] as const] : []),
   ])(
     'trains %s in WebAssembly with the same losses as in Node, with the thread counts %j',
     async (_, threadCounts, work) => {
@@ -74,7 +74,16 @@ describe.skipIf(findChromium() === undefined)('the engine in a browser', () => {
   it.each([
     // Without a GPU, Chromium emulates one: a step takes seconds.
     ...(IS_SOAK ? [['GPT-2 with AdamW', { ...gpt2, steps: 8 }] as const] : []),
-    ['Llama with Muon and micro-batches', { ...llama, steps: IS_SOAK ? 6 : 2, batchSize: 2, microBatches: 2 }],
+    [
+      'Llama with Muon and micro-batches',
+      {
+        ...llama,
+        model: { ...llama.model, layers: IS_SOAK ? 2 : 1 },
+        steps: IS_SOAK ? 6 : 2,
+        batchSize: 2,
+        microBatches: 2,
+      },
+    ],
   ])('trains %s on WebGPU with the same losses as in Node, keeping parameters on the device', async (_, work) => {
     const here = await train(nodeRuntime(), work, 1);
     const there = await page.work<Outcome>({ ...work, provider: 'webgpu', threads: 1 });

@@ -36,6 +36,9 @@ describe('train --dry-run', () => {
     const { status, stdout, stderr } = await runWarm(['train', file, '--dry-run'], folder);
     expect(status, stderr).toBe(0);
     expect(stdout).toMatch(/warning: .*may train badly or diverge/);
+    // The dry run removed its temporary folder and created no run.
+    expect(readdirSync(path.join(folder, 'home')).filter((name) => name.startsWith('rehearsal'))).toEqual([]);
+    expect(existsSync(path.join(folder, 'runs/unstable'))).toBe(false);
   });
 
   it('estimates a run whose masks, noise and sampling need more islands than the trial has', async () => {
@@ -49,16 +52,15 @@ describe('train --dry-run', () => {
     expect((JSON.parse(stdout) as Plan).warnings.join('\n')).toMatch(/leaves out the time for masks.*\n.*every round/);
   });
 
-  it.each([
+  // A measurement of peak memory, which `npm test` leaves out.
+  it.runIf(IS_SOAK).each([
     [
       'a model whose memory is dominated by logits',
       { model: { architecture: 'gpt2', layers: 1, width: 64, heads: 1 }, batch: 16 },
       4096,
     ],
-    ...(IS_SOAK
-      ? [['a model whose exchange needs most', { model: { layers: 2, width: 384, heads: 4 }, batch: 1 }, 4096]]
-      : []),
-  ])('estimates island memory within 10 %: %s', async (_, more, vocabularySize) => {
+    ['a model whose exchange needs most', { model: { layers: 2, width: 384, heads: 4 }, batch: 1 }, 4096],
+  ])('[soak] estimates island memory within 10 %: %s', async (_, more, vocabularySize) => {
     const folder = scratch();
     const file = tinyRun(folder, 'memory', {
       ...LEARNING,
@@ -81,8 +83,5 @@ describe('train --dry-run', () => {
     // The peak memory of a small coordinator depends on garbage collection timing, hence the wider bounds.
     expect(told.coordinatorMemoryBytes / had.coordinatorMemoryBytes!).toBeGreaterThan(0.7);
     expect(told.coordinatorMemoryBytes / had.coordinatorMemoryBytes!).toBeLessThan(1.4);
-    // The dry run removed its temporary folder and created no run.
-    expect(readdirSync(path.join(folder, 'home')).filter((name) => name.startsWith('rehearsal'))).toEqual([]);
-    expect(existsSync(path.join(folder, 'runs/memory-1'))).toBe(false);
   });
 });

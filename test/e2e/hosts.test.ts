@@ -16,7 +16,8 @@ import { islandPath } from '../../src/protocol/messages.ts';
 import { type PostgresServer, startPostgres } from '../services/postgres.ts';
 import { type S3Server, startS3 } from '../services/s3.ts';
 import { slowDownSteps } from '../slow-steps.ts';
-import { ROOT, type Running, scratch, start } from './command.ts';
+import { IS_SOAK } from '../soak.ts';
+import { ROOT, type Running, runWarm, scratch, start } from './command.ts';
 
 /** Hosts in separate processes that share only a database and a blob store. */
 
@@ -147,29 +148,27 @@ describe.skipIf(findPostgres() === undefined)('hosts that share a database', () 
     expect(cluster.isMoving('brief')).toBe(false);
   });
 
-  it('take over the runs of a host that is killed, frozen, or cut off from the database', async () => {
+  it('take over the runs of a host that is frozen, cut off from the database or, in the soak, killed', async () => {
     const { port } = new URL(database.url);
-    const [killed, frozen, cut] = [
-      new Host('killed', port),
-      new Host('frozen', port),
-      new Host('cut', String(proxy.port)),
-    ];
+    const [frozen, cut] = [new Host('frozen', port), new Host('cut', String(proxy.port))];
+    // The failover is the same as for a frozen host; failure-detector.test.ts has the detection.
+    const killed = IS_SOAK ? [new Host('killed', port)] : [];
     const left = new Host('left', port);
-    hosts.push(killed, frozen, cut, left);
+    hosts.push(frozen, cut, ...killed, left);
     await Promise.all(hosts.map((host) => host.process.said('hosting the runs')));
     // The hosts discover each other at the next poll, and then include each other's addresses in invitation links.
     await untilHostsKnowEachOther();
-    const lost = [killed, frozen, cut].map((host, i) => ({ host, run: `run-${i}` }));
+    const lost = [frozen, cut, ...killed].map((host, i) => ({ host, run: `run-${i + 1}` }));
     for (const { host, run } of lost) await join((await host.submit(run)).invitation, run);
     // Query a host that owns none of the runs.
     await Promise.all(lost.map(({ run }) => left.reaches(run, 30)));
     // A host lists the last known runs if the database takes more than a second.
     const listed = async (): Promise<readonly string[]> => (await left.runs()).map(({ run }) => run).toSorted();
-    await expect.poll(listed, WAITING).toEqual(['run-0', 'run-1', 'run-2']);
-    const asked = await start(['status', 'run-0', '--runs', path.join(folder, 'left')], folder).done;
-    expect(asked.stdout).toMatch(/^run-0: training · /);
+    await expect.poll(listed, WAITING).toEqual(lost.map(({ run }) => run));
+    const asked = await runWarm(['status', 'run-1', '--runs', path.join(folder, 'left')], folder);
+    expect(asked.stdout).toMatch(/^run-1: training · /);
 
-    killed.process.child.kill('SIGKILL');
+    for (const host of killed) host.process.child.kill('SIGKILL');
     frozen.process.child.kill('SIGSTOP');
     proxy.cut();
     await Promise.all(lost.map(({ run }) => left.process.said(`${run} lost its host: failed over to this host`)));
@@ -202,9 +201,9 @@ describe.skipIf(findPostgres() === undefined)('hosts that share a database', () 
       [cut, 'run-2'],
     ] as const) {
       await host.process.said(`${run} has ended: its model and report were copied to this host`);
-      const shown = await start(['status', run, '--runs', host.runsFolder], folder).done;
+      const shown = await runWarm(['status', run, '--runs', host.runsFolder], folder);
       expect(shown.stdout).toMatch(/^run-\d: interrupted/m);
-      const evaluated = await start(['eval', run, '--runs', host.runsFolder, '--json'], folder).done;
+      const evaluated = await runWarm(['eval', run, '--runs', host.runsFolder, '--json'], folder);
       expect(evaluated.stdout).toContain('"loss"');
     }
 

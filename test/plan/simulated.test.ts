@@ -5,6 +5,7 @@ import { DEVICES } from '../../src/plan/devices.ts';
 import { BANDWIDTH_EFFICIENCY, exchangeTime } from '../../src/plan/exchange.ts';
 import { type FoundPlan, planWith, type Question } from '../../src/plan/plan.ts';
 import { simulateWorld } from '../../src/simulate/simulation.ts';
+import { firstVariants } from '../soak.ts';
 
 const ISLANDS = 8;
 const MBIT = 1e6;
@@ -54,11 +55,13 @@ function simulated(plan: FoundPlan, { model: { parameters }, groups }: Question,
 }
 
 describe('a plan compared with its simulation', () => {
-  it.each([
-    [1e9, 100],
-    [1e10, 1_000],
-    [1.07e11, 1_000],
-  ])('predicts the merged tokens per second in rounds: %d parameters behind %d Mbit/s', (parameters, upMbit) => {
+  it.each(
+    firstVariants(2, [
+      [1e9, 100],
+      [1e10, 1_000],
+      [1.07e11, 1_000],
+    ] as const),
+  )('predicts the merged tokens per second in rounds: %d parameters behind %d Mbit/s', (parameters, upMbit) => {
     const asked = question(parameters, upMbit);
     const plan = planWith(asked, asked.groups, { kind: 'rounds', fragments: 1, codec: 'int4' }, 1)!;
     const found = simulated(plan, asked, STRATEGIES.fedavg({ islands: ISLANDS, steps: 1_000, inner: 'muon' }));

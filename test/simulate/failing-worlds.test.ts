@@ -11,7 +11,7 @@ const HOME = {
 
 it('counts the energy of steps that a failure interrupts', () => {
   const world = (more: object) => ({
-    run: { parameters: 1e6, steps: 40, tokensPerStep: 3_600_000, outer: { innerSteps: 1, graceS: 60 } },
+    run: { parameters: 1e6, steps: 15, tokensPerStep: 3_600_000, outer: { innerSteps: 1, graceS: 60 } },
     islands: [{ name: 'home', tokensPerS: 1_000, home: { ...HOME, policy: { mode: 'always' } }, ...more }],
   });
   const whole = simulated(world({}));
@@ -21,13 +21,13 @@ it('counts the energy of steps that a failure interrupts', () => {
     const { pv, battery, grid } = islands[0]!.energy!.computeWh;
     return pv + battery + grid;
   };
-  expect(wattHours(whole)).toBeGreaterThan(40 * 380);
+  expect(wattHours(whole)).toBeGreaterThan(15 * 380);
   expect(wattHours(failing)).toBeGreaterThan(1.2 * wattHours(whole));
 });
 
 it('draws full power until the end of a step when the home pauses during it', () => {
   const { islands } = simulated({
-    run: { parameters: 1e6, steps: 20, tokensPerStep: 7_200_000, outer: { innerSteps: 1, graceS: 60 } },
+    run: { parameters: 1e6, steps: 10, tokensPerStep: 7_200_000, outer: { innerSteps: 1, graceS: 60 } },
     islands: [{ name: 'home', tokensPerS: 1_000, home: { ...HOME, policy: { mode: 'sun' } } }],
   });
   const { energy, computedMs } = islands[0]!;

@@ -25,7 +25,7 @@ from heliotrope.engine.decoding import GroupedBatch
 from heliotrope.errors import HelioError
 from tests.builtin.tiny_bases import CPU, LORA, RECORDS, all_linear, batch_of, job_of, learner_of, tiny_model
 from tests.hosts import ROOT
-from tests.soak import IS_SOAK
+from tests.soak import IS_SOAK, in_soak
 
 # Shared key-value layers, fused projections, experts, linear attention, convolutions and other tensor names.
 DISTINCT_TYPES = ["gemma4_text", "phi3", "gpt_oss", "qwen3_5_moe_text", "lfm2", "gpt_neox"]
@@ -105,7 +105,7 @@ def test_embeddings_and_head_beside_lora(model_type, modules, tmp_path):
     assert_trains_like(learner, model)
 
 
-@pytest.mark.parametrize("model_type", ["gemma4_text", "gpt_oss", "qwen3_5_moe_text", "lfm2"])
+@pytest.mark.parametrize("model_type", ["gpt_oss", *in_soak(["gemma4_text", "qwen3_5_moe_text", "lfm2"])])
 def test_bfloat16_and_dropout(model_type, tmp_path):
     model = tiny_model(model_type)
 

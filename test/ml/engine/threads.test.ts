@@ -19,7 +19,7 @@ import {
 import { parametersOf } from '../../../src/ml/models/model.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
 import { Trainer } from '../../../src/ml/training/trainer.ts';
-import { IS_SOAK } from '../../soak.ts';
+import { firstVariants, IS_SOAK } from '../../soak.ts';
 
 /**
  * Results must be bit-identical for any thread count. The sizes are large enough for ONNX Runtime to parallelize, with
@@ -37,7 +37,11 @@ interface Case {
 
 const sizeOf = (shape: Shape): number => shape.reduce((product, d) => product * d, 1);
 /** Values of mixed magnitude, so that the summation order affects the result. */
-const NUMBERS = new Float32Array(3 * 1031 * 4099).map((_, i) => Math.sin(i * 12.9898) * (1 + ((i * 7919) % 1013) / 97));
+const NUMBERS = new Float32Array(3 * 1031 * 4099);
+/** A prime, so that the repetitions line up with no row. */
+const PERIOD = 1_000_003;
+for (let i = 0; i < PERIOD; i++) NUMBERS[i] = Math.sin(i * 12.9898) * (1 + ((i * 7919) % 1013) / 97);
+for (let at = PERIOD; at < NUMBERS.length; at += PERIOD) NUMBERS.copyWithin(at, 0, PERIOD);
 const floats = (...shape: number[]): Tensor => floatTensor(NUMBERS.slice(0, sizeOf(shape)), shape);
 const positive = (...shape: number[]): Tensor => floatTensor(floatsOf(floats(...shape)).map(Math.abs), shape);
 const places = (of: number, shape: readonly number[], at: (i: number) => number): Tensor =>
@@ -227,7 +231,7 @@ describe('bit-identical results for any thread count', () => {
     g.output('gradient', gradient!);
     for (const threads of THREADS) {
       const session = await nodeRuntime().compile(g, 'embedding', { threads });
-      for (let i = 0; i < 10; i++) {
+      for (let i = 0; i < (IS_SOAK ? 10 : 2); i++) {
         const results = await session.run({
           table: floatTensor(new Float32Array(vocabulary * width), [vocabulary, width]),
           ids: intTensor(ids.data as BigInt64Array, [count]),
@@ -239,7 +243,7 @@ describe('bit-identical results for any thread count', () => {
     }
   });
 
-  it.each([1, 2])('trains to the same parameters with seed %i', async (seed) => {
+  it.each(firstVariants(1, [1, 2]))('trains to the same parameters with seed %i', async (seed) => {
     const model = {
       architecture: 'gpt2',
       vocabularySize: 4096,

@@ -2,7 +2,7 @@ import { devNull } from 'node:os';
 import path from 'node:path';
 import { defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
-import { COLLECTS_GARBAGE, ISOLATED, REAL, startRank, UNIT } from './scripts/test/test-files.ts';
+import { COLLECTS_GARBAGE, END_TO_END, ISOLATED, REAL, startRank, UNIT } from './scripts/test/test-files.ts';
 
 // Tests that use ONNX Runtime without our engine collect no telemetry either.
 process.env.ORT_DISABLE_TELEMETRY ??= '1';
@@ -55,13 +55,14 @@ export default defineConfig({
       // Node's own modules, so the files that start their own worker go without it.
       { extends: true, test: { name: 'unit', include: [...UNIT], isolate: false, execArgv: ['--expose-gc'] } },
       { extends: true, test: { name: 'gc', include: [COLLECTS_GARBAGE], execArgv: ['--expose-gc'] } },
+      { extends: true, test: { name: 'e2e', include: [...END_TO_END], exclude: [...ISOLATED], isolate: false } },
       { extends: true, test: { name: 'isolated', include: [...ISOLATED] } },
       {
         extends: true,
         test: {
           name: 'system',
           include: ['test/**/*.test.ts'],
-          exclude: [...UNIT, ...ISOLATED, COLLECTS_GARBAGE, REAL],
+          exclude: [...UNIT, ...END_TO_END, ...ISOLATED, COLLECTS_GARBAGE, REAL],
           isolate: false,
         },
       },

@@ -7,6 +7,7 @@ import { existsSync } from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
+import './reused-threads.ts';
 import threads, { type WorkerOptions } from 'node:worker_threads';
 
 const SOURCE = new URL('../src/', import.meta.url).href;

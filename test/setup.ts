@@ -7,6 +7,7 @@ import path from 'node:path';
 import threads from 'node:worker_threads';
 import { afterAll, vi } from 'vitest';
 import './bundled-entries.ts';
+import { endCommands } from './e2e/processes.ts';
 import './equal-bytes.ts';
 
 // Each file gets a default state folder of its own. No test may write to the privacy ledger of the person who runs it,
@@ -17,6 +18,7 @@ process.env[process.platform === 'win32' ? 'HELIOTROPE_HOME' : 'XDG_STATE_HOME']
 afterAll(() => rmSync(folder, { recursive: true, force: true, maxRetries: 3 }));
 
 // The next file may run in the same worker.
+afterAll(endCommands);
 const [variables, { Worker }] = [{ ...process.env }, threads];
 afterAll(() => {
   vi.useRealTimers().restoreAllMocks().unstubAllEnvs().unstubAllGlobals();

@@ -3,13 +3,16 @@ import { globSync } from 'node:fs';
 import path from 'node:path';
 
 /**
- * Tests that get a worker of their own: they leave processes to the worker's exit, register plug-ins or signal handlers,
- * or measure their process. All others share workers, so that each module is loaded once.
+ * Tests that get a worker of their own: they leave islands to the worker's exit, register plug-ins or signal handlers,
+ * simulate another platform, or measure their process. All others share workers, so that each module is loaded once.
  */
 export const ISOLATED: readonly string[] = [
-  'test/{api,e2e,install,pytorch,cli/deploy}/**/*.test.ts',
+  'test/{api/plugins,e2e/hosts,install/intel-mac,pytorch/engine}.test.ts',
   'test/{net/connection-guard,util/scratch-folder,host/inference/model-runner,run/verification/round-recomputer}.test.ts',
 ];
+
+/** Tests of whole commands. Their workers keep warm processes for the next file (test/e2e/processes.ts). */
+export const END_TO_END: readonly string[] = ['test/{api,e2e,install,pytorch,cli/deploy}/**/*.test.ts'];
 
 /** Tests of single modules. Their workers have `gc()`, and the fast ones make up the quick suite. */
 export const UNIT: readonly string[] = [

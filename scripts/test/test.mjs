@@ -101,7 +101,7 @@ async function testTypeScript(projects, selection = vitestArguments) {
 const soakFiles = () =>
   globSync('test/**/*.test.ts').filter((file) => /\/soak\.ts';$/m.test(readFileSync(file, 'utf8')));
 
-const PROJECTS = ['isolated', 'system', 'unit', 'gc'];
+const PROJECTS = ['e2e', 'isolated', 'system', 'unit', 'gc'];
 
 async function runSuite() {
   if (suite === '--quick')
@@ -114,6 +114,7 @@ async function runSuite() {
   process.env.TEST_CLI = BUNDLED_CLI;
   shareForkServer();
   if (suite === '--real') return testTypeScript(['real']);
+  if (suite === undefined) process.env.TEST_REUSE_THREADS = '1';
   if (vitestArguments.length > 0) return testTypeScript(PROJECTS);
   if (suite === '--soak') {
     await checkInTurn(CHAOS);

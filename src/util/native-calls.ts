@@ -49,34 +49,38 @@ export class NativeCallGuard {
   }
 }
 
-/** In a thread without a guard, such as the main thread, the state is private and never closed. */
-const ownState: Int32Array = workerData?.heliotropeNativeCalls ?? new Int32Array(new SharedArrayBuffer(8));
+const UNGUARDED = new Int32Array(new SharedArrayBuffer(8));
 
-const leave = (): void => void Atomics.sub(ownState, CALLS, 1);
+/** The state of this thread. That of a thread without a guard, such as the main thread, is never closed. */
+const ownState = (): Int32Array => workerData?.heliotropeNativeCalls ?? UNGUARDED;
 
-function enter(): boolean {
-  Atomics.add(ownState, CALLS, 1);
-  if (Atomics.load(ownState, IS_CLOSED) === 0) return true;
-  leave();
+const leave = (state: Int32Array): void => void Atomics.sub(state, CALLS, 1);
+
+function enter(state: Int32Array): boolean {
+  Atomics.add(state, CALLS, 1);
+  if (Atomics.load(state, IS_CLOSED) === 0) return true;
+  leave(state);
   return false;
 }
 
 /** Runs `call`, which uses a native addon. In a thread that is being terminated, it neither runs nor settles. */
 export async function callNative<T>(call: () => Promise<T>): Promise<T> {
-  if (!enter()) return new Promise(() => {});
+  const state = ownState();
+  if (!enter(state)) return new Promise(() => {});
   try {
     return await call();
   } finally {
-    leave();
+    leave(state);
   }
 }
 
 /** Like {@link callNative}, for loading an addon. A thread that is being terminated blocks instead. */
 export function loadNative<T>(load: () => T): T {
-  while (!enter()) Atomics.wait(ownState, IS_CLOSED, 1);
+  const state = ownState();
+  while (!enter(state)) Atomics.wait(state, IS_CLOSED, 1);
   try {
     return load();
   } finally {
-    leave();
+    leave(state);
   }
 }

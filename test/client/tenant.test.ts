@@ -13,9 +13,6 @@ import {
   startProvider,
   TEXT,
 } from '../host/community/server.ts';
-import { reuseThreads } from '../reused-threads.ts';
-
-reuseThreads();
 
 let server: CommunityServer;
 let laptop: string;

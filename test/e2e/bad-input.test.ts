@@ -1,5 +1,6 @@
 import { spawnSync } from 'node:child_process';
 import {
+  appendFileSync,
   chmodSync,
   cpSync,
   existsSync,
@@ -14,6 +15,7 @@ import { createServer } from 'node:net';
 import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
 import { beforeAll, describe, expect, it, vi } from 'vitest';
+import { orUndefined } from '../../src/util/attempt.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
 import { LEARNING, NOVEL, type Outcome, run, runWarm, scratch, start, startWarm, tinyRun } from './command.ts';
 
@@ -248,7 +250,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
     await onDisk('size=32m', async (disk) => {
       const place = ['--runs', path.join(disk, 'runs')];
       const settings = { islands: 1, stop: { steps: 100_000 }, checkpoints: { everyMerges: 1 } };
-      const training = start(['train', tinyRun(folder, 'filled', settings), ...place], folder);
+      const training = start(['train', tinyRun(folder, 'filled', settings), ...place], folder, SLOW_STEPS);
       const lines = (): number => {
         const file = path.join(disk, 'runs/filled/metrics.jsonl');
         return existsSync(file) ? readFileSync(file, 'utf8').split('"kind":"merge"').length - 1 : 0;
@@ -256,7 +258,9 @@ describe('bad input fails with one clear message and leaves no partial output', 
       await expect.poll(lines).toBeGreaterThan(2);
       const filler = path.join(disk, 'filler');
       // Also fill any space that is freed in the meantime.
-      const fill = setInterval(() => spawnSync('sh', ['-c', `cat /dev/zero >> ${filler}`]), 20);
+      const fill = setInterval(() => {
+        while (orUndefined(() => appendFileSync(filler, Buffer.alloc(2 ** 16)) ?? true));
+      }, 20);
       const outcome = await training.done;
       clearInterval(fill);
       expect([outcome.status, outcome.stderr]).toEqual([
@@ -267,7 +271,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
       ]);
       const merged = lines();
       rmSync(filler);
-      const resumed = start(['train', '--resume', 'filled', ...place], folder);
+      const resumed = start(['train', '--resume', 'filled', ...place], folder, SLOW_STEPS);
       await expect.poll(lines).toBeGreaterThan(merged);
       resumed.child.kill('SIGINT');
       expect((await resumed.done).status).toBe(130);

@@ -2,6 +2,7 @@
  * A worker process that runs CLI commands sequentially, to avoid the startup cost of Node and the program for each one.
  * Its argument is the CLI's `main` file. `command.ts` decides which commands run here.
  */
+import '../reused-threads.ts';
 import { copyFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -10,10 +11,13 @@ import { secretFile } from '../../src/run-folder/run-secrets.ts';
 import { STOP_SIGNALS } from '../../src/util/platform/processes.ts';
 import type { Outcome } from './command.ts';
 
-export type Task = { readonly args: readonly string[] } | { readonly serve: readonly string[] };
+export type Task =
+  | { readonly args: readonly string[] }
+  | { readonly serve: readonly string[]; readonly join: readonly string[] };
 export type CommandRequest =
   | (Task & { readonly cwd: string; readonly env: NodeJS.ProcessEnv })
-  | { readonly signal: NodeJS.Signals };
+  | { readonly signal: NodeJS.Signals }
+  | { readonly isQuiet: true };
 export type CommandReply = { readonly stream: 'stdout' | 'stderr'; readonly text: string } | Outcome;
 
 const main = process.argv[2]!;
@@ -40,7 +44,7 @@ const serveLines = (): readonly ServeLine[] =>
     .map((line) => JSON.parse(line) as ServeLine);
 
 /** `serve` and one `join` for each island, with the arguments that `train` gives them. Stdout is the summary. */
-async function train(source: readonly string[]): Promise<Outcome> {
+async function train(source: readonly string[], join: readonly string[]): Promise<Outcome> {
   const serving = Promise.withResolvers<ServeLine & { readonly kind: 'serving' }>();
   onOutput = () => {
     const line = serveLines().find((each) => each.kind === 'serving');
@@ -57,7 +61,7 @@ async function train(source: readonly string[]): Promise<Outcome> {
     // A resume moves the keys out of the run folder, and one process cannot name a key file for each island.
     const key = `islands/${name}/island.key` as const;
     if (source[0] === '--resume') copyFileSync(secretFile(folder, key), path.join(folder, key));
-    return heliotrope('join', invitation, '--name', name, '--threads', '1', '--quiet', ...places);
+    return heliotrope('join', invitation, '--name', name, '--threads', '1', '--quiet', ...places, ...join);
   });
   const statuses = await Promise.all([host, ...islands]);
   const summary = serveLines().find((each) => each.kind === 'result')?.summary;
@@ -74,12 +78,16 @@ process.setMaxListeners(0);
 process.on('disconnect', () => process.exit());
 process.on('message', async (request: CommandRequest) => {
   if ('signal' in request) return void process.emit(request.signal, request.signal);
+  if ('isQuiet' in request)
+    return void process.send!(process.getActiveResourcesInfo().every((name) => /^(PipeWrap|MessagePort)$/.test(name)));
   process.chdir(request.cwd);
   for (const name of Object.keys(process.env)) delete process.env[name];
   Object.assign(process.env, request.env);
   Object.assign(output, { stdout: '', stderr: '' });
   const outcome =
-    'serve' in request ? await train(request.serve) : { status: await heliotrope(...request.args), ...output };
+    'serve' in request
+      ? await train(request.serve, request.join)
+      : { status: await heliotrope(...request.args), ...output };
   // Commands leave their listeners, which would take the next command's signal for a second Ctrl-C.
   for (const signal of STOP_SIGNALS) process.removeAllListeners(signal);
   process.send!(outcome satisfies CommandReply);

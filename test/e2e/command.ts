@@ -5,6 +5,7 @@ import path from 'node:path';
 import type { Readable, Writable } from 'node:stream';
 import type { Saved } from '../../src/run/views/write-report.ts';
 import type { CommandReply, CommandRequest, Task } from './command-server.ts';
+import { idleServers, running, type Server } from './processes.ts';
 
 /** Helpers that run the real CLI in child processes, as a user would. */
 
@@ -30,12 +31,6 @@ export interface Running {
 }
 
 const TIMEOUT_MS = 400_000;
-
-/** Killed on exit, so that a failed test leaves no training process that slows down later tests. */
-const running = new Set<ChildProcess>();
-process.once('exit', () => {
-  for (const child of running) child.kill('SIGKILL');
-});
 
 const environmentIn = (cwd: string): NodeJS.ProcessEnv => ({
   ...process.env,
@@ -101,18 +96,12 @@ export interface WarmCommand extends Omit<Running, 'child'> {
   stdout(): string;
 }
 
-/** A process of command-server.ts. */
-interface Server {
-  readonly process: ChildProcess;
-  /** The variables that it started with, which Node or the program may have read only once. */
-  readonly variables: string;
-  /** The commands whose code it has loaded. */
-  readonly commands: Set<string>;
-}
-const idleServers = new Set<Server>();
+/** Variables that differ between test files, and that each command reads anew. */
+const PER_COMMAND = /^(HELIOTROPE_HOME|XDG_STATE_HOME|VITEST_.*)$/;
 
-function takeServer(command: string, cwd: string, { HELIOTROPE_HOME: _, ...env }: NodeJS.ProcessEnv): Server {
-  const variables = JSON.stringify([process.env.NODE_OPTIONS, env]);
+function takeServer(command: string, cwd: string, env: NodeJS.ProcessEnv): Server {
+  const all = Object.entries({ ...process.env, ...env });
+  const variables = JSON.stringify(all.filter(([name]) => !PER_COMMAND.test(name)).toSorted());
   const fitting = [...idleServers].filter((server) => server.variables === variables);
   const server = fitting.findLast(({ commands }) => commands.has(command)) ??
     fitting.at(-1) ?? {
@@ -125,6 +114,7 @@ function takeServer(command: string, cwd: string, { HELIOTROPE_HOME: _, ...env }
       commands: new Set(),
     };
   idleServers.delete(server);
+  running.add(server.process);
   server.commands.add(command);
   return server;
 }
@@ -135,7 +125,10 @@ function inServer(task: Task, cwd: string, env: NodeJS.ProcessEnv): WarmCommand 
   let isRunning = true;
   const done = new Promise<Outcome>((resolve, reject) => {
     const exited = (status: number | null): void => {
-      if (isRunning) reject(new Error(`${JSON.stringify(task)} exited with ${status}:\n${output.stderr}`));
+      running.delete(server.process);
+      // `endCommands` kills a command that its test has left running.
+      if (isRunning && !server.process.killed)
+        reject(new Error(`${JSON.stringify(task)} exited with ${status}:\n${output.stderr}`));
       else resolve({ status, stdout: output.stdout, stderr: output.stderr });
       isRunning = false;
     };
@@ -144,6 +137,7 @@ function inServer(task: Task, cwd: string, env: NodeJS.ProcessEnv): WarmCommand 
       else if (isRunning) {
         isRunning = false;
         server.process.off('exit', exited).off('message', receive);
+        running.delete(server.process);
         idleServers.add(server);
         resolve(reply);
       }
@@ -163,7 +157,7 @@ function inServer(task: Task, cwd: string, env: NodeJS.ProcessEnv): WarmCommand 
 }
 
 /**
- * Like {@link start}, in a process that earlier commands of the test file have warmed up, which costs about half as
+ * Like {@link start}, in a process that earlier commands have warmed up, which costs about half as
  * much. Not for tests of signals, stdin, priority, memory use or `--log json`.
  */
 export const startWarm = (args: readonly string[], cwd: string, env: NodeJS.ProcessEnv = {}): WarmCommand =>
@@ -182,13 +176,14 @@ export function run(args: readonly string[], cwd: string, env: NodeJS.ProcessEnv
 /**
  * Like `train FILE --json`, with the host and all islands in one reused process. It costs less than half as much. Use it
  * to test what a run learns and writes, and `run(['train', …])` to test processes, signals and terminal output.
+ * @param join further options of each island
  */
-export const trainInOneProcess = (runFile: string, cwd: string): Promise<Outcome> =>
-  inServer({ serve: [runFile] }, cwd, {}).done;
+export const trainInOneProcess = (runFile: string, cwd: string, join: readonly string[] = []): Promise<Outcome> =>
+  inServer({ serve: [runFile], join }, cwd, {}).done;
 
 /** Like {@link trainInOneProcess}, for `train --resume RUN --json`. */
 export const resumeInOneProcess = (run: string, cwd: string): Promise<Outcome> =>
-  inServer({ serve: ['--resume', run] }, cwd, {}).done;
+  inServer({ serve: ['--resume', run], join: [] }, cwd, {}).done;
 
 export const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-e2e-'));
 

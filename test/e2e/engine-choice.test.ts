@@ -1,7 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
-import { scratch, start, tinyRun } from './command.ts';
+import { scratch, start, startWarm, tinyRun } from './command.ts';
 
 it.runIf(process.platform === 'linux')(
   'an island whose GPU fails its self-test says why, and trains a bfloat16 run on the CPU',
@@ -21,7 +21,7 @@ it.runIf(process.platform === 'linux')(
       VK_ICD_FILENAMES: path.join(folder, 'none.json'),
     };
     const file = tinyRun(folder, 'half', { islands: 1, stop: { steps: 4 }, inner: { precision: 'bfloat16' } });
-    const serving = start(['serve', file, '--port', '0'], folder);
+    const serving = startWarm(['serve', file, '--port', '0'], folder);
     const link = /heliotrope join '(https?:[^']+)'/;
     await serving.said(link);
     const joining = ['join', link.exec(serving.stderr())![1]!, '--name', 'attic', '--threads', '1'];

@@ -3,7 +3,7 @@ import path from 'node:path';
 import { afterEach, expect, it } from 'vitest';
 import { adrEvent, localVtn } from '../services/vtn.ts';
 import { slowDownSteps } from '../slow-steps.ts';
-import { run, scratch, start, tinyRun } from './command.ts';
+import { run, scratch, startWarm, tinyRun } from './command.ts';
 
 /** A grid operator's demand-response event, as seen by the island, its owner and the coordinator. */
 
@@ -44,14 +44,14 @@ gridOperator:
   pollS: 5
 `,
   );
-  const serving = start(
+  const serving = startWarm(
     ['serve', tinyRun(folder, 'event', { islands: 1, stop: { steps: 100_000 } }), '--port', '0'],
     folder,
   );
   ends.push(() => serving.child.kill('SIGKILL'));
   const link = /heliotrope join '(https?:[^']+)'/;
   await serving.said(link);
-  const home = start(
+  const home = startWarm(
     [
       'join',
       link.exec(serving.stderr())![1]!,

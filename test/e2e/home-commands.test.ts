@@ -3,7 +3,7 @@ import path from 'node:path';
 import { afterEach, expect, it } from 'vitest';
 import type { IslandDetail } from '../../src/api-schemas/islands.ts';
 import { slowDownSteps } from '../slow-steps.ts';
-import { run, runWarm, scratch, start, tinyRun } from './command.ts';
+import { run, runWarm, scratch, start, startWarm, tinyRun } from './command.ts';
 
 /** Commands for a home's owner (`provide --mode`, `status` without a run), and the priority of training threads. */
 
@@ -57,7 +57,7 @@ it('applies a mode change immediately, reports its status, and trains at the low
   // Force training, regardless of other load on this machine.
   await run(['resume', '--for', '1h'], folder);
 
-  const serving = start(
+  const serving = startWarm(
     ['serve', tinyRun(folder, 'moods', { islands: 1, stop: { steps: 100_000 } }), '--port', '0'],
     folder,
   );

@@ -6,7 +6,7 @@ import { reportOf } from '../../src/energy/accounting/index.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { readHomeIntervals, readHomeRecords } from '../../src/run-folder/stored-homes.ts';
 import { slowDownSteps } from '../slow-steps.ts';
-import { reportIn, run, scratch, tinyRun } from './command.ts';
+import { reportIn, run, runWarm, scratch, tinyRun } from './command.ts';
 
 slowDownSteps();
 
@@ -83,6 +83,6 @@ it.each([
   const homes = path.join(folder, 'homes.yaml');
   writeFileSync(homes, HOMES);
   const file = tinyRun(folder, 'globe', { islands: 2 });
-  const outcome = await run(['train', file, ...args.map((a) => (a === 'HOMES' ? homes : a))], folder);
+  const outcome = await runWarm(['train', file, ...args.map((a) => (a === 'HOMES' ? homes : a))], folder);
   expect([outcome.status, outcome.stderr]).toEqual([2, expect.stringContaining(message)]);
 });

@@ -2,7 +2,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
 import type { RunLine } from '../../src/api-schemas/runs.ts';
-import { ROOT, run, scratch, start } from './command.ts';
+import { ROOT, run, scratch, start, startWarm } from './command.ts';
 
 it('a multi-run host resumes active runs after a crash and controls each run independently', async () => {
   const folder = scratch();
@@ -42,7 +42,7 @@ outer: { innerSteps: 5 }\nstop: { steps: 1000000 }\nislands: 1\n`,
     return new Map((JSON.parse(stdout) as RunLine[]).map((line) => [line.run, line]));
   };
   const step = async (): Promise<number> => (await lines()).get('irises')?.runStep ?? 0;
-  const island = start(['join', invitation, '--name', 'attic', '--threads', '1'], folder);
+  const island = startWarm(['join', invitation, '--name', 'attic', '--threads', '1'], folder);
   await expect.poll(step).toBeGreaterThan(0);
 
   first.child.kill('SIGKILL');
@@ -58,7 +58,7 @@ outer: { innerSteps: 5 }\nstop: { steps: 1000000 }\nislands: 1\n`,
   expect((await island.done).status).toBe(0);
   const stateOf = async (name: string): Promise<string | undefined> => (await lines()).get(name)?.state;
   await expect.poll(() => stateOf('irises')).toBe('interrupted');
-  expect(existsSync(path.join(folder, 'runs/irises/report.html'))).toBe(true);
+  await expect.poll(() => existsSync(path.join(folder, 'runs/irises/report.html'))).toBe(true);
   expect(await stateOf('others')).toBe('gathering');
   expect((await run(['run', 'remove', 'others'], folder)).stderr).toMatch(/is already running/);
   for (const over of ['irises', 'corrected']) expect((await run(['run', 'remove', over], folder)).status).toBe(0);

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
 import { type FoundRun, findRuns } from '../../src/net/lan/discovery.ts';
-import { type Running, run, scratch, start, tinyRun } from './command.ts';
+import { type Running, runWarm, scratch, start, tinyRun } from './command.ts';
 
 /** A run on a LAN. The host listens on a second loopback address (Linux only), which counts as a network address. */
 
@@ -25,10 +25,10 @@ describe.skipIf(process.platform !== 'linux')('on a local network', () => {
     const folder = scratch();
     const serving = serve(folder, 'coded', '--tls', 'self-signed');
     const { code, at } = await codeOf(serving);
-    const wrong = await run(['join', 'wrong-word-0', '--at', at], folder);
+    const wrong = await runWarm(['join', 'wrong-word-0', '--at', at], folder);
     expect([wrong.status, wrong.stderr]).toEqual([4, expect.stringMatching(/does not know this code.*HELIO-4003/s)]);
     await serving.said(/a wrong code from 127\.\S+ \(1 wrong so far/);
-    const attic = await run(['join', code.toUpperCase(), '--at', at, '--name', 'attic', '--threads', '1'], folder);
+    const attic = await runWarm(['join', code.toUpperCase(), '--at', at, '--name', 'attic', '--threads', '1'], folder);
     expect([attic.status, attic.stderr]).toEqual([
       0,
       expect.stringContaining('the run is over for this island: finished'),

@@ -8,6 +8,7 @@ import { loadWeights } from '../../src/ml/models/hugging-face.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { forkedPython, PYTHON } from '../pytorch/python.ts';
+import { IS_SOAK } from '../soak.ts';
 import { LEARNING, ROOT, reportIn, run, runWarm, scratch, tinyRun, trainInOneProcess } from './command.ts';
 
 const folder = scratch();
@@ -59,7 +60,8 @@ describe('other model types', () => {
     expect(stdout).toMatch(/nats per example · 9\d\.\d\d % accuracy/);
   });
 
-  it('trains an MLP on images', async () => {
+  // The tests above have an MLP, and images.
+  it.runIf(IS_SOAK)('[soak] trains an MLP on images', async () => {
     const digits = path.join(ROOT, 'data/digits');
     const file = write('flat', {
       model: { architecture: 'mlp', hidden: [32] },
@@ -158,6 +160,7 @@ describe('other model types', () => {
     const weights = (name: string) => readFileSync(path.join(folder, 'runs', name, 'model.safetensors'));
     await train(write('again', content));
     expect(weights('again')).toEqual(weights('after'));
+    if (!IS_SOAK) return;
     await train(write('other', { ...content, seed: 2 }));
     expect(weights('other')).not.toEqual(weights('after'));
   });
@@ -344,7 +347,7 @@ describe('invalid model configurations', () => {
 
   it('rejects an unavailable device', async () => {
     const device = process.platform === 'darwin' ? 'cuda' : 'coreml';
-    const { status, stderr } = await run(['train', write('refused', { data: novel }), '--device', device], folder);
+    const { status, stderr } = await runWarm(['train', write('refused', { data: novel }), '--device', device], folder);
     expect([status, stderr]).toEqual([
       2,
       expect.stringMatching(/HELIO-2003 --device (coreml|cuda) needs an (Apple|NVIDIA) GPU, but this machine has none/),

@@ -128,7 +128,7 @@ describe('a coordinator as a service', () => {
     await hasMerged(folder, 'early');
     serving.child.kill('SIGINT');
     expect((await serving.done).status).toBe(130);
-    attic.child.kill('SIGKILL');
+    attic.child.kill('SIGINT');
     const { before, after } = summaryIn(folder, 'early').validationLoss;
     expect(after).toBeLessThan(before!);
   });

@@ -5,7 +5,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { httpDevice } from '../services/http-device.ts';
 import { slowDownSteps } from '../slow-steps.ts';
 import { IS_SOAK } from '../soak.ts';
-import { type Running, run, scratch, start, tinyRun } from './command.ts';
+import { run, scratch, startWarm, tinyRun, type WarmCommand } from './command.ts';
 
 /** Outages at a home: the grid fails and recovers; the primary uplink fails over to the secondary. */
 
@@ -31,8 +31,8 @@ afterEach(async () => {
 async function served(
   folder: string,
   name: string,
-): Promise<{ serving: Running; link: string; status: () => Promise<Status> }> {
-  const serving = start(
+): Promise<{ serving: WarmCommand; link: string; status: () => Promise<Status> }> {
+  const serving = startWarm(
     ['serve', tinyRun(folder, name, { islands: 1, stop: { steps: 100_000 } }), '--port', '0'],
     folder,
   );
@@ -78,7 +78,7 @@ policy: { mode: sun-and-battery, startDelayS: 0, minOffMinutes: 0 }
     );
     const { serving, link, status } = await served(folder, 'outage');
     const attic = async (): Promise<Island> => (await status()).islands[0]!;
-    const island = start(
+    const island = startWarm(
       ['join', link, '--name', 'attic', '--threads', '1', '--site', site, '--state', path.join(folder, 'attic')],
       folder,
     );
@@ -155,7 +155,7 @@ describe('an uplink failure', () => {
       writeFileSync(site, 'location: { latitudeDeg: 48, longitudeDeg: 7.85 }\npolicy: { mode: always }\n');
       const through = link.replace(new URL(link).host, address);
       const uplinks = ['--uplink', '127.0.0.2', '--uplink', '127.0.0.3'];
-      const island = start(
+      const island = startWarm(
         [
           'join',
           through,

@@ -9,7 +9,7 @@ import type { Spending } from '../../src/privacy/ledger/spending.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { IS_SOAK, ONE_SEED } from '../soak.ts';
-import { type Running, run, scratch, start } from './command.ts';
+import { run, runWarm, scratch, startWarm, type WarmCommand } from './command.ts';
 
 const ROWS = { small: 150, medium: 1_200, large: 9_000 };
 type Site = keyof typeof ROWS;
@@ -17,7 +17,7 @@ const SITES = Object.keys(ROWS) as Site[];
 const BATCH = 32;
 const INNER_STEPS = 10;
 
-const running: Running[] = [];
+const running: WarmCommand[] = [];
 afterAll(() => {
   for (const { child } of running) child.kill('SIGKILL');
 });
@@ -95,21 +95,22 @@ async function throughCrashes(seed: number, crashes: number, steps: number): Pro
     outer: { strategy: 'fedavg', innerSteps: INNER_STEPS, secureAggregation: { minSites: 3 } },
   };
   writeFileSync(at('study.yaml'), JSON.stringify(job));
-  const launch = (...args: string[]): Running => running[running.push(start(args, folder)) - 1]!;
-  const serve = (...args: string[]): Running => launch('serve', ...args, '--host', '127.0.0.1', '--no-lan', '--json');
+  const launch = (...args: string[]): WarmCommand => running[running.push(startWarm(args, folder)) - 1]!;
+  const serve = (...args: string[]): WarmCommand =>
+    launch('serve', ...args, '--host', '127.0.0.1', '--no-lan', '--json');
   let host = serve('study.yaml', '--port', '0');
   await host.said(/heliotrope join '/);
   const link = /heliotrope join '(http[^']+)'/.exec(host.stderr())![1]!;
 
   const own = (site: Site): string[] => ['--data', `${site}.csv`, '--state', site];
-  const { stdout: review } = await run(['site', 'review', link, '--name', 'small-0', ...own('small')], folder);
+  const { stdout: review } = await runWarm(['site', 'review', link, '--name', 'small-0', ...own('small')], folder);
   const warning = /WARNING +(outside the privacy budget.*validation loss.*)/.exec(review)![1]!;
   expect(review).not.toMatch(/noise +none/);
   for (const site of SITES) {
     copyFileSync(at('contract.json'), at(`${site}.json`));
     await run(['site', 'approve', `${site}.json`, '--state', site], folder);
   }
-  const processes = new Map(SITES.map((site) => [site, [] as { process: Running; firstLine: number }[]]));
+  const processes = new Map(SITES.map((site) => [site, [] as { process: WarmCommand; firstLine: number }[]]));
   const auditOf = (site: Site): Sent[] => linesOf<Sent>(at(site, 'audit.jsonl'));
   const join = (site: Site): void => {
     const before = processes.get(site)!;

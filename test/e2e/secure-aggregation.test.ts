@@ -207,7 +207,8 @@ it('a site leaves when its approval is revoked, and can audit what it sent', asy
   expect(page).toContain(shown.sha256);
   expect(page).toContain('No entry has been changed.');
   expect(page).toContain('<td>leaving</td>');
-  serving.child.kill('SIGKILL');
+  serving.child.kill('SIGTERM');
+  await serving.done;
 });
 
 /** Synthetic patients of one site. The label is `ill` for a high age and value. */

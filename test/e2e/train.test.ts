@@ -253,7 +253,7 @@ describe('heliotrope train', () => {
 
   it('can be stopped before its coordinator listens', async () => {
     const folder = scratch();
-    const file = tinyRun(folder, 'early');
+    const file = tinyRun(folder, 'early', { islands: 1 });
     const training = start(['train', file], folder);
     const serving = (): number => processesWith('serve', file, '--jsonl').length;
     await expect.poll(serving, { interval: 5 }).toBe(1);

@@ -6,13 +6,10 @@ import { RunHost } from '../../src/host/host.ts';
 import { EndedRuns } from '../../src/run/views/ended-runs.ts';
 import type { Runs } from '../../src/run/views/run-source.ts';
 import { removeRunFolder } from '../../src/run-folder/run-secrets.ts';
-import { reuseThreads } from '../reused-threads.ts';
 import { apiOver, newRuns, writeRun } from './api/fixtures.ts';
 import { hostOptions } from './host-options.ts';
 
 /** Requests about a run that another request or host removes meanwhile. */
-
-reuseThreads();
 
 const NOT_FOUND = { code: 'HELIO-1005', what: 'There is no run sun.' };
 

@@ -13,11 +13,8 @@ import { predictFiles } from '../../src/predict/predict-files.ts';
 import { jsonRows } from '../../src/predict/predictions.ts';
 import { reportLines } from '../../src/report/summary-text.ts';
 import { hostOptions } from '../host/host-options.ts';
-import { reuseThreads } from '../reused-threads.ts';
 
 /** The metrics of real runs, with the host and the sites in this process. Expected values are counted from `predict`. */
-
-reuseThreads();
 
 const root = mkdtempSync(path.join(tmpdir(), 'heliotrope-metrics-'));
 const at = (...names: readonly string[]): string => path.join(root, ...names);

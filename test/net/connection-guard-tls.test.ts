@@ -13,9 +13,6 @@ import { tlsOf } from '../../src/listener/tls.ts';
 import type { ConnectionLimits } from '../../src/net/limits.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { ADMIN, type Hosted, helloOf, hosted, patientLimits, resetInQueue } from '../coordinator/hosted.ts';
-import { reuseThreads } from '../reused-threads.ts';
-
-reuseThreads();
 
 /** The connection limits under TLS, where each connection has two sockets: the raw one and the encrypted one. */
 let folder = '';

@@ -11,10 +11,7 @@ import { type ConnectionLimits, connectionLimits } from '../../src/net/limits.ts
 import { checkOrigin } from '../../src/net/origin-check.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { ADMIN, type Hosted, helloOf, hosted, Puppet, patientLimits, resetInQueue } from '../coordinator/hosted.ts';
-import { reuseThreads } from '../reused-threads.ts';
 import { cases } from '../soak.ts';
-
-reuseThreads();
 
 const USUAL = patientLimits(connectionLimits({ most: 20_000, open: 50 }));
 let run: Hosted;

@@ -4,8 +4,9 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { LazyArrays } from '../../src/ml/tensor/tensor-source.ts';
 import type { Findings } from '../../src/run/verification/findings-file.ts';
-import { ROOT, run, scratch, start, tinyRun } from '../e2e/command.ts';
+import { ROOT, run, scratch, start, startWarm, tinyRun, trainInOneProcess } from '../e2e/command.ts';
 import { ALWAYS, openedMarket, type Trained } from '../e2e/on-market.ts';
+import { SLOW_STEPS } from '../slow-steps.ts';
 import { firstVariants, IS_SOAK } from '../soak.ts';
 import { engineProcesses, forkedPython, isRunning, PYTHON } from './python.ts';
 
@@ -58,7 +59,7 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', () =>
       stop: { steps: 100_000 },
       outer: { innerSteps: 40, graceS: 20 },
     });
-    const serving = start(['serve', file, '--port', '0'], folder);
+    const serving = startWarm(['serve', file, '--port', '0'], folder);
     await serving.said(LINK);
     const join = (name: string, more: readonly string[], env = {}) =>
       start(
@@ -79,7 +80,7 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', () =>
     const home = join('attic', [...PYTORCH, '--site', site, '--trace', trace], {
       PATH: `${path.dirname(smi)}:${process.env.PATH}`,
     });
-    const lab = join('lab', EMBEDDED);
+    const lab = join('lab', EMBEDDED, SLOW_STEPS);
     onTestFinished(() => {
       for (const { child } of [home, lab, serving]) child.kill('SIGKILL');
     });
@@ -208,21 +209,21 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', () =>
   ];
   it.each(firstVariants(1, FEATURES))('trains the same model as the embedded engine with $name', async ({ more }) => {
     const folder = scratch();
-    const trained = async (name: string, engine: readonly string[]) => {
+    const trained = async (name: 'embedded' | 'pytorch') => {
       const file = tinyRun(folder, name, {
         islands: 2,
         stop: { steps: 15 },
         ...more,
         outer: { graceS: 600, ...more.outer },
       });
-      const { status, stdout, stderr } = await start(['train', file, '--port', '0', '--json', ...engine], folder).done;
+      const { status, stdout, stderr } = await trainInOneProcess(file, folder, ['--engine', name, '--device', 'cpu']);
       expect(status, stdout + stderr).toBe(0);
       const weights = openSafetensors(path.join(folder, 'runs', name, 'model.safetensors'));
       const values = [...new LazyArrays(weights.tensors).values()].flatMap((data) => [...data]);
       weights.close();
       return values;
     };
-    const [expected, found] = [await trained('embedded', EMBEDDED), await trained('pytorch', PYTORCH)];
+    const [expected, found] = [await trained('embedded'), await trained('pytorch')];
     const difference = found.reduce((max, x, i) => Math.max(max, Math.abs(x - expected[i]!)), 0);
     expect(difference).toBeLessThan(1e-3);
     // Identical bits would mean that the embedded engine trained both.

@@ -16,12 +16,9 @@ import { RELAY_IS_BACK } from '../../src/protocol/relay.ts';
 import { OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../src/protocol/versions.ts';
 import { Relay, type RelayOptions } from '../../src/relay/relay.ts';
 import { ADMIN, FRAGMENT, type Hosted, hosted, Puppet, RUN } from '../coordinator/hosted.ts';
-import { reuseThreads } from '../reused-threads.ts';
 import { relayOptions } from './relay-options.ts';
 
 /** A real relay between a real coordinator and scripted islands. */
-
-reuseThreads();
 
 const ends: (() => unknown)[] = [];
 afterEach(async () => {

@@ -10,10 +10,7 @@ import { rlViewOf } from '../../src/rl/view.ts';
 import { openEndedRun } from '../../src/run/views/ended-run.ts';
 import { run, scratch, start } from '../e2e/command.ts';
 import { hostOptions } from '../host/host-options.ts';
-import { reuseThreads } from '../reused-threads.ts';
 import { SOLVED_AT, scriptedIsland } from './scripted-islands.ts';
-
-reuseThreads();
 
 const root = scratch();
 afterAll(() => rmSync(root, { recursive: true, force: true }));

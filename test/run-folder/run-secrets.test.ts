@@ -25,10 +25,7 @@ import { isAdminToken } from '../../src/run-folder/admin-token.ts';
 import { runKeyOf, runPublicKeyOf } from '../../src/run-folder/run-key.ts';
 import { findSecrets, removeRunFolder, secretsInFolder } from '../../src/run-folder/run-secrets.ts';
 import { hostOptions } from '../host/host-options.ts';
-import { reuseThreads } from '../reused-threads.ts';
 import { leaksIn, readSecret, secretTexts } from './secrets.ts';
-
-reuseThreads();
 
 const IRIS = path.resolve(import.meta.dirname, '../../data/iris/iris.csv');
 

@@ -26,10 +26,7 @@ import { readLink } from '../../src/protocol/invitation.ts';
 import { resultAuthorization, resultSigner } from '../../src/protocol/result.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { hostOptions } from '../host/host-options.ts';
-import { reuseThreads } from '../reused-threads.ts';
 import { filesBelow, leaksIn, secretTexts } from '../run-folder/secrets.ts';
-
-reuseThreads();
 
 const root = mkdtempSync(path.join(tmpdir(), 'heliotrope-result-'));
 const at = (...names: readonly string[]): string => path.join(root, ...names);

@@ -4,7 +4,7 @@ import { expect, it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
 import { hostScript, slurmScript } from '../../../src/cli/deploy/host.ts';
 import { asYaml, job } from '../../../src/cli/deploy/kubernetes.ts';
-import { ROOT, scratch, start, tinyRun } from '../../e2e/command.ts';
+import { ROOT, scratch, startWarm, tinyRun } from '../../e2e/command.ts';
 import { forkedPython, PYTHON } from '../../pytorch/python.ts';
 import { invitationOf, launch } from './installed.ts';
 import { ISLAND } from './islands.ts';
@@ -17,7 +17,7 @@ it.skipIf(PYTHON === undefined)(
   async () => {
     const folder = scratch();
     const settings = { islands: 3, outer: { innerSteps: 5, secureAggregation: { minSites: 3 } }, stop: { steps: 10 } };
-    const host = start(['serve', tinyRun(folder, 'masked', settings), '--port', '0', '--json'], folder);
+    const host = startWarm(['serve', tinyRun(folder, 'masked', settings), '--port', '0', '--json'], folder);
     onTestFinished(() => void host.child.kill('SIGKILL'));
     const link = await invitationOf(host);
     const manifest = parse(asYaml(job(island, { image: 'a:1', namespace: undefined, claim: 'state' })));

@@ -39,7 +39,7 @@ export function launch([file, ...args]: readonly string[], environment: Readonly
   return { child, status: new Promise((resolve) => child.once('close', resolve)), stderr: () => stderr };
 }
 
-export async function invitationOf(host: Running): Promise<string> {
+export async function invitationOf(host: Omit<Running, 'child'>): Promise<string> {
   const invited = /heliotrope join '([^']+)'/;
   await host.said(invited);
   return invited.exec(host.stderr())![1]!;

@@ -2,7 +2,6 @@ import { spawnSync } from 'node:child_process';
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { afterAll } from 'vitest';
 
 /** Runs the output of `deploy` with stubs for torchrun, Slurm and Heliotrope that print their arguments. */
 
@@ -30,7 +29,8 @@ echo >> "$HOME/starts"
 exit "$(echo "\${STATUSES:-0}" | cut -d, -f"$(grep -c '' "$HOME/starts")")"`;
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-deploy-'));
-afterAll(() => rmSync(folder, { recursive: true, force: true }));
+// Test files share this module.
+process.once('exit', () => rmSync(folder, { recursive: true, force: true }));
 for (const [name, script] of Object.entries({
   ...STUBS,
   heliotrope: HELIOTROPE,

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { hostScript } from '../../../src/cli/deploy/host.ts';
-import { ROOT, scratch, start, tinyRun } from '../../e2e/command.ts';
+import { ROOT, scratch, startWarm, tinyRun } from '../../e2e/command.ts';
 import { forkedPython, PYTHON } from '../../pytorch/python.ts';
 import { ISLAND } from './islands.ts';
 
@@ -77,7 +77,7 @@ describe.skipIf(PYTHON === undefined)('torchrun', () => {
 
   it('trains with the built-in loop, and leaves the run cleanly at SIGTERM', async () => {
     const folder = scratch();
-    const host = start(
+    const host = startWarm(
       ['serve', tinyRun(folder, 'our', { islands: 1, stop: { steps: 50_000 } }), '--port', '0'],
       folder,
     );
@@ -89,6 +89,7 @@ describe.skipIf(PYTHON === undefined)('torchrun', () => {
         PYTHONPATH: path.join(ROOT, 'python/src'),
         HOME: folder,
         HELIOTROPE_INVITATION: invited.exec(host.stderr())![1],
+        PYTHON_EXEC: forkedPython(),
         OMP_NUM_THREADS: '1',
       },
       stdio: ['ignore', 'ignore', 'pipe'],

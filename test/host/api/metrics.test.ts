@@ -5,12 +5,9 @@ import { parse } from 'yaml';
 import { findPrometheus } from '../../../scripts/install/prometheus.mjs';
 import { Grants } from '../../../src/host/auth/grants.ts';
 import { RunHost } from '../../../src/host/host.ts';
-import { reuseThreads } from '../../reused-threads.ts';
 import { prometheus } from '../../services/prometheus.ts';
 import { hostOptions } from '../host-options.ts';
 import { newRuns } from './fixtures.ts';
-
-reuseThreads();
 
 const DEPLOY = path.resolve(import.meta.dirname, '../../../deploy');
 const RULES = path.join(DEPLOY, 'prometheus-rules.yaml');

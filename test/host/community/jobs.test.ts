@@ -9,12 +9,9 @@ import type { JobRecord } from '../../../src/host/community/job-record.ts';
 import { JobStore } from '../../../src/host/community/job-store.ts';
 import { MarketHost } from '../../../src/market/server/market-host.ts';
 import { keyOf } from '../../market/world.ts';
-import { reuseThreads } from '../../reused-threads.ts';
 import { Caller, type CommunityServer, runFile, startCommunity, TEXT } from './server.ts';
 
 /** Accounts and the queue, without a provider. */
-
-reuseThreads();
 
 const balanceOf = async (tenant: Caller): Promise<readonly unknown[]> => {
   const { availableMicro, reservedMicro } = await tenant.ask<TenantAccount>('GET', '/v1/tenant');

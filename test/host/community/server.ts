@@ -11,7 +11,7 @@ import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { Provider } from '../../../src/market/agents/provider/provider.ts';
 import type { OfferTerms } from '../../../src/market/core/model/terms.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
-import { NOVEL, start } from '../../e2e/command.ts';
+import { NOVEL, type start, startWarm } from '../../e2e/command.ts';
 import { OFFER } from '../../market/world.ts';
 import { hostOptions } from '../host-options.ts';
 
@@ -174,7 +174,7 @@ export async function startProvider(url: string, folder: string, offer: Partial<
         'cpu',
         '--yes',
       ];
-      const island = start(['join', invitation, ...options], folder);
+      const island = startWarm(['join', invitation, ...options], folder);
       islands.push(island);
       return {
         trains: Promise.resolve(),

@@ -9,11 +9,8 @@ import { uploadFolderOf } from '../../../src/host/new-run/data-folders.ts';
 import { writePlacement } from '../../../src/host/new-run/placement-file.ts';
 import { dataListSchema, draftSchema, previewSchema } from '../../../src/host/new-run/schema.ts';
 import { grayPng } from '../../fixtures/images/files.ts';
-import { reuseThreads } from '../../reused-threads.ts';
 import { hostOptions } from '../host-options.ts';
 import { CONVERSATIONS, writeTinyBase } from './fixtures.ts';
-
-reuseThreads();
 
 const parent = mkdtempSync(path.join(tmpdir(), 'new-run-'));
 const runs = path.join(parent, 'runs');

@@ -15,11 +15,8 @@ import { type CodeTried, OpaqueServer, type OpaqueServerOptions } from '../../..
 import { unseal } from '../../../src/net/lan/sealed.ts';
 import { type InvitationLink, readLink, writeLink } from '../../../src/protocol/invitation.ts';
 import { type Hosted, hosted, Puppet, RUN } from '../../coordinator/hosted.ts';
-import { reuseThreads } from '../../reused-threads.ts';
 
 /** Join codes with real coordinators and sockets, including man-in-the-middle attacks. */
-
-reuseThreads();
 
 const CODE = 'amber-fox-42';
 const closing: (() => unknown)[] = [];

@@ -19,12 +19,9 @@ import { DeliveredShards } from '../../../src/run/data/delivered-shards.ts';
 import { prepareData } from '../../../src/run/data/prepare-data.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 import { type Hosted, hosted, Puppet } from '../../coordinator/hosted.ts';
-import { reuseThreads } from '../../reused-threads.ts';
 import { IS_SOAK } from '../../soak.ts';
 
 /** Data delivery from the host's files to a remote island's batches, with a real coordinator and real HTTP requests. */
-
-reuseThreads();
 
 const ROOT = path.resolve(import.meta.dirname, '../../..');
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-delivery-'));

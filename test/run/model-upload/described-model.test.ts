@@ -12,12 +12,9 @@ import { descriptionFault, type ModelDescription, type SavedTensor } from '../..
 import { matchWeights } from '../../../src/run/prepare/external/match-weights.ts';
 import { openWeightFiles } from '../../../src/run/prepare/external/open-model.ts';
 import { hostOptions } from '../../host/host-options.ts';
-import { reuseThreads } from '../../reused-threads.ts';
 import { takePart } from './scripted-island.ts';
 
 /** The host's side of a described model. python/tests/torch/test_saved_model.py checks both sides against the real libraries. */
-
-reuseThreads();
 
 const floats = (...values: number[]): TensorSource => inMemory([values.length], Float32Array.from(values));
 const COUNT = new Uint8Array(BigInt64Array.of(2n ** 40n + 1n).buffer);

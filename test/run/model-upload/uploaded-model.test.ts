@@ -14,10 +14,7 @@ import { islandPath } from '../../../src/protocol/messages.ts';
 import { Relay } from '../../../src/relay/relay.ts';
 import { hostOptions } from '../../host/host-options.ts';
 import { relayOptions } from '../../relay/relay-options.ts';
-import { reuseThreads } from '../../reused-threads.ts';
 import { takePart } from './scripted-island.ts';
-
-reuseThreads();
 
 /** A run file without weights, so the first island uploads the model. */
 const RUN = `

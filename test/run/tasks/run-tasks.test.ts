@@ -9,7 +9,7 @@ import { reportLines } from '../../../src/report/summary-text.ts';
 import { openRun } from '../../../src/run/lifecycle/open-run.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 import { scoreRun } from '../../../src/run/tasks/score-run.ts';
-import { reportIn, run, scratch, trainInOneProcess } from '../../e2e/command.ts';
+import { reportIn, runWarm, scratch, trainInOneProcess } from '../../e2e/command.ts';
 import { CASES, FIXTURES, fixture, modelFolder, type Reference } from './lm-eval-cases.ts';
 
 const cwd = scratch();
@@ -44,7 +44,7 @@ describe('a run with tasks', () => {
   });
 
   it("has lm-eval's scores for the base before, and those of `eval --task` after", async () => {
-    const { stdout, stderr } = await run(['eval', 'tuned', '--task', 'colors.yaml', '--json'], cwd);
+    const { stdout, stderr } = await runWarm(['eval', 'tuned', '--task', 'colors.yaml', '--json'], cwd);
     expect(stdout, stderr).not.toBe('');
     const [before] = fixture<readonly Reference[]>('expected.json');
     const after = JSON.parse(stdout).tasks[0] as Reference;

@@ -16,14 +16,12 @@ import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
 import { beforeAll, describe, expect, it, vi } from 'vitest';
 import { orUndefined } from '../../src/util/attempt.ts';
+import { mayMount } from '../may-mount.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
 import { LEARNING, NOVEL, type Outcome, run, runWarm, scratch, start, startWarm, tinyRun } from './command.ts';
 
 const asRoot = process.getuid?.() === 0;
-const mayMount =
-  asRoot &&
-  process.platform === 'linux' &&
-  spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=4k', 'tmpfs', scratch()]).status === 0;
+const hasMounts = mayMount();
 const folder = scratch();
 const text = (name: string, content: string): string => {
   writeFileSync(path.join(folder, name), content);
@@ -223,7 +221,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
     expect([outcome.status, outcome.stderr]).toEqual([4, expect.stringMatching(/HELIO-3003.*create the run folder/s)]);
   });
 
-  it.skipIf(!mayMount)('reports a read-only disk', async () => {
+  it.skipIf(!hasMounts)('reports a read-only disk', async () => {
     await onDisk('ro', async (disk) => {
       const outcome = await runWarm(['train', tinyRun(folder, 'locked'), '--runs', path.join(disk, 'runs')], folder);
       expect([outcome.status, outcome.stderr]).toEqual([
@@ -233,7 +231,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
     });
   });
 
-  it.skipIf(!mayMount)('reports a full disk and leaves no partial files', async () => {
+  it.skipIf(!hasMounts)('reports a full disk and leaves no partial files', async () => {
     await onDisk('size=500k', async (disk) => {
       const file = tinyRun(folder, 'full', { model: LEARNING.model, islands: 1, stop: { steps: 20 } });
       const outcome = await runWarm(['train', file, '--runs', path.join(disk, 'runs')], folder);
@@ -246,7 +244,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
     });
   });
 
-  it.skipIf(!mayMount)('stops when the disk fills up during training, and resumes once space is freed', async () => {
+  it.skipIf(!hasMounts)('stops when the disk fills up during training, and resumes once space is freed', async () => {
     await onDisk('size=32m', async (disk) => {
       const place = ['--runs', path.join(disk, 'runs')];
       const settings = { islands: 1, stop: { steps: 100_000 }, checkpoints: { everyMerges: 1 } };

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { mayMount } from '../may-mount.ts';
 import type { Fault } from './two-runs.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-host-'));
@@ -12,14 +13,6 @@ afterAll(() => {
   spawnSync('umount', ['-l', path.join(folder, 'runs/victim')]);
   rmSync(folder, { recursive: true, force: true });
 });
-
-const mayMount = (): boolean => {
-  const place = mkdtempSync(path.join(tmpdir(), 'heliotrope-mount-'));
-  const done = spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=4k', 'tmpfs', place]).status === 0;
-  if (done) spawnSync('umount', ['-l', place]);
-  rmSync(place, { recursive: true, force: true });
-  return done;
-};
 
 interface Outcome {
   readonly state: string;

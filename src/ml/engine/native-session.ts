@@ -5,7 +5,8 @@ import { onnxRuntime } from './native-library.ts';
 /** A session of ONNX Runtime's Node binding that may be used in a worker thread (`native-calls.ts`). */
 export interface NativeSession extends Pick<InferenceSession, 'inputNames' | 'outputNames' | 'release'> {
   run(feeds: InferenceSession.FeedsType, fetches?: InferenceSession.FetchesType): Promise<InferenceSession.ReturnType>;
-  endProfiling(): Promise<void>;
+  /** `void` admits the binding's own sessions, which callers of `WebGpuMemory` may supply. */
+  endProfiling(): Promise<void> | void;
 }
 
 export async function createSession(

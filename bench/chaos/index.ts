@@ -6,10 +6,11 @@ import { type Figure, publish } from '../common/figures.ts';
 import { crowd, type Database, databaseBehindProxy, injectDatabaseFaults } from './hostile.ts';
 import { auditMerges, type MergeAudit } from './merge-audit.ts';
 import { Processes, type Setup } from './processes.ts';
+import { uptimeMs } from './uptime.ts';
 
 /**
  * `npm run chaos -- [--minutes N] [--seed S] [--json FILE] [--only PART]`: kills, suspends and disconnects real
- * processes during training. There are ten runs; N is the duration of an undisturbed one. Exits with status 1 if a
+ * processes during training. There are eleven runs; N is the duration of an undisturbed one. Exits with status 1 if a
  * merge was lost or duplicated.
  */
 const { values } = parseArgs({
@@ -23,6 +24,7 @@ const { values } = parseArgs({
 const MINUTES = Number(values.minutes);
 const SEED = Number(values.seed);
 const ISLANDS = 4;
+const BYZANTINE = `island-${ISLANDS + 1}`;
 const FRAGMENTS = 2;
 const DECOUPLED = {
   strategy: 'decoupled',
@@ -59,15 +61,16 @@ const MAX_BYTES = 1_500e6;
 
 type Disturb = (processes: Processes, random: ReturnType<typeof seededRandom>) => Promise<void>;
 
-/** Periodically kills, suspends or disconnects a random island. */
+/** Periodically kills, suspends or disconnects a random island. The faults take turns, so a short run has all. */
 const islands: Disturb = async (processes, random) => {
+  let faults = 0;
   while (!processes.over) {
     await sleep(EVERY_MS * (0.5 + random.uniform()));
     const alive = processes.members;
     if (alive.length === 0 || processes.over) continue;
     const name = alive[random.integer(alive.length)]!;
     const awayMs = 1_000 + random.integer(5_000);
-    const kind = ['kill', 'pause', 'cut'][random.integer(3)];
+    const kind = ['kill', 'pause', 'cut'][faults++ % 3];
     console.error(`  ${kind} ${name} for ${(awayMs / 1000).toFixed(1)} s`);
     if (kind === 'kill') void processes.killIsland(name, awayMs);
     else if (kind === 'pause') void processes.pauseIsland(name, awayMs);
@@ -119,8 +122,17 @@ const failures: Disturb = async (processes, random) => {
       await processes.killIsland(name, (10_000 + random.integer(20_000)) / SPEED_UP);
     }
   };
-  while (processes.members.length < ISLANDS && !processes.over) await sleep(100);
+  // An earlier failure would only delay the start, which waits for every island.
+  while (!processes.isMerging && !processes.over) await sleep(100);
   await Promise.all(processes.members.map(failRepeatedly));
+};
+
+/** The coordinator requests no further update from an island that has withheld one, until that island reconnects. */
+const reconnectByzantine: Disturb = async (processes) => {
+  while (!processes.over) {
+    await sleep(EVERY_MS);
+    if (processes.members.includes(BYZANTINE) && !processes.over) await processes.cutIsland(BYZANTINE, 0);
+  }
 };
 
 interface Outcome {
@@ -147,28 +159,14 @@ async function runScenario(name: string, setup: Partial<Setup>, disturb?: Distur
   return { summary, books, processes, seconds };
 }
 
-/** Goodput: the fraction of island uptime (from `training` to `gone`) spent computing tokens that were merged. */
+/** Goodput: the fraction of island uptime spent computing tokens that were merged. */
 function goodput({ processes, summary, books }: Outcome): { readonly share: number; readonly note: string } {
-  const since = new Map<string, number>();
-  let aliveMs = 0;
-  for (const { atMs, record } of processes.records) {
-    if (record.kind !== 'island') continue;
-    const began = since.get(record.island);
-    if (began !== undefined && record.status !== 'training') {
-      aliveMs += atMs - began;
-      since.delete(record.island);
-    }
-    if (record.status === 'training') since.set(record.island, atMs);
-  }
-  const training = processes.records.find(({ record }) => record.kind === 'phase' && record.phase === 'training')!.atMs;
-  const over = processes.records.find(({ record }) => record.kind === 'phase' && record.phase === 'concluding')!.atMs;
-  for (const began of since.values()) aliveMs += over - Math.max(began, training);
   const { tokens, computeS } = summary.islandDetails.reduce(
     (sum, island) => ({ tokens: sum.tokens + island.tokens, computeS: sum.computeS + island.computeS }),
     { tokens: 0, computeS: 0 },
   );
   const merged = books.mergedTokens / tokens;
-  const computing = Math.min(1, (1000 * computeS) / aliveMs);
+  const computing = Math.min(1, (1000 * computeS) / uptimeMs(processes.records));
   const note = `${(100 * merged).toFixed(1)} % of trained tokens merged; ${(100 * computing).toFixed(1)} % of uptime spent computing`;
   return { share: merged * computing, note };
 }
@@ -271,14 +269,18 @@ async function hostile(database: Database): Promise<void> {
 
 function reportByzantine(id: string, outcome: Outcome): void {
   const records = outcome.processes.records.map(({ record }) => record);
-  const honest = records.filter((r) => r.kind === 'offence' && r.island !== `island-${ISLANDS + 1}`).length;
+  const honest = records.filter((r) => r.kind === 'offence' && r.island !== BYZANTINE).length;
+  const merged = records.filter((r) => r.kind === 'merge' && r.contributions.some((c) => c.island === BYZANTINE));
   const out = records.filter((r) => r.kind === 'left-out').length;
   const doubted = records.filter((r) => r.kind === 'doubted').length;
   wrong += honest;
   const note = `${out} updates excluded, ${doubted} flagged as suspect`;
   figure(`${id}.honest-offences`, honest, 'offences', honest === 0, '0', note);
+  figure(`${id}.byzantine-merges`, merged.length, 'merges', null, null, `of ${outcome.books.merges}`);
 }
 
+// The timing of merges differs between runs, so this shows how much of a loss gap is noise.
+if (wanted('repeat')) report('repeat', await runScenario('repeat', { steps }), baseline);
 if (wanted('islands')) report('islands', await runScenario('islands', { steps }, islands), baseline);
 if (wanted('coordinator'))
   report('coordinator', await runScenario('coordinator', { steps }, coordinator(MEAN_KILL_MS)), baseline);
@@ -291,7 +293,7 @@ if (wanted('both')) {
 }
 if (wanted('liars')) {
   // One Byzantine island is added to the four of the undisturbed run.
-  const outcome = await runScenario('liars', { steps, islands: ISLANDS + 1, liars: 1 });
+  const outcome = await runScenario('liars', { steps, islands: ISLANDS + 1, liars: 1 }, reconnectByzantine);
   report('liars', outcome, baseline);
   reportByzantine('liars', outcome);
 }

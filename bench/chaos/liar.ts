@@ -23,8 +23,12 @@ const { values, positionals } = parseArgs({
 const EVERY_MS = 5_000;
 const log = (message: string): void => void process.stderr.write(`${values.name}: ${message}\n`);
 const random = seededRandom(Number(values.seed));
-// Skip non-finite updates, which get the island banned, and near-zero models, which `outer.averaging` handles.
-const names = (Object.keys(LIES) as LieName[]).filter((lie) => lie !== 'is not finite' && lie !== 'is tiny');
+/**
+ * A non-finite update gets the island banned, and a round number that is too high makes its later updates look merged.
+ * Either would leave the rest of the run undisturbed. Near-zero models are the job of `outer.averaging`.
+ */
+const SKIPPED: readonly LieName[] = ['is not finite', 'counts rounds wrongly', 'is tiny'];
+const names = (Object.keys(LIES) as LieName[]).filter((lie) => !SKIPPED.includes(lie));
 const chosen = (): LieName => (values.lie as LieName | undefined) ?? names[random.integer(names.length)]!;
 let [name, sinceMs] = [chosen(), performance.now()];
 const lie = (): Lie => {

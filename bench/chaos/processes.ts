@@ -4,10 +4,11 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
+import type { ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { readJson } from '../../src/util/files.ts';
 import { CuttableProxy } from './cuttable-proxy.ts';
+import type { TimedRecord } from './uptime.ts';
 
 /** Runs a coordinator and its islands as separate CLI processes, with methods to inject faults. */
 
@@ -43,7 +44,7 @@ interface Member {
 
 export class Processes {
   readonly folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-chaos-'));
-  readonly records: { readonly atMs: number; readonly record: LiveRecord }[] = [];
+  readonly records: TimedRecord[] = [];
   readonly #setup: Setup;
   readonly #members: Member[] = [];
   readonly #done = Promise.withResolvers<Summary>();

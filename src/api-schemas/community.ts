@@ -46,7 +46,7 @@ export const tenantSchema = z.object({
   createdAtS: amount,
   /** Null if jobs are free of charge. */
   availableMicro: micro.nullable(),
-  /** The unspent budgets of unfinished jobs. */
+  /** The unspent budgets of unfinished jobs, and withheld payments whose objection is undecided. */
   reservedMicro: micro,
   quotas: quotasSchema,
   usage: z.object({ storageBytes: count, jobs: count, running: count }),

@@ -30,9 +30,6 @@ export class Accounts {
     const { budgets } = this.#scheduler;
     const { id, name, isSuspended, createdAtS, quotas } = tenant;
     const unfinished = await store.inStages(['validating', 'queued', 'running', 'ending'], id);
-    const paid = await Promise.all(
-      unfinished.filter((job) => job.budgetMicro !== null).map((job) => budgets.withSpending(job)),
-    );
     return {
       id,
       name,
@@ -40,7 +37,7 @@ export class Accounts {
       isSuspended,
       createdAtS,
       availableMicro: this.#isFree ? null : await budgets.available(tenant.account),
-      reservedMicro: paid.reduce((sum, { fundedMicro, spentMicro }) => sum + Math.max(0, fundedMicro - spentMicro), 0),
+      reservedMicro: await budgets.reserved(id),
       quotas,
       usage: {
         storageBytes: (await (await files.of(tenant)).data.list()).uploads!.usedBytes,

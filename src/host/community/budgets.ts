@@ -5,7 +5,7 @@ import { MICRO } from '../../market/core/ledger/money.ts';
 import { isContested } from '../../market/core/model/state.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { JobRecord } from './job-record.ts';
+import { JOB_STAGES, type JobRecord } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
 
 /** On a server that is free of charge, jobs are paid from a pool, so that the ledger still shows who contributed what. */
@@ -72,6 +72,14 @@ export class Budgets {
     if (job.pendingTransfer !== null) return job;
     const { fundsMicro, escrowMicro, withheldMicro, owedMicro } = await this.#balance(job);
     return { ...job, spentMicro: Math.max(0, job.fundedMicro - fundsMicro - escrowMicro - withheldMicro + owedMicro) };
+  }
+
+  /** A tenant's credits that its jobs hold: unspent budgets, and what ended jobs have withheld from providers. */
+  async reserved(tenant: string): Promise<number> {
+    const jobs = await this.#jobs.inStages(JOB_STAGES, tenant);
+    const open = jobs.filter(({ stage, settleAtS }) => stage !== 'ended' || settleAtS !== null);
+    const paid = await Promise.all(open.filter((job) => job.budgetMicro !== null).map((job) => this.withSpending(job)));
+    return paid.reduce((sum, { fundedMicro, spentMicro }) => sum + Math.max(0, fundedMicro - spentMicro), 0);
   }
 
   /** Whether a payment of the job awaits verification or a dispute. */

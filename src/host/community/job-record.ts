@@ -19,7 +19,8 @@ import { forTenant } from './run-file-limits.ts';
  * A job that is cancelled or fails before it runs goes straight to `ending`, where its credits are settled. The host of
  * its run ends `running` and `deleting`, and the primary host ends the other stages.
  */
-export type JobStage = 'validating' | 'queued' | 'running' | 'ending' | 'ended' | 'deleting' | 'deleted';
+export type JobStage = (typeof JOB_STAGES)[number];
+export const JOB_STAGES = ['validating', 'queued', 'running', 'ending', 'ended', 'deleting', 'deleted'] as const;
 
 export interface Outcome {
   readonly state: (typeof FINAL_JOB_STATES)[number];

@@ -8,7 +8,7 @@ import { openDatabase } from '../../../src/host/community/database.ts';
 import type { JobRecord } from '../../../src/host/community/job-record.ts';
 import { JobStore } from '../../../src/host/community/job-store.ts';
 import { MarketHost } from '../../../src/market/server/market-host.ts';
-import { keyOf } from '../../market/world.ts';
+import { keyOf, World } from '../../market/world.ts';
 import { Caller, type CommunityServer, runFile, startCommunity, TEXT } from './server.ts';
 
 /** Accounts and the queue, without a provider. */
@@ -134,4 +134,30 @@ it('moves a budget once if the process dies right after the transfer, even after
   for (let tick = 0; tick < 600; tick++) await market.pass();
   expect(await budgets.complete((await store.find('j'))!)).toMatchObject({ fundedMicro: 3, pendingTransfer: null });
   expect([await budgets.available(payer), await budgets.available(account)]).toEqual([7, 3]);
+});
+
+it.each(['ended', 'deleted'])('counts the withheld payment of a job that has %s as reserved', async (stage) => {
+  const world = new World();
+  world.fund('J', 20);
+  const { deployment, order } = world.deploy('J');
+  const lease = world.lease('J', 'P', order);
+  world.pass(300);
+  world.work('P', lease, 100_000);
+  world.do('J', { kind: 'object', payment: `${lease}.1`, check: 'replay', evidence: 'the steps differ' });
+  world.do('J', { kind: 'close-deployment', deployment, because: 'run-is-over' });
+  // 100,000 tokens cost 1,000 micro-credits. The job has refunded the rest of its budget.
+  world.do(null, { kind: 'transfer', from: keyOf('J'), to: keyOf('T'), amountMicro: 20e6 - 1_000, reference: 'rest' });
+  const job = {
+    stage,
+    account: keyOf('J'),
+    budgetMicro: 20e6,
+    fundedMicro: 1_000,
+    pendingTransfer: null,
+    settleAtS: 0,
+  };
+  const budgets = new Budgets({ look: async (read) => read(world.market) }, { inStages: async () => [job] });
+  expect(await budgets.reserved('t')).toBe(1_000);
+  world.do('P', { kind: 'dispute', payment: `${lease}.1`, answer: 'the machine was replaced' });
+  world.do(null, { kind: 'decide', payment: `${lease}.1`, paid: true });
+  expect(await budgets.reserved('t')).toBe(0);
 });

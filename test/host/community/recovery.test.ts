@@ -42,8 +42,9 @@ async function setUp(offer: Partial<OfferTerms> = {}) {
       // A restore can lose the answer to a check. The payment for that work is held until the objection is decided.
       const held = payments.filter(({ standing }) => ['objected', 'disputed'].includes(standing.state));
       const heldMicro = held.reduce((sum, { coveredMicro }) => sum + coveredMicro, 0);
-      const { availableMicro } = await alice.ask<TenantAccount>('GET', '/v1/tenant');
+      const { availableMicro, reservedMicro } = await alice.ask<TenantAccount>('GET', '/v1/tenant');
       expect(availableMicro).toBe(CREDITS * 1e6 - job.spentMicro - heldMicro);
+      expect(reservedMicro).toBe(heldMicro);
       expect(server.faults).toEqual([]);
       return leases.reduce((rest, { tokens }) => rest - tokens, merges * ROUND_TOKENS);
     },

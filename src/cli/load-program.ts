@@ -101,17 +101,17 @@ function invokedCommand(args: readonly string[]): string | undefined {
 }
 
 /** A folder that does not exist yet is created by the first run. */
-function requireRunsFolder(program: Command): void {
+function runsFolderOf(program: Command): string {
   const { runs } = program.opts<{ runs: string }>();
   const isOption = program.getOptionValueSource('runs') === 'cli';
-  // Most commands store no runs, so an unrelated file named `runs` must not stop them.
-  if (!isOption && process.env.HELIOTROPE_RUNS === undefined) return;
-  if (orUndefined(() => statSync(runs).isFile()))
+  const isNamed = isOption || process.env.HELIOTROPE_RUNS !== undefined;
+  if (isNamed && orUndefined(() => statSync(runs).isFile()))
     throw new HelioError(
       'HELIO-1006',
       `${isOption ? '--runs' : 'HELIOTROPE_RUNS'} names ${runs}, which is a file.`,
       'Name the folder that stores runs.',
     );
+  return path.resolve(runs);
 }
 
 /** @param finish receives the exit status of the command */
@@ -129,7 +129,6 @@ export function programWith(commands: readonly Register[], finish: (status: numb
     })
     .configureOutput({ writeOut: (text) => process.stdout.write(withCommandPrefix(text)) })
     .hook('preAction', refuseBothNames)
-    .hook('preAction', requireRunsFolder)
     .hook('preAction', useIncludedExamples)
     .exitOverride();
   const isJson = (): void => void program.setOptionValue('json', true);
@@ -138,8 +137,14 @@ export function programWith(commands: readonly Register[], finish: (status: numb
     finish,
     isJson,
     context() {
-      const { json, runs } = program.opts<{ json?: boolean; runs: string }>();
-      return { json: json === true, runs: path.resolve(runs), environment: process.env };
+      return {
+        json: program.opts<{ json?: boolean }>().json === true,
+        // Checked on use, so that a wrong folder does not stop the commands that store no runs.
+        get runs() {
+          return runsFolderOf(program);
+        },
+        environment: process.env,
+      };
     },
     command: (name, description, examples) =>
       withJson(program.command(name).description(description), isJson).addHelpText('after', `\nExamples:\n${examples}`),

@@ -164,6 +164,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
     const { status, stderr } = await runWarm(['runs', ...options], folder, environment);
     expect(stderr).toContain(`HELIO-1006 ${source} names ${NOVEL}, which is a file.`);
     expect(status).toBe(2);
+    expect((await runWarm(['cache', 'list', ...options], folder, environment)).status).toBe(0);
   });
 
   it('reports a port that is in use', async () => {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { benchmarkReport, trainingFindings } from '../../src/cli/doctor/benchmark-report.ts';
 import { checkEngines } from '../../src/cli/doctor/engine-findings.ts';
-import { benchmarkTraining, trainingRates } from '../../src/cli/doctor/training-benchmark.ts';
+import { benchmarkTraining, progressReporter, trainingRates } from '../../src/cli/doctor/training-benchmark.ts';
 import { EMBEDDED_CPU } from '../../src/engine-choice/selection.ts';
 import { IS_SOAK } from '../soak.ts';
 
@@ -46,6 +46,13 @@ it.each([
   expect(benchmarkReport([finding], null, home).findings).toEqual([
     { ...finding, found: shown, fix: `Repair ${shown}.` },
   ]);
+});
+
+it('reports progress every 15 s from the first step until the time is up', () => {
+  const said = [];
+  const report = progressReporter(40, (sentence) => said.push(sentence));
+  for (let atS = 0; atS < 80; atS++) report({ atS, tokens: Math.max(0, 1_000 * (atS - 20)), computeS: 0 });
+  expect(said).toEqual(['15 of 40 s: 16,000 tokens trained', '30 of 40 s: 31,000 tokens trained']);
 });
 
 it('a benchmark without time left gives an error, not a figure', async () => {

@@ -10,6 +10,7 @@ import type { Meter } from '../../meters/core/reading.ts';
 import { machineMeter } from '../../meters/machine/machine.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
+import { integer } from '../../util/format.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 
@@ -58,6 +59,7 @@ const MODELS = {
   cpu: { model: { architecture: 'llama', layers: 5, hiddenSize: 128, heads: 4 }, sequenceLength: 128, batchSize: 8 },
 } as const;
 const POWER_INTERVAL_MS = 1_000;
+const PROGRESS_INTERVAL_S = 15;
 
 const nowS = (): number => performance.now() / 1000;
 
@@ -93,6 +95,20 @@ async function samplePower(meter: Meter, signal: AbortSignal): Promise<readonly 
   return samples;
 }
 
+/** @returns a listener for the island's reports, which says how far training is every {@link PROGRESS_INTERVAL_S} */
+export function progressReporter(trainingS: number, say: (sentence: string) => void): (sample: ProgressSample) => void {
+  let startS: number | undefined;
+  let saidS = 0;
+  return ({ atS, tokens }) => {
+    if (tokens === 0) return;
+    startS ??= atS;
+    const elapsedS = atS - startS;
+    if (elapsedS < saidS + PROGRESS_INTERVAL_S || elapsedS > trainingS) return;
+    saidS = elapsedS;
+    say(`${integer(elapsedS)} of ${integer(trainingS)} s: ${integer(tokens)} tokens trained`);
+  };
+}
+
 const notMeasured = (reason: string | undefined): HelioError =>
   new HelioError(
     'HELIO-5002',
@@ -118,12 +134,16 @@ export async function benchmarkTraining(selection: Selection, options: Benchmark
   // The island's last report before each merge: the interval then holds whole rounds, and only merged steps.
   const atMerges: ProgressSample[] = [];
   let latest: ProgressSample | undefined;
+  const reportProgress = progressReporter(60 * trainingMinutes, say);
   const { summary } = await runLocally({
     serveArguments: [file, '--runs', path.join(folder, 'runs')],
     engineArguments: [selectionArguments({ ...selection, mayFallBack: false })],
     onServing: () => {},
     onRecord: (record) => {
-      if (record.kind === 'progress') latest = { ...record.progress, atS: nowS() };
+      if (record.kind === 'progress') {
+        latest = { ...record.progress, atS: nowS() };
+        reportProgress(latest);
+      }
       if (record.kind === 'merge' && latest !== undefined) atMerges.push(latest);
     },
     onNotice: say,

@@ -1,6 +1,7 @@
 """Failing routes, over real sockets. Only a refusal from the coordinator itself is final."""
 
 import asyncio
+import itertools
 import ssl
 import time
 from collections.abc import Callable
@@ -9,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from heliotrope.connection import InboundMessage, Route, routes_of
+from heliotrope.connection import CoordinatorConnection, InboundMessage, Route, routes_of
 from heliotrope.errors import HelioError
 from heliotrope.protocol.invitation import read_link
 from tests.connection.coordinators import (
@@ -94,7 +95,11 @@ class TestFailover:
             ]
 
     @within_time
-    async def test_happens_before_the_lease_expires(self) -> None:
+    async def test_happens_before_the_lease_expires(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        # Each reading advances the clock, so the measured silence does not depend on the machine's speed.
+        clock_s = itertools.count(step=0.4)
+        monkeypatch.setattr(CoordinatorConnection, "_now_s", lambda _: next(clock_s))
+
         async def falls_silent(peer: Peer) -> None:
             await peer.admit(lease_s=4)
             await peer.welcome()
@@ -105,12 +110,8 @@ class TestFailover:
             coordinator(joins) as second,
             Island(first, second) as attic,
         ):
-            await attic.until("welcome")
-            began_s = time.monotonic()
-            await attic.until("lost")
-            assert 2.5 < time.monotonic() - began_s < 4
             await attic.until("welcome", 2)
-            assert attic.sentences[0].startswith("connection lost (no heartbeat for ")
+            assert attic.sentences[0].startswith("connection lost (no heartbeat for 3 s")
 
     @within_time
     async def test_after_a_certificate_mismatch_without_sending_data(self, tmp_path: Path) -> None:

@@ -225,11 +225,12 @@ describe('heliotrope train', () => {
     );
   });
 
-  it('refuses to modify a run that is training', async () => {
+  it('shows a fallback of its island, and refuses to modify a run that is training', async () => {
     const folder = scratch();
-    const file = tinyRun(folder, 'busy', { islands: 1, stop: { steps: 100_000 } });
+    const file = tinyRun(folder, 'busy', { islands: 1, stop: { steps: 100_000 }, inner: { precision: 'bfloat16' } });
     const first = startWarm(['train', file], folder, SLOW_STEPS);
     await first.said('training: 1 island trains');
+    await first.said('island-1: training in float32: the embedded engine has no fast bfloat16');
     for (const args of [
       ['train', file],
       ['train', '--resume', 'busy'],

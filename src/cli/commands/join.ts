@@ -3,8 +3,7 @@ import { Option } from 'commander';
 import { LAN_SEARCH_S } from '../../api/join/link.ts';
 import { islandNameOf, JOIN_DEFAULTS, type JoinOptions } from '../../api/join/options.ts';
 import { joinRun } from '../../api/join.ts';
-import { DAMAGED_CHECKPOINT_NOTICE } from '../../island/trainer/checkpoint.ts';
-import { FALLBACK_NOTICE } from '../../ml/pytorch/engine-choice.ts';
+import { isIslandNotice } from '../../launch/local/island-notices.ts';
 import { type FoundRun, findRuns } from '../../net/lan/discovery.ts';
 import { writeLink } from '../../protocol/invitation.ts';
 import { FINISH_LINE } from '../../provider/last-upload.ts';
@@ -138,8 +137,7 @@ export async function join(
   }
   const signal = AbortSignal.any([stopSignal(), parentGone.signal]);
   const notify = (message: string): void => {
-    const isNotice = [FALLBACK_NOTICE, DAMAGED_CHECKPOINT_NOTICE].some((notice) => message.startsWith(notice));
-    if (options.quiet !== true || isNotice) tell(`${name}: ${sanitized(message)}`);
+    if (options.quiet !== true || isIslandNotice(message)) tell(`${name}: ${sanitized(message)}`);
   };
   // A quiet island cannot show what it would download, so it does not ask.
   const confirm = options.quiet === true && options.yes !== true ? undefined : confirmation(options.yes);

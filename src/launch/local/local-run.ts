@@ -6,8 +6,6 @@ import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { pythonEnvironment } from '../../accelerator/install/environment.ts';
 import { joinTraces } from '../../island/node/storage/trace-file.ts';
-import { DAMAGED_CHECKPOINT_NOTICE } from '../../island/trainer/checkpoint.ts';
-import { FALLBACK_NOTICE } from '../../ml/pytorch/engine-choice.ts';
 import type { LiveRecord, ServeLine } from '../../report/records.ts';
 import type { Summary } from '../../report/summary.ts';
 import { secretFile } from '../../run-folder/run-secrets.ts';
@@ -18,6 +16,7 @@ import { makeFolder } from '../../util/files.ts';
 import { LogFile } from '../../util/log-file.ts';
 import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { mayBeKilled } from '../../util/platform/processes.ts';
+import { isIslandNotice } from './island-notices.ts';
 
 type Serving = ServeLine & { readonly kind: 'serving' };
 
@@ -326,8 +325,7 @@ export class IslandSupervisor {
     child.stderr!.on('data', (data: Buffer) => {
       stderrTail = (stderrTail + data.toString()).slice(-4_000);
       log.append(data.toString().trimEnd());
-      for (const line of data.toString().split('\n'))
-        if (line.includes(FALLBACK_NOTICE) || line.includes(DAMAGED_CHECKPOINT_NOTICE)) this.#notice(line);
+      for (const line of data.toString().split('\n')) if (isIslandNotice(line)) this.#notice(line);
     });
     child.stdout!.resume();
     child.once('exit', (code, signal) => {

@@ -7,15 +7,22 @@ import { loadPlugins } from '../util/plugins.ts';
 import { json, plain } from '../util/terminal-text.ts';
 import { loadCommands, programWith } from './load-program.ts';
 
+function usageError(error: CommanderError): HelioError {
+  if (error instanceof InvalidArgumentError)
+    return new HelioError('HELIO-1006', 'An argument of this command is invalid.', error.message);
+  const what = error.code === 'commander.help' ? 'a command is missing' : error.message.replace(/^error: /, '');
+  const remedy = 'Correct the command line. `--help` lists the commands and options.';
+  return new HelioError('HELIO-1006', what.replaceAll('\n', ' '), remedy);
+}
+
 /** Prints an error's code, cause and remedy, and returns its exit status. */
 function explain(error: unknown, argv: readonly string[]): number {
-  // Commander has printed its own errors, but not one that a command's action threw.
-  if (error instanceof CommanderError && !(error instanceof InvalidArgumentError)) return error.exitCode === 0 ? 0 : 2;
-  const known =
-    error instanceof InvalidArgumentError
-      ? new HelioError('HELIO-1006', 'An argument of this command is invalid.', error.message)
-      : asHelioError(error);
-  if (argv.includes('--jsonl') || argv.includes('--json')) {
+  const isJson = argv.includes('--jsonl') || argv.includes('--json');
+  if (error instanceof CommanderError && error.exitCode === 0) return 0;
+  // Commander has printed its own errors as text, but not one that a command's action threw.
+  if (error instanceof CommanderError && !(error instanceof InvalidArgumentError) && !isJson) return 2;
+  const known = error instanceof CommanderError ? usageError(error) : asHelioError(error);
+  if (isJson) {
     const body = known?.toJSON() ?? {
       code: 'HELIO-0000',
       what: String(error),

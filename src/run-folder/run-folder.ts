@@ -35,8 +35,8 @@ export function createRunFolder(runs: string, name: string, keepAs?: string): Ne
   const folder = path.join(runs, name);
   if (isDeviceName(name))
     throw new HelioError('HELIO-1001', `Windows reserves the name ${name} for a device.`, 'Give the run another name.');
+  makeRunsFolder(runs);
   try {
-    makeFolder(runs);
     const keptAs = existsSync(folder) ? moveAside(folder, keepAs) : undefined;
     mkdirSync(folder);
     const unlock = lockRun(folder);
@@ -60,6 +60,21 @@ export function createRunFolder(runs: string, name: string, keepAs?: string): Ne
   }
 }
 
+function makeRunsFolder(runs: string): void {
+  try {
+    makeFolder(runs);
+  } catch (cause) {
+    if (!/^(EEXIST|ENOENT|ENOTDIR)$/.test(String((cause as NodeJS.ErrnoException).code)))
+      throw explainSystemError(cause, `create the run folder in ${runs}`);
+    throw new HelioError(
+      'HELIO-3004',
+      `Could not create the folder ${runs}: its path contains a file, or a link whose target is missing.`,
+      'Mount the disk that the link leads to, or choose another folder with --runs.',
+      { cause },
+    );
+  }
+}
+
 /** Renames a run folder while holding its lock. If several processes start the same run at once, only one succeeds. */
 export function moveAside(folder: string, keepAs?: string): string {
   const unlock = lockFolder(folder);
@@ -75,16 +90,19 @@ export function moveAside(folder: string, keepAs?: string): string {
   }
 }
 
+export const holdsRunOrModel = (folder: string): boolean =>
+  ['run.yaml', 'config.json', 'adapter_config.json'].some((name) => existsSync(path.join(folder, name)));
+
+const isLink = (file: string): boolean => lstatSync(file, { throwIfNoEntry: false })?.isSymbolicLink() === true;
+
 /** Finds a run's folder, given a path or a name under `runs`. */
 export function findRun(runs: string, run: string): string {
   const candidates = [path.join(runs, run), path.resolve(run)];
   // The file system may have no links.
-  const isUnlinked = run === 'latest' && lstatSync(candidates[0]!, { throwIfNoEntry: false }) === undefined;
+  const isUnlinked = run === 'latest' && !isLink(candidates[0]!);
   const latest = isUnlinked ? latestRun(runs) : undefined;
   if (latest !== undefined) candidates.push(path.join(runs, latest));
-  const found = candidates.find((folder) =>
-    ['run.yaml', 'config.json', 'adapter_config.json'].some((name) => existsSync(path.join(folder, name))),
-  );
+  const found = candidates.find(holdsRunOrModel);
   if (found !== undefined) return found;
   const known = listRuns(runs);
   throw new HelioError(
@@ -130,7 +148,8 @@ export function latestRun(runs: string): string | undefined {
 function pointLatest(runs: string, name: string): void {
   const link = path.join(runs, 'latest');
   try {
-    if (lstatSync(link, { throwIfNoEntry: false }) !== undefined) unlinkSync(link);
+    // A file of that name is the user's, and stays.
+    if (isLink(link)) unlinkSync(link);
     // On Windows a symbolic link needs elevation, and a junction does not. Other systems ignore the type.
     symlinkSync(name, link, 'junction');
   } catch {

@@ -167,6 +167,38 @@ describe('bad input fails with one clear message and leaves no partial output', 
     expect((await runWarm(['cache', 'list', ...options], folder, environment)).status).toBe(0);
   });
 
+  it('does not take an empty runs folder for the current one', async () => {
+    expect(await runWarm(['runs', '--runs', ''], folder)).toMatchObject({
+      status: 2,
+      stderr: expect.stringContaining('--runs is empty'),
+    });
+    const { stderr } = await runWarm(['eval', 'absent'], folder, { HELIOTROPE_RUNS: '' });
+    expect(stderr).toContain(path.join(folder, 'runs', 'absent'));
+  });
+
+  it("refuses to store a run in its data's folder", async () => {
+    const project = scratch();
+    cpSync(text('novel.txt', words.repeat(10)), path.join(project, 'novels/novel.txt'));
+    const file = tinyRun(project, 'novels', { data: 'novels' });
+    const { status, stderr } = await runWarm(['serve', file, '--runs', '.', '--port', '0'], project);
+    expect([status, stderr]).toEqual([2, expect.stringContaining('which holds its input novels')]);
+    expect(readdirSync(path.join(project, 'novels'))).toEqual(['novel.txt']);
+  });
+
+  it.each([
+    ['train a.yaml --dryrun', "unknown option '--dryrun'"],
+    ['trian', "unknown command 'trian'"],
+    ['train a.yaml --islands 0', "'0' is invalid"],
+  ])('reports the command line `%s` as JSON', async (line, what) => {
+    const { status, stdout } = await runWarm([...line.split(' '), '--json'], folder);
+    expect(JSON.parse(stdout)).toMatchObject({
+      kind: 'error',
+      code: 'HELIO-1006',
+      what: expect.stringContaining(what),
+    });
+    expect(status).toBe(2);
+  });
+
   it('reports a port that is in use', async () => {
     const blocker = createServer();
     await new Promise<void>((resolve) => blocker.listen(0, '127.0.0.1', resolve));

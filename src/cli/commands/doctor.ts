@@ -79,7 +79,7 @@ export async function doctor({ site, benchmark }: DoctorOptions, context: Comman
   const engines = [...providers(), ...(checked?.findings ?? [])];
   const trained = benchmark === true ? await tryBenchmark(checked?.selection, deadline) : undefined;
   const speeds = trained?.findings ?? (await speed());
-  const findings = [...machine, disk(context.runs), ...engines, ...linkFinding(), ...energy, ...speeds];
+  const findings = [...machine, disk(context), ...engines, ...linkFinding(), ...energy, ...speeds];
   const report = trained && benchmarkReport([...machine, ...engines, ...speeds], trained.figures);
   if (context.json) printJson({ heliotrope: VERSION, findings, ...(report && { training: report.training }) });
   else {
@@ -153,8 +153,14 @@ function memory(): Finding {
   };
 }
 
-function disk(runs: string): Finding {
-  let folder = path.resolve(runs);
+function disk(context: CommandContext): Finding {
+  let folder: string;
+  try {
+    folder = context.runs;
+  } catch (error) {
+    if (!(error instanceof HelioError)) throw error;
+    return { name: 'Runs folder', ok: false, found: error.what, fix: error.remedy };
+  }
   while (!existsSync(folder)) folder = path.dirname(folder);
   try {
     accessSync(folder, constants.W_OK);

@@ -6,7 +6,7 @@ import { coloured, json, plain } from '../../util/terminal-text.ts';
 
 export interface CommandContext {
   readonly json: boolean;
-  /** Absolute path of the folder that stores runs. */
+  /** Absolute path of the folder that stores runs. Reading it throws HELIO-1006 if the user has named a file. */
   readonly runs: string;
   readonly environment: NodeJS.ProcessEnv;
 }

@@ -10,7 +10,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { withCheckedReward } from '../../rl/task.ts';
 import { readRunFileAndBase } from '../../run-folder/find-model.ts';
-import { createRunFolder, type NewRunFolder } from '../../run-folder/run-folder.ts';
+import { createRunFolder, holdsRunOrModel, type NewRunFolder } from '../../run-folder/run-folder.ts';
 import { lockRun } from '../../run-folder/run-lock.ts';
 import { separateSecretsOnResume } from '../../run-folder/run-secrets.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -77,6 +77,7 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
       ? await readRunFileAndBase(origin.file, islands)
       : { job: origin.job, folder: origin.dataFolder };
   const chosen = { ...job, islands: islands ?? job.islands };
+  refuseToReplaceInput(path.join(origin.runs, chosen.name), chosen, dataFolder);
   checkCoordinatorMemory(chosen, dataFolder);
   const prepared = await prepare(chosen, dataFolder, origin.kind === 'job');
   checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);
@@ -84,8 +85,7 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
   const made = createRunFolder(origin.runs, chosen.name, origin.kind === 'job' ? origin.keepAs : undefined);
   const { folder, keptAs } = made;
   // An earlier run of this name has just been renamed, and the base model may be that run or its adapter.
-  const isRenamed = (file: string): boolean =>
-    keptAs !== undefined && `${path.resolve(dataFolder, file)}${path.sep}`.startsWith(folder + path.sep);
+  const isRenamed = (file: string): boolean => keptAs !== undefined && isIn(folder, path.resolve(dataFolder, file));
   const placeOf = (file: string): string =>
     isRenamed(file) ? keptAs + path.resolve(dataFolder, file).slice(folder.length) : path.resolve(dataFolder, file);
   // Paths in the stored run.yaml are relative to the run folder, so that the run can resume from there.
@@ -194,4 +194,19 @@ function storedPreparation(folder: string, text: boolean): Preparation {
   } catch {
     throw new HelioError('HELIO-3001', `${file} is not JSON.`, remedy);
   }
+}
+
+const isIn = (folder: string, file: string): boolean => `${file}${path.sep}`.startsWith(folder + path.sep);
+
+/** A folder with the run's name would be renamed like an earlier run, and the run file would then read the output. */
+function refuseToReplaceInput(folder: string, job: Job, dataFolder: string): void {
+  if (holdsRunOrModel(folder)) return;
+  movePaths(job, (file) => {
+    if (!isIn(path.resolve(folder), path.resolve(dataFolder, file))) return file;
+    throw new HelioError(
+      'HELIO-1005',
+      `The run would be stored in ${folder}, which holds its input ${file}.`,
+      'Give the run another name, or choose another folder with --runs.',
+    );
+  });
 }

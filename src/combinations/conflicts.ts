@@ -230,7 +230,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     refuses(
       'sparse-upload',
       '{setting} does not send every element, but outer.topology butterfly sums dense slices of the updates',
-      'Choose a dense codec such as int4, or remove outer.topology so that the coordinator aggregates.',
+      'Set {key} to a dense codec such as int4 (an outer.strategy may choose a sparse one), or remove outer.topology.',
     ),
     refuses(
       'secure-aggregation',
@@ -257,7 +257,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     refuses(
       [...NO_COMMON_START, 'quorum'],
       'outer.sampling needs synchronous rounds of the whole model, which {setting} rules out',
-      USE_ROUNDS,
+      REMOVE_OR_STRATEGY,
     ),
   ],
 
@@ -280,7 +280,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     refuses(
       ['fragments', 'stale'],
       'outer.secureAggregation needs all islands to train from the same model, but with {setting} they do not: a host could single one out',
-      'Choose a strategy with rounds of the whole model, such as fedavg or diloco.',
+      REMOVE_OR_STRATEGY,
     ),
     refuses(
       'fixed-noise',
@@ -423,7 +423,11 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       'outer.shareMomentumEvery averages over islands, but {setting} merges them one at a time',
       CHOOSE_ONE,
     ),
-    refuses('stale', 'outer.shareMomentumEvery needs differences from a common average, but {setting is}', CHOOSE_ONE),
+    refuses(
+      'stale',
+      'outer.shareMomentumEvery needs differences from a common average, but {setting is}',
+      'Remove outer.shareMomentumEvery, or both {key} and any outer.oneStepDelay.',
+    ),
     refuses(
       ['sparse-upload', 'sparse-download'],
       'outer.shareMomentumEvery needs the whole momentum at once, but {setting} holds most of it back',

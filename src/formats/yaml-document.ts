@@ -80,6 +80,8 @@ function parseExactly<S extends z.ZodType>(
   const exhausted = document.errors.find((error) => error.code === 'RESOURCE_EXHAUSTION');
   if (exhausted !== undefined) tooDeep(exhausted.pos[0]);
   const [syntax] = document.errors;
+  if (syntax?.code === 'MULTIPLE_DOCS')
+    refuse(syntax.pos[0], 'a second YAML document begins here', 'Remove this line, or move the rest to another file.');
   if (syntax !== undefined)
     refuse(
       syntax.pos[0],
@@ -133,7 +135,7 @@ function parseExactly<S extends z.ZodType>(
   return refuse(
     node?.offset ?? 0,
     describeFault(fault, node?.value),
-    `${spellingRemedy(fault, node?.value) ?? remedy}${others && ` Other unknown keys include ${others}.`}`,
+    `${spellingRemedy(fault, node?.value) ?? mappingRemedy(fault, node?.value) ?? remedy}${others && ` Other unknown keys include ${others}.`}`,
   );
 }
 
@@ -244,6 +246,13 @@ function locate(
     value = isScalar(node) ? node.value : undefined;
   }
   return offset === undefined ? undefined : { offset, value };
+}
+
+/** For a switch or a `key:value` without its space, where a mapping is expected. */
+function mappingRemedy({ key, issue }: Fault, value: unknown): string | undefined {
+  if (issue.code !== 'invalid_type' || issue.expected !== 'object' || key.length === 0) return undefined;
+  if (value === true) return `To use its default settings, write ${String(key.at(-1))}: {} instead.`;
+  return typeof value === 'string' && /^\w+:[^\s/\\]/.test(value) ? 'Put a space after each colon.' : undefined;
 }
 
 /** For a rejected `name`, suggests a valid spelling: `my-house` for "My House", `muller` for "Müller". */

@@ -147,3 +147,12 @@ it('reports the first unknown key of a file, and lists the others', () => {
   expect(what).toBe('a.yaml:1:1: unknown key form.');
   expect(remedy).toMatch(/ Other unknown keys include to\.prot, via\.$/);
 });
+
+it.each([
+  ['inner: {}\n---\ninner: {}', 'a.yaml:2:1: a second YAML document begins here'],
+  ['inner: true', 'write inner: {} instead'],
+  ['inner:\n  rate:0.1', 'Put a space after each colon'],
+])('explains the mistake in %j', (text, message) => {
+  const schema = z.strictObject({ inner: z.strictObject({ rate: z.number().optional() }) });
+  expect(errorOf(schema, text).message).toContain(message);
+});

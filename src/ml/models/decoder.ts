@@ -41,7 +41,7 @@ function checkDecoder(config: DecoderConfig): void {
     throw new HelioError(
       'HELIO-1002',
       `model.hiddenSize ${width} divided by model.heads ${heads} must be an even integer for rotary position embeddings.`,
-      `Choose heads such as ${near}.`,
+      near === '' ? 'Choose an even model.hiddenSize.' : `Choose heads such as ${near}.`,
     );
   }
   if (heads % keyValueHeads !== 0) {

@@ -92,7 +92,7 @@ function carbonRate({ gCO2e, tokens, energy }: Summary, unit: string): string {
     embodiedG === null
       ? 'excluding embodied emissions'
       : `including ${gramsCO2e(embodiedG)} of embodied emissions for ${energy!.withEmbodied} of ${energy!.islands} machines`;
-  return `- Software Carbon Intensity (ISO/IEC 21031): ${(gPerUnit * 1e9).toPrecision(3)} gCO2e for 10⁹ training ${unit} of this run; ${embodied}.\n`;
+  return `- Software Carbon Intensity (ISO/IEC 21031): ${(gPerUnit * 1e9).toLocaleString('en-US', { maximumSignificantDigits: 3 })} gCO2e for 10⁹ training ${unit} of this run; ${embodied}.\n`;
 }
 
 /** The card is written by the coordinator, whose energy figures are never those of the simulated machines. */
@@ -126,7 +126,7 @@ function sentence(
   if (model === null)
     return `A model with ${integer(s.parameters)} parameters, trained in PyTorch by ${count(s.islands, 'island')} of compute that ${exchange}).`;
   const sizes = isLanguage(model)
-    ? ` (${model.layers} layers, width ${model.width}, ${model.heads} heads, context ${context}, vocabulary ${integer(model.vocabularySize)})`
+    ? ` (${count(model.layers, 'layer')}, width ${model.width}, ${count(model.heads, 'head')}, context ${context}, vocabulary ${integer(model.vocabularySize)})`
     : '';
   if (s.personal !== undefined)
     return `The shared layers of a ${titleOf(model)} of ${integer(s.parameters)} parameters, trained by ${count(s.islands, 'island')} of compute that ${exchange}; inner optimizer ${inner.optimizer}). **The last layer is untrained:** each island trained its own, kept it private, and has a complete model. The figures below are for those models.`;
@@ -143,7 +143,9 @@ function sentence(
 /** A card may be published or sent to a tenant, and an absolute path reveals a user's name or a server's layout. */
 function publicPath(place: string): string {
   if (place.startsWith(path.join(PACKAGE_FOLDER, 'data', path.sep))) return path.relative(PACKAGE_FOLDER, place);
-  return path.isAbsolute(place) ? path.basename(place) : place;
+  // A host keeps uploads in a hidden folder, and a stored run file names them by relative paths.
+  const isInHiddenFolder = /(^|[\\/])\.[^.\\/][^\\/]*[\\/]/.test(place);
+  return path.isAbsolute(place) || isInHiddenFolder ? path.basename(place) : place;
 }
 
 function dataOf(job: Job): string {

@@ -91,7 +91,7 @@ it('lists each accounting method separately, and includes embodied emissions in 
     'where a tariff is known: 0.015 EUR',
     'the network 30 Wh (assumed: 59 Wh/GB',
     // 40 + 60 g over 100 tokens.
-    '1.00e+9 gCO2e for 10⁹ training examples of this run; including 60 gCO2e of embodied emissions for 1 of 2 machines',
+    '1,000,000,000 gCO2e for 10⁹ training examples of this run; including 60 gCO2e of embodied emissions for 1 of 2 machines',
   ])
     expect(card).toContain(words);
   expect(card).not.toMatch(/zero|neutral|free/i);
@@ -141,7 +141,7 @@ it('names bundled data without the install path', () => {
   expect(modelCard(job, MODEL, SUMMARY)).toContain(`- Data: \`${path.normalize('data/austen/*.txt')}\`;`);
 });
 
-it('names other data without the folders of an absolute path', () => {
-  const job = { ...jobOf({}), data: { paths: ['/srv/uploads/ada/chats.jsonl'], heldOut: 0.1 } } as unknown as Job;
+it.each(['/srv/uploads/ada', '../.community/uploads/b6/chats-c1'])('names data without the folder %s', (folder) => {
+  const job = { ...jobOf({}), data: { paths: [`${folder}/chats.jsonl`], heldOut: 0.1 } } as unknown as Job;
   expect(modelCard(job, MODEL, SUMMARY)).toContain('- Data: `chats.jsonl`;');
 });

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import type { StatementLine } from '../../src/market/core/ledger/statement.ts';
 import { readEarnings } from '../../src/provider/overview/daily-counts.ts';
-import { tinyRun } from './command.ts';
+import { runWarm, tinyRun } from './command.ts';
 import { ALWAYS, openedMarket, sumOf, type Trained } from './on-market.ts';
 
 it('rents islands from two homes, trains on them, and pays each for its merged work', async () => {
@@ -10,6 +10,8 @@ it('rents islands from two homes, trains on them, and pays each for its merged w
   const providers = await Promise.all(
     homes.map((name, i) => provide(name, '--price', `${i + 1}`, '--notice', '1s', '--name', name, ...ALWAYS)),
   );
+  const status = async () => (await runWarm(['status'], folder, { HELIOTROPE_HOME: homeOf('attic') })).stdout;
+  await expect.poll(status).toContain('attic: Waiting for a tenant');
   await fund('tenant', '5');
   const file = tinyRun(folder, 'rented', { islands: 2, stop: { steps: 60 } });
   const trained = await train('tenant', file, '--budget', '2', '--max-carbon', '600').done;
@@ -41,6 +43,7 @@ it('rents islands from two homes, trains on them, and pays each for its merged w
 
   for (const { child } of providers) child.kill('SIGINT');
   expect((await Promise.all(providers.map(({ done }) => done))).map(({ status }) => status)).toEqual([0, 0]);
+  expect(await status()).toContain('It takes jobs while this command runs');
   // `status` and the provider's page show the same income.
   for (const [i, home] of homes.entries())
     expect(sumOf(Object.values(readEarnings(`${homeOf(home)}/site`)!))).toBe(receipts[i]!.billedMicro);

@@ -7,6 +7,7 @@ import { stepText } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { readOverride } from '../../provider/inputs/manual-override.ts';
 import { activityOf } from '../../provider/overview/activity.ts';
+import { isOffered } from '../../provider/overview/live.ts';
 import { readMarketAccount } from '../../provider/overview/market-account.ts';
 import { readSiteFile } from '../../provider/site-file.ts';
 import { isRunning, readSiteStatus, type SiteStatus } from '../../provider/status-file.ts';
@@ -168,23 +169,32 @@ function show(run: Run, context: CommandContext): number {
   return 0;
 }
 
+/** Whether `provide --market` runs without a job, and the owner allows one. */
+const isAwaitingTenant = ({ isIslandRunning, isPaused, mode }: HomeOverview, folder: string): boolean =>
+  !isIslandRunning && !isPaused && mode !== 'off' && isOffered(folder, Date.now());
+
 /** @throws HelioError HELIO-1006 if no home is set up on this machine */
 async function showProvider(context: CommandContext): Promise<number> {
   const folder = siteFolder(context.environment);
   const onPage = (await askPage(folder))?.overview ?? undefined;
   const shown = readSiteStatus(folder);
   const siteFile = path.join(folder, 'site.yaml');
-  if (onPage !== undefined && !onPage.isIslandRunning && !context.json) {
-    print(`${onPage.name}: ${onPage.activity.headline}`);
-    printIndented([onPage.activity.detail, ...overviewLines(onPage)]);
-    return shown === undefined ? 0 : 1;
-  }
   const usedFile = shown?.siteFile ?? siteFile;
   const site = orUndefined(() => readSiteFile(usedFile));
   // The page describes only its own site file, and `join --site` may have named another.
-  const overview =
+  const read =
     (isOwnSiteFile(usedFile, folder) ? onPage : undefined) ??
     (site && new OverviewReader(site, folder).read({ status: runningStatus(folder, Date.now()) }, Date.now()));
+  const awaitsTenant = onPage === undefined && read !== undefined && isAwaitingTenant(read, folder);
+  const overview = awaitsTenant
+    ? { ...read, activity: activityOf({ standing: undefined, island: undefined, work: 'market' }) }
+    : read;
+  const idle = awaitsTenant ? overview : onPage;
+  if (idle !== undefined && !idle.isIslandRunning && !context.json) {
+    print(`${idle.name}: ${idle.activity.headline}`);
+    printIndented([idle.activity.detail, ...overviewLines(idle)]);
+    return shown === undefined ? 0 : 1;
+  }
   if (shown !== undefined) return printProviderStatus(shown, folder, context, overview);
   if (existsSync(siteFile)) return printUnstartedProviderStatus(siteFile, context, onPage);
   const runs = listRuns(context.runs);

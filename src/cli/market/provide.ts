@@ -17,7 +17,7 @@ import { capabilityAttributes } from '../../market/core/model/terms.ts';
 import type { Reason } from '../../protocol/status.ts';
 import { readOverride } from '../../provider/inputs/manual-override.ts';
 import { FINISH_LINE } from '../../provider/last-upload.ts';
-import { isWatched } from '../../provider/overview/live.ts';
+import { isWatched, markOffered, unmarkOffered } from '../../provider/overview/live.ts';
 import { copyMarketAccount } from '../../provider/overview/market-account.ts';
 import { followSiteFile } from '../../provider/site-file.ts';
 import { marketWakeMs } from '../../provider/sleep/wake-time.ts';
@@ -165,7 +165,7 @@ export async function provideOnMarket(
   return 0;
 }
 
-/** Copies this home's account for `status` and the provider's page. Returns a function to stop. */
+/** Marks this home as offered, and copies its account for `status` and its page. Returns a function to stop. */
 function recordEarnings(client: MarketClient, link: string, folder: string, timeZone: string): () => Promise<void> {
   let readMs = Number.NEGATIVE_INFINITY;
   const record = (): Promise<void> => {
@@ -174,11 +174,14 @@ function recordEarnings(client: MarketClient, link: string, folder: string, time
     return copyMarketAccount(client, link, folder, timeZone).catch(() => {});
   };
   void record();
+  markOffered(folder);
   const timer = setInterval(() => {
+    markOffered(folder);
     if (performance.now() - readMs >= EARNINGS_MS || isWatched(folder, Date.now())) void record();
   }, WATCHED_EARNINGS_MS);
   return () => {
     clearInterval(timer);
+    unmarkOffered(folder);
     return record();
   };
 }

@@ -4,7 +4,10 @@ import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { PowerFlow } from '../../provider/overview/live.ts';
 import { type PeriodTotals, totalWhOf } from '../../provider/overview/totals.ts';
 import type { HomeOverview } from '../../provider-page/types.ts';
-import { count, watthours } from '../../util/format.ts';
+import { count, duration, watthours } from '../../util/format.ts';
+
+/** An older copy of the market account may lack a job that has just ended. */
+const FRESH_ACCOUNT_S = 60;
 
 /** The lines below the status sentence. */
 export function overviewLines({
@@ -23,6 +26,7 @@ export function overviewLines({
   const state = joined === null || joined.state === 'running' ? undefined : joined.state;
   const message = state === undefined && activity.isStopped ? undefined : joined?.message;
   const work = [run ?? joined?.run, joined?.address, state, message].filter(Boolean).join(' · ');
+  const accountAgeS = account ? (Date.now() - account.atMs) / 1000 : 0;
   return [
     ...(flow === null ? [] : [row('Power', flowText(flow))]),
     row('Mode', mode),
@@ -35,6 +39,9 @@ export function overviewLines({
       : []),
     ...(account?.disputableMicro
       ? [row('Withheld', `${formatCredits(account.disputableMicro)} credits; see \`heliotrope market status\``)]
+      : []),
+    ...(accountAgeS > FRESH_ACCOUNT_S
+      ? [row('Credits', `last read from the market ${duration(accountAgeS)} ago`)]
       : []),
     ...warnings.map((warning) => row('Warning', warning)),
   ];

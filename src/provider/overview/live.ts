@@ -1,5 +1,5 @@
 /** What a home is doing at this moment: its power flows and the state of its island. */
-import { statSync, writeFileSync } from 'node:fs';
+import { rmSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import type { SiteNow } from '../../energy/policy/index.ts';
@@ -67,3 +67,14 @@ export const markWatched = (folder: string): void => void orUndefined(() => writ
 
 export const isWatched = (folder: string, nowMs: number): boolean =>
   Math.abs(nowMs - (orUndefined(() => statSync(watchFile(folder)).mtimeMs) ?? 0)) < WATCH_MS;
+
+const OFFERED_MS = 60_000;
+const offeredFile = (folder: string): string => path.join(folder, 'offered');
+
+/** Records that `provide --market` is running. The mark expires after a minute, in case that process is killed. */
+export const markOffered = (folder: string): void => void orUndefined(() => writeFileSync(offeredFile(folder), ''));
+
+export const unmarkOffered = (folder: string): void => void orUndefined(() => rmSync(offeredFile(folder)));
+
+export const isOffered = (folder: string, nowMs: number): boolean =>
+  Math.abs(nowMs - (orUndefined(() => statSync(offeredFile(folder)).mtimeMs) ?? 0)) < OFFERED_MS;

@@ -97,6 +97,8 @@ export async function expectApiTypes(project: string, env: NodeJS.ProcessEnv): P
   const compilerOptions = {
     ...{ strict: true, noEmit: true, skipLibCheck: true, module: 'nodenext', target: 'es2022' },
     ...{ types: ['node'], typeRoots: [path.join(ROOT, 'node_modules/@types')] },
+    // Stands for the program's own dependency.
+    paths: { 'onnxruntime-node': [path.join(ROOT, 'node_modules/onnxruntime-node/dist/index.d.ts')] },
   };
   writeFileSync(path.join(cwd, 'tsconfig.json'), JSON.stringify({ compilerOptions, include: ['*.mts'] }));
   const tsc = [process.execPath, path.join(ROOT, 'node_modules/typescript/bin/tsc')];

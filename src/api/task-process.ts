@@ -16,7 +16,7 @@ async function run({ operation, input, options }: TaskRequest & { kind: 'start' 
     addPluginRules(await loadPlugins());
     const emit = (event: unknown): void => void send({ kind: 'event', event });
     const value = await OPERATIONS[operation](input, options, {
-      runs: path.resolve(process.env.HELIOTROPE_RUNS || 'runs'),
+      runs: path.resolve(process.env.HELIOTROPE_RUNS ?? 'runs'),
       environment: process.env,
       signal: stop.signal,
       emit,

@@ -104,8 +104,8 @@ function invokedCommand(args: readonly string[]): string | undefined {
 function runsFolderOf(program: Command): string {
   const { runs } = program.opts<{ runs: string }>();
   const isOption = program.getOptionValueSource('runs') === 'cli';
-  if (runs === '') throw new HelioError('HELIO-1006', '--runs is empty.', 'Name the folder that stores runs.');
-  const isNamed = isOption || Boolean(process.env.HELIOTROPE_RUNS);
+  // An unrelated file named `runs` must not stop a command that only looks for runs.
+  const isNamed = isOption || process.env.HELIOTROPE_RUNS !== undefined;
   if (isNamed && orUndefined(() => statSync(runs).isFile()))
     throw new HelioError(
       'HELIO-1006',
@@ -121,7 +121,7 @@ export function programWith(commands: readonly Register[], finish: (status: numb
     .description('Train AI where the energy is: islands of compute that train one model together.')
     .version(VERSION)
     .option(...JSON_OPTION)
-    .option('--runs <folder>', 'folder that stores runs', process.env.HELIOTROPE_RUNS || 'runs')
+    .option('--runs <folder>', 'folder that stores runs', process.env.HELIOTROPE_RUNS ?? 'runs')
     .showSuggestionAfterError()
     .configureHelp({
       showGlobalOptions: true,

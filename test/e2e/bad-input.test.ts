@@ -167,13 +167,12 @@ describe('bad input fails with one clear message and leaves no partial output', 
     expect((await runWarm(['cache', 'list', ...options], folder, environment)).status).toBe(0);
   });
 
-  it('does not take an empty runs folder for the current one', async () => {
-    expect(await runWarm(['runs', '--runs', ''], folder)).toMatchObject({
-      status: 2,
-      stderr: expect.stringContaining('--runs is empty'),
-    });
-    const { stderr } = await runWarm(['eval', 'absent'], folder, { HELIOTROPE_RUNS: '' });
-    expect(stderr).toContain(path.join(folder, 'runs', 'absent'));
+  it.each([
+    ['--runs', ['--runs', ''], {}],
+    ['HELIOTROPE_RUNS', [], { HELIOTROPE_RUNS: '' }],
+  ])('takes an empty %s for the current folder, as released versions do', async (_, options, environment) => {
+    const { stderr } = await runWarm(['eval', 'absent', ...options], folder, environment);
+    expect(stderr).toContain(`There is no run absent (looked in ${path.join(folder, 'absent')}`);
   });
 
   it("refuses to store a run in its data's folder", async () => {

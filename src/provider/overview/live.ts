@@ -59,6 +59,9 @@ export function powerFlowOf(
   };
 }
 
+const isWrittenWithin = (file: string, ageMs: number, nowMs: number): boolean =>
+  Math.abs(nowMs - (orUndefined(() => statSync(file).mtimeMs) ?? 0)) < ageMs;
+
 const WATCH_MS = 10_000;
 const watchFile = (folder: string): string => path.join(folder, 'watched');
 
@@ -66,7 +69,7 @@ const watchFile = (folder: string): string => path.join(folder, 'watched');
 export const markWatched = (folder: string): void => void orUndefined(() => writeFileSync(watchFile(folder), ''));
 
 export const isWatched = (folder: string, nowMs: number): boolean =>
-  Math.abs(nowMs - (orUndefined(() => statSync(watchFile(folder)).mtimeMs) ?? 0)) < WATCH_MS;
+  isWrittenWithin(watchFile(folder), WATCH_MS, nowMs);
 
 const OFFERED_MS = 60_000;
 const offeredFile = (folder: string): string => path.join(folder, 'offered');
@@ -77,4 +80,4 @@ export const markOffered = (folder: string): void => void orUndefined(() => writ
 export const unmarkOffered = (folder: string): void => void orUndefined(() => rmSync(offeredFile(folder)));
 
 export const isOffered = (folder: string, nowMs: number): boolean =>
-  Math.abs(nowMs - (orUndefined(() => statSync(offeredFile(folder)).mtimeMs) ?? 0)) < OFFERED_MS;
+  isWrittenWithin(offeredFile(folder), OFFERED_MS, nowMs);

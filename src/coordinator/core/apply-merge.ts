@@ -1,16 +1,15 @@
-import { isPlainRounds } from '../../outer/settings.ts';
 import { isMomentum } from '../../outer/shared-momentum.ts';
-import { adjustedRates, type OuterRates, outerRatesOf } from '../../outer/strategies.ts';
 import { fastestSpeed, medianPace } from './claims.ts';
 import { lateOf, settleLate } from './late-updates.ts';
 import { isConnected } from './membership.ts';
+import { ratesOf } from './merge-rates.ts';
 import { type NormSample, withNormSamples } from './norm-outliers.ts';
 import { emptyMap, has, keysOf } from './persistent-map.ts';
 import { allIslands } from './roster.ts';
 import { currentPlan } from './round-state.ts';
 import { isPicked, pickRound, waitForTurn } from './sampling.ts';
 import { claimedSpeedOf } from './schedule.ts';
-import type { Island, MergedUpdate, RunSettings } from './state.ts';
+import type { Island, MergedUpdate } from './state.ts';
 import { spentEpsilon } from './stop-rules.ts';
 import type { Transition } from './transition.ts';
 import { mergeInputs } from './weights.ts';
@@ -113,26 +112,6 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
   const spent = epsilon === undefined ? {} : { epsilon };
   tx.record({ kind: 'merge', fragment: index, version, runStep, contributions, missing, ...spent });
   for (const feature of tx.features) feature.afterMerge?.(tx);
-}
-
-/**
- * The outer learning rate and momentum of a merge, if they differ from the run's: with other islands than planned
- * (`outer.adaptiveRates`), or with fewer rounds (`outer.schedule: measured`).
- */
-function ratesOf(
-  { outer, steps, expectedIslands }: RunSettings,
-  contributions: readonly MergedUpdate[],
-  measuredRounds: number | undefined,
-): OuterRates | undefined {
-  if (!isPlainRounds(outer)) return undefined;
-  const rounds = steps / outer.innerSteps;
-  const present = Math.max(1, contributions.filter(({ weight }) => weight > 0).length);
-  const merged = outer.adaptiveRates === true ? present : expectedIslands;
-  // Only values from the table depend on the number of rounds.
-  const followsTable =
-    outer.adaptiveRates !== false && outer.momentum === outerRatesOf(expectedIslands, rounds).momentum;
-  const actualRounds = followsTable ? Math.min(rounds, measuredRounds ?? rounds) : rounds;
-  return adjustedRates(outer, { planned: expectedIslands, merged }, rounds, actualRounds);
 }
 
 /** The islands that receive the merge result and continue training from it. */

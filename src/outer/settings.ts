@@ -59,6 +59,8 @@ export interface OuterSettings {
   readonly adaptiveOverlap?: boolean | undefined;
   /** Pass a run of one island to the next with its optimizer state (`protocol/hand-over.ts`). */
   readonly handOver?: boolean | undefined;
+  /** Whether islands lease ranges of one data order (`protocol/ranges.ts`). Undefined: only with `handOver`. */
+  readonly dataAssignment?: 'ranges' | 'shards' | undefined;
   /**
    * Snapshot a fragment exactly at its scheduled step and apply the result τ steps later (Streaming DiLoCo, arXiv
    * 2501.18512, algorithm 2); the τ steps count toward H. Otherwise the snapshot is taken on request, the result is

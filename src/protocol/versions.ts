@@ -27,6 +27,7 @@ export const OLDEST_PROTOCOL = 7;
  * - rl: the island can be a learner or a rollout island in reinforcement learning (`rl.ts`).
  * - preview: `admitted` describes a run that has a base model, so that the island can check it before the download.
  * - hand-over: the island passes its optimizer state to the next island, and loads that of the last (`hand-over.ts`).
+ * - ranges (island): trains on the batches that the coordinator leases to it (`ranges.ts`).
  * - transformers, nf4, dpo, modules-to-save, attn-factor (island): has that feature (`run-file/requirements.ts`).
  */
 export const CAPABILITIES = [
@@ -55,6 +56,7 @@ export const CAPABILITIES = [
   'piecewise',
   'hand-over',
   'step-checks',
+  'ranges',
 ] as const;
 export type Capability = (typeof CAPABILITIES)[number];
 

@@ -11,6 +11,7 @@ import { isPicked, pickRound, waitForTurn } from './sampling.ts';
 import { claimedSpeedOf } from './schedule.ts';
 import type { Island, MergedUpdate } from './state.ts';
 import { spentEpsilon } from './stop-rules.ts';
+import { countByIsland } from './trained-work.ts';
 import type { Transition } from './transition.ts';
 import { mergeInputs } from './weights.ts';
 
@@ -88,6 +89,7 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
   }
   const tokens = contributions.reduce((sum, contribution) => sum + contribution.tokens, 0);
   const { mergedSteps } = tx.state;
+  if (!isMomentum(outer, index)) countByIsland(tx, contributions);
   if (mergedSteps !== undefined && !isMomentum(outer, index))
     tx.update({ mergedSteps: contributions.reduce((sum, { steps }) => sum + steps, mergedSteps) });
   tx.update({

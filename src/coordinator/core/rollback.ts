@@ -13,6 +13,7 @@ const PROGRESS = [
   'fragments',
   'mergedTokens',
   'mergedSteps',
+  'mergedByIsland',
   'mergedAtMs',
   'clipScale',
   'schedule',

@@ -18,6 +18,7 @@ import type { MeasuredSchedule, MeasuredSettings, RoundEnd } from './schedule-st
 import type { NextShard } from './shards.ts';
 import type { SiteQuality } from './site-quality.ts';
 import type { SiteTotals } from './site-totals.ts';
+import type { LeaseSupport, MergedWork, WorkSettings, WorkState } from './work-state.ts';
 
 /** A run's settings and state, as plain JSON. Checkpoints store it, so field names and values must not change. */
 
@@ -76,6 +77,8 @@ export interface RunSettings {
   readonly limitsIslands?: true;
   /** Set if the run passes from island to island (`features/hand-over/`). */
   readonly handsOver?: true;
+  /** Set if islands lease ranges of one data order (`work-leases.ts`), instead of reading fixed shards. */
+  readonly work?: WorkSettings | undefined;
   /** Set for reinforcement learning. `expectedIslands` then counts only the learners. */
   readonly rl?: true;
 }
@@ -123,6 +126,9 @@ export interface RunState {
   readonly mergedTokens: number;
   /** Inner steps in merged updates, summed over islands and fragments; absent if an earlier version began the run. */
   readonly mergedSteps?: number;
+  /** Each island's part of the merged work, summed over fragments. */
+  readonly mergedByIsland?: PersistentMap<MergedWork> | undefined;
+  readonly work?: WorkState | undefined;
   /** Copied from the settings when the run begins, so that a run of an earlier version keeps its energy plan. */
   readonly limitsIslands?: true;
   /** The number of secure sums that were, or may have been, revealed. Each spends privacy budget. */
@@ -217,6 +223,8 @@ export interface Island {
   /** Set while the island has announced a pause: why, and when it is expected back. */
   readonly rest?: Absence;
   readonly shard: number;
+  /** Set if the island trains on leased batches of all data, and not on its shard. */
+  readonly follows?: LeaseSupport;
   /** Set in reinforcement learning. A rollout island receives merges, but takes no part in them. */
   readonly role?: Role;
   /** The public key that owns the name. Empty if the run moved hosts without keys, until an island claims the name. */

@@ -57,7 +57,7 @@ export async function helloOf(
       (name) =>
         (name !== 'files' || platform.data.kind === 'shared') &&
         (kind !== 'tab' || !NOT_IN_BROWSERS.includes(name)) &&
-        (name !== 'hand-over' || platform.data.kind !== 'own') &&
+        ((name !== 'hand-over' && name !== 'ranges') || platform.data.kind !== 'own') &&
         (name !== 'step-checks' || platform.answers !== undefined) &&
         (name !== 'gather' || platform.exchangesDirectly === true) &&
         (name !== 'result' || platform.fetchesResult === true),

@@ -30,6 +30,19 @@ export const sendsMetrics = (job: Pick<Job, 'data' | 'inner' | 'outer'>): boolea
 export const handsOver = ({ outer, islands }: Pick<Job, 'outer' | 'islands'>): boolean =>
   islands === 1 && outer.handOver === true;
 
+/** Whether islands lease ranges of one data order (`protocol/ranges.ts`), instead of reading fixed shards. */
+export const assignsWork = (job: Pick<Job, 'outer' | 'islands'>): boolean =>
+  job.outer.dataAssignment === 'ranges' || handsOver(job);
+
+/** Whether the run trains {@link totalStepsOf} steps with any number of islands. Otherwise each takes `stop.steps`. */
+export const sharesSteps = (job: Pick<Job, 'outer' | 'islands' | 'stop'>): boolean =>
+  handsOver(job) || (assignsWork(job) && job.stop.totalSteps !== undefined);
+
+/** The planned inner steps of all islands together. A user extends a stored run by raising its `stop.steps`. */
+export function totalStepsOf({ stop: { steps, totalSteps }, islands }: Pick<Job, 'stop' | 'islands'>): number {
+  return totalSteps !== undefined && Math.ceil(totalSteps / islands) === steps ? totalSteps : steps * islands;
+}
+
 /** Maximum parse attempts. Each drops the unknown keys at one nesting level of a newer version's run file. */
 const MAX_TRIES = 8;
 

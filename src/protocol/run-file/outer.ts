@@ -87,6 +87,12 @@ export const outerFields = {
     .describe(
       'With `islands: 1`: the run passes from one island to the next with its optimizer state and data position, and further islands share its steps. Default: true if no other outer key is set, except with private data, differential privacy or reinforcement learning.',
     ),
+  dataAssignment: z
+    .enum(['ranges', 'shards'])
+    .optional()
+    .describe(
+      "ranges: islands lease ranges of one order of the data, and each record is merged once per epoch. shards: each island reads a fixed shard, which is not trained on while that island is absent. Default: ranges for the host's data in synchronous rounds, except with schedule: fixed, and if stop.steps and another outer key are both set.",
+    ),
   innerSteps: count(100_000).describe('Inner steps (H) between two merges of a fragment.'),
   innerStepsGrowth: z
     .number()

@@ -28,11 +28,16 @@ const stopSchema = z
       .describe(
         `Inner steps per island; also the length of the learning rate schedule. endless: run until another stop condition is met or the run is stopped. Default: from stop.epochs; without it ${DEFAULT_STEPS}, or endless if another condition is set.`,
       ),
+    totalSteps: count(Number.MAX_SAFE_INTEGER)
+      .optional()
+      .describe(
+        'Inner steps of all islands together, however many take part. stop.steps is then this number divided by `islands`, rounded up. Any other stop.steps replaces it with stop.steps × islands. Default: from stop.epochs.',
+      ),
     epochs: positive
       .max(1_000_000)
       .optional()
       .describe(
-        'Passes over the training data, by all islands together. They are converted to stop.steps when the run starts. Not for private data, which the host cannot count. Default for fine-tuning without another stop condition: 3, or 1 for streamed data (at most 10,000 steps) and above 30 million tokens.',
+        'Passes over the training data, by all islands together. They are converted to steps when the run starts. Not for private data, which the host cannot count. Default for fine-tuning without another stop condition: 3, or 1 for streamed data (at most 10,000 steps) and above 30 million tokens.',
       ),
     tokens: count(Number.MAX_SAFE_INTEGER).optional().describe('Stop once this many tokens have been merged.'),
     loss: positive.optional().describe('Stop once the validation loss is at or below this value.'),

@@ -1,0 +1,55 @@
+import type { Ranges } from '../../protocol/ranges.ts';
+import type { PersistentMap } from './persistent-map.ts';
+
+/**
+ * The state of a run whose coordinator assigns the work, as plain JSON. Every batch before `next` is in exactly one
+ * place: merged, in `free`, or in one lease. The state grows with the number of islands, and never with the data.
+ */
+export interface WorkState {
+  /** The first batch that was never leased. */
+  readonly next: number;
+  /** Batches that were leased but not merged, in ascending order. They are leased again first. */
+  readonly free: Ranges;
+  /** By island: the batches of the round in progress. */
+  readonly leases: PersistentMap<WorkLease>;
+  /** By island: the lease of an earlier round, whose update is still being uploaded (`late-updates.ts`). */
+  readonly late: PersistentMap<WorkLease>;
+  /** Training islands without a lease. It may also name islands that have stopped since. */
+  readonly waiting: PersistentMap<true>;
+  /** Leased batches whose update was merged. */
+  readonly doneSteps: number;
+  /** Those of them for which an island has trained on other data, and the first such batch. */
+  readonly substituted?: { readonly steps: number; readonly first: number } | undefined;
+  /** Training time between the last two merges. */
+  readonly roundMs?: number;
+  /** The share of their overlapped progress that islands keep after the last merge, if the run's settings do not say. */
+  readonly overlapScale?: number | undefined;
+  /** Set while islands wait because all remaining work is leased: since when, and how often leases have timed out. */
+  readonly idle?: { readonly sinceMs: number; readonly timeouts: number } | undefined;
+}
+
+export interface WorkLease {
+  /** The round's batches, then those that the island may prefetch, or train on during the merge. */
+  readonly ranges: Ranges;
+  readonly steps: number;
+  readonly maxOverlapSteps: number;
+  /** Steps of the learning rate schedule per step of this island. */
+  readonly scheduleStride: number;
+  readonly follows: LeaseSupport | undefined;
+}
+
+/**
+ * How an island follows its lease. `ranges`: fully. `offset`: it reads on from one position, which it learns only with
+ * a version of the model. An island that does neither trains on its own shard or files.
+ */
+export type LeaseSupport = 'ranges' | 'offset';
+
+export interface WorkSettings {
+  /** The batches after which the run ends. Absent: each island takes the run's `steps`, however many there are. */
+  readonly totalSteps?: number;
+}
+
+export interface MergedWork {
+  readonly steps: number;
+  readonly tokens: number;
+}

@@ -64,6 +64,10 @@ const size = z
   .min(1)
   .max(2 ** 31);
 
+/** The rows that one optimizer step reads. A preference pair is two rows. */
+export const rowsPerStep = ({ batch, dpo }: { readonly batch: number; readonly dpo?: unknown }): number =>
+  dpo === undefined ? batch : 2 * batch;
+
 /** Tokens of one block of streamed text, unless a single row or preference pair has more. */
 export const MAX_BLOCK_TOKENS = 2 ** 16;
 

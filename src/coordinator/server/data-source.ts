@@ -1,17 +1,26 @@
 /** A run's data for delivery (`protocol/delivery.ts`). The host prepares them; the coordinator controls access. */
 export interface DataSource {
-  /** @param part a shard index, or the validation set @throws HelioError if it cannot be prepared, as on a full disk */
+  /** @throws HelioError if the part cannot be prepared, as on a full disk */
   index(part: DataPart): Promise<DataIndex | PendingPart>;
   /** Present if the training text is streamed. */
   readonly stream?: BlockSource | undefined;
 }
 
 export interface BlockSource {
-  /** @returns the gzipped block, or why the island must ask again @throws HelioError if it cannot be made */
-  block(shard: number, number: number, runStep: number): Promise<Uint8Array | string>;
+  /**
+   * @param reached the step of this part's order up to which the run has trained or leased
+   * @returns the gzipped block, or why the island must ask again
+   * @throws HelioError if it cannot be made
+   */
+  block(part: TrainingPart, number: number, reached: number): Promise<Uint8Array | string>;
 }
 
-export type DataPart = number | 'held-out';
+/** All training data, or the index of one of the `job.islands` fixed shards. */
+export type TrainingPart = number | 'whole';
+export type DataPart = TrainingPart | 'held-out';
+
+export const partOf = ({ index, count }: { readonly index: number; readonly count: number }): TrainingPart =>
+  count === 1 ? 'whole' : index;
 
 /** A part that is ready for delivery. */
 export interface DataIndex {

@@ -9,8 +9,9 @@ import { DATA_PATH, type DataOffer, type WebFile } from '../../protocol/delivery
 import { HelioError } from '../../util/errors.ts';
 import { joinRejection } from '../core/membership.ts';
 import { islandOf } from '../core/roster.ts';
+import { shardOf } from '../core/shards.ts';
 import { isOver, type RunState, runStepOf } from '../core/state.ts';
-import type { DataIndex, DataPart, DataSource } from './data-source.ts';
+import { type DataIndex, type DataPart, type DataSource, partOf } from './data-source.ts';
 
 export interface ShardServerOptions {
   readonly run: string;
@@ -41,7 +42,7 @@ const PIECES_PER_S = 20;
 const RETRY_AFTER_S = 1;
 const IDLE_TIMEOUT_MS = 120_000;
 
-/** Serves each authenticated island its own shard and the validation data, and nothing else. */
+/** Serves each authenticated island its part of the training data and the validation data, and nothing else. */
 export class ShardServer {
   readonly #options: ShardServerOptions;
   readonly #clients = new Map<string, Client>();
@@ -114,7 +115,9 @@ export class ShardServer {
 
   async #answer(client: Client, island: string, request: IncomingMessage, response: ServerResponse): Promise<void> {
     const route = request.url!.slice(DATA_PATH.length + 1);
-    const shard = islandOf(this.#options.state().islands, island)!.shard % this.#options.shards;
+    const state = this.#options.state();
+    const shard = partOf(shardOf(islandOf(state.islands, island)!, this.#options.shards));
+    const reached = Math.max(runStepOf(state), shard === 'whole' ? (state.work?.next ?? 0) : 0);
     if (route === 'training' || route === 'held-out') {
       const index = await this.#index(route === 'training' ? shard : 'held-out', response);
       if (index !== undefined) send(request, response, index.json, 'application/json', undefined);
@@ -125,7 +128,7 @@ export class ShardServer {
     if (stream !== undefined && number !== undefined) {
       if (!this.#withinRateLimit(client, shard, { pieces: 0 }))
         return problem(response, 429, 'This island requests data too often.', 1);
-      const block = await stream.block(shard, Number(number), runStepOf(this.#options.state()));
+      const block = await stream.block(shard, Number(number), reached);
       if (typeof block === 'string') return problem(response, 503, block, RETRY_AFTER_S);
       await this.#yieldToTensors();
       await this.#options.up?.turn(block.length);

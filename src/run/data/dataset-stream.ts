@@ -3,13 +3,13 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { gunzipSync } from 'node:zlib';
-import type { BlockSource, DataIndex } from '../../coordinator/server/data-source.ts';
+import type { BlockSource, DataIndex, TrainingPart } from '../../coordinator/server/data-source.ts';
 import { bytesPerTokenOf } from '../../data/token-stream.ts';
 import { cacheKeyOf, streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
 import { tokenizerOf } from '../../data-loading/preparation.ts';
 import { DEFAULT_CACHE_GB, parseDatasetName } from '../../hub/dataset-name.ts';
 import { PieceFiles } from '../../island/node/data/piece-files.ts';
-import type { StreamIndex } from '../../protocol/delivery.ts';
+import { rowsPerStep, type StreamIndex } from '../../protocol/delivery.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { ThreadClient } from '../../util/threads.ts';
@@ -28,7 +28,7 @@ const BLOCK_CACHE_SHARE = 0.5;
 /** A request waits this long for its window. Islands give up on a silent host after 30 s. */
 const WAIT_MS = 5_000;
 const MAX_QUEUED_WINDOWS = 64;
-/** How far an island may read ahead of the run. Without a limit, one request could download the whole data set. */
+/** How far an island may read beyond the run's leases. Without a limit, one request could download the data set. */
 const MAX_AHEAD = { rounds: 64, steps: 1_000, blocks: 64 };
 /** Window start positions are kept for this many latest windows. Older ones thin out: 32 per doubling of age. */
 const DENSE_CURSORS = 64;
@@ -69,12 +69,12 @@ export class DatasetStream implements BlockSource {
     this.index = { json: Buffer.from(JSON.stringify(index)), pieces: 0, read: async () => undefined };
   }
 
-  async block(shard: number, number: number, runStep: number): Promise<Uint8Array | string> {
-    const { islands, batch, outer } = this.#options.job;
-    const maxStep = runStep + MAX_AHEAD.rounds * outer.innerSteps + MAX_AHEAD.steps;
-    if (number > (maxStep * batch) / this.#shape.rowsPerBlock + MAX_AHEAD.blocks)
+  async block(part: TrainingPart, number: number, reached: number): Promise<Uint8Array | string> {
+    const { job } = this.#options;
+    const maxStep = reached + MAX_AHEAD.rounds * job.outer.innerSteps + MAX_AHEAD.steps;
+    if (number > (maxStep * rowsPerStep(job)) / this.#shape.rowsPerBlock + MAX_AHEAD.blocks)
       return 'this island is too far ahead of the run';
-    const place = number * islands + shard;
+    const place = part === 'whole' ? number : number * job.islands + part;
     const window = Math.floor(place / this.#shape.blocksPerWindow);
     let block = await this.#read(place);
     const isMade = block === undefined ? this.#make(window)?.then(() => true) : undefined;

@@ -1,8 +1,15 @@
 import { rmSync } from 'node:fs';
 import { type FileHandle, open, readFile } from 'node:fs/promises';
 import path from 'node:path';
-import type { DataIndex, DataPart, DataSource, PendingPart } from '../../coordinator/server/data-source.ts';
+import {
+  type DataIndex,
+  type DataPart,
+  type DataSource,
+  type PendingPart,
+  partOf,
+} from '../../coordinator/server/data-source.ts';
 import { streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
+import { assignsWork } from '../../protocol/run-file/job.ts';
 import { explainSystemError, type HelioError } from '../../util/errors.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import { DatasetStream } from './dataset-stream.ts';
@@ -38,10 +45,12 @@ export class DeliveredShards implements DataSource {
     if (streamedDatasetOf(options.job) !== undefined) this.stream = new DatasetStream(options, say);
   }
 
-  /** Starts preparing all data shards without waiting for islands to request them. */
+  /** Starts preparing the data before islands request them. A run with ranges cuts fixed shards only on demand. */
   prepareAll(): void {
-    const length = this.stream === undefined ? this.#options.job.islands : 0;
-    this.#queue.push('held-out', ...Array.from({ length }, (_, shard) => shard));
+    const { job } = this.#options;
+    const count = assignsWork(job) ? 1 : job.islands;
+    const length = this.stream === undefined ? count : 0;
+    this.#queue.push('held-out', ...Array.from({ length }, (_, index) => partOf({ index, count })));
     void this.#work();
   }
 

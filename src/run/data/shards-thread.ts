@@ -1,6 +1,6 @@
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, rmSync, statSync, writeSync } from 'node:fs';
 import path from 'node:path';
-import type { DataPart } from '../../coordinator/server/data-source.ts';
+import type { DataPart, TrainingPart } from '../../coordinator/server/data-source.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
 import { isPacked } from '../../data-loading/job-data.ts';
 import { type Preparation, tokenizerOf } from '../../data-loading/preparation.ts';
@@ -68,7 +68,7 @@ async function open({ job, preparation, dataFolder, folder }: ThreadOptions) {
   const { islands, data, batch: _, ...rest } = job;
   const seen = files.map((file) => [file, statSync(file).size, statSync(file).mtimeMs]);
   const key = JSON.stringify([VERSION, islands, data, rest.context, rest.model.architecture, preparation.kind, seen]);
-  const shardOf = (part: number) => ({ index: part, count: islands });
+  const shardOf = (part: TrainingPart) => (part === 'whole' ? { index: 0, count: 1 } : { index: part, count: islands });
   if (preparation.kind === 'text') {
     const { vocabularySize } = tokenizerOf(preparation);
     const onProgress = (share: number): void => notify(callerPort(), share);

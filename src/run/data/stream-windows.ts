@@ -18,8 +18,8 @@ import { HelioError } from '../../util/errors.ts';
  * Defines the data order of a streamed run. **It must never change**, or runs would not resume exactly.
  *
  * The row groups, epoch after epoch, are tokenized into one endless sequence of rows of `context + 1` tokens. That is
- * cut into windows of about `shuffleTokens`. Each window is shuffled by the run's seed and cut into blocks. Block `b`
- * of shard `s` is block `b * islands + s` of the whole sequence.
+ * cut into windows of about `shuffleTokens`. Each window is shuffled by the run's seed and cut into blocks. Islands
+ * that lease ranges read this sequence itself. Block `b` of the fixed shard `s` is its block `b * islands + s`.
  */
 
 /** Where a window starts: a row group of the epoch, a line of it, and a token offset from the start of that line. */

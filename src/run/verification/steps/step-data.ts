@@ -1,4 +1,4 @@
-import type { DataSource } from '../../../coordinator/server/data-source.ts';
+import type { DataSource, TrainingPart } from '../../../coordinator/server/data-source.ts';
 import type { Batch } from '../../../data/batches.ts';
 import type { DataPlatform } from '../../../island/data/data-port.ts';
 import { openDelivered } from '../../../island/data/delivered-data.ts';
@@ -14,7 +14,7 @@ const DATA_TIMEOUT_MS = 600_000;
 export async function batchesOfStep(
   source: DataSource,
   job: Job,
-  { shard, seed, position }: { readonly shard: number; readonly seed: number; readonly position: number },
+  { shard, seed, position }: { readonly shard: TrainingPart; readonly seed: number; readonly position: number },
   signal?: AbortSignal,
 ): Promise<readonly Batch[]> {
   const deadlineMs = performance.now() + DATA_TIMEOUT_MS;

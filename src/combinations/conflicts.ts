@@ -66,6 +66,7 @@ const IN_EMBEDDED_ENGINE = { reportedIn: 'src/island/trainer/embedded-engine.ts'
 const IN_PYTORCH_ENGINE = { reportedIn: 'src/island/node/trainer/pytorch-engine.ts' };
 
 const IN_HAND_OVER = { reportedIn: 'src/coordinator/features/hand-over/server.ts' };
+const USE_SHARDS = 'Remove outer.dataAssignment.';
 const REMOVE_HAND_OVER = 'Remove outer.handOver.';
 
 const notInRl = (others: FeatureId | readonly FeatureId[], why: string, remedy = REMOVE): Row =>
@@ -474,6 +475,19 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   'target-loss': [NOT_VALIDATED],
   'early-stopping': [NOT_VALIDATED],
 
+  'data-ranges': [
+    refuses(
+      ['external', 'private-data', 'secure-aggregation', 'dp-sgd', 'rl'],
+      'the host cannot assign the records of each step with {setting}',
+      USE_SHARDS,
+    ),
+    refuses(
+      [...NO_COMMON_START, 'sampling', 'shared-momentum'],
+      'leased data ranges need each step to be in one merge of the whole model, which {setting} rules out',
+      USE_SHARDS,
+    ),
+    refuses('scaffold', '{setting} corrects for data that stay with one island', USE_SHARDS),
+  ],
   'hand-over': [
     refuses(
       ['external', 'private-data', 'secure-aggregation', 'dp-sgd'],

@@ -155,6 +155,12 @@ export const RUN_FEATURES = {
     'outer.adaptiveRates',
     ({ outer }) => outer.adaptiveRates === true,
   ),
+  'data-ranges': choice(
+    'leased data ranges',
+    'outer.dataAssignment',
+    'ranges',
+    ({ outer }) => outer.dataAssignment === 'ranges',
+  ),
   'hand-over': flag('hand-over', 'outer.handOver', handsOver),
 
   butterfly: choice(

@@ -208,6 +208,10 @@ export function resolveJob(file: RunFile, name: string, hints: ModelHints = {}):
   if (kind.name === 'analytics') return questionJob(file, kind.question, name);
   const { steps, ...rules } = file.stop;
   const { written = file } = hints;
+  if (rules.totalSteps !== undefined && isEndless(steps)) {
+    const stop = { ...rules, steps: Math.ceil(rules.totalSteps / file.islands) };
+    if (!isEndless(stop.steps)) return resolveJob({ ...file, stop }, name, hints);
+  }
   if (rules.epochs !== undefined && isEndless(steps)) {
     const job = withDefaults({ ...file, stop: { steps: DEFAULT_STEPS, ...rules } }, name, hints);
     return markProvisional(job, { ...written, stop: rules });

@@ -26,9 +26,11 @@ import { linkMeasured, relayMeasured } from './features/slow-links/adaptive-comp
 import { endBackoffPauses } from './features/slow-links/backpressure.ts';
 import { slowLinkHooks } from './features/slow-links/merge.ts';
 import { detectsSlowDownlinks, handleDownlink } from './features/slow-links/slow-downlinks.ts';
+import { resumeWork, workHooks } from './features/work/merge.ts';
 
 /** The features that hook into merges. Hooks run in this order, and each `planPull` sees the previous one's result. */
 export const MERGE_FEATURES: readonly MergeHooks[] = [
+  workHooks,
   handOverHooks,
   secaggHooks,
   slowLinkHooks,
@@ -207,6 +209,7 @@ function restart(tx: Transition, trainedMs: number): void {
     stopRequested: false,
     restore: state.committed?.merges === state.merges ? state.committed.id : null,
   });
+  resumeWork(tx);
   resumeHandOver(tx);
   resumeAfterDivergence(tx);
   if (state.verification === 'running')

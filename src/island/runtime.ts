@@ -13,6 +13,7 @@ import { decodeFloats, type Transfer } from '../protocol/frame.ts';
 import type { CoordinatorMessage, IslandMessage } from '../protocol/messages.ts';
 import { holdsOutOwn } from '../protocol/run-file/job.ts';
 import { type Bytes, hold, release } from '../util/floats.ts';
+import { leasePositionOf } from './core/leases.ts';
 import type { CoordinatorConnection, Incoming, IslandPlatform } from './core/platform.ts';
 import { dataLeadOf } from './core/rounds.ts';
 import { SessionContext } from './core/session/context.ts';
@@ -191,8 +192,9 @@ export class IslandSession {
     do {
       const mayQueueNext = source === undefined && this.#isNextStepCertain(queueUntilMs);
       const queuesNext: boolean = mayQueueNext && !(isQueued && (await this.#inbox.hasItem()));
+      const { state } = this.#context;
       const step = (): Promise<IslandStep | null> =>
-        longTask(source?.step() ?? trainer.step(dataLeadOf(this.#context.state), queuesNext));
+        longTask(source?.step() ?? trainer.step(dataLeadOf(state), queuesNext, leasePositionOf(state)));
       const [, result] = await this.#context.timed('step', step);
       const endMs = platform.nowMs();
       const stepMs = endMs - startMs;
@@ -213,6 +215,7 @@ export class IslandSession {
     const [nowMs, { stepMs }] = [platform.nowMs(), state];
     if (this.#isThrottled || this.#sync.hasDecoded || stepMs === 0 || nowMs + 2 * stepMs > untilMs) return false;
     const after = transitionIsland(state, { kind: 'stepped', tokens: 0, stepMs });
+    if (dataLeadOf(after.state) !== dataLeadOf(state)) return false;
     return after.effects.length === 0 && activity(after.state, nowMs).activity.kind === 'step';
   }
 

@@ -13,6 +13,7 @@ import { KEY_PATTERN, SIGNATURE_PATTERN } from './identity.ts';
 import { MAX_INVITATION_CHARS } from './invitation.ts';
 import { islandLocationSchema } from './location.ts';
 import { manifestSchema } from './manifest.ts';
+import { rangesSchema } from './ranges.ts';
 import { receiptSchema } from './receipts.ts';
 import {
   MAX_REGION_MERGES,
@@ -341,6 +342,21 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     overlapSteps: counter.exactOptional(),
     /** Steps by which the island reads its data ahead of the run's step, or behind it, since it takes more or fewer. */
     dataLead: z.int().exactOptional(),
+    /** Instead of `dataLead` (capability `ranges`): the round's batches, then some of the next round's. */
+    ranges: rangesSchema.exactOptional(),
+    /** Steps of the learning rate schedule per step of this island, if not 1. */
+    scheduleStride: z.number().positive().exactOptional(),
+    /** The share of its overlapped progress that the island keeps on top of this version, in place of the run's. */
+    overlapScale: z.number().positive().max(1).exactOptional(),
+  }),
+  /** Replaces those fields of `place` for the version that the island trains from (capability `ranges`). */
+  z.object({
+    kind: z.literal('lease'),
+    version: counter,
+    stepsUntilDue: counter,
+    ranges: rangesSchema,
+    overlapSteps: counter.exactOptional(),
+    scheduleStride: z.number().positive().exactOptional(),
   }),
   /** Verification: requests the optimizer state at the start of a round, by hash. The reply is a transfer. */
   z.object({ kind: z.literal('show-moments'), hash }),

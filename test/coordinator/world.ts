@@ -6,7 +6,7 @@ import { has } from '../../src/coordinator/core/persistent-map.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
 import { islandOf } from '../../src/coordinator/core/roster.ts';
 import { isAwaited } from '../../src/coordinator/core/schedule.ts';
-import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
+import type { Island, RunSettings, RunState } from '../../src/coordinator/core/state.ts';
 import { isOver, runStepOf } from '../../src/coordinator/core/state.ts';
 import { recover } from '../../src/coordinator/recovery.ts';
 import { transition } from '../../src/coordinator/state-machine.ts';
@@ -46,6 +46,8 @@ export interface WorldOptions {
   readonly stepMs: (island: string) => number;
   /** Fault probabilities per island step, and per 10 ms of the coordinator. */
   readonly chances?: Partial<Chances>;
+  /** How an island follows leases, in a run whose coordinator assigns the work. */
+  readonly followsOf?: (island: string) => Island['follows'];
   /** The relay that an island is behind. */
   readonly relayOf?: (island: string) => string | undefined;
   readonly lies?: Readonly<Record<string, Lie>>;
@@ -688,9 +690,10 @@ export class World {
       this.#accepted.set(name, connection);
       this.#leases.seen(name, this.#clockMs);
       island.connectedMs = this.nowMs;
+      const follows = this.options.followsOf?.(name);
       const isSecure = this.options.settings.outer.secureAggregation !== undefined;
       const masking = isSecure ? { masking: { masking: name, signature: '' } } : {};
-      this.dispatch({ kind: 'joined', island: name, key: name, invitation: null, holds, ...masking });
+      this.dispatch({ kind: 'joined', island: name, key: name, invitation: null, holds, follows, ...masking });
       if (this.options.settings.outer.topology === 'butterfly')
         this.#up(island, { kind: 'reachable', island: name, reach: 'near' });
     });

@@ -50,7 +50,12 @@ function adaptiveDefaults(file: RunFile) {
  * Whether rounds follow measured times. Any explicit `outer` setting keeps them exact, and so does a started run's file,
  * which names them all. Unequal steps would favor the faster sites of a federation, and change what ε covers.
  */
-function isMeasuredByDefault({ outer: { strategy, handOver: _, ...given }, data, model, inner }: RunFile): boolean {
+function isMeasuredByDefault({
+  outer: { strategy, handOver: _, dataAssignment: __, ...given },
+  data,
+  model,
+  inner,
+}: RunFile): boolean {
   const isFederation = data?.private === true && model.architecture !== 'external';
   const isSet = Object.values(given).some((value) => value !== undefined);
   return strategy === 'auto' && !isSet && !isFederation && inner.differentialPrivacy === undefined;
@@ -59,6 +64,7 @@ function isMeasuredByDefault({ outer: { strategy, handOver: _, ...given }, data,
 /** Like the measured schedule, hand-over leaves runs with explicit settings and started runs as they are. */
 const handsOverByDefault = (file: RunFile): boolean =>
   file.islands === 1 &&
+  file.outer.dataAssignment !== 'shards' &&
   isMeasuredByDefault(file) &&
   file.data?.private !== true &&
   file.model.architecture !== 'external' &&
@@ -146,6 +152,7 @@ function followsDefaultRule(file: RunFile): boolean {
 const TWO_BIT_COMPATIBLE_KEYS: ReadonlySet<string> = new Set<keyof RunFile['outer']>([
   'schedule',
   'handOver',
+  'dataAssignment',
   'innerSteps',
   'innerStepsGrowth',
   'startSteps',

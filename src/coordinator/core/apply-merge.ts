@@ -1,3 +1,4 @@
+import { overlapScaleOf } from '../../outer/overlap-scale.ts';
 import { isMomentum } from '../../outer/shared-momentum.ts';
 import { fastestSpeed, medianPace } from './claims.ts';
 import { lateOf, settleLate } from './late-updates.ts';
@@ -14,6 +15,7 @@ import { spentEpsilon } from './stop-rules.ts';
 import { countByIsland } from './trained-work.ts';
 import type { Transition } from './transition.ts';
 import { mergeInputs } from './weights.ts';
+import { renewLeases } from './work-leases.ts';
 
 const voteOf = (island: Island, index: number, length: number, steps: number): NormSample => ({
   island: island.name,
@@ -36,6 +38,7 @@ export interface MergeDecision {
 export function applyMerge(tx: Transition, decision: MergeDecision, asked: readonly string[]): void {
   const { fragment: index, contributions, runStep, progress, nextStep } = decision;
   const { outer } = tx.settings;
+  const stateBefore = tx.state;
   const version = tx.state.fragments[index]!.version + 1;
   const lengths = withNormSamples(
     tx.state.fragments[index]!.lengths,
@@ -98,6 +101,10 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
     mergedAtMs: tx.trainedMs,
   });
   const rates = ratesOf(tx.settings, contributions, tx.state.schedule?.plan?.rounds);
+  if (tx.state.work !== undefined) {
+    renewLeases(tx, stateBefore, contributions, receivers);
+    tx.update({ work: { ...tx.state.work, overlapScale: rates && overlapScaleOf({ ...outer, ...rates }) } });
+  }
   tx.effect({
     kind: 'merge',
     fragment: index,

@@ -66,14 +66,23 @@ export function boundedClaim(
   { outer, tokensPerStep }: Pick<RunSettings, 'outer' | 'tokensPerStep'>,
   { pace: usual, isMomentum, maxSteps = 0 }: Pick<FragmentState, 'pace' | 'isMomentum' | 'maxSteps'>,
   { workSinceMs }: Pace,
-  { claimedSteps, claimedTokens }: Claim,
+  claim: Claim,
   nowMs: number,
 ): { readonly steps: number; readonly tokens: number } {
   const timeFor =
     usual === null || workSinceMs === null
       ? MAX_UNTIMED_ROUNDS * (maxInnerSteps(outer) * (isMomentum ? outer.shareMomentumEvery! : 1) + outer.overlapSteps)
       : Math.ceil(MAX_SPEEDUP * usual * Math.max(0, nowMs - workSinceMs));
-  const steps = Math.min(claimedSteps, Math.max(1, timeFor, MAX_PLANNED_ROUNDS * maxSteps));
+  return cappedClaim({ tokensPerStep }, claim, Math.max(1, timeFor, MAX_PLANNED_ROUNDS * maxSteps));
+}
+
+/** Caps the claimed steps at `maxSteps`, and the tokens in proportion. */
+export function cappedClaim(
+  { tokensPerStep }: Pick<RunSettings, 'tokensPerStep'>,
+  { claimedSteps, claimedTokens }: Claim,
+  maxSteps: number,
+): { readonly steps: number; readonly tokens: number } {
+  const steps = Math.min(claimedSteps, maxSteps);
   const share = claimedSteps === 0 ? 0 : steps / claimedSteps;
   return {
     steps,

@@ -39,6 +39,7 @@ export type Event =
       readonly atS?: number;
       readonly masking?: MaskingKey | undefined;
       readonly role?: Island['role'];
+      readonly follows?: Island['follows'] | undefined;
     }
   /** The island broke the protocol, e.g. with a malformed frame, a wrong signature or non-finite values. */
   | {

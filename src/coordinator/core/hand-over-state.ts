@@ -13,22 +13,12 @@ export interface HandOverState {
   readonly restarted: readonly string[];
   /** The time since which no island has been training; null while one is. */
   readonly vacantSinceMs: number | null;
-  /** Steps by which the position in the data is ahead of the run's step. */
-  readonly dataLead: number;
-  readonly shared?: SharedRound | undefined;
 }
 
 export interface Turn {
   readonly island: string;
   /** stopping: the island's last steps and its optimizer state are being uploaded. */
   readonly stage: 'training' | 'stopping' | 'stopped';
-}
-
-/** A round of several islands. Each trains on its own slice of the steps from `runStep` to `nextStep`. */
-export interface SharedRound {
-  readonly runStep: number;
-  readonly nextStep: number;
-  readonly slices: readonly { readonly island: string; readonly offset: number; readonly steps: number }[];
 }
 
 export const NO_HAND_OVERS: HandOverState = {
@@ -38,7 +28,6 @@ export const NO_HAND_OVERS: HandOverState = {
   current: [],
   restarted: [],
   vacantSinceMs: null,
-  dataLead: 0,
 };
 
 export type HandOverEvent =

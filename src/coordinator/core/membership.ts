@@ -6,12 +6,14 @@ import { startingAt, UNKNOWN_PACE } from './claims.ts';
 import { releaseEvaluation } from './evaluation.ts';
 import type { Event } from './events.ts';
 import { forgetLate } from './late-updates.ts';
-import { emptyMap, entryOf, withEntry } from './persistent-map.ts';
+import { emptyMap, entryOf, has, withEntry } from './persistent-map.ts';
 import { allIslands, countOf, islandOf, mapIslands } from './roster.ts';
 import { isFreshEnough } from './schedule.ts';
 import { abandonedShard, freeShard, MAX_SCANNED_ISLANDS } from './shards.ts';
 import type { Island, KnownRelay, LocalFragmentState, RunState } from './state.ts';
 import type { Transition } from './transition.ts';
+import { grantLeases, revokeLease } from './work-leases.ts';
+import { leaseOf } from './work-ledger.ts';
 
 /** Maximum islands per run, including those that left, unless the run expects more. */
 const MAX_ISLANDS = 32_000;
@@ -101,7 +103,13 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
   const before = known === undefined ? twins : [known, ...twins];
   const merged = fragments.map((_, index) => Math.max(0, ...before.map((each) => each.merged[index]!)));
   const sums = Math.max(0, ...before.map((each) => each.sums ?? 0));
-  const kept = fragments.map((_, index) => canResume(tx, index, holds[index], merged[index]!));
+  const follows = tx.state.work && event.follows;
+  if (tx.state.work !== undefined && known?.follows !== follows && !hasPendingUpdate(tx.state, name))
+    revokeLease(tx, name);
+  // Only an island that follows ranges can be told another lease without the model.
+  const needsLease = tx.state.work !== undefined && follows !== 'ranges' && leaseOf(tx.state, name) === undefined;
+  const mayResume = !needsLease && known?.mustReload !== true;
+  const kept = fragments.map((_, index) => mayResume && canResume(tx, index, holds[index], merged[index]!));
   const island: Island = {
     name,
     status: 'joining',
@@ -140,8 +148,10 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
     ...(known?.measured === undefined ? {} : { measured: known.measured }),
     ...(masking === undefined ? {} : { masking }),
     ...(role === undefined ? {} : { role }),
+    ...(follows === undefined ? {} : { follows }),
   };
   tx.put(island);
+  if (needsLease) grantLeases(tx, [name]);
   // A request that was sent on the replaced connection may be lost.
   if (known !== undefined) releaseEvaluation(tx, name);
   const reason = known === undefined ? 'new' : holds.length > 0 ? 'connected again' : 'back';
@@ -153,6 +163,11 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
     fragments: fragments.flatMap((_, index) => (kept[index] ? [] : [index])),
     state: tx.state,
   });
+}
+
+function hasPendingUpdate({ fragments }: RunState, name: string): boolean {
+  const { stage, late = emptyMap } = fragments[0]!;
+  return has(late, name) || ('arrived' in stage && has(stage.arrived, name));
 }
 
 /** Sites count rounds and privacy budget by key, so a site that returns under another name continues its counts. */

@@ -9,10 +9,12 @@ import { planRound } from './round-plan.ts';
 import { currentPlan, isMeasured } from './round-state.ts';
 import { islandsToPull, isPicked, lacksIslands, pickMore } from './sampling.ts';
 import { nextDue, progressAfterAsyncMerge, progressAfterSyncMerge, trainingIslands } from './schedule.ts';
+import { endOfSharedRound, sharedProgress, sharedRoundSteps, sharesSteps } from './shared-steps.ts';
 import type { FragmentState, Island, Pulling, RunSettings, RunState } from './state.ts';
 import { isMerging } from './stop-rules.ts';
 import { type Collecting, NEVER_MS, type PullPlan, type Transition } from './transition.ts';
 import { withMergeWeights } from './weights.ts';
+import { doneStepsAfter } from './work-ledger.ts';
 
 /**
  * Decides when a fragment is merged, and from which updates (Decoupled DiLoCo, arXiv 2604.21428).
@@ -124,23 +126,24 @@ export function aggregateUpdates(tx: Transition, index: number, stage: Collectin
 
 /** Decides the merge: the weight of each update, and the step that the run reaches. */
 export function merge(tx: Transition, index: number, stage: Collecting): void {
-  const progress = (isAsynchronous(tx.settings.outer) ? progressAfterAsyncMerge : progressAfterSyncMerge)(
-    tx,
-    index,
-    stage,
-  );
   const contributions = withMergeWeights(tx, stage.arrived);
   if (!contributions.some(({ weight }) => weight > 0)) {
     reopenLate(tx, index, keysOf(stage.arrived));
     return tx.fragment(index, { stage: { kind: 'open' } });
   }
+  const doneSteps = sharesSteps(tx.settings) ? doneStepsAfter(tx.state, contributions) : undefined;
+  const progress =
+    doneSteps === undefined
+      ? (isAsynchronous(tx.settings.outer) ? progressAfterAsyncMerge : progressAfterSyncMerge)(tx, index, stage)
+      : sharedProgress(tx, doneSteps);
   // The tolerance absorbs rounding errors, e.g. in a sum of thirds.
   const runStep = Math.floor(progress + 1e-6);
-  const usualStep = nextDue(tx.settings, index, runStep);
-  const plan = (): number => (isMeasured(tx.settings) ? planRound(tx, contributions, runStep, usualStep) : usualStep);
-  let planned: number | undefined;
-  for (const feature of tx.features) planned ??= feature.planRound?.(tx, { contributions, runStep }, plan);
-  const nextStep = planned ?? plan();
+  for (const feature of tx.features) feature.beforePlan?.(tx, contributions, runStep);
+  const usualStep =
+    doneSteps === undefined
+      ? nextDue(tx.settings, index, runStep)
+      : endOfSharedRound(tx, doneSteps, sharedRoundSteps(tx.settings, tx.state, runStep));
+  const nextStep = isMeasured(tx.settings) ? planRound(tx, contributions, runStep, usualStep) : usualStep;
   applyMerge(tx, { fragment: index, contributions, runStep, progress, nextStep }, keysOf(stage.asked));
 }
 

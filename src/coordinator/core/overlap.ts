@@ -3,9 +3,10 @@ import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { isPlainRounds } from '../../outer/settings.ts';
 import { mergeBytesOf } from './download-time.ts';
 import { islandOf } from './roster.ts';
-import { currentPlan } from './round-state.ts';
+import { currentPlan, plannedOverlapSteps } from './round-state.ts';
 import { claimedSpeedOf, stepsUntilDue } from './schedule.ts';
 import type { RunSettings, RunState } from './state.ts';
+import { leaseOf } from './work-ledger.ts';
 
 /**
  * Decides whether an island trains on during a merge (`outer.adaptiveOverlap`). Such steps start from stale parameters,
@@ -41,7 +42,8 @@ export function plannedOverlapOf(
   const plan = currentPlan(settings, state);
   if (plan === undefined) return undefined;
   if (islandOf(state.islands, name)!.earlyShare !== undefined) return {};
-  const overlapSteps = Math.floor((stepsUntilDue(settings, state, 0, name) * plan.overlapMs) / plan.roundMs);
+  const overlapSteps =
+    leaseOf(state, name)?.maxOverlapSteps ?? plannedOverlapSteps(plan, stepsUntilDue(settings, state, 0, name));
   return overlapSteps > 0 ? { overlapSteps } : {};
 }
 
@@ -65,12 +67,14 @@ export function overlapOf(
     transferMs(upBytes, link.inBitsPerS) +
     transferMs(mergeBytesOf(outer, fragments), link.outBitsPerS);
   const { runStep, nextStep } = state.fragments[0]!;
-  const roundSteps = nextStep - runStep;
+  const lease = leaseOf(state, name);
+  if (state.work !== undefined && lease === undefined) return {};
+  const roundSteps = lease?.steps ?? nextStep - runStep;
   const stepMs = (1_000 * tokensPerStep) / tokensPerS;
   const rounds = linkMs / (roundSteps * stepMs);
   if (linkMs < MIN_LINK_MS || rounds < MAX_BLOCKED_SHARE || rounds > MAX_LINK_ROUNDS) return {};
   const needed = Math.ceil((SAFETY_FACTOR * linkMs) / stepMs) + BOUNDARY_STEPS;
-  const overlapSteps = Math.min(needed, roundSteps, steps - nextStep);
+  const overlapSteps = Math.min(needed, roundSteps, lease?.maxOverlapSteps ?? steps - nextStep);
   return overlapSteps > 0 ? { overlapSteps } : {};
 }
 

@@ -25,6 +25,7 @@ import {
 } from './stop-rules.ts';
 import { NEVER_MS, type Transition } from './transition.ts';
 import { reportExamples } from './weights.ts';
+import { newWork } from './work-ledger.ts';
 
 /**
  * The phases of a run: gathering → measuring (initial validation) → training ⇄ paused → concluding → finished.
@@ -57,6 +58,7 @@ export function initialState(settings: RunSettings): RunState {
     merges: 0,
     mergedTokens: 0,
     mergedSteps: 0,
+    ...(settings.work && { work: newWork() }),
     ...(settings.limitsIslands ? { limitsIslands: true } : {}),
     trainedMs: 0,
     trainingSinceMs: null,
@@ -161,6 +163,7 @@ export function advance(tx: Transition): void {
   }
   if (tx.state.stopRequested && !isOver(tx.state.phase)) interrupt(tx);
   finishCheckpoint(tx);
+  for (const feature of tx.features) feature.afterAdvance?.(tx);
 }
 
 function gather(tx: Transition): void {

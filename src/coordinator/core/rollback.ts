@@ -2,6 +2,7 @@ import { NO_HAND_OVERS } from './hand-over-state.ts';
 import { entriesOf, entryOf, mapFrom } from './persistent-map.ts';
 import type { MeasuredSchedule } from './schedule-state.ts';
 import { type RunSettings, type RunState, runStepOf } from './state.ts';
+import { withoutLeases } from './work-ledger.ts';
 
 /**
  * Returns a run's training progress to a restore point. Everything that accounts for the past stays: islands and their
@@ -17,7 +18,7 @@ const PROGRESS = [
   'mergedAtMs',
   'clipScale',
   'schedule',
-  'handOver',
+  'work',
   'divergence',
   'lowest',
   'lastLoss',
@@ -51,8 +52,6 @@ export function returnedTo({ outer }: RunSettings, state: RunState, point: Train
     fragments: point.fragments.map(({ late: _, ...fragment }, index) => ({
       ...fragment,
       version: state.fragments[index]!.version + skipped,
-      // A shared round was divided among other islands. `recovered` schedules an ordinary one in its place.
-      nextStep: point.handOver?.shared === undefined ? fragment.nextStep : fragment.runStep,
       stage: { kind: 'open' },
     })),
     // `stop.minutes` and the schedule count on this clock.
@@ -64,8 +63,8 @@ export function returnedTo({ outer }: RunSettings, state: RunState, point: Train
       ...NO_HAND_OVERS,
       maxIslands: state.handOver.maxIslands,
       relieved: state.handOver.relieved,
-      dataLead: point.handOver?.dataLead ?? 0,
     },
+    work: point.work && withoutLeases(point.work),
     evaluation: null,
     checkpoint: null,
     committed: null,

@@ -1,21 +1,25 @@
 import { innerStepsAt } from '../../outer/settings.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { diskIntervalMs } from './intervals.ts';
+import { copiesLoneUpdate } from './merge-rates.ts';
 import { emptyMap, entryOf, has, mapFrom, valuesOf } from './persistent-map.ts';
-import { currentPlan } from './round-state.ts';
+import { currentPlan, innerStepsOf } from './round-state.ts';
 import { countTraining, islandsInRound, trainingIslands } from './schedule.ts';
 import type { MeasuredSchedule, RoundPlan, ScheduleRecord } from './schedule-state.ts';
+import { endOfSharedRound, sharedRoundSteps, sharesSteps } from './shared-steps.ts';
 import type { MergedUpdate } from './state.ts';
 import { divideSteps } from './step-shares.ts';
 import { measureRound, upperMedian } from './timing.ts';
 import type { Transition } from './transition.ts';
+import { doneStepsAfter } from './work-ledger.ts';
 
 /**
  * Plans each round from measured times (`outer.schedule: measured`), for the shortest time to a given loss.
  *
  * A longer round raises the loss, and so does overlap, but less (docs/design/decisions.md). A round is therefore just
  * long enough for overlap to hide the exchange, and never shorter than `outer.innerSteps`. Its steps are divided by
- * speed. The run's step counts their mean, so a run trains `stop.steps` steps per island on any mix of islands.
+ * speed. The run's step counts their mean, so a run trains `stop.steps` steps per island on any mix of islands, unless
+ * the islands share its steps (`shared-steps.ts`).
  */
 
 /** A run with less time left keeps its step-count schedule: it has little to gain, and stays reproducible. */
@@ -74,7 +78,7 @@ export function planRound(
   const schedule = measureRound(tx, updates, runStep);
   const speeds = speedsOf(tx, schedule);
   const canPlan = speeds.length > 0 && runStep < tx.settings.steps && runStep >= tx.settings.outer.startSteps;
-  const plan = canPlan ? planOf(tx, schedule, speeds, positionOf(tx, updates, runStep)) : undefined;
+  const plan = canPlan ? nextPlan(tx, schedule, speeds, updates, runStep) : undefined;
   // An outdated plan no longer applies (`currentPlan`), but shows that the run has left the step-count schedule.
   tx.update({ schedule: { ...schedule, plan: plan ?? schedule.plan } });
   if (plan === undefined) return usualStep;
@@ -102,27 +106,73 @@ function speedsOf({ state }: Transition, { islands }: MeasuredSchedule): readonl
   return all.map(({ name, stepMs }) => ({ name, stepMs: Math.max(minMs, stepMs ?? slowestMs) }));
 }
 
+/** Where the run stands, in steps of each of the islands that are training. */
 interface Position {
   readonly runStep: number;
+  readonly lastStep: number;
   readonly stepsLeft: number;
+  /** The length of a round that follows no measurement. */
+  readonly usualSteps: number;
   /** Merged steps that `runStep` does not count: a remainder of the mean, or more than an island was asked for. */
   readonly surplusSteps: number;
 }
 
+function nextPlan(
+  tx: Transition,
+  schedule: MeasuredSchedule,
+  speeds: readonly Speed[],
+  updates: readonly MergedUpdate[],
+  runStep: number,
+): RoundPlan | undefined {
+  if (!sharesSteps(tx.settings)) return planOf(tx, schedule, speeds, positionOf(tx, updates, runStep));
+  const doneSteps = doneStepsAfter(tx.state, updates);
+  const plan = planOf(tx, schedule, speeds, sharedPositionOf(tx, updates, runStep, doneSteps));
+  return plan && { ...plan, runStep, nextStep: endOfSharedRound(tx, doneSteps, innerStepsOf(plan)) };
+}
+
+const usualStepsAt = ({ settings, state }: Transition, runStep: number): number =>
+  sharesSteps(settings) ? sharedRoundSteps(settings, state, runStep) : innerStepsAt(settings.outer, runStep);
+
 function positionOf(tx: Transition, updates: readonly MergedUpdate[], runStep: number): Position {
   const credited = currentPlan(tx.settings, tx.state)?.creditedSteps ?? 0;
   const merged = updates.reduce((sum, { steps }) => sum + steps, credited);
-  const counted = (runStep - tx.state.fragments[0]!.runStep) * islandsInRound(tx);
-  return { runStep, stepsLeft: remainingSteps(tx, updates, runStep), surplusSteps: Math.max(0, merged - counted) };
+  const advanced = runStep - tx.state.fragments[0]!.runStep;
+  const lastStep = tx.settings.steps;
+  return {
+    runStep,
+    lastStep,
+    stepsLeft: remainingSteps(tx, updates, lastStep - runStep, advanced),
+    usualSteps: usualStepsAt(tx, runStep),
+    surplusSteps: Math.max(0, merged - advanced * islandsInRound(tx)),
+  };
 }
 
-/** The run's steps until `stop.steps` or `stop.tokens`; infinite without either. */
-function remainingSteps({ settings, state }: Transition, updates: readonly MergedUpdate[], runStep: number): number {
+/** The position in a run that had always had the present islands. */
+function sharedPositionOf(
+  tx: Transition,
+  updates: readonly MergedUpdate[],
+  runStep: number,
+  doneSteps: number,
+): Position {
+  const islands = countTraining(tx.state);
+  const done = Math.round(doneSteps / islands);
+  const left = Math.ceil((tx.settings.work!.totalSteps! - doneSteps) / islands);
+  const stepsLeft = remainingSteps(tx, updates, left, (doneSteps - tx.state.work!.doneSteps) / islands);
+  return { runStep: done, lastStep: done + left, stepsLeft, usualSteps: usualStepsAt(tx, runStep), surplusSteps: 0 };
+}
+
+/** The steps until `stop.steps` or `stop.tokens`; infinite without either. @param advanced the steps of these updates */
+function remainingSteps(
+  { settings, state }: Transition,
+  updates: readonly MergedUpdate[],
+  untilLast: number,
+  advanced: number,
+): number {
   const { steps, stop } = settings;
-  const bySteps = isEndless(steps) ? Number.POSITIVE_INFINITY : steps - runStep;
+  const bySteps = isEndless(steps) ? Number.POSITIVE_INFINITY : untilLast;
   if (stop.tokens === undefined) return bySteps;
   const merged = updates.reduce((sum, { tokens }) => sum + tokens, 0);
-  const perStep = merged / Math.max(1, runStep - state.fragments[0]!.runStep);
+  const perStep = merged / Math.max(1, advanced);
   return Math.min(bySteps, Math.ceil(Math.max(0, stop.tokens - state.mergedTokens - merged) / Math.max(1, perStep)));
 }
 
@@ -144,11 +194,10 @@ function planOf(
   tx: Transition,
   schedule: MeasuredSchedule,
   candidates: readonly Speed[],
-  { runStep, stepsLeft, surplusSteps }: Position,
+  { runStep, lastStep, stepsLeft, usualSteps, surplusSteps }: Position,
 ): RoundPlan | undefined {
-  const { outer, stop, measured, steps: lastStep } = tx.settings;
+  const { outer, stop, measured } = tx.settings;
   const { exchangeMs, blockedMs } = schedule;
-  const usualSteps = innerStepsAt(outer, runStep);
   const islands = countTraining(tx.state);
   const speeds = withoutTooSlow(candidates, usualSteps, exchangeMs);
   const [stepMs, slowestMs] = [meanStepMs(speeds, islands), slowestOf(speeds).stepMs];
@@ -193,6 +242,7 @@ function planOf(
   return {
     runStep,
     nextStep: runStep + innerSteps,
+    innerSteps,
     roundMs,
     steps: mapFrom(speeds.map(({ name }, i) => [name, shares[i]!.steps])),
     owed: mapFrom(speeds.map(({ name }, i) => [name, shares[i]!.owed])),
@@ -209,8 +259,8 @@ function planOf(
 const MAX_OVERLAP_SHARE = 0.9;
 
 /** Whether a merge only copies one island's weights, so that the length of a round does not affect the loss. */
-const isAlone = ({ settings: { outer }, state }: Transition): boolean =>
-  state.islands.training.size === 1 && outer.momentum === 0 && outer.rate === 1 && outer.adaptiveOverlap !== false;
+const isAlone = ({ settings, state }: Transition): boolean =>
+  state.islands.training.size === 1 && copiesLoneUpdate(settings) && settings.outer.adaptiveOverlap !== false;
 
 /** The shortest round that keeps the devices busy, within what a run of `runMs` can afford. */
 function roundMsOf(tx: Transition, schedule: MeasuredSchedule, speeds: readonly Speed[], runMs: number): number {
@@ -251,10 +301,10 @@ const TOKENS_PER_DOUBLING = 1.25;
 function soonerAlone(tx: Transition, plan: RoundPlan, speeds: readonly Speed[]): string | undefined {
   if (speeds.length < 2) return undefined;
   const { exchangeMs, blockedMs } = tx.state.schedule!;
-  const innerSteps = plan.nextStep - plan.runStep;
+  const innerSteps = innerStepsOf(plan);
   const busyMs = Math.max(plan.roundMs, slowestOf(speeds).stepMs);
   const cycleMs = tx.settings.outer.adaptiveOverlap === false ? busyMs + exchangeMs : Math.max(busyMs, exchangeMs);
-  const lengthening = innerSteps / innerStepsAt(tx.settings.outer, plan.runStep);
+  const lengthening = innerSteps / usualStepsAt(tx, plan.runStep);
   const doublings = Math.max(0, Math.log2(Math.min(lengthening, MANY_ROUNDS / plan.rounds)));
   const fastest = fastestOf(speeds);
   const aloneMs = innerSteps * plan.islands * fastest.stepMs;
@@ -273,7 +323,7 @@ function recordChange(tx: Transition, plan: RoundPlan, speeds: readonly Speed[])
   const record: ScheduleRecord = {
     kind: 'schedule',
     runStep: plan.runStep,
-    innerSteps: plan.nextStep - plan.runStep,
+    innerSteps: innerStepsOf(plan),
     minSteps: valuesOf(plan.steps).reduce((min, each) => Math.min(min, each)),
     maxSteps: plan.maxSteps,
     roundS: plan.roundMs / 1_000,

@@ -1,5 +1,4 @@
 import { isPlainRounds } from '../../outer/settings.ts';
-import type { SharedRound } from './hand-over-state.ts';
 import { entryOf } from './persistent-map.ts';
 import type { RoundPlan } from './schedule-state.ts';
 import type { RunSettings, RunState } from './state.ts';
@@ -22,19 +21,13 @@ export function currentPlan({ measured }: RunSettings, { schedule, fragments }: 
 export const countsMeanSteps = ({ settings, trainedMs }: Transition): boolean =>
   isMeasured(settings) && trainedMs >= settings.measured!.warmUpMs;
 
-/** The slices of the round in progress, if several islands share a run that hands over. */
-export function currentSlices({ handOver, fragments }: RunState): SharedRound['slices'] | undefined {
-  const shared = handOver?.shared;
-  const { runStep, nextStep } = fragments[0]!;
-  return shared?.runStep === runStep && shared.nextStep === nextStep ? shared.slices : undefined;
-}
+/** The mean inner steps of an island in a planned round. */
+export const innerStepsOf = ({ innerSteps, runStep, nextStep }: RoundPlan): number => innerSteps ?? nextStep - runStep;
 
-export const sliceOf = (state: RunState, name: string): SharedRound['slices'][number] | undefined =>
-  currentSlices(state)?.find(({ island }) => island === name);
+/** The steps with which an island may overlap the merge of a planned round, in which it takes `steps`. */
+export const plannedOverlapSteps = ({ overlapMs, roundMs }: RoundPlan, steps: number): number =>
+  Math.floor((steps * overlapMs) / roundMs);
 
-/** Steps by which an island's position in its data differs from the run's step. */
-export function dataLeadOf(state: RunState, island: string): number {
-  const { schedule, handOver } = state;
-  if (handOver !== undefined) return handOver.dataLead + (sliceOf(state, island)?.offset ?? 0);
-  return (schedule && entryOf(schedule.islands, island)?.dataLead) ?? 0;
-}
+/** Steps by which an island's position in its shard differs from the run's step. */
+export const dataLeadOf = ({ schedule }: RunState, island: string): number =>
+  (schedule && entryOf(schedule.islands, island)?.dataLead) ?? 0;

@@ -62,9 +62,11 @@ export interface RoundEnd {
 }
 
 export interface RoundPlan {
-  /** The run's steps at which the round begins and ends. Their difference is the mean of the islands' steps. */
+  /** The run's steps at which the round begins and ends. */
   readonly runStep: number;
   readonly nextStep: number;
+  /** The mean of the islands' steps. Absent in states from earlier versions, where it is the difference of those two. */
+  readonly innerSteps?: number;
   readonly roundMs: number;
   /** Inner steps by island, and the most that any island takes. */
   readonly steps: PersistentMap<number>;

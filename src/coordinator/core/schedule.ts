@@ -1,14 +1,16 @@
 import { innerStepsAt, type OuterSettings } from '../../outer/settings.ts';
 import { isMomentum } from '../../outer/shared-momentum.ts';
 import { maxProgress } from './claims.ts';
-import type { Event } from './events.ts';
+import type { ControlMessage, Event } from './events.ts';
 import { isLateAwaited, lateOf } from './late-updates.ts';
-import { entriesOf, entryOf, has, valuesOf } from './persistent-map.ts';
+import { emptyMap, entriesOf, entryOf, has, valuesOf } from './persistent-map.ts';
 import { canUpload, islandOf, trainingNames } from './roster.ts';
-import { countsMeanSteps, currentPlan, currentSlices, dataLeadOf, sliceOf } from './round-state.ts';
+import { countsMeanSteps, currentPlan, dataLeadOf, innerStepsOf } from './round-state.ts';
 import type { RoundPlan } from './schedule-state.ts';
+import { sharedRoundSteps, sharesSteps } from './shared-steps.ts';
 import type { FragmentState, Island, Pulling, RunSettings, RunState } from './state.ts';
 import type { Transition } from './transition.ts';
+import { leaseOf } from './work-ledger.ts';
 
 /** The merge schedule: when each fragment is due, and whether an island's update is still accepted. */
 
@@ -97,23 +99,27 @@ function newestRound({ fragments, islands }: RunState, fragment: number, island:
 /** An island's steps in a planned round. One that joins midway gets those that fit its last known speed. */
 function plannedSteps(plan: RoundPlan, { schedule }: RunState, island: string): number {
   const stepMs = entryOf(schedule!.islands, island)?.stepMs ?? null;
-  const fitting = stepMs === null ? plan.nextStep - plan.runStep : Math.floor(plan.roundMs / stepMs);
+  const fitting = stepMs === null ? innerStepsOf(plan) : Math.floor(plan.roundMs / stepMs);
   return entryOf(plan.steps, island) ?? Math.min(plan.maxSteps, fitting);
 }
 
+/** Inner steps until an island that receives a fragment now must report it due; 0 if the run has no work for it. */
+export const stepsUntilDue = (settings: RunSettings, state: RunState, fragment: number, island: string): number =>
+  state.work === undefined ? scheduledSteps(settings, state, fragment, island) : (leaseOf(state, island)?.steps ?? 0);
+
 /**
- * Inner steps until an island that receives a fragment now must report it due; 0 if the fragment is finished. With
+ * The inner steps that the schedule gives an island in this round; 0 if the fragment is finished. With
  * `stepsBySpeed`, slower islands take proportionally fewer (dynamic local updates, arXiv 2401.09135, section 5). An
  * island with a slow uplink also takes fewer (`earlyShare`).
  */
-export function stepsUntilDue(settings: RunSettings, state: RunState, fragment: number, island: string): number {
-  const slice = sliceOf(state, island);
-  if (slice !== undefined) return slice.steps;
+export function scheduledSteps(settings: RunSettings, state: RunState, fragment: number, island: string): number {
   const { nextStep, runStep, fastest } = state.fragments[fragment]!;
   const { earlyShare = 1, ...known } = islandOf(state.islands, island)!;
   const plan = currentPlan(settings, state);
   if (plan !== undefined) return Math.max(1, Math.round(earlyShare * plannedSteps(plan, state, island)));
-  const steps = nextStep === runStep ? 0 : Math.max(1, Math.round(earlyShare * (nextStep - runStep)));
+  const isShared = sharesSteps(settings) && runStep < settings.steps;
+  const length = isShared ? sharedRoundSteps(settings, state, runStep) : nextStep - runStep;
+  const steps = length === 0 ? 0 : Math.max(1, Math.round(earlyShare * length));
   if (!settings.outer.stepsBySpeed || steps === 0 || fastest === null) return steps;
   const own = claimedSpeedOf(known);
   return own === 0 ? steps : Math.max(1, Math.min(steps, Math.round((steps * own) / fastest)));
@@ -136,17 +142,13 @@ export function progressAfterAsyncMerge(tx: Transition, index: number, { arrived
 /** The run's step after a synchronous merge: as scheduled, unless the islands trained fewer steps. */
 export function progressAfterSyncMerge(tx: Transition, index: number, { arrived }: Pick<Pulling, 'arrived'>): number {
   const { progress, nextStep, runStep } = tx.state.fragments[index]!;
-  const trained =
-    countsMeanSteps(tx) || currentSlices(tx.state) !== undefined
-      ? meanSteps(tx, arrived)
-      : maxProgress(valuesOf(arrived).map(({ steps }) => steps));
+  const trained = countsMeanSteps(tx)
+    ? meanSteps(tx, arrived)
+    : maxProgress(valuesOf(arrived).map(({ steps }) => steps));
   return Math.min(Math.max(nextStep, runStep), Math.max(progress, runStep) + trained);
 }
 
-/**
- * The round's steps per island that it was meant for, or their sum in a shared round of a run that hands over. No island
- * counts with more steps than it was asked for.
- */
+/** The round's steps per island that it was meant for. No island counts with more steps than it was asked for. */
 function meanSteps(tx: Transition, arrived: Pulling['arrived']): number {
   const { settings, state } = tx;
   const plan = currentPlan(settings, state);
@@ -154,7 +156,6 @@ function meanSteps(tx: Transition, arrived: Pulling['arrived']): number {
     (sum, [island, update]) => sum + Math.min(update.steps, stepsUntilDue(settings, state, 0, island)),
     0,
   );
-  if (currentSlices(state) !== undefined) return steps;
   // The next plan is credited with the remainder.
   return plan === undefined ? steps / islandsInRound(tx) : Math.floor((steps + plan.creditedSteps) / plan.islands);
 }
@@ -167,12 +168,32 @@ export const islandsInRound = ({ settings, state }: Transition): number =>
 /** The schedule that is sent to an island along with a fragment's parameters. */
 export function fragmentCursorOf(settings: RunSettings, state: RunState, fragment: number, island: string) {
   const { version } = state.fragments[fragment]!;
-  const dataLead = dataLeadOf(state, island);
   return {
     fragment,
     version,
     stepsUntilDue: stepsUntilDue(settings, state, fragment, island),
     round: newestRound(state, fragment, island),
-    ...(dataLead === 0 ? {} : { dataLead }),
+    ...dataCursorOf(settings, state, island),
   };
+}
+
+type DataCursor = Pick<
+  ControlMessage & { readonly kind: 'place' },
+  'dataLead' | 'ranges' | 'scheduleStride' | 'overlapScale'
+>;
+
+/** Where an island reads in its data, in the form that it understands. */
+function dataCursorOf({ expectedIslands }: RunSettings, state: RunState, island: string): DataCursor {
+  const { work, mergedByIsland = emptyMap } = state;
+  const leadOf = (dataLead: number): DataCursor => (dataLead === 0 ? {} : { dataLead });
+  if (work === undefined) return leadOf(dataLeadOf(state, island));
+  const { follows } = islandOf(state.islands, island)!;
+  const { ranges = [], scheduleStride = 1 } = leaseOf(state, island) ?? {};
+  const { overlapScale } = work;
+  if (follows === 'ranges')
+    return { ranges, ...(scheduleStride !== 1 && { scheduleStride }), ...(overlapScale && { overlapScale }) };
+  const { runStep } = state.fragments[0]!;
+  // An island with a shard of its own continues where its merged steps ended.
+  const hasShard = follows === undefined && expectedIslands > 1;
+  return leadOf((hasShard ? (entryOf(mergedByIsland, island)?.steps ?? 0) : (ranges[0]?.[0] ?? runStep)) - runStep);
 }

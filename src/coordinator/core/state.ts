@@ -225,6 +225,8 @@ export interface Island {
   readonly shard: number;
   /** Set if the island trains on leased batches of all data, and not on its shard. */
   readonly follows?: LeaseSupport;
+  /** The island's local progress belongs to a lease that it no longer has. It downloads the model when it reconnects. */
+  readonly mustReload?: true;
   /** Set in reinforcement learning. A rollout island receives merges, but takes no part in them. */
   readonly role?: Role;
   /** The public key that owns the name. Empty if the run moved hosts without keys, until an island claims the name. */

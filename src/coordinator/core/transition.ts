@@ -21,6 +21,8 @@ export type Collecting = Extract<FragmentState['stage'], { readonly arrived: unk
 export interface MergeHooks {
   /** Called before the decisions that follow each event. */
   beforeAdvance?(tx: Transition): void;
+  /** Called after those decisions. */
+  afterAdvance?(tx: Transition): void;
   /** An island has become able to train. @returns true if the feature keeps it from starting */
   holdsBack?(tx: Transition, island: string): boolean;
   /** An island has finished its inner steps. @returns true if the feature requests the island's update itself */
@@ -35,15 +37,8 @@ export interface MergeHooks {
   aggregate?(tx: Transition, index: number, stage: Collecting): boolean;
   /** Advances a merge that is in one of this feature's own stages. Other features' stages are ignored. */
   advance?(tx: Transition, index: number, stage: Collecting): void;
-  /**
-   * A merge is decided. @param plan plans the next round as usual, and returns the step at which it ends
-   * @returns that step, if the feature has called `plan` itself
-   */
-  planRound?(
-    tx: Transition,
-    merge: { readonly contributions: readonly MergedUpdate[]; readonly runStep: number },
-    plan: () => number,
-  ): number | undefined;
+  /** A merge is decided, and the next round is about to be planned for the islands that are then training. */
+  beforePlan?(tx: Transition, contributions: readonly MergedUpdate[], runStep: number): void;
   /** Called before a merge is applied. `asked` are the islands whose updates were requested. */
   beforeMerge?(tx: Transition, index: number, asked: readonly string[], merged: readonly MergedUpdate[]): void;
   /** False excludes an island from the broadcast of the result. */

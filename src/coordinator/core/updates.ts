@@ -1,5 +1,6 @@
+import { countBatches } from '../../protocol/ranges.ts';
 import { explainedStatus } from '../../protocol/status.ts';
-import { boundedClaim, withMeasuredSpeed } from './claims.ts';
+import { boundedClaim, type Claim, cappedClaim, withMeasuredSpeed } from './claims.ts';
 import type { Event } from './events.ts';
 import { lateOf, receiveLateUpdate } from './late-updates.ts';
 import { isConnected, leave } from './membership.ts';
@@ -9,6 +10,8 @@ import { canUpload } from './roster.ts';
 import { isAwaited } from './schedule.ts';
 import type { Pulling } from './state.ts';
 import type { Transition } from './transition.ts';
+import { leaseOfUpdate } from './work-ledger.ts';
+import type { MergedWork } from './work-state.ts';
 
 /** Handles an update that the server has received: bounds its claimed counts, and adds it to the pending merge. */
 export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'contributed' }): void {
@@ -22,7 +25,7 @@ export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'co
   const { paces } = tx.islandOf(island);
   const pace = paces[event.fragment]!;
   const claim = { claimedSteps, claimedTokens };
-  const { steps, tokens } = boundedClaim(tx.settings, fragment, pace, claim, tx.nowMs);
+  const { steps, tokens } = countedWork(tx, event, claim);
   const behind = fragment.version - event.version;
   // An island asked to upload before it finished its inner steps is timed by the step count in its update.
   const { stepsPerMs } =
@@ -53,6 +56,22 @@ export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'co
     paces: paces.with(event.fragment, { ...pace, stepsPerMs, workSinceMs: sinceMs }),
     answerMs: Math.max(answerMs, 0.75 * before + 0.25 * answerMs),
   });
+}
+
+/** A lease bounds a claim in place of the elapsed time: batches that were trained but not counted would be repeated. */
+function countedWork(
+  tx: Transition,
+  { island, fragment: index }: Event & { readonly kind: 'contributed' },
+  claim: Claim,
+): MergedWork {
+  const { settings, state, nowMs } = tx;
+  const { paces, follows } = tx.islandOf(island);
+  const timed = boundedClaim(settings, state.fragments[index]!, paces[index]!, claim, nowMs);
+  if (state.work === undefined) return timed;
+  const lease = leaseOfUpdate(state, island);
+  if (lease === undefined) return { steps: 0, tokens: 0 };
+  // Other islands train past their lease while a merge keeps them waiting.
+  return cappedClaim(settings, claim, Math.max(countBatches(lease.ranges), follows === 'ranges' ? 0 : timed.steps));
 }
 
 /**

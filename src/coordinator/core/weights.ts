@@ -12,10 +12,19 @@ export function withMergeWeights(tx: Transition, arrived: PersistentMap<ArrivedU
   const counts = outer.weightByExamples
     ? boundedExamples(updates.map(([island]) => islandOf(tx.state.islands, island)?.examples))
     : undefined;
+  // Leased batches without a loss target must be merged too, or they would be leased again forever.
+  const tokensOf = ({ steps, tokens }: ArrivedUpdate): number =>
+    tx.state.work !== undefined && steps > 0 ? Math.max(1, tokens) : tokens;
   return updates.map(([island, { behind, isOffered: _, ...contribution }], i) => ({
     island,
     ...contribution,
-    weight: weightInMerge(outer, { island, behind, ...contribution, examples: counts?.[i] }),
+    weight: weightInMerge(outer, {
+      island,
+      behind,
+      ...contribution,
+      tokens: tokensOf(contribution),
+      examples: counts?.[i],
+    }),
   }));
 }
 

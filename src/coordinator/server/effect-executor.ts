@@ -12,10 +12,12 @@ import type { Effect, RunRecord } from '../core/events.ts';
 import { overlapOf, plannedOverlapOf } from '../core/overlap.ts';
 import { islandOf } from '../core/roster.ts';
 import { fragmentCursorOf } from '../core/schedule.ts';
+import { shardOf } from '../core/shards.ts';
 import type { RunState } from '../core/state.ts';
 import { recordOf } from '../store/run-store.ts';
 import { preparationWithoutReader } from './encoding-readers.ts';
 import { firstFeatureResult, type ServerFeature } from './feature.ts';
+import { jobForIsland } from './lease-support.ts';
 import type { ServerOptions } from './options.ts';
 import type { Peer } from './peer.ts';
 import type { Receipts } from './receipts.ts';
@@ -173,6 +175,7 @@ export class EffectExecutor {
     const { store } = this.#options;
     switch (effect.kind) {
       case 'send':
+        if (effect.message.kind === 'lease') return this.#sendLease(effect.island, effect.message, decision);
         return this.#peerOf(effect.island, decision)?.channel.send(effect.message);
       case 'send-state':
         return this.#sendState(effect, decision);
@@ -273,11 +276,11 @@ export class EffectExecutor {
     let welcome: CoordinatorMessage & { readonly kind: 'welcome' } = {
       kind: 'welcome',
       run,
-      job,
+      job: jobForIsland(job, known.follows),
       manifest: manifestOf(aggregation.fragments),
       hostKey,
       data: this.#context.dataFor(peer),
-      shard: { index: known.shard % job.islands, count: job.islands },
+      shard: shardOf(known, job.islands),
       restore: state.restore,
       fragments: [...fragments],
       beginnings: peer.channel.beginnings.map(({ hash, received }) => ({ hash, bytes: received })),
@@ -323,6 +326,21 @@ export class EffectExecutor {
     const overlap = relay !== undefined || isRecomputed ? {} : (plannedOverlapOf(settings, state, island) ?? byLink());
     peer.channel.send({ kind: 'place', ...fragmentCursorOf(settings, state, fragment, island), ...overlap });
     return this.#onPlace(peer, state, fragment, island);
+  }
+
+  /** Verification learns a lease before the island does. Behind a relay, islands do not overlap merges. */
+  #sendLease(
+    island: string,
+    lease: CoordinatorMessage & { readonly kind: 'lease' },
+    decision: Decision,
+  ): Promise<void> | void {
+    const peer = this.#peerOf(island, decision);
+    if (peer === undefined) return;
+    const { overlapSteps: _, ...blocking } = lease;
+    const send = (): void => peer.channel.send(peer.relay === undefined ? lease : blocking);
+    // The event may also have decided a merge, whose weights are not there yet.
+    const isCurrent = lease.version === decision.state.fragments[0]!.version;
+    return (isCurrent ? this.#onPlace(peer, decision.state, 0, island) : undefined)?.then(send) ?? send();
   }
 
   #onPlace(peer: Peer, state: RunState, fragment: number, island: string): Promise<void> | undefined {

@@ -4,6 +4,7 @@ import type { MergeResult } from '../aggregation/worker-aggregation.ts';
 import type { Effect, RunRecord } from '../core/events.ts';
 import type { Island } from '../core/state.ts';
 import type { Hello, Peer } from './peer.ts';
+import type { AssignedRound } from './work-checks.ts';
 
 type Kind<Union, K> = Union & { readonly kind: K };
 
@@ -45,11 +46,7 @@ export interface ServerFeature {
   ): Kind<CoordinatorMessage, 'welcome'>;
 
   /** In a verified run: an island gets, or has kept, a fragment's current version. A returned promise is awaited. */
-  onPlace?(
-    peer: Peer,
-    island: string,
-    place: { readonly version: number; readonly runStep: number; readonly dataLead?: number },
-  ): Promise<void> | undefined;
+  onPlace?(peer: Peer, island: string, place: AssignedRound): Promise<void> | undefined;
 
   /** Sees an update before it is stored. @returns a reason to reject it, or a function to call once it is accepted */
   inspectUpdate?(

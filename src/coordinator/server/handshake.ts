@@ -14,6 +14,7 @@ import type { LocalFragmentState, RunState } from '../core/state.ts';
 import { requireCapabilities } from './capabilities.ts';
 import { requireEncoding } from './encoding-readers.ts';
 import { JOIN_REQUEST_MS, type JoinRequest, JoinRequests } from './join-requests.ts';
+import { leaseSupportOf } from './lease-support.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello, Peer, Resume } from './peer.ts';
 import { requireSplitRule } from './split-readers.ts';
@@ -139,6 +140,9 @@ export class Handshake {
     peer.stage = 'joined';
     peer.beginnings = beginnings;
     const { key, invitation, evaluates, masking, role } = peer;
+    const known = islandOf(this.#context.state().islands, island);
+    const method = checkMethodOf(this.#options.checks, peer, known?.invitation ?? invitation?.id ?? null);
+    const follows = this.#options.settings.work && leaseSupportOf(peer.capabilities, method);
     const joined = (held: readonly LocalFragmentState[]): void =>
       this.#context.take({
         kind: 'joined',
@@ -150,6 +154,7 @@ export class Handshake {
         atS: this.#options.nowS(),
         ...(masking === undefined ? {} : { masking }),
         ...(role === undefined ? {} : { role }),
+        ...(follows === undefined ? {} : { follows }),
       });
     if (run !== this.#options.run || holds.length === 0) return joined([]);
     this.#compare(peer, holds)

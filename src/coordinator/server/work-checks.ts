@@ -1,5 +1,6 @@
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
+import type { Ranges } from '../../protocol/ranges.ts';
 import type { AnswerPart } from '../../protocol/step-checks.ts';
 import type { SignedWork } from '../../protocol/work.ts';
 
@@ -43,6 +44,14 @@ export interface VerifiedIsland {
   readonly shard: number;
 }
 
+/** The version from which an island trains, and the data that it is to read. */
+export interface AssignedRound {
+  readonly version: number;
+  readonly runStep: number;
+  readonly dataLead?: number;
+  readonly ranges?: Ranges;
+}
+
 /** What step checks need of the coordinator. */
 export interface StepChecksHost {
   send(island: string, message: CoordinatorMessage): void;
@@ -61,7 +70,7 @@ export interface StepChecks {
   onUnverified(key: string, island: string): void;
   onLeft(island: string): void;
   /** The current global weights are about to be sent to the island. */
-  onPlace(island: string, place: { version: number; runStep: number; dataLead?: number }): Promise<void>;
+  onPlace(island: string, place: AssignedRound): Promise<void>;
   onCommitments(island: string, message: IslandMessage & { readonly kind: 'commitments' }): void;
   onUnanswerable(island: string, id: string): void;
   acceptsAnswer(island: string, part: AnswerPart): boolean;

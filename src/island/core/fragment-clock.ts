@@ -1,4 +1,5 @@
 import type { OuterSettings } from '../../outer/settings.ts';
+import type { Ranges } from '../../protocol/ranges.ts';
 
 /** Per-fragment counters of the work done since the island last received the fragment (as in Decoupled DiLoCo). */
 export interface FragmentClock {
@@ -17,7 +18,16 @@ export interface FragmentClock {
   /** Whether the island came back from a pause during this round. */
   readonly isResumed?: boolean;
   /** Set if the coordinator lets this island train on during this round's merge (`outer.adaptiveOverlap`). */
-  readonly overlap?: Overlap;
+  readonly overlap?: Overlap | undefined;
+  /** Set if the coordinator assigns the work (`leases.ts`). */
+  readonly lease?: RoundLease;
+}
+
+export interface RoundLease {
+  /** Step k of the round trains on batch k of this list. */
+  readonly ranges: Ranges;
+  /** Steps of the learning rate schedule per step of this island. */
+  readonly scheduleStride: number;
 }
 
 export interface Overlap {

@@ -8,6 +8,7 @@ import { hasBaseFile } from '../../protocol/run-file/requirements.ts';
 import { agreedVersion, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
 import { received, withOverlap } from './fragment-clock.ts';
+import { restoredLease, withLease } from './leases.ts';
 import { KEEP_NONE } from './rounds.ts';
 import type { Global, IslandEvent, IslandState, Welcome } from './state.ts';
 import { type IslandTransition, malformedMessage } from './transition.ts';
@@ -64,7 +65,7 @@ export function onWelcome(turn: IslandTransition, welcome: Welcome): void {
 export function takeFull(turn: IslandTransition, content: Global): void {
   const { fragment, version, round, stepsUntilDue } = content;
   const clocks = [...turn.state.clocks];
-  clocks[fragment] = withOverlap(received(version, round + 1, stepsUntilDue), content.overlapSteps);
+  clocks[fragment] = withLease(withOverlap(received(version, round + 1, stepsUntilDue), content.overlapSteps), content);
   const newest = [...turn.state.newest];
   newest[fragment] = content;
   const came = [...turn.state.came];
@@ -76,9 +77,9 @@ export function takeFull(turn: IslandTransition, content: Global): void {
 }
 
 /** The position in the schedule and the data after downloading a fragment. */
-function placeAfter({ work, place, newest, awaited }: IslandState, { fragment, runStep }: Global): number {
+function placeAfter({ work, place, newest, awaited }: IslandState, { fragment, runStep, ranges }: Global): number {
   // Another island has repeated the steps that this one lost, so the run's one data order continues at `runStep`.
-  if (work!.outer.handOver === true) return runStep;
+  if (work!.outer.handOver === true || ranges !== undefined) return runStep;
   // The host accepts committed steps only on the data that it assigned.
   if (awaited?.welcome.commits === true) return runStep;
   const isRolledBack = runStep < (newest[fragment]?.runStep ?? 0);
@@ -111,7 +112,15 @@ export function prepared(
     ...(otherKeyRounds ? { otherKeyRounds } : {}),
     place: isRewound ? runStep : place,
     // Restore step and token counts from the checkpoint, but keep the round length that the coordinator set.
-    clocks: clocks === null ? before : clocks.map((c, i) => ({ ...before[i]!, steps: c.steps, tokens: c.tokens })),
+    clocks:
+      clocks === null
+        ? before
+        : clocks.map((c, i) => ({
+            ...before[i]!,
+            steps: c.steps,
+            tokens: c.tokens,
+            ...(before[i]!.lease && { lease: restoredLease(c, place) }),
+          })),
   });
   if (isRewound) turn.effect({ kind: 'take', fragment: 0, keep: KEEP_NONE, place: runStep });
   const { awaited } = turn.state;

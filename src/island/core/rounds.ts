@@ -1,5 +1,7 @@
+import { overlapScaleOf } from '../../outer/overlap-scale.ts';
 import { isAsynchronous } from '../../outer/round-properties.ts';
-import { innerStepsAt, type OuterSettings } from '../../outer/settings.ts';
+import { innerStepsAt } from '../../outer/settings.ts';
+import { areSameBatches, batchAt } from '../../protocol/ranges.ts';
 import {
   isDue,
   isWritten,
@@ -10,7 +12,8 @@ import {
   unmerged,
   withOverlap,
 } from './fragment-clock.ts';
-import type { IslandState, Keep, Merged } from './state.ts';
+import { continuesLease, withLease } from './leases.ts';
+import type { IslandState, Keep, Merged, OrderedMessage } from './state.ts';
 import { type IslandTransition, noSuchFragment, type Pull } from './transition.ts';
 
 /**
@@ -20,18 +23,32 @@ import { type IslandTransition, noSuchFragment, type Pull } from './transition.t
 
 export const KEEP_NONE: Keep = { kind: 'share', share: 0 };
 export const KEEP_ALL: Keep = { kind: 'share', share: 1 };
-/**
- * The outer step has already made part of the progress of the steps that overlapped the merge, so keeping all of their
- * change overshoots.
- */
-const OVERLAP_SCALE = 0.6;
-
-/** A merge without outer momentum, as a lone island's is, makes no progress of its own. */
-const overlapScaleOf = ({ schedule, momentum, rate }: OuterSettings): number =>
-  schedule === 'measured' && momentum === 0 && rate <= 1 ? 1 : OVERLAP_SCALE;
 
 /** Steps by which the island reads its data ahead of its place in the learning rate schedule. */
-export const dataLeadOf = ({ newest }: Pick<IslandState, 'newest'>): number => newest[0]?.dataLead ?? 0;
+export function dataLeadOf({ newest, clocks: [clock], place }: IslandState): number {
+  if (clock?.lease === undefined) return newest[0]?.dataLead ?? 0;
+  return (batchAt(clock.lease.ranges, clock.steps) ?? place) - place;
+}
+
+/** Replaces the round's lease. The round starts again unless its steps so far are the first of the new lease. */
+export function changeLease(turn: IslandTransition, lease: OrderedMessage & { readonly kind: 'lease' }): void {
+  const { version, stepsUntilDue, ranges, overlapSteps } = lease;
+  const [clock, newest] = [turn.state.clocks[0], turn.state.newest[0]];
+  if (clock?.version !== version || newest?.version !== version) return;
+  if (clock.stepsUntilDue === stepsUntilDue && clock.lease !== undefined && areSameBatches(clock.lease.ranges, ranges))
+    return;
+  const keepsSteps = clock.handedIn === null && continuesLease(clock, clock.steps, ranges);
+  const round = keepsSteps
+    ? { ...clock, stepsUntilDue, reported: false, heldSinceMs: null, overlap: undefined }
+    : received(version, clock.round + 1, stepsUntilDue);
+  turn.clock(0, withLease(withOverlap(round, overlapSteps), lease));
+  if (round.steps < clock.steps) {
+    turn.update({ place: newest.runStep });
+    turn.effect({ kind: 'take', fragment: 0, keep: KEEP_NONE, place: newest.runStep });
+    for (const feature of turn.features) feature.onMergeApplied?.(turn);
+  }
+  reportDue(turn);
+}
 
 /** Responds to the coordinator's pull by uploading the fragment's update. */
 export function contribute(turn: IslandTransition, pull: Pull): void {
@@ -134,17 +151,19 @@ export function opened(turn: IslandTransition, content: Merged): void {
 /** Applies the latest global parameters of a fragment, replacing or mixing with the local ones, and starts a round. */
 function write(turn: IslandTransition, fragment: number): void {
   const { work, clocks, newest, place } = turn.state;
-  const { version, round, runStep, stepsUntilDue, overlapSteps } = newest[fragment]!;
+  const { version, round, runStep, stepsUntilDue, overlapSteps, ranges } = newest[fragment]!;
+  const { overlapScale = overlapScaleOf(work!.outer) } = newest[fragment]!;
   const { carryOver, exactOverlap, localShare } = work!.outer;
   const clock = clocks[fragment]!;
-  const overlapped = overlappedWork(clock, round);
+  const ahead = overlappedWork(clock, round);
+  const overlapped = ahead !== null && continuesLease(clock, ahead.steps, ranges) ? ahead : null;
   const carried = carryOver || exactOverlap ? unmerged(clock, round) : overlapped;
   const keep: Keep =
     carried === null || (exactOverlap && !carryOver)
       ? { kind: 'share', share: localShare }
-      : { kind: 'moved', from: carried.since, ...(overlapped === null ? {} : { scale: overlapScaleOf(work!.outer) }) };
+      : { kind: 'moved', from: carried.since, ...(overlapped === null ? {} : { scale: overlapScale }) };
   const next = received(version, Math.max(clock.round, round) + 1, stepsUntilDue, carried);
-  turn.clock(fragment, withOverlap(next, overlapSteps));
+  turn.clock(fragment, withLease(withOverlap(next, overlapSteps), newest[fragment]!));
   turn.update({ place: Math.max(exactOverlap ? place : 0, nextPlace(turn.state, runStep)) });
   turn.effect({ kind: 'take', fragment, keep, place: turn.state.place });
   turn.effect({ kind: 'rebase', fragment, version });

@@ -11,7 +11,8 @@ import { onlyPyTorch } from '../../protocol/run-file/external.ts';
 import { HelioError } from '../../util/errors.ts';
 import { holding, holdsUntilMs, isRoundOver, stepped } from './fragment-clock.ts';
 import { finishJoining, onAdmitted, onChallenge, onWelcome, prepared, takeFull } from './joining.ts';
-import { begin, contribute, KEEP_ALL, opened, reportDue, writeAll } from './rounds.ts';
+import { isLeaseUsedUp } from './leases.ts';
+import { begin, changeLease, contribute, KEEP_ALL, opened, reportDue, writeAll } from './rounds.ts';
 import type {
   Activity,
   FragmentCursor,
@@ -35,6 +36,7 @@ export function activity(
   // A secure sum can wait a long time for a site, and DP-SGD pays for each step, so neither trains past the round.
   if ((isBudgeted || outer.secureAggregation !== undefined) && isRoundOver(state.clocks, outer))
     return { state, activity: hold(Number.POSITIVE_INFINITY) };
+  if (state.clocks.some(isLeaseUsedUp)) return { state, activity: hold(Number.POSITIVE_INFINITY) };
   const clocks = holding(state.clocks, outer, nowMs);
   const untilMs = holdsUntilMs(clocks, outer, nowMs, state.link === 'joined');
   return { state: { ...state, clocks }, activity: untilMs === null ? { kind: 'step' } : hold(untilMs) };
@@ -107,6 +109,7 @@ function onMessage(turn: IslandTransition, message: InboundMessage): void {
       const also = code === known ? '' : ` (${code})`;
       throw new HelioError(known, `The coordinator refused this island${also}: ${what}`, remedy);
     }
+    case 'lease':
     case 'start':
     case 'wait':
     case 'relieve':
@@ -136,6 +139,8 @@ function handleQueued(turn: IslandTransition): void {
 
 function handleOrdered(turn: IslandTransition, word: OrderedMessage): void {
   switch (word.kind) {
+    case 'lease':
+      return changeLease(turn, word);
     case 'pull':
       return contribute(turn, word);
     case 'evaluate':
@@ -225,9 +230,9 @@ function placeFor(turn: IslandTransition, { fragment, version }: Pick<FragmentCu
   const place = turn.state.places[fragment]?.find((each) => each.version === version);
   if (place === undefined)
     throw malformedMessage(`sent version ${version} of fragment ${fragment} without its place message`);
-  const { stepsUntilDue, round, overlapSteps = 0, dataLead } = place;
+  const { kind: _, fragment: __, version: ___, overlapSteps = 0, dataLead, ...terms } = place;
   const isOverlapped = overlapSteps > 0 && isPlainRounds(turn.state.work!.outer);
-  return { stepsUntilDue, round, ...(isOverlapped ? { overlapSteps } : {}), ...(dataLead ? { dataLead } : {}) };
+  return { ...terms, ...(isOverlapped ? { overlapSteps } : {}), ...(dataLead ? { dataLead } : {}) };
 }
 
 /** A host may suggest only a `heliotrope` command, so that it cannot make the owner run anything else. */

@@ -11,7 +11,7 @@ import type { FragmentClock } from './fragment-clock.ts';
 
 /** This island's round number and round length in steps for a fragment version, sent before the fragment itself. */
 export type FragmentCursor = CoordinatorMessage & { readonly kind: 'place' };
-type RoundTerms = Pick<FragmentCursor, 'stepsUntilDue' | 'round' | 'overlapSteps' | 'dataLead'>;
+export type RoundTerms = Omit<FragmentCursor, 'kind' | 'fragment' | 'version'>;
 export type Merged = Content & { readonly kind: 'merged' } & RoundTerms;
 export type Global = Content & { readonly kind: 'global' } & RoundTerms;
 export type Welcome = Omit<CoordinatorMessage & { readonly kind: 'welcome' }, 'job'> & { readonly job: Job };
@@ -76,7 +76,7 @@ export interface IslandState {
 
 /** A message that must be handled after the fragments that preceded it. */
 export type OrderedMessage = CoordinatorMessage & {
-  readonly kind: 'pull' | 'evaluate' | 'checkpoint' | 'stop' | 'start' | 'wait' | 'relieve' | 'released';
+  readonly kind: 'lease' | 'pull' | 'evaluate' | 'checkpoint' | 'stop' | 'start' | 'wait' | 'relieve' | 'released';
 };
 
 export type IslandEvent =

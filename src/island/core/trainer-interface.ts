@@ -14,6 +14,7 @@ import type { Work } from '../../protocol/work.ts';
 import type { Floats, StoredFloats } from '../../util/floats.ts';
 import type { FragmentClock } from './fragment-clock.ts';
 import type { ExchangeSettings, ExchangeState } from './fragment-exchange.ts';
+import type { LeasePosition } from './leases.ts';
 
 /**
  * The interface between a session and its trainer, which runs in a worker thread or a Web Worker. Here and in
@@ -32,8 +33,9 @@ export interface IslandTrainer extends Partial<StagingTrainer> {
    *
    * @param dataLead steps by which the position in the data is ahead of that in the schedule
    * @param mayQueueNext lets the trainer start the next step as soon as this one ends; see `isNextQueued`
+   * @param lease for prefetching, and for the step's learning rate
    */
-  step(dataLead?: number, mayQueueNext?: boolean): Promise<IslandStep | null>;
+  step(dataLead?: number, mayQueueNext?: boolean, lease?: LeasePosition): Promise<IslandStep | null>;
   /**
    * On a rollout island: samples groups for a moment, so that the caller can pause between calls.
    * @param request abandons any earlier one, and uses the parameters last loaded; null continues the current request

@@ -9,6 +9,7 @@ import { reportOf } from '../../model-metrics/totals.ts';
 import { unpack } from '../../outer/fragments/fragments.ts';
 import { targetUpdates } from '../../outer/sampling.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
+import { areSameBatches, type Ranges, sliceRanges } from '../../protocol/ranges.ts';
 import { handsOver, sendsMetrics } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { SiteMetrics } from '../../protocol/site-metrics.ts';
@@ -18,6 +19,7 @@ import { type Floats, hold, isStored, loadFloats, release, type StoredFloats, ze
 import type { FragmentClock } from '../core/fragment-clock.ts';
 import type { ExchangeState } from '../core/fragment-exchange.ts';
 import { learningRateSum } from '../core/layout.ts';
+import type { LeasePosition } from '../core/leases.ts';
 import type { Assignment, IslandTrainer, KeptProgress, StagedProgress } from '../core/trainer-interface.ts';
 import type { LoadedData } from '../data/delivered-data.ts';
 import { adoptOptimizerState } from '../features/hand-over/adopt-state.ts';
@@ -68,6 +70,7 @@ export class LocalTrainer implements IslandTrainer {
   #queued: Promise<StepResult> | undefined;
   /** The position in the schedule after the steps that have begun. */
   #place = 0;
+  #leased: Ranges = [];
   #saving: Promise<void> = Promise.resolve();
 
   constructor(platform: TrainerPlatform) {
@@ -88,11 +91,12 @@ export class LocalTrainer implements IslandTrainer {
     return data.examples?.count ?? data.sequences;
   }
 
-  async step(dataLead = 0, mayQueueNext = false): ReturnType<IslandTrainer['step']> {
+  async step(dataLead = 0, mayQueueNext = false, lease?: LeasePosition): ReturnType<IslandTrainer['step']> {
     const { trainer, examples } = this.#ready();
     let running = this.#queued;
     this.#queued = undefined;
     if (running === undefined) {
+      if (lease !== undefined) this.#prefetch(lease);
       const batches = await within(DATA_WAIT_MS, this.#batchesOf(trainer.steps, dataLead));
       if (batches === undefined) return null;
       this.#next = undefined;
@@ -102,10 +106,12 @@ export class LocalTrainer implements IslandTrainer {
       }
       await this.#record?.steps(trainer, dataLead);
       this.#place = trainer.steps + 1;
+      trainer.setScheduleLead?.(scheduleLeadOf(lease, 1));
       running = trainer.step(...batches);
     }
     const place = this.#place - 1;
-    if (mayQueueNext && trainer.queuesSteps === true) await this.#queueAfter(running, dataLead);
+    if (mayQueueNext && trainer.queuesSteps === true)
+      await this.#queueAfter(running, dataLead, scheduleLeadOf(lease, 2));
     const { record, ...measured } = await running.catch(async (error: unknown) => {
       // Whatever stopped this step also stops the next.
       await this.#queued?.catch(() => {});
@@ -118,14 +124,21 @@ export class LocalTrainer implements IslandTrainer {
     return examples === undefined ? result : { ...result, epsilon: examples.epsilon };
   }
 
+  #prefetch({ ranges, steps }: LeasePosition): void {
+    if (steps > 0 && areSameBatches(ranges, this.#leased)) return;
+    this.#leased = ranges;
+    this.#ready().data.expect?.(sliceRanges(ranges, steps));
+  }
+
   /** Starts the next step, if its data arrive before the running step ends. */
-  async #queueAfter(running: Promise<StepResult>, dataLead: number): Promise<void> {
+  async #queueAfter(running: Promise<StepResult>, dataLead: number, scheduleLead: number): Promise<void> {
     // A failure to load them surfaces in the next call.
     const loading = this.#batchesOf(this.#place, dataLead).catch(() => null);
     const batches = await Promise.race([loading, running.then(() => null)]);
     if (batches === null) return;
     this.#next = undefined;
     this.#place++;
+    this.#ready().trainer.setScheduleLead?.(scheduleLead);
     this.#queued = this.#ready().trainer.step(...batches);
     this.#queued.catch(() => {});
   }
@@ -418,6 +431,10 @@ export class LocalTrainer implements IslandTrainer {
     return this.#work;
   }
 }
+
+/** How far the learning rate schedule is ahead of the island's own count, after this many more steps. */
+const scheduleLeadOf = (lease: LeasePosition | undefined, more: number): number =>
+  lease === undefined ? 0 : (lease.steps + more) * (lease.scheduleStride - 1);
 
 const variatesFrom = (start: Float32Array, job: Job) => (): ControlVariates =>
   new ControlVariates(start, (from, to) => learningRateSum(job, from, to), shareOf(job));

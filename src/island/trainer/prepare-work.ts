@@ -5,7 +5,7 @@ import type { TrainerOptions } from '../../ml/training/trainer.ts';
 import type { TrainingEngine } from '../../ml/training/training-engine.ts';
 import type { StepLedger } from '../../privacy/ledger/site-ledger.ts';
 import { digest } from '../../protocol/hash.ts';
-import { handsOver } from '../../protocol/run-file/job.ts';
+import { assignsWork } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Floats } from '../../util/floats.ts';
@@ -134,9 +134,9 @@ async function privateExamples(
 
 /**
  * Seeds an island's batch order and dropout. It differs between islands on one shard, and survives restarts. In a run
- * that hands over, all islands have the seed of the one island that `heliotrope train` starts.
+ * with one data order, all islands have the seed of the first island that `heliotrope train` starts.
  */
 export async function seedOf(job: Job, island: string): Promise<number> {
-  const hash = await digest(new TextEncoder().encode(`${job.seed} ${handsOver(job) ? 'island-1' : island}`));
+  const hash = await digest(new TextEncoder().encode(`${job.seed} ${assignsWork(job) ? 'island-1' : island}`));
   return new DataView(hash.buffer).getUint32(0, true);
 }

@@ -6,6 +6,7 @@ import type { Floats, StoredFloats } from '../../util/floats.ts';
 import { answerCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
 import type { FragmentClock } from '../core/fragment-clock.ts';
 import { buffersOf, type ExchangeState } from '../core/fragment-exchange.ts';
+import type { LeasePosition } from '../core/leases.ts';
 import type {
   Assignment,
   GeneratedGroups,
@@ -33,8 +34,8 @@ export class RemoteTrainer implements IslandTrainer {
   countExamples(): Promise<number | undefined> {
     return this.#thread.call('countExamples', []);
   }
-  step(dataLead = 0, mayQueueNext = false): ReturnType<IslandTrainer['step']> {
-    return this.#thread.call('step', [dataLead, mayQueueNext]);
+  step(dataLead = 0, mayQueueNext = false, lease?: LeasePosition): ReturnType<IslandTrainer['step']> {
+    return this.#thread.call('step', [dataLead, mayQueueNext, lease]);
   }
   canStage(): Promise<boolean> {
     return this.#thread.call('canStage', []);

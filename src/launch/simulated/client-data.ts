@@ -8,6 +8,7 @@ import { listed, openTable, requireColumn } from '../../data/tables/table-parts.
 import type { TokenizedText } from '../../data/text/tokenized-text.ts';
 import { type ExampleSubset, openRunExamples, openRunText } from '../../data-loading/run-data.ts';
 import { exampleBatches, heldOutBatches, textBatches } from '../../island/node/data/island-data.ts';
+import { assignsWork } from '../../protocol/run-file/job.ts';
 import type { BuiltinRun } from '../../run/prepare/prepare-run.ts';
 import type { LearningContext } from '../../simulate/learning/learner.ts';
 import { partitionRows as deal, type Partitioning } from '../../simulate/learning/partition.ts';
@@ -32,7 +33,7 @@ export async function clientData(
   files: readonly string[],
   dealing: Partitioning | undefined,
 ): Promise<SimulatedData> {
-  const count = job.islands;
+  const count = assignsWork(job) ? 1 : job.islands;
   if (preparation.kind === 'text') {
     if (dealing !== undefined && dealing.kind !== 'iid')
       throw partitionError(

@@ -25,6 +25,7 @@ import { withPrivateEncoding } from '../../run/data/table-encoding.ts';
 import { settingsOf } from '../../run/prepare/coordinator-settings.ts';
 import { frozenFile, initialParameters } from '../../run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
+import { withFixedShards } from '../../run/prepare/work-defaults.ts';
 import type { ClientData, LearningContext } from '../../simulate/learning/learner.ts';
 import { Learning } from '../../simulate/learning/learning.ts';
 import type { Partitioning } from '../../simulate/learning/partition.ts';
@@ -79,7 +80,13 @@ export async function openLearning(
   const last = run.job.checkpoints.keepBest
     ? ['A simulation saves its last model: checkpoints.keepBest does not apply.']
     : [];
-  const prepared = { ...run, notices: [...hub.notices, ...run.notices, ...last] };
+  // Each site of a simulated federation keeps its own data.
+  const hasSites = read.data.private || dealing !== undefined || read.outer.secureAggregation !== undefined;
+  const prepared = {
+    ...run,
+    job: hasSites ? withFixedShards(run.job) : run.job,
+    notices: [...hub.notices, ...run.notices, ...last],
+  };
   const { job, fragments } = prepared;
   const { dataOf, examplesOf, heldOut } = await clientData(prepared, trustedFiles(job, folder), dealing);
   const seeds = new Map(await Promise.all(names.map(async (name) => [name, await seedOf(job, name)] as const)));
@@ -104,7 +111,7 @@ export async function openLearning(
     dataOf,
     examplesOf: (shard) => counts?.[shard],
   };
-  const { stop, evaluation, seed, tokensPerStep, measured } = settingsOf(prepared, {
+  const { stop, evaluation, seed, tokensPerStep, measured, work } = settingsOf(prepared, {
     gatherS: 0,
     leaseS: leaseMs / 1_000,
   });
@@ -118,7 +125,7 @@ export async function openLearning(
       tokensPerStep: tokensPerStep!,
       leaseMs,
       // All islands would compute the same validation loss, so it is computed once.
-      more: { stop, evaluation: { ...evaluation, parts: 1 }, seed: seed! },
+      more: { stop, evaluation: { ...evaluation, parts: 1 }, seed: seed!, work },
     },
     measured: measured && { ...measured, warmUpMs: 0 },
     close: async () => {

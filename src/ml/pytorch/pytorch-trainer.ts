@@ -60,6 +60,7 @@ export class PyTorchTrainer implements TrainingEngine {
   /** Parameters whose local value may differ from the global one. */
   readonly #moved = new Set<string>();
   #step = 0;
+  #scheduleLead = 0;
   #seed: number;
   #tail: Promise<unknown> = Promise.resolve();
   /** The end of the last request other than a step. Steps wait only for it, because Python queues them. */
@@ -121,6 +122,10 @@ export class PyTorchTrainer implements TrainingEngine {
     return this.#step;
   }
 
+  setScheduleLead(steps: number): void {
+    this.#scheduleLead = steps;
+  }
+
   moveTo(step: number): void {
     this.#step = step;
   }
@@ -134,11 +139,12 @@ export class PyTorchTrainer implements TrainingEngine {
   }
 
   step(...batches: readonly Batch[]): Promise<StepResult> {
+    const scheduleLead = this.#scheduleLead;
     const result = this.#beforeSteps.then(async () => {
       if (this.#moved.size < this.#parameters.size) for (const name of this.#parameters.keys()) this.#moved.add(name);
       const buffer = this.#recording && newWeightsBuffer();
       const { header, payload } = await this.#withBatches(
-        { op: 'step', step: this.#step++, seed: this.#seed, buffer },
+        { op: 'step', step: this.#step++, scheduleLead, seed: this.#seed, buffer },
         batches,
       );
       this.#sayNotices(header);

@@ -55,6 +55,7 @@ export class Trainer {
   readonly #scaler: LossScaler;
   readonly #global: GlobalParameters;
   #step = 0;
+  #scheduleLead = 0;
   /** Optimizer updates so far. Unlike `#step`, it does not count skipped steps. */
   #age = 0;
   #seed: number;
@@ -174,7 +175,7 @@ export class Trainer {
       this.#scaler.recordSkippedStep(this.#step, loss, gradNorm);
       return { loss, gradNorm, tokens: 0, skipped: true };
     }
-    const learningRateFactor = scheduleFactor(this.#options.schedule, this.#step);
+    const learningRateFactor = scheduleFactor(this.#options.schedule, this.#step + this.#scheduleLead);
     this.#age++;
     await this.#store.update(learningRateFactor, gradientFactor, this.#age);
     this.#scaler.recordGoodStep();
@@ -298,6 +299,11 @@ export class Trainer {
   /** Position in the schedule and the data: steps taken or skipped. */
   get steps(): number {
     return this.#step;
+  }
+
+  /** Shifts the learning rate schedule of the next steps, which may be by a fraction of a step. */
+  setScheduleLead(steps: number): void {
+    this.#scheduleLead = steps;
   }
 
   /** Sets the position in the schedule and the data. */

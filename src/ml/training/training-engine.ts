@@ -25,6 +25,7 @@ export type TrainingEngine = Pick<
   | 'load'
   | 'release'
 > & {
+  readonly setScheduleLead?: Trainer['setScheduleLead'];
   readonly interrupt?: Trainer['interrupt'];
   /** Set if the engine can exchange tensors with the island during a step. */
   readonly buffers?: HostBuffers | undefined;

@@ -53,6 +53,8 @@ const stopSchema = z
   .prefault({})
   .transform(({ steps, ...rules }) => {
     const hasOtherCondition = Object.entries(rules).some(([key, rule]) => key !== 'divergence' && rule !== undefined);
+    // A stored run that the user makes endless still has the total of its earlier length.
+    if (steps === 'endless') delete rules.totalSteps;
     const maxSteps = steps ?? (hasOtherCondition ? 'endless' : DEFAULT_STEPS);
     return { steps: maxSteps === 'endless' ? ENDLESS_STEPS : maxSteps, ...rules };
   });

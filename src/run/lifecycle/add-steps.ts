@@ -1,6 +1,7 @@
 import path from 'node:path';
 import { readRunFile, writeRunFile } from '../../config/run-file.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
+import { totalStepsOf } from '../../protocol/run-file/job.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { lockFolder } from '../../run-folder/run-lock.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -22,7 +23,8 @@ export function addSteps(folder: string, steps: number): void {
         `Cannot add steps to ${path.basename(folder)}: ${isFederated ? 'its sites have reviewed its run file' : 'it has no step limit'}.`,
         `Edit \`stop\` in the run's run.yaml, then run \`heliotrope serve --resume ${path.basename(folder)}\`.`,
       );
-    writeFileAtomic(file, writeRunFile({ ...job, stop: { ...job.stop, steps: job.stop.steps + steps } }));
+    const total = job.stop.totalSteps !== undefined && { totalSteps: totalStepsOf(job) + steps * job.islands };
+    writeFileAtomic(file, writeRunFile({ ...job, stop: { ...job.stop, ...total, steps: job.stop.steps + steps } }));
   } finally {
     unlock();
   }

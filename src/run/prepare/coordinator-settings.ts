@@ -2,7 +2,14 @@ import { whyOff } from '../../combinations/lookup.ts';
 import type { RunSettings } from '../../coordinator/core/state.ts';
 import { isLanguage, isRegression } from '../../ml/models/model.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
-import { handsOver, holdsOutOwn, sendsMetrics } from '../../protocol/run-file/job.ts';
+import {
+  assignsWork,
+  handsOver,
+  holdsOutOwn,
+  sendsMetrics,
+  sharesSteps,
+  totalStepsOf,
+} from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { type RunKind, runKindOf } from '../../protocol/run-file/run-kind.ts';
 import type { PreparedRun } from './prepare-run.ts';
@@ -55,6 +62,7 @@ export function settingsOf(
     ...(job.data.private ? {} : { resumeGatherMs: 1000 * briefGatherS }),
     seed: job.seed,
     upCodecs: upCodecsOf(job.outer, fragments),
+    ...(assignsWork(job) ? { work: sharesSteps(job) ? { totalSteps: totalStepsOf(job) } : {} } : {}),
     ...(handsOver(job) ? { handsOver: true } : {}),
     ...(mayLimitIslands(job) ? { limitsIslands: true } : {}),
   };

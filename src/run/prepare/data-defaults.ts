@@ -6,6 +6,7 @@ import { explicitRunFile, resolveAgain } from '../../config/run-file.ts';
 import { cachedShareOf } from '../../data-loading/hub-dataset-files.ts';
 import type { LanguageConfig } from '../../ml/models/model.ts';
 import { ENDLESS_STEPS, isEndless } from '../../protocol/run-file/endless.ts';
+import { assignsWork, totalStepsOf } from '../../protocol/run-file/job.ts';
 import { DEFAULT_DPO_BETA, type Job, type RunFile } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
@@ -64,7 +65,7 @@ export function withRunLength(
   const job = withTableSize(asked, isNew ? { rows: data.training, task } : undefined);
   const { provisional, ...settled } = job;
   if (job.stop.epochs === undefined && (provisional === undefined || !isNew)) return settled;
-  const { epochs: _, ...stop } = { ...job.stop, steps: stepsOf(job, withChosenBatch(data, job), isNew) };
+  const { epochs: _, ...stop } = { ...job.stop, ...lengthOf(job, withChosenBatch(data, job), isNew) };
   const file = { ...explicitRunFile(job), stop };
   const resolved = resolveAgain(file, base?.width);
   if (!isNew || !isFineTune(job)) return resolved;
@@ -88,18 +89,34 @@ const stepsPerEpoch = ({ rl, islands }: Job, { targets }: Amounts): number =>
 
 /** Whether the run file of a fine-tune has no stop condition. */
 const hasDefaultLength = (job: Job): boolean =>
-  isFineTune(job) && isProvisional(job, 'stop', 'steps') && !isEndless(job.stop.steps) && job.stop.epochs === undefined;
+  isFineTune(job) &&
+  isProvisional(job, 'stop', 'steps') &&
+  !isEndless(job.stop.steps) &&
+  (job.stop.epochs ?? job.stop.totalSteps) === undefined;
 
 const isStreamed = (job: Job): boolean => cachedShareOf(job) < 1;
 
+/** A length that follows from the data is the work of all islands together. A stored run keeps its way of counting. */
+function lengthOf(job: Job, data: Amounts, isNew: boolean): Pick<Job['stop'], 'steps' | 'totalSteps'> {
+  const steps = stepsOf(job, data, isNew);
+  const epochs = job.stop.epochs ?? (hasDefaultLength(job) && !job.data.private ? defaultEpochs(job, data) : undefined);
+  if (epochs === undefined || !(isNew || assignsWork(job))) return { steps };
+  const inEpochs = Math.max(1, Math.ceil((epochs * data.targets.perEpoch) / data.targets.perStep - 1e-6));
+  const isCutByUser = isNew && !isProvisional(job, 'stop', 'steps') && inEpochs > steps * job.islands;
+  return isCutByUser ? { steps } : { steps, totalSteps: Math.min(inEpochs, steps * job.islands) };
+}
+
+const defaultEpochs = (job: Job, { training }: Amounts): number =>
+  isStreamed(job) || training > MAX_REPEATED_TOKENS ? 1 : DEFAULT_EPOCHS;
+
 function stepsOf(job: Job, data: Amounts, isNew: boolean): number {
-  const { epochs, steps } = job.stop;
+  const { epochs, steps, totalSteps } = job.stop;
   // The tolerance keeps a rounding error from adding a step.
   const stepsIn = (passes: number): number => Math.max(1, Math.ceil(passes * stepsPerEpoch(job, data) - 1e-6));
   if (epochs === undefined) {
+    if (totalSteps !== undefined && isProvisional(job, 'stop', 'steps')) return Math.ceil(totalSteps / job.islands);
     if (!hasDefaultLength(job) || job.data.private) return steps;
-    if (isStreamed(job)) return Math.min(stepsIn(1), MAX_STREAMED_STEPS);
-    return stepsIn(data.training > MAX_REPEATED_TOKENS ? 1 : DEFAULT_EPOCHS);
+    return Math.min(stepsIn(defaultEpochs(job, data)), isStreamed(job) ? MAX_STREAMED_STEPS : Number.POSITIVE_INFINITY);
   }
   // A stored run always has steps, so epochs that the user adds to it replace them.
   const chosen = Math.min(stepsIn(epochs), !isNew || isProvisional(job, 'stop', 'steps') ? ENDLESS_STEPS : steps);
@@ -117,7 +134,7 @@ function stepsOf(job: Job, data: Amounts, isNew: boolean): number {
  */
 function withValidationInterval(file: RunFile, job: Job, data: Amounts): RunFile {
   const { steps } = job.stop;
-  const { strategy, schedule: _, handOver: __, ...outer } = file.outer;
+  const { strategy, schedule: _, handOver: __, dataAssignment: ___, ...outer } = file.outer;
   if (file.evaluation.everyMerges !== undefined || isEndless(steps) || job.outer.pull === 'due') return file;
   const epoch = stepsPerEpoch(job, data);
   const validated = job.evaluation.tokens / (job.context * job.batch * job.islands);
@@ -145,7 +162,7 @@ const epochsOf = (job: Job, data: Amounts): number =>
 /** One line with the settings that may have been chosen from the data. */
 export function describeSettings(job: Job, data: Amounts): string {
   const { steps } = job.stop;
-  const epochs = steps / stepsPerEpoch(job, data);
+  const epochs = totalStepsOf(job) / job.islands / stepsPerEpoch(job, data);
   const shown = Number(epochs < 1 ? epochs.toPrecision(2) : epochs.toFixed(1));
   const passes = shown === 1 ? '1 epoch' : `${shown} epochs`;
   const settings = [

@@ -27,6 +27,7 @@ import {
   withRecordDefaults,
   withRunLength,
 } from './data-defaults.ts';
+import { totalStepsNotices, withDataAssignment } from './work-defaults.ts';
 
 export { folderPreparation, storedReaderVersion } from './base-model.ts';
 
@@ -87,7 +88,8 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     if (isNew) sized = withRecordDefaults(asked, records, base?.model);
     return sized;
   });
-  const settled = withRunLength(sized, summary, base?.model, isNew);
+  const withLength = withRunLength(sized, summary, base?.model, isNew);
+  const settled = isNew ? withDataAssignment(withLength) : withLength;
   const data = withChosenBatch(summary, settled);
   const { prompt = data.opening, chat = data.isChat } = asked.sample;
   const job = { ...withTask(settled, data.preparation), sample: { ...asked.sample, prompt, chat } };
@@ -125,6 +127,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
       ...(isNew ? hubNotices : []),
       ...(isChosen ? lengthNotices(asked, job, data) : []),
       ...(preparation === undefined ? vocabularyNotices(job, model) : []),
+      ...totalStepsNotices(asked, job),
       ...data.notices,
       ...taskNotices,
       ...weightingNotices(job),

@@ -16,7 +16,7 @@ export function sharedJob(job: Job): Job {
   const { market: _, tasks: ____, provisional: _provisional, ...shared } = job;
   const { prompt: __, chat: ___, ...sample } = job.sample;
   // Released islands reject these keys too.
-  const { divergence: _divergence, ...stop } = job.stop;
+  const { divergence: _divergence, totalSteps: _totalSteps, ...stop } = job.stop;
   const { keepBest: _keepBest, ...checkpoints } = job.checkpoints;
   // Islands of version 0.2.0 require `labels`, which an image folder does not have.
   const paths = 'paths' in job.data ? 1 : 'images' in job.data ? 2 : namedData(job).length;

@@ -1,5 +1,6 @@
 import type { BatchList, BatchSource } from '../../data/batches.ts';
 import { FragmentExchange } from '../../island/core/fragment-exchange.ts';
+import type { LeasePosition } from '../../island/core/leases.ts';
 import type { IslandEffect, Keep, Merged } from '../../island/core/state.ts';
 import type { KeptProgress } from '../../island/core/trainer-interface.ts';
 import type { LocalTrainer, SimulatedIslandState } from '../../island/trainer/local-trainer.ts';
@@ -35,7 +36,12 @@ export interface LearningContext {
 
 /** An operation that is recorded but not yet computed. */
 type Operation =
-  | { readonly kind: 'steps'; readonly count: number; readonly dataLead: number }
+  | {
+      readonly kind: 'steps';
+      readonly count: number;
+      readonly dataLead: number;
+      readonly lease: LeasePosition | undefined;
+    }
   | {
       readonly kind: 'take';
       readonly fragment: number;
@@ -88,11 +94,11 @@ export class Learner {
   }
 
   /** Records one inner step. @returns the number of scored tokens or examples */
-  step(place: number, dataLead = 0): number {
+  step(place: number, dataLead = 0, lease?: LeasePosition): number {
     const last = this.#pending.at(-1);
-    if (last?.kind === 'steps' && last.dataLead === dataLead)
+    if (last?.kind === 'steps' && last.dataLead === dataLead && last.lease?.ranges === lease?.ranges)
       this.#pending[this.#pending.length - 1] = { ...last, count: last.count + 1 };
-    else this.#pending.push({ kind: 'steps', count: 1, dataLead });
+    else this.#pending.push({ kind: 'steps', count: 1, dataLead, lease });
     const { data, batch, inner } = this.#context.job;
     // Only text has tokens that do not count toward the loss (prompts and padding).
     if (!('paths' in data)) return batch;
@@ -244,5 +250,7 @@ async function replay(trainer: LocalTrainer, operation: Operation): Promise<void
     const own: KeptProgress = kept.kind === 'share' ? kept : { ...kept, from: await kept.from };
     return trainer.take(fragment, parameters, own, place);
   }
-  for (let done = 0; done < operation.count; ) if ((await trainer.step(operation.dataLead)) !== null) done++;
+  const { count, dataLead, lease } = operation;
+  for (let done = 0; done < count; )
+    if ((await trainer.step(dataLead, false, lease && { ...lease, steps: lease.steps + done })) !== null) done++;
 }

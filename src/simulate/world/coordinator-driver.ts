@@ -7,6 +7,7 @@ import { initialState } from '../../coordinator/core/phases.ts';
 import { timedOutPulls } from '../../coordinator/core/pull.ts';
 import { canUpload, islandOf } from '../../coordinator/core/roster.ts';
 import { isAwaited } from '../../coordinator/core/schedule.ts';
+import { shardOf } from '../../coordinator/core/shards.ts';
 import { isOver, type RunSettings, type RunState, runStepOf } from '../../coordinator/core/state.ts';
 import { bandwidthChanged } from '../../coordinator/features/slow-links/adaptive-compression.ts';
 import { detectsSlowDownlinks, downlinkEvents } from '../../coordinator/features/slow-links/slow-downlinks.ts';
@@ -271,7 +272,7 @@ export class CoordinatorDriver implements Upstream {
   #welcome(effect: Effect & { readonly kind: 'send-state' }): void {
     const { island, fragments, state } = effect;
     const { settings } = this.#parts;
-    const shard = islandOf(state.islands, island)!.shard % settings.expectedIslands;
+    const shard = shardOf(islandOf(state.islands, island)!, settings.expectedIslands).index;
     const message = simulatedWelcome(settings, this.#parts.fragments, fragments);
     this.#send(this.#members.get(island)!, WELCOME_BYTES, { kind: 'welcome', message, shard });
     this.#show(effect);

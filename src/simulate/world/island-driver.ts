@@ -1,4 +1,5 @@
 import { returnDelay } from '../../coordinator/core/absence.ts';
+import { leasePositionOf } from '../../island/core/leases.ts';
 import { dataLeadOf, isNewerVersion } from '../../island/core/rounds.ts';
 import { type IslandEffect, type IslandEvent, type IslandState, newIsland } from '../../island/core/state.ts';
 import { activity, isWanted } from '../../island/core/state-machine.ts';
@@ -322,7 +323,7 @@ export class IslandDriver implements Member {
       case 'resume': {
         const { holds } = effect;
         return this.#sendMessage(() =>
-          upstream.dispatch({ kind: 'joined', island: name, key: name, invitation: null, holds }),
+          upstream.dispatch({ kind: 'joined', island: name, key: name, invitation: null, holds, follows: 'ranges' }),
         );
       }
       case 'prepare':
@@ -452,7 +453,8 @@ export class IslandDriver implements Member {
 
   #finishStep(): void {
     const { timeline, tokensPerStep, reportMs } = this.#parts;
-    const tokens = this.#learner?.step(this.#state.place, dataLeadOf(this.#state)) ?? tokensPerStep;
+    const tokens =
+      this.#learner?.step(this.#state.place, dataLeadOf(this.#state), leasePositionOf(this.#state)) ?? tokensPerStep;
     this.#stepping = false;
     this.#steps++;
     this.#computedMs += this.#stepMs;

@@ -1,7 +1,7 @@
 import type { Hop } from '../../coordinator/core/download-time.ts';
 import type { Event } from '../../coordinator/core/events.ts';
 import type { MeasuredLink } from '../../coordinator/core/overlap.ts';
-import type { FragmentCursor, Global, InboundMessage, Merged } from '../../island/core/state.ts';
+import type { FragmentCursor, Global, InboundMessage, Merged, RoundTerms } from '../../island/core/state.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Connection } from '../network/connection.ts';
 import type { TransferProgress } from '../network/stream.ts';
@@ -53,10 +53,8 @@ export type DeliveredMessage =
       readonly shard: number;
     }
   /** The current global parameters. */
-  | { readonly kind: 'whole'; readonly fragments: readonly SentFragment<Omit<Global, keyof OwnPlace>>[] }
+  | { readonly kind: 'whole'; readonly fragments: readonly SentFragment<Omit<Global, keyof RoundTerms>>[] }
   | ({ readonly kind: 'merged' } & SentFragment<Merged>);
-
-type OwnPlace = Pick<FragmentCursor, 'stepsUntilDue' | 'round' | 'overlapSteps' | 'dataLead'>;
 
 interface SentFragment<Content> {
   readonly place: FragmentCursor;

@@ -147,6 +147,8 @@ class Learner:
 
         # Position in the learning rate schedule and the data, including skipped steps.
         self.steps = 0
+        # Steps by which the learning rate schedule is ahead of that, when islands share the run's steps.
+        self.schedule_lead = 0.0
         # Optimizer updates so far, for Adam's bias correction.
         self._age = 0
         self._loss_scale = _FIRST_LOSS_SCALE if self.plan.precision == "float16" else 1.0
@@ -418,7 +420,7 @@ class Learner:
             self.parameters[name].grad.add_(pull, alpha=self._job["outer"]["proximal"])  # type: ignore[union-attr]
         for name, correction in self.corrections.items():
             self.parameters[name].grad.add_(correction)  # type: ignore[union-attr]
-        factor = schedule_factor(self._job, self.steps)
+        factor = schedule_factor(self._job, self.steps + self.schedule_lead)
         self._age += 1
         for optimizer in self.optimizers:
             for group in optimizer.param_groups:

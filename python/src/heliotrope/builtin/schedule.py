@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 
-def schedule_factor(job: Mapping[str, Any], step: int) -> float:
+def schedule_factor(job: Mapping[str, Any], step: float) -> float:
     """Multiplier on the peak learning rate at `step`, counted from 1.
 
     All schedules warm up linearly. After that:

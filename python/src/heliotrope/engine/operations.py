@@ -91,6 +91,7 @@ class Engine:
 
     def _on_step(self, request: Header, payload: bytearray) -> Reply:
         self._learner.steps = request["step"]
+        self._learner.schedule_lead = request.get("scheduleLead", 0.0)
         self._learner.reseed(request["seed"])
         recorder = self._recorder
         if recorder is not None:

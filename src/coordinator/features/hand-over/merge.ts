@@ -6,7 +6,7 @@ import { keysOf } from '../../core/persistent-map.ts';
 import { canUpload, islandOf, trainingNames } from '../../core/roster.ts';
 import { type Island, STANDBY } from '../../core/state.ts';
 import { type MergeHooks, NEVER_MS, type Transition } from '../../core/transition.ts';
-import { shareRound } from './shared-round.ts';
+import { awaitLease } from '../../core/work-leases.ts';
 
 /**
  * Decides which islands train a run that hands over (`outer.handOver`). The others are on standby: they have the model
@@ -51,23 +51,17 @@ export const handOverHooks: MergeHooks = {
     if (tx.state.phase === 'training' || tx.state.phase === 'paused') tx.send(next, { kind: 'start' });
   },
 
-  planRound(tx, { contributions, runStep }, plan) {
-    if (tx.settings.handsOver !== true) return undefined;
-    const steps = contributions.reduce((sum, update) => sum + update.steps, 0);
+  beforePlan(tx, contributions, runStep) {
+    if (tx.settings.handsOver !== true) return;
     change(tx, {
       current: contributions.flatMap(({ island, steps }) => (steps > 0 ? [island] : [])),
       restarted: [],
-      dataLead: stateOf(tx).dataLead + steps - (runStep - tx.state.fragments[0]!.runStep),
     });
     const islands = chooseIslands(tx, tx.settings.steps - runStep);
-    const nextStep = plan();
-    const shared = islands.length > 1 ? shareRound(tx, islands, runStep, nextStep) : undefined;
-    change(tx, { shared });
     const [source] = stateOf(tx).current.filter((name) => islands.includes(name));
     // The request precedes the merged model, so the island answers it before its next step.
     if (source !== undefined && runStep < tx.settings.steps)
       tx.effect({ kind: 'back-up-optimizer', island: source, merges: tx.state.merges + 1 });
-    return shared?.nextStep ?? nextStep;
   },
 
   afterMerge(tx) {
@@ -119,7 +113,6 @@ function chooseIslands(tx: Transition, stepsLeft: number): readonly string[] {
   const training = trainingNames(tx.state.islands);
   if (training.length === 0 || stepsLeft <= 0) return training.slice(0, 1);
   const max = Math.min(stepsLeft, stateOf(tx).maxIslands ?? Number.POSITIVE_INFINITY);
-  // An island that trained alone comes first: the steps with which it overlapped the merge begin its slice.
   const chosen = [...training, ...candidates(tx)].slice(0, max);
   for (const name of training.slice(max)) putOnStandby(tx, name);
   for (const name of chosen.slice(training.length)) leaveStandby(tx, name, 'joins to shorten the run');
@@ -163,6 +156,7 @@ function leaveStandby(tx: Transition, name: string, reason: string): void {
     due: [null],
   });
   tx.update({ aloneSinceMs: null });
+  awaitLease(tx, name);
   wakeEvaluation(tx);
   tx.record({ kind: 'island', island: name, status: 'training', reason });
 }

@@ -1,6 +1,7 @@
 import { maxInnerSteps } from '../../../outer/settings.ts';
 import type { Transfer } from '../../../protocol/frame.ts';
 import { islandOf } from '../../core/roster.ts';
+import { shardOf } from '../../core/shards.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 import type { Peer } from '../../server/peer.ts';
@@ -26,7 +27,8 @@ export function verificationFeature({ options, state, take }: FeatureContext): S
     inspectUpdate(peer, island, { fragment, version, round, steps, tokens, form, codec, work }, { payload, hash }) {
       // A newly joined island is asked for an update with the others, but has no steps to verify.
       if (checks === undefined || steps === 0) return undefined;
-      const { invitation, shard } = islandOf(state().islands, island)!;
+      const known = islandOf(state().islands, island)!;
+      const { invitation } = known;
       if (!checks.isChecked(invitation) || checkMethodOf(checks, peer, invitation) !== 'rounds') return undefined;
       // An honest island on another version may compute different values.
       if (work === undefined || peer.isOtherVersion)
@@ -46,7 +48,7 @@ export function verificationFeature({ options, state, take }: FeatureContext): S
           island,
           key: peer.key,
           device: peer.machine?.device,
-          shard: { index: shard % job.islands, count: job.islands },
+          shard: shardOf(known, job.islands),
           // The merge is still pending, so the current global parameters are those from which the island trained.
           parameters: aggregation.whole(fragment),
           version,

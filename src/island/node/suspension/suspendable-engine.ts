@@ -165,6 +165,10 @@ export class SuspendableEngine implements TrainingEngine {
   get steps(): number {
     return this.#current.steps;
   }
+  /** A suspended engine takes no step, and the caller sets the lead before each. */
+  setScheduleLead(steps: number): void {
+    if (!(this.#current instanceof StoredEngine)) this.#current.setScheduleLead?.(steps);
+  }
   moveTo(step: number): void {
     this.#current.moveTo(step);
   }

@@ -1,3 +1,4 @@
+import { batchAt, type Ranges } from '../../../protocol/ranges.ts';
 import { MAX_UPLOAD_MERGES } from '../../../protocol/slow-link.ts';
 import { decodeSample, type StepCommitment, type UpdateCommitment } from '../../../protocol/step-checks.ts';
 import { changedAlike, difference, type StepBound } from './weight-bounds.ts';
@@ -25,6 +26,9 @@ export interface TrailLimits {
   readonly isOneStep: StepBound;
   readonly maxTokensPerStep: number;
 }
+
+/** A lease, or the steps by which an island reads its data ahead of its place in the schedule. */
+type AssignedData = Ranges | number;
 
 interface Round {
   readonly version: number;
@@ -57,7 +61,7 @@ const INITIAL_CODEC_STATE = 'e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca49
  */
 export class StepTrail {
   readonly #limits: TrailLimits;
-  readonly #versions = new Map<number, SampledVersion & { readonly dataLeads: ReadonlySet<number> }>();
+  readonly #versions = new Map<number, SampledVersion & { readonly assigned: readonly AssignedData[] }>();
   /** Ended rounds whose update may still arrive late, by their version. */
   readonly #unmerged = new Map<number, Round>();
   readonly #codecStates = new Set<string>();
@@ -88,9 +92,9 @@ export class StepTrail {
     return this.#versions.get(version);
   }
 
-  onPlace(version: number, sampled: SampledVersion, dataLead: number): void {
-    const dataLeads = new Set(this.#versions.get(version)?.dataLeads).add(dataLead);
-    this.#versions.set(version, { ...sampled, dataLeads });
+  onPlace(version: number, sampled: SampledVersion, data: AssignedData): void {
+    const others = (this.#versions.get(version)?.assigned ?? []).filter((each) => String(each) !== String(data));
+    this.#versions.set(version, { ...sampled, assigned: [...others, data].slice(-MAX_KEPT) });
     keepLatest(this.#versions);
   }
 
@@ -111,7 +115,13 @@ export class StepTrail {
     const isAhead = place > Math.max(expected, this.#highestPlace + 1) && !isFirstInherited;
     const isAssigned =
       dataLead === round.inheritedLead ||
-      [...this.#versions].some(([each, { dataLeads }]) => each >= version && dataLeads.has(dataLead));
+      [...this.#versions].some(([each, { assigned }]) =>
+        assigned.some((data) =>
+          typeof data === 'number'
+            ? each >= version && data === dataLead
+            : each === version && batchAt(data, roundSteps) === place + dataLead,
+        ),
+      );
     if (place <= round.place || isAhead || !isAssigned)
       round.fault ??= `step ${place} does not use the data that the host assigned`;
     round.samples.set(round.steps++, sample);

@@ -7,7 +7,12 @@
  * - `step-account.ts` turns the verdicts into payable tokens, and into periods with a restore point each.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { StepChecks, StepChecksHost, VerifiedIsland } from '../../../coordinator/server/work-checks.ts';
+import type {
+  AssignedRound,
+  StepChecks,
+  StepChecksHost,
+  VerifiedIsland,
+} from '../../../coordinator/server/work-checks.ts';
 import type { EncodedFragment } from '../../../protocol/frame.ts';
 import type { IslandMessage } from '../../../protocol/messages.ts';
 import {
@@ -153,10 +158,10 @@ export class StepVerifier implements StepChecks {
     if (member !== undefined) member.isConnected = false;
   }
 
-  async onPlace(island: string, place: { version: number; runStep: number; dataLead?: number }): Promise<void> {
+  async onPlace(island: string, place: AssignedRound): Promise<void> {
     this.#isOver = false;
     const sampled = await this.#options.model.sampleVersion(place, (indices) => this.#host!.sample(indices));
-    this.#members.get(island)?.trail.onPlace(place.version, sampled, place.dataLead ?? 0);
+    this.#members.get(island)?.trail.onPlace(place.version, sampled, place.ranges ?? place.dataLead ?? 0);
   }
 
   onCommitments(island: string, { log, first, entries }: IslandMessage & { readonly kind: 'commitments' }): void {

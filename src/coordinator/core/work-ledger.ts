@@ -1,0 +1,78 @@
+import { type BatchRange, countBatches, joinRanges, type Ranges, sliceRanges } from '../../protocol/ranges.ts';
+import { emptyMap, entryOf, valuesOf } from './persistent-map.ts';
+import type { MergedUpdate, RunSettings, RunState } from './state.ts';
+import type { WorkLease, WorkState } from './work-state.ts';
+
+/** Accounts for the batches of a run: free, leased or merged. `work-leases.ts` decides which island gets how many. */
+
+/** The ledger of a run that has merged the first `doneSteps` batches. */
+export const newWork = (doneSteps = 0): WorkState => ({
+  next: doneSteps,
+  free: [],
+  leases: emptyMap,
+  late: emptyMap,
+  waiting: emptyMap,
+  doneSteps,
+});
+
+export const leaseOf = ({ work }: Pick<RunState, 'work'>, island: string): WorkLease | undefined =>
+  work && entryOf(work.leases, island);
+
+/** The lease on which an island has trained its pending update. */
+export function leaseOfUpdate(state: RunState, island: string): WorkLease | undefined {
+  const { version, late = emptyMap } = state.fragments[0]!;
+  const isFromEarlierRound = (entryOf(late, island)?.version ?? version) < version;
+  return isFromEarlierRound ? entryOf(state.work!.late, island) : leaseOf(state, island);
+}
+
+/** The batches that a merge of this update completes. */
+export const batchesOfUpdate = (state: RunState, { island, steps, weight }: MergedUpdate): Ranges =>
+  weight > 0 ? sliceRanges(leaseOfUpdate(state, island)?.ranges ?? [], 0, steps) : [];
+
+export const doneStepsAfter = (state: RunState, updates: readonly MergedUpdate[]): number =>
+  updates.reduce((sum, update) => sum + countBatches(batchesOfUpdate(state, update)), state.work!.doneSteps);
+
+/** The batches that the run still needs and no island holds. */
+export const unleasedSteps = ({ work: settings }: RunSettings, { next, free }: WorkState): number =>
+  Math.max(0, (settings?.totalSteps ?? Number.POSITIVE_INFINITY) - next + countBatches(free));
+
+export const withFreed = (work: WorkState, ranges: Ranges): WorkState =>
+  ranges.length === 0 ? work : { ...work, free: joinRanges([...work.free, ...ranges].sort(([a], [b]) => a - b)) };
+
+export function withoutLeases(work: WorkState): WorkState {
+  const leased = [...valuesOf(work.leases), ...valuesOf(work.late)].flatMap(({ ranges }) => ranges);
+  return { ...withFreed(work, leased), leases: emptyMap, late: emptyMap };
+}
+
+/** Takes the earliest unleased batches for each count in turn, so that an epoch ends as soon as it can. */
+export function takeBatches(
+  work: WorkState,
+  counts: readonly number[],
+): { readonly work: WorkState; readonly taken: readonly Ranges[] } {
+  const stack = work.free.toReversed();
+  let { next } = work;
+  const taken = counts.map((count) => {
+    const ranges: BatchRange[] = [];
+    for (let missing = count; missing > 0; ) {
+      const [first, length] = stack.pop() ?? [next, missing];
+      const used = Math.min(length, missing);
+      if (used < length) stack.push([first + used, length - used]);
+      ranges.push([first, used]);
+      next = Math.max(next, first + used);
+      missing -= used;
+    }
+    return ranges;
+  });
+  return { work: { ...work, next, free: stack.reverse() }, taken };
+}
+
+/** Marks the batches of these updates as merged. Their leases still list them. */
+export function withMerged(state: RunState, updates: readonly MergedUpdate[]): WorkState {
+  let { substituted } = state.work!;
+  for (const update of updates) {
+    if (leaseOfUpdate(state, update.island)?.follows !== undefined) continue;
+    for (const [first, count] of batchesOfUpdate(state, update))
+      substituted = { steps: (substituted?.steps ?? 0) + count, first: Math.min(substituted?.first ?? first, first) };
+  }
+  return { ...state.work!, doneSteps: doneStepsAfter(state, updates), ...(substituted && { substituted }) };
+}

@@ -1,0 +1,11 @@
+import type { OuterSettings } from './settings.ts';
+
+/**
+ * The outer step has already made part of the progress of the steps that overlapped the merge, so keeping all of their
+ * change overshoots.
+ */
+const OVERLAP_SCALE = 0.6;
+
+/** The share of that change which an island keeps. A merge without outer momentum makes no progress of its own. */
+export const overlapScaleOf = ({ schedule, momentum, rate }: OuterSettings): number =>
+  schedule === 'measured' && momentum === 0 && rate <= 1 ? 1 : OVERLAP_SCALE;

@@ -70,6 +70,7 @@ const EXAMPLES: Readonly<Record<ExampleId, Mapping>> = {
   'keep-best': { checkpoints: { keepBest: true } },
   'energy-plan': PLAN,
   'island-limit': PLAN,
+  'data-ranges': { outer: { dataAssignment: 'ranges' } },
   'hand-over': { islands: 1, outer: { handOver: true } },
 };
 

@@ -4,6 +4,7 @@ import { Leases, timeoutReason } from '../../src/coordinator/core/leases.ts';
 import { deadlineMs } from '../../src/coordinator/core/merging.ts';
 import { has } from '../../src/coordinator/core/persistent-map.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
+import { returnedTo, type TrainingProgress } from '../../src/coordinator/core/rollback.ts';
 import { islandOf } from '../../src/coordinator/core/roster.ts';
 import { isAwaited } from '../../src/coordinator/core/schedule.ts';
 import type { Island, RunSettings, RunState } from '../../src/coordinator/core/state.ts';
@@ -168,6 +169,7 @@ export class World {
   /** Observes islands' events and polls; `untilMs` is null while an island trains. */
   heard: (island: string, event: IslandEvent, effects: readonly IslandEffect[]) => void = () => {};
   asked: (island: string, atMs: number, untilMs: number | null) => void = () => {};
+  committed: (merge: Effect & { kind: 'merge' }) => void = () => {};
   /** The world's time; the coordinator's clock may be ahead of it. */
   nowMs = 0;
   end: (Effect & { kind: 'end' }) | undefined;
@@ -393,6 +395,8 @@ export class World {
         return;
       case 'merge':
         return this.#merge(effect, decision);
+      case 'verify':
+        return this.dispatch({ kind: 'verified' });
       case 'settle':
         return this.#numbers?.settle();
       case 'send-state':
@@ -410,6 +414,16 @@ export class World {
         return;
       case 'disconnect':
         return this.#cut(effect.island);
+      case 'relieve': {
+        // The server ends a hand-over when its uploads are complete, or time out.
+        const life = this.#life;
+        this.#down(effect.island, decision, { kind: 'told', message: { kind: 'relieve' } });
+        return this.#post('relieve', () => {
+          if (this.#life !== life) return;
+          this.#down(effect.island, decision, { kind: 'told', message: { kind: 'released' } });
+          this.dispatch({ kind: 'handed-over', name: effect.island });
+        });
+      }
       case 'sum': {
         const { fragment, session, regions } = effect;
         const life = this.#life;
@@ -451,6 +465,7 @@ export class World {
     const { state, seq } = decision;
     const { fragment, version, weights, receivers } = effect;
     this.merges.push(effect);
+    this.committed(effect);
     this.#flush();
     const what = recordOf(effect, state, (island) => `of ${island}`);
     // Round-trips through JSON, as the store does.
@@ -838,6 +853,20 @@ export class World {
   }
 
   kill(): void {
+    this.#kill();
+  }
+
+  /** Whether every decided merge is committed, as the server requires for a restore point or a rollback. */
+  get isSettled(): boolean {
+    return this.#effects.length === 0 && this.#downUntilMs === 0;
+  }
+
+  /** Restarts the coordinator from a snapshot, as the server does for a rollback. */
+  rollBack(point: TrainingProgress): void {
+    const state = returnedTo(this.options.settings, this.state, point, 'false work');
+    this.#flush();
+    this.#store.checkpoint = { id: 'rollback', seq: this.#seq, state, blobs: {}, islandsSaved: false, missing: [] };
+    this.#committed.push({ seq: this.#seq, fragment: 0, version: state.fragments[0]!.version, blob: '', what: null });
     this.#kill();
   }
 

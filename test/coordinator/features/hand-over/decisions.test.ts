@@ -7,6 +7,7 @@ import { fragmentCursorOf } from '../../../../src/coordinator/core/schedule.ts';
 import { type RunSettings, runStepOf } from '../../../../src/coordinator/core/state.ts';
 import { transition } from '../../../../src/coordinator/state-machine.ts';
 import { NO_PROGRESS } from '../../../../src/protocol/messages.ts';
+import { batchAt } from '../../../../src/protocol/ranges.ts';
 import { explainedStatus } from '../../../../src/protocol/status.ts';
 import { settingsFor } from '../../world.ts';
 
@@ -14,7 +15,7 @@ import { settingsFor } from '../../world.ts';
 function runOf(maxIslands: number | null, names: readonly string[], more: Partial<RunSettings> = {}) {
   const evaluation = { everyMerges: 1_000, parts: 0 };
   const own = { expectedIslands: 1, handsOver: true, evaluation, checkpointEveryMerges: 1_000, ...more } as const;
-  const settings = settingsFor({}, own);
+  const settings = settingsFor({}, { ...own, work: { totalSteps: more.steps ?? 50 } });
   const spent = new Map<string, typeof NO_PROGRESS>();
   const run = {
     settings,
@@ -30,7 +31,7 @@ function runOf(maxIslands: number | null, names: readonly string[], more: Partia
       run.effects.push(...effects);
     },
     join(island: string): void {
-      run.take({ kind: 'joined', island, key: island, invitation: null, holds: [] });
+      run.take({ kind: 'joined', island, key: island, invitation: null, holds: [], follows: 'ranges' });
       run.take({ kind: 'ready', island, restored: null });
     },
     training: () => trainingNames(run.state.islands),
@@ -43,8 +44,8 @@ function runOf(maxIslands: number | null, names: readonly string[], more: Partia
       const given = run.training().map((island) => ({ island, ...fragmentCursorOf(settings, run.state, 0, island) }));
       const roundS = Math.max(...given.map(({ island, stepsUntilDue }) => stepsUntilDue * stepS(island)));
       run.nowMs += 1_000 * roundS;
-      for (const { island, version, stepsUntilDue, dataLead = 0 } of given) {
-        for (let i = 0; i < stepsUntilDue; i++) run.batches.push(runStepOf(run.state) + dataLead + i);
+      for (const { island, version, stepsUntilDue, ranges } of given) {
+        for (let i = 0; i < stepsUntilDue; i++) run.batches.push(batchAt(ranges!, i)!);
         const [before, busyS] = [spent.get(island) ?? NO_PROGRESS, stepsUntilDue * stepS(island)];
         const [computeS, waitS] = [before.computeS + busyS, before.waitS + roundS - busyS];
         const progress = { ...before, computeS, waitS, tokens: before.tokens + 100 * stepsUntilDue };
@@ -72,7 +73,7 @@ describe('an island on standby', () => {
   it('gets the model and the merges, but is never started or pulled', () => {
     const run = runOf(1, ['attic', 'barn']);
     run.round();
-    expect(toldTo(run.effects, 'barn')).toEqual(['send-state', 'wait', 'standing']);
+    expect(toldTo(run.effects, 'barn')).toEqual(['send-state', 'lease', 'wait', 'standing']);
     expect(run.effects.find(({ kind }) => kind === 'merge')).toMatchObject({ receivers: ['attic', 'barn'] });
     const status = islandStatusOf(run.settings, run.state, islandOf(run.state.islands, 'barn')!);
     expect(status).toMatchObject({ state: 'holding', reason: 'standby' });
@@ -85,7 +86,7 @@ describe('an island on standby', () => {
     run.take({ kind: 'tick' });
     expect([runStepOf(run.state), run.training()]).toEqual([4, []]);
     run.take({ kind: 'handed-over', name: 'attic' });
-    expect(toldTo(run.effects, 'barn').slice(-2)).toEqual(['load-optimizer', 'start']);
+    expect(toldTo(run.effects, 'barn').slice(-3)).toEqual(['load-optimizer', 'start', 'lease']);
     run.take({ kind: 'standing', island: 'attic', standing: explainedStatus('training', 'at-work', null) });
     expect(run.training()).toEqual(['barn']);
   });

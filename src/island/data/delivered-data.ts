@@ -20,6 +20,7 @@ import {
   type PieceArray,
   type ShardIndex,
 } from '../../protocol/delivery.ts';
+import type { Ranges } from '../../protocol/ranges.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSizes } from '../core/layout.ts';
@@ -102,6 +103,8 @@ export interface LoadedData {
     readonly length: number;
     at(index: number): Batch | Promise<Batch> | undefined;
   };
+  /** Announces the optimizer steps whose batches are read next, in order. */
+  expect?(ranges: Ranges): void;
   /** Applies a new data offer after a reconnect. */
   renew?(offer: DataOffer): void;
 }

@@ -2,6 +2,7 @@ import type { DataSource, TrainingPart } from '../../../coordinator/server/data-
 import type { Batch } from '../../../data/batches.ts';
 import type { DataPlatform } from '../../../island/data/data-port.ts';
 import { openDelivered } from '../../../island/data/delivered-data.ts';
+import { assignsWork } from '../../../protocol/run-file/job.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 
 /** A check is queued for long, but need not wait for data forever. */
@@ -17,12 +18,14 @@ export async function batchesOfStep(
   { shard, seed, position }: { readonly shard: TrainingPart; readonly seed: number; readonly position: number },
   signal?: AbortSignal,
 ): Promise<readonly Batch[]> {
+  // Every version that commits to its steps also follows leases.
+  const part = assignsWork(job) ? 'whole' : shard;
   const deadlineMs = performance.now() + DATA_TIMEOUT_MS;
   const mayWait = (): boolean => signal?.aborted !== true && performance.now() < deadlineMs;
   const read = async (path: string): Promise<Uint8Array | string> => {
     const [, route, name] = path.split('/');
-    if (route === 'blocks') return source.stream!.block(shard, Number(name), Math.max(position, job.stop.steps));
-    const index = await source.index(shard);
+    if (route === 'blocks') return source.stream!.block(part, Number(name), Math.max(position, job.stop.steps));
+    const index = await source.index(part);
     if (!('json' in index)) return 'the data are being prepared';
     return route === 'training' ? index.json : ((await index.read(name!)) ?? 'the piece is missing');
   };

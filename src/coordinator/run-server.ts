@@ -3,6 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { getRequestListener } from '@hono/node-server';
 import type { Listener } from '../net/listener.ts';
 import type { Traffic } from '../net/traffic-counter.ts';
+import { rowsPerStep } from '../protocol/delivery.ts';
 import type { LinkQuality } from '../protocol/link-quality.ts';
 import type { ExplainedStatus } from '../protocol/status.ts';
 import type { HelioError } from '../util/errors.ts';
@@ -354,6 +355,7 @@ export class RunServer {
       source: options.data,
       files: options.dataFiles,
       shards: options.job.islands,
+      rowsPerStep: rowsPerStep(options.job),
       state: () => this.#machine.state,
       isSending: () => this.#peers.isAnySending,
       up: options.up,

@@ -22,6 +22,8 @@ export type Preparation =
       readonly reader?: number;
       /** Absent if rows are split by position: in streamed runs, and in runs that began before version 0.4.0. */
       readonly split?: SplitRule;
+      /** Present if the run's length was derived from it, so that a resumed run need not count again. */
+      readonly epoch?: EpochSize;
     }
   | {
       readonly kind: 'table';
@@ -36,6 +38,14 @@ export type Preparation =
       readonly split?: SplitRule;
     }
   | ImagePreparation;
+
+/** The size of the training text: in tokens if it is packed, and otherwise in records or pairs. */
+export interface EpochSize {
+  /** The size of the text that was counted. */
+  readonly bytes: number;
+  readonly unit: 'tokens' | 'records';
+  readonly count: number;
+}
 
 export type TextPreparation = Preparation & { readonly kind: 'text' };
 

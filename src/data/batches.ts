@@ -84,9 +84,14 @@ export function documentBatchesOf(
   arePairs = false,
 ): BatchSource {
   const { count, batchOf } = recordsOf(stream, documents, batch, context, arePairs);
-  const epochAt = epochs(count, stream.length / count, seed, () => 0);
-  const placeOf = (index: number): number => epochAt(Math.floor(index / count)).order(index % count);
+  const placeOf = recordOrder(count, stream.length, seed);
   return (step) => batchOf(Array.from({ length: batch }, (_, row) => placeOf(step * batch + row)));
+}
+
+/** The record at each index of the training order, for `count` records that have `tokens` tokens in all. */
+export function recordOrder(count: number, tokens: number, seed: number): (index: number) => number {
+  const epochAt = epochs(count, tokens / count, seed, () => 0);
+  return (index) => epochAt(Math.floor(index / count)).order(index % count);
 }
 
 /** The units that are sampled: documents, or pairs of them. */

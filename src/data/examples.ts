@@ -56,18 +56,23 @@ export function splitExamples(
 export const shardOfRows = (rows: Uint32Array, index: number, count: number): Uint32Array =>
   rows.subarray(Math.floor((rows.length * index) / count), Math.floor((rows.length * (index + 1)) / count));
 
-/** Samples batches of rows, reshuffled in each epoch. */
-export function exampleBatchesOf(set: ExampleRows, rows: Uint32Array, batch: number, seed: number): BatchSource {
+/** The example at each index of the training order, which is reshuffled in each epoch. */
+export function exampleOrder(count: number, seed: number): (index: number) => number {
   let cached = { epoch: -1, order: (index: number): number => index };
-  const row = (index: number): number => {
-    const epoch = Math.floor(index / rows.length);
-    if (cached.epoch !== epoch) cached = { epoch, order: permutation(rows.length, seed, epoch) };
-    return rows[cached.order(index % rows.length)]!;
+  return (index) => {
+    const epoch = Math.floor(index / count);
+    if (cached.epoch !== epoch) cached = { epoch, order: permutation(count, seed, epoch) };
+    return cached.order(index % count);
   };
+}
+
+/** Samples batches of rows; see {@link exampleOrder}. */
+export function exampleBatchesOf(set: ExampleRows, rows: Uint32Array, batch: number, seed: number): BatchSource {
+  const order = exampleOrder(rows.length, seed);
   return (step) =>
     exampleBatch(
       set,
-      Array.from({ length: batch }, (_, i) => row(step * batch + i)),
+      Array.from({ length: batch }, (_, i) => rows[order(step * batch + i)]!),
       batch,
     );
 }
@@ -94,7 +99,7 @@ export function exampleEvaluationBatches(
   return batchList(Math.ceil(count / batch), (b) => exampleBatch(set, chosen.slice(b * batch, (b + 1) * batch), batch));
 }
 
-function exampleBatch(set: ExampleRows, rows: readonly number[], batch: number): Batch {
+export function exampleBatch(set: ExampleRows, rows: readonly number[], batch: number): Batch {
   const size = sizeOf(set);
   const input = new Float32Array(batch * size);
   const width = set.numeric ? set.outputs : 1;

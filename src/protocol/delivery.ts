@@ -84,6 +84,16 @@ export const streamIndexSchema = z.object({
 });
 export type StreamIndex = z.output<typeof streamIndexSchema>;
 
+/** The numbers in one stored example: its features, then its class or targets. */
+export const exampleLengthOf = (index: {
+  readonly shape: readonly number[];
+  readonly outputs: number;
+  readonly numeric: boolean;
+}): number => index.shape.reduce((product, d) => product * d, 1) + (index.numeric ? index.outputs : 1);
+
+/** True if the host also answers a {@link RowRequest} for these data. */
+const servesRows = z.boolean().optional();
+
 export const shardIndexSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('text'),
@@ -92,6 +102,7 @@ export const shardIndexSchema = z.discriminatedUnion('kind', [
     tokens: arraySchema,
     /** Start offset of each document; null if documents are packed (`data.packing`). */
     documents: arraySchema.nullable(),
+    servesRows,
   }),
   z
     .object({
@@ -103,17 +114,55 @@ export const shardIndexSchema = z.discriminatedUnion('kind', [
       numeric: z.boolean(),
       /** Row-major. Type u8 holds pixels, to be divided by 255 and then scaled. Other types are already scaled. */
       rows: arraySchema,
+      servesRows,
       scaling: z
         .object({ mean: z.array(z.number()).max(2 ** 20), deviation: z.array(z.number()).max(2 ** 20) })
         .nullable(),
     })
     .refine(
-      ({ shape, outputs, numeric, rows }) =>
-        rows.length % (shape.reduce((product, d) => product * d, 1) + (numeric ? outputs : 1)) === 0,
+      (index) => index.rows.length % exampleLengthOf(index) === 0,
       'the array length is not a multiple of the row length',
     ),
 ]);
 export type ShardIndex = z.output<typeof shardIndexSchema>;
+
+/**
+ * `PATH/rows/SEED/FIRST/COUNT`: consecutive rows of the training order with that seed, which continues over all epochs.
+ * The gzipped response holds the length of each row as u32, then the rows. A row is a window of packed text, a record
+ * truncated to `context + 1` tokens, or an example.
+ */
+export interface RowRequest {
+  readonly seed: number;
+  readonly first: number;
+  readonly count: number;
+}
+
+/** @param route a path below the data offer's path @returns undefined if it is no request for rows */
+export function rowRequestOf(route: string): RowRequest | undefined {
+  const match = /^rows\/(\d{1,16})\/(\d{1,15})\/([1-9]\d{0,8})$/.exec(route);
+  return match === null ? undefined : { seed: Number(match[1]), first: Number(match[2]), count: Number(match[3]) };
+}
+
+/** Limits of one {@link RowRequest}. A single row may have more bytes. */
+const MAX_REQUEST = { rows: 4_096, bytes: 256 * 1024 };
+
+export interface RowShape {
+  readonly type: PieceArray['type'];
+  /** Elements of the longest row. */
+  readonly maxLength: number;
+  /** Its uncompressed size in a response. */
+  readonly maxBytes: number;
+  /** The most rows of one request. */
+  readonly maxRows: number;
+}
+
+export function rowShapeOf(index: ShardIndex, context: number): RowShape {
+  const [{ type }, maxLength] =
+    index.kind === 'text' ? [index.tokens, context + 1] : [index.rows, exampleLengthOf(index)];
+  const maxBytes = BYTES_OF.u32 + maxLength * BYTES_OF[type];
+  const maxRows = Math.max(1, Math.min(MAX_REQUEST.rows, Math.floor(MAX_REQUEST.bytes / maxBytes)));
+  return { type, maxLength, maxBytes, maxRows };
+}
 
 /** @deprecated Use {@link DataSplit}. */
 export type Part = DataSplit;

@@ -5,6 +5,7 @@ import { RunHost } from '../../src/host/host.ts';
 import { uploadFolderOf } from '../../src/host/new-run/data-folders.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { hostOptions } from '../host/host-options.ts';
+import { storedCursorKey } from '../run/data/stored-cursors.ts';
 import { islandNames, joinCommands, NOVEL, type RunName, STEPS, startNovelHub } from './feature-runs.ts';
 import { expectSuccess, returningLink, unpack } from './release-data.ts';
 import { RELEASES } from './releases.ts';
@@ -40,12 +41,11 @@ describe.each(WITH_FEATURES)('feature data written by $version', ({ commit }) =>
     const data = open(commit);
     const { hub, environment } = await startNovelHub(readFileSync(NOVEL, 'utf8'), data.folder);
     onTestFinished(() => hub.close());
-    const cursorKey = () => JSON.parse(data.text('runs/streamed/stream-cursors.json')).key;
-    const keyBefore = cursorKey();
+    const keyBefore = JSON.parse(data.text('runs/streamed/stream-cursors.json')).key;
     const { validationLoss } = await resume(data, 'streamed', environment);
     expect(validationLoss.after).toBeLessThan(data.expected.streamed.summary.validationLoss.after);
     // With another key, the run would have read the data set from its start.
-    expect(cursorKey()).toBe(keyBefore);
+    expect(await storedCursorKey(data.at('runs/streamed'))).toBe(keyBefore);
   });
 
   it('has its upload listed and readable', async () => {

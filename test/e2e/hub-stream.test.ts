@@ -5,6 +5,7 @@ import path from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import type { Summary } from '../../src/report/summary.ts';
 import { type DatasetHub, parquetOf, startDatasetHub } from '../hub/dataset-hub.ts';
+import { storedCursorKey } from '../run/data/stored-cursors.ts';
 import { IS_SOAK } from '../soak.ts';
 import { NOVEL, type Running, scratch, start, tinyRun } from './command.ts';
 
@@ -45,7 +46,7 @@ function heliotrope(folder: string, ...args: string[]): Running {
 
 /** Bytes of all text and tokens of the host and its islands. */
 const dataBytes = (cwd: string): number =>
-  globSync(['home/{datasets,unpacked}/**', 'runs/*/stream-cursors.json', '**/{delivery,pieces,tokens}/**'], { cwd })
+  globSync(['home/{datasets,unpacked}/**', '**/{delivery,pieces,tokens}/**'], { cwd })
     .map((file) => statSync(path.join(cwd, file), { throwIfNoEntry: false }))
     .reduce((sum, stat) => sum + (stat?.isFile() ? stat.size : 0), 0);
 
@@ -94,14 +95,12 @@ describe('a run on a streamed data set', () => {
 
     hub.intercept = undefined;
     rmSync(path.join(broken, 'home/datasets'), { recursive: true });
-    const cursorKey = (): unknown =>
-      JSON.parse(readFileSync(path.join(broken, 'runs/novel/stream-cursors.json'), 'utf8')).key;
-    const keyBefore = cursorKey();
+    const keyBefore = await storedCursorKey(path.join(broken, 'runs/novel'));
     const resumed = await heliotrope(broken, 'train', '--resume', 'novel').done;
     expect(resumed.status, resumed.stderr).toBe(0);
     expect(weightsOf(broken)).toBe(weightsOf(straight));
     // With another key, the resumed run would have read the data set from its start.
-    expect(cursorKey()).toBe(keyBefore);
+    expect(await storedCursorKey(path.join(broken, 'runs/novel'))).toBe(keyBefore);
   });
 
   it('trains remote islands, directly and through a relay', async () => {

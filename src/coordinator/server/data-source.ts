@@ -1,3 +1,5 @@
+import type { RowRequest } from '../../protocol/delivery.ts';
+
 /** A run's data for delivery (`protocol/delivery.ts`). The host prepares them; the coordinator controls access. */
 export interface DataSource {
   /** @throws HelioError if the part cannot be prepared, as on a full disk */
@@ -7,6 +9,7 @@ export interface DataSource {
 }
 
 export interface BlockSource {
+  readonly rowsPerBlock: number;
   /**
    * @param reached the step of this part's order up to which the run has trained or leased
    * @returns the gzipped block, or why the island must ask again
@@ -29,6 +32,15 @@ export interface DataIndex {
   readonly pieces: number;
   /** A gzipped piece; undefined if this part has none with that hash. */
   read(hash: string): Promise<Uint8Array | undefined>;
+  /** Present if islands may request this part by row. */
+  readonly rows?: RowReader | undefined;
+}
+
+export interface RowReader {
+  /** The most rows of one request. */
+  readonly maxRows: number;
+  /** @returns the gzipped rows @throws HelioError if they cannot be read */
+  read(request: RowRequest): Promise<Uint8Array>;
 }
 
 export interface PendingPart {

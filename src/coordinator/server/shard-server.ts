@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
 import { TokenBucket } from '../../net/limits.ts';
 import type { RequestHandler } from '../../net/listener.ts';
-import { DATA_PATH, type DataOffer, type WebFile } from '../../protocol/delivery.ts';
+import { DATA_PATH, type DataOffer, rowRequestOf, type WebFile } from '../../protocol/delivery.ts';
 import { HelioError } from '../../util/errors.ts';
 import { joinRejection } from '../core/membership.ts';
 import { islandOf } from '../core/roster.ts';
@@ -22,6 +22,8 @@ export interface ShardServerOptions {
   /** Public URLs of the same data. */
   readonly files?: readonly WebFile[] | undefined;
   readonly shards: number;
+  /** Rows that one step reads. Without it, every request for rows counts against the rate limit. */
+  readonly rowsPerStep?: number;
   readonly state: () => RunState;
   /** Whether model tensors are queued for sending. They have priority over data. */
   readonly isSending: () => boolean;
@@ -126,26 +128,31 @@ export class ShardServer {
     const { stream } = this.#options.source!;
     const number = /^blocks\/(\d{1,12})$/.exec(route)?.[1];
     if (stream !== undefined && number !== undefined) {
-      if (!this.#withinRateLimit(client, shard, { pieces: 0 }))
-        return problem(response, 429, 'This island requests data too often.', 1);
+      if (!this.#mayReadRows(client, stream.rowsPerBlock, reached, { pieces: 0 })) return tooOften(response);
       const block = await stream.block(shard, Number(number), reached);
       if (typeof block === 'string') return problem(response, 503, block, RETRY_AFTER_S);
-      await this.#yieldToTensors();
-      await this.#options.up?.turn(block.length);
-      return send(request, response, block, 'application/octet-stream', undefined);
+      return this.#sendData(request, response, block);
+    }
+    const wanted = rowRequestOf(route);
+    if (wanted !== undefined) {
+      const index = await this.#index(shard, response);
+      if (index === undefined) return;
+      if (index.rows === undefined) return problem(response, 404, 'This island’s data are not served by row.');
+      if (wanted.count > index.rows.maxRows)
+        return problem(response, 400, `Request at most ${index.rows.maxRows} rows, not ${wanted.count}.`);
+      if (!this.#mayReadRows(client, wanted.count, reached, index)) return tooOften(response);
+      return this.#sendData(request, response, await index.rows.read(wanted));
     }
     const hash = /^pieces\/([0-9a-f]{64})$/.exec(route)?.[1];
-    if (hash === undefined) return problem(response, 404, 'Unknown path. Use training, held-out or pieces/HASH.');
+    if (hash === undefined)
+      return problem(response, 404, 'Unknown path. Use training, held-out, pieces/HASH or rows/SEED/FIRST/COUNT.');
     for (const part of [shard, 'held-out'] as const) {
       const index = await this.#index(part, response);
       if (index === undefined) return;
       if (!this.#withinRateLimit(client, part, index))
         return problem(response, 429, 'Rate limit reached: this island has downloaded its data several times.', 1);
       const piece = await index.read(hash);
-      if (piece === undefined) continue;
-      await this.#yieldToTensors();
-      await this.#options.up?.turn(piece.length);
-      return send(request, response, piece, 'application/octet-stream', hash);
+      if (piece !== undefined) return this.#sendData(request, response, piece, hash);
     }
     problem(response, 404, 'No piece of this island’s data has that hash.');
   }
@@ -166,6 +173,20 @@ export class ShardServer {
     return client.bucket.take(nowMs);
   }
 
+  /** The allowance of rows grows with the run, so that the rate limit never slows an island that trains on them. */
+  #mayReadRows(client: Client, rows: number, reached: number, index: Pick<DataIndex, 'pieces'>): boolean {
+    if (client.rows + rows > BURST_SHARDS * reached * (this.#options.rowsPerStep ?? 0))
+      return this.#withinRateLimit(client, 'whole', index);
+    client.rows += rows;
+    return true;
+  }
+
+  async #sendData(request: IncomingMessage, response: ServerResponse, data: Uint8Array, hash?: string): Promise<void> {
+    await this.#yieldToTensors();
+    await this.#options.up?.turn(data.length);
+    send(request, response, data, 'application/octet-stream', hash);
+  }
+
   /** Gives model traffic priority over data, for at most `YIELD_MS`. */
   async #yieldToTensors(): Promise<void> {
     const untilMs = this.#options.nowMs() + YIELD_MS;
@@ -181,7 +202,7 @@ export class ShardServer {
   #clientOf(island: string): Client {
     const before = this.#clients.get(island);
     if (before !== undefined) return before;
-    const client = { open: 0, bucket: undefined };
+    const client = { open: 0, rows: 0, bucket: undefined };
     this.#clients.set(island, client);
     return client;
   }
@@ -198,8 +219,12 @@ export class ShardServer {
 
 interface Client {
   open: number;
+  /** Rows that were served outside the rate limit. */
+  rows: number;
   bucket: TokenBucket | undefined;
 }
+
+const tooOften = (response: ServerResponse): void => problem(response, 429, 'This island requests data too often.', 1);
 
 function problem(response: ServerResponse, status: number, error: string, retryAfterS?: number): void {
   if (response.headersSent) return void response.destroy();

@@ -68,13 +68,21 @@ export interface RunStore {
   close(): Promise<void>;
 }
 
-/** The weights with the lowest validation loss, those that are being validated, and the optimizer state of a hand-over. */
+/** What outlives checkpoints: the best weights, those being validated, a hand-over's state, and stream positions. */
 export interface Pins {
   readonly best: { readonly model: ValidatedModel; readonly blobs: Snapshot['blobs'] };
   readonly candidate: { readonly model: Pick<ValidatedModel, 'merges'>; readonly blobs: Snapshot['blobs'] };
   /** The state that an island uploaded after `merges` merges. Its blobs are listed by the number of their part. */
   readonly optimizer: {
     readonly model: { readonly island: string; readonly key: string; readonly merges: number; readonly bytes: number };
+    readonly blobs: Snapshot['blobs'];
+  };
+  /** Where shuffle windows of streamed text start (`run/data/stream-cursors.ts`). Rollbacks do not affect them. */
+  readonly stream: {
+    readonly model: {
+      readonly key: string;
+      readonly cursors: readonly (readonly [window: number, start: readonly [number, number, number]])[];
+    };
     readonly blobs: Snapshot['blobs'];
   };
 }

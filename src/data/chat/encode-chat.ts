@@ -21,9 +21,29 @@ export type EncodeChat = (conversation: Conversation, source: string) => readonl
  * a part of it
  */
 export function chatEncoder(tokenizer: Tokenizer): EncodeChat {
+  const render = chatRenderer(tokenizer);
+  return (conversation, source) => {
+    const { documents, marks } = render(conversation, source);
+    const encoded = documents.map((rendered) => encodeRendered(tokenizer, rendered, marks));
+    if (encoded.every((ids) => ids.every((id) => id >= MASKED)))
+      throw refused(source, 'the rendered text has no assistant tokens');
+    return encoded;
+  };
+}
+
+/** Counts the documents that {@link chatEncoder} makes of a conversation, without tokenizing them. */
+export function chatCounter(tokenizer: Tokenizer): (conversation: Conversation, source: string) => number {
+  const render = chatRenderer(tokenizer);
+  return (conversation, source) =>
+    conversation.messages.filter(({ role }) => role === ASSISTANT).length > 1
+      ? render(conversation, source).documents.length
+      : 1;
+}
+
+function chatRenderer(tokenizer: Tokenizer) {
   let template: ChatTemplate | undefined;
   let adapt: ReturnType<typeof templateFitter> | undefined;
-  return (given, source) => {
+  return (given: Conversation, source: string) => {
     template ??= chatTemplate(requireTemplate(tokenizer, source), tokenizer.special);
     adapt ??= templateFitter(template);
     let documents: readonly Rendered[];
@@ -34,11 +54,7 @@ export function chatEncoder(tokenizer: Tokenizer): EncodeChat {
       if (error instanceof OmissionError) throw refused(source, error.message, error, OMISSION_REMEDY);
       throw refused(source, error instanceof Error ? error.message : String(error), error);
     }
-    const { marks } = template;
-    const encoded = documents.map((rendered) => encodeRendered(tokenizer, rendered, marks));
-    if (encoded.every((ids) => ids.every((id) => id >= MASKED)))
-      throw refused(source, 'the rendered text has no assistant tokens');
-    return encoded;
+    return { documents, marks: template.marks };
   };
 }
 

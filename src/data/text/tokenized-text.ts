@@ -13,7 +13,7 @@ import path from 'node:path';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
-import { chatEncoder } from '../chat/encode-chat.ts';
+import { chatCounter, chatEncoder } from '../chat/encode-chat.ts';
 import { bytesPerTokenOf, decodeTokens, encodeTokens, MASKED, streamOf, type TokenStream } from '../token-stream.ts';
 import type { Tokenizer } from '../tokenizer.ts';
 import type { Document, Passages } from './corpus.ts';
@@ -157,6 +157,26 @@ export function tokenize(
     at += block.length;
   }
   return { tokens: streamOf(all), documents: starts };
+}
+
+/** The tokens that {@link tokenize} gives, counted without keeping them. */
+export function countTokens(tokenizer: Tokenizer, documents: Iterable<Document>): number {
+  let tokens = 0;
+  eachBlock(tokenizer, documents, ({ length }) => {
+    tokens += length;
+  });
+  return tokens;
+}
+
+/** The documents that {@link tokenize} gives, with a preference pair counted once. Nothing is tokenized. */
+export function countRecords(tokenizer: Tokenizer, documents: Iterable<Document>): number {
+  const countChat = chatCounter(tokenizer);
+  let records = 0;
+  for (const { conversation, rejected, continues, source } of documents) {
+    if (conversation !== undefined && rejected === undefined) records += countChat(conversation, source);
+    else if (continues !== true) records++;
+  }
+  return records;
 }
 
 /** Tokenizes a text; a large one only once, into cached files. @throws HelioError HELIO-3002 when the disk is full */

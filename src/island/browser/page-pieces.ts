@@ -9,6 +9,7 @@ export async function pagePieces(run: string, maxBytes: number): Promise<PieceSt
   let bytes = ((await cache?.keys().catch(() => [])) ?? []).length * MAX_PACKED_BYTES;
   const at = (hash: string): string => `/pieces/${hash}`;
   return {
+    maxBytes: cache === undefined ? 0 : maxBytes,
     async get(hash) {
       const found = await cache?.match(at(hash)).catch(() => undefined);
       return found === undefined ? undefined : new Uint8Array(await found.arrayBuffer());

@@ -26,6 +26,8 @@ export interface DataPlatform {
  * time, and `put` does nothing when there is no space.
  */
 export interface PieceStore {
+  /** The size limit, if known. */
+  readonly maxBytes?: number;
   get(hash: string): Promise<Uint8Array | undefined>;
   put(hash: string, packed: Uint8Array): Promise<void>;
 }

@@ -7,8 +7,6 @@ import {
   documentsByNumber,
   type ExampleReader,
   evaluationBatches,
-  pairBatch,
-  tokenBatch,
 } from '../../data/batches.ts';
 import { type ExampleRows, exampleBatchesOf, exampleEvaluationBatches, rowsByNumber } from '../../data/examples.ts';
 import { decodeTokens, type TokenStream } from '../../data/token-stream.ts';
@@ -16,80 +14,31 @@ import type { StreamIndex } from '../../protocol/delivery.ts';
 import {
   BYTES_OF,
   type DataOffer,
-  MAX_BLOCK_TOKENS,
+  exampleLengthOf,
   type PieceArray,
+  rowsPerStep,
   type ShardIndex,
 } from '../../protocol/delivery.ts';
 import type { Ranges } from '../../protocol/ranges.ts';
+import { totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../util/errors.ts';
 import type { DataSizes } from '../core/layout.ts';
 import { type DataPlatform, DataPort } from './data-port.ts';
-import { gunzipExactly, PieceLoader } from './piece-loader.ts';
+import { ARRAYS, exampleRowsOf, invalidData, type Numbers } from './decode.ts';
+import { PieceLoader } from './piece-loader.ts';
+import { type BatchFeed, readAhead, rowsOrPieces } from './read-ahead.ts';
+import { blockFeed, rowFeed } from './row-feeds.ts';
 
 /**
  * Builds batches from data that the coordinator delivers. This file and its imports also run in a browser.
  *
  * The welcome message carries a path and a token (`protocol/delivery.ts`). `openDelivered` requests the index of the
- * island's shard, then downloads pieces on demand and caches them in a `PieceStore`.
+ * island's training data. An island that leases ranges then downloads their rows (`row-feeds.ts`). Fixed shards and
+ * validation data are downloaded as pieces, on demand, and cached in a `PieceStore`.
  *
- * Batch order depends only on shard length, seed and step, and is bit-identical to reading the files. A batch waits
- * only for its own pieces while those of later steps are prefetched, so training starts early and resumes at any step.
+ * Batch order depends only on data length, seed and step, and is bit-identical to reading the files. A batch waits
+ * only for its own data while those of later steps are prefetched, so training starts early and resumes at any step.
  */
-
-/** Blocks that are prefetched beyond those of the next batch. */
-const PREFETCH_BLOCKS = 2;
-const MAX_ATTEMPTS = 3;
-
-/**
- * Batches of streamed text. The host has shuffled the rows, so batch `number` is simply rows `number * rows` onward.
- * Only the current and the prefetched blocks are in memory, and nothing is written to disk.
- */
-export function streamedBatches(
-  port: DataPort,
-  { type, rowsPerBlock }: StreamIndex,
-  batch: number,
-  context: number,
-  arePairs = false,
-): (number: number) => Promise<Batch> {
-  const rows = arePairs ? 2 * batch : batch;
-  const rowTokens = context + 1;
-  if (rowsPerBlock > (arePairs ? 2 : 1) && rowsPerBlock * rowTokens > MAX_BLOCK_TOKENS)
-    throw invalid(`blocks of ${rowsPerBlock} rows are too large`);
-  const bytes = rowsPerBlock * rowTokens * BYTES_OF[type];
-  const blocks = new Map<number, Promise<Uint32Array>>();
-  const blockOf = (row: number): number => Math.floor(row / rowsPerBlock);
-
-  async function download(block: number): Promise<Uint32Array> {
-    for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
-      const gzipped = await port.ask(`blocks/${block}`, 2 * bytes + 1024);
-      // No separate hash check is needed: decompression verifies gzip's CRC-32.
-      const content = await gunzipExactly(gzipped, bytes).catch(() => undefined);
-      if (content !== undefined) return decodeTokens(new (type === 'u16' ? Uint16Array : Uint32Array)(content.buffer));
-    }
-    throw invalid(`block ${block} arrived corrupt ${MAX_ATTEMPTS} times`);
-  }
-
-  return async (number) => {
-    const [first, last] = [blockOf(number * rows), blockOf((number + 2) * rows) + PREFETCH_BLOCKS];
-    for (const block of blocks.keys()) if (block < first || block > last) blocks.delete(block);
-    for (let block = first; block <= last; block++) {
-      if (blocks.has(block)) continue;
-      blocks.set(block, download(block));
-      // A failed prefetch is repeated when its block is needed.
-      blocks.get(block)!.catch(() => blocks.delete(block));
-    }
-    const read = Array.from({ length: rows }, async (_, i) => {
-      const row = number * rows + i;
-      const start = (row % rowsPerBlock) * rowTokens;
-      return (await blocks.get(blockOf(row))!).subarray(start, start + rowTokens);
-    });
-    return (arePairs ? pairBatch : tokenBatch)(await Promise.all(read), batch, context);
-  };
-}
-
-const invalid = (why: string): HelioError =>
-  new HelioError('HELIO-4009', `The text that the host streams is invalid: ${why}.`, 'Tell the host, then join again.');
 
 /** An island's training and validation batches. A batch is a promise while its data are downloading. */
 export interface LoadedData {
@@ -103,7 +52,7 @@ export interface LoadedData {
     readonly length: number;
     at(index: number): Batch | Promise<Batch> | undefined;
   };
-  /** Announces the optimizer steps whose batches are read next, in order. */
+  /** Announces the optimizer steps that are read next, in order, so that only their data are downloaded. */
   expect?(ranges: Ranges): void;
   /** Applies a new data offer after a reconnect. */
   renew?(offer: DataOffer): void;
@@ -115,7 +64,7 @@ export interface LoadedExamples extends Pick<ExampleReader, 'count'> {
 
 /** Cache size: fits the range of data that is shuffled together (`data/permutation.ts`) plus prefetched pieces. */
 const MEMORY_BYTES = 80 * 2 ** 20;
-const STEPS_AHEAD = 32;
+const BATCHES_AHEAD = 32;
 
 /**
  * @param seed of the island's batch order
@@ -137,8 +86,8 @@ export async function openDelivered(
     sizes: sizesOf(index),
     data: {
       ...(index.kind === 'stream'
-        ? { batches: streamedBatches(port, index, rowsIn(job), job.context, job.dpo !== undefined) }
-        : await openTraining(index, job, seed, loader)),
+        ? readAhead(blockFeed(port, index, job), job.inner.microBatches)
+        : openTraining(index, job, seed, port, loader, Math.max(memoryBytes, environment.store.maxBytes ?? 0))),
       heldOut: evaluates ? await openHeldOut(port, job, loader) : [],
       renew: (renewed) => port.renew(renewed),
     },
@@ -163,22 +112,39 @@ const sizesOf = (index: ShardIndex | StreamIndex): DataSizes =>
 
 const rowsIn = ({ batch, inner }: Job): number => batch / inner.microBatches;
 
-const invalidData = (what: string): HelioError =>
-  new HelioError(
-    'HELIO-4009',
-    `The data from the host are invalid: ${what}.`,
-    'Ask the host, or join with files of your own: --data ./my-texts.',
-  );
-
-async function openTraining(index: ShardIndex, job: Job, seed: number, loader: PieceLoader) {
-  const { batches, examples, sequences } = await trainingBatches(index, job, seed, loader);
+/** @param cacheBytes the size up to which the island can keep all pieces */
+function openTraining(
+  index: ShardIndex,
+  job: Job,
+  seed: number,
+  port: DataPort,
+  loader: PieceLoader,
+  cacheBytes: number,
+) {
+  const array = index.kind === 'examples' ? index.rows : index.tokens;
+  const records = index.kind === 'examples' ? array.length / exampleLengthOf(index) : index.documents?.length;
+  if ((records ?? array.length) === 0) throw invalidData('there is nothing to train on');
+  const epochRows = records ?? Math.floor(array.length / job.context);
+  // Opened on first use, because it downloads the offsets of all documents.
+  let opened: ReturnType<typeof trainingBatches> | undefined;
+  const open = () => (opened ??= trainingBatches(index, job, seed, loader));
+  const { microBatches } = job.inner;
+  const pieces = readAhead(pieceFeed(loader, open, microBatches), microBatches);
+  const run = {
+    epochSteps: epochRows / rowsPerStep(job),
+    totalSteps: totalStepsOf(job),
+    microBatches,
+    fitsCache: array.length * BYTES_OF[array.type] <= cacheBytes,
+  };
+  const read: LoadedExamples['read'] = async (numbers, rows) => {
+    const { examples } = await open();
+    return loader.made(() => examples!.read(numbers, rows));
+  };
   return {
-    batches: withPrefetch(loader, batches),
-    sequences,
-    examples: examples && {
-      count: examples.count,
-      read: (numbers, rows) => loader.made(() => examples.read(numbers, rows)),
-    },
+    ...(index.servesRows === true
+      ? rowsOrPieces(readAhead(rowFeed(port, index, job, seed), microBatches), pieces, run)
+      : pieces),
+    ...(records === undefined ? { sequences: epochRows } : { examples: { count: records, read } }),
   } satisfies Partial<LoadedData>;
 }
 
@@ -187,17 +153,14 @@ async function trainingBatches(
   job: Job,
   seed: number,
   loader: PieceLoader,
-): Promise<{ readonly batches: BatchSource; readonly examples?: ExampleReader; readonly sequences?: number }> {
-  const { length } = index.kind === 'examples' ? index.rows : (index.documents ?? index.tokens);
-  if (length === 0) throw invalidData('there is nothing to train on');
+): Promise<{ readonly batches: BatchSource; readonly examples?: ExampleReader }> {
   if (index.kind === 'examples') {
     const { count, rows } = examplesOf(index, loader);
     const all = Uint32Array.from({ length: count }, (_, i) => i);
     return { batches: exampleBatchesOf(rows, all, rowsIn(job), seed), examples: rowsByNumber(rows, all) };
   }
   const tokens = streamOf(index.tokens, loader);
-  if (index.documents === null)
-    return { batches: batchesOf(tokens, rowsIn(job), job.context, seed), sequences: Math.floor(length / job.context) };
+  if (index.documents === null) return { batches: batchesOf(tokens, rowsIn(job), job.context, seed) };
   const documents = await wholeOf(index.documents, loader);
   return {
     batches: documentBatchesOf(tokens, documents, rowsIn(job), job.context, seed, job.dpo !== undefined),
@@ -238,15 +201,36 @@ async function heldOutBatches(index: ShardIndex, job: Job, loader: PieceLoader) 
       );
 }
 
-/** Waits for the pieces of a step, and prefetches those of the next steps. */
-function withPrefetch(loader: PieceLoader, make: (step: number) => Batch): (step: number) => Promise<Batch> {
-  let prefetched = 0;
-  return async (step) => {
-    const batch = await loader.made(() => make(step));
-    if (prefetched <= step || prefetched > step + STEPS_AHEAD + 1) prefetched = step + 1;
-    while (prefetched <= step + STEPS_AHEAD && loader.ahead(() => make(prefetched))) prefetched++;
-    return batch;
+/** Waits for the pieces of a batch, and only then prefetches those of the next ones. */
+function pieceFeed(
+  loader: PieceLoader,
+  open: () => Promise<{ readonly batches: BatchSource }>,
+  microBatches: number,
+): BatchFeed {
+  let upcoming: Ranges = [];
+  let prefetched = new Set<number>();
+  return {
+    stepsAhead: BATCHES_AHEAD,
+    prefetch(ranges) {
+      upcoming = ranges;
+    },
+    async batch(number) {
+      const { batches } = await open();
+      const batch = await loader.made(() => batches(number));
+      const before = prefetched;
+      prefetched = new Set();
+      for (const next of microBatchesIn(upcoming, microBatches)) {
+        if (prefetched.size >= microBatches + BATCHES_AHEAD) break;
+        if (next !== number && !before.has(next) && !loader.ahead(() => batches(next))) break;
+        prefetched.add(next);
+      }
+      return batch;
+    },
   };
+}
+
+function* microBatchesIn(ranges: Ranges, microBatches: number): Generator<number> {
+  for (const [first, count] of ranges) for (let i = 0; i < count * microBatches; i++) yield first * microBatches + i;
 }
 
 const streamOf = (index: PieceArray, loader: PieceLoader): TokenStream => ({
@@ -263,34 +247,12 @@ function examplesOf(
   index: ShardIndex & { readonly kind: 'examples' },
   loader: PieceLoader,
 ): { readonly count: number; readonly rows: ExampleRows } {
-  const { shape, outputs, numeric, rows, scaling } = index;
-  const size = shape.reduce((product, d) => product * d, 1);
-  const length = size + (numeric ? outputs : 1);
-  const scaled = scaling === null ? (features: Numbers) => features : scalerOf(scaling, size);
+  const length = exampleLengthOf(index);
   return {
-    count: rows.length / length,
-    rows: {
-      shape,
-      outputs,
-      numeric,
-      features: (row) => scaled(read(rows, loader, row * length, size)),
-      targets: (row) => read(rows, loader, row * length + size, length - size),
-    },
+    count: index.rows.length / length,
+    rows: exampleRowsOf(index, (row, from, count) => read(index.rows, loader, row * length + from, count)),
   };
 }
-
-/** Matches `applyScaling` bit for bit: each operation is rounded to float32. */
-function scalerOf({ mean, deviation }: { mean: readonly number[]; deviation: readonly number[] }, size: number) {
-  const each = size / mean.length;
-  return (pixels: Numbers): Float32Array =>
-    new Float32Array(pixels).map((pixel, i) => {
-      const group = Math.floor(i / each);
-      return (Math.fround(pixel / 255) - mean[group]!) / deviation[group]!;
-    });
-}
-
-type Numbers = Uint8Array | Uint16Array | Uint32Array | Float32Array | Float64Array;
-const ARRAYS = { u8: Uint8Array, u16: Uint16Array, u32: Uint32Array, f32: Float32Array, f64: Float64Array } as const;
 
 /** Copies `count` elements from index `from`. Missing pieces read as zeros, and the loader records them. */
 function read(
@@ -314,4 +276,16 @@ function read(
     at = until;
   }
   return new ARRAYS[type](copy.buffer);
+}
+
+/** @deprecated Use {@link openDelivered}, which also opens streamed text. */
+export function streamedBatches(
+  port: DataPort,
+  index: StreamIndex,
+  batch: number,
+  context: number,
+  arePairs = false,
+): (number: number) => Promise<Batch> {
+  const batching = { batch, context, dpo: arePairs ? {} : undefined, inner: { microBatches: 1 } };
+  return readAhead(blockFeed(port, index, batching), 1).batches;
 }

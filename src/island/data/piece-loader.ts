@@ -2,6 +2,7 @@ import { DATA_PIECE_BYTES, MAX_PACKED_BYTES } from '../../protocol/delivery.ts';
 import { digest, hex } from '../../protocol/hash.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataPort } from './data-port.ts';
+import { gunzipAtMost } from './decode.ts';
 
 /** Maximum concurrent prefetches. Pieces that a batch needs now are all requested at once. */
 const MAX_PREFETCHES = 32;
@@ -121,15 +122,8 @@ async function verified(packed: Uint8Array, { hash, bytes }: PieceRef): Promise<
   return hex(await digest(content)) === hash ? content : undefined;
 }
 
-/** Returns undefined unless the output has exactly `bytes`. Stops early, which defuses decompression bombs. */
+/** Returns undefined unless the output has exactly `bytes`. */
 export async function gunzipExactly(packed: Uint8Array, bytes: number): Promise<Uint8Array<ArrayBuffer> | undefined> {
-  const content = new Uint8Array(bytes);
-  let at = 0;
-  const stream = new Blob([packed as Uint8Array<ArrayBuffer>]).stream().pipeThrough(new DecompressionStream('gzip'));
-  for await (const piece of stream as ReadableStream<Uint8Array>) {
-    if (at + piece.length > bytes) return undefined;
-    content.set(piece, at);
-    at += piece.length;
-  }
-  return at === bytes ? content : undefined;
+  const content = await gunzipAtMost(packed, bytes);
+  return content?.length === bytes ? content : undefined;
 }

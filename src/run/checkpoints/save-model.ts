@@ -26,9 +26,9 @@ export function savePreparation(folder: string, { model, preparation, tokenizer 
     writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
   else if (isLanguage(model) && tokenizer !== undefined) {
     // Write the preprocessing first, so that a folder with a tokenizer always has the text reader's version too.
-    const { kind, reader, split } = preparation;
-    if (reader !== undefined)
-      writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify({ kind, reader, split })}\n`);
+    const { kind, reader, split, epoch } = preparation;
+    if (reader !== undefined || epoch !== undefined)
+      writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify({ kind, reader, split, epoch })}\n`);
     saveTokenizer(folder, model, { beside: {}, ...preparation, tokenizer });
   }
 }

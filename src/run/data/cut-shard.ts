@@ -11,9 +11,9 @@ import { BYTES_OF, DATA_PIECE_BYTES, type PieceArray, type ShardIndex } from '..
  * of 1,024, or 1.5 MB with 8,192.
  */
 
-/** Receives the gzipped pieces in order. */
+/** Receives the pieces in order, gzipped and uncompressed. */
 export interface PieceSink {
-  put(hash: string, packed: Uint8Array): void;
+  put(hash: string, packed: Uint8Array, content: Uint8Array): void;
 }
 
 /** An array that is read one piece at a time. */
@@ -102,7 +102,7 @@ function cut({ type, length, pieceLength, read }: Source, sink: PieceSink): Piec
   for (let at = 0; at < length; at += pieceLength) {
     const bytes = read(at, Math.min(pieceLength, length - at));
     const hash = createHash('sha256').update(bytes).digest('hex');
-    sink.put(hash, gzipSync(bytes));
+    sink.put(hash, gzipSync(bytes), bytes);
     pieces.push(hash);
   }
   return { type, length, pieceLength, pieces };

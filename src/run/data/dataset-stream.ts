@@ -1,5 +1,4 @@
 import { createHash } from 'node:crypto';
-import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { gunzipSync } from 'node:zlib';
@@ -11,16 +10,17 @@ import { DEFAULT_CACHE_GB, parseDatasetName } from '../../hub/dataset-name.ts';
 import { PieceFiles } from '../../island/node/data/piece-files.ts';
 import { rowsPerStep, type StreamIndex } from '../../protocol/delivery.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { writeFileAtomic } from '../../util/files.ts';
+import type { Thread } from '../../util/remote-calls.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { ThreadOptions } from './shards-thread.ts';
+import { type CursorStore, StreamCursors } from './stream-cursors.ts';
 import type { StreamNotice } from './stream-thread.ts';
-import { type Cursor, type Window, windowShapeOf } from './stream-windows.ts';
+import { type Window, windowShapeOf } from './stream-windows.ts';
 
 /**
  * Serves the blocks of a streamed Hub data set (see stream-windows.ts) from an LRU cache on disk, and prepares the next
- * window while islands train. The run folder stores where windows start, so a resumed run seeks instead of replaying.
- * Both files are only caches: without them the same blocks are computed from the start of the data set.
+ * window while islands train. The run's store records where windows start, so a resumed run or a standby host seeks
+ * instead of replaying. Both are only caches: without them the same blocks are computed from the start of the data set.
  */
 
 /** The rest of `cacheGB` is for the initial sample and the validation tokens. */
@@ -30,8 +30,9 @@ const WAIT_MS = 5_000;
 const MAX_QUEUED_WINDOWS = 64;
 /** How far an island may read beyond the run's leases. Without a limit, one request could download the data set. */
 const MAX_AHEAD = { rounds: 64, steps: 1_000, blocks: 64 };
-/** Window start positions are kept for this many latest windows. Older ones thin out: 32 per doubling of age. */
-const DENSE_CURSORS = 64;
+
+const startStreamThread = (onNotice: (notice: unknown) => void): Thread =>
+  new ThreadClient(new URL('./stream-thread', import.meta.url), 'data stream', onNotice);
 
 export class DatasetStream implements BlockSource {
   readonly index: DataIndex;
@@ -41,17 +42,22 @@ export class DatasetStream implements BlockSource {
   /** Cache key. It changes with every setting that affects where windows start. */
   readonly #key: string;
   readonly #blocks: PieceFiles;
-  readonly #cursorFile: string;
-  readonly #cursors: Map<number, Cursor>;
+  readonly #cursors: StreamCursors;
+  readonly #startThread: typeof startStreamThread;
   readonly #queued = new Map<number, PromiseWithResolvers<void>>();
   #working: Promise<void> | undefined;
   #newestRequested = -1;
-  #thread: ThreadClient | undefined;
+  #thread: Thread | undefined;
   #isHubDown = false;
   #lastFailure = '';
   #isClosed = false;
 
-  constructor(options: ThreadOptions, say: (sentence: string) => void) {
+  constructor(
+    options: ThreadOptions,
+    say: (sentence: string) => void,
+    store?: CursorStore,
+    startThread = startStreamThread,
+  ) {
     const { job, preparation, folder } = options;
     if (preparation.kind !== 'text') throw new TypeError('only text is streamed');
     const { cacheGB = DEFAULT_CACHE_GB, ...name } = parseDatasetName(streamedDatasetOf(job)!);
@@ -61,12 +67,15 @@ export class DatasetStream implements BlockSource {
     this.#shape = windowShapeOf(job);
     this.#key = cacheKeyOf(name, { ...job.data, paths: [] }, job.context, preparation.tokenizerJson);
     this.#blocks = new PieceFiles(path.join(folder, 'blocks'), BLOCK_CACHE_SHARE * cacheGB * 1e9, () => {});
-    // Outside `folder`, which is deleted when the run finishes: a finished run can be extended.
-    this.#cursorFile = path.join(folder, '..', 'stream-cursors.json');
-    this.#cursors = new Map([[0, [0, 0, 0]], ...readCursors(this.#cursorFile, this.#key)]);
+    this.#cursors = new StreamCursors(this.#key, store, path.dirname(folder));
+    this.#startThread = startThread;
     const type = bytesPerTokenOf(vocabularySize) === 2 ? 'u16' : 'u32';
     const index: StreamIndex = { kind: 'stream', vocabularySize, type, rowsPerBlock: this.#shape.rowsPerBlock };
     this.index = { json: Buffer.from(JSON.stringify(index)), pieces: 0, read: async () => undefined };
+  }
+
+  get rowsPerBlock(): number {
+    return this.#shape.rowsPerBlock;
   }
 
   async block(part: TrainingPart, number: number, reached: number): Promise<Uint8Array | string> {
@@ -142,22 +151,19 @@ export class DatasetStream implements BlockSource {
 
   /** Prepares every shuffle window from the nearest saved stream position up to `last`. */
   async #advanceTo(last: number): Promise<void> {
+    let [number, start] = await this.#cursors.nearest(last);
     if (this.#isClosed) throw new Error('the run has ended');
     if (this.#thread === undefined) {
-      this.#thread = new ThreadClient(new URL('./stream-thread', import.meta.url), 'data stream', (notice) =>
-        this.#onNotice(notice as StreamNotice),
-      );
+      this.#thread = this.#startThread((notice) => this.#onNotice(notice as StreamNotice));
       await this.#thread.call('begin', [this.#options.job, this.#options.preparation]);
     }
-    for (let number = Math.max(...[...this.#cursors.keys()].filter((n) => n <= last)); number <= last; number++) {
-      const { blocks, next, notices } = await this.#thread.call<Window>('window', [number, this.#cursors.get(number)]);
+    for (; number <= last; number++) {
+      const { blocks, next, notices } = await this.#thread.call<Window>('window', [number, start]);
       for (const [i, block] of blocks.entries())
         await this.#blocks.put(this.#nameOf(number * blocks.length + i), block);
       for (const notice of notices) this.#say(`in the streamed text (reported once): ${notice}`);
-      this.#cursors.set(number + 1, next);
-      // `n & -n` is the largest power of two that divides n.
-      for (const n of this.#cursors.keys()) if (n > 0 && number - n > DENSE_CURSORS * (n & -n)) this.#cursors.delete(n);
-      writeFileAtomic(this.#cursorFile, JSON.stringify({ key: this.#key, cursors: [...this.#cursors] }));
+      this.#cursors.add(number + 1, next);
+      start = next;
       this.#queued.get(number)?.resolve();
       this.#queued.delete(number);
     }
@@ -177,14 +183,5 @@ export class DatasetStream implements BlockSource {
     if (!this.#isClosed && error.what !== this.#lastFailure) this.#say(`streaming is paused: ${error.message}`);
     this.#lastFailure = error.what;
     return error;
-  }
-}
-
-function readCursors(file: string, key: string): readonly (readonly [number, Cursor])[] {
-  try {
-    const stored = JSON.parse(readFileSync(file, 'utf8')) as { key: string; cursors: [number, Cursor][] };
-    return stored.key === key ? stored.cursors : [];
-  } catch {
-    return [];
   }
 }

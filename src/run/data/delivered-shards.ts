@@ -7,13 +7,17 @@ import {
   type DataSource,
   type PendingPart,
   partOf,
+  type RowReader,
 } from '../../coordinator/server/data-source.ts';
 import { streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
+import { type RowRequest, rowShapeOf, type ShardIndex } from '../../protocol/delivery.ts';
 import { assignsWork } from '../../protocol/run-file/job.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { explainSystemError, type HelioError } from '../../util/errors.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import { DatasetStream } from './dataset-stream.ts';
 import type { PartFile, ThreadOptions } from './shards-thread.ts';
+import type { CursorStore } from './stream-cursors.ts';
 
 /** Backoff after an error such as a full disk. */
 const RETRY_MS = 10_000;
@@ -39,10 +43,10 @@ export class DeliveredShards implements DataSource {
   #isClosed = false;
 
   /** @param options `folder` must be used for nothing else: it is deleted when the run is over */
-  constructor(options: ThreadOptions, say: (sentence: string) => void) {
+  constructor(options: ThreadOptions, say: (sentence: string) => void, store?: CursorStore) {
     this.#options = options;
     this.#say = say;
-    if (streamedDatasetOf(options.job) !== undefined) this.stream = new DatasetStream(options, say);
+    if (streamedDatasetOf(options.job) !== undefined) this.stream = new DatasetStream(options, say, store);
   }
 
   /** Starts preparing the data before islands request them. A run with ranges cuts fixed shards only on demand. */
@@ -85,7 +89,7 @@ export class DeliveredShards implements DataSource {
     try {
       this.#thread ??= await this.#startThread();
       await this.#thread.call('make', [part]);
-      this.#ready.set(part, await OpenPart.open(path.join(this.#options.folder, String(part))));
+      this.#ready.set(part, await OpenPart.open(path.join(this.#options.folder, String(part)), this.#options.job));
       this.#failed.delete(part);
     } catch (cause) {
       if (this.#isClosed) return;
@@ -110,10 +114,12 @@ export class DeliveredShards implements DataSource {
 class OpenPart implements DataIndex {
   readonly json: Uint8Array;
   readonly pieces: number;
+  readonly rows: ThreadedRows | undefined;
   readonly #file: FileHandle;
   readonly #offsets: ReadonlyMap<string, { readonly at: number; readonly bytes: number }>;
 
-  private constructor(file: FileHandle, { index, hashes, ends }: PartFile) {
+  private constructor(file: FileHandle, { index, hashes, ends }: PartFile, rows: ThreadedRows | undefined) {
+    this.rows = rows;
     this.#file = file;
     this.json = new TextEncoder().encode(JSON.stringify(index));
     this.pieces = hashes.length;
@@ -122,9 +128,10 @@ class OpenPart implements DataIndex {
     );
   }
 
-  static async open(name: string): Promise<OpenPart> {
+  static async open(name: string, job: Job): Promise<OpenPart> {
     const about = JSON.parse(await readFile(`${name}.json`, 'utf8')) as PartFile;
-    return new OpenPart(await open(`${name}.pieces`, 'r'), about);
+    const rows = about.index.servesRows === true ? new ThreadedRows(`${name}.arrays`, about.index, job) : undefined;
+    return new OpenPart(await open(`${name}.pieces`, 'r'), about, rows);
   }
 
   async read(hash: string): Promise<Uint8Array | undefined> {
@@ -139,7 +146,40 @@ class OpenPart implements DataIndex {
     return bytes;
   }
 
-  close(): Promise<void> {
-    return this.#file.close();
+  async close(): Promise<void> {
+    await this.rows?.close();
+    await this.#file.close();
+  }
+}
+
+/** Reads rows in a worker thread, which starts with the first request. */
+class ThreadedRows implements RowReader {
+  readonly maxRows: number;
+  readonly #source: readonly [file: string, index: ShardIndex, job: Job];
+  #started: { readonly thread: ThreadClient; readonly ready: Promise<void> } | undefined;
+  #isClosed = false;
+
+  constructor(file: string, index: ShardIndex, job: Job) {
+    this.maxRows = rowShapeOf(index, job.context).maxRows;
+    this.#source = [file, index, job];
+  }
+
+  async read(request: RowRequest): Promise<Uint8Array> {
+    try {
+      if (this.#isClosed) throw new Error('the run has ended');
+      if (this.#started === undefined) {
+        const thread = new ThreadClient(new URL('./rows-thread', import.meta.url), 'data rows');
+        this.#started = { thread, ready: thread.call('begin', this.#source) };
+      }
+      await this.#started.ready;
+      return await this.#started.thread.call('rows', [request]);
+    } catch (error) {
+      throw explainSystemError(error, "read the run's training rows");
+    }
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await this.#started?.thread.end();
   }
 }

@@ -11,6 +11,7 @@ import { trustedFiles } from '../../data-loading/data-files.ts';
 import { cachedShareOf, streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
 import { checkText, isPacked, openJobCorpus, textNotices } from '../../data-loading/job-data.ts';
 import {
+  type EpochSize,
   type Preparation,
   runReadOptions,
   splitRuleFor,
@@ -21,6 +22,8 @@ import { filesBeside } from '../../ml/models/tokenizer-files.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary } from './data-summary.ts';
+import { countsEpochs, epochNotices, measureEpoch } from './epoch-size.ts';
+import { MAX_SCANNED_BYTES } from './record-sample.ts';
 import { kindOf, type RecordSurvey, surveyRecords, targetsOf, tokensOf, truncationNotices } from './record-survey.ts';
 
 /** Vocabulary size of a newly trained tokenizer, if the run file sets none and the text is long enough. */
@@ -49,23 +52,33 @@ export async function prepareText(
     { reader: isNew ? TEXT_READER_VERSION : (existing?.reader ?? 1), ...(rule && { split: rule }) },
     loaded,
   );
-  const corpus = await openJobCorpus(job, files, options);
+  let corpus = await openJobCorpus(job, files, options);
   const notices = isNew ? textNotices(job, corpus, options) : [];
   const made = existing ?? trainTokenizer(job, corpus.training);
   const tokenizer = loaded ?? tokenizerOf(made);
   const field = 'paths' in job.data ? job.data.field : undefined;
   const reader = isNew ? readerVersionFor(corpus.files, field, options, tokenizer) : existing?.reader;
+  // A conversation's content hash depends on the reader, and so do the records that are held out.
+  if (isNew && reader !== TEXT_READER_VERSION && tokenizer.chatTemplate !== undefined)
+    corpus = await openJobCorpus(job, files, { ...options, version: reader! });
   // The run's folder gets the same files, so that a resumed run has the same preparation.
   const beside = isNew && made.beside !== undefined ? { beside: withStopTokens(made.beside, tokenizer) } : {};
   const split = corpus.files.some(({ kind }) => kind === 'lines') ? rule : undefined;
-  const { reader: _, split: _ofBase, ...preparation } = { ...made, ...beside };
+  const { reader: _, split: _ofBase, epoch: _ofBaseData, ...preparation } = { ...made, ...beside };
   const survey = (): RecordSurvey => surveyRecords(tokenizer, corpus, cachedShareOf(job));
   const records = hasRecords(job, corpus) ? survey() : undefined;
   const settled = settle(records);
   checkPairs(settled, records);
-  const summary = isPacked(settled)
-    ? packedSummary(settled, tokenizer, corpus, records)
-    : recordSummary(settled, records ?? survey());
+  const stored = isNew ? undefined : existing?.epoch;
+  const unit = isPacked(settled) ? 'tokens' : 'records';
+  let epoch = stored?.unit === unit && stored.bytes === corpus.training.bytes ? stored : undefined;
+  const count: CountEpoch = () => (epoch ??= countsEpochs(settled) ? measureEpoch(tokenizer, corpus, unit) : undefined);
+  const unpacked = isPacked(settled) ? undefined : withExactCount(records ?? survey(), corpus, count);
+  const summary =
+    unpacked === undefined
+      ? packedSummary(settled, tokenizer, corpus, records, count)
+      : recordSummary(settled, unpacked);
+  const kept = isNew ? epoch : stored;
   checkText(summary.training, settled, 'The training text');
   checkText(summary.heldOut, settled, 'The held-out text');
   return {
@@ -74,12 +87,13 @@ export async function prepareText(
       endOfText: tokenizer.endOfText,
       ...(reader === undefined ? {} : { reader }),
       ...(split && { split }),
+      ...(kept && { epoch: kept }),
     },
     sizes: { kind: 'text', vocabularySize: tokenizer.vocabularySize },
     ...summary,
-    records,
+    records: records && (unpacked ?? records),
     ...openingOf(corpus.validation),
-    notices: [...notices, ...summary.notices],
+    notices: [...notices, ...summary.notices, ...(isNew && epoch ? epochNotices(epoch) : [])],
   };
 }
 
@@ -114,9 +128,25 @@ function checkPairs(job: Job, records: RecordSurvey | undefined): void {
 
 type TextSummary = Pick<DataSummary, 'training' | 'heldOut' | 'targets' | 'notices'>;
 
-function packedSummary(job: Job, tokenizer: Tokenizer, corpus: Corpus, records: RecordSurvey | undefined): TextSummary {
-  const { tokens, sample } = estimateTokens(tokenizer, corpus.training);
-  const training = Math.round(tokens / cachedShareOf(job));
+/** Replaces an estimate, if the run's length depends on it. */
+type CountEpoch = () => EpochSize | undefined;
+
+/** A survey counts the lines that it scans, but a conversation may give several records. */
+function withExactCount(records: RecordSurvey, { training }: Corpus, count: CountEpoch): RecordSurvey {
+  const isCounted = records.isExact || (records.kind !== 'conversations' && training.bytes <= MAX_SCANNED_BYTES);
+  const epoch = isCounted ? undefined : count();
+  return { ...records, count: epoch?.count ?? records.count };
+}
+
+function packedSummary(
+  job: Job,
+  tokenizer: Tokenizer,
+  corpus: Corpus,
+  records: RecordSurvey | undefined,
+  count: CountEpoch,
+): TextSummary {
+  const { tokens, sample, isExact } = estimateTokens(tokenizer, corpus.training);
+  const training = (isExact ? undefined : count()?.count) ?? Math.round(tokens / cachedShareOf(job));
   const share = targetsIn(sample.tokens) / sample.tokens.length;
   const splits = `data.packing is true, so the records are concatenated and split into windows of ${job.context} tokens: an answer can lose its prompt and attend to other records. Set data.packing to false to keep each record whole.`;
   return {
@@ -158,7 +188,7 @@ const QUESTION_CHARACTERS = 1_000;
 function estimateTokens(
   tokenizer: Tokenizer,
   passages: Passages,
-): { readonly tokens: number; readonly sample: TokenizedText } {
+): { readonly tokens: number; readonly sample: TokenizedText; readonly isExact: boolean } {
   const beginning: Document[] = [];
   let bytes = 0;
   for (const document of passages.documents()) {
@@ -168,7 +198,8 @@ function estimateTokens(
   }
   const sample = tokenize(tokenizer, beginning);
   const { length } = sample.tokens;
-  return { tokens: bytes > SAMPLE_BYTES ? Math.round((length * passages.bytes) / bytes) : length, sample };
+  const isExact = bytes <= SAMPLE_BYTES;
+  return { tokens: isExact ? length : Math.round((length * passages.bytes) / bytes), sample, isExact };
 }
 
 function trainTokenizer({ tokenizer }: Job, training: Passages): TextPreparation {

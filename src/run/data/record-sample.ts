@@ -17,7 +17,7 @@ const LONGEST_CHARACTERS = 2 ** 21;
 const RECORD_CHARACTERS = 64;
 const MAX_TEXT_CHARACTERS = 2 ** 18;
 /** A larger corpus is read at {@link SECTIONS} evenly spaced places. */
-const MAX_SCANNED_BYTES = 2 ** 28;
+export const MAX_SCANNED_BYTES = 2 ** 28;
 const SECTIONS = 8;
 
 interface Candidate extends Omit<SampledRecord, 'weight'> {

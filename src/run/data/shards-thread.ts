@@ -6,6 +6,7 @@ import { isPacked } from '../../data-loading/job-data.ts';
 import { type Preparation, tokenizerOf } from '../../data-loading/preparation.ts';
 import { openRunExamples, openRunText } from '../../data-loading/run-data.ts';
 import type { ShardIndex } from '../../protocol/delivery.ts';
+import { assignsWork } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { explainSystemError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
@@ -25,6 +26,8 @@ export interface PartFile {
   readonly index: ShardIndex;
   readonly hashes: readonly string[];
   readonly ends: readonly number[];
+  /** The size of the uncompressed copy, if the part has one. */
+  readonly arrayBytes?: number;
 }
 
 export interface ThreadOptions {
@@ -52,12 +55,13 @@ const calls = {
     });
     const { key, cut } = await opened;
     const name = path.join(options.folder, String(part));
+    const servesRows = part === 'whole' && assignsWork(options.job);
     if (existsSync(`${name}.json`)) {
       const before = JSON.parse(readFileSync(`${name}.json`, 'utf8')) as PartFile;
-      if (before.key === key && existsSync(`${name}.pieces`) && statSync(`${name}.pieces`).size === before.ends.at(-1))
-        return;
+      const hasRows = !servesRows || sizeOf(`${name}.arrays`) === before.arrayBytes;
+      if (before.key === key && sizeOf(`${name}.pieces`) === before.ends.at(-1) && hasRows) return;
     }
-    const made = writePart(`${name}.pieces`, (sink) => cut(part, sink));
+    const made = writePart(name, servesRows, (sink) => cut(part, sink));
     writeFileAtomic(`${name}.json`, JSON.stringify({ key, ...made } satisfies PartFile));
     rmSync(path.join(options.folder, 'tokens'), { recursive: true, force: true });
   },
@@ -92,26 +96,43 @@ async function open({ job, preparation, dataFolder, folder }: ThreadOptions) {
   return { key, cut };
 }
 
-/** Writes atomically, through a temporary file. */
-function writePart(file: string, cut: (sink: PieceSink) => ShardIndex): Omit<PartFile, 'key'> {
-  const temporary = `${file}.tmp`;
+const sizeOf = (file: string): number => statSync(file, { throwIfNoEntry: false })?.size ?? -1;
+
+/** With `servesRows`, also writes the data uncompressed, so that one row can be read without its piece. */
+function writePart(name: string, servesRows: boolean, cut: (sink: PieceSink) => ShardIndex): Omit<PartFile, 'key'> {
   const [hashes, ends]: [string[], number[]] = [[], []];
-  let at = 0;
+  let arrayBytes = 0;
+  const writePieces = (appendContent?: Append): ShardIndex =>
+    writeInParts(`${name}.pieces`, (append) =>
+      cut({
+        put(hash, packed, content) {
+          append(packed);
+          appendContent?.(content);
+          arrayBytes += content.length;
+          hashes.push(hash);
+          ends.push((ends.at(-1) ?? 0) + packed.length);
+        },
+      }),
+    );
+  if (!servesRows) return { index: writePieces(), hashes, ends };
+  return { index: { ...writeInParts(`${name}.arrays`, writePieces), servesRows }, hashes, ends, arrayBytes };
+}
+
+type Append = (bytes: Uint8Array) => void;
+
+/** Writes atomically, through a temporary file. */
+function writeInParts<T>(file: string, write: (append: Append) => T): T {
+  const temporary = `${file}.tmp`;
   try {
     makeFolder(path.dirname(file));
     const descriptor = openSync(temporary, 'w', 0o600);
     try {
-      const index = cut({
-        put(hash, packed) {
-          for (let done = 0; done < packed.length; ) done += writeSync(descriptor, packed, done);
-          at += packed.length;
-          hashes.push(hash);
-          ends.push(at);
-        },
+      const result = write((bytes) => {
+        for (let done = 0; done < bytes.length; ) done += writeSync(descriptor, bytes, done);
       });
       fsyncSync(descriptor);
       renamePath(temporary, file);
-      return { index, hashes, ends };
+      return result;
     } finally {
       closeSync(descriptor);
     }

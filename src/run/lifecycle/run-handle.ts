@@ -204,7 +204,7 @@ async function openParts(
   const shards =
     job.data.private || rl !== undefined || preparation.kind === 'external'
       ? undefined
-      : new DeliveredShards({ job, preparation, dataFolder, folder: path.join(folder, 'delivery') }, say);
+      : new DeliveredShards({ job, preparation, dataFolder, folder: path.join(folder, 'delivery') }, say, store);
   // Islands started by `train` read the data files directly.
   if (!port.isLocal) shards?.prepareAll();
   const writeLogs = async (): Promise<void> => {

@@ -80,15 +80,15 @@ export function folderPreparation(folder: string): Preparation {
   return { kind: 'text', tokenizerJson, beside, endOfText: tokenizer.endOfText, ...storedReaderVersion(folder) };
 }
 
-type Reading = Pick<TextPreparation, 'reader' | 'split'>;
+type Reading = Pick<TextPreparation, 'reader' | 'split' | 'epoch'>;
 
-/** The text reader version and the split rule that the run started with. Version 1 runs recorded neither. */
+/** The text reader version, split rule and epoch size that the run started with. Version 1 runs recorded none. */
 export function storedReaderVersion(folder: string): Reading {
   const file = path.join(folder, 'preparation.json');
   if (!existsSync(file)) return {};
   try {
-    const { reader, split } = JSON.parse(readFileSync(file, 'utf8')) as Reading;
-    return { ...(reader === undefined ? {} : { reader }), ...(split && { split }) };
+    const { reader, split, epoch } = JSON.parse(readFileSync(file, 'utf8')) as Reading;
+    return { ...(reader === undefined ? {} : { reader }), ...(split && { split }), ...(epoch && { epoch }) };
   } catch (error) {
     throw new HelioError('HELIO-3001', `${file} is not JSON.`, 'Restore the folder from a backup.', { cause: error });
   }

@@ -1,21 +1,28 @@
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { getCACertificates, setDefaultCACertificates } from 'node:tls';
 import { gunzipSync } from 'node:zlib';
-import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
+import { initialState } from '../../../src/coordinator/core/phases.ts';
 import { requireTextReader } from '../../../src/coordinator/server/text-readers.ts';
+import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
+import { openSqlite } from '../../../src/coordinator/store/sqlite.ts';
 import { TEXT_READER_VERSION } from '../../../src/data/text/corpus.ts';
 import { decodeTokens, idOf, isMasked, MASKED } from '../../../src/data/token-stream.ts';
 import { namedData } from '../../../src/data-loading/data-access.ts';
 import { streamedDatasetOf } from '../../../src/data-loading/hub-dataset-files.ts';
 import { openValidationText } from '../../../src/data-loading/job-data.ts';
 import { fetchHubDatasets } from '../../../src/hub/dataset.ts';
+import { openDelivered } from '../../../src/island/data/delivered-data.ts';
+import { DatasetStream } from '../../../src/run/data/dataset-stream.ts';
 import { DeliveredShards } from '../../../src/run/data/delivered-shards.ts';
 import { type Cursor, type Window, WindowReader } from '../../../src/run/data/stream-windows.ts';
 import { type BuiltinRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { canRepeatRounds, whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
+import type { Thread } from '../../../src/util/remote-calls.ts';
+import { settingsFor } from '../../coordinator/world.ts';
 import { type DatasetHub, parquetOf, startDatasetHub, textsOf } from '../../hub/dataset-hub.ts';
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-stream-'));
@@ -147,6 +154,104 @@ describe('the order of streamed text', () => {
     expect(windows.flatMap(({ notices }) => notices)).toEqual([
       expect.stringMatching(/^Skipped as invalid .*weight.*1 record, first in a\.parquet, row group/),
     ]);
+  });
+});
+
+describe('the blocks of a stream', () => {
+  let run: BuiltinRun;
+  let windows: readonly Window[];
+  beforeAll(async () => {
+    run = await prepare(undefined, 'islands: 3\nbatch: 1\nouter: { innerSteps: 1 }');
+    windows = await windowsOf(readerOf(run), 71);
+  });
+
+  async function storeOf(name: string): Promise<SqlRunStore> {
+    const store = await SqlRunStore.open(openSqlite(path.join(home, `${name}.sqlite`)), 'run');
+    onTestFinished(() => store.close());
+    return store;
+  }
+
+  /** A host with its own run folder. It reads in this thread, which alone trusts the mock Hub's certificate. */
+  function hostIn(name: string, store?: SqlRunStore, job = run.job) {
+    const reader = readerOf(run);
+    const tokenized: number[] = [];
+    const call = async (method: string, [number, start]: readonly [number, Cursor]) => {
+      if (method === 'begin') return undefined;
+      tokenized.push(number);
+      return reader.window(number, start);
+    };
+    const options = { job, preparation: run.preparation, dataFolder: home, folder: path.join(home, name, 'delivery') };
+    const stream = new DatasetStream(
+      options,
+      () => {},
+      store,
+      () => ({ call, end: async () => {} }) as Thread,
+    );
+    onTestFinished(() => stream.close());
+    const serves = (place: number, ...asked: Parameters<DatasetStream['block']>) =>
+      expect.poll(() => stream.block(...asked)).toEqual(windows.flatMap(({ blocks }) => blocks)[place]);
+    return { stream, tokenized, serves };
+  }
+
+  it('follow the one order for islands with ranges, as far as the leases reach', async () => {
+    const { stream, serves } = hostIn('one');
+    await serves(7, 'whole', 7, 0);
+    await serves(7, 1, 2, 0);
+    expect(await stream.block('whole', 1_130, 0)).toBe('this island is too far ahead of the run');
+    await serves(1_130, 'whole', 1_130, 1_131);
+  });
+
+  it('are downloaded only for the ranges that an island expects', async () => {
+    const { stream } = hostIn('leased');
+    const asked = new Set<number>();
+    const get = async (route: string): Promise<Response> => {
+      if (route === '/training') return new Response(Buffer.from(stream.index.json));
+      const number = Number(path.basename(route));
+      asked.add(number);
+      return new Response(Buffer.from(windows.flatMap(({ blocks }) => blocks)[number]!));
+    };
+    const platform = { get, store: { get: async () => undefined, put: async () => {} }, say() {}, patienceMs: 1e5 };
+    const { data } = await openDelivered({ kind: 'delivered', path: '', token: '' }, run.job, 0, false, platform);
+    data.expect!([
+      [40, 3],
+      [7, 3],
+    ]);
+    await expect.poll(() => asked.size).toBe(6);
+    const steps = [40, 41, 42, 7, 8, 9];
+    for (const step of steps) {
+      const row = new Uint16Array(new Uint8Array(gunzipSync(windows[step >> 4]!.blocks[step % 16]!)).buffer);
+      expect(Array.from((await data.batches(step)).input as BigInt64Array, Number)).toEqual([...row.subarray(0, 63)]);
+    }
+    expect([...asked]).toEqual(steps);
+  });
+
+  it('are not tokenized again up to their position by a host that takes over', async () => {
+    const store = await storeOf('shared');
+    const first = hostIn('leader', store);
+    await first.serves(330, 'whole', 330, 330);
+    await first.stream.close();
+    // Pruning old checkpoints must keep the positions.
+    await store.saveCheckpoint({ id: 'c', seq: 5, state: initialState(settingsFor({})), blobs: {} });
+    await store.commitCheckpoint('c', 1);
+    const second = hostIn('standby', store);
+    await second.serves(300, 'whole', 300, 330);
+    await expect.poll(() => second.tokenized).toEqual([18, 19]);
+
+    const changed = hostIn('changed', store, { ...run.job, context: 31 });
+    await changed.stream.block('whole', 40, 40);
+    await expect.poll(() => changed.tokenized[0]).toBe(0);
+  });
+
+  it('continue from the positions in the stream-cursors.json of an earlier version', async () => {
+    const before = await storeOf('before');
+    await hostIn('before', before).serves(0, 'whole', 0, 0);
+    const { key } = (await before.pinned('stream'))!.model;
+    mkdirSync(path.join(home, 'upgraded'));
+    const cursors = [[18, windows[17]!.next]];
+    writeFileSync(path.join(home, 'upgraded/stream-cursors.json'), JSON.stringify({ key, cursors }));
+    const upgraded = hostIn('upgraded', await storeOf('upgraded'));
+    await upgraded.serves(300, 'whole', 300, 300);
+    expect(upgraded.tokenized[0]).toBe(18);
   });
 });
 

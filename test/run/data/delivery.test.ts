@@ -1,11 +1,14 @@
+import { once } from 'node:events';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { gzipSync } from 'node:zlib';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../../src/config/run-file.ts';
 import type { ServerOptions } from '../../../src/coordinator/server/options.ts';
+import { ShardServer } from '../../../src/coordinator/server/shard-server.ts';
 import { trustedFiles } from '../../../src/data-loading/data-files.ts';
 import type { Preparation } from '../../../src/data-loading/preparation.ts';
 import type { DataPlatform, PieceStore } from '../../../src/island/data/data-port.ts';
@@ -14,11 +17,14 @@ import { openIslandData, openRunData } from '../../../src/island/node/data/islan
 import { PieceFiles } from '../../../src/island/node/data/piece-files.ts';
 import { DataRequests } from '../../../src/island/node/transport/data-requests.ts';
 import type { DataOffer } from '../../../src/protocol/delivery.ts';
+import type { Ranges } from '../../../src/protocol/ranges.ts';
+import { assignsWork } from '../../../src/protocol/run-file/job.ts';
 import type { Job } from '../../../src/protocol/run-file/run-file.ts';
+import { RelayData } from '../../../src/relay/relay-data.ts';
 import { DeliveredShards } from '../../../src/run/data/delivered-shards.ts';
 import { prepareData } from '../../../src/run/data/prepare-data.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
-import { type Hosted, hosted, Puppet } from '../../coordinator/hosted.ts';
+import { type Hosted, hosted, Puppet, RUN } from '../../coordinator/hosted.ts';
 import { IS_SOAK } from '../../soak.ts';
 
 /** Data delivery from the host's files to a remote island's batches, with a real coordinator and real HTTP requests. */
@@ -72,16 +78,19 @@ async function serve(
   const preparation = await preparationOf(job);
   const shards = new DeliveredShards({ job, preparation, dataFolder: ROOT, folder }, () => {});
   const onFault = (error: unknown): void => void faults.push(error);
-  const host = await hosted({ job, data: shards, onFault, ...change }, { islands: job.islands, elements });
+  const host = await hosted(
+    { job, data: shards, onFault, ...change },
+    { islands: job.islands, elements, rest: assignsWork(job) ? { work: {} } : {} },
+  );
   open.push({ close: () => shards.close(false) }, host);
   return { ...host, job, preparation, shards, folder };
 }
 
 /** The data offer in an island's welcome message. */
-async function offerTo(host: Hosted, name: string): Promise<Delivered> {
+async function offerTo(host: Hosted, name: string, capabilities: readonly string[] = []): Promise<Delivered> {
   const puppet = new Puppet(host.server.port, name);
   open.push(puppet);
-  await puppet.hello(host.invite(), { capabilities: ['receipts', 'dpo'] });
+  await puppet.hello(host.invite(), { capabilities: ['receipts', 'dpo', ...capabilities] });
   const { data } = await puppet.hears('welcome');
   if (data.kind === 'private') throw new TypeError('private');
   return data;
@@ -141,28 +150,30 @@ beforeAll(() => {
   writeFileSync(table, `time,wave,day,y\n${rows.join('\n')}\n`);
 });
 
+const KINDS: readonly [string, () => Job][] = [
+  ['text, end to end', () => jobOf(WHOLE_NOVEL)],
+  [
+    'text, a document a row',
+    () => jobOf({ paths: [documents], packing: false }, { tokenizer: { vocabularySize: 270 } }),
+  ],
+  [
+    'preference pairs',
+    () => ({
+      ...jobOf({ paths: [pairs], packing: false }, { tokenizer: { vocabularySize: 257 } }),
+      dpo: { beta: 0.1 },
+    }),
+  ],
+  ['rows of a table with classes', () => jobOf({ table: 'data/iris/iris.csv', target: 'species' }, MLP)],
+  [
+    'rows of a table with numbers to predict',
+    () => jobOf({ table, target: ['y', 'wave'] }, { model: { architecture: 'mlp', task: 'regression' } }),
+  ],
+  ['images', () => jobOf(DIGITS, { model: { architecture: 'cnn' } })],
+  ['images as rows', () => jobOf(DIGITS, MLP)],
+];
+
 describe('delivered data', () => {
-  it.each<[string, () => Job]>([
-    ['text, end to end', () => jobOf(WHOLE_NOVEL)],
-    [
-      'text, a document a row',
-      () => jobOf({ paths: [documents], packing: false }, { tokenizer: { vocabularySize: 270 } }),
-    ],
-    [
-      'preference pairs',
-      () => ({
-        ...jobOf({ paths: [pairs], packing: false }, { tokenizer: { vocabularySize: 257 } }),
-        dpo: { beta: 0.1 },
-      }),
-    ],
-    ['rows of a table with classes', () => jobOf({ table: 'data/iris/iris.csv', target: 'species' }, MLP)],
-    [
-      'rows of a table with numbers to predict',
-      () => jobOf({ table, target: ['y', 'wave'] }, { model: { architecture: 'mlp', task: 'regression' } }),
-    ],
-    ['images', () => jobOf(DIGITS, { model: { architecture: 'cnn' } })],
-    ['images as rows', () => jobOf(DIGITS, MLP)],
-  ])('give the same batches as the files, bit for bit: %s', async (_, make) => {
+  it.each(KINDS)('give the same batches as the files, bit for bit: %s', async (_, make) => {
     const host = await serve(make());
     const { job, preparation } = host;
     for (const [shard, name] of ['island-1', 'island-2', 'island-3'].entries()) {
@@ -234,6 +245,166 @@ describe('delivered data', () => {
 });
 const MLP = { model: { architecture: 'mlp' } };
 const DIGITS = { images: 'data/digits/images.idx.gz', labels: 'data/digits/labels.idx.gz' };
+
+describe('leased rows', () => {
+  const withRanges = (job: Job, steps = 10): Job => ({
+    ...job,
+    stop: { ...job.stop, steps },
+    inner: { ...job.inner, microBatches: 2 },
+    outer: { ...job.outer, dataAssignment: 'ranges' },
+  });
+  const filesOf = ({ job, preparation }: Served) =>
+    openRunData(job, preparation, trustedFiles(job, ROOT), { index: 0, count: 1 }, 7, { cache: home, onProgress() {} });
+  const rowsIn = (asked: readonly string[]): readonly string[] =>
+    asked.flatMap((each) => /rows\/7\/(.*)/.exec(each)?.[1] ?? []);
+  const hasPieces = (asked: readonly string[]): boolean => asked.some((each) => each.includes('/pieces/'));
+  const numbersIn = (ranges: Ranges): readonly number[] =>
+    ranges.flatMap(([first, count]) => Array.from({ length: 2 * count }, (_, i) => 2 * first + i));
+
+  /** An island with the capability `ranges`, once the host has prepared its data. */
+  async function join(host: Served, platform = around(host.server.port), memoryBytes?: number) {
+    const offer = await offerTo(host, 'island-2', ['ranges']);
+    await indexOf(host, offer.token);
+    const { data } = await openDelivered(offer, sharedJob(host.job), 7, false, platform, memoryBytes);
+    return { data, offer, asked: platform.asked };
+  }
+
+  it.each(KINDS)('give the same batches as the files, bit for bit: %s', async (_, make) => {
+    const host = await serve(withRanges(make()));
+    // An island that cannot cache the data reads rows in every epoch.
+    const [{ data, asked }, files] = [await join(host, undefined, 1), await filesOf(host)];
+    const ranges: Ranges = [
+      [12_345, 2],
+      [0, 100],
+    ];
+    data.expect!(ranges);
+    for (const number of [...numbersIn(ranges), 999]) expect(await data.batches(number)).toEqual(files.batches(number));
+    expect([hasPieces(asked), data.examples?.count, data.sequences]).toEqual([
+      false,
+      files.examples?.count,
+      files.sequences,
+    ]);
+  });
+
+  it('are all that an island downloads, ahead of time and once', async () => {
+    const host = await serve(withRanges(jobOf(WHOLE_NOVEL)));
+    const direct = around(host.server.port);
+    let bytes = 0;
+    const get: DataPlatform['get'] = async (wanted, headers) => {
+      const response = await direct.get(wanted, headers);
+      bytes += Number(response.headers.get('content-length'));
+      return response;
+    };
+    const { data, asked } = await join(host, { ...direct, get });
+    data.expect!([
+      [100, 20],
+      [300, 5],
+    ]);
+    expect(rowsIn(asked)).toEqual(['400/80', '1200/20']);
+    for (const number of numbersIn([[100, 20]])) await data.batches(number);
+    data.expect!([[290, 30]]);
+    for (const number of numbersIn([[290, 30]])) await data.batches(number);
+    expect(rowsIn(asked).slice(2)).toEqual(['1160/40', '1220/60']);
+    // 50 steps of 4 rows of 33 two-byte tokens. The bytes include the index.
+    expect(bytes).toBeLessThan(50 * 4 * 33 * 2);
+    expect(bytes).toBeLessThan(statSync(path.join(host.folder, 'whole.pieces')).size / 20);
+  });
+
+  it.each([
+    ['give way to cached pieces if the island would read them many times', 1_000, true],
+    ['are still read in a last, partial pass', 15, false],
+  ])('%s', async (_, steps, usesPieces) => {
+    // An epoch has about 35 steps, and the run three times `steps`.
+    const host = await serve(withRanges(jobOf({ table: 'data/iris/iris.csv', target: 'species' }, MLP), steps));
+    const [{ data, asked }, files] = [await join(host), await filesOf(host)];
+    for (const lease of [
+      [0, 20],
+      [20, 25],
+    ] as const) {
+      data.expect!([lease]);
+      for (const number of numbersIn([lease])) expect(await data.batches(number)).toEqual(files.batches(number));
+    }
+    expect([hasPieces(asked), rowsIn(asked)]).toEqual([usesPieces, usesPieces ? ['0/80'] : ['0/80', '80/100']]);
+  });
+
+  it('come through a relay, and from the next host after a failover', async () => {
+    const job = withRanges(jobOf(NOVEL));
+    const [first, second] = [await serve(job), await serve(job, undefined, { adminToken: 'of another folder' })];
+    const routes = [first, second].map(({ server }) => ({
+      url: `ws://127.0.0.1:${server.port}/v1/run`,
+      fingerprint: undefined,
+      localAddress: undefined,
+    }));
+    const relay = new RelayData({ folder: path.join(home, 'relay'), mostBytes: 1e6, run: RUN, routes, say() {} });
+    const server = createServer((request, response) => void relay.answer(request, response)).listen(0, '127.0.0.1');
+    open.push(relay, server);
+    await once(server, 'listening');
+    const relayed = async (host: Hosted): Promise<Delivered> => {
+      const offer = await offerTo(host, 'island-2', ['ranges']);
+      relay.offered(offer.token);
+      return { ...offer, path: '/v1/data' };
+    };
+    const island = around((server.address() as AddressInfo).port);
+    const [{ data }, files] = [await openDelivered(await relayed(first), job, 7, false, island), await filesOf(first)];
+    data.expect!([[3, 1]]);
+    expect(await data.batches(6)).toEqual(files.batches(6));
+    await first.shards.close(true);
+    data.expect!([[9, 1]]);
+    data.renew!(await relayed(second));
+    expect([await data.batches(18), hasPieces(island.asked)]).toEqual([files.batches(18), false]);
+  });
+
+  it.each([
+    ['is not gzip', Buffer.from('rows')],
+    ['ends in its lengths', gzipSync(Uint32Array.of(33))],
+    ['lacks its rows', gzipSync(Uint32Array.of(33, 33, 33, 33))],
+    ['has short windows', gzipSync(new Uint32Array(4))],
+    ['is too long', gzipSync(new Uint8Array(10_000))],
+  ])('fail if the response %s', async (_, body) => {
+    const tokens = { type: 'u16', length: 9_999, pieceLength: 65_536, pieces: ['0'.repeat(64)] };
+    const index = JSON.stringify({ kind: 'text', vocabularySize: 400, tokens, documents: null, servesRows: true });
+    const get = async (wanted: string) => new Response(wanted === '/training' ? index : body);
+    const platform = { get, store: memory(), say: () => {}, patienceMs: 1_000 };
+    const { data } = await openDelivered({ kind: 'delivered', path: '', token: '' }, jobOf(NOVEL), 7, false, platform);
+    data.expect!([[0, 1]]);
+    await expect(data.batches(0)).rejects.toThrow('rows/7/0/4 arrived corrupt 3 times');
+  });
+
+  it('are limited in size, and an island with a fixed shard gets that shard instead, cut on demand', async () => {
+    const host = await serve(withRanges(jobOf(NOVEL)));
+    host.shards.prepareAll();
+    const { token } = (await join(host)).offer;
+    const statuses = ['7/0/3744', '7/0/3745', '7/0/0', '7/-1/1'].map(
+      async (rows) => (await get(host, `rows/${rows}`, token)).status,
+    );
+    expect(await Promise.all(statuses)).toEqual([200, 400, 404, 404]);
+    const released = await offerTo(host, 'island-3');
+    await indexOf(host, released.token);
+    expect((await get(host, 'rows/7/0/1', released.token)).status).toBe(404);
+    expect(readdirSync(host.folder).filter((name) => /^\d.pieces/.test(name))).toEqual(['2.pieces']);
+  });
+
+  it('are rate-limited only beyond four times the rows that the run has leased', async () => {
+    const host = await serve(withRanges(jobOf(NOVEL)));
+    await join(host);
+    const { state } = host.server;
+    const leased = { ...state, work: { ...state.work!, next: 50 } };
+    const options = { run: RUN, secret: '', source: host.shards, shards: 3, rowsPerStep: 4 };
+    const shards = new ShardServer({ ...options, state: () => leased, isSending: () => false, nowMs: () => 0 });
+    const server = createServer((...both) => void shards.answer('island-2', ...both)).listen(0, '127.0.0.1');
+    open.push(server);
+    await once(server, 'listening');
+    const island = around((server.address() as AddressInfo).port);
+    let served = 0;
+    for (; served < 2_000; served++) {
+      const response = await island.get('/v1/data/rows/7/0/4', {});
+      await response.arrayBuffer();
+      if (response.status === 429) break;
+    }
+    // The usual allowance follows: four times the data's one piece, plus 1,000 requests.
+    expect(served).toBe(4 * 50 + 1_004);
+  });
+});
 
 describe('access to data', () => {
   it('is limited to islands of the run, each to its own shard', async () => {

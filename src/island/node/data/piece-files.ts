@@ -24,7 +24,7 @@ export function deletePieceCache(stateFolder: string): void {
  */
 export class PieceFiles implements PieceStore {
   readonly #folder: string;
-  readonly #maxBytes: number;
+  readonly maxBytes: number;
   readonly #say: (sentence: string) => void;
   /** In LRU order, most recent last. */
   readonly #sizes = new Map<string, number>();
@@ -33,7 +33,7 @@ export class PieceFiles implements PieceStore {
 
   constructor(folder: string, maxBytes: number, say: (sentence: string) => void) {
     this.#folder = folder;
-    this.#maxBytes = maxBytes;
+    this.maxBytes = maxBytes;
     this.#say = say;
     for (const { name, size } of existingPieces(folder)) this.#touch(name, size);
   }
@@ -55,7 +55,7 @@ export class PieceFiles implements PieceStore {
   }
 
   async put(hash: string, packed: Uint8Array): Promise<void> {
-    if (packed.length > this.#maxBytes) return;
+    if (packed.length > this.maxBytes) return;
     const file = path.join(this.#folder, hash);
     const temporary = `${file}.${process.pid}.tmp`;
     try {
@@ -77,7 +77,7 @@ export class PieceFiles implements PieceStore {
 
   async #evict(bytes: number): Promise<void> {
     for (const hash of this.#sizes.keys()) {
-      if (this.#bytes + bytes <= this.#maxBytes) return;
+      if (this.#bytes + bytes <= this.maxBytes) return;
       this.#forget(hash);
       await rm(path.join(this.#folder, hash), { force: true });
     }

@@ -2,6 +2,7 @@ import type { DataSource, TrainingPart } from '../../../coordinator/server/data-
 import type { Batch } from '../../../data/batches.ts';
 import type { DataPlatform } from '../../../island/data/data-port.ts';
 import { openDelivered } from '../../../island/data/delivered-data.ts';
+import { rowRequestOf } from '../../../protocol/delivery.ts';
 import { assignsWork } from '../../../protocol/run-file/job.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 
@@ -27,6 +28,7 @@ export async function batchesOfStep(
     if (route === 'blocks') return source.stream!.block(part, Number(name), Math.max(position, job.stop.steps));
     const index = await source.index(part);
     if (!('json' in index)) return 'the data are being prepared';
+    if (route === 'rows') return index.rows!.read(rowRequestOf(path.slice(1))!);
     return route === 'training' ? index.json : ((await index.read(name!)) ?? 'the piece is missing');
   };
   const platform: DataPlatform = {
@@ -40,6 +42,7 @@ export async function batchesOfStep(
     patienceMs: DATA_TIMEOUT_MS,
   };
   const { data } = await openDelivered({ kind: 'delivered', path: '', token: '' }, job, seed, false, platform);
+  data.expect?.([[Math.max(0, position), 1]]);
   const { microBatches } = job.inner;
   const first = Math.max(0, position) * microBatches;
   return Promise.all(Array.from({ length: microBatches }, (_, i) => data.batches(first + i)));

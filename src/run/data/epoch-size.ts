@@ -1,0 +1,51 @@
+/** Counts the training text of a run whose length is in epochs. With too low an estimate, it would skip records. */
+import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
+import { isProvisional } from '../../config/defaults/provisional.ts';
+import type { Corpus } from '../../data/text/corpus.ts';
+import { countRecords, countTokens } from '../../data/text/tokenized-text.ts';
+import type { Tokenizer } from '../../data/tokenizer.ts';
+import { streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
+import type { EpochSize } from '../../data-loading/preparation.ts';
+import { isEndless } from '../../protocol/run-file/endless.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+
+/** Counting the tokens delays the start of a run, and its quote, by minutes at this size. */
+const MAX_COUNTED_BYTES = 2 ** 28;
+const SECTIONS = 8;
+/** The sections of a larger text together have this share of the limit. */
+const SAMPLED_SHARE = 1 / 8;
+const STANDARD_ERRORS = 3;
+
+/** Whether the run's steps are about to be derived from the size of a text that the host has. */
+export function countsEpochs(job: Job): boolean {
+  if (job.data.private || streamedDatasetOf(job) !== undefined) return false;
+  const hasDefaultLength = isFineTune(job) && isProvisional(job, 'stop', 'steps') && !isEndless(job.stop.steps);
+  return hasDefaultLength || job.stop.epochs !== undefined;
+}
+
+/** Exact up to `maxBytes`. For a larger text, an upper confidence bound from evenly spaced sections. */
+export function measureEpoch(
+  tokenizer: Tokenizer,
+  { training, section }: Corpus,
+  unit: EpochSize['unit'],
+  maxBytes = MAX_COUNTED_BYTES,
+): EpochSize {
+  const { bytes } = training;
+  const countIn = unit === 'tokens' ? countTokens : countRecords;
+  if (bytes <= maxBytes) return { bytes, unit, count: countIn(tokenizer, training.documents()) };
+  const parts = Math.ceil((SECTIONS * bytes) / (SAMPLED_SHARE * maxBytes));
+  const counts = Array.from({ length: SECTIONS }, (_, i) =>
+    countIn(tokenizer, section(Math.floor(((i + 0.5) * parts) / SECTIONS), parts).documents()),
+  );
+  const mean = counts.reduce((sum, count) => sum + count) / SECTIONS;
+  const variance = counts.reduce((sum, count) => sum + (count - mean) ** 2, 0) / (SECTIONS - 1);
+  // A section ends at a whole record, so equal counts may all be one too low.
+  return { bytes, unit, count: Math.ceil(parts * (mean + 1 + STANDARD_ERRORS * Math.sqrt(variance / SECTIONS))) };
+}
+
+export const epochNotices = ({ bytes }: EpochSize): readonly string[] =>
+  bytes <= MAX_COUNTED_BYTES
+    ? []
+    : [
+        `The training text has more than ${MAX_COUNTED_BYTES / 2 ** 20} MiB, so the size of an epoch is estimated from ${SECTIONS} sections of it, with a margin. The run may train somewhat more than its epochs or, if the text is very uneven, less.`,
+      ];

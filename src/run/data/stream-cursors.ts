@@ -1,0 +1,51 @@
+import { readFile } from 'node:fs/promises';
+import path from 'node:path';
+import type { Pins, RunStore } from '../../coordinator/store/run-store.ts';
+import type { Cursor } from './stream-windows.ts';
+
+export type CursorStore = Pick<RunStore, 'pin' | 'pinned'>;
+type Stored = Pins['stream']['model'];
+
+/** Positions are kept for this many latest windows. Older ones thin out: 32 per doubling of age. */
+const DENSE_CURSORS = 64;
+
+/** Where the shuffle windows of a streamed data set start. They are in the run's store, which a standby host shares. */
+export class StreamCursors {
+  readonly #key: string;
+  readonly #store: CursorStore | undefined;
+  readonly #cursors = new Map<number, Cursor>([[0, [0, 0, 0]]]);
+  readonly #loaded: Promise<void>;
+
+  /** @param key identifies the settings that the positions depend on; positions under another key are ignored */
+  constructor(key: string, store: CursorStore | undefined, runFolder: string) {
+    this.#key = key;
+    this.#store = store;
+    this.#loaded = this.#load(runFolder);
+  }
+
+  /** The last window up to `window` whose start is known. */
+  async nearest(window: number): Promise<readonly [window: number, start: Cursor]> {
+    await this.#loaded;
+    const known = Math.max(...[...this.#cursors.keys()].filter((n) => n <= window));
+    return [known, this.#cursors.get(known)!];
+  }
+
+  add(window: number, start: Cursor): void {
+    this.#cursors.set(window, start);
+    // `n & -n` is the largest power of two that divides n.
+    for (const n of this.#cursors.keys()) if (n > 0 && window - n > DENSE_CURSORS * (n & -n)) this.#cursors.delete(n);
+    // Islands need not wait for the store. Its failure also fails the coordinator's next write, which reports it.
+    this.#store?.pin('stream', { model: { key: this.#key, cursors: [...this.#cursors] }, blobs: {} }).catch(() => {});
+  }
+
+  async #load(runFolder: string): Promise<void> {
+    const adopt = (stored: Stored | undefined): void => {
+      if (stored?.key === this.#key) for (const [window, start] of stored.cursors) this.#cursors.set(window, start);
+    };
+    // Positions that cannot be read are computed again. Versions up to 0.4.0 kept them in a file.
+    await Promise.allSettled([
+      readFile(path.join(runFolder, 'stream-cursors.json'), 'utf8').then((text) => adopt(JSON.parse(text))),
+      this.#store?.pinned('stream').then((pinned) => adopt(pinned?.model)),
+    ]);
+  }
+}

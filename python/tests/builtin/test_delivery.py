@@ -61,6 +61,38 @@ def test_streamed_rows_are_read_in_order_across_blocks() -> None:
     assert "blocks/0" not in host.asked
 
 
+def test_only_the_blocks_of_a_lease_are_downloaded() -> None:
+    host = Host()
+    host.tell("training", {"kind": "stream", "vocabularySize": 5_000, "type": "u16", "rowsPerBlock": 3})
+    for number in range(20):
+        host.answers[f"blocks/{number}"] = gzip.compress(TOKENS[27 * number : 27 * (number + 1)].tobytes())
+    with hosting(host):
+        batches = opened(host)
+        assert batches.first_of(((7, 1), (2, 1))).inputs[:, 0].tolist() == [126, 135]
+        assert batches.first_of(((2, 1),)).inputs[:, 0].tolist() == [36, 45]
+    assert sorted(host.asked) == ["blocks/1", "blocks/4", "blocks/5", "training"]
+
+
+def test_leased_rows_are_downloaded_once_and_checked() -> None:
+    host = Host()
+    index = {"kind": "text", "tokens": host.cut(TOKENS, "u16"), "documents": None, "servesRows": True}
+    host.tell("training", index)
+    content = np.full(4, 9, "<u4").tobytes() + TOKENS[:36].tobytes()
+    host.answers = {
+        **host.answers,
+        "rows/1/10/4": gzip.compress(content),
+        "rows/1/0/4": gzip.compress(content[:-2]),
+    }
+    with hosting(host):
+        port = DataPort(host.url, OFFER, None, None)
+        batches = training_batches(port, Pieces(port, 2**20), {**JOB, "islands": 1, "stop": {"steps": 9}}, 1)
+        assert batches.first_of(((5, 2),)).inputs[:, 0].tolist() == [0, 9]
+        assert batches.first_of(((6, 1),)).inputs[:, 0].tolist() == [18, 27]
+        assert host.asked == ["training", "rows/1/10/4"]
+        with pytest.raises(HelioError, match="rows/1/0/4 arrived corrupt 3 times"):
+            batches.first_of(((0, 2),))
+
+
 def test_the_cache_stays_within_its_memory_limit() -> None:
     host = Host()
     text(host)

@@ -15,6 +15,7 @@ import torch.distributed as dist  # noqa: E402
 import torch.multiprocessing as processes  # noqa: E402
 
 from heliotrope.errors import HelioError  # noqa: E402
+from heliotrope.island.clocks import Lease  # noqa: E402
 from tests.builtin.reference_runs import RUNS, trainer_of  # noqa: E402
 
 MUON, ADAMW = RUNS["llama, 200 steps"], RUNS["llama, adamw, wsd"]
@@ -76,6 +77,17 @@ def test_a_data_lead_moves_the_data_but_not_the_schedule(lead: int, tmp_path: Pa
     loss, steps = step_at(3, lead)
     assert (loss, steps) == (pytest.approx(step_at(3 + lead, 0)[0], abs=1e-6), 4)
     assert loss != pytest.approx(step_at(3, 0)[0], abs=1e-6)
+
+
+def test_a_lease_sets_the_batch_and_the_pace_of_the_schedule(tmp_path: Path) -> None:
+    job = changed(ADAMW, warmUpSteps=10)
+    with trainer_of(ADAMW, tmp_path, job) as leased, trainer_of(ADAMW, tmp_path, job) as plain:
+        # The round began at step 3, and this is its second step.
+        leased.follow_lease(Lease(((2, 1), (7, 5)), 0.5), 1, 4)
+        plain.go_to(7)
+        assert leased.step().loss == pytest.approx(plain.step().loss, abs=1e-6)
+        rate = job["inner"]["rate"] * (3 + 2 * 0.5) / 10
+        assert leased.optimizers[0].param_groups[0]["lr"] == pytest.approx(rate)
 
 
 def test_rejects_runs_with_differential_privacy(tmp_path: Path) -> None:

@@ -22,8 +22,9 @@ from heliotrope.builtin.preflight import check_job
 from heliotrope.builtin.trainer import BuiltinTrainer
 from heliotrope.errors import HelioError, explain_os_error
 from heliotrope.island.calls import Evaluation
-from heliotrope.island.clocks import Clock, Work
+from heliotrope.island.clocks import Clock, Lease, Work
 from heliotrope.island.shared_memory import Floats
+from heliotrope.protocol.ranges import join_ranges
 from heliotrope.torch.loop import Loop
 from heliotrope.torch.ranks import Ranks
 
@@ -165,6 +166,9 @@ class BuiltinLoop(Loop):
         self.trainer.go_to(place, data_lead)
         return place
 
+    def _follow_lease(self, lease: Lease, steps: int, place: int) -> None:
+        self.trainer.follow_lease(lease, steps, place)
+
     @torch.no_grad()
     def _load(self, state: dict[str, Any], parameters: dict[str, torch.Tensor]) -> None:
         self.trainer.load(state)
@@ -197,8 +201,15 @@ def _opened(file: Path) -> Any:
 
 
 def _clock(fields: Mapping[str, Any]) -> Clock:
-    before = fields["handed_in"]
-    return Clock(**{**fields, "handed_in": None if before is None else Work(**before), "held_since_s": None})
+    before, lease = fields["handed_in"], fields.get("lease")
+    return Clock(
+        **{
+            **fields,
+            "handed_in": None if before is None else Work(**before),
+            "held_since_s": None,
+            "lease": lease and Lease(join_ranges(lease["ranges"]), lease["schedule_stride"]),
+        }
+    )
 
 
 class ReportedTokens:

@@ -16,6 +16,8 @@ from heliotrope.privacy.data_sets import identify_data
 from heliotrope.torch.island import Island, Parts
 from heliotrope.torch.ranks import Ranks
 
+_DATA_WAIT_S = 1.0
+
 
 @dataclass(frozen=True, slots=True)
 class Request:
@@ -66,10 +68,15 @@ def run_island(request: Request) -> str:
         site=request.site,
         quiet=request.quiet,
         data=identify_data(request.data) if request.data is not None and ranks.is_first else None,
+        follows_ranges=request.data is None,
     )
     counter = ReportedTokens()
     with Island(Parts(options, name, loop, ranks, counter, ())) as island:
         while not island.should_stop:
+            # Keep polling: after a failover, the data arrive only once the trainer has the new host's token.
+            if ranks.size == 1 and not loop.trainer.has_data(_DATA_WAIT_S):
+                island.may_train()
+                continue
             result = loop.trainer.step()
             # Every rank has the token count of the whole batch, so only rank 0 reports it.
             if ranks.is_first:

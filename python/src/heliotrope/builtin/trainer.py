@@ -20,6 +20,8 @@ from heliotrope.builtin.learner import DataShape, Learner, StepResult
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation
+from heliotrope.island.clocks import Lease
+from heliotrope.protocol.ranges import slice_ranges
 
 __all__ = ["BuiltinTrainer", "StepResult"]
 
@@ -74,6 +76,8 @@ class BuiltinTrainer:
         self.optimizers = self.learner.optimizers
         self._data: IslandData | None = None
         self._data_lead = 0
+        self._lease: Lease | None = None
+        self._leased_steps = 0
 
         def open_data() -> int:
             self._data = IslandData(assignment, preparation, own_data, tls, fingerprint)
@@ -98,13 +102,29 @@ class BuiltinTrainer:
         """Move to step `place` in the learning rate schedule, and `data_lead` steps further in the data."""
         self.steps = place
         self._data_lead = data_lead
+        self._lease = None
+        self.learner.schedule_lead = 0.0
+
+    def follow_lease(self, lease: Lease, steps: int, place: int) -> None:
+        """Continue at step `place`, after the first `steps` batches of a lease."""
+        self.steps, self._lease, self._leased_steps = place, lease, steps
+        if self._data is not None:
+            self._data.expect(slice_ranges(lease.ranges, steps))
+
+    def has_data(self, timeout_s: float) -> bool:
+        """Wait at most this long for the next step's data. Only the first rank loads any."""
+        return self._data is None or self._data.has_arrived(self._next_batch(), timeout_s)
 
     def step(self) -> StepResult:
         """Take one optimizer step, waiting for its data if necessary.
 
         :raises HelioError: HELIO-2002 after too many consecutive non-finite gradients, or a data error
         """
-        return self.learner.step(self._batch("training", max(0, self.steps + self._data_lead)))
+        number = self._next_batch()
+        if self._lease is not None:
+            self._leased_steps += 1
+            self.learner.schedule_lead = self._leased_steps * (self._lease.schedule_stride - 1)
+        return self.learner.step(self._batch("training", number))
 
     def evaluate(self, part: int, of: int) -> Evaluation:
         """Evaluate in float32 on the held-out batches whose index modulo `of` is `part`."""
@@ -132,6 +152,11 @@ class BuiltinTrainer:
         """Stop the data loader's threads and connections."""
         if self._data is not None:
             self._data.close()
+
+    def _next_batch(self) -> int:
+        if self._lease is None:
+            return max(0, self.steps + self._data_lead)
+        return slice_ranges(self._lease.ranges, self._leased_steps)[0][0]
 
     def _batch(self, kind: str, number: int) -> Batch:
         """Load a batch on rank 0 and broadcast it."""

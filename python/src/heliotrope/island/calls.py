@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
-from heliotrope.island.clocks import Clock
+from heliotrope.island.clocks import Clock, Lease
 from heliotrope.island.shared_memory import Floats
 from heliotrope.privacy.accountant import NoisySteps
 from heliotrope.privacy.data_sets import DataSet
@@ -45,6 +45,8 @@ class Options:
     # Whether the loop trains with DP-SGD, so that `Trainer.noisy_steps` accounts for its updates.
     adds_noise: bool = False
     requires_masking: bool = False
+    # Whether the trainer reads the host's data at any position (`Trainer.follow_lease`).
+    follows_ranges: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +126,9 @@ class Trainer(Protocol):
 
         Returns the resulting step.
         """
+
+    def follow_lease(self, lease: Lease, steps: int, place: int) -> None:
+        """Continue at step `place`, after the first `steps` batches of a lease."""
 
     def save(self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...]) -> None:
         """Checkpoint the trainer's state, the fragment clocks and the codec state.

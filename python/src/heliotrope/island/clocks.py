@@ -10,6 +10,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
+from heliotrope.protocol.ranges import Ranges
+
 # As in `src/island/core/fragment-clock.ts`.
 _MAX_ROUNDS_PER_UPDATE = 4
 
@@ -26,6 +28,14 @@ class Overlap:
     steps: int
     # The round's work at the snapshot that is uploaded. None until it is taken.
     snapshot: Work | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Lease:
+    # Step k of the round trains on batch k of these ranges. Adjacent ones are joined.
+    ranges: Ranges
+    # Steps of the learning rate schedule per step of this island.
+    schedule_stride: float = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +56,8 @@ class Clock:
     is_resumed: bool = False
     # Set if the coordinator lets this island train on during this round's merge (`outer.adaptiveOverlap`).
     overlap: Overlap | None = None
+    # Set if the coordinator assigns the work (`leases.py`).
+    lease: Lease | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,7 +28,7 @@ def hello_of(options: Options, identity: Identity, invitation: str | None, nonce
         "kind": "hello",
         "protocol": PROTOCOL_VERSION,
         "oldest": OLDEST_PROTOCOL,
-        "capabilities": list(CAPABILITIES),
+        "capabilities": [*CAPABILITIES, *(["ranges"] if options.follows_ranges else [])],
         "island": options.name,
         "key": identity.public_key,
         "signature": identity.sign(hello_text(nonce, run, options.name)),

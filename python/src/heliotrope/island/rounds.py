@@ -16,6 +16,7 @@ from heliotrope.island.clocks import (
     unmerged,
     with_overlap,
 )
+from heliotrope.island.leases import continues_lease, lease_in
 from heliotrope.island.state import (
     KEEP_EVERYTHING,
     KEEP_NOTHING,
@@ -36,7 +37,7 @@ _MAX_SLACK_MS = 1e9
 
 # The outer step has already made part of the progress of the steps that overlapped the merge, so keeping all
 # of their change overshoots.
-_DAMP_OVERLAP = Keep(0.6)
+_OVERLAP_SCALE = 0.6
 
 
 def contribute(turn: Transition, fragment: int, masked: Message | None = None) -> None:
@@ -76,6 +77,28 @@ def begin(turn: Transition) -> None:
         for clock in turn.state.clocks
     )
     turn.update(training=True, is_resuming=False, clocks=clocks)
+    report_due(turn)
+
+
+def change_lease(turn: Transition, message: Message) -> None:
+    """Replace the round's lease. The round starts again unless its steps are the first of the new lease."""
+    if not turn.state.clocks:
+        return
+    clock, newest = turn.state.clocks[0], turn.state.newest[0]
+    lease, until_due = lease_in(message), message["stepsUntilDue"]
+    if not clock.version == newest.version == message["version"]:
+        return
+    if clock.steps_until_due == until_due and clock.lease and lease and clock.lease.ranges == lease.ranges:
+        return
+    following = (
+        replace(clock, steps_until_due=until_due, reported=False, held_since_s=None, overlap=None)
+        if clock.handed_in is None and continues_lease(clock, clock.steps, lease)
+        else received(clock.version, clock.round + 1, until_due)
+    )
+    turn.set_clock(0, replace(with_overlap(following, message.get("overlapSteps", 0)), lease=lease))
+    if following.steps < clock.steps:
+        turn.update(place=newest.run_step)
+        turn.effect(ApplyGlobal(0, KEEP_NOTHING, newest.run_step))
     report_due(turn)
 
 
@@ -186,6 +209,8 @@ def _write(turn: Transition, fragment: int) -> None:
     """Replace or mix the local parameters with the latest global ones, and start the next round."""
     outer, newest, clock = turn.outer, turn.state.newest[fragment], turn.state.clocks[fragment]
     overlapped = overlapped_work(clock, newest.round)
+    if overlapped is not None and not continues_lease(clock, overlapped.steps, newest.lease):
+        overlapped = None
     carried = unmerged(clock, newest.round) if outer.carry_over or outer.exact_overlap else overlapped
     keep = (
         Keep(outer.local_share)
@@ -194,11 +219,12 @@ def _write(turn: Transition, fragment: int) -> None:
     )
     place = turn.state.place
     following = received(newest.version, max(clock.round, newest.round) + 1, newest.steps_until_due, carried)
-    turn.set_clock(fragment, with_overlap(following, newest.overlap_steps))
+    turn.set_clock(fragment, replace(with_overlap(following, newest.overlap_steps), lease=newest.lease))
     turn.update(place=max(place if outer.exact_overlap else 0, _next_place(turn.state, newest.run_step)))
     turn.effect(ApplyGlobal(fragment, keep, turn.state.place))
-    if overlapped is not None and outer.damps_overlap:
-        turn.effect(ApplyGlobal(fragment, _DAMP_OVERLAP, turn.state.place))
+    scale = newest.overlap_scale or (_OVERLAP_SCALE if outer.damps_overlap else 1)
+    if overlapped is not None and scale < 1:
+        turn.effect(ApplyGlobal(fragment, Keep(scale), turn.state.place))
     turn.effect(Rebase(fragment, newest.version))
 
 

@@ -153,7 +153,9 @@ class Session:
     # Training.
 
     async def _train(self) -> None:
-        steps = steps_until_poll(self._state)
+        steps, clock = steps_until_poll(self._state), self._state.clocks[0]
+        if clock.lease is not None:
+            await self._trainer.call("follow_lease", clock.lease, clock.steps, self._state.place)
         self._board.asks = bool(self._model.decoded) or self._background.has_failed
         asks = await self._await_trainer(self._with_step_timeout(self._trainer.go(steps, self._state.place)))
         work = self._progress.trained()

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from heliotrope.island.clocks import Clock, Outer
+from heliotrope.island.clocks import Clock, Lease, Outer
 from heliotrope.protocol.status import Status
 
 # A control message or transfer header, already validated by `protocol/messages.py`.
@@ -27,6 +27,9 @@ class FragmentCursor:
     overlap_steps: int = 0
     # Steps by which the island reads its data ahead of the run's step, or behind it.
     data_lead: int = 0
+    lease: Lease | None = None
+    # The share of its overlapped progress that the island keeps, in place of the run's.
+    overlap_scale: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +46,8 @@ class Global:
     codec: str = "f32"
     overlap_steps: int = 0
     data_lead: int = 0
+    lease: Lease | None = None
+    overlap_scale: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

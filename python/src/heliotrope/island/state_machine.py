@@ -22,8 +22,9 @@ from heliotrope.island.clocks import (
     wait_until_s,
     with_overlap,
 )
+from heliotrope.island.leases import lease_in, leased_steps_left, restored_lease
 from heliotrope.island.pause import apply_policy, report_kept_steps, report_paused
-from heliotrope.island.rounds import apply_due_merges, begin, contribute, on_decoded, report_due
+from heliotrope.island.rounds import apply_due_merges, begin, change_lease, contribute, on_decoded, report_due
 from heliotrope.island.state import (
     KEEP_EVERYTHING,
     KEEP_NOTHING,
@@ -91,6 +92,8 @@ def activity(state: IslandState, now_s: float) -> tuple[IslandState, Activity]:
     """Decide whether to train or wait. The returned state records when the wait began."""
     if not state.training or state.outer is None or state.rest is not None or state.is_resuming:
         return state, WAIT_FOREVER
+    if any(leased_steps_left(clock) == 0 for clock in state.clocks):
+        return state, WAIT_FOREVER
     clocks = mark_waiting(state.clocks, state.outer, now_s)
     return replace(state, clocks=clocks), Activity(
         wait_until_s(clocks, state.outer, now_s, is_joined=state.link == "joined")
@@ -108,9 +111,8 @@ def steps_until_poll(state: IslandState) -> int:
     for clock, newest in zip(state.clocks, state.newest, strict=True):
         if not clock.reported and clock.steps_until_due > 0:
             until.append(clock.steps_until_due - clock.steps)
-        to_hold = steps_until_wait(clock, state.outer)
-        if to_hold is not None:
-            until.append(to_hold)
+        limits = (steps_until_wait(clock, state.outer), leased_steps_left(clock))
+        until.extend(steps for steps in limits if steps is not None)
         if state.outer.exact_overlap and newest.version > clock.version:
             until.append(steps_until_apply(clock, state.outer, newest.steps_until_due))
     return max(1, min(until))
@@ -182,6 +184,8 @@ def _on_message(turn: Transition, message: Message) -> None:
                 message["round"],
                 message.get("overlapSteps", 0),
                 message.get("dataLead", 0),
+                lease_in(message),
+                message.get("overlapScale"),
             )
             turn.update(places=_with_place(turn.state.places, place))
         case "witness" | "unmask":
@@ -202,7 +206,7 @@ def _on_message(turn: Transition, message: Message) -> None:
             raise HelioError(
                 known, f"The coordinator refused this island{also}: {message['what']}", message["remedy"]
             )
-        case "pull" | "evaluate" | "checkpoint" | "stop" | "start" | "wait":
+        case "lease" | "pull" | "evaluate" | "checkpoint" | "stop" | "start" | "wait":
             turn.update(later=(*turn.state.later, QueuedMessage(turn.state.arrived, message)))
             _handle_queued(turn)
 
@@ -226,6 +230,8 @@ def _handle_queued(turn: Transition) -> None:
         turn.update(later=tuple(rest))
         message = queued.message
         match message["kind"]:
+            case "lease":
+                change_lease(turn, message)
             case "pull":
                 _pulled(turn, message)
             case "evaluate":
@@ -396,6 +402,8 @@ def _global_of(turn: Transition, content: Message) -> Global:
         content.get("codec", "f32"),
         place.overlap_steps if is_plain_rounds(turn.outer) else 0,
         place.data_lead,
+        place.lease,
+        place.overlap_scale,
     )
 
 
@@ -413,7 +421,7 @@ def _take_whole(turn: Transition, content: Global) -> None:
         received(content.version, content.round + 1, content.steps_until_due), content.overlap_steps
     )
     turn.update(
-        clocks=_placed(state.clocks, fragment, clock),
+        clocks=_placed(state.clocks, fragment, replace(clock, lease=content.lease)),
         newest=_placed(state.newest, fragment, content),
         came=_placed(state.came, fragment, content.version),
         place=_place_after(state, content),
@@ -425,7 +433,10 @@ def _take_whole(turn: Transition, content: Global) -> None:
 
 
 def _place_after(state: IslandState, content: Global) -> int:
-    """The position in the schedule and the data after a download. It moves back only after a rollback."""
+    """The position in the schedule and the data after a download. A rollback moves it back."""
+    # The steps that this island lost were leased again, so the schedule continues at the run's step.
+    if content.lease is not None:
+        return content.run_step
     known = dict(enumerate(state.newest))
     before = known.pop(content.fragment, None)
     if before is None or content.run_step >= before.run_step:
@@ -460,11 +471,18 @@ def _prepared(turn: Transition, event: Prepared) -> None:
         before
         if event.clocks is None
         else tuple(
-            replace(mine, steps=kept.steps, tokens=kept.tokens)
+            replace(
+                mine,
+                steps=kept.steps,
+                tokens=kept.tokens,
+                lease=mine.lease and restored_lease(kept, turn.state.newest[0].run_step),
+            )
             for mine, kept in zip(before, event.clocks, strict=True)
         )
     )
-    turn.update(prepared=True, place=event.place, clocks=clocks)
+    is_leased = any(clock.lease for clock in clocks)
+    place = turn.state.newest[0].run_step + clocks[0].steps if is_leased else event.place
+    turn.update(prepared=True, place=place, clocks=clocks)
     awaited = turn.state.awaited
     # After a reconnect during preparation, the new welcome may still be incomplete.
     if awaited is not None and awaited.is_complete:

@@ -127,12 +127,17 @@ class Start(TypedDict):
     kind: Literal["start"]
 
 
+_Ranges = Annotated[list[Annotated[list[Counter], Limits(2, 2)]], Limits(most=1_024)]
+_Stride = Annotated[float, Limits(0)]
+
+
 class Place(TypedDict):
     """This island's position in a fragment's rounds, sent before the transfer of that version.
 
     The fragment is due after `stepsUntilDue` steps. `round` is the island's latest round that the coordinator
     has. The island may train `overlapSteps` more during the next merge, and keep them. It reads its
-    data `dataLead` steps ahead of the run's step.
+    data `dataLead` steps ahead of the run's step or, with `ranges`, as in `Lease`. `overlapScale` is the
+    share of its overlapped progress that it keeps on top of this version.
     """
 
     kind: Literal["place"]
@@ -142,6 +147,24 @@ class Place(TypedDict):
     round: Counter
     overlapSteps: NotRequired[Counter]
     dataLead: NotRequired[int]
+    ranges: NotRequired[_Ranges]
+    scheduleStride: NotRequired[_Stride]
+    overlapScale: NotRequired[Annotated[float, Limits(0, 1)]]
+
+
+class Lease(TypedDict):
+    """Replaces these fields of `place` for the version that the island trains from.
+
+    `ranges` are the round's batches, then some of the next round's. The learning rate schedule advances
+    `scheduleStride` steps with each step of this island.
+    """
+
+    kind: Literal["lease"]
+    version: Counter
+    stepsUntilDue: Counter
+    ranges: _Ranges
+    overlapSteps: NotRequired[Counter]
+    scheduleStride: NotRequired[_Stride]
 
 
 class Missing(TypedDict):
@@ -252,6 +275,7 @@ CoordinatorMessage = (
     | Welcome
     | Start
     | Place
+    | Lease
     | Missing
     | SignedReceipt
     | Paused

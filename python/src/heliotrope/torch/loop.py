@@ -14,7 +14,7 @@ from torch import nn
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation, HostWeights
-from heliotrope.island.clocks import Clock
+from heliotrope.island.clocks import Clock, Lease
 from heliotrope.island.shared_memory import Floats
 from heliotrope.privacy.accountant import NoisySteps
 from heliotrope.torch.copies import BackgroundCopies
@@ -92,6 +92,10 @@ class Loop(ABC):
         self._tell("go_to", place, data_lead)
         return self._go_to(place, data_lead)
 
+    def follow_lease(self, lease: Lease, steps: int, place: int) -> None:
+        self._tell("follow_lease", lease, steps, place)
+        self._follow_lease(lease, steps, place)
+
     def count_examples(self) -> int | None:
         return None
 
@@ -138,6 +142,10 @@ class Loop(ABC):
 
     @abstractmethod
     def _go_to(self, place: int, data_lead: int) -> int: ...
+
+    def _follow_lease(self, lease: Lease, steps: int, place: int) -> None:
+        """Called only for loops that read the host's data (`Options.follows_ranges`)."""
+        raise NotImplementedError
 
     def _write_model(self, file: Path | None) -> None:
         write_model(self._own_parameters(), self._ranks, file)

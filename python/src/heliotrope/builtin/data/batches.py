@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 
 from heliotrope.builtin.data.permutation import Indices, Order, block_shuffle, concatenate_orders, permutation
 from heliotrope.builtin.data.seeded_random import integers, random_words
+from heliotrope.protocol.ranges import Ranges
 
 Numbers = NDArray[Any]
 # (offset, length) of a row in the flat array.
@@ -62,10 +63,19 @@ class InMemory:
         return False
 
 
+class LeasedBatches(Protocol):
+    """Batches that are downloaded along a lease."""
+
+    def read(self, upcoming: Ranges) -> Batch | None:
+        """The first of these batches, while the others are prefetched. None if pieces are the better way."""
+        ...
+
+
 class Batches:
     """Random access to batches by index.
 
     :param examples: the rows, records or packed sequences in one epoch; None for a stream
+    :param leased: another way to the same batches, for an island that knows which it will read
     """
 
     # Number of batches to prefetch.
@@ -77,12 +87,18 @@ class Batches:
         spans: Callable[[int], Sequence[Span]],
         pack: Callable[[Sequence[Numbers]], Batch],
         examples: int | None = None,
+        leased: LeasedBatches | None = None,
     ) -> None:
         self.examples = examples
+        self._leased = leased
         self._store = store
         self._spans = spans
         self._pack = pack
         self._next_prefetch = 0
+
+    def first_of(self, upcoming: Ranges) -> Batch:
+        """The next batch of a lease."""
+        return (self._leased.read(upcoming) if self._leased else None) or self[upcoming[0][0]]
 
     def __getitem__(self, number: int) -> Batch:
         rows = self._store.read(self._spans(number))
@@ -101,9 +117,11 @@ def seed_of(seed: int, island: str) -> int:
 
 
 def island_seed(job: Mapping[str, Any], island: str) -> int:
-    """The island's seed in this run. All islands of a run that hands over continue one data order."""
-    hands_over = job.get("outer", {}).get("handOver") is True and job["islands"] == 1
-    return seed_of(job["seed"], "island-1" if hands_over else island)
+    """The island's seed in this run. It is the same for all islands that share one data order."""
+    outer = job.get("outer", {})
+    hands_over = outer.get("handOver") is True and job["islands"] == 1
+    is_shared = hands_over or outer.get("dataAssignment") == "ranges"
+    return seed_of(job["seed"], "island-1" if is_shared else island)
 
 
 def window_spans(length: int, context: int, rows: int, seed: int) -> Callable[[int], list[Span]]:

@@ -9,7 +9,7 @@ import json
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
+from functools import cache, partial
 from typing import Any
 
 import numpy as np
@@ -29,6 +29,7 @@ from heliotrope.builtin.data.batches import (
     pack_text,
     window_spans,
 )
+from heliotrope.builtin.data.leased_rows import LeasedRows, block_source, row_source
 from heliotrope.builtin.data.permutation import Indices
 from heliotrope.builtin.data.pieces import BLOCKS, PIECE_BYTES, Pieces, Wanted
 from heliotrope.builtin.data.port import DataPort
@@ -50,12 +51,16 @@ def training_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any], see
     index = _ask(port, "training")
     pairs = job.get("dpo") is not None
     rows, context = job["batch"] * (2 if pairs else 1), job["context"]
+    pack = _packer(index, rows, context, pairs)
     if index["kind"] == "stream":
         # The host has shuffled the rows, so they are read in order.
+        stream = _Streamed(index, context + 1, pieces)
+        blocks = block_source(pieces, stream.dtype, index["rowsPerBlock"], context + 1)
         return Batches(
-            _Streamed(index, context + 1, pieces),
+            stream,
             lambda step: [((step * rows + row) * (context + 1), context + 1) for row in range(rows)],
-            partial(_pack_tokens, count=rows, context=context, pairs=pairs),
+            pack,
+            leased=LeasedRows(blocks, rows, pack),
         )
     numbers = _numbers_of(index, pieces)
     spans: Callable[[int], list[Span]]
@@ -67,10 +72,24 @@ def training_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any], see
         examples = numbers.length // context
         spans = window_spans(numbers.length, context, rows, seed)
     else:
-        starts = _starts(index, pieces)
-        examples = len(starts) // (2 if pairs else 1)
-        spans = document_spans(starts, numbers.length, context, job["batch"], seed, pairs)
-    return Batches(numbers, spans, _packer(index, rows, context, pairs), examples)
+        examples = index["documents"]["length"] // (2 if pairs else 1)
+        spans = _on_first_use(
+            lambda: document_spans(_starts(index, pieces), numbers.length, context, job["batch"], seed, pairs)
+        )
+    if index.get("servesRows") is not True:
+        return Batches(numbers, spans, pack, examples)
+    length = _example_size(index) if index["kind"] == "examples" else context + 1
+    source = row_source(pieces, seed, numbers.dtype, 0 if index.get("documents") else length, length)
+    fits = pieces.can_hold(numbers.length * numbers.dtype.itemsize)
+    epoch_steps = examples / job["batch"] if fits else math.inf
+    leased = LeasedRows(source, rows, pack, epoch_steps, job["stop"]["steps"] * job["islands"])
+    return Batches(numbers, spans, pack, examples, leased)
+
+
+def _on_first_use(make: Callable[[], Callable[[int], list[Span]]]) -> Callable[[int], list[Span]]:
+    """An island that reads rows never needs the document offsets."""
+    made = cache(make)
+    return lambda step: made()(step)
 
 
 def held_out_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any]) -> tuple[Batches, int]:
@@ -101,7 +120,7 @@ class _Delivered:
 
     def __init__(self, index: Index, pieces: Pieces) -> None:
         self.length: int = index["length"]
-        self._type = np.dtype(_TYPES[index["type"]])
+        self.dtype = np.dtype(_TYPES[index["type"]])
         self._piece_length: int = index["pieceLength"]
         self._hashes: list[str] = index["pieces"]
         self._pieces = pieces
@@ -109,7 +128,7 @@ class _Delivered:
     def read(self, spans: Sequence[Span]) -> list[Numbers]:
         touched = self._touched(spans)
         content = self._pieces.get([self._wanted(number) for number in touched])
-        known = {n: np.frombuffer(piece, self._type) for n, piece in zip(touched, content, strict=True)}
+        known = {n: np.frombuffer(piece, self.dtype) for n, piece in zip(touched, content, strict=True)}
         return [self._cut(known, *span) for span in spans]
 
     def load_ahead(self, spans: Sequence[Span]) -> bool:
@@ -138,7 +157,7 @@ class _Delivered:
 
     def _wanted(self, number: int) -> Wanted:
         count = min(self._piece_length, self.length - number * self._piece_length)
-        return Wanted(self._hashes[number], count * self._type.itemsize)
+        return Wanted(self._hashes[number], count * self.dtype.itemsize)
 
 
 class _Streamed(_Delivered):
@@ -159,7 +178,7 @@ class _Streamed(_Delivered):
         return False
 
     def _wanted(self, number: int) -> Wanted:
-        return Wanted(f"{BLOCKS}{number}", self._piece_length * self._type.itemsize)
+        return Wanted(f"{BLOCKS}{number}", self._piece_length * self.dtype.itemsize)
 
 
 def _numbers_of(index: Index, pieces: Pieces) -> _Delivered:
@@ -181,7 +200,7 @@ def _example_size(index: Index) -> int:
 
 
 def _packer(index: Index, rows: int, context: int, pairs: bool) -> Callable[[Sequence[Numbers]], Batch]:
-    if index["kind"] == "text":
+    if index["kind"] != "examples":
         return partial(_pack_tokens, count=rows, context=context, pairs=pairs)
     return partial(_pack_examples, index=index, count=rows)
 

@@ -1,11 +1,11 @@
-"""An island's training and validation data: its delivered shard, or its owner's text."""
+"""An island's training and validation data: those that the host delivers, or its owner's text."""
 
 from __future__ import annotations
 
 import logging
 import ssl
 from collections.abc import Mapping
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -28,6 +28,7 @@ from heliotrope.builtin.data.pieces import Pieces
 from heliotrope.builtin.data.port import DataPort
 from heliotrope.builtin.data.workers import Workers
 from heliotrope.errors import HelioError
+from heliotrope.protocol.ranges import Ranges, slice_ranges
 
 # Memory cache for delivered data: half a billion 16-bit tokens.
 _MEMORY_BYTES = 2**30
@@ -71,18 +72,40 @@ class IslandData:
                 self._held_out, self.held_out_count = held_out_batches(self._port, self._pieces, job)
         self._worker = Workers(1, "heliotrope-batches")
         self._next: tuple[int, Future[Batch]] | None = None
+        self._upcoming: Ranges = ()
 
     @property
     def examples(self) -> int | None:
         return self._training.examples
 
+    def expect(self, ranges: Ranges) -> None:
+        """Announces the steps that are read next, in order, so that only their data are downloaded."""
+        self._upcoming = ranges
+
     def training(self, step: int) -> Batch:
         """The batch of a step. The next step's batch is prepared in the background."""
-        number, made = self._next or (None, None)
-        if made is None or number != step:
-            made = self._worker.submit(partial(self._training.__getitem__, step))
-        self._next = step + 1, self._worker.submit(partial(self._training.__getitem__, step + 1))
+        made = self._request(step)
+        if self._upcoming:
+            self._upcoming = slice_ranges(self._upcoming, 1)
+            self._next = self._begin(self._upcoming[0][0]) if self._upcoming else None
+        else:
+            self._next = self._begin(step + 1)
         return made.result()
+
+    def has_arrived(self, step: int, timeout_s: float) -> bool:
+        """Waits at most this long for the batch of a step, or for the error that `training` then raises."""
+        return bool(wait([self._request(step)], timeout_s).done)
+
+    def _request(self, step: int) -> Future[Batch]:
+        if self._upcoming and self._upcoming[0][0] != step:
+            self._upcoming = ()
+        if self._next is None or self._next[0] != step:
+            self._next = self._begin(step)
+        return self._next[1]
+
+    def _begin(self, step: int) -> tuple[int, Future[Batch]]:
+        batches, upcoming = self._training, self._upcoming
+        return step, self._worker.submit(lambda: batches.first_of(upcoming) if upcoming else batches[step])
 
     def held_out(self, number: int) -> Batch:
         if self._held_out is None:

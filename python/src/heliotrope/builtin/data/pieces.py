@@ -6,14 +6,17 @@ import hashlib
 import threading
 import zlib
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import partial
+from typing import TypeVar
 
 from heliotrope.builtin.data.port import DataPort
 from heliotrope.builtin.data.workers import Workers
 from heliotrope.errors import HelioError
+
+T = TypeVar("T")
 
 # Maximum size of a piece, uncompressed and with gzip's overhead.
 PIECE_BYTES = 128 * 1024
@@ -59,6 +62,26 @@ class Pieces:
             self._load(piece)
         return self._workers.waiting < _MAX_PREFETCHES and self._bytes < self._memory_bytes
 
+    def can_hold(self, size: int) -> bool:
+        """Whether data of this many bytes fit in the cache."""
+        return size <= self._memory_bytes
+
+    def download(self, path: str, max_bytes: int, parse: Callable[[bytes], T | None]) -> Future[T]:
+        """Starts a download that is not cached. `parse` returns None for malformed content."""
+
+        def fetch() -> T:
+            for _ in range(_MAX_ATTEMPTS):
+                content = _unpacked(self._port.ask(path, 2 * max_bytes + 1024), max_bytes)
+                if content is not None and (parsed := parse(content)) is not None:
+                    return parsed
+            raise HelioError(
+                "HELIO-4009",
+                f"The data from the host are invalid: {path} arrived corrupt {_MAX_ATTEMPTS} times.",
+                "A proxy may be changing the host's responses. Tell the host.",
+            )
+
+        return self._workers.submit(fetch)
+
     def close(self) -> None:
         self._workers.close()
 
@@ -80,7 +103,9 @@ class Pieces:
         for _ in range(_MAX_ATTEMPTS):
             packed = self._port.ask(path, max(_MAX_PACKED_BYTES, 2 * piece.size))
             content = _unpacked(packed, piece.size)
-            if content is not None and (is_block or hashlib.sha256(content).hexdigest() == piece.hash):
+            if content is None or len(content) != piece.size:
+                continue
+            if is_block or hashlib.sha256(content).hexdigest() == piece.hash:
                 return content
         raise HelioError(
             "HELIO-4009",
@@ -89,10 +114,11 @@ class Pieces:
         )
 
 
-def _unpacked(packed: bytes, size: int) -> bytes | None:
-    """None unless the output has exactly `size` bytes. Stops early, which defuses decompression bombs."""
+def _unpacked(packed: bytes, max_bytes: int) -> bytes | None:
+    """None for corrupt input or more than `max_bytes`. Stops early, which defuses decompression bombs."""
+    unpacker = zlib.decompressobj(wbits=31)
     try:
-        content = zlib.decompressobj(wbits=31).decompress(packed, size + 1)
+        content = unpacker.decompress(packed, max_bytes + 1)
     except zlib.error:
         return None
-    return content if len(content) == size else None
+    return content if unpacker.eof and len(content) <= max_bytes else None

@@ -349,8 +349,8 @@ describe('leased rows', () => {
     data.expect!([[3, 1]]);
     expect(await data.batches(6)).toEqual(files.batches(6));
     await first.shards.close(true);
-    data.expect!([[9, 1]]);
     data.renew!(await relayed(second));
+    data.expect!([[9, 1]]);
     expect([await data.batches(18), hasPieces(island.asked)]).toEqual([files.batches(18), false]);
   });
 

@@ -135,8 +135,9 @@ function* routes(server: string, app: OpenApiApp): Iterable<Group> {
       ];
 }
 
+/** `heliotrope_string` is a function in chat templates. */
 const metricNames = (root: string): readonly string[] =>
-  files(root, 'src/**/*.ts').flatMap((file) => captures(read(root, file), /'(heliotrope_[a-z_]+)'/g));
+  files(root, 'src/**/*.ts').flatMap((file) => captures(read(root, file), /'(heliotrope_(?!string')[a-z_]+)'/g));
 
 function modules(root: string): readonly Group[] {
   return files(root, 'src/**/*.{ts,json,jsonl}').map((file) => [

@@ -14,6 +14,8 @@ export interface Release {
   readonly hasServices: boolean;
   /** Whether it stores RL runs, streamed runs, uploads and cached base models. */
   readonly hasFeatureData: boolean;
+  /** Whether it stores a community's jobs, logins, privacy ledgers, step checks and optimizer backups. */
+  readonly hasCommunity: boolean;
   /** The wire protocol that it speaks. */
   readonly protocol: number;
 }
@@ -26,6 +28,7 @@ export const RELEASES: readonly Release[] = [
     hasPublicModules: false,
     hasServices: false,
     hasFeatureData: false,
+    hasCommunity: false,
     protocol: 5,
   },
   {
@@ -34,6 +37,7 @@ export const RELEASES: readonly Release[] = [
     hasPublicModules: true,
     hasServices: true,
     hasFeatureData: false,
+    hasCommunity: false,
     protocol: 7,
   },
   {
@@ -42,6 +46,16 @@ export const RELEASES: readonly Release[] = [
     hasPublicModules: true,
     hasServices: true,
     hasFeatureData: true,
+    hasCommunity: false,
+    protocol: 7,
+  },
+  {
+    version: '0.4.0',
+    commit: '85a741d3',
+    hasPublicModules: false,
+    hasServices: true,
+    hasFeatureData: true,
+    hasCommunity: true,
     protocol: 7,
   },
 ];

@@ -2,12 +2,16 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import type { HostedJob } from '../../src/api-schemas/community.ts';
 import { readLink, writeLink } from '../../src/protocol/invitation.ts';
 import { OLDEST_PROTOCOL } from '../../src/protocol/versions.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { CliProcess, tinyRunFile } from '../compat/cli-process.ts';
+import { findingsIn } from '../../src/run/verification/findings-file.ts';
+import { CliProcess, PROVIDER_OPTIONS, tinyRunFile } from '../compat/cli-process.ts';
 import { checkOut, RELEASES, ROOT } from '../compat/releases.ts';
+import { Caller } from '../host/community/server.ts';
 import { truncateToBfloat16, writeTinyBase } from '../ml/models/tiny-base.ts';
+import { freePort } from '../services/ports.ts';
 
 /** Runs hosts and islands of released commits, taken from the git history, against the current version. */
 
@@ -89,7 +93,8 @@ describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit', { tim
   });
 });
 
-describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit, with tables,', ({ commit }) => {
+describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit, with tables,', ({ commit, version }) => {
+  const readsBins = !['0.2.0', '0.3.0'].includes(version);
   const options = { timeout: 600_000 };
   function tableRun(islands: number, data: object, outer: object = {}) {
     const space = workspace(islands);
@@ -111,24 +116,32 @@ describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit, with t
     return space;
   }
 
-  it("trains on the host's binned rows, and refuses to read its own without the bins", options, async () => {
-    const { serve, join, summary } = tableRun(1, {});
-    const host = serve(ROOT);
-    const link = await host.link();
-    await expect(join(checkOut(commit), link, 'own', '--data', 'large.csv').succeeds()).rejects.toThrow(
-      /HELIO-1003.*needs\s+Heliotrope\s+0\.4\.0/s,
-    );
-    await Promise.all([host.succeeds(), join(checkOut(commit), link, 'old').succeeds()]);
-    expect(summary().accuracy!.after).toBeGreaterThan(0.9);
-  });
+  if (!readsBins)
+    it("trains on the host's binned rows, and refuses to read its own without the bins", options, async () => {
+      const { serve, join, summary } = tableRun(1, {});
+      const host = serve(ROOT);
+      const link = await host.link();
+      await expect(join(checkOut(commit), link, 'own', '--data', 'large.csv').succeeds()).rejects.toThrow(
+        /HELIO-1003.*needs\s+Heliotrope\s+0\.4\.0/s,
+      );
+      await Promise.all([host.succeeds(), join(checkOut(commit), link, 'old').succeeds()]);
+      expect(summary().accuracy!.after).toBeGreaterThan(0.9);
+    });
 
-  it('is refused by a federation with bins', options, async () => {
-    const { serve, join } = tableRun(1, { private: true, numericEncoding: 'fixed-bins' });
-    const old = join(checkOut(commit), await serve(ROOT).link(), 'old', '--data', 'large.csv');
-    await expect(old.succeeds()).rejects.toThrow(/HELIO-4006 .*The run encodes numeric columns in bins/);
-  });
+  if (!readsBins)
+    it('is refused by a federation with bins', options, async () => {
+      const { serve, join } = tableRun(1, { private: true, numericEncoding: 'fixed-bins' });
+      const old = join(checkOut(commit), await serve(ROOT).link(), 'old', '--data', 'large.csv');
+      await expect(old.succeeds()).rejects.toThrow(/HELIO-4006 .*The run encodes numeric columns in bins/);
+    });
 
-  it.each([
+  it.each<readonly [string, object, object]>([
+    ...(readsBins
+      ? ([
+          ['a run with bins', {}, {}],
+          ['a federation with bins', { private: true, numericEncoding: 'fixed-bins' }, {}],
+        ] as const)
+      : []),
     ['a run without bins', { numericEncoding: 'standard' }, {}],
     ['a federation', { private: true }, {}],
     ['a masked federation', { private: true }, { secureAggregation: {} }],
@@ -144,6 +157,56 @@ describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit, with t
     expect(summary().accuracy!.after).toBeGreaterThan(0.9);
     expect(host.stdout).not.toMatch(/"kind":"(offence|fault|left-out)"/);
   });
+});
+
+describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('$commit', ({ commit }) => {
+  const hostAndOther = (version: string): readonly [string, string] =>
+    version === 'released' ? [checkOut(commit), ROOT] : [ROOT, checkOut(commit)];
+
+  it.each(['released', 'current'])(
+    'takes part in a default run of epochs when the host is the %s one',
+    async (version) => {
+      const [ofHost, other] = hostAndOther(version);
+      const { folder, serve, join, summary } = workspace(2);
+      const file = tinyRunFile(1, 2)
+        .replace(/^outer:.*\n/m, '')
+        .replace('steps: 1', 'epochs: 1');
+      writeFileSync(path.join(folder, 'mixed.yaml'), file);
+      const host = serve(ofHost);
+      const link = await host.link();
+      await Promise.all([host, join(other, link, 'other'), join(ofHost, link, 'same')].map((each) => each.succeeds()));
+      const { status, validationLoss, islandDetails } = summary();
+      expect(status).toBe('finished');
+      expect(validationLoss.after).toBeLessThan(validationLoss.before! - 1);
+      expect(islandDetails.map(({ tokens }) => tokens > 0)).toEqual([true, true]);
+      expect(host.stdout).not.toMatch(/"kind":"(offence|fault|left-out)"/);
+    },
+  );
+
+  it.each(['released', 'current'])(
+    'has a job submitted, verified and paid when the community server is the %s one',
+    async (version) => {
+      const [ofServer, other] = hostAndOther(version);
+      const { folder, start } = workspace(1);
+      const json = async (checkout: string, ...args: string[]) =>
+        JSON.parse(await start(checkout, ...args, '--json').succeeds());
+      const server = start(ofServer, 'community', 'serve', '--port', String(await freePort()));
+      const url = await server.prints(/--market '([^']+)'/);
+      const provider = start(other, 'provide', '--market', url, ...PROVIDER_OPTIONS);
+      const { link } = await json(ofServer, 'community', 'invite', 'alice', '--credits', '10');
+      const tenant = new Caller(url, (await json(other, 'login', link, '--show-token')).token);
+      await provider.prints(/offered as/);
+      await json(other, 'runs', 'submit', 'mixed.yaml', '--budget', '5', '--yes');
+      const { jobs } = await tenant.ask<{ jobs: HostedJob[] }>('GET', '/v1/jobs');
+      const job = await tenant.until(jobs[0]!.id);
+      expect(job).toMatchObject({ state: 'succeeded', step: 60, tokens: 60 * 32, hasModel: true });
+      expect(job.spentMicro).toBeGreaterThan(0);
+      expect(Object.values(findingsIn(path.join(folder, 'runs', job.id)).islands)).toMatchObject([
+        { method: 'steps', refuted: null, payableTokens: job.tokens },
+      ]);
+      await provider.stop('SIGINT');
+    },
+  );
 });
 
 describe.each(RELEASES.filter(({ protocol }) => protocol < OLDEST_PROTOCOL))('$commit', ({ commit }) => {

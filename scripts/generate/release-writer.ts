@@ -1,5 +1,6 @@
 /** Runs a released commit's own commands in a temporary folder, and packs what they stored as a test fixture. */
-import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { createHash } from 'node:crypto';
+import { globSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { homedir, tmpdir } from 'node:os';
 import path from 'node:path';
 import { gunzipSync } from 'node:zlib';
@@ -30,14 +31,19 @@ export class Writer {
     return file;
   }
 
+  readJson(file: string) {
+    return JSON.parse(readFileSync(path.join(this.folder, file), 'utf8'));
+  }
+
   remove(...patterns: string[]): void {
     for (const file of globSync(patterns, { cwd: this.folder }))
       rmSync(path.join(this.folder, file), { recursive: true, force: true });
   }
 
   start(args: readonly string[], environment: NodeJS.ProcessEnv = {}): CliProcess {
-    const NODE_OPTIONS = `--import data:text/javascript,${encodeURIComponent(RENAME_HOST)}`;
-    const started = new CliProcess(this.#checkout, this.folder, args, { NODE_OPTIONS, ...environment });
+    const preload = `--import data:text/javascript,${encodeURIComponent(RENAME_HOST)}`;
+    const NODE_OPTIONS = `${preload} ${environment.NODE_OPTIONS ?? ''}`;
+    const started = new CliProcess(this.#checkout, this.folder, args, { ...environment, NODE_OPTIONS });
     this.#started.push(started);
     return started;
   }
@@ -62,14 +68,20 @@ export class Writer {
   }
 }
 
-/** Replaces the working folder in status files, and refuses a fixture that names any other folder of this machine. */
+/** Replaces the working folder in JSON files, and refuses a fixture that names any other folder of this machine. */
 function removeMachinePaths(folder: string): void {
   const forbidden = [`${tmpdir()}/`, `${homedir()}/`, ROOT];
-  for (const name of globSync(['**/*', '**/.*/**'], { cwd: folder })) {
+  for (const name of readdirSync(folder, { recursive: true, encoding: 'utf8' })) {
     const file = path.join(folder, name);
     if (!statSync(file).isFile()) continue;
-    if (name.endsWith('.json')) writeFileSync(file, readFileSync(file, 'utf8').replaceAll(folder, FOLDER_PLACEHOLDER));
+    if (/\.jsonl?$/.test(name)) writeFileSync(file, readFileSync(file, 'utf8').replaceAll(folder, FOLDER_PLACEHOLDER));
     const content = name.endsWith('.gz') ? gunzipSync(readFileSync(file)) : readFileSync(file);
+    // A privacy ledger names its data files, and its head holds its length and hash.
+    if (name.endsWith(path.join('privacy', 'ledger.jsonl'))) {
+      const head = file.replace(/jsonl$/, 'head');
+      const moved = { bytes: content.length, sha256: createHash('sha256').update(content).digest('hex') };
+      writeFileSync(head, `${JSON.stringify({ ...JSON.parse(readFileSync(head, 'utf8')), ...moved })}\n`);
+    }
     const found = forbidden.find((text) => content.includes(text));
     if (found !== undefined) throw new Error(`${name} holds the path ${found}.`);
   }

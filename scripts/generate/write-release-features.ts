@@ -12,8 +12,6 @@ import { writeTinyBase } from '../../test/ml/models/tiny-base.ts';
 import { Writer } from './release-writer.ts';
 
 const writer = new Writer(process.argv[2]!);
-const readJson = (file: string): Record<string, unknown> =>
-  JSON.parse(readFileSync(path.join(writer.folder, file), 'utf8'));
 
 /** @returns the host, then its islands */
 async function serveWithIslands(
@@ -31,7 +29,7 @@ async function interrupt(name: RunName, environment?: NodeJS.ProcessEnv): Promis
   await host.prints(/"kind":"checkpoint"/);
   await host.stop('SIGINT');
   await Promise.all(islands.map((island) => island.stop('SIGINT')));
-  const summary = readJson(`runs/${name}/summary.json`);
+  const summary = writer.readJson(`runs/${name}/summary.json`);
   if (summary.status !== 'interrupted') throw new Error(`The ${name} run ended before it was interrupted. Try again.`);
   return { summary, link: await host.link() };
 }

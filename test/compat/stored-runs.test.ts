@@ -1,0 +1,76 @@
+import { describe, expect, it } from 'vitest';
+import { readLink } from '../../src/protocol/invitation.ts';
+import type { Summary } from '../../src/report/summary.ts';
+import { expectSuccess, returningLink, unpack } from './release-data.ts';
+import { RELEASES } from './releases.ts';
+
+/** Opens what scripts/generate/write-release-runs.ts wrote. Expected values are those that the release reported. */
+
+interface InterruptedRun {
+  readonly link: string;
+  readonly summary: Summary;
+  /** The result when the release itself resumed the run. */
+  readonly resumed: Summary;
+}
+interface Expected {
+  readonly epochs: InterruptedRun;
+  readonly handOver: InterruptedRun;
+  readonly budget: { readonly dataSets: readonly { readonly epsilon: number; readonly caps: readonly object[] }[] };
+}
+
+const join = (link: string, name: string): string[] => [
+  'join',
+  link,
+  '--name',
+  name,
+  '--threads',
+  '1',
+  '--state',
+  name,
+];
+
+describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('run data written by $version', ({ commit }) => {
+  const open = () => unpack<Expected>(commit, 'runs.tar.gz');
+
+  it('has its default run of epochs resumed by both islands, to the length that it began with', async () => {
+    const { warm, serve, text, expected } = open();
+    const { link, summary, resumed } = expected.epochs;
+    const { host, invitation, fromStep } = await serve(['--resume', 'epochs']);
+    expect(fromStep).toBe(summary.steps);
+    const returning = returningLink(link, readLink(invitation).addresses[0]!);
+    await expectSuccess(host, warm(join(returning, 'attic')), warm(join(returning, 'barn')));
+
+    const after: Summary = JSON.parse(text('runs/epochs/summary.json'));
+    expect(after).toMatchObject({ status: 'finished', steps: resumed.steps, startedAt: summary.startedAt });
+    expect(after.islandDetails).toMatchObject(['attic', 'barn'].map((island) => ({ island, joins: 2 })));
+    // The measured schedule follows the islands' speeds. Sharing the steps between them would halve the tokens.
+    expect(Math.abs(after.tokens / resumed.tokens - 1)).toBeLessThan(0.25);
+    expect(after.validationLoss.after).toBeLessThan(resumed.validationLoss.after! + 0.2);
+  });
+
+  it('has its hand-over run continued by a new island from the optimizer backup, with the same result', async () => {
+    const { warm, serve, text, expected } = open();
+    const { summary, resumed } = expected.handOver;
+    const { host, invitation, fromStep } = await serve(['--resume', 'hand-over']);
+    expect(fromStep).toBe(summary.steps);
+    const island = warm(join(invitation, 'shed'));
+    await expectSuccess(host, island);
+
+    expect(island.stderr()).toContain("continuing with the run's optimizer state");
+    const after: Summary = JSON.parse(text('runs/hand-over/summary.json'));
+    expect(after).toMatchObject({ status: 'finished', steps: resumed.steps, tokens: resumed.tokens });
+    expect(after.best!.lastLoss).toBeCloseTo(resumed.best!.lastLoss!, 5);
+  });
+
+  it('has its privacy ledger read, and counted against the cap in a new run', async () => {
+    const { warm, serve, json, expected } = open();
+    const { epsilon, caps } = expected.budget.dataSets[0]!;
+    expect((await json(['site', 'budget'])).dataSets).toMatchObject([
+      { epsilon: expect.closeTo(epsilon, 3), caps, runs: [{ steps: 10 }] },
+    ]);
+    // On its own, the run's ε of 4 would fit under the cap of 4.2.
+    const { invitation } = await serve(['study.yaml']);
+    const { stderr } = await warm([...join(invitation, 'clinic'), '--data', 'clinic.csv']).done;
+    expect(stderr).toMatch(/HELIO-4012.*above\s+its\s+cap/s);
+  });
+});

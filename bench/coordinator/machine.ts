@@ -6,12 +6,12 @@ import { settingsFor } from '../../test/coordinator/world.ts';
 
 /**
  * Median milliseconds that the state machine alone needs for one round (due, contributed, merge) with well-behaved
- * islands.
+ * islands that lease their data, as in a default run.
  */
 export function roundMs(islands: number, rounds = 3): number {
   const settings = settingsFor(
     { innerSteps: 10, graceS: 60, quorum: islands, fragments: 1 },
-    { expectedIslands: islands, steps: 1_000_000, leaseMs: 1e9 },
+    { expectedIslands: islands, steps: 1_000_000, leaseMs: 1e9, work: { totalSteps: islands * 1_000_000 } },
   );
   let state: RunState = initialState(settings);
   let nowMs = 0;
@@ -22,7 +22,7 @@ export function roundMs(islands: number, rounds = 3): number {
   };
   const names = Array.from({ length: islands }, (_, i) => `island-${i + 1}`);
   for (const island of names)
-    dispatch({ kind: 'joined', island, key: island, invitation: { id: 'i', uses: 1e6 }, holds: [] });
+    dispatch({ kind: 'joined', island, key: island, invitation: { id: 'i', uses: 1e6 }, holds: [], follows: 'ranges' });
   const evaluating = names.flatMap((island) => dispatch({ kind: 'ready', island, restored: null }));
   answer(evaluating);
   const tookMs: number[] = [];

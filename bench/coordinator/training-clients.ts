@@ -44,7 +44,10 @@ function join(number: number): Promise<void> {
       };
       switch (message.kind) {
         case 'challenge':
-          return send(await helloOf(island, await identity, message.nonce, invitation));
+          return send({
+            ...(await helloOf(island, await identity, message.nonce, invitation)),
+            capabilities: ['receipts', 'ranges'],
+          });
         case 'admitted':
           return send(FRESH);
         case 'welcome':

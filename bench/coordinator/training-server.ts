@@ -28,7 +28,7 @@ const run = await hosted(
       });
     },
   },
-  { islands, leaseMs: 300_000, outer: { quorum: islands, graceS: 300 } },
+  { islands, leaseMs: 300_000, outer: { quorum: islands, graceS: 300 }, rest: { work: { totalSteps: 50 * islands } } },
 );
 process.send!({
   kind: 'serving',

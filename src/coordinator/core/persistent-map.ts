@@ -35,24 +35,42 @@ export function entryOf<T>({ root }: PersistentMap<T>, key: string): T | undefin
 export const has = (table: PersistentMap<unknown>, key: string): boolean => entryOf(table, key) !== undefined;
 
 export function withEntry<T>(table: PersistentMap<T>, key: string, value: T): PersistentMap<T> {
-  const size = table.size + (has(table, key) ? 0 : 1);
+  const root = replaced(table.root, key, value);
+  if (root !== undefined) return { size: table.size, root };
   const nodes = put(table.root, key, value);
-  return { size, root: nodes.length === 1 ? nodes[0]! : branchOf(nodes) };
+  return { size: table.size + 1, root: nodes.length === 1 ? nodes[0]! : branchOf(nodes) };
 }
 
-/** @returns the updated node, or its two halves after a split */
+/** The common case, in one descent. @returns undefined if the key is new */
+function replaced<T>(node: Node<T>, key: string, value: T): Node<T> | undefined {
+  if (isLeaf(node)) {
+    const at = lastUpTo(node.keys, key);
+    return node.keys[at] === key ? { keys: node.keys, values: copyWith(node.values, at, value) } : undefined;
+  }
+  const at = childFor(node, key);
+  const child = replaced(node.children[at]!, key, value);
+  return child && { from: node.from, children: copyWith(node.children, at, child) };
+}
+
+/** Like `Array.with`, but V8 copies a slice as one block. */
+function copyWith<T>(all: readonly T[], at: number, value: T): readonly T[] {
+  const copy = all.slice();
+  copy[at] = value;
+  return copy;
+}
+
+/** Inserts a new key. @returns the updated node, or its two halves after a split */
 function put<T>(node: Node<T>, key: string, value: T): readonly Node<T>[] {
   if (isLeaf(node)) {
     const { keys, values } = node;
     const at = lastUpTo(keys, key);
-    if (keys[at] === key) return [{ keys, values: values.with(at, value) }];
     const longer = { keys: keys.toSpliced(at + 1, 0, key), values: values.toSpliced(at + 1, 0, value) };
     return longer.keys.length <= MAX_NODE_SIZE ? [longer] : halves(longer.keys, longer.values).map(leafOf);
   }
   const { from, children } = node;
   const at = childFor(node, key);
   const nodes = put(children[at]!, key, value);
-  if (nodes.length === 1 && key >= from[at]!) return [{ from, children: children.with(at, nodes[0]!) }];
+  if (nodes.length === 1 && key >= from[at]!) return [{ from, children: copyWith(children, at, nodes[0]!) }];
   const longer = { from: from.toSpliced(at, 1, ...nodes.map(firstKey)), children: children.toSpliced(at, 1, ...nodes) };
   return longer.from.length <= MAX_NODE_SIZE
     ? [longer]
@@ -76,7 +94,7 @@ function remove<T>(node: Node<T>, key: string): Node<T> | undefined {
   const { from, children } = node;
   const at = childFor(node, key);
   const child = remove(children[at]!, key);
-  if (child !== undefined) return { from, children: children.with(at, child) };
+  if (child !== undefined) return { from, children: copyWith(children, at, child) };
   return children.length === 1 ? undefined : { from: from.toSpliced(at, 1), children: children.toSpliced(at, 1) };
 }
 
@@ -91,6 +109,12 @@ export function mapFrom<T>(entries: Iterable<readonly [string, T]>): PersistentM
   return { size: sorted.length, root: nodes[0]! };
 }
 
+/** Sets many entries. A map in which most of them change is built again, which is faster. */
+export function withEntries<T>(table: PersistentMap<T>, entries: readonly (readonly [string, T])[]): PersistentMap<T> {
+  if (2 * entries.length > table.size) return mapFrom([...entriesOf(table), ...entries]);
+  return entries.reduce((map, [key, value]) => withEntry(map, key, value), table);
+}
+
 /** Entries in key order. With a limit, the remaining nodes are not visited. */
 export function entriesOf<T>(
   { root }: PersistentMap<T>,
@@ -98,7 +122,7 @@ export function entriesOf<T>(
 ): readonly (readonly [string, T])[] {
   const found: (readonly [string, T])[] = [];
   const walk = (node: Node<T>): void => {
-    if (isLeaf(node)) for (const [i, key] of node.keys.entries()) found.push([key, node.values[i]!]);
+    if (isLeaf(node)) for (let i = 0; i < node.keys.length; i++) found.push([node.keys[i]!, node.values[i]!]);
     else for (const child of node.children) if (found.length < limit) walk(child);
   };
   walk(root);

@@ -33,9 +33,9 @@ export const trainingNames = ({ training }: Roster): readonly string[] => keysOf
 
 export const countOf = (counts: PersistentMap<number>, key: string): number => entryOf(counts, key) ?? 0;
 
-export function withIsland(roster: Roster, island: Island): Roster {
+/** @param before the island's present entry, if the caller has looked it up */
+export function withIsland(roster: Roster, island: Island, before = islandOf(roster, island.name)): Roster {
   const { name, shard, invitation, status } = island;
-  const before = islandOf(roster, name);
   const { byShard, byInvitation } = roster;
   const sameCounts =
     before?.status === status &&

@@ -114,7 +114,8 @@ export const stepsUntilDue = (settings: RunSettings, state: RunState, fragment: 
  */
 export function scheduledSteps(settings: RunSettings, state: RunState, fragment: number, island: string): number {
   const { nextStep, runStep, fastest } = state.fragments[fragment]!;
-  const { earlyShare = 1, ...known } = islandOf(state.islands, island)!;
+  const known = islandOf(state.islands, island)!;
+  const { earlyShare = 1 } = known;
   const plan = currentPlan(settings, state);
   if (plan !== undefined) return Math.max(1, Math.round(earlyShare * plannedSteps(plan, state, island)));
   const isShared = sharesSteps(settings) && runStep < settings.steps;

@@ -83,13 +83,14 @@ export class Transition {
   }
 
   island(name: string, change: Partial<Island>): void {
-    this.put({ ...this.islandOf(name), ...change });
+    const before = this.islandOf(name);
+    this.put({ ...before, ...change }, before);
   }
 
-  put(island: Island): void {
+  put(island: Island, before = islandOf(this.state.islands, island.name)): void {
     const { name } = island;
-    const could = canUpload(islandOf(this.state.islands, name));
-    this.update({ islands: withIsland(this.state.islands, island) });
+    const could = canUpload(before);
+    this.state = { ...this.state, islands: withIsland(this.state.islands, island, before) };
     if (could !== canUpload(island)) this.#answersExpected(name, could ? -1 : 1);
   }
 

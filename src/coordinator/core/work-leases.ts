@@ -1,6 +1,6 @@
 import { countBatches, joinRanges, MAX_LEASED_RANGES, type Ranges, sliceRanges } from '../../protocol/ranges.ts';
 import { lateOf } from './late-updates.ts';
-import { emptyMap, entriesOf, entryOf, has, mapFrom, withEntry, withoutEntry } from './persistent-map.ts';
+import { emptyMap, entriesOf, entryOf, has, mapFrom, withEntries, withEntry, withoutEntry } from './persistent-map.ts';
 import { trainingNames } from './roster.ts';
 import { currentPlan, plannedOverlapSteps } from './round-state.ts';
 import { countTraining, scheduledSteps } from './schedule.ts';
@@ -8,13 +8,13 @@ import type { Island, MergedUpdate, RunState } from './state.ts';
 import { divideSteps } from './step-shares.ts';
 import type { Transition } from './transition.ts';
 import {
-  batchesOfUpdate,
+  completedSteps,
+  isFromEarlierRound,
   leaseOf,
-  leaseOfUpdate,
   takeBatches,
   unleasedSteps,
   withFreed,
-  withMerged,
+  withSubstituted,
 } from './work-ledger.ts';
 import type { WorkLease } from './work-state.ts';
 
@@ -53,21 +53,25 @@ export function renewLeases(
   const late: [string, WorkLease][] = [];
   const kept = new Map<string, Ranges>();
   const freed: Ranges[] = [];
-  for (const [name, lease] of [...entriesOf(before.work!.leases), ...entriesOf(before.work!.late)]) {
-    const isCurrent = lease === leaseOf(before, name);
-    const update = lease === leaseOfUpdate(before, name) ? updateOf.get(name) : undefined;
+  let { doneSteps, substituted } = before.work!;
+  const held = [...entriesOf(before.work!.leases), ...entriesOf(before.work!.late)];
+  for (const [i, [name, lease]] of held.entries()) {
+    const isCurrent = i < before.work!.leases.size;
+    const update = isCurrent !== isFromEarlierRound(before, name) ? updateOf.get(name) : undefined;
     const askedAt = entryOf(pending, name)?.version;
     if (update === undefined && askedAt !== undefined && (askedAt === version) === isCurrent) {
       late.push([name, lease]);
       continue;
     }
-    const merged = update === undefined ? 0 : countBatches(batchesOfUpdate(before, update));
+    const merged = update === undefined ? 0 : completedSteps(lease, update);
+    doneSteps += merged;
+    if (lease.follows === undefined) substituted = withSubstituted(substituted, sliceRanges(lease.ranges, 0, merged));
     const keeps = merged > 0 && isCurrent && isReceiver.has(name) ? maxKeptSteps(tx.islandOf(name), lease) : 0;
-    kept.set(name, [...(kept.get(name) ?? []), ...sliceRanges(lease.ranges, merged, merged + keeps)]);
+    if (isCurrent) kept.set(name, sliceRanges(lease.ranges, merged, merged + keeps));
     freed.push(sliceRanges(lease.ranges, merged + keeps));
   }
   const roundMs = tx.trainedMs - before.mergedAtMs;
-  const work = withFreed(withMerged(before, updates), freed.flat());
+  const work = withFreed({ ...before.work!, doneSteps, substituted }, freed.flat());
   tx.update({ work: { ...work, leases: emptyMap, late: mapFrom(late), waiting: emptyMap, idle: undefined, roundMs } });
   grant(
     tx,
@@ -135,7 +139,8 @@ function grant(tx: Transition, requests: readonly Request[]): void {
     ...rounds.map(({ kept, steps }, i) => lengths[i]! - Math.max(steps, countBatches(kept))),
   ]);
   const advance = expectedAdvance(tx, rounds);
-  let { leases, waiting } = work;
+  let { waiting } = work;
+  const granted: [string, WorkLease][] = [];
   const unused: Ranges[] = [];
   for (const [i, { island, steps: asked, kept }] of rounds.entries()) {
     if (asked === 0) continue;
@@ -145,16 +150,10 @@ function grant(tx: Transition, requests: readonly Request[]): void {
     unused.push(all.slice(ranges.length));
     const steps = Math.min(asked, countBatches(ranges));
     const maxOverlapSteps = Math.min(countBatches(ranges) - steps, overlapSteps(tx, island, steps));
-    leases = withEntry(leases, name, {
-      ranges,
-      steps,
-      maxOverlapSteps,
-      scheduleStride: (advance ?? asked) / asked,
-      follows,
-    });
+    granted.push([name, { ranges, steps, maxOverlapSteps, scheduleStride: (advance ?? asked) / asked, follows }]);
     waiting = withoutEntry(waiting, name);
   }
-  tx.update({ work: { ...withFreed(work, unused.flat()), leases, waiting } });
+  tx.update({ work: { ...withFreed(work, unused.flat()), leases: withEntries(work.leases, granted), waiting } });
 }
 
 /** The last batches of a run go to the islands that will deliver them soonest. */

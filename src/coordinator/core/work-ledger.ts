@@ -1,4 +1,4 @@
-import { type BatchRange, countBatches, joinRanges, type Ranges, sliceRanges } from '../../protocol/ranges.ts';
+import { type BatchRange, countBatches, joinRanges, type Ranges } from '../../protocol/ranges.ts';
 import { emptyMap, entryOf, valuesOf } from './persistent-map.ts';
 import type { MergedUpdate, RunSettings, RunState } from './state.ts';
 import type { WorkLease, WorkState } from './work-state.ts';
@@ -18,19 +18,25 @@ export const newWork = (doneSteps = 0): WorkState => ({
 export const leaseOf = ({ work }: Pick<RunState, 'work'>, island: string): WorkLease | undefined =>
   work && entryOf(work.leases, island);
 
-/** The lease on which an island has trained its pending update. */
-export function leaseOfUpdate(state: RunState, island: string): WorkLease | undefined {
-  const { version, late = emptyMap } = state.fragments[0]!;
-  const isFromEarlierRound = (entryOf(late, island)?.version ?? version) < version;
-  return isFromEarlierRound ? entryOf(state.work!.late, island) : leaseOf(state, island);
+/** Whether an island's pending update was requested before the last merge. */
+export function isFromEarlierRound({ fragments }: RunState, island: string): boolean {
+  const { version, late } = fragments[0]!;
+  return late !== undefined && (entryOf(late, island)?.version ?? version) < version;
 }
 
-/** The batches that a merge of this update completes. */
-export const batchesOfUpdate = (state: RunState, { island, steps, weight }: MergedUpdate): Ranges =>
-  weight > 0 ? sliceRanges(leaseOfUpdate(state, island)?.ranges ?? [], 0, steps) : [];
+/** The lease on which an island has trained its pending update. */
+export const leaseOfUpdate = (state: RunState, island: string): WorkLease | undefined =>
+  entryOf(state.work![isFromEarlierRound(state, island) ? 'late' : 'leases'], island);
+
+/** How many of a lease's first batches the merge of this update completes. */
+export const completedSteps = (lease: WorkLease | undefined, { steps, weight }: MergedUpdate): number =>
+  lease !== undefined && weight > 0 ? Math.min(steps, countBatches(lease.ranges)) : 0;
 
 export const doneStepsAfter = (state: RunState, updates: readonly MergedUpdate[]): number =>
-  updates.reduce((sum, update) => sum + countBatches(batchesOfUpdate(state, update)), state.work!.doneSteps);
+  updates.reduce(
+    (sum, update) => sum + completedSteps(leaseOfUpdate(state, update.island), update),
+    state.work!.doneSteps,
+  );
 
 /** The batches that the run still needs and no island holds. */
 export const unleasedSteps = ({ work: settings }: RunSettings, { next, free }: WorkState): number =>
@@ -66,13 +72,9 @@ export function takeBatches(
   return { work: { ...work, next, free: stack.reverse() }, taken };
 }
 
-/** Marks the batches of these updates as merged. Their leases still list them. */
-export function withMerged(state: RunState, updates: readonly MergedUpdate[]): WorkState {
-  let { substituted } = state.work!;
-  for (const update of updates) {
-    if (leaseOfUpdate(state, update.island)?.follows !== undefined) continue;
-    for (const [first, count] of batchesOfUpdate(state, update))
-      substituted = { steps: (substituted?.steps ?? 0) + count, first: Math.min(substituted?.first ?? first, first) };
-  }
-  return { ...state.work!, doneSteps: doneStepsAfter(state, updates), ...(substituted && { substituted }) };
-}
+/** Adds merged batches in whose place an island has trained on other data. */
+export const withSubstituted = (before: WorkState['substituted'], ranges: Ranges): WorkState['substituted'] =>
+  ranges.reduce(
+    (sum, [first, count]) => ({ steps: (sum?.steps ?? 0) + count, first: Math.min(sum?.first ?? first, first) }),
+    before,
+  );

@@ -12,6 +12,7 @@ import { learningRateSum } from '../../../src/island/core/layout.ts';
 import type { Job } from '../../../src/protocol/run-file/run-file.ts';
 import { saveTrained } from '../../../src/run/checkpoints/save-model.ts';
 import { type OpenedRun, openRun, type RunOrigin } from '../../../src/run/lifecycle/open-run.ts';
+import { settingsOf } from '../../../src/run/prepare/coordinator-settings.ts';
 import { initialParameters } from '../../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
@@ -210,4 +211,33 @@ it('a run that has begun keeps its settings', async () => {
     checkpoints: { ...begun.checkpoints, keepBest: undefined },
   });
   expect(readRunFile(stored).job.stop).toEqual({ steps: 45 });
+});
+
+describe('the work of a new run', () => {
+  const workOf = async (more: object) => settingsOf(await prepare(more), { gatherS: 1, leaseS: 1 }).work;
+
+  it.each([1, 2, 4, 7])('is the 27 batches of three epochs, with %i planned islands', async (islands) => {
+    expect(await workOf({ islands })).toEqual({ totalSteps: 27 });
+  });
+
+  it.each([
+    [{ stop: { epochs: 1 }, outer: { strategy: 'diloco', innerSteps: 2 } }, { totalSteps: 9 }],
+    [{ stop: { totalSteps: 11 } }, { totalSteps: 11 }],
+    [{ stop: { steps: 11 } }, {}],
+    [{ stop: { steps: 2, epochs: 3 } }, {}],
+    [{ stop: { steps: 'endless', totalSteps: 11 } }, {}],
+    [{ outer: { schedule: 'fixed', dataAssignment: 'ranges' } }, { totalSteps: 27 }],
+    [{ stop: { steps: 11 }, outer: { innerSteps: 2 } }, undefined],
+    [{ outer: { schedule: 'fixed' } }, undefined],
+    [{ outer: { dataAssignment: 'shards' } }, undefined],
+    [{ outer: { strategy: 'async', innerSteps: 2 } }, undefined],
+  ])('with %j is %j', async (more, work) => {
+    expect(await workOf({ islands: 2, ...more })).toEqual(work);
+  });
+
+  it('says so if stop.totalSteps does not apply', async () => {
+    const noticesOf = async (more: object) => (await prepare({ islands: 2, ...more })).notices.join(' ');
+    expect(await noticesOf({ stop: { totalSteps: 11, steps: 4 } })).toContain('has 8 steps in all');
+    expect(await noticesOf({ stop: { totalSteps: 11 }, outer: { schedule: 'fixed' } })).toContain('takes 6 steps');
+  });
 });

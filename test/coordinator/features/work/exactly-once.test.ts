@@ -161,3 +161,19 @@ it('the ledger does not grow with the data or the merges', () => {
   expect(world.run(1_000_000).merges.length).toBeGreaterThan(100);
   expect(JSON.stringify(world.state.work).length).toBeLessThan(1_500);
 });
+
+it.each([1, 4, 6])('the learning rate schedule of a run for four islands follows the merged steps of %i', (islands) => {
+  const { world } = runOf(0, { islands, chances: {}, settings: { expectedIslands: 4, awaitedIslands: islands } });
+  const reached: number[] = [];
+  world.watch = ({ name }, { kind }) => {
+    if (name !== 'island-1' || kind !== 'contribute') return;
+    const { clocks, newest } = world.islands[0]!.state;
+    reached.push(newest[0]!.runStep + clocks[0]!.steps * clocks[0]!.lease!.scheduleStride);
+  };
+  let merged = 0;
+  for (const [i, { contributions }] of world.run().merges.entries()) {
+    for (const { steps } of contributions) merged += steps;
+    expect(Math.abs(reached[i]! - merged / 4)).toBeLessThan(1);
+  }
+  expect(merged).toBe(TOTAL_STEPS);
+});

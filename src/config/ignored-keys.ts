@@ -308,6 +308,12 @@ const BY_PLACE: Rules = [
     why: "on islands that run on the host's machine",
   },
   {
+    names: ['outer.dataAssignment'],
+    when: ({ outer, islands }) => outer.dataAssignment === 'shards' && outer.handOver === true && islands === 1,
+    why: 'because a run that hands over has one data order',
+    or: 'remove outer.handOver',
+  },
+  {
     names: ['outer.handOver'],
     when: ({ place, outer, islands }) => place !== undefined && outer.handOver === true && islands > 1,
     why: 'because the run has several islands',

@@ -12,6 +12,7 @@ import {
   runStepOf,
   STANDBY,
 } from '../core/state.ts';
+import { leaseOf } from '../core/work-ledger.ts';
 import { hasUsualLink } from '../features/butterfly/merge.ts';
 import { CATCHING_UP } from '../features/slow-links/backpressure.ts';
 
@@ -77,6 +78,12 @@ function trainingStatus(settings: RunSettings, state: RunState, island: Island):
       'Other islands train this round. This one waits to be selected for a later round.',
     );
   if (island.downlink?.holds) return CATCHING_UP;
+  if (state.work !== undefined && leaseOf(state, island.name) === undefined)
+    return explainedStatus(
+      'holding',
+      'waits-for-turn',
+      'Other islands hold all remaining work. This one takes over what they do not finish.',
+    );
   const due = island.due.every((at) => at !== null);
   const at = nextMergeStepOf(state);
   return due

@@ -20,7 +20,7 @@ const isPrivate = z
   .boolean()
   .default(false)
   .describe(
-    'If true, the data never leave their owners: each island trains on its own files (`join --data`). If false, the coordinator sends each island its shard.',
+    'If true, the data never leave their owners: each island trains on its own files (`join --data`). If false, the coordinator sends each island its training data.',
   );
 
 const corpusSchema = z.strictObject({

@@ -150,7 +150,7 @@ const common = {
   islands: count(10_000)
     .default(4)
     .describe(
-      'Number of islands. The data are split into this many shards. A fine-tune on this machine defaults to one island per device.',
+      'Number of islands that the run is planned for, and waits for at its start. A fine-tune on this machine defaults to one island per device.',
     ),
   stop: stopSchema.describe('Stop conditions. The run ends when the first one is met.'),
   evaluation: evaluationSchema.prefault({}).describe('Validation on held-out data during the run.'),

@@ -86,7 +86,12 @@ function warnOfChanges(
   const job = { ...readRunFile(file, before.islands).job, islands: asked ?? before.islands };
   // Defaults that follow from the data were settled when the run began, so only explicit settings are compared.
   const { epochs, ...stop } = job.stop;
-  const explicit = explicitSettings({ ...job, stop });
+  const { dataAssignment } = before.outer;
+  const explicit = explicitSettings({
+    ...job,
+    stop,
+    outer: { ...(dataAssignment && { dataAssignment }), ...job.outer },
+  });
   if (epochs !== undefined)
     notify(
       `stop.epochs applies when a run begins; the resumed run keeps stop.steps ${before.stop.steps} from ${stored}`,

@@ -89,11 +89,13 @@ describe('stop.epochs', () => {
     ['DP noise', { outer: { secureAggregation: {}, differentialPrivacy: { epsilon: 8, clip: 1 } } }],
   ])('gives the job of as many steps, for %s', async (_, more) => {
     const run = { ...more, islands: 3, batch: 4 };
-    expect(await jobOf({ ...run, stop: { epochs: 2.5 } })).toEqual(await jobOf({ ...run, stop: { steps: 15 } }));
+    expect(await jobOf({ ...run, stop: { epochs: 2.5 } })).toEqual(
+      await jobOf({ ...run, stop: { steps: 15, totalSteps: 45 } }),
+    );
   });
 
   it('ends the run with stop.steps, whichever comes first', async () => {
-    expect((await jobOf({ stop: { epochs: 1, steps: 400 } })).stop).toEqual({ steps: 9 });
+    expect((await jobOf({ stop: { epochs: 1, steps: 400 } })).stop).toEqual({ steps: 9, totalSteps: 9 });
     const { job, notices } = await prepare({ stop: { epochs: 100, steps: 400 } });
     expect([job.stop.steps, notices.at(-1)]).toEqual([400, expect.stringContaining('before stop.epochs 100')]);
   });
@@ -207,7 +209,7 @@ it('a run that has begun keeps its settings', async () => {
   );
   expect(await open()).toEqual({
     ...begun,
-    stop: { steps: 45 },
+    stop: { steps: 45, totalSteps: 45 },
     checkpoints: { ...begun.checkpoints, keepBest: undefined },
   });
   expect(readRunFile(stored).job.stop).toEqual({ steps: 45 });
@@ -240,4 +242,18 @@ describe('the work of a new run', () => {
     expect(await noticesOf({ stop: { totalSteps: 11, steps: 4 } })).toContain('has 8 steps in all');
     expect(await noticesOf({ stop: { totalSteps: 11 }, outer: { schedule: 'fixed' } })).toContain('takes 6 steps');
   });
+});
+
+it('continuing from an unchanged run file does not warn about the data assignment that the run chose', async () => {
+  const file = saved('unchanged.yaml', { model: {}, data: 'texts.jsonl', context: 8, islands: 2 });
+  const runs = path.join(folder, 'runs');
+  const { prepared, unlock } = (await openRun({ kind: 'file', file, runs })) as OpenedRun;
+  unlock();
+  const notices: string[] = [];
+  runOriginOf(
+    file,
+    { ...SERVE_DEFAULTS, continue: true },
+    { runs, environment: {}, notify: (each) => notices.push(each) },
+  );
+  expect([prepared.job.outer.dataAssignment, notices]).toEqual(['ranges', []]);
 });

@@ -86,6 +86,8 @@ describe.skipIf(findChromium() === undefined)('a browser with an invitation', ()
     const page = await browser.newPage({ reducedMotion: 'reduce' });
     const faults: string[] = [];
     page.on('pageerror', (error) => faults.push(String(error)));
+    const fetched: string[] = [];
+    page.on('response', (response) => response.ok() && fetched.push(response.url()));
     await page.goto(invitation);
     await page.getByText(/Model updates/).waitFor();
     await page.getByRole('button', { name: 'Start' }).click();
@@ -116,6 +118,7 @@ describe.skipIf(findChromium() === undefined)('a browser with an invitation', ()
     const { atS } = merged;
     await lines.record((record) => record.kind === 'merge' && record.atS > atS && record.contributions.length === 1);
     expect(faults).toEqual([]);
+    expect(fetched).toContainEqual(expect.stringContaining('/data/rows/'));
     serve.kill('SIGINT');
     const summary = await lines.first((line) => (line.kind === 'result' ? line.summary : undefined));
     expect(summary.islandDetails.map(({ island }) => island.split('-')[0]).toSorted()).toEqual(['browser', 'node']);

@@ -103,9 +103,10 @@ describe('a run on a streamed data set', () => {
     expect(await storedCursorKey(path.join(broken, 'runs/novel'))).toBe(keyBefore);
   });
 
-  it('trains remote islands, directly and through a relay', async () => {
+  it('trains remote islands on leased ranges, directly and through a relay', async () => {
     const host = scratch();
-    const file = tinyRun(host, 'novel', { ...SETTINGS, stop: { steps: 60 } });
+    const outer = { innerSteps: 10, dataAssignment: 'ranges' };
+    const file = tinyRun(host, 'novel', { ...SETTINGS, outer, stop: { totalSteps: 120 } });
     const serving = heliotrope(host, 'serve', file, '--port', '0', '--json');
     await serving.said(/heliotrope join '/);
     const link = /heliotrope join '(http[^']+)'/.exec(serving.stderr())![1]!;

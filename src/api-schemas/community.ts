@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { explainedStatusSchema } from '../protocol/status.ts';
 import { creditsSchema, submissionSchema } from './commands.ts';
 import { amount, count, known } from './fields.ts';
+import { workSchema } from './work.ts';
 
 /** Requests and responses of a community server. Requests give credits as decimal text, responses in micro-credits. */
 
@@ -104,10 +105,17 @@ export const jobQuoteSchema = z.object({
   /** The cost with a margin, as the `budget` of a job. */
   suggestedBudget: z.string().nullable(),
   tokens: count,
+  /** The job's last `step`. Equals `totalSteps` unless the run file rules out hand-over. */
   steps: count,
+  /** The steps of all islands together. Absent in quotes of earlier versions, as are `epochs` and `maxIslands`. */
+  totalSteps: count.optional(),
+  /** Absent for a sweep. */
+  epochs: amount.optional(),
   /** Set for a run file with a sweep. The other figures then cover all trials. */
   trials: count.optional(),
+  /** The islands that the estimate expects, and the most that the job rents. */
   islands: count,
+  maxIslands: count.optional(),
   parameters: count,
   jobsAhead: count,
   startsAtS: known,
@@ -155,7 +163,7 @@ export const jobExtensionSchema = z.strictObject({
 });
 export type JobExtension = z.output<typeof jobExtensionSchema>;
 
-/** A job is `stopped` by its budget, deadline or sweep, and keeps the model that it has trained so far. */
+/** A job is `stopped` by its budget, deadline or sweep, or as `incomplete`. It keeps the model trained so far. */
 export const FINAL_JOB_STATES = ['succeeded', 'stopped', 'cancelled', 'failed'] as const;
 export const JOB_STATES = ['validating', 'queued', 'running', 'waiting', 'ending', ...FINAL_JOB_STATES] as const;
 
@@ -176,7 +184,9 @@ export const jobSchema = z.object({
   base: z.string().nullable(),
   step: count,
   steps: count,
+  /** Merged tokens. */
   tokens: count,
+  work: workSchema.optional(),
   validationLoss: known,
   energyWh: known,
   gCO2e: known,

@@ -1,7 +1,15 @@
-import { percent } from '../util/format.ts';
+import { isEndless } from '../protocol/run-file/endless.ts';
+import { compact, count, percent } from '../util/format.ts';
 import type { JobQuote } from './community.ts';
+import { epochsText } from './work-text.ts';
 
-/** The words of a quote's emissions and verification, which the command line and the app share. */
+/** The words of a quote's work, emissions and verification, which the command line and the app share. */
+
+export function quotedWorkText({ steps, totalSteps, epochs, tokens, islands, maxIslands = islands }: JobQuote): string {
+  const where = count(islands, 'island') + (maxIslands > islands ? ` (at most ${maxIslands})` : '');
+  const passes = epochs === undefined || isEndless(steps) ? '' : `, ${epochsText(epochs)}`;
+  return `${count(totalSteps ?? steps, 'step')} on ${where}, ${compact(tokens)} tokens${passes}`;
+}
 
 type Emissions = NonNullable<JobQuote['emissions']>;
 

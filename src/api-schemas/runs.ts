@@ -5,6 +5,7 @@ import { explainedStatusSchema } from '../protocol/status.ts';
 import { amount, count, known, unit } from './fields.ts';
 import { simulationSchema } from './simulation-label.ts';
 import { taskScoreSchema } from './task-scores.ts';
+import { workSchema } from './work.ts';
 
 /**
  * `gathering`, `measuring`, `training`, `paused` and `concluding` are the coordinator's phases. A `suspended` run was
@@ -34,7 +35,7 @@ export const runLineSchema = z.object({
   /** Set once the run is no longer hosted. */
   endedAtS: known,
   runStep: count,
-  /** While the run is hosted: the mean step of its islands, which is ahead of `runStep` between merges. */
+  /** While the run is hosted: `runStep` plus what the round in progress would add to it. */
   trainedStep: count.optional(),
   steps: count,
   unit,
@@ -62,6 +63,8 @@ export const runSchema = runLineSchema.extend({
   parameters: count,
   model: z.string(),
   strategy: z.string(),
+  /** Absent in reinforcement learning, federated analytics and runs that an earlier version ended. */
+  work: workSchema.optional(),
   wallS: amount,
   merges: count,
   /** The step of the next merge, or null if there will be none. */

@@ -18,18 +18,30 @@ export interface Submission {
   readonly name: string;
   /** Base directory on the host for relative paths. If omitted, each of the host's data roots is tried. */
   readonly from?: string | undefined;
-  /** Makes it the run of one island that hands over, with this many steps in place of the file's steps or epochs. */
-  readonly oneIslandSteps?: number | undefined;
+  /** Set for the job of a community server. */
+  readonly sharing?: Sharing | undefined;
+}
+
+/** How rented islands share a job. It overrides the run file's keys. */
+export interface Sharing {
+  /** The islands for which the run's defaults are chosen. */
+  readonly islands: number;
+  readonly handsOver: boolean;
+  /** The steps of all islands together. Undefined keeps the run file's `stop`. */
+  readonly totalSteps?: number | undefined;
 }
 
 /** A run file that has passed validation. */
-type Written = { readonly stop?: Partial<Record<'epochs' | 'patience' | 'loss', unknown>>; readonly outer?: object };
+type Written = { readonly stop?: object; readonly outer?: object };
 
-function forOneIsland({ stop, outer, ...rest }: Written, steps: number): object {
-  const { epochs, ...rules } = stop ?? {};
-  // Early stopping counts validations, whose interval follows the data only in a run of epochs.
-  const kept = epochs !== undefined && (rules.patience ?? rules.loss) !== undefined && { epochs };
-  return { ...rest, islands: 1, stop: { ...rules, ...kept, steps }, outer: { ...outer, handOver: true } };
+function withSharing(file: Written, { islands, handsOver, totalSteps }: Sharing): object {
+  const length = totalSteps && { steps: Math.ceil(totalSteps / islands), ...(!handsOver && { totalSteps }) };
+  return {
+    ...file,
+    islands,
+    ...(length && { stop: { ...file.stop, ...length } }),
+    ...(handsOver && { outer: { ...file.outer, handOver: true } }),
+  };
 }
 
 /**
@@ -38,7 +50,7 @@ function forOneIsland({ stop, outer, ...rest }: Written, steps: number): object 
  * @throws HelioError HELIO-1001 if the file is invalid, HELIO-1007 if it names a path outside `roots`
  */
 export async function submittedJob(submission: Submission, roots: readonly string[]): Promise<Job> {
-  const { file, name, from, oneIslandSteps } = submission;
+  const { file, name, from, sharing } = submission;
   const find = (named: string, expands: boolean): string => {
     const wanted = from === undefined ? named : path.resolve(from, named);
     const [found] = permittedFiles([wanted], roots, expands);
@@ -66,7 +78,7 @@ export async function submittedJob(submission: Submission, roots: readonly strin
   const { base } = parsed.model;
   if (base !== undefined) await fetchModel(place(base), '', (folder) => permittedFiles([folder], roots, false));
   const expand = (document: unknown): unknown =>
-    oneIslandSteps === undefined ? document : forOneIsland(document as Written, oneIslandSteps);
+    sharing === undefined ? document : withSharing(document as Written, sharing);
   const job = resolveRunFile(file, fileName, from ?? roots[0] ?? '/', { place, expand });
   const texts = new Set('paths' in job.data ? job.data.paths : []);
   if (job.rl?.heldOut !== undefined) texts.add(job.rl.heldOut);

@@ -1,5 +1,6 @@
 import path from 'node:path';
 import type { TaskScore } from '../api-schemas/task-scores.ts';
+import { coverageText, shortfallText, workText } from '../api-schemas/work-text.ts';
 import { namedData } from '../data-loading/data-access.ts';
 import { softwareCarbonIntensity } from '../energy/accounting/index.ts';
 import { hubNameOf, nameOfModel } from '../hub/model.ts';
@@ -39,14 +40,14 @@ co2_eq_emissions:
 ${model === null ? '' : `  training_type: ${job.model.base === undefined ? 'pre-training' : 'fine-tuning'}\n`}${s.location === undefined ? '' : `  geographical_location: ${json(s.location)}\n`}${s.hardware === undefined || s.hardware === '' ? '' : `  hardware_used: ${json(s.hardware)}\n`}---
 # ${markdownText(s.name)}
 
-${[sentence(job, model, s), ...divergenceLines(s).map(markdownText)].join('\n\n')}
+${[...(s.work?.isShort === true ? [`**${shortfallText(s.work)}**`] : []), sentence(job, model, s), ...divergenceLines(s).map(markdownText)].join('\n\n')}
 ${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
 | | before | after |
 | --- | --- | --- |
 | ${rl === undefined ? `${headline.name}, ${headline.of} | ${loss(headline.before)} | ${loss(headline.after)}` : `held-out reward: ${rl.of} | ${rl.before} | ${rl.after}`} |
 ${second === null || rl !== undefined ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}${metricRows(s)}${(s.tasks ?? []).map(taskRow).join('')}
-${warningItems(s)}${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${integer(s.steps)} steps, ${integer(s.tokens)} ${unit}, ${duration(s.wallS)}.
-${rl === undefined ? '' : `- Reinforcement learning with GRPO, in groups of ${job.rl?.groupSize} completions: ${rl.rollouts}.\n`}- Exchanged: ${bytes(s.bytesPerIsland)} per island${s.bytesPerIsland > s.bytesPerIslandDataParallel ? ', including the initial download' : ''}; per-step data-parallel training in float32 would have needed ${bytes(s.bytesPerIslandDataParallel)}.
+${warningItems(s)}${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${integer(s.steps)} steps, ${integer(s.work?.tokens ?? s.tokens)} ${unit}, ${duration(s.wallS)}.
+${workItems(s)}${rl === undefined ? '' : `- Reinforcement learning with GRPO, in groups of ${job.rl?.groupSize} completions: ${rl.rollouts}.\n`}- Exchanged: ${bytes(s.bytesPerIsland)} per island${s.bytesPerIsland > s.bytesPerIslandDataParallel ? ', including the initial download' : ''}; per-step data-parallel training in float32 would have needed ${bytes(s.bytesPerIslandDataParallel)}.
 - Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${gramsCO2e(s.gCO2e)}, ${s.carbonMethod}.${s.energyQuality === undefined ? '' : ` Overall, these figures are ${s.energyQuality}.`}
 ${
   s.energy === undefined
@@ -58,6 +59,16 @@ ${
 
 ${model === null ? WITH_OWN_CODE : isLanguage(model) ? inTransformers(autoClass) : IN_PYTORCH}
 `;
+}
+
+function workItems({ work }: Summary): string {
+  if (work === undefined) return '';
+  const coverage = coverageText(work);
+  return [
+    `- Trained: ${workText(work)}.\n`,
+    ...work.islands.map((own) => `  - ${markdownText(own.island)}: ${workText(work, own)}\n`),
+    coverage === null ? '' : `- Coverage: ${coverage}.\n`,
+  ].join('');
 }
 
 function metricRows({ metrics }: Summary): string {

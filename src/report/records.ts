@@ -30,6 +30,8 @@ export type ServeLine =
       readonly isExternal: boolean;
       readonly islands: number;
       readonly steps: number;
+      /** Set if the islands share the run's steps, each of which is then this many steps of any islands. */
+      readonly sharedAmong?: number;
       /** The step at which the run resumes, or 0 for a new run. */
       readonly fromStep: number;
       readonly unit: Unit;

@@ -2,6 +2,8 @@ import { statSync } from 'node:fs';
 import path from 'node:path';
 import pc from 'picocolors';
 import { simulationIn, simulationNotice } from '../api-schemas/simulation-label.ts';
+import type { Work } from '../api-schemas/work.ts';
+import { coverageText, shortfallText, workText } from '../api-schemas/work-text.ts';
 import { metricFacts } from '../model-metrics/text.ts';
 import { epsilonText } from '../privacy/ledger/totals.ts';
 import type { HomeTotals } from '../simulate/homes/home-records.ts';
@@ -16,7 +18,7 @@ import type { Summary } from './summary.ts';
 import { scoreText, taskSetupText } from './task-text.ts';
 
 export function reportLines(s: Summary, folder: string, colorful: boolean): readonly string[] {
-  const { bold, dim, green } = pc.createColors(colorful);
+  const { bold, dim, green, yellow } = pc.createColors(colorful);
   const ratio = s.bytesPerIslandDataParallel / Math.max(1, s.bytesPerIsland);
   const perIsland = (total: number): string => duration(total / Math.max(1, s.islands));
   const fact = (name: string, text: string): string => `  ${dim(name.padEnd(18))}${text}`;
@@ -50,9 +52,10 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     ];
   return [
     '',
+    ...(s.work?.isShort === true ? [yellow(shortfallText(s.work))] : []),
     bold(sanitized(`${s.name}: ${s.status}`)) +
       dim(
-        ` · ${count(s.islands, 'island')} · ${compact(s.parameters)} parameters · ${integer(s.steps)} steps · ${compact(s.tokens)} ${unit} · ${duration(s.wallS)}`,
+        ` · ${count(s.islands, 'island')} · ${compact(s.parameters)} parameters · ${integer(s.steps)} steps · ${compact(s.work?.tokens ?? s.tokens)} ${unit} · ${duration(s.wallS)}`,
       ),
     ...(simulation === undefined ? [] : [simulationNotice(simulation)]),
     ...[...rollbackLines(s), ...divergenceLines(s)].map((line) => sanitized(line, MAX_QUOTED_CHARS)),
@@ -80,6 +83,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     ...siteLines(s.islandDetails.flatMap(({ island, measured }) => (measured ? [{ island, ...measured }] : []))).map(
       (line, i) => fact(i === 0 ? 'at each site' : '', line),
     ),
+    ...(s.work === undefined ? [] : workFacts(s.work)).map(([label, text]) => fact(label, text)),
     ...(s.skippedSteps === 0
       ? []
       : [fact('skipped', `${integer(s.skippedSteps)} steps whose gradient was not finite; see docs/guides/models.md`)]),
@@ -135,6 +139,22 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       hasModel && s.personal === undefined && commandFor(s) === 'eval',
       fact('use it', `heliotrope predict ${path.basename(folder)} --data NEW_DATA`),
     ),
+  ];
+}
+
+const MAX_ISLAND_LINES = 8;
+
+function workFacts(work: Work): readonly (readonly [label: string, text: string])[] {
+  const coverage = coverageText(work);
+  const shown = work.islands.length > 1 ? work.islands.slice(0, MAX_ISLAND_LINES) : [];
+  const lines = [
+    ...shown.map((own) => `${sanitized(own.island)}: ${workText(work, own)}`),
+    ...when(work.islands.length > MAX_ISLAND_LINES, 'summary.json has the other islands'),
+  ];
+  return [
+    ['trained', workText(work)],
+    ...lines.map((line) => ['', line] as const),
+    ...(coverage === null ? [] : [['coverage', coverage] as const]),
   ];
 }
 

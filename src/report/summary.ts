@@ -1,5 +1,6 @@
 import type { Simulation } from '../api-schemas/simulation-label.ts';
 import type { TaskScore } from '../api-schemas/task-scores.ts';
+import type { Work } from '../api-schemas/work.ts';
 import type { LimitedLoss } from '../coordinator/core/evaluation-state.ts';
 import type { GroupCounts } from '../coordinator/core/rl-state.ts';
 import type { SiteQuality } from '../coordinator/core/site-quality.ts';
@@ -46,7 +47,10 @@ export interface Summary {
   readonly vocabularySize: number | null;
   readonly steps: number;
   readonly merges: number;
+  /** Computed by the islands, including rounds that were lost or rejected. */
   readonly tokens: number;
+  /** The epochs, steps and tokens that were merged. Absent in RL, analytics, simulations and earlier versions. */
+  readonly work?: Work;
   readonly wallS: number;
   readonly validationLoss: {
     readonly before: number | null;
@@ -127,8 +131,11 @@ export interface Summary {
 export interface IslandDetail {
   readonly island: string;
   readonly role?: Role | undefined;
+  /** The island's own merged steps. Without the summary's `work`, the step that it last reported. */
   readonly steps: number;
+  /** Computed tokens, and those of them that were merged. */
   readonly tokens: number;
+  readonly mergedTokens?: number;
   readonly skippedSteps: number;
   readonly joins: number;
   readonly computeS: number;

@@ -1,6 +1,7 @@
 import path from 'node:path';
 import { z } from 'zod';
 import { taskScoreSchema } from '../api-schemas/task-scores.ts';
+import { workSchema } from '../api-schemas/work.ts';
 import { siteQualitySchema } from '../coordinator/core/site-quality.ts';
 import { islandShareSchema, runEnergySchema } from '../coordinator/features/energy/run-energy.ts';
 import { modelMetricsSchema } from '../model-metrics/metrics.ts';
@@ -24,6 +25,7 @@ const summarySchema = z.object({
   steps: z.int(),
   merges: z.int(),
   tokens: z.int(),
+  work: workSchema.optional().catch(undefined),
   wallS: amount,
   validationLoss: z.object({ after: known }),
   trainingLoss: known.optional(),

@@ -36,6 +36,7 @@ describe('train --dry-run', () => {
     const { status, stdout, stderr } = await runWarm(['train', file, '--dry-run'], folder);
     expect(status, stderr).toBe(0);
     expect(stdout).toMatch(/warning: .*may train badly or diverge/);
+    expect(stdout).toMatch(/one fixed shard per island\n +outer settings +dilocox: \w+ with learning rate [\d.]+ and/);
     // The dry run removed its temporary folder and created no run.
     expect(readdirSync(path.join(folder, 'home')).filter((name) => name.startsWith('rehearsal'))).toEqual([]);
     expect(existsSync(path.join(folder, 'runs/unstable'))).toBe(false);

@@ -100,6 +100,9 @@ it.skipIf(findChromium() === undefined).each(
       await headline('has finished');
       const [download] = await Promise.all([page.waitForEvent('download'), link('GGUF').click()]);
       expect(readFileSync(await download.path()).toString('latin1', 0, 4)).toBe('GGUF');
+      await region('Work by island')
+        .getByText(/1\.33 epochs, [\d,]+ tokens in 3 steps/)
+        .waitFor();
       await region('Try it').getByText('The model of step 3').waitFor();
       await expectAccessible(page);
       await link('Charts and islands').click();

@@ -1,6 +1,15 @@
 import type { Plan } from '../../launch/estimate/dry-run.ts';
+import { assignsWork } from '../../protocol/run-file/job.ts';
 import { readingLines } from '../../report/column-text.ts';
 import { bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
+
+function outerLines({ outer }: Plan): readonly string[] {
+  const { strategy, optimizer, rate, momentum, innerSteps, schedule, averaging, upCodec } = outer;
+  return [
+    `${strategy}: ${optimizer} with learning rate ${rate} and momentum ${momentum}, ${averaging} of ${upCodec} updates`,
+    `rounds of ${count(innerSteps, 'step')}${schedule === 'measured' ? ' at first, then by measured speed' : ''}`,
+  ];
+}
 
 /** The output of `train --dry-run`. */
 export function planLines(plan: Plan, duration: (seconds: number) => string): readonly string[] {
@@ -16,6 +25,11 @@ export function planLines(plan: Plan, duration: (seconds: number) => string): re
       'training',
       `${integer(plan.tokens)} ${unit} on ${count(plan.islands, 'island')}; one epoch has about ${integer(plan.trainingTextTokens)} ${unit}`,
     ),
+    fact(
+      '',
+      `${count(plan.totalSteps, 'step')} in all, on ${assignsWork(plan) ? 'ranges of one data order' : 'one fixed shard per island'}`,
+    ),
+    ...outerLines(plan).map((line, i) => fact(i === 0 ? 'outer settings' : '', line)),
     fact(
       'memory',
       `${bytes(plan.memoryPerIslandBytes)} per island (measured), ${bytes(plan.coordinatorMemoryBytes)} for the coordinator; more if RAM is spare`,

@@ -11,7 +11,7 @@ import { byName, bytes, duration, integer, percent, roughly } from '../../util/f
 import { plain } from '../../util/terminal-text.ts';
 
 /** The run's length, from the host's `serving` event. */
-type RunLength = Pick<ServeLine & { readonly kind: 'serving' }, 'steps' | 'fromStep' | 'unit'>;
+type RunLength = Pick<ServeLine & { readonly kind: 'serving' }, 'steps' | 'fromStep' | 'unit' | 'sharedAmong'>;
 /** Placeholder until the `serving` event arrives. */
 export const UNKNOWN_RUN_LENGTH: RunLength = { steps: 1, fromStep: 0, unit: 'tokens' };
 
@@ -30,7 +30,7 @@ export class ProgressDisplay {
 
   constructor(
     out: NodeJS.WriteStream,
-    { steps, fromStep, unit }: RunLength,
+    { steps, fromStep, unit, sharedAmong }: RunLength,
     environment: NodeJS.ProcessEnv,
     panel?: ProgressPanel,
   ) {
@@ -40,7 +40,7 @@ export class ProgressDisplay {
     const colorful = !environment.NO_COLOR && (out.isTTY === true || Boolean(environment.FORCE_COLOR));
     this.#live = out.isTTY === true && !environment.NO_COLOR && environment.TERM !== 'dumb' && !environment.CI;
     this.#colors = pc.createColors(colorful);
-    this.#view = emptyView(steps, { runStep: fromStep });
+    this.#view = emptyView(steps, { runStep: fromStep, sharedAmong });
   }
 
   take(record: LiveRecord): void {

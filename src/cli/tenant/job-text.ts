@@ -1,8 +1,10 @@
 /** What the tenant's commands print. Times are local. */
+
 import type { HostedJob, JobEvent, JobQuote, TenantAccount } from '../../api-schemas/community.ts';
-import { againstOneMachine, signalText, verificationText } from '../../api-schemas/quote-text.ts';
+import { againstOneMachine, quotedWorkText, signalText, verificationText } from '../../api-schemas/quote-text.ts';
+import { coverageText, workText } from '../../api-schemas/work-text.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
-import { bytes, compact, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
+import { bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';
 
 /** Such as 2026-06-21 14:05. */
@@ -38,7 +40,7 @@ export function quoteLines(quote: JobQuote): readonly string[] {
   return [
     'Estimate, from the current offers:',
     ...rows({
-      work: `${count(quote.steps, 'step')} on ${count(quote.islands, 'island')}, ${compact(quote.tokens)} tokens`,
+      work: quotedWorkText(quote),
       cost: isFree ? 'free of charge' : cost,
       start: (startsAtS === null ? 'unknown' : timeText(startsAtS)) + ahead,
       finish:
@@ -78,6 +80,8 @@ export function jobLines(job: HostedJob): readonly string[] {
     ...rows({
       status: error === null ? (status.next?.what ?? null) : `${error.code} ${error.what} ${error.remedy}`,
       progress: progressText(job),
+      trained: job.work === undefined ? null : workText(job.work),
+      coverage: job.work === undefined ? null : coverageText(job.work),
       cost:
         budgetMicro === null ? null : `${formatCredits(spentMicro)} of at most ${formatCredits(budgetMicro)} credits`,
       emissions: emissionsText(job),

@@ -25,6 +25,8 @@ export interface Slot {
 }
 
 export interface Forecast {
+  /** The most that train at the same time. */
+  readonly islands: number;
   readonly startsAtS: number;
   readonly endsAtS: number;
   readonly costMicro: number;
@@ -85,7 +87,7 @@ export function forecastOf(
 ): Forecast | undefined {
   let { tokens: leftTokens, aheadTokens } = job;
   let startsAtS: number | undefined;
-  let [costMicro, energyWh, gCO2e] = [0, 0, 0];
+  let [costMicro, energyWh, gCO2e, islands] = [0, 0, 0, 0];
   const speedOf = (some: readonly Slot[]): number =>
     some.reduce((sum, { islands, chance, tokensPerS }) => sum + islands * chance * tokensPerS, 0);
   for (let atS = nowS; atS < nowS + HORIZON_S && slots.length > 0; ) {
@@ -108,6 +110,7 @@ export function forecastOf(
       wanted -= islands;
       return { ...slot, islands };
     });
+    islands = Math.max(islands, job.islands - wanted);
     const neededS = leftTokens / speedOf(taken);
     const trainedS = Math.min(stepS, neededS);
     for (const { islands, chance, tokensPerS, perMTokensMicro, watts, gPerKWh } of taken) {
@@ -118,7 +121,7 @@ export function forecastOf(
       gCO2e += (islandS * watts * gPerKWh) / 3_600_000;
     }
     if (neededS <= stepS)
-      return { startsAtS, endsAtS: atS + trainedS, costMicro: Math.ceil(costMicro), energyWh, gCO2e };
+      return { islands, startsAtS, endsAtS: atS + trainedS, costMicro: Math.ceil(costMicro), energyWh, gCO2e };
     atS += stepS;
   }
   return undefined;

@@ -159,7 +159,7 @@ export class JobOrder {
         const providers = this.#mover?.providers;
         const assigned = providers && { providers: [...providers], islands: Math.max(1, providers.length) };
         const wants = {
-          ...wantsFor(job, job.islands, parameters, {}, progress),
+          ...wantsFor(job, plan!.order.islands, parameters, {}, progress),
           workload: plan!.order.workload,
           ...assigned,
         };

@@ -1,6 +1,9 @@
 import { randomBytes } from 'node:crypto';
 import type { FINAL_JOB_STATES, HostedJob } from '../../api-schemas/community.ts';
+import { shortfallText } from '../../api-schemas/work-text.ts';
+import type { Sharing } from '../../config/submitted-run.ts';
 import type { OrderRequirements } from '../../market/core/model/terms.ts';
+import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { jobPrefixOf } from '../auth/visitor.ts';
 import type { Placeable } from '../new-run/placeable.ts';
@@ -24,7 +27,7 @@ export const JOB_STAGES = ['validating', 'queued', 'running', 'ending', 'ended',
 
 export interface Outcome {
   readonly state: (typeof FINAL_JOB_STATES)[number];
-  readonly reason: 'finished' | 'cancelled' | 'deadline' | 'budget' | 'operator' | 'pruned' | 'error';
+  readonly reason: 'finished' | 'cancelled' | 'deadline' | 'budget' | 'operator' | 'pruned' | 'incomplete' | 'error';
   readonly error?: NonNullable<HostedJob['error']>;
 }
 
@@ -40,13 +43,15 @@ export interface JobPlan {
   readonly tokens: number;
   /** How the scheduler could place the job if it has a deadline, or why it could not. */
   readonly placeable?: Placeable | string;
+  /** Absent in the plans of earlier versions. Read it with `sharingOf`. */
+  readonly sharing?: Sharing;
   /** The uploads that the job reads, relative to its tenant's folder. */
   readonly uploads: readonly string[];
 }
 
 export type Progress = Pick<
   HostedJob,
-  'step' | 'tokens' | 'validationLoss' | 'energyWh' | 'gCO2e' | 'endsAtS' | 'hasModel'
+  'step' | 'tokens' | 'validationLoss' | 'energyWh' | 'gCO2e' | 'endsAtS' | 'hasModel' | 'work'
 > & {
   /** The step including the round in progress. */
   readonly trainedStep?: number | undefined;
@@ -139,6 +144,20 @@ export const hasEnded = ({ stage }: JobRecord): boolean => ['ended', 'deleting',
 export const flopPerTokenOf = ({ plan }: Pick<JobRecord, 'plan'>): number =>
   plan === null ? 0 : (plan.order.workload?.flopPerToken ?? plan.order.flopPerToken);
 
+/** A job that an earlier version queued keeps the islands and the steps of its quote. */
+export function sharingOf({ plan, placeable }: Pick<JobRecord, 'plan' | 'placeable'>): Sharing {
+  const { sharing, steps, order, placeable: limits } = plan!;
+  if (sharing !== undefined) return sharing;
+  const handsOver = placeable?.handsOver === true;
+  const islands = handsOver ? 1 : order.islands;
+  const isRl = typeof limits === 'object' && !limits.handsOver;
+  return { islands, handsOver, totalSteps: isRl || isEndless(steps) ? undefined : steps * islands };
+}
+
+/** Whether the run reached a stop rule, and so continues only with more steps. */
+export const hasRunOut = (outcome: Outcome | null): boolean =>
+  outcome?.reason === 'finished' || outcome?.reason === 'incomplete';
+
 export const failure = (error: NonNullable<Outcome['error']>): Outcome => ({
   state: 'failed',
   reason: 'error',
@@ -151,11 +170,15 @@ const ENDINGS: Readonly<Record<Exclude<Outcome['reason'], 'error'>, string>> = {
   deadline: 'The job reached its deadline. To continue, extend it with a later deadline.',
   budget: 'The budget is used up. To continue, extend the job with more credits.',
   pruned: 'The sweep stopped this trial, because others had a lower validation loss. To continue, extend it.',
+  incomplete:
+    "With this job's outer settings, no island takes over the work of one that is missing or slow. To train all of it, submit the job without those settings, or with `islands: 1`.",
   operator: "The server's operator stopped the job. To continue, extend it.",
 };
 
-export const describeOutcome = ({ reason, error }: Outcome): string =>
-  reason === 'error' ? `${error!.what} ${error!.remedy}` : ENDINGS[reason];
+export function describeOutcome({ reason, error }: Outcome, { work }: Progress): string {
+  if (reason === 'error') return `${error!.what} ${error!.remedy}`;
+  return work?.isShort === true && work.steps > 0 ? `${shortfallText(work)} ${ENDINGS[reason]}` : ENDINGS[reason];
+}
 
 export const statusOf = (state: string, reason: string, what: string, atS: number | null = null): ExplainedStatus => ({
   state,
@@ -171,6 +194,7 @@ export function viewOf(job: JobRecord, tenant: string, queued: () => ExplainedSt
   const status = job.stage === 'queued' ? queued() : stageStatus(job);
   return {
     ...progress,
+    tokens: progress.work?.tokens ?? progress.tokens,
     id,
     name,
     tenant,
@@ -195,7 +219,7 @@ function stageStatus(job: JobRecord): ExplainedStatus {
   const { stage, outcome, needsStart, progress, placement } = job;
   if (outcome !== null)
     return hasEnded(job)
-      ? statusOf(outcome.state, outcome.reason, describeOutcome(outcome))
+      ? statusOf(outcome.state, outcome.reason, describeOutcome(outcome, progress))
       : statusOf('ending', outcome.reason, 'The model is being saved, and the providers are being paid.');
   if (stage === 'validating')
     return statusOf(stage, stage, 'The server is reading the data, and downloads the base model if necessary.');

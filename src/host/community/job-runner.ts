@@ -15,7 +15,7 @@ import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
 import { Ticker } from './background.ts';
 import { JobOrder, type OrderOptions } from './job-order.ts';
-import { failure, type JobRecord, MAX_ATTEMPTS, type Outcome, type Progress } from './job-record.ts';
+import { failure, type JobRecord, MAX_ATTEMPTS, type Outcome, type Progress, sharingOf } from './job-record.ts';
 import { comparisonFor } from './placement.ts';
 import type { Services } from './services.ts';
 import { judgeTrial } from './sweep-trials.ts';
@@ -180,10 +180,10 @@ export class JobRunner {
     if (source !== undefined && isPaused) return this.#report(job, source);
     if (stage?.kind === 'failed') return this.#fail(job, stage.error, source);
     if (source === undefined) return this.#finish(job, outcome ?? failure(REMOVED), source);
-    const { state, standing } = source.now();
+    const { state, standing, work } = source.now();
     // The process was killed before it had stored the run's stage.
     if (state === 'suspended') return void (await store.update(id, () => ({ needsStart: true })));
-    if (state === 'finished') return this.#finish(job, { state: 'succeeded', reason: 'finished' }, source);
+    if (state === 'finished') return this.#finish(job, work?.isShort === true ? INCOMPLETE : SUCCEEDED, source);
     if (state !== 'failed') return this.#finish(job, outcome ?? { state: 'stopped', reason: 'operator' }, source);
     const what = `Training failed: ${standing.next?.what ?? standing.reason}.`;
     return this.#fail(job, new HelioError('HELIO-5003', what, "See the job's log, and correct the run file."), source);
@@ -209,9 +209,9 @@ export class JobRunner {
         await runs.submit(
           {
             ...workspace.submissionOf(await store.fileOf(id), job.from),
-            oneIslandSteps: job.placeable?.handsOver ? steps : undefined,
+            sharing: sharingOf(job),
           },
-          async (read) => ({ ...read, name: id, ...(isLengthened && { stop: { steps } }) }),
+          async (read) => ({ ...read, name: id, ...(isLengthened && { stop: stopAfter(read, steps) }) }),
           undefined,
           workspace.data.roots,
         );
@@ -312,21 +312,29 @@ export class JobRunner {
 }
 
 /** Makes `steps` the run's only stop rule, since another that was met would end it again at once. */
+const stopAfter = ({ stop, islands }: Job, steps: number): Job['stop'] => ({
+  steps,
+  ...((stop.totalSteps ?? stop.epochs) !== undefined && { totalSteps: steps * islands }),
+});
+
 function lengthen(folder: string, steps: number): void {
+  const job = storedJobOf(folder);
   // No island that joined with the earlier length is still rented, so verification can continue with the new one.
   writeFindings(folder, { ...findingsIn(folder), basis: '' });
-  writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile({ ...storedJobOf(folder), stop: { steps } }));
+  writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile({ ...job, stop: stopAfter(job, steps) }));
 }
 
 const isLate = ({ deadlineS }: JobRecord): boolean => deadlineS <= Date.now() / 1000;
 
 function progressOf(source: RunSource, before: Progress): Progress {
-  const { state, standing, runStep, trainedStep, tokens, validationLoss, energy, endsAtS, islands } = source.now();
+  const { state, standing, runStep, trainedStep, tokens, validationLoss, energy, endsAtS, islands, work } =
+    source.now();
   const isWorking = islands.training > 0 || state === 'concluding';
   return {
     step: runStep,
     trainedStep,
     tokens,
+    work: work ?? before.work,
     validationLoss: validationLoss ?? before.validationLoss,
     energyWh: energy?.totalWh ?? before.energyWh,
     gCO2e: energy?.attributionalG ?? before.gCO2e,
@@ -336,6 +344,8 @@ function progressOf(source: RunSource, before: Progress): Progress {
   };
 }
 
+const SUCCEEDED: Outcome = { state: 'succeeded', reason: 'finished' };
+const INCOMPLETE: Outcome = { state: 'stopped', reason: 'incomplete' };
 const DEADLINE: Outcome = { state: 'stopped', reason: 'deadline' };
 const REMOVED = new HelioError('HELIO-1005', "The job's run is no longer on the server.", 'Submit a new job.');
 const NOT_STARTED = new HelioError(

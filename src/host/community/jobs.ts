@@ -13,7 +13,7 @@ import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 import { orTimeout } from './background.ts';
 import { transferOf } from './budgets.ts';
-import { hasEnded, type JobRecord, NO_PROGRESS, newJobId, viewOf } from './job-record.ts';
+import { hasEnded, hasRunOut, type JobRecord, NO_PROGRESS, newJobId, viewOf } from './job-record.ts';
 import { noSuchJobError } from './job-store.ts';
 import { requireTenantRunFile } from './run-file-limits.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -282,14 +282,16 @@ function extended(
     };
   }
   if (plan === null) return refuse('its run file was never accepted', 'Submit a new job.');
-  if (steps === undefined && outcome?.state === 'succeeded')
-    refuse('it has trained all its steps', 'Give the number of steps to add.');
+  if (steps === undefined && hasRunOut(outcome))
+    refuse(
+      outcome!.reason === 'finished' ? 'it has trained all its steps' : 'it has reached its last step',
+      'Give the number of steps to add.',
+    );
   const amountMicro = budgetMicro === null ? 0 : budgetMicro - job.fundedMicro;
   if (budgetMicro !== null && (amountMicro <= 0 || (outcome?.reason === 'budget' && addedMicro === 0)))
     refuse('its budget is used up', 'Add to the budget.');
   // A job that another stop rule ended continues from the step that it reached.
-  const total =
-    steps === undefined ? plan.steps : (outcome?.state === 'succeeded' ? progress.step : plan.steps) + steps;
+  const total = steps === undefined ? plan.steps : (hasRunOut(outcome) ? progress.step : plan.steps) + steps;
   const change: Partial<JobRecord> = {
     stage: 'queued',
     outcome: null,

@@ -36,29 +36,22 @@ export const providersOf = ({ placement }: Scheduling): string[] =>
 export const comparisonFor = ({ footprint, overheadWh = 0, wasExtended }: Scheduling): Comparison | null =>
   footprint === undefined || wasExtended === true ? null : comparisonOf(footprint, overheadWh);
 
-export interface ForDeadline<Plan> {
-  readonly plan: Plan;
+export interface ForDeadline {
   readonly placeable?: Placeable;
   /** Says how the job is run. */
   readonly notice?: string;
 }
 
-/** The plan of a job whose tenant gave a deadline. */
-export function forDeadline<Plan extends { readonly steps: number; readonly placeable?: Placeable | string }>(
-  plan: Plan,
-): ForDeadline<Plan> {
-  const { steps, placeable = 'its run file was read by an earlier version' } = plan;
+/** A deadline changes when and where a job trains, never what it trains. */
+export function forDeadline(placeable: Placeable | string): ForDeadline {
   if (typeof placeable === 'string')
-    return { plan, notice: `The job starts as soon as it can, and is not scheduled by emissions: ${placeable}.` };
+    return { notice: `The job starts as soon as it can, and is not scheduled by emissions: ${placeable}.` };
   const { minIslands, maxIslands, handsOver } = placeable;
   const more = maxIslands > minIslands ? `, or on up to ${maxIslands} if the deadline needs them` : '';
-  const all = handsOver ? steps * maxIslands : steps;
-  const total = all === steps ? '' : ` Its ${maxIslands} × ${integer(steps)} steps become ${integer(all)}.`;
   const when = handsOver
     ? 'trains in the cleanest hours before its deadline,'
     : 'waits for a clean hour, then moves its rollouts to the cleanest machines, and trains';
-  const notice = `The job ${when} on ${count(minIslands, 'island')}${more}.${total}`;
-  return { plan: { ...plan, steps: all }, placeable, notice };
+  return { placeable, notice: `The job ${when} on ${count(minIslands, 'island')}${more}.` };
 }
 
 const WHY: Readonly<Record<Reason, string>> = {

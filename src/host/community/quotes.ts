@@ -45,8 +45,8 @@ export class Quotes {
     const deadlineS = request.deadlineS === undefined ? undefined : checkedDeadline(request.deadlineS);
     const read = await this.#read(caller, request);
     if (read === undefined) return undefined;
-    const { plan, placeable, notice }: ForDeadline<JobPlan> =
-      deadlineS === undefined ? { plan: read.plan } : forDeadline(read.plan);
+    const { plan } = read;
+    const { placeable, notice }: ForDeadline = deadlineS === undefined ? {} : forDeadline(plan.placeable!);
     const limits = typeof plan.placeable === 'object' ? plan.placeable : undefined;
     // A sweep's order covers the trials that run at the same time.
     const parallel = Math.max(1, Math.round(plan.order.islands / (limits?.maxIslands ?? 1)));
@@ -58,10 +58,7 @@ export class Quotes {
       fits: this.#fleet.supply(market, nowS).fitsFor(requirementsOf({ plan })),
       nowS,
     }));
-    const atOnce = (islands: number) => {
-      const found = forecastOf(slots, { ...work, islands }, nowS);
-      return found && { ...found, islands };
-    };
+    const atOnce = (islands: number) => forecastOf(slots, { ...work, islands }, nowS);
     const fewest = placeable && atOnce(parallel * placeable.minIslands);
     const soonest = fewest !== undefined && fewest.endsAtS <= deadlineS! ? fewest : atOnce(plan.order.islands);
     const fromS = Math.max(nowS, soonest?.startsAtS ?? nowS);
@@ -80,6 +77,9 @@ export class Quotes {
           : formatCredits(Math.max(MIN_BUDGET_MICRO, roundedUp(BUDGET_MARGIN * costMicro))),
       tokens: plan.tokens,
       steps: plan.steps,
+      totalSteps: read.totalSteps,
+      epochs: read.epochs,
+      maxIslands: plan.order.islands,
       trials: read.trials,
       islands,
       parameters: plan.parameters,

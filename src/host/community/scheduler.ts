@@ -12,7 +12,6 @@ import {
   describeOutcome,
   failure,
   flopPerTokenOf,
-  type JobPlan,
   type JobRecord,
   MAX_ATTEMPTS,
   type Outcome,
@@ -159,11 +158,11 @@ export class Scheduler {
       const { plan, notices } = await workspace.plan(await store.fileOf(id), job.from, this.closed);
       // The tenant may have cancelled and deleted the job meanwhile.
       if (await this.#hasLeftValidation(id)) return;
-      const { notice, ...scheduled }: ForDeadline<JobPlan> = job.hasDeadline === true ? forDeadline(plan) : { plan };
+      const { notice, ...scheduled }: ForDeadline = job.hasDeadline === true ? forDeadline(plan.placeable!) : {};
       for (const each of [...notices, ...(notice === undefined ? [] : [notice])]) await store.log(id, 'info', each);
       await store.log(id, 'info', 'The job is queued.');
       await store.update(id, ({ stage }) =>
-        stage === 'validating' ? { stage: 'queued', ...scheduled, attempts: 0 } : undefined,
+        stage === 'validating' ? { stage: 'queued', plan, ...scheduled, attempts: 0 } : undefined,
       );
       this.wake();
     } catch (error) {
@@ -206,7 +205,7 @@ export class Scheduler {
     const comparison = comparisonFor(measured);
     if (comparison !== null) await store.log(id, 'info', comparison.text);
     const cost = budgetMicro === null ? '' : ` It cost ${formatCredits(spentMicro)} credits.`;
-    await store.log(id, outcome!.state === 'failed' ? 'error' : 'info', describeOutcome(outcome!) + cost);
+    await store.log(id, outcome!.state === 'failed' ? 'error' : 'info', describeOutcome(outcome!, progress) + cost);
     const flop = Math.max(0, progress.tokens - job.countedTokens) * flopPerTokenOf(job);
     await store.update(id, () => ({ stage: 'ended', endedAtS: atS, settleAtS, countedTokens: progress.tokens }));
     await tenants.update(job.tenant, ({ usage }) => ({ usage: { flop: decayedFlop(usage, atS) + flop, atS } }));

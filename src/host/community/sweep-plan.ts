@@ -5,6 +5,10 @@ import type { TenantWorkspace } from './tenant-files.ts';
 
 export interface QuotedWork {
   readonly plan: JobPlan;
+  /** The steps of all islands together. */
+  readonly totalSteps: number;
+  /** Undefined for a sweep, whose trials may read different data. */
+  readonly epochs?: number;
   readonly notices: readonly string[];
   /** Why the work, or that of a trial, would not be verified; null if it would be. */
   readonly whyUnverified: string | null;
@@ -31,6 +35,7 @@ export async function quotedWork(
   if (sweep === undefined) return workspace.plan(file, from, signal);
   const read = new Map<string, QuotedWork>();
   const plans: JobPlan[] = [];
+  let totalSteps = 0;
   for (const [index, { values, text }] of sweep.trials.entries()) {
     const key = JSON.stringify(Object.entries(values).filter(([name]) => !SAME_WORK.test(name)));
     try {
@@ -39,6 +44,7 @@ export async function quotedWork(
       throw error instanceof HelioError ? trialError(error, index, values) : error;
     }
     plans.push(read.get(key)!.plan);
+    totalSteps += read.get(key)!.totalSteps;
   }
   const sum = (of: (plan: JobPlan) => number): number => plans.reduce((all, plan) => all + of(plan), 0);
   const largest = plans.reduce((a, b) => (b.order.flopPerToken > a.order.flopPerToken ? b : a));
@@ -53,6 +59,7 @@ export async function quotedWork(
       tokens: sum(({ tokens }) => tokens),
       order: { ...largest.order, islands: largest.order.islands * parallel },
     },
+    totalSteps,
     notices: [...new Set([...read.values()].flatMap(({ notices }) => notices)), scope],
     whyUnverified: [...read.values()].find(({ whyUnverified }) => whyUnverified !== null)?.whyUnverified ?? null,
     trials: plans.length,

@@ -10,7 +10,7 @@ import { makeFolder } from '../../util/files.ts';
 import { portablePath } from '../../util/platform/files.ts';
 import type { Cluster } from '../failover/cluster.ts';
 import { DataFolders, UPLOAD_LIMITS } from '../new-run/data-folders.ts';
-import type { Preview } from '../new-run/schema.ts';
+import type { Draft, DraftRequest, Preview } from '../new-run/schema.ts';
 import { Workspace } from '../new-run/workspace.ts';
 import { FileMirror } from './file-mirror.ts';
 import type { JobPlan, JobRecord } from './job-record.ts';
@@ -49,10 +49,14 @@ export class TenantWorkspace extends Workspace {
       new FileMirror(cluster.ask, openBlobs(cluster.options.blobs, '', `uploads-${tenant}`, {}), tenant, own);
   }
 
+  override draft(request: DraftRequest, signal: AbortSignal): Promise<Draft> {
+    return super.draft({ ...request, isJob: true }, signal);
+  }
+
   override async preview(submission: Submission, signal: AbortSignal): Promise<Preview> {
     const file = readSweep(submission.file, 'run.yaml')?.trials[0]?.text ?? submission.file;
     requireTenantRunFile(file);
-    return super.preview(this.submissionOf(file, this.storedFrom(submission.from)), signal);
+    return (await this.inspect(this.submissionOf(file, this.storedFrom(submission.from)), signal)).preview;
   }
 
   /** Reads a run file's data and base model. @throws HelioError the error with which the job would fail to start */
@@ -60,9 +64,9 @@ export class TenantWorkspace extends Workspace {
     file: string,
     from: JobRecord['from'],
     signal: AbortSignal,
-  ): Promise<{ plan: JobPlan; notices: string[]; whyUnverified: string | null }> {
+  ): Promise<{ plan: JobPlan; totalSteps: number; epochs: number; notices: string[]; whyUnverified: string | null }> {
     requireTenantRunFile(file);
-    const { preview, paths, base, placeable } = await this.inspect(this.submissionOf(file, from), signal);
+    const { preview, paths, base, placeable, sharing } = await this.inspect(this.submissionOf(file, from), signal);
     const relative = (place: string): string => portablePath(path.relative(this.folder, place));
     const plan = {
       order: preview.order,
@@ -72,9 +76,16 @@ export class TenantWorkspace extends Workspace {
       isLengthened: false,
       tokens: preview.targets,
       placeable,
+      sharing,
       uploads: paths.filter((place) => isWithin(place, this.folder)).map(relative),
     };
-    return { plan, notices: preview.notices, whyUnverified: preview.whyUnverified ?? null };
+    return {
+      plan,
+      totalSteps: preview.totalSteps!,
+      epochs: preview.targets / preview.targetsPerEpoch,
+      notices: preview.notices,
+      whyUnverified: preview.whyUnverified ?? null,
+    };
   }
 
   /** Converts `from` to the form that is valid on every host. @throws HelioError HELIO-1007 */

@@ -16,6 +16,7 @@ import { parseSite } from '../../energy/site/site-file.ts';
 import { decodeYaml } from '../../formats/yaml-text.ts';
 import { inviteTo, isLoopbackOnly, newInvitationId } from '../../listener/addresses.ts';
 import { NO_PROGRESS } from '../../protocol/messages.ts';
+import { sharesSteps } from '../../protocol/run-file/job.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { readOverride, writeOverride } from '../../provider/inputs/manual-override.ts';
 import { changeMode } from '../../provider/site-file.ts';
@@ -26,6 +27,7 @@ import type { RunHandle } from '../../run/lifecycle/run-handle.ts';
 import { homeOf } from '../../run/views/home-days.ts';
 import { machineOf } from '../../run/views/islands.ts';
 import type { IslandHome, RunAction, RunNow, RunSource } from '../../run/views/run-source.ts';
+import { mergedIn, workOf } from '../../run/views/work.ts';
 import { recordInvitation } from '../../run-folder/invitations-file.ts';
 import { readRental } from '../../run-folder/rental-file.ts';
 import { openingCommand } from '../../run-folder/resume-command.ts';
@@ -129,6 +131,7 @@ export class LiveRun implements RunSource {
   #view: View;
   #lastRecordMs = performance.now();
   #reason = '';
+  #counted: { readonly merges: number; readonly work: RunNow['work'] } | undefined;
   #endedRental: string | undefined;
 
   /** @param home folder of this machine's home, whose island the dashboard can control */
@@ -142,7 +145,8 @@ export class LiveRun implements RunSource {
     this.metrics = handle.server.metrics.registry;
     this.live = { prepared, store: handle.store, blobs: handle.blobs, handOver: handle.server.handOver };
     const { state } = handle.server;
-    this.#view = emptyView(this.job.stop.steps, { runStep: runStepOf(state), phase: state.phase });
+    const sharedAmong = sharesSteps(this.job) ? this.job.islands : undefined;
+    this.#view = emptyView(this.job.stop.steps, { runStep: runStepOf(state), phase: state.phase, sharedAmong });
     this.#handle = handle;
     this.#change = change;
     this.#ownHome = new OwnHome(home, handle.served.run);
@@ -186,6 +190,7 @@ export class LiveRun implements RunSource {
       trainingLoss: meanLoss(all),
       accuracy: state.lastAccuracy,
       tokens,
+      work: this.#workIn(state),
       tokensPerS,
       wallS,
       merges: workMergesOf(state),
@@ -281,6 +286,13 @@ export class LiveRun implements RunSource {
   /** No agent rents islands for the run, until a new order changes its rental file. */
   noteEndedOrder(): void {
     this.#endedRental = JSON.stringify(readRental(this.folder));
+  }
+
+  /** Counted once per merge, because it sorts all islands. A rollback also advances `merges`. */
+  #workIn(state: RunState): RunNow['work'] {
+    if (this.#counted?.merges !== state.merges)
+      this.#counted = { merges: state.merges, work: workOf(this.live.prepared, mergedIn(state)) };
+    return this.#counted.work;
   }
 
   #speedOf(island: string): number | null {

@@ -35,6 +35,10 @@ export interface View {
   readonly islands: PersistentMap<IslandRow>;
   /** The number of training islands and the sum of their steps. */
   readonly training: { readonly islands: number; readonly steps: number };
+  /** Set if the islands share the run's steps: the run's step is then the sum of theirs, divided by this number. */
+  readonly sharedAmong?: number | undefined;
+  /** The steps that the training islands have reported since the last merge. */
+  readonly unmergedSteps: number;
   /** The most recent validation losses. */
   readonly validation: readonly { readonly runStep: number; readonly loss: number }[];
   /** Step rate while the run is training. */
@@ -44,6 +48,8 @@ export interface View {
 export interface IslandRow {
   readonly status: string;
   readonly step: number;
+  /** The run's step when the island reported `step`; null if it has not since its status changed. */
+  readonly reportedAtStep: number | null;
   /** Tokens, or examples for non-text data. */
   readonly tokens: number;
   readonly loss: number | null;
@@ -62,13 +68,17 @@ const STALE_AFTER_S = 60;
 const MAX_VALIDATIONS = 60;
 
 /** @param at the step and phase of a resumed run */
-export const emptyView = (totalSteps: number, at: Partial<Pick<View, 'runStep' | 'phase'>> = {}): View => ({
+export const emptyView = (
+  totalSteps: number,
+  at: Partial<Pick<View, 'runStep' | 'phase' | 'sharedAmong'>> = {},
+): View => ({
   phase: 'gathering',
   totalSteps,
   runStep: 0,
   atS: 0,
   islands: emptyMap,
   training: { islands: 0, steps: 0 },
+  unmergedSteps: 0,
   validation: [],
   pace: null,
   ...at,
@@ -77,6 +87,7 @@ export const emptyView = (totalSteps: number, at: Partial<Pick<View, 'runStep' |
 const NEW_ROW: IslandRow = {
   status: 'joining',
   step: 0,
+  reportedAtStep: null,
   tokens: 0,
   loss: null,
   sentBytes: 0,
@@ -95,13 +106,14 @@ export function fold(before: View, record: LiveRecord): View {
         pace: record.phase === 'training' ? addRateSample(null, atS, stepsDone(view), RUN_WINDOW_S) : null,
       };
     case 'island':
-      return withIsland(view, record, { status: record.status, pace: null });
+      return withIsland(view, record, { status: record.status, pace: null, reportedAtStep: null });
     case 'progress': {
       const { step, tokens } = record.progress;
       const { pace } = entryOf(view.islands, record.island) ?? NEW_ROW;
       return withStepRate(
         withIsland(view, record, {
           step,
+          reportedAtStep: view.runStep,
           tokens,
           loss: reportedLoss(record.progress),
           heardS: atS,
@@ -110,7 +122,9 @@ export function fold(before: View, record: LiveRecord): View {
       );
     }
     case 'merge':
-      return withStepRate({ ...view, runStep: Math.max(view.runStep, record.runStep) });
+      return withStepRate(
+        record.runStep > view.runStep ? { ...view, runStep: record.runStep, unmergedSteps: 0 } : view,
+      );
     case 'evaluation': {
       const { runStep, loss } = record;
       return { ...view, validation: [...view.validation, { runStep, loss }].slice(-MAX_VALIDATIONS) };
@@ -118,7 +132,11 @@ export function fold(before: View, record: LiveRecord): View {
     case 'rollback': {
       const validation = view.validation.filter(({ runStep }) => runStep <= record.toStep);
       // Every island is disconnected.
-      return { ...emptyView(view.totalSteps, { runStep: record.toStep }), atS, validation };
+      return {
+        ...emptyView(view.totalSteps, { runStep: record.toStep, sharedAmong: view.sharedAmong }),
+        atS,
+        validation,
+      };
     }
     case 'evaluation-given-up':
     case 'agreement':
@@ -157,7 +175,8 @@ function withIsland(
     islands: view.training.islands - gone.islands + come.islands,
     steps: view.training.steps - gone.steps + come.steps,
   };
-  return { ...view, training, islands: withEntry(view.islands, island, after) };
+  const unmergedSteps = view.unmergedSteps - unmergedOf(before, view) + unmergedOf(after, view);
+  return { ...view, training, unmergedSteps, islands: withEntry(view.islands, island, after) };
 }
 
 const withStepRate = (view: View): View =>
@@ -168,8 +187,12 @@ const withStepRate = (view: View): View =>
 const countOf = ({ status, step }: IslandRow): View['training'] =>
   status === 'training' ? { islands: 1, steps: step } : { islands: 0, steps: 0 };
 
-/** Mean step of the training islands, and at least the merged step. */
-export function stepsDone({ training, totalSteps, runStep }: View): number {
+const unmergedOf = ({ status, step, reportedAtStep }: IslandRow, { runStep }: View): number =>
+  status === 'training' && reportedAtStep === runStep ? Math.max(0, step - runStep) : 0;
+
+/** The merged step, plus what a merge of the round in progress would add to it. */
+export function stepsDone({ training, totalSteps, runStep, sharedAmong, unmergedSteps }: View): number {
+  if (sharedAmong !== undefined) return Math.min(totalSteps, runStep + unmergedSteps / sharedAmong);
   const mean = training.islands === 0 ? runStep : training.steps / training.islands;
   return Math.min(totalSteps, Math.max(mean, runStep));
 }

@@ -25,6 +25,9 @@ const PLAIN_TEXT = /\.(txt|md|rst)(\.gz|\.zst)?$/i;
 const FORMATS =
   'Use conversations (.jsonl), text (.txt, .md, .jsonl), a table (.csv, .tsv, .xlsx, .parquet), or a folder of PNG or JPEG images with one subfolder for each class.';
 
+/** `isJob`: the run file is a tenant's, for which the server chooses the islands. */
+export type DraftOptions = DraftRequest & { readonly isJob?: true };
+
 /** The keys of a drafted run file that a request can change. */
 interface Drafted {
   readonly model: object;
@@ -39,7 +42,7 @@ interface Drafted {
  * Writes the run file that `heliotrope init` would write for the data, with the request's changes.
  * @throws HelioError HELIO-1003 if there are no usable data, HELIO-1007 if they are outside `roots`
  */
-export async function draftOf(request: DraftRequest, roots: readonly string[], runs: string): Promise<Draft> {
+export async function draftOf(request: DraftOptions, roots: readonly string[], runs: string): Promise<Draft> {
   const permit = (file: string) => permittedFiles([file], roots, false)[0]!;
   const place = path.resolve(request.data.folder, request.data.name);
   const { folder: from } = permit(place);
@@ -57,9 +60,7 @@ export async function draftOf(request: DraftRequest, roots: readonly string[], r
   // A new model reads prompts and answers like any text.
   const data = isFineTune ? set : { ...set, hasPrompts: false };
   const drafted: Drafted = parse((await draftRunFile(data, path.join(from, 'run.yaml'), request.name, target)).text);
-  const usual: Pick<Drafted, 'islands' | 'stop'> = isFineTune
-    ? { islands: request.isLocal === true ? await countLocalDevices({}, process.env) : 1 }
-    : drafted;
+  const usual: Pick<Drafted, 'islands' | 'stop'> = isFineTune ? await fineTuneIslands(request) : drafted;
   const { islands = usual.islands, steps, epochs, batch = drafted.batchSize, learningRate } = request;
   const file = {
     ...drafted,
@@ -80,6 +81,11 @@ export async function draftOf(request: DraftRequest, roots: readonly string[], r
         .map(({ kind, files }) => `Not used, because a run reads one data set: the ${kind} in ${files[0]}.`),
     ],
   };
+}
+
+async function fineTuneIslands({ isJob, isLocal }: DraftOptions): Promise<Pick<Drafted, 'islands'>> {
+  if (isJob) return {};
+  return { islands: isLocal === true ? await countLocalDevices({}, process.env) : 1 };
 }
 
 /** Opens an unusable file with its reader, whose error has the line and a remedy, unlike the reason for skipping it. */

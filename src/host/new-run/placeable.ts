@@ -1,9 +1,7 @@
-import { type Submission, submittedJob } from '../../config/submitted-run.ts';
 import { isLongRun } from '../../protocol/hand-over.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../util/errors.ts';
-import type { Preview } from './schema.ts';
+import type { PlannedJob } from './job-plan.ts';
 
 /** Whether a community server may choose a job's islands and hours, and what it must know to do so. */
 
@@ -32,27 +30,17 @@ function obstacleIn({ market, energy, stop }: Job, steps: number): string | unde
 }
 
 /** @returns the reason if the job must rent its islands as a job without a deadline does */
-export async function placeableOf(
-  job: Job,
-  { settings: { islands, steps }, parameters, trainedParameters }: Preview,
-  submission: Submission,
-  roots: readonly string[],
-): Promise<Placeable | string> {
+export function placeableOf({ written: job, preview, whyNoHandOver }: PlannedJob): Placeable | string {
+  const { parameters, trainedParameters } = preview;
+  const [{ islands }, { steps }] = [preview.order, preview.settings];
   const obstacle = obstacleIn(job, steps);
   if (obstacle !== undefined) return obstacle;
   const sizes = {
     maxIslands: islands,
     isLora: job.model.lora !== undefined,
-    handOverBytes: handOverBytesPerParameter(steps * islands) * trainedParameters,
+    handOverBytes: handOverBytesPerParameter(steps * preview.settings.islands) * trainedParameters,
     baseBytes: 2 * (parameters - trainedParameters),
   };
   if (job.rl !== undefined) return { ...sizes, minIslands: Math.min(islands, job.rl.learners + 1), handsOver: false };
-  if (job.outer.handOver === false) return 'outer.handOver is false';
-  try {
-    await submittedJob({ ...submission, oneIslandSteps: steps * islands }, roots);
-  } catch (error) {
-    if (!(error instanceof HelioError)) throw error;
-    return `it cannot pass from island to island (${error.what.replace(/\.$/, '')})`;
-  }
-  return { ...sizes, minIslands: 1, handsOver: true };
+  return whyNoHandOver ?? { ...sizes, minIslands: 1, handsOver: true };
 }

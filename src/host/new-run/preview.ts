@@ -17,6 +17,7 @@ import { workloadOf } from '../../run/market/workload.ts';
 import { keyWarnings } from '../../run/prepare/key-warnings.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
 import { whyUnverifiable } from '../../run/verification/verifiable.ts';
+import { plannedStepsOf } from '../../run/views/work.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Preview, PreviewDocument, Sample } from './schema.ts';
 
@@ -47,20 +48,23 @@ export function requireBuiltin(job: Job): void {
  */
 export async function previewOf(submitted: Job, source?: string): Promise<Preview> {
   requireBuiltin(submitted);
-  const run = await prepareRun(submitted, '/');
+  return previewOfRun(await prepareRun(submitted, '/'), source);
+}
+
+export async function previewOfRun(run: BuiltinRun, source?: string): Promise<Preview> {
   const { job, targets } = run;
   const { islands, batch, context, stop } = job;
+  const totalSteps = plannedStepsOf(job);
   return {
     sample: (await promptSample(run)) ?? (await sampleOf(run)),
     settings: { islands, steps: stop.steps, batch, context, learningRate: job.inner.rate },
+    totalSteps,
     parameters: run.parameterCount,
     trainedParameters: run.trainedCount,
     training: run.trainingTokens,
     validation: run.heldOutTokens,
     targetsPerEpoch: targets.perEpoch,
-    targets: Math.round(
-      Math.min(stop.steps * (job.rl?.learners ?? islands) * targets.perStep, stop.tokens ?? Number.POSITIVE_INFINITY),
-    ),
+    targets: Math.round(Math.min(totalSteps * targets.perStep, stop.tokens ?? Number.POSITIVE_INFINITY)),
     notices: [...run.notices, ...(source === undefined ? [] : keyWarnings(source, run))],
     order: { ...wantsFor(job, islands, run.parameterCount, {}), workload: workloadOf(run) },
     whyUnverified: whyUnverifiable(job, run.trainedCount) ?? null,

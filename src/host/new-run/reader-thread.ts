@@ -5,14 +5,13 @@ import { movePaths } from '../../config/job-paths.ts';
 import { writeRunFile } from '../../config/run-file.ts';
 import { type Submission, submittedJob } from '../../config/submitted-run.ts';
 import { nameOfModel } from '../../hub/model.ts';
-import { requireRentable } from '../../market/agents/tenant/requirements.ts';
 import { HelioError } from '../../util/errors.ts';
 import { answerCalls } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
-import { draftOf } from './draft.ts';
+import { type DraftOptions, draftOf } from './draft.ts';
+import { planJob } from './job-plan.ts';
 import { placeableOf } from './placeable.ts';
 import { previewOf, requireBuiltin } from './preview.ts';
-import type { DraftRequest } from './schema.ts';
 
 /** Runs `read`, and shortens the paths in its notices and errors to the names that the data list shows. */
 async function withShortPaths<T extends { readonly notices: readonly string[] }>(
@@ -29,21 +28,20 @@ async function withShortPaths<T extends { readonly notices: readonly string[] }>
 }
 
 const calls = {
-  draft: (request: DraftRequest, roots: readonly string[], runs: string) =>
+  draft: (request: DraftOptions, roots: readonly string[], runs: string) =>
     withShortPaths(roots, () => draftOf(request, roots, runs)),
   preview: (submission: Submission, roots: readonly string[]) =>
     withShortPaths(roots, async () => previewOf(await submittedJob(submission, roots), submission.file)),
   async inspect(submission: Submission, roots: readonly string[]) {
     const paths: string[] = [];
-    const { base, placeable, ...preview } = await withShortPaths(roots, async () => {
-      const job = await submittedJob(submission, roots);
-      requireRentable(job);
+    const { base, placeable, sharing, ...preview } = await withShortPaths(roots, async () => {
+      const planned = await planJob(submission, roots);
+      const job = planned.written;
       movePaths(job, (file) => paths[paths.push(file) - 1]!);
       if ('path' in job.tokenizer) paths.push(job.tokenizer.path);
-      const read = await previewOf(job, submission.file);
-      return { ...read, base: job.model.base, placeable: await placeableOf(job, read, submission, roots) };
+      return { ...planned.preview, base: job.model.base, sharing: planned.sharing, placeable: placeableOf(planned) };
     });
-    return { preview, paths, placeable, base: base === undefined ? null : nameOfModel(base) };
+    return { preview, paths, placeable, sharing, base: base === undefined ? null : nameOfModel(base) };
   },
   /** The resolved run file, whose paths are absolute and inside `roots`. */
   async resolve(submission: Submission, roots: readonly string[]): Promise<string> {

@@ -132,6 +132,8 @@ export type Sample = z.output<typeof sampleSchema>;
 export const previewSchema = z.object({
   sample: sampleSchema,
   settings: z.object({ islands: count, steps: count, batch: count, context: count, learningRate: count }),
+  /** The steps of all islands together. Absent in earlier versions. */
+  totalSteps: count.optional(),
   parameters: count,
   trainedParameters: count,
   /** Tokens, or examples of a table or images. */

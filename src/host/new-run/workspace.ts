@@ -19,10 +19,11 @@ import { scratchFolder } from '../../util/scratch-folder.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { runCommandProcess } from './child-command.ts';
 import type { DataFolders } from './data-folders.ts';
+import type { DraftOptions } from './draft.ts';
 import { requireBuiltin } from './preview.ts';
 import { Reader } from './reader.ts';
 import type { ReaderCalls } from './reader-thread.ts';
-import type { Account, Draft, DraftRequest, EstimateLine, Preview } from './schema.ts';
+import type { Account, Draft, EstimateLine, Preview } from './schema.ts';
 
 /** A trial run of a model that is too large for this machine could otherwise run for hours. */
 const ESTIMATE_TIMEOUT_MS = 1_800_000;
@@ -50,7 +51,7 @@ export class Workspace {
     this.market = market;
   }
 
-  draft(request: DraftRequest, signal: AbortSignal): Promise<Draft> {
+  draft(request: DraftOptions, signal: AbortSignal): Promise<Draft> {
     return this.#reader.call('draft', [request, this.data.roots, this.#runs], signal);
   }
 

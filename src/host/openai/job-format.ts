@@ -74,14 +74,14 @@ export function settingsOf({ model, training_file, seed, method, hyperparameters
   return { model, trainingFile: training_file, seed, method: method.type, hyperparameters: given };
 }
 
-/** A LoRA fine-tune of the upload `name`. One island needs the least energy, and gives `batch_size` its usual meaning. */
-export function runFileOf({ model, seed, hyperparameters }: Settings, name: string, islands = '1'): string {
+/** A LoRA fine-tune of the upload `name`. */
+export function runFileOf({ model, seed, hyperparameters }: Settings, name: string, islands?: string): string {
   const { n_epochs: epochs, batch_size: batchSize, beta } = hyperparameters;
   return stringify({
     model,
     data: `./${name}`,
     seed,
-    islands: Number(islands),
+    ...(islands !== undefined && { islands: Number(islands) }),
     ...(batchSize !== 'auto' && { batchSize }),
     ...(epochs !== 'auto' && { stop: { epochs } }),
     ...(beta !== 'auto' && { dpo: { beta } }),
@@ -106,7 +106,9 @@ const STATUSES = {
   failed: 'failed',
 } as const satisfies Record<HostedJob['state'], string>;
 
-function errorOf({ id, state, error, step, steps }: HostedJob) {
+function errorOf({ id, state, status, error, step, steps }: HostedJob) {
+  if (state === 'stopped' && status.reason === 'incomplete')
+    return { code: 'incomplete', message: status.next!.what, param: null };
   if (state === 'stopped') {
     const message = `The job reached its budget or deadline at step ${step} of ${steps}. To continue it: heliotrope runs extend ${id}.`;
     return { code: 'stopped', message, param: null };

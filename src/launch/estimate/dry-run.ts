@@ -12,6 +12,7 @@ import { codecFor } from '../../outer/codecs/index.ts';
 import { mergedCodec, roundsIn } from '../../outer/settings.ts';
 import { bytesPerRound, momentumMergesIn } from '../../outer/shared-momentum.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
+import { totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { privacyNotices } from '../../report/run-notices.ts';
 import { keyWarnings, runFileText } from '../../run/prepare/key-warnings.ts';
@@ -30,6 +31,10 @@ export interface Plan {
   readonly vocabularySize: number | null;
   /** For a table: how each column was parsed. */
   readonly columns?: readonly ColumnReading[] | undefined;
+  /** The steps of all islands together. */
+  readonly totalSteps: number;
+  /** The resolved `outer` section, with the keys of a stored `run.yaml`. */
+  readonly outer: Job['outer'];
   /** Tokens that count toward the loss, in the whole run and in one epoch. Prompts and padding are excluded. */
   readonly tokens: number;
   readonly trainingTextTokens: number;
@@ -104,7 +109,8 @@ export async function planRun(
     return computingS / concurrency + mergingS(job, mergesIn(rounds, job), measured.mergeS);
   };
   const steps = plannedSteps(job.stop, tokensPerStep, timeOf);
-  const tokens = Math.round(steps * tokensPerStep);
+  const totalSteps = Math.min(steps * job.islands, totalStepsOf(job));
+  const tokens = Math.round(totalSteps * targets.perStep);
   const rounds = roundsIn(steps, job.outer);
   const merges = mergesIn(rounds, job);
   const { upCodec } = job.outer;
@@ -133,6 +139,8 @@ export async function planRun(
     trainedParameters: trainedCount,
     vocabularySize: isLanguage(model) ? model.vocabularySize : null,
     columns: prepared.readings,
+    totalSteps,
+    outer: job.outer,
     tokens,
     trainingTextTokens: targets.perEpoch,
     memoryPerIslandBytes,

@@ -19,7 +19,7 @@ import type { HostPort } from '../../listener/port.ts';
 import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
 import type { WebFile } from '../../protocol/delivery.ts';
 import type { Identity } from '../../protocol/identity.ts';
-import { unitOf } from '../../protocol/run-file/job.ts';
+import { sharesSteps, unitOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { faultText, type LiveRecord, type ServeLine } from '../../report/records.ts';
@@ -325,6 +325,7 @@ async function openParts(
     isExternal: runKindOf(job).name === 'external',
     islands: opened.awaitedIslands ?? prepared.job.islands,
     steps: prepared.job.stop.steps,
+    ...(sharesSteps(prepared.job) && { sharedAmong: prepared.job.islands }),
     fromStep: runStepOf(state),
     unit: unitOf(prepared.job),
     parameters: prepared.parameterCount,

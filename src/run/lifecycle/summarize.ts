@@ -12,6 +12,7 @@ import type { IslandDetail, Summary } from '../../report/summary.ts';
 import type { ValidationCurve } from '../../run-folder/metrics-file.ts';
 import { byName, count } from '../../util/format.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
+import { mergedIn, workOf } from '../views/work.ts';
 import { type Costs, meanInitialBytes } from './costs.ts';
 import { privacySummary } from './privacy-summary.ts';
 
@@ -19,21 +20,27 @@ export { sampleBoth } from './sample-both.ts';
 
 /** Builds a run's summary from the coordinator's state and the hosting costs of all its processes. */
 export function summarize(
-  { job, model, parameterCount, trainedCount }: PreparedRun,
+  prepared: PreparedRun,
   { state, energy }: { readonly state: RunState; readonly energy: RunEnergy },
   ending: Ending,
   samples: Summary['samples'],
   costs: Costs,
   validation: ValidationCurve,
 ): Summary {
+  const { job, model, parameterCount, trainedCount } = prepared;
+  const merged = mergedIn(state);
+  const work = workOf(prepared, merged, ending.status);
+  const mergedBy = new Map(merged.islands.map((own) => [own.name, own]));
   const islands = allIslands(state.islands).toSorted((a, b) => byName(a.name, b.name));
   const details: readonly IslandDetail[] = islands.map((island) => {
     const total = totalProgress(island);
+    const own = mergedBy.get(island.name);
     const traffic = costs.traffic.get(island.name);
     return {
       island: island.name,
-      steps: total?.step ?? 0,
+      steps: (work === undefined ? total?.step : own?.steps) ?? 0,
       tokens: total?.tokens ?? 0,
+      ...(work && { mergedTokens: own?.tokens ?? 0 }),
       skippedSteps: total?.skippedSteps ?? 0,
       joins: island.joins,
       computeS: total?.computeS ?? 0,
@@ -77,6 +84,7 @@ export function summarize(
     steps,
     merges: workMergesOf(state),
     tokens: sum((d) => d.tokens),
+    ...(work && { work }),
     wallS: costs.wallS,
     validationLoss: { before, after, ...(state.lastLimited ? { limited: state.lastLimited } : {}) },
     ...(job.data.private ? { privateData: true } : {}),

@@ -199,6 +199,7 @@ function concluded(
     ...(summary.metrics === undefined ? {} : { metrics: summary.metrics }),
     ...(summary.metricsNotice === undefined ? {} : { metricsNotice: summary.metricsNotice }),
     tokens: summary.tokens,
+    ...(summary.work && { work: summary.work }),
     tokensPerS: null,
     wallS: summary.wallS,
     merges: summary.merges,

@@ -1,4 +1,5 @@
 import type { Run, RunLine } from '../../api-schemas/runs.ts';
+import { shortfallText } from '../../api-schemas/work-text.ts';
 import { RUN_VERIFIES } from '../../coordinator/api/verification-status.ts';
 import { nameOfModel } from '../../hub/model.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
@@ -129,6 +130,7 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null, re
       return `The run is ${standing.reason === 'paused-by-operator' ? 'paused' : 'suspended'} at ${at}${loss}. ${reason}`.trim();
     case 'finished':
       return (
+        shortfallSentence(source) +
         finishedSentence(line, loss.replace(/^, (validation )?/, ': '), duration(source.now().wallS)) +
         bestSentence(source)
       );
@@ -137,6 +139,11 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null, re
     case 'failed':
       return `The run failed at ${at}${loss}: ${reason}.`;
   }
+}
+
+function shortfallSentence(source: RunSource): string {
+  const { work } = source.now();
+  return work?.isShort === true ? `${shortfallText(work)} ` : '';
 }
 
 function bestSentence(source: RunSource): string {

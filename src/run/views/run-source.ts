@@ -69,6 +69,7 @@ export type RunNow = Pick<
   | 'metricsNotice'
   | 'tasks'
   | 'tokens'
+  | 'work'
   | 'tokensPerS'
   | 'wallS'
   | 'merges'

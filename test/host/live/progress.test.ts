@@ -30,6 +30,19 @@ describe('the remaining time', () => {
     expect(stepsDone(fold(view, island('a', 'gone', 21)))).toBe(30);
   });
 
+  it.each([
+    { sharedAmong: 1, merged: 40, leftS: 15 },
+    { sharedAmong: 4, merged: 10, leftS: 90 },
+  ])('follows the summed steps of two islands in a run for $sharedAmong', ({ sharedAmong, merged, leftS }) => {
+    const round = seen([progress('a', 10, 19), progress('b', 30, 20)], { sharedAmong });
+    const merge = { kind: 'merge', fragment: 0, version: 1, contributions: [], missing: [] } as const;
+    const next = fold(round, { ...merge, runStep: merged, atS: 20 });
+    for (const view of [round, next]) expect([stepsDone(view), remainingS(view)]).toEqual([merged, leftS]);
+    expect(stepsDone(fold(next, progress('b', merged + 8, 21)))).toBe(merged + 8 / sharedAmong);
+    // The steps of an island that crashes are trained again.
+    expect(stepsDone(fold(round, island('b', 'gone', 21)))).toBe(10 / sharedAmong);
+  });
+
   it('counts only steps since the resume', () => {
     expect(remainingS(seen([progress('a', 20, 19), progress('b', 30, 20)], { runStep: 20 }))).toBeCloseTo(150);
   });

@@ -1,6 +1,7 @@
 <script lang="ts">
   import type { HostedJob } from '../../../src/api-schemas/community.ts';
   import type { Inference } from '../../../src/api-schemas/inference.ts';
+  import { epochsFigure } from '../../../src/api-schemas/work-text.ts';
   import { isEndless } from '../../../src/protocol/run-file/endless.ts';
   import { gramsCO2e, integer, watthours } from '../charts/curves.ts';
   import { runPath } from '../data/api.ts';
@@ -15,6 +16,7 @@
   import Actions from './job/Actions.svelte';
   import Log from './job/Log.svelte';
   import { HEADLINES, jobPath, reasonOf } from './job/text.ts';
+  import Work from './job/Work.svelte';
   import { credits } from './market/prices.ts';
   import Downloads from './run/Downloads.svelte';
   import TryIt from './run/try/TryIt.svelte';
@@ -39,9 +41,11 @@
 
   const figures = $derived.by(() => {
     if (job === undefined) return [];
-    const { step, steps, validationLoss, budgetMicro, spentMicro, energyWh, gCO2e } = job;
+    const { work, validationLoss, budgetMicro, spentMicro, energyWh, gCO2e } = job;
+    const [step, steps] = work?.plannedSteps == null || job.endedAtS === null ? [job.step, job.steps] : [work.steps, work.plannedSteps];
     return [
       { name: 'Steps', value: integer(step), note: steps === 0 || isEndless(steps) ? undefined : `of ${integer(steps)}` },
+      ...(work?.epochs == null ? [] : [{ name: work.isEpochEstimated ? 'Epochs, estimated' : 'Epochs', value: epochsFigure(work.epochs), note: work.plannedEpochs === null ? undefined : `of ${epochsFigure(work.plannedEpochs)}` }]),
       { name: 'Validation loss', value: validationLoss?.toFixed(3) ?? '–' },
       ...(budgetMicro === null ? [] : [{ name: 'Credits spent', value: credits(spentMicro), note: `of ${credits(budgetMicro)}` }]),
       { name: 'Energy', value: energyWh === null ? '–' : watthours(energyWh) },
@@ -60,12 +64,12 @@
       {#if job.base !== null}<span class="muted small">from {job.base}</span>{/if}
     </div>
     <Headline text="{job.name} {HEADLINES[job.state]}." />
-    {#if job.comparison}<p>{job.comparison.text}</p>{/if}
     {#if job.error !== null}
       <p role="alert"><b><Message text={job.error.what} /></b> <Message text={job.error.remedy} /></p>
     {:else if reason !== ''}
       <p class="reason"><Message text={reason} /></p>
     {/if}
+    {#if job.comparison}<p>{job.comparison.text}</p>{/if}
     {#if job.endedAtS === null}
       {#if job.steps > 0 && !isEndless(job.steps)}<progress aria-label="Steps" max={job.steps} value={job.step}></progress>{/if}
       <p class="muted small">
@@ -84,6 +88,7 @@
   </div>
   <Figures {figures} />
   {#if model?.input}<TryIt run={id} startedAtS={job.startedAtS} input={model.input} trained={model.trained} />{/if}
+  {#if job.work !== undefined && job.work.steps > 0}<Work work={job.work} />{/if}
   <Log {id} />
 {/if}
 

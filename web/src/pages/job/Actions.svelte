@@ -11,7 +11,7 @@
   /** Cancels, extends or deletes a job. */
   const { job, changed }: { job: HostedJob; changed: () => Promise<void> } = $props();
   const hasEnded = $derived(job.endedAtS !== null);
-  const hasStepsLeft = $derived(job.state !== 'succeeded');
+  const hasStepsLeft = $derived(job.state !== 'succeeded' && job.status.reason !== 'incomplete');
   let steps = $state<number | null>(null);
   let budget = $state<number | null>(null);
   let days = $state<number | null>(null);

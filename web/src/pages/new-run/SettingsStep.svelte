@@ -13,6 +13,12 @@
     ['context', 'Context length'],
     ['learningRate', 'Learning rate'],
   ];
+  function defaultOf(key: Setting): number | undefined {
+    if (key === 'epochs') return form.epochs;
+    const { settings, order } = form.preview ?? {};
+    // The server divides a shared job among the islands that it gets.
+    return (key === 'islands' || key === 'steps') && order?.islands !== settings?.islands ? undefined : settings?.[key];
+  }
   const placeholderOf = (value: number | undefined): string => (value === undefined ? 'auto' : String(Number(value < 1 ? value.toPrecision(2) : value.toFixed(1))));
 </script>
 
@@ -20,7 +26,7 @@
   <label class="form-field name">{form.isTenant ? 'Job' : 'Run'} name <input class="field" maxlength="100" placeholder={form.defaultName} spellcheck="false" bind:value={form.entries.name} /></label>
   {#each SETTINGS.filter(([key]) => form.isLanguage || key !== 'context') as [key, label] (key)}
     {@const isWhole = key !== 'learningRate' && key !== 'epochs'}
-    <NumberInput {label} {isWhole} min={isWhole ? 1 : 0} placeholder={placeholderOf(key === 'epochs' ? form.epochs : form.preview?.settings[key])} bind:value={form.entries[key]} />
+    <NumberInput {label} {isWhole} min={isWhole ? 1 : 0} placeholder={placeholderOf(defaultOf(key))} bind:value={form.entries[key]} />
   {/each}
 </div>
 <p class="small muted">

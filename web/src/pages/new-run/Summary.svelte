@@ -43,11 +43,12 @@
   }
   const rows = $derived.by((): readonly (readonly [string, string])[] => {
     if (preview === undefined || form.failure !== undefined) return ['Parameters', 'Training', 'Epochs'].map((name) => [name, '–']);
-    const { parameters, trainedParameters, targets, settings } = preview;
+    const { parameters, trainedParameters, targets, settings, order } = preview;
+    const islands = `${order.islands > settings.islands ? 'up to ' : ''}${count(order.islands, 'island')}`;
     return [
       ['Parameters', compact(parameters)],
       ...(trainedParameters < parameters ? [['Trainable', compact(trainedParameters)] as const] : []),
-      ['Training', `${count(settings.steps, 'step')} on ${count(settings.islands, 'island')}`],
+      ['Training', `${count(settings.steps, 'step')} on ${islands}`],
       [`Trained ${unit}`, compact(targets)],
       ['Epochs', form.epochs!.toLocaleString('en-US', { maximumSignificantDigits: 2 })],
     ];

@@ -1,0 +1,30 @@
+import { z } from 'zod';
+import { amount, count, known, unit } from './fields.ts';
+
+export const MAX_LISTED_ISLANDS = 100;
+
+const merged = {
+  steps: count,
+  tokens: count,
+  /** Null if the host cannot count the data. */
+  epochs: known,
+};
+
+/** The work that is in a run's model: merged, and not undone by a rollback. Steps are summed over islands. */
+export const workSchema = z.object({
+  ...merged,
+  /** What `tokens` counts. */
+  unit,
+  /** Null if the run has no fixed amount of work. */
+  plannedSteps: known,
+  plannedEpochs: known,
+  /** Whether the size of an epoch is extrapolated from a part of the data. */
+  isEpochEstimated: z.boolean(),
+  /** Whether the run has ended with fewer steps or less of its data than planned, and not by one of its stop rules. */
+  isShort: z.boolean(),
+  /** Set where a record may have been skipped or repeated: bounds of the share of the data that was trained on. */
+  coverage: z.object({ cause: z.enum(['fixed-shards', 'unassigned-steps']), min: amount, max: amount }).nullable(),
+  /** The 100 islands with the most steps, in that order. */
+  islands: z.array(z.object({ island: z.string(), ...merged })).max(MAX_LISTED_ISLANDS),
+});
+export type Work = z.output<typeof workSchema>;

@@ -1,0 +1,96 @@
+/** Relates the coordinator's count of merged steps to the run's data and plan. */
+
+import { MAX_LISTED_ISLANDS, type Work } from '../../api-schemas/work.ts';
+import { islandOf } from '../../coordinator/core/roster.ts';
+import { type RunState, runStepOf } from '../../coordinator/core/state.ts';
+import { type TrainedWork, trainedWorkOf } from '../../coordinator/core/trained-work.ts';
+import type { Ending } from '../../coordinator/run-server.ts';
+import { cachedShareOf } from '../../data-loading/hub-dataset-files.ts';
+import { targetUpdates } from '../../outer/sampling.ts';
+import { isEndless } from '../../protocol/run-file/endless.ts';
+import { totalStepsOf, unitOf } from '../../protocol/run-file/job.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { runKindOf } from '../../protocol/run-file/run-kind.ts';
+import { byName } from '../../util/format.ts';
+import type { BuiltinRun } from '../prepare/prepare-run.ts';
+
+/** A finished run may lack this share of its plan: its last merge does not wait for a late update. */
+const TOLERANCE = 0.01;
+
+type Planned = Pick<BuiltinRun, 'job'> & Partial<Pick<BuiltinRun, 'targets'>>;
+
+export interface MergedSoFar extends TrainedWork {
+  readonly runStep: number;
+  readonly shardOf: (island: string) => number | undefined;
+}
+
+export const mergedIn = (state: RunState): MergedSoFar => ({
+  ...trainedWorkOf(state),
+  runStep: runStepOf(state),
+  shardOf: (island) => islandOf(state.islands, island)?.shard,
+});
+
+/** The steps of all islands together. Only the learners of RL take steps, and only the islands that a round samples. */
+export function plannedStepsOf(job: Job): number {
+  const { rl, outer, islands, stop } = job;
+  if (rl !== undefined) return stop.steps * rl.learners;
+  return outer.sampling === undefined ? totalStepsOf(job) : stop.steps * targetUpdates(outer.sampling, islands);
+}
+
+/**
+ * @param status undefined while the run continues
+ * @returns undefined for federated analytics and reinforcement learning, which make no passes over training data
+ */
+export function workOf({ job, targets }: Planned, merged: MergedSoFar, status?: Ending['status']): Work | undefined {
+  const { name } = runKindOf(job);
+  if (name === 'analytics' || name === 'rl') return undefined;
+  const { steps, tokens } = merged;
+  const epochSteps = targets === undefined || job.data.private ? null : targets.perEpoch / targets.perStep;
+  const epochsIn = (some: number | null): number | null =>
+    some === null || epochSteps === null ? null : some / epochSteps;
+  const plannedSteps = isEndless(job.stop.steps) ? null : plannedStepsOf(job);
+  const plannedEpochs = epochsIn(plannedSteps);
+  const coverage = epochSteps === null ? null : coverageOf(job, merged, epochSteps);
+  const metOtherRule = merged.runStep < job.stop.steps || tokens >= (job.stop.tokens ?? Number.POSITIVE_INFINITY);
+  // Client sampling visits the shards unevenly by design.
+  const dataShare = coverage === null || job.outer.sampling ? 1 : coverage.max / Math.min(1, plannedEpochs ?? 1);
+  const doneShare = plannedSteps === null ? 1 : Math.min(steps / plannedSteps, dataShare);
+  return {
+    steps,
+    tokens,
+    epochs: epochsIn(steps),
+    unit: unitOf(job),
+    plannedSteps,
+    plannedEpochs,
+    isEpochEstimated: epochSteps !== null && cachedShareOf(job) < 1,
+    isShort:
+      status === 'finished'
+        ? !metOtherRule && doneShare < 1 - TOLERANCE
+        : status !== undefined && steps < (plannedSteps ?? 0),
+    coverage,
+    islands: merged.islands
+      .toSorted((a, b) => b.steps - a.steps || byName(a.name, b.name))
+      .slice(0, MAX_LISTED_ISLANDS)
+      .map(({ name, steps, tokens }) => ({ island: name, steps, tokens, epochs: epochsIn(steps) })),
+  };
+}
+
+function coverageOf(job: Job, { steps, islands, order, shardOf }: MergedSoFar, epochSteps: number): Work['coverage'] {
+  const shareOf = (some: number): number => (some > epochSteps - 1e-6 ? 1 : some / epochSteps);
+  if (order?.unassignedSteps === 0) return null;
+  if (order !== undefined) {
+    // Each record is in at most one batch per epoch, so distinct batches cover at least their mean per epoch.
+    const min = shareOf(
+      Math.max(order.completeSteps, order.distinctSteps / Math.ceil(Math.max(steps, totalStepsOf(job)) / epochSteps)),
+    );
+    return { cause: 'unassigned-steps', min, max: shareOf(steps) };
+  }
+  const byShard = new Map<number, number>();
+  for (const island of islands) {
+    const shard = shardOf(island.name);
+    if (shard !== undefined) byShard.set(shard % job.islands, (byShard.get(shard % job.islands) ?? 0) + island.steps);
+  }
+  // Steps beyond one pass over a shard repeat its records. Any other step may have, so there is no lower bound.
+  const repeated = [...byShard.values()].reduce((sum, own) => sum + Math.max(0, own - epochSteps / job.islands), 0);
+  return { cause: 'fixed-shards', min: 0, max: shareOf(steps - repeated) };
+}

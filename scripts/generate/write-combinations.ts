@@ -21,7 +21,7 @@ const MATRICES: Readonly<Record<string, readonly FeatureId[]>> = {
   'Kinds of run': ['rl', 'external', 'classifier', 'dpo', 'simulation'],
   Privacy: ['private-data', 'secure-aggregation', 'site-dp', 'dp-sgd', 'personal'],
   'Merge algorithms': ['butterfly', 'sampling', 'scaffold', 'shared-momentum', 'one-step-delay'],
-  'Automatic features': ['adaptive-overlap', 'adaptive-rates', 'adaptive-compression', 'slow-downlinks'],
+  'Automatic features': ['adaptive-overlap', 'adaptive-rates', 'elastic', 'adaptive-compression', 'slow-downlinks'],
   'Market, energy and streaming': ['market', 'verification', 'island-limit', 'streaming'],
 };
 

@@ -528,6 +528,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     offWith('relay', 'the host cannot measure the link of an island behind a relay', JOIN_DIRECTLY),
   ],
   'adaptive-rates': [NOT_IN_PLAIN_ROUNDS],
+  elastic: [NOT_IN_PLAIN_ROUNDS],
   'strategy-compression': [
     offWith(
       'secure-aggregation',

@@ -161,6 +161,7 @@ export const RUN_FEATURES = {
     'ranges',
     ({ outer }) => outer.dataAssignment === 'ranges',
   ),
+  elastic: flag('elastic merging', 'outer.elastic', ({ outer }) => outer.elastic === true),
   'hand-over': flag('hand-over', 'outer.handOver', handsOver),
 
   butterfly: choice(

@@ -26,6 +26,8 @@ export interface OuterSettings {
   readonly rate: number;
   /** `rate` and `momentum` are for the run's planned islands, and are adjusted to the number in each merge. */
   readonly adaptiveRates?: boolean | undefined;
+  /** The outer step and the length of a round follow the islands that train (`elastic.ts`). */
+  readonly elastic?: boolean | undefined;
   /** The outer optimizer: a name from `optimizers/by-name.ts`. */
   readonly optimizer: string;
   /** μ: outer momentum, or β₁ of the adaptive optimizers. */

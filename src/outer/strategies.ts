@@ -218,12 +218,20 @@ export function outerRatesOf(islands: number, rounds: number): OuterRates {
  * @returns undefined if the table has the same values for both
  */
 export function adjustedRates(
-  { rate, momentum }: OuterRates,
+  rates: OuterRates,
   islands: { readonly planned: number; readonly merged: number },
   rounds: number,
   actualRounds = rounds,
 ): OuterRates | undefined {
-  const [planned, merged] = [outerRatesOf(islands.planned, rounds), outerRatesOf(islands.merged, actualRounds)];
+  return rescaledRates(rates, outerRatesOf(islands.planned, rounds), outerRatesOf(islands.merged, actualRounds));
+}
+
+/** Changes a run's η and μ as a rule's values change from `planned` to `merged`; undefined if those are equal. */
+export function rescaledRates(
+  { rate, momentum }: OuterRates,
+  planned: OuterRates,
+  merged: OuterRates,
+): OuterRates | undefined {
   if (planned.rate === merged.rate && planned.momentum === merged.momentum) return undefined;
   const shifted = momentum + (merged.momentum - planned.momentum);
   return {

@@ -133,7 +133,7 @@ function sentence(
   s: Summary,
 ): string {
   const [first, last] = [outer.innerSteps, innerStepsAt(outer, s.steps)];
-  const exchange = `exchanged parameters every ${last > first ? `${first} to ${last}` : first} steps (${markdownText(outer.strategy)}, outer learning rate ${outer.rate}, momentum ${outer.momentum}`;
+  const exchange = `exchanged parameters every ${last > first ? `${first} to ${last}` : first} steps (${markdownText(outer.strategy)}, outer learning rate ${outer.rate}, momentum ${outer.momentum}${outer.elastic === true ? ', all adjusted to the islands in each merge' : ''}`;
   if (model === null)
     return `A model with ${integer(s.parameters)} parameters, trained in PyTorch by ${count(s.islands, 'island')} of compute that ${exchange}).`;
   const sizes = isLanguage(model)

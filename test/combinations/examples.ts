@@ -50,6 +50,7 @@ const EXAMPLES: Readonly<Record<ExampleId, Mapping>> = {
   'one-step-delay': { outer: { oneStepDelay: true } },
   'measured-schedule': { outer: { schedule: 'measured' } },
   'adaptive-overlap': { outer: { adaptiveOverlap: true } },
+  elastic: { outer: { elastic: true } },
   'adaptive-rates': { outer: { adaptiveRates: true } },
   butterfly: { outer: { topology: 'butterfly' } },
   'robust-averaging': { outer: { averaging: 'median' } },

@@ -100,7 +100,7 @@ describe('a run file without outer settings', () => {
 
   it.each([{ errorFeedback: false }, { topology: 'star' }, { rate: 1.07, momentum: 0.7 }])(
     'keeps its values when a default is spelled out: %o',
-    (outer) => expect(jobOf({ outer: { ...outer, schedule: 'measured' } })).toEqual(jobOf({})),
+    (outer) => expect(jobOf({ outer: { ...outer, schedule: 'measured', elastic: true } })).toEqual(jobOf({})),
   );
 
   it('follows measured times, unless the file sets how to merge or the run is a federation', () => {
@@ -121,16 +121,21 @@ describe('a run file without outer settings', () => {
     ])
       expect(timed(jobOf(file))).toEqual([undefined, undefined, undefined]);
     const fixed = jobOf({ outer: { schedule: 'fixed' } });
-    expect(fixed.outer).toEqual({ ...jobOf({}).outer, schedule: 'fixed', adaptiveOverlap: false });
+    expect(fixed.outer).toEqual({ ...jobOf({}).outer, schedule: 'fixed', adaptiveOverlap: false, elastic: undefined });
     expect(fixed.inner).toEqual(jobOf({}).inner);
   });
 
   it('adapts to its islands and their links, but a run that an earlier version started does not', () => {
-    const { adaptiveRates, adaptiveOverlap, ...earlier } = jobOf({}).outer;
-    expect([adaptiveRates, adaptiveOverlap]).toEqual([true, true]);
+    const { adaptiveRates, adaptiveOverlap, elastic, ...earlier } = jobOf({}).outer;
+    expect([adaptiveRates, adaptiveOverlap, elastic]).toEqual([true, true, true]);
     expect(read(writeRunFile({ ...jobOf({}), outer: earlier })).outer).toEqual(earlier);
     for (const outer of [{ adaptiveOverlap: false }, { overlapSteps: 0 }])
-      expect(jobOf({ outer }).outer).toEqual({ ...jobOf({}).outer, schedule: undefined, adaptiveOverlap: false });
+      expect(jobOf({ outer }).outer).toEqual({
+        ...jobOf({}).outer,
+        schedule: undefined,
+        elastic: undefined,
+        adaptiveOverlap: false,
+      });
     for (const file of [{ outer: { rate: 1 } }, { outer: { strategy: 'diloco' } }, { model: { base: 'b', lora: {} } }])
       expect(Object.keys(jobOf(file).outer).filter((key) => /^adaptive[RO]/.test(key))).toEqual([]);
   });

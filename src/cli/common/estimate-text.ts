@@ -3,11 +3,12 @@ import { assignsWork } from '../../protocol/run-file/job.ts';
 import { readingLines } from '../../report/column-text.ts';
 import { bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
 
-function outerLines({ outer }: Plan): readonly string[] {
-  const { strategy, optimizer, rate, momentum, innerSteps, schedule, averaging, upCodec } = outer;
+function outerLines({ outer, innerSteps }: Plan): readonly string[] {
+  const { strategy, optimizer, rate, momentum, schedule, averaging, upCodec } = outer;
   return [
     `${strategy}: ${optimizer} with learning rate ${rate} and momentum ${momentum}, ${averaging} of ${upCodec} updates`,
     `rounds of ${count(innerSteps, 'step')}${schedule === 'measured' ? ' at first, then by measured speed' : ''}`,
+    ...(outer.elastic === true ? ['adjusted to the islands in each merge'] : []),
   ];
 }
 

@@ -1,4 +1,5 @@
 /** Defaults for supervised and preference fine-tuning that follow from the run file and the base model's width. */
+import type { FineTuneOptimizer } from '../../outer/elastic.ts';
 import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
 import { isProvisional } from './provisional.ts';
 
@@ -21,6 +22,16 @@ export const singleIslandOuter = (file: RunFile) =>
   isFineTune(file) && file.islands === 1 && file.outer.strategy === 'auto'
     ? ({ rate: 1, momentum: 0, upCodec: 'f32', downCodec: 'f32', tailAverage: 0 } as const)
     : {};
+
+/** The inner optimizer of a fine-tune to which the rates of `outer.elastic` apply; undefined for any other run. */
+export function elasticFineTuneOf(
+  run: Pick<RunFile, 'model' | 'rl'>,
+  { elastic, adaptiveRates, optimizer = 'nesterov' }: Pick<RunFile['outer'], 'elastic' | 'adaptiveRates' | 'optimizer'>,
+  inner: Job['inner']['optimizer'],
+): FineTuneOptimizer | undefined {
+  const follows = elastic === true && adaptiveRates !== false && optimizer === 'nesterov';
+  return follows && isFineTune(run) && inner !== 'sgd' ? inner : undefined;
+}
 
 /** The widest base model on which LoRA's default learning rate was checked (docs/results.md). */
 const MAX_MEASURED_WIDTH = 2_048;

@@ -1,3 +1,4 @@
+import { fineTuneRates } from '../../outer/elastic.ts';
 import { maxRoundsPerIsland } from '../../outer/sampling.ts';
 import { type DifferentialPrivacy, roundsIn } from '../../outer/settings.ts';
 import { chooseSettings, type RunShape, STRATEGIES } from '../../outer/strategies.ts';
@@ -6,7 +7,7 @@ import { noiseFor } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { DEFAULT_SIZE } from '../../protocol/run-file/model.ts';
 import { DEFAULT_MERGE_INTERVALS, DEFAULT_TIME_SHARES, type RunFile } from '../../protocol/run-file/run-file.ts';
-import { singleIslandOuter } from './fine-tune-defaults.ts';
+import { elasticFineTuneOf, isFineTune, singleIslandOuter } from './fine-tune-defaults.ts';
 import { optimizerOf } from './inner-defaults.ts';
 
 /** The strategy's settings, overridden by those in the file. @param twoBits the result of {@link suitsTwoBits} */
@@ -29,6 +30,7 @@ export function resolveOuter(file: RunFile, twoBits: boolean) {
     ...singleIslandOuter(file),
     ...secureAggregationDefaults(file),
     ...adaptiveDefaults(file),
+    ...elasticDefaults(file),
     ...(weighsByExamples(file) && { weightByExamples: true }),
     ...given,
     innerSteps,
@@ -51,7 +53,7 @@ function adaptiveDefaults(file: RunFile) {
  * which names them all. Unequal steps would favor the faster sites of a federation, and change what ε covers.
  */
 function isMeasuredByDefault({
-  outer: { strategy, handOver: _, dataAssignment: __, ...given },
+  outer: { strategy, handOver: _, dataAssignment: __, elastic: ___, ...given },
   data,
   model,
   inner,
@@ -59,6 +61,21 @@ function isMeasuredByDefault({
   const isFederation = data?.private === true && model.architecture !== 'external';
   const isSet = Object.values(given).some((value) => value !== undefined);
   return strategy === 'auto' && !isSet && !isFederation && inner.differentialPrivacy === undefined;
+}
+
+/** The settings of an elastic run for its planned islands. A started run's file sets every key, and stays as it is. */
+function elasticDefaults(file: RunFile) {
+  const { elastic = isElasticByDefault(file), strategy } = file.outer;
+  if (!elastic) return {};
+  const optimizer = elasticFineTuneOf(file, { ...file.outer, elastic }, optimizerOf(file));
+  return { elastic, ...(optimizer && strategy === 'auto' && fineTuneRates(optimizer, file.islands)) };
+}
+
+/** The rule was measured on language models whose islands all read the same kind of data. */
+function isElasticByDefault(file: RunFile): boolean {
+  const { schedule, ...outer } = file.outer;
+  const isMeasuredKind = isFineTune(file) ? optimizerOf(file) !== 'sgd' : followsDefaultRule(file);
+  return isMeasuredKind && file.rl === undefined && schedule !== 'fixed' && isMeasuredByDefault({ ...file, outer });
 }
 
 /** Like the measured schedule, hand-over leaves runs with explicit settings and started runs as they are. */
@@ -165,6 +182,7 @@ const TWO_BIT_COMPATIBLE_KEYS: ReadonlySet<string> = new Set<keyof RunFile['oute
   'normBound',
   'tailAverage',
   'adaptiveRates',
+  'elastic',
   'adaptiveOverlap',
 ]);
 

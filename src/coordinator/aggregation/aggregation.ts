@@ -29,7 +29,7 @@ import type { AggregationState, StatePart } from './state-pieces.ts';
 export type AggregationSettings = MergeRule &
   Exchanging &
   Pick<OuterSettings, 'downCodec' | 'errorFeedback' | 'pull' | 'differentialPrivacy' | 'tailAverage'> &
-  Partial<Pick<OuterSettings, 'fragments' | 'topology' | 'handOver'>>;
+  Partial<Pick<OuterSettings, 'fragments' | 'topology' | 'handOver' | 'elastic'>>;
 
 export interface PayloadBuffer {
   /** @returns a function that reads the payload back; valid until {@link clear} */

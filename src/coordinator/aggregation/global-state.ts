@@ -17,7 +17,7 @@ import {
 } from '../../util/floats.ts';
 
 export type GlobalSettings = OuterStep &
-  Pick<OuterSettings, 'downCodec' | 'errorFeedback' | 'pull' | 'sampling' | 'tailAverage'>;
+  Pick<OuterSettings, 'downCodec' | 'errorFeedback' | 'pull' | 'sampling' | 'tailAverage' | 'elastic'>;
 
 /** Returns an array of zeros for state that is used once per merge. It may be on disk. */
 export type ColdStorage = (length: number) => Floats;
@@ -80,6 +80,7 @@ export class GlobalState {
       for (let i = 0; i < piece.length; i++) piece[i] = piece[i]! + parameters[offset + i]!;
     });
     const encoded = this.#move(delta, step);
+    if (step.optimizer === 'nesterov' && step.momentum === 0) this.#dropLoneMomentum();
     const { tailAverage } = this.#settings;
     const before = 1 - (tailAverage + 1) / (this.steps + tailAverage);
     updatePieces(tail, (piece, offset) => {
@@ -109,8 +110,14 @@ export class GlobalState {
     }
     // Without momentum, the buffer holds the last Δ.
     this.velocity.set(parameters, 0);
+    this.#dropLoneMomentum();
     this.steps++;
     return parameters;
+  }
+
+  /** A lone island's round is applied in full and may be very long. Momentum would apply it again once others join. */
+  #dropLoneMomentum(): void {
+    if (this.#settings.elastic === true) updatePieces(this.velocity, (piece) => piece.fill(0));
   }
 
   /** Sets the optimizer and codec state to their initial values, before a saved state is loaded over them. */

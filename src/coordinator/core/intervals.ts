@@ -1,6 +1,7 @@
 import { isAsynchronous } from '../../outer/round-properties.ts';
 import { innerStepsAt } from '../../outer/settings.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
+import { equivalentMerges } from './merge-rates.ts';
 import { countTraining } from './schedule.ts';
 import type { Occurrence } from './schedule-state.ts';
 import { runStepOf } from './state.ts';
@@ -38,8 +39,8 @@ export const bestModelIntervalMs = (trainedParameters: number, runMs: number): n
 export function isValidationDue(tx: Transition): boolean {
   const { evaluation, measured, keepsBest, steps } = tx.settings;
   const { schedule } = tx.state;
-  if (schedule?.plan === undefined || measured?.validationShare === undefined)
-    return isMultiple(tx, evaluation.everyMerges);
+  if (measured?.validationShare === undefined) return isMultiple(tx, evaluation.everyMerges);
+  if (schedule?.plan === undefined) return isMultiple(tx, defaultInterval(tx, evaluation.everyMerges));
   const { validation, plan } = schedule;
   const runMs = isEndless(steps) ? tx.trainedMs : plan.rounds * plan.roundMs;
   const intervalMs = Math.max(
@@ -52,8 +53,8 @@ export function isValidationDue(tx: Transition): boolean {
 export function isCheckpointDue(tx: Transition): boolean {
   const { checkpointEveryMerges, measured } = tx.settings;
   const { schedule, merges, checkpointMerges } = tx.state;
-  if (schedule?.plan === undefined || measured?.checkpointShare === undefined)
-    return isMultiple(tx, checkpointEveryMerges);
+  if (measured?.checkpointShare === undefined) return isMultiple(tx, checkpointEveryMerges);
+  if (schedule?.plan === undefined) return isMultiple(tx, defaultInterval(tx, checkpointEveryMerges));
   const { checkpoint } = schedule;
   const bytes = CHECKPOINT_BYTES_PER_PARAMETER * measured.trainedParameters;
   const intervalMs = Math.max(
@@ -63,6 +64,10 @@ export function isCheckpointDue(tx: Transition): boolean {
   const boundedMs = Math.min(MAX_CHECKPOINT_INTERVAL_MS, intervalMs);
   return tx.state.checkpoint === null && hasPassed(tx, checkpoint, checkpointEveryMerges, boundedMs);
 }
+
+/** An interval that the user did not set covers the same work with any islands, so `stop.patience` does too. */
+const defaultInterval = ({ settings, state }: Transition, merges: number): number =>
+  equivalentMerges(settings, merges, runStepOf(state), countTraining(state));
 
 const hasPassed = (tx: Transition, last: Occurrence, rounds: number, intervalMs: number): boolean =>
   runStepOf(tx.state) - last.runStep >= rounds * innerStepsAt(tx.settings.outer, last.runStep) &&

@@ -17,7 +17,7 @@ import { doneStepsAfter } from './work-ledger.ts';
  * Plans each round from measured times (`outer.schedule: measured`), for the shortest time to a given loss.
  *
  * A longer round raises the loss, and so does overlap, but less (docs/design/decisions.md). A round is therefore just
- * long enough for overlap to hide the exchange, and never shorter than `outer.innerSteps`. Its steps are divided by
+ * long enough for overlap to hide the exchange, and never shorter than `roundStepsOf`. Its steps are divided by
  * speed. The run's step counts their mean, so a run trains `stop.steps` steps per island on any mix of islands, unless
  * the islands share its steps (`shared-steps.ts`).
  */

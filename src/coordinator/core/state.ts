@@ -1,4 +1,5 @@
 import type { TotalsShape } from '../../model-metrics/totals.ts';
+import type { FineTuneOptimizer } from '../../outer/elastic.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
 import type { UpCodec } from '../../outer/up-codecs.ts';
 import type { Progress } from '../../protocol/messages.ts';
@@ -79,6 +80,8 @@ export interface RunSettings {
   readonly handsOver?: true;
   /** Set if islands lease ranges of one data order (`work-leases.ts`), instead of reading fixed shards. */
   readonly work?: WorkSettings | undefined;
+  /** The inner optimizer of a fine-tune whose outer step follows its islands (`outer.elastic`). */
+  readonly elasticFineTune?: FineTuneOptimizer | undefined;
   /** Set for reinforcement learning. `expectedIslands` then counts only the learners. */
   readonly rl?: true;
 }

@@ -18,6 +18,7 @@ import { privacyNotices } from '../../report/run-notices.ts';
 import { keyWarnings, runFileText } from '../../run/prepare/key-warnings.ts';
 import { frozenFile } from '../../run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
+import { plannedInnerSteps } from '../../run/prepare/work-defaults.ts';
 import { readRunFileAndBase } from '../../run-folder/find-model.ts';
 import { bytes, integer } from '../../util/format.ts';
 import { runTrial, type TrialOptions } from './trial-run.ts';
@@ -35,6 +36,8 @@ export interface Plan {
   readonly totalSteps: number;
   /** The resolved `outer` section, with the keys of a stored `run.yaml`. */
   readonly outer: Job['outer'];
+  /** Each island's steps in a round. `outer.elastic` can make them fewer than `outer.innerSteps`. */
+  readonly innerSteps: number;
   /** Tokens that count toward the loss, in the whole run and in one epoch. Prompts and padding are excluded. */
   readonly tokens: number;
   readonly trainingTextTokens: number;
@@ -102,16 +105,19 @@ export async function planRun(
   const tokensPerStep = targets.perStep * job.islands;
   const share = Math.min(1, targets.perEpoch / prepared.trainingTokens);
   const validated = share * Math.min(prepared.heldOutTokens, job.evaluation.tokens);
+  const merging = { ...job.outer, innerSteps: plannedInnerSteps(job) };
   const timeOf = (steps: number): number => {
-    const rounds = roundsIn(steps, job.outer);
-    const validations = 1 + Math.ceil(rounds / job.evaluation.everyMerges);
+    const rounds = roundsIn(steps, merging);
+    // A default interval covers the same steps however short the rounds are.
+    const counted = job.evaluation.maxTimeShare === undefined ? rounds : roundsIn(steps, job.outer);
+    const validations = 1 + Math.ceil(counted / job.evaluation.everyMerges);
     const computingS = (steps * tokensPerStep) / measured.tokensPerS + measured.validationS * validated * validations;
     return computingS / concurrency + mergingS(job, mergesIn(rounds, job), measured.mergeS);
   };
   const steps = plannedSteps(job.stop, tokensPerStep, timeOf);
   const totalSteps = Math.min(steps * job.islands, totalStepsOf(job));
   const tokens = Math.round(totalSteps * targets.perStep);
-  const rounds = roundsIn(steps, job.outer);
+  const rounds = roundsIn(steps, merging);
   const merges = mergesIn(rounds, job);
   const { upCodec } = job.outer;
   const downCodec = mergedCodec(job.outer);
@@ -141,6 +147,7 @@ export async function planRun(
     columns: prepared.readings,
     totalSteps,
     outer: job.outer,
+    innerSteps: merging.innerSteps,
     tokens,
     trainingTextTokens: targets.perEpoch,
     memoryPerIslandBytes,

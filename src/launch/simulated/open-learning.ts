@@ -111,7 +111,7 @@ export async function openLearning(
     dataOf,
     examplesOf: (shard) => counts?.[shard],
   };
-  const { stop, evaluation, seed, tokensPerStep, measured, work } = settingsOf(prepared, {
+  const { stop, evaluation, seed, tokensPerStep, measured, work, elasticFineTune } = settingsOf(prepared, {
     gatherS: 0,
     leaseS: leaseMs / 1_000,
   });
@@ -125,7 +125,7 @@ export async function openLearning(
       tokensPerStep: tokensPerStep!,
       leaseMs,
       // All islands would compute the same validation loss, so it is computed once.
-      more: { stop, evaluation: { ...evaluation, parts: 1 }, seed: seed!, work },
+      more: { stop, evaluation: { ...evaluation, parts: 1 }, seed: seed!, work, elasticFineTune },
     },
     measured: measured && { ...measured, warmUpMs: 0 },
     close: async () => {
@@ -163,7 +163,9 @@ function simulated(job: Job, islands: number): Job {
   const refusal = refusalIn('simulation', job);
   if (refusal !== undefined)
     throw new HelioError('HELIO-1011', `The run cannot be simulated: ${refusal.reason}.`, refusal.remedy);
-  const { secureAggregation: _, ...outer } = job.outer;
+  const { secureAggregation: _, ...unmasked } = job.outer;
+  // Defaults are chosen again for data that are no longer private, but a federation is not elastic.
+  const outer = { ...unmasked, elastic: unmasked.elastic ?? false };
   return { ...job, islands, data: { ...withPrivateEncoding(job).data, private: false } as Job['data'], outer };
 }
 

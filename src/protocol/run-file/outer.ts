@@ -124,6 +124,12 @@ export const outerFields = {
     .describe(
       'Adjust learningRate and momentum to the number of islands in each merge, where it differs from `islands`. Applies to synchronous rounds of one fragment. Default: true for a new language model with the default strategy.',
     ),
+  elastic: z
+    .boolean()
+    .optional()
+    .describe(
+      "Follow the islands that train: a fine-tune's learningRate and momentum are adjusted in each merge, unequal updates count as fewer islands, and islands that share a short run take fewer than innerSteps per round. Default: true for a language model on the host's data, if no other outer key is set.",
+    ),
   momentumPeriod: count(100_000).describe('delayed-nesterov: number of merges (N) between two momentum updates.'),
   secondMomentum: z.number().min(0).lt(1).describe('adam, yogi: decay rate (β₂) of the second moment.'),
   adaptivity: positive.max(1).describe('adam, yogi: the constant (τ) added to the denominator of the update.'),

@@ -1,4 +1,5 @@
 import { whyOff } from '../../combinations/lookup.ts';
+import { elasticFineTuneOf } from '../../config/defaults/fine-tune-defaults.ts';
 import type { RunSettings } from '../../coordinator/core/state.ts';
 import { isLanguage, isRegression } from '../../ml/models/model.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
@@ -33,8 +34,10 @@ export function settingsOf(
   const isWhole = records !== undefined && 'packing' in job.data && !job.data.packing;
   const heldOut = isWhole ? records.heldOutCount * job.context : heldOutTokens;
   const hasLoss = kind.name === 'built-in' || kind.name === 'external';
+  const elasticFineTune = elasticFineTuneOf(job, job.outer, job.inner.optimizer);
   return {
     outer: job.outer,
+    ...(elasticFineTune && { elasticFineTune }),
     steps: job.stop.steps,
     // A preference pair has two sequences.
     tokensPerStep: tokensPerBatch(kind, job) * (job.dpo === undefined ? 1 : 2),

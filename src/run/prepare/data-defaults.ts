@@ -134,7 +134,7 @@ function stepsOf(job: Job, data: Amounts, isNew: boolean): number {
  */
 function withValidationInterval(file: RunFile, job: Job, data: Amounts): RunFile {
   const { steps } = job.stop;
-  const { strategy, schedule: _, handOver: __, dataAssignment: ___, ...outer } = file.outer;
+  const { strategy, schedule: _, handOver: __, dataAssignment: ___, elastic: ____, ...outer } = file.outer;
   if (file.evaluation.everyMerges !== undefined || isEndless(steps) || job.outer.pull === 'due') return file;
   const epoch = stepsPerEpoch(job, data);
   const validated = job.evaluation.tokens / (job.context * job.batch * job.islands);
@@ -144,12 +144,18 @@ function withValidationInterval(file: RunFile, job: Job, data: Amounts): RunFile
   const mayShorten = strategy === 'auto' && Object.keys(outer).length === 0;
   const innerSteps = Math.min(job.outer.innerSteps, mayShorten ? Math.max(interval, Math.ceil(epoch)) : Infinity);
   const everyMerges = Math.max(1, Math.floor(interval / innerSteps));
-  // These values are not the user's, so the schedule and hand-over stay as they were resolved.
-  const { schedule, handOver } = job.outer;
+  // These values are not the user's, so the schedule, hand-over and elasticity stay as they were resolved.
+  const { schedule, handOver, elastic } = job.outer;
   const { maxTimeShare } = job.evaluation;
   return {
     ...file,
-    outer: { ...file.outer, ...(schedule && { schedule }), ...(handOver && { handOver }), innerSteps },
+    outer: {
+      ...file.outer,
+      ...(schedule && { schedule }),
+      ...(handOver && { handOver }),
+      ...(elastic && { elastic }),
+      innerSteps,
+    },
     evaluation: { ...file.evaluation, ...(maxTimeShare && { maxTimeShare }), everyMerges },
   };
 }

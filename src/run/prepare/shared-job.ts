@@ -18,11 +18,12 @@ export function sharedJob(job: Job): Job {
   // Released islands reject these keys too.
   const { divergence: _divergence, totalSteps: _totalSteps, ...stop } = job.stop;
   const { keepBest: _keepBest, ...checkpoints } = job.checkpoints;
+  const { elastic: _elastic, ...outer } = job.outer;
   // Islands of version 0.2.0 require `labels`, which an image folder does not have.
   const paths = 'paths' in job.data ? 1 : 'images' in job.data ? 2 : namedData(job).length;
   const hidden = Array.from({ length: paths }, () => WITHHELD);
   return {
-    ...withData({ ...shared, stop, checkpoints, data: withoutReaderSettings(job.data) }, hidden),
+    ...withData({ ...shared, stop, checkpoints, outer, data: withoutReaderSettings(job.data) }, hidden),
     model: {
       ...model,
       ...(model.base === undefined ? {} : { base: hubNameOf(model.base) ?? (path.basename(model.base) || 'base') }),

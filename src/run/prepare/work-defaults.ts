@@ -1,6 +1,7 @@
 /** Decides whether the islands of a new run lease ranges of its data, or read fixed shards. */
 import { involves, refusalsOf } from '../../combinations/lookup.ts';
-import { assignsWork, totalStepsOf } from '../../protocol/run-file/job.ts';
+import { elasticInnerSteps } from '../../outer/elastic.ts';
+import { assignsWork, sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { integer } from '../../util/format.ts';
 
@@ -16,6 +17,10 @@ export function withDataAssignment(job: Job): Job {
   const isPossible = !refusalsOf(ranged).some((conflict) => involves(conflict, 'data-ranges'));
   return isWanted && isPossible && outer.dataAssignment === undefined ? ranged : withoutTotalSteps(job);
 }
+
+/** Each island's steps in a round, if the planned islands train on fast links. */
+export const plannedInnerSteps = (job: Job): number =>
+  elasticInnerSteps(job.outer, sharesSteps(job) ? totalStepsOf(job) : undefined, job.islands);
 
 export function withFixedShards({ outer: { dataAssignment: _, ...outer }, ...job }: Job): Job {
   return withoutTotalSteps({ ...job, outer });

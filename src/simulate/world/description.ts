@@ -36,7 +36,9 @@ export interface SimulatedRun {
   /** `serve --heartbeat-timeout`: the longest time that a merge waits for an update. */
   readonly leaseMs: number;
   /** Overrides for the stop conditions, the evaluation schedule, the sampling seed and the measured schedule. */
-  readonly more?: Partial<Pick<RunSettings, 'stop' | 'evaluation' | 'seed' | 'measured' | 'work'>> | undefined;
+  readonly more?:
+    | Partial<Pick<RunSettings, 'stop' | 'evaluation' | 'seed' | 'measured' | 'work' | 'elasticFineTune'>>
+    | undefined;
 }
 
 /** A relay; simulated relays never fail. */

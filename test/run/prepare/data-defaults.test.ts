@@ -69,6 +69,24 @@ describe('a run file with only model and data', () => {
       expect((await prepareRun(other, folder)).job).toEqual(job);
   });
 
+  it.each([
+    [{}, 'muon', 1, 0],
+    [{ outer: { handOver: true } }, 'muon', 1, 0],
+    [{ islands: 4 }, 'muon', 0.85, 0.66],
+    [{ islands: 4, inner: { optimizer: 'adamw' } }, 'adamw', 1.3, 0.19],
+  ])('follows the islands in each merge with %j', async (more, elasticFineTune, rate, momentum) => {
+    const run = await prepare(more);
+    const outer = { elastic: true, rate, momentum };
+    expect(settingsOf(run, { gatherS: 1, leaseS: 1 })).toMatchObject({ elasticFineTune, outer });
+    expect(sharedJob(run.job).outer).not.toHaveProperty('elastic');
+  });
+
+  it('is not elastic with outer settings, or if an earlier version started it', async () => {
+    const { elastic: _, ...stored } = (await jobOf()).outer;
+    for (const outer of [stored, { momentum: 0.5 }, { innerSteps: 3 }, { schedule: 'fixed' }, { elastic: false }])
+      expect((await jobOf({ outer })).outer.elastic).not.toBe(true);
+  });
+
   it('trains preference pairs with DPO at its customary rate', async () => {
     const job = await jobOf({ data: 'pairs.jsonl' });
     expect(job).toMatchObject({ dpo: { beta: 0.1 }, inner: { optimizer: 'adamw', rate: 5e-6 }, stop: { steps: 27 } });

@@ -1,0 +1,63 @@
+/**
+ * The rule of `outer.elastic`: the outer step and the length of a round for any number of islands. The mean of N updates
+ * moves no farther than one of them, but uses up N times the data, so the outer step has to make up the distance. The
+ * constants are measured (docs/design/decisions.md, "Elastic merges").
+ */
+import type { OuterSettings } from './settings.ts';
+import type { OuterRates } from './strategies.ts';
+
+export type FineTuneOptimizer = 'muon' | 'adamw';
+
+/** The outer step that takes the mean of the islands' weights, or the weights of a lone island. */
+export const PLAIN_AVERAGE: OuterRates = { rate: 1, momentum: 0 };
+
+/** The number of equal updates whose mean has the variance of this weighted mean (Kish's effective sample size). */
+export function effectiveIslands(weights: readonly number[]): number {
+  const total = weights.reduce((sum, weight) => sum + weight, 0);
+  return total === 0 ? 1 : total ** 2 / weights.reduce((sum, weight) => sum + weight ** 2, 0);
+}
+
+/** An island with about nine tenths of the weight counts as alone. */
+export const isLone = (islands: number): boolean => islands < 1.25;
+
+/**
+ * A steady update is amplified by η / (1 − μ) = islands ^ `gainExponent`, as far as `maxRate` allows. AdamW has a long
+ * momentum of its own, and tolerates little more.
+ */
+const FINE_TUNE = {
+  muon: { gainExponent: 0.65, maxMomentum: 0.7, maxRate: 1.1 },
+  adamw: { gainExponent: 0.35, maxMomentum: 0.2, maxRate: 1.3 },
+} as const;
+/** Momentum takes this many rounds to pay off in full. A run with fewer gets a higher η in its place. */
+const MOMENTUM_ROUNDS = 32;
+/** Nesterov's step on islands that reach their optimum is stable for η < 2(1 + μ) / (1 + 2μ), which is above this. */
+const MAX_SHORT_RUN_RATE = 1.4;
+
+/** @param islands effective islands in the merge @param rounds that the whole run would have at this round's length */
+export function fineTuneRates(optimizer: FineTuneOptimizer, islands: number, rounds = MOMENTUM_ROUNDS): OuterRates {
+  if (isLone(islands)) return PLAIN_AVERAGE;
+  const { gainExponent, maxMomentum, maxRate } = FINE_TUNE[optimizer];
+  const buildUp = Math.sqrt(Math.min(1, rounds / MOMENTUM_ROUNDS));
+  const momentum = maxMomentum * (1 - 1 / islands ** 2) * buildUp;
+  const limit = buildUp * maxRate + (1 - buildUp) * MAX_SHORT_RUN_RATE;
+  const rate = Math.min(limit, islands ** gainExponent * (1 - momentum));
+  return { rate: twoDecimals(rate), momentum: twoDecimals(momentum) };
+}
+
+const twoDecimals = (value: number): number => Number(value.toFixed(2));
+
+/** Twice as many rounds gain about as much as two seeds differ, for twice the traffic. */
+const MIN_ROUNDS = 64;
+
+/**
+ * Each island's steps in a round, if `islands` share the run's `totalSteps`. Rounds only get shorter, so the limits that
+ * follow from `outer.innerSteps` hold.
+ */
+export function elasticInnerSteps(
+  { elastic, innerSteps }: Pick<OuterSettings, 'elastic' | 'innerSteps'>,
+  totalSteps: number | undefined,
+  islands: number,
+): number {
+  if (elastic !== true || totalSteps === undefined || islands < 2) return innerSteps;
+  return Math.min(innerSteps, Math.max(1, Math.round(totalSteps / islands / MIN_ROUNDS)));
+}

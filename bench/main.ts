@@ -24,6 +24,7 @@ import { link } from './network/link.ts';
 import { quality } from './quality/index.ts';
 import { compareRule } from './quality/rule.ts';
 import { rl } from './rl/index.ts';
+import { scaling } from './scaling/index.ts';
 import { finetune } from './sft/finetune.ts';
 import { sft } from './sft/index.ts';
 import { rates } from './sft/rates.ts';
@@ -74,6 +75,7 @@ const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolea
   rl,
   robust,
   sampling,
+  scaling,
   sft,
   tables,
   torch,
@@ -88,7 +90,7 @@ NAME is one of ${Object.keys(benches).join(', ')}.
 
 Options:
   --only PART    Run only this part; may be repeated. PART is a model for engine and memory, a split seed for
-                 hospital, a table for tables, a section for community, quality, energy, island, link, network, coordinator, torch, rl, utilization, verification and market, and
+                 hospital, a table for tables, a section for community, quality, energy, island, link, network, coordinator, torch, rl, scaling, utilization, verification and market, and
                  one of frameworks, iid, shards, skew, stragglers, clients or epsilon for federated.
   --profile      engine: print the time per operator.
   --data FOLDER  energy: use the real traces in this folder.

@@ -50,11 +50,13 @@ export const smallRun = (steps: number, outer: object) => ({
  * Runs a real coordinator and real islands locally, each island behind its own throttled link.
  * @param runFile without `islands`
  * @param join additional `join` flags for each island
+ * @param isPinned whether each island is confined to one core (Linux)
  */
 export async function realRun(
   runFile: object,
   links: readonly Link[],
   join: readonly (readonly string[])[] = [],
+  isPinned = false,
 ): Promise<RealRun> {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-real-'));
   const file = path.join(folder, 'real.yaml');
@@ -102,7 +104,10 @@ export async function realRun(
         throttled.push(proxy);
         url.port = String(proxy.port);
         const own = ['--threads', '1', '--name', `island-${m + 1}`, '--state', path.join(folder, `island-${m}`)];
-        const island = start(['join', url.href, ...own, '--quiet', '--trace', traceOf(m), ...(join[m] ?? [])]);
+        const island = start(
+          ['join', url.href, ...own, '--quiet', '--trace', traceOf(m), ...(join[m] ?? [])],
+          isPinned ? m : undefined,
+        );
         exits.push(new Promise((resolve) => island.once('exit', resolve)));
         islands.push(island);
       }
@@ -131,10 +136,11 @@ export async function realRun(
 
 const sum = (bytes: readonly number[]): number => bytes.reduce((total, each) => total + each, 0);
 
-const start = (args: readonly string[]) =>
-  spawn(process.execPath, ['--disable-warning=ExperimentalWarning', MAIN, ...args], {
-    stdio: ['ignore', 'pipe', 'inherit'],
-  });
+function start(args: readonly string[], core?: number) {
+  const pinning = core === undefined || process.platform !== 'linux' ? [] : ['taskset', '-c', String(core)];
+  const [program, ...rest] = [...pinning, process.execPath, '--disable-warning=ExperimentalWarning', MAIN, ...args];
+  return spawn(program!, rest, { stdio: ['ignore', 'pipe', 'inherit'] });
+}
 
 /** Reads the spans of an island's trace file. */
 export function spansIn(trace: string): readonly RealSpan[] {

@@ -3,26 +3,13 @@ import { type BenchOptions, runSections, type Section } from '../common/sections
 import { curtail } from './curtail.ts';
 import { fedzero } from './fedzero/index.ts';
 import { homes } from './homes.ts';
-import { loraEfficiency } from './lora-efficiency.ts';
 import { marginal } from './marginal/index.ts';
-import { scalingEfficiency } from './scaling-efficiency.ts';
 import { schedule } from './schedule.ts';
 import { signals } from './signals.ts';
 import { sun } from './sun.ts';
 import { waste } from './waste.ts';
 
-const SECTIONS: readonly Section[] = [
-  sun,
-  homes,
-  schedule,
-  marginal,
-  fedzero,
-  curtail,
-  signals,
-  waste,
-  scalingEfficiency,
-  loraEfficiency,
-];
+const SECTIONS: readonly Section[] = [sun, homes, schedule, marginal, fedzero, curtail, signals, waste];
 
 /** Energy benchmarks: emissions in simulated homes, accuracy against published results, and run time. */
 export async function energy(options: BenchOptions): Promise<boolean> {

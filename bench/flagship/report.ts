@@ -29,22 +29,3 @@ export function handOverFigures(alone: Outcome, passed: Outcome, isJudged: boole
     ),
   ];
 }
-
-/**
- * The share of its tokens with which one island reaches the loss of several, interpolated in the logarithm of the
- * steps. Beyond the runs of one island, it is the share of the nearest, and the note says so.
- *
- * @param alone runs of one island, the longest first
- */
-export function efficiencyFigure(alone: readonly Outcome[], shared: Outcome, islands: number): Figure {
-  const index = alone.findIndex(({ loss }) => loss >= shared.loss);
-  const [longer, shorter] = [alone[index - 1], alone.at(index)!];
-  const steps =
-    longer === undefined
-      ? shorter.steps
-      : shorter.steps * (longer.steps / shorter.steps) ** ((shorter.loss - shared.loss) / (shorter.loss - longer.loss));
-  const bound = index === 0 ? '; a lower bound' : index < 0 ? '; an upper bound' : '';
-  const rounds = `${shared.merges.filter((merge) => Object.keys(merge).length === islands).length} of ${shared.merges.length}`;
-  const note = `loss ${shared.loss.toFixed(4)}; all islands trained in ${rounds} rounds; one seed${bound}`;
-  return figure(`lora-efficiency.${islands}`, (100 * steps) / shared.steps, '%', note);
-}

@@ -2,13 +2,10 @@ import type { Scenario } from './islands.ts';
 
 const nameOf = (number: number): string => `island-${number}`;
 
-/** These many islands train at once. The first starts alone, and the others join at a merge. */
-export const together =
-  (islands: number): Scenario =>
-  ({ start }) => {
-    for (let number = 1; number <= islands; number++) start(nameOf(number));
-    return () => {};
-  };
+export const alone: Scenario = ({ start }) => {
+  start(nameOf(1));
+  return () => {};
+};
 
 export const HAND_OVERS = 3;
 /** Each hand-over and the kill bring in a machine that has never seen the run. */

@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import type { Outcome } from '../../bench/flagship/islands.ts';
-import { efficiencyFigure, handOverFigures } from '../../bench/flagship/report.ts';
+import { handOverFigures } from '../../bench/flagship/report.ts';
 import { searchRate } from '../../bench/sft/search-rate.ts';
 import { readTask } from '../../src/data/tasks/read-task.ts';
 import type { ChoiceTask } from '../../src/data/tasks/task.ts';
@@ -25,18 +25,6 @@ describe('the fine-tuning benchmarks', () => {
     expect(met({ merges, cpuS: 116, loss: 2.009 })).toEqual([false, true]);
     expect(met({ merges, cpuS: 114, loss: 2.011 })).toEqual([true, false]);
     expect(() => met({ merges: merges.slice(1) })).toThrow(/4 islands/);
-  });
-
-  it.each([
-    [1.9, 100, /lower bound/],
-    [2.1, 100 / Math.SQRT2, /one seed$/],
-    [2.5, 25, /upper bound/],
-  ])('at a loss of %f, two islands have an efficiency of %f per cent', (loss, efficiency, note) => {
-    const alone = [outcome({}), outcome({ steps: 32, loss: 2.2 }), outcome({ steps: 16, loss: 2.4 })];
-    expect(efficiencyFigure(alone, outcome({ loss }), 2)).toMatchObject({
-      value: expect.closeTo(efficiency),
-      note: expect.stringMatching(note),
-    });
   });
 });
 

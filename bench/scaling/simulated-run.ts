@@ -1,0 +1,69 @@
+/** Trains a run file with the production coordinator, islands, trainer and codecs, in virtual time and on fast links. */
+import path from 'node:path';
+import { fetchModel } from '../../src/config/model-chain.ts';
+import { resolveRunFile } from '../../src/config/run-file.ts';
+import { seedOf } from '../../src/island/trainer/local-trainer.ts';
+import { openLearning } from '../../src/launch/simulated/open-learning.ts';
+import { savePreparation, saveTrained } from '../../src/run/checkpoints/save-model.ts';
+import { settingsOf } from '../../src/run/prepare/coordinator-settings.ts';
+import { initialParameters, withTrained } from '../../src/run/prepare/parameters.ts';
+import { Learning } from '../../src/simulate/learning/learning.ts';
+import { trainWorld } from '../../src/simulate/simulation.ts';
+import type { SimulatedIsland } from '../../src/simulate/world/description.ts';
+import { PACKAGE_FOLDER } from '../../src/util/package.ts';
+
+export type Machine = Pick<SimulatedIsland, 'stepMs' | 'failures'>;
+
+export interface Outcome {
+  /** Of the final model, on held-out text. */
+  readonly loss: number;
+  /** The share of the islands' steps that was merged. Crashes lose the others. */
+  readonly mergedShare: number;
+  /** The number of islands in each merge. */
+  readonly merges: readonly number[];
+}
+
+const LINK = { upBitsPerS: 1e11, downBitsPerS: 1e11, roundTripMs: 0 };
+const LEASE_S = 15;
+
+/** @param machines may be more than the run file's `islands` @param out folder for the trained model */
+export async function trainSimulated(runFile: object, machines: readonly Machine[], out?: string): Promise<Outcome> {
+  const resolve = () =>
+    resolveRunFile(JSON.stringify(runFile), path.join(PACKAGE_FOLDER, 'scaling.yaml'), PACKAGE_FOLDER);
+  const { base } = resolve().model;
+  if (base !== undefined) await fetchModel(base, PACKAGE_FOLDER);
+  const job = resolve();
+  const islands = machines.map((machine, i) => ({ name: `island-${i + 1}`, ...LINK, ...machine }));
+  const names = islands.map(({ name }) => name);
+  const opened = await openLearning(job, PACKAGE_FOLDER, names.slice(0, job.islands), undefined, 1_000 * LEASE_S);
+  try {
+    const { run, prepared } = opened;
+    const seeds = new Map(
+      await Promise.all(names.map(async (name) => [name, await seedOf(prepared.job, name)] as const)),
+    );
+    const learning = new CountingLearning({ ...opened.learning.lessons, seeds }, initialParameters(prepared));
+    const { expectedIslands, handsOver, measured } = settingsOf(prepared, { gatherS: 0, leaseS: LEASE_S });
+    const more = { ...run.more, expectedIslands, handsOver, measured };
+    const outcome = await trainWorld({ run: { ...run, more }, host: LINK, islands, seed: job.seed }, learning);
+    const tokens = run.more!.work!.totalSteps! * run.tokensPerStep;
+    if (outcome.status !== 'finished' || outcome.mergedTokens !== tokens)
+      throw new Error(`the run merged ${outcome.mergedTokens} of ${tokens} tokens: ${outcome.reason}`);
+    if (out !== undefined) {
+      savePreparation(out, prepared);
+      saveTrained(out, prepared, withTrained(prepared, learning.parameters()));
+    }
+    const trainedTokens = outcome.islands.reduce((sum, { steps }) => sum + steps * run.tokensPerStep, 0);
+    return { loss: outcome.curve!.at(-1)!.loss, mergedShare: tokens / trainedTokens, merges: learning.merges };
+  } finally {
+    await opened.close();
+  }
+}
+
+class CountingLearning extends Learning {
+  readonly merges: number[] = [];
+
+  override merge(effect: Parameters<Learning['merge']>[0]): void {
+    this.merges.push(effect.weights.length);
+    super.merge(effect);
+  }
+}

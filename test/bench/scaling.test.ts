@@ -1,0 +1,21 @@
+import { expect, it } from 'vitest';
+import { costOfLoss, type Tuning, tune } from '../../bench/scaling/search.ts';
+
+it.each([
+  [64, 32],
+  [16, 16],
+])('tunes one island with batches of up to %i', async (max, batchSize) => {
+  const lossOf = async (at: Tuning) => Math.log(at.learningRate / 0.005) ** 2 + Math.log(at.batchSize / 32) ** 2;
+  const tuned = await tune({ learningRate: 0.02, batchSize: 8 }, lossOf, (size) => size <= max);
+  expect(tuned).toEqual({ learningRate: 0.005, batchSize });
+});
+
+it.each([
+  [0.9, 0.9],
+  [0.3, 0.3],
+  [2, 1],
+  [0.01, 0],
+])('gives the loss of a run of length %f the cost %f', async (length, cost) => {
+  const lossOf = (share: number): number => 3 - 0.1 * Math.log(share);
+  expect(await costOfLoss(lossOf(length), async (share) => ({ loss: lossOf(share), cost: share }))).toBeCloseTo(cost);
+});

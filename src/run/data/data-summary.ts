@@ -7,6 +7,8 @@ import type { RecordSurvey } from './record-survey.ts';
 export interface Targets {
   readonly perEpoch: number;
   readonly perStep: number;
+  /** Set if the steps in an epoch are extrapolated from a part of the data. */
+  readonly isEstimated?: true;
 }
 
 /** What the host knows about a run's data before any island joins. */

@@ -43,8 +43,10 @@ export function measureEpoch(
   return { bytes, unit, count: Math.ceil(parts * (mean + 1 + STANDARD_ERRORS * Math.sqrt(variance / SECTIONS))) };
 }
 
-export const epochNotices = ({ bytes }: EpochSize): readonly string[] =>
-  bytes <= MAX_COUNTED_BYTES
+export const isCountedWhole = ({ bytes }: EpochSize): boolean => bytes <= MAX_COUNTED_BYTES;
+
+export const epochNotices = (epoch: EpochSize): readonly string[] =>
+  isCountedWhole(epoch)
     ? []
     : [
         `The training text has more than ${MAX_COUNTED_BYTES / 2 ** 20} MiB, so the size of an epoch is estimated from ${SECTIONS} sections of it, with a margin. The run may train somewhat more than its epochs or, if the text is very uneven, less.`,

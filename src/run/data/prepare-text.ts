@@ -22,7 +22,7 @@ import { filesBeside } from '../../ml/models/tokenizer-files.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary } from './data-summary.ts';
-import { countsEpochs, epochNotices, measureEpoch } from './epoch-size.ts';
+import { countsEpochs, epochNotices, isCountedWhole, measureEpoch } from './epoch-size.ts';
 import { MAX_SCANNED_BYTES } from './record-sample.ts';
 import { kindOf, type RecordSurvey, surveyRecords, targetsOf, tokensOf, truncationNotices } from './record-survey.ts';
 
@@ -72,7 +72,12 @@ export async function prepareText(
   const stored = isNew ? undefined : existing?.epoch;
   const unit = isPacked(settled) ? 'tokens' : 'records';
   let epoch = stored?.unit === unit && stored.bytes === corpus.training.bytes ? stored : undefined;
-  const count: CountEpoch = () => (epoch ??= countsEpochs(settled) ? measureEpoch(tokenizer, corpus, unit) : undefined);
+  let isEstimated = cachedShareOf(job) < 1;
+  const count: CountEpoch = () => {
+    epoch ??= countsEpochs(settled) ? measureEpoch(tokenizer, corpus, unit) : undefined;
+    isEstimated ||= epoch === undefined || !isCountedWhole(epoch);
+    return epoch;
+  };
   const unpacked = isPacked(settled) ? undefined : withExactCount(records ?? survey(), corpus, count);
   const summary =
     unpacked === undefined
@@ -91,6 +96,7 @@ export async function prepareText(
     },
     sizes: { kind: 'text', vocabularySize: tokenizer.vocabularySize },
     ...summary,
+    targets: { ...summary.targets, ...(isEstimated && { isEstimated }) },
     records: records && (unpacked ?? records),
     ...openingOf(corpus.validation),
     notices: [...notices, ...summary.notices, ...(isNew && epoch ? epochNotices(epoch) : [])],

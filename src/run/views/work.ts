@@ -5,7 +5,6 @@ import { islandOf } from '../../coordinator/core/roster.ts';
 import { type RunState, runStepOf } from '../../coordinator/core/state.ts';
 import { type TrainedWork, trainedWorkOf } from '../../coordinator/core/trained-work.ts';
 import type { Ending } from '../../coordinator/run-server.ts';
-import { cachedShareOf } from '../../data-loading/hub-dataset-files.ts';
 import { targetUpdates } from '../../outer/sampling.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { totalStepsOf, unitOf } from '../../protocol/run-file/job.ts';
@@ -62,7 +61,7 @@ export function workOf({ job, targets }: Planned, merged: MergedSoFar, status?: 
     unit: unitOf(job),
     plannedSteps,
     plannedEpochs,
-    isEpochEstimated: epochSteps !== null && cachedShareOf(job) < 1,
+    isEpochEstimated: epochSteps !== null && targets?.isEstimated === true,
     isShort:
       status === 'finished'
         ? !metOtherRule && doneShare < 1 - TOLERANCE

@@ -84,6 +84,12 @@ describe('the size of an epoch', () => {
     else expect(rows).toBeCloseTo(data.examples.count / (job.dpo === undefined ? 1 : 2), 6);
   });
 
+  it('is marked as an estimate if a long text was not counted', async () => {
+    const isEstimated = async (stop: object) =>
+      (await prepareData(jobOf(uneven(), { stop }), ROOT, GIVEN, true)).targets.isEstimated;
+    expect([await isEstimated({ steps: 5 }), await isEstimated({ epochs: 1 })]).toEqual([true, undefined]);
+  });
+
   it('is the same after a resume, whose run file has steps instead of epochs', async () => {
     const first = await prepareRun(jobOf(uneven(), { tokenizer: { vocabularySize: 264 } }), ROOT);
     savePreparation(home, first);

@@ -27,6 +27,8 @@ export interface Sharing {
   /** The islands for which the run's defaults are chosen. */
   readonly islands: number;
   readonly handsOver: boolean;
+  /** With hand-over: sets `outer.elastic`. */
+  readonly isElastic?: boolean;
   /** The steps of all islands together. Undefined keeps the run file's `stop`. */
   readonly totalSteps?: number | undefined;
 }
@@ -34,13 +36,13 @@ export interface Sharing {
 /** A run file that has passed validation. */
 type Written = { readonly stop?: object; readonly outer?: object };
 
-function withSharing(file: Written, { islands, handsOver, totalSteps }: Sharing): object {
+function withSharing(file: Written, { islands, handsOver, isElastic, totalSteps }: Sharing): object {
   const length = totalSteps && { steps: Math.ceil(totalSteps / islands), ...(!handsOver && { totalSteps }) };
   return {
     ...file,
     islands,
     ...(length && { stop: { ...file.stop, ...length } }),
-    ...(handsOver && { outer: { ...file.outer, handOver: true } }),
+    ...(handsOver && { outer: { ...file.outer, handOver: true, ...(isElastic && { elastic: true }) } }),
   };
 }
 

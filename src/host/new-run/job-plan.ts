@@ -4,8 +4,9 @@
  * length is a total, and `islands` only limits how many share it.
  */
 
-import { usesIslandPerDevice } from '../../config/defaults/fine-tune-defaults.ts';
+import { isFineTune, usesIslandPerDevice } from '../../config/defaults/fine-tune-defaults.ts';
 import { isProvisional } from '../../config/defaults/provisional.ts';
+import { parseRunFile } from '../../config/run-file.ts';
 import { type Sharing, type Submission, submittedJob } from '../../config/submitted-run.ts';
 import { requireRentable } from '../../market/agents/tenant/requirements.ts';
 import { NON_ROBUST_RULES } from '../../outer/up-codecs.ts';
@@ -47,6 +48,17 @@ function handOverObstacleIn({ outer, energy, islands, rl }: Job): string | undef
   return energy.plan === undefined ? undefined : 'energy.plan chooses among its islands';
 }
 
+/**
+ * Any `outer` key turns the default of `elastic` off. Several islands would then merge a fine-tune with one island's
+ * plain average, which wastes most of their steps. A file that chooses the outer step or exact rounds keeps them.
+ */
+function needsElastic(written: Job, source: string): boolean {
+  const { strategy, optimizer, rate, momentum, elastic, schedule } = parseRunFile(source, 'run.yaml').outer;
+  const isChosen =
+    strategy !== 'auto' || schedule === 'fixed' || (optimizer ?? rate ?? momentum ?? elastic) !== undefined;
+  return isFineTune(written) && written.islands > 1 && written.inner.optimizer !== 'sgd' && !isChosen;
+}
+
 function fixedShardNotices(job: Job): readonly string[] {
   const { islands, rl, stop } = job;
   if (islands === 1 || rl !== undefined || isEndless(stop.steps) || sharesSteps(job)) return [];
@@ -73,9 +85,10 @@ export async function planJob(submission: Submission, roots: readonly string[]):
     const notices = [...read.notices.filter((each) => !hidden.includes(each)), ...fixedShardNotices(run.job)];
     return { written, sharing, preview: { ...read, order, notices } };
   };
+  const isElastic = needsElastic(written, submission.file);
   let whyNoHandOver = handOverObstacleIn(written);
   try {
-    if (whyNoHandOver === undefined) return await planWith({ islands: 1, handsOver: true, totalSteps });
+    if (whyNoHandOver === undefined) return await planWith({ islands: 1, handsOver: true, isElastic, totalSteps });
   } catch (error) {
     if (!(error instanceof HelioError) || error.code !== 'HELIO-1001') throw error;
     whyNoHandOver = `it cannot pass from island to island (${error.what.replace(/\.$/, '')})`;

@@ -7,7 +7,9 @@ import OpenAI from 'openai';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { JobQuote } from '../../../src/api-schemas/community.ts';
 import type { Run } from '../../../src/api-schemas/runs.ts';
+import { submittedJob } from '../../../src/config/submitted-run.ts';
 import { type JobRecord, sharingOf } from '../../../src/host/community/job-record.ts';
+import { planJob } from '../../../src/host/new-run/job-plan.ts';
 import type { Draft, Preview } from '../../../src/host/new-run/schema.ts';
 import { connect } from '../../../src/index.ts';
 import type { Summary } from '../../../src/report/summary.ts';
@@ -97,6 +99,17 @@ it.each([
   ['a quorum', runFile(10, { islands: 3, outer: { quorum: 2 } }), { steps: 10, totalSteps: 30 }],
 ])('counts the explicit steps of %s alike with and without a deadline', async (_, file, plan) => {
   for (const more of [{}, inADay()]) expect(await quoteOf(file, more)).toMatchObject(plan);
+});
+
+it.each([
+  ['innerSteps: 2', true],
+  ['learningRate: 0.5', undefined],
+  ['schedule: fixed', undefined],
+])('gives a shared fine-tune with outer.%s the setting elastic: %s', async (key, elastic) => {
+  const submission = { name: 'a', file: `${TWO_LINES}outer: { ${key} }` };
+  const { sharing } = await planJob(submission, [shared]);
+  const { outer } = await submittedJob({ ...submission, sharing }, [shared]);
+  expect([outer.handOver, outer.elastic]).toEqual([true, elastic]);
 });
 
 it('keeps the quoted steps of jobs that version 0.4.0 queued', () => {

@@ -20,6 +20,8 @@ export interface Submission {
   readonly from?: string | undefined;
   /** Set for the job of a community server. */
   readonly sharing?: Sharing | undefined;
+  /** @deprecated Use `sharing`, with one island that hands over. */
+  readonly oneIslandSteps?: number | undefined;
 }
 
 /** How rented islands share a job. It overrides the run file's keys. */
@@ -52,7 +54,8 @@ function withSharing(file: Written, { islands, handsOver, isElastic, totalSteps 
  * @throws HelioError HELIO-1001 if the file is invalid, HELIO-1007 if it names a path outside `roots`
  */
 export async function submittedJob(submission: Submission, roots: readonly string[]): Promise<Job> {
-  const { file, name, from, sharing } = submission;
+  const { file, name, from, oneIslandSteps: totalSteps } = submission;
+  const { sharing = totalSteps === undefined ? undefined : { islands: 1, handsOver: true, totalSteps } } = submission;
   const find = (named: string, expands: boolean): string => {
     const wanted = from === undefined ? named : path.resolve(from, named);
     const [found] = permittedFiles([wanted], roots, expands);

@@ -46,7 +46,7 @@ export async function batchVectors() {
       [1, 2 ** 32 - 1].map(async (of) => ({
         seed: of,
         island: 'attic',
-        value: await seedOf({ seed: of } as Job, 'attic'),
+        value: await seedOf({ seed: of, outer: {} } as Job, 'attic'),
       })),
     ),
     random: { seeds: [seed, 3, 2 ** 31], words: range(5).map(() => 2 ** 32 * random.uniform()) },

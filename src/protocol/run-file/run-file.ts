@@ -370,6 +370,8 @@ function checkFineTuning({ model, data, rl, dpo, stop, checkpoints }: RunFile, c
       ['stop', 'epochs'],
       'needs the size of the data, which only the islands have: use stop.steps or stop.tokens',
     );
+  if (stop.totalSteps !== undefined && (data?.private === true || model.architecture === 'external'))
+    refuse(['stop', 'totalSteps'], 'needs data that the host can assign to any island: use stop.steps or stop.tokens');
   if (dpo !== undefined && model.base === undefined) refuse(['dpo'], 'needs model.base, the reference model');
   if (dpo !== undefined && rl !== undefined) refuse(['dpo'], 'cannot be combined with `rl`: remove one of them');
   if (checkpoints.keepBest === true && rl !== undefined)

@@ -25,6 +25,15 @@ const voteOf = (island: Island, index: number, length: number, steps: number): N
   claimedTokensPerS: claimedSpeedOf(island),
 });
 
+const mergedRoundOf = (
+  { merged, fellBehind }: Island,
+  index: number,
+  { round, steps }: MergedUpdate,
+): Partial<Island> => ({
+  merged: merged.with(index, round),
+  ...(fellBehind && steps > 0 ? { fellBehind: 0 } : {}),
+});
+
 /** A merge that was just decided, or read from a committed record. */
 export interface MergeDecision {
   readonly fragment: number;
@@ -70,26 +79,34 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
     index,
     asked.filter((name) => contributors.has(name)),
   );
+  const unrecorded = new Map(contributions.map((update) => [update.island, update]));
   for (const name of receivers) {
     const island = tx.islandOf(name);
-    const versions = { sent: island.sent.with(index, version), shown: island.shown.with(index, version) };
+    const update = unrecorded.get(name);
+    unrecorded.delete(name);
+    const versions = {
+      sent: island.sent.with(index, version),
+      shown: island.shown.with(index, version),
+      ...(update && mergedRoundOf(island, index, update)),
+    };
     if (island.status !== 'training') {
       // An away island has uploaded its update or missed this merge, so its ready-to-upload mark (`due`) is cleared.
       tx.island(name, { ...versions, due: island.due.with(index, null) });
       continue;
     }
-    tx.island(name, {
-      ...versions,
-      expected: island.expected.with(index, !has(late, name)),
-      due: island.due.with(index, null),
-      paces: island.paces.with(index, { ...island.paces[index]!, receivedMs: tx.nowMs }),
-    });
+    tx.put(
+      {
+        ...island,
+        ...versions,
+        expected: island.expected.with(index, !has(late, name)),
+        due: island.due.with(index, null),
+        paces: island.paces.with(index, { ...island.paces[index]!, receivedMs: tx.nowMs }),
+      },
+      island,
+    );
   }
   // Records each island's merged round, even if it is disconnected, so that the round is not merged again on rejoin.
-  for (const { island, round, steps } of contributions) {
-    const { merged, fellBehind } = tx.islandOf(island);
-    tx.island(island, { merged: merged.with(index, round), ...(fellBehind && steps > 0 ? { fellBehind: 0 } : {}) });
-  }
+  for (const [name, update] of unrecorded) tx.island(name, mergedRoundOf(tx.islandOf(name), index, update));
   const tokens = contributions.reduce((sum, contribution) => sum + contribution.tokens, 0);
   const { mergedSteps } = tx.state;
   if (!isMomentum(outer, index)) countByIsland(tx, contributions);

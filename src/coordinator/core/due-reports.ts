@@ -5,6 +5,7 @@ import { entryOf, has, mapFrom, valuesOf, withEntry } from './persistent-map.ts'
 import { takesPart } from './roster.ts';
 import { isPicked } from './sampling.ts';
 import { isFreshEnough, stepsUntilDue } from './schedule.ts';
+import type { Island } from './state.ts';
 import { NEVER_MS, type Transition } from './transition.ts';
 
 /** Handles an island's report that it has finished its inner steps for a fragment. */
@@ -15,15 +16,17 @@ export function islandDue(
   const { settings, state, nowMs } = tx;
   const known = state.fragments[fragment];
   if (known === undefined || !isFreshEnough(settings, known, version) || !isPicked(tx, fragment, island)) return;
-  const { paces, due, status, sent } = tx.islandOf(island);
-  if (has(lateOf(known), island) || !takesPart(tx.islandOf(island))) return;
+  const own = tx.islandOf(island);
+  const { paces, due, status, sent } = own;
+  if (has(lateOf(known), island) || !takesPart(own)) return;
   if (status === 'away') return partlyDue(tx, island, fragment);
   // The island sent this before it received the latest merge. Counting it would end a round that has just begun.
   if (version < sent[fragment]! && allowsLateUpdates(settings.outer)) return;
   const key = `${island} ${fragment}`;
   // Ignore a repeated report that the island has finished its inner steps: it would fill the event log.
   if (due[fragment] !== null || entryOf(state.early, key)?.version === known.version) return;
-  const fromMs = dueFromMs(settings, known, paces[fragment]!, plannedOf(tx, island, fragment), nowMs);
+  const planned = plannedOf(tx, island, fragment);
+  const fromMs = dueFromMs(settings, known, paces[fragment]!, planned, nowMs);
   if (fromMs > nowMs) {
     const early = { island, fragment, version: known.version, fromMs, holdsMs: nowMs + slackMs };
     return tx.update({
@@ -31,14 +34,13 @@ export function islandDue(
       earlyFromMs: Math.min(state.earlyFromMs, nextCheckMs(fromMs)),
     });
   }
-  recordPace(tx, island, fragment);
+  recordPace(tx, own, fragment, planned);
   countDue(tx, island, fragment, nowMs + slackMs);
 }
 
-function recordPace(tx: Transition, island: string, fragment: number): void {
-  const { paces } = tx.islandOf(island);
-  const pace = withMeasuredSpeed(paces[fragment]!, plannedOf(tx, island, fragment), tx.nowMs);
-  tx.island(island, { paces: paces.with(fragment, pace) });
+function recordPace(tx: Transition, island: Island, fragment: number, steps: number): void {
+  const pace = withMeasuredSpeed(island.paces[fragment]!, steps, tx.nowMs);
+  tx.put({ ...island, paces: island.paces.with(fragment, pace) }, island);
 }
 
 /** Marks an away island as ready to upload (due) if it had time for a step. The merge's grace window is unchanged. */
@@ -63,7 +65,8 @@ const EARLY_CHECK_MS = 250;
 function countDue(tx: Transition, island: string, fragment: number, holdsMs: number): void {
   if (tx.features.some((feature) => feature.takeDue?.(tx, fragment, island))) return;
   const { stage } = tx.state.fragments[fragment]!;
-  tx.island(island, { due: tx.islandOf(island).due.with(fragment, holdsMs), overdue: false });
+  const own = tx.islandOf(island);
+  tx.put({ ...own, due: own.due.with(fragment, holdsMs), overdue: false }, own);
   if (tx.settings.measured !== undefined && holdsMs !== NEVER_MS)
     tx.island(island, { roundEnd: { atMs: tx.trainedMs, slackMs: Math.max(0, holdsMs - tx.nowMs) } });
   if (stage.kind === 'grace') tx.fragment(fragment, { stage: { ...stage, holdsMs: Math.min(stage.holdsMs, holdsMs) } });
@@ -85,7 +88,7 @@ export function countEarly(tx: Transition): void {
   for (const { island, fragment, fromMs, holdsMs } of current) {
     if (fromMs > tx.nowMs) continue;
     // Records the higher speed, so that the median catches up a little each round if all islands have become faster.
-    recordPace(tx, island, fragment);
+    recordPace(tx, tx.islandOf(island), fragment, plannedOf(tx, island, fragment));
     countDue(tx, island, fragment, holdsMs);
   }
 }

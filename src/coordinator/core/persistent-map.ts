@@ -100,7 +100,9 @@ function remove<T>(node: Node<T>, key: string): Node<T> | undefined {
 
 /** Bulk-loads a map, faster than repeated inserts. For a duplicate key, the last value wins. */
 export function mapFrom<T>(entries: Iterable<readonly [string, T]>): PersistentMap<T> {
-  const sorted = [...new Map(entries)].sort(([a], [b]) => (a < b ? -1 : 1));
+  const given = [...entries];
+  const isSorted = given.every((entry, i) => i === 0 || given[i - 1]![0] < entry[0]);
+  const sorted = isSorted ? given : [...new Map(given)].sort(([a], [b]) => (a < b ? -1 : 1));
   if (sorted.length === 0) return emptyMap;
   let nodes: readonly Node<T>[] = pieces(sorted).map((piece) =>
     leafOf([piece.map(([key]) => key), piece.map(([, value]) => value)]),

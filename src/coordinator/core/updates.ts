@@ -8,7 +8,7 @@ import { withNormSamples } from './norm-outliers.ts';
 import { entryOf, has, withEntry, withoutEntry } from './persistent-map.ts';
 import { canUpload } from './roster.ts';
 import { isAwaited } from './schedule.ts';
-import type { Pulling } from './state.ts';
+import type { Island, Pulling } from './state.ts';
 import type { Transition } from './transition.ts';
 import { leaseOfUpdate } from './work-ledger.ts';
 import type { MergedWork } from './work-state.ts';
@@ -22,14 +22,14 @@ export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'co
   if (late !== undefined && event.isOffered) return;
   const { sinceMs } = late ?? (fragment.stage as Pulling);
   const { island, round, steps: claimedSteps, tokens: claimedTokens, length, isOffered, relay } = event;
-  const { paces } = tx.islandOf(island);
+  const own = tx.islandOf(island);
+  const { paces } = own;
   const pace = paces[event.fragment]!;
   const claim = { claimedSteps, claimedTokens };
-  const { steps, tokens } = countedWork(tx, event, claim);
+  const { steps, tokens } = countedWork(tx, own, event.fragment, claim);
   const behind = fragment.version - event.version;
   // An island asked to upload before it finished its inner steps is timed by the step count in its update.
-  const { stepsPerMs } =
-    tx.islandOf(island).due[event.fragment] === null ? withMeasuredSpeed(pace, steps, sinceMs) : pace;
+  const { stepsPerMs } = own.due[event.fragment] === null ? withMeasuredSpeed(pace, steps, sinceMs) : pace;
   const arrived = {
     round,
     steps,
@@ -48,7 +48,7 @@ export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'co
   tx.fragment(event.fragment, {
     stage: { ...stage, arrived: withEntry(stage.arrived, island, arrived), open: stage.open - 1 },
   });
-  const before = tx.islandOf(island).answerMs ?? 0;
+  const before = own.answerMs ?? 0;
   const answerMs = tx.nowMs - sinceMs;
   // The response time estimate rises at once and decays slowly, so that timeouts err on the long side.
   tx.island(island, {
@@ -59,16 +59,11 @@ export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'co
 }
 
 /** A lease bounds a claim in place of the elapsed time: batches that were trained but not counted would be repeated. */
-function countedWork(
-  tx: Transition,
-  { island, fragment: index }: Event & { readonly kind: 'contributed' },
-  claim: Claim,
-): MergedWork {
+function countedWork(tx: Transition, { name, paces, follows }: Island, index: number, claim: Claim): MergedWork {
   const { settings, state, nowMs } = tx;
-  const { paces, follows } = tx.islandOf(island);
   const timed = boundedClaim(settings, state.fragments[index]!, paces[index]!, claim, nowMs);
   if (state.work === undefined) return timed;
-  const lease = leaseOfUpdate(state, island);
+  const lease = leaseOfUpdate(state, name);
   if (lease === undefined) return { steps: 0, tokens: 0 };
   // Other islands train past their lease while a merge keeps them waiting.
   return cappedClaim(settings, claim, Math.max(countBatches(lease.ranges), follows === 'ranges' ? 0 : timed.steps));

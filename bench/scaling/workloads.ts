@@ -29,7 +29,7 @@ export const LORA: Workload = {
   tuned: { learningRate: 0.02, batchSize: 16 },
 };
 export const ADAMW: Workload = { ...LORA, optimizer: 'adamw', tuned: { learningRate: 0.01, batchSize: 16 } };
-export const LONG: Workload = { ...LORA, sequences: 4 * LORA.sequences, tuned: { learningRate: 0.01, batchSize: 16 } };
+export const LONG: Workload = { ...LORA, sequences: 4 * LORA.sequences, tuned: { learningRate: 0.02, batchSize: 32 } };
 export const PRETRAINING: Workload = {
   ...{ ...LORA, model: 'new', corpus: 'moby-dick', sequences: 16_384 },
   tuned: { learningRate: 0.04, batchSize: 16 },

@@ -79,9 +79,18 @@ function cannotBeat(question: Question, groups: readonly IslandGroup[], [impossi
  * Token efficiency of a plan: the share of its tokens that the default settings would need for the same loss; 1 if the
  * target is a loss. The penalty for more islands is excluded, because the user wants to use them.
  */
-function tokenEfficiency({ model: { parameters }, until }: Question, { gap, islands, exchange }: FoundPlan): number {
+function tokenEfficiency(
+  { model: { parameters, adapter }, until }: Question,
+  { gap, islands, exchange }: FoundPlan,
+): number {
   if ('loss' in until || exchange.kind === 'alone') return 1;
-  const baselineGap = gapOf(parameters, islandsIn(islands), 1, { codec: 'int4', kind: 'rounds' }).likely;
+  const baselineGap = gapOf(
+    parameters,
+    islandsIn(islands),
+    1,
+    { codec: 'int4', kind: 'rounds' },
+    adapter !== undefined,
+  ).likely;
   const loss = clusterLoss(parameters, until.tokens) * (1 + Math.max(0, gap.likely - baselineGap));
   return Math.min(1, tokensFor(parameters, loss) / until.tokens);
 }

@@ -27,16 +27,19 @@ export function tokensFor(parameters: number, loss: number): number {
  */
 const SMALL = { parameters: 35e6, gaps: [-0.001, 0.007, 0.02, 0.039, 0.053] } as const;
 const LARGE = { parameters: 2.4e9, gaps: [-0.004, -0.001, 0.003, 0.011, 0.033] } as const;
+/** Gaps of LoRA on a tiny base at 1, 2, 4 and 8 islands, against one tuned island (`npm run bench scaling`). */
+const LORA_GAPS = [0, 0.0013, 0.0033, 0.007];
 /** Uncertainty of the gap per doubling of islands. At 16, AdamW and Muon differ by ±2 points (arXiv 2505.23725). */
 const UNCERTAINTY_PER_DOUBLING = 0.005;
 
-function gapOfIslands(parameters: number, islands: number): number {
+function gapOfIslands(parameters: number, islands: number, isLora: boolean): number {
   const doublings = Math.log2(islands);
   const at = (gaps: readonly number[]): number => {
-    // No published data beyond 16 islands: extrapolate the last slope.
+    // Beyond the measured islands, extrapolate the last slope.
     const before = Math.min(Math.floor(doublings), gaps.length - 2);
     return gaps[before]! + (doublings - before) * (gaps[before + 1]! - gaps[before]!);
   };
+  if (isLora) return at(LORA_GAPS);
   const size = Math.log(parameters / SMALL.parameters) / Math.log(LARGE.parameters / SMALL.parameters);
   const share = Math.min(1, Math.max(0, size));
   return (1 - share) * at(SMALL.gaps) + share * at(LARGE.gaps);
@@ -66,9 +69,10 @@ export function gapOf(
   islands: number,
   innerStepFactor: number,
   { codec, kind }: Pick<Exchange, 'codec' | 'kind'>,
+  isLora = false,
 ): Gap {
   if (kind === 'alone') return { least: 0, likely: 0, most: 0 };
-  const known = gapOfIslands(parameters, islands) + CODEC_GAPS[codec] + KIND_GAPS[kind];
+  const known = gapOfIslands(parameters, islands, isLora) + CODEC_GAPS[codec] + KIND_GAPS[kind];
   const uncertainty = UNCERTAINTY_PER_DOUBLING * Math.log2(islands);
   const doublings = Math.max(0, Math.log2(innerStepFactor));
   return {

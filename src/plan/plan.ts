@@ -137,7 +137,7 @@ export function planWith(
   const defaultInnerSteps = chooseSettings({ islands: count, steps: planned, inner: 'muon' }).innerSteps;
   // Make the inner steps per round a multiple of the fragment count, so that merges are evenly spaced.
   const innerSteps = exchange.fragments * Math.ceil((defaultInnerSteps * innerStepFactor) / exchange.fragments);
-  const gap = gapOf(parameters, count, innerSteps / defaultInnerSteps, exchange);
+  const gap = gapOf(parameters, count, innerSteps / defaultInnerSteps, exchange, model.adapter !== undefined);
   const tokens = 'tokens' in until ? until.tokens : tokensFor(parameters, until.loss / (1 + gap.likely));
   if (!Number.isFinite(tokens)) return undefined;
 

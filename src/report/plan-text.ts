@@ -1,3 +1,4 @@
+import { LORA_CRITICAL_ISLANDS, speedupOf } from '../energy/schedule/returns.ts';
 import {
   FITTED,
   type FoundPlan,
@@ -193,6 +194,10 @@ function reasons(question: Question, plan: FoundPlan, verdict: Verdict): readonl
       : [
           `${count(islandsIn(fewerIslands.islands), 'island')} alone${question.groups.length === 1 ? '' : ` (${abbreviatedList(fewerIslands.islands.map(({ name }) => name))})`} would take ${days(fewerIslands.calendarS)} and end ${signed(fewerIslands.gap.likely)} over one cluster.`,
         ]),
+    ...when(
+      question.model.adapter !== undefined && islands > 1,
+      `By our LoRA runs on a tiny base with fast links, one island would reach the same loss with about ${percent(speedupOf(islands, LORA_CRITICAL_ISLANDS) / islands)} of the tokens.`,
+    ),
     ...when(islands > 16, 'No losses have been published for more than 16 islands, so the trend is extrapolated.'),
     ...when(
       question.goal !== 'time' && question.deadlineS === undefined,

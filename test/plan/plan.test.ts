@@ -4,6 +4,7 @@ import { findFastestPlan } from '../../src/plan/choose.ts';
 import { findPlan, groupOf, judge, MEASURED_NUMBERS_PER_S, parseIslands, type Question } from '../../src/plan/index.ts';
 import { clusterLoss } from '../../src/plan/loss.ts';
 import { withSpeedup } from '../../src/plan/remedies.ts';
+import { planLines } from '../../src/report/plan-text.ts';
 
 const DAY_S = 86_400;
 const HOST = { bitsPerS: 10e9, numbersPerS: MEASURED_NUMBERS_PER_S };
@@ -17,6 +18,17 @@ const asked = (parameters: number, islands: object, more: Partial<Question> = {}
 });
 
 describe('a plan', () => {
+  it('gives LoRA the loss and efficiency of `bench scaling`, and not those of pretraining', () => {
+    const model = { parameters: 135e6, adapter: { parameters: 1e5, deviceBytes: 1e9, batchTokens: 16_384 } };
+    const question = asked(model.parameters, {}, { model });
+    const plan = findPlan(question)!;
+    // scaling.long.4 is 62 % efficient, and ends 0.56 % above one island.
+    expect(plan.gap.likely).toBeCloseTo(0.0056, 3);
+    expect(planLines(question, plan, judge(question, plan)).join()).toMatch(
+      /same loss with about 6[23]\s% of the tokens/,
+    );
+  });
+
   it('finds the fastest subset of 20 islands at 1 Gbit/s for 107 B parameters, the bottleneck, and the remedy', () => {
     const question = asked(107e9, { count: 20, uplinkMbitPerS: 1_000 });
     const plan = findPlan(question)!;

@@ -19,7 +19,7 @@ import {
 } from '../../../src/energy/queue/place-jobs.ts';
 import { RecentLoad } from '../../../src/energy/queue/recent-load.ts';
 import { type Fit, SLEEP_POLL_S } from '../../../src/energy/queue/supply.ts';
-import { criticalIslands } from '../../../src/energy/schedule/returns.ts';
+import { LORA_CRITICAL_ISLANDS } from '../../../src/energy/schedule/returns.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { DAY_STEPS, meanAt, type Rates, STEP_S } from './series.ts';
 
@@ -248,7 +248,7 @@ class Fleet {
       minIslands: 1,
       mayMove: true,
       maxIslands: ASSUMED.maxIslands,
-      criticalIslands: criticalOf(job),
+      criticalIslands: LORA_CRITICAL_ISLANDS,
       maxMicroPerToken: 0,
       holds: this.#homes.filter((home) => home.job === job).map(({ id: machine, sinceS }) => ({ machine, sinceS })),
       cached: this.#cached[job.base]!,
@@ -291,7 +291,7 @@ class Fleet {
     const readyS = homes.map((home) => this.#prepare(home, job));
     const speeds = readyS.filter((seconds) => seconds > 0).map((seconds) => (tokensPerS * seconds) / STEP_S);
     if (speeds.length === 0) return;
-    const tokens = STEP_S * jointSpeed(speeds, { minIslands: 1, criticalIslands: criticalOf(job) });
+    const tokens = STEP_S * jointSpeed(speeds, { minIslands: 1, criticalIslands: LORA_CRITICAL_ISLANDS });
     const share = Math.min(1, job.tokensLeft / tokens);
     job.tokensLeft = Math.max(0, job.tokensLeft - tokens);
     if (job.tokensLeft === 0) job.endS = this.#nowS + STEP_S - (1 - share) * Math.min(...readyS);
@@ -343,5 +343,3 @@ class Fleet {
     this.#grams[part][step]! += (joules / 3.6e6) * gPerKWh;
   }
 }
-
-const criticalOf = ({ tokensLeft }: Job): number => criticalIslands(TOKENS - tokensLeft, ASSUMED.tokensPerStep);

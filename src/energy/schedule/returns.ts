@@ -5,12 +5,15 @@
  */
 
 /**
- * The critical batch size per token of progress, fitted to runs of 1 to 16 islands of a new 0.14 M-parameter model
- * (`npm run bench quality`). It predicts their steps to equal loss within 16 %.
+ * The critical batch size per token of progress, fitted to runs of 1 to 16 islands of small new models
+ * (`npm run bench quality` and `scaling`). It predicts their steps to equal loss within 12 %.
  */
-const CRITICAL_SHARE = 0.0135;
-/** The same for LoRA on that model, with 2 and 4 islands (`npm run bench energy -- --only lora-efficiency`). */
-const LORA_CRITICAL_SHARE = 0.0008;
+const CRITICAL_SHARE = 0.016;
+/**
+ * LoRA's efficiency did not grow with the length of a run. This value fits the longest run of `npm run bench scaling`,
+ * and understates the gain in the shorter ones.
+ */
+export const LORA_CRITICAL_ISLANDS = 4;
 /**
  * The measured runs end here. Beyond, growth with the square root is assumed: the critical batch size depends on the
  * amount of data, and hardly on the model's size (Zhang et al., arXiv 2410.21676).
@@ -19,8 +22,9 @@ const MEASURED_TOKENS = 5e6;
 
 /** The critical batch size after `progressTokens`, as a number of islands. */
 export function criticalIslands(progressTokens: number, tokensPerStep: number, isLora = false): number {
+  if (isLora) return LORA_CRITICAL_ISLANDS;
   const tokens = Math.min(progressTokens, Math.sqrt(progressTokens * MEASURED_TOKENS));
-  return ((isLora ? LORA_CRITICAL_SHARE : CRITICAL_SHARE) * tokens) / tokensPerStep;
+  return (CRITICAL_SHARE * tokens) / tokensPerStep;
 }
 
 /** Progress per time relative to one island. `islands` may be fractional, for islands at reduced power. */

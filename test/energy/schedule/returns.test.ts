@@ -14,27 +14,28 @@ function progressAfter(islands: number, steps: number, tokensPerStep = 512, isLo
 }
 
 describe('the model of diminishing returns', () => {
-  // Pairs of equal loss. The first five interpolate the rows of four islands of `bench quality` (default-400,
-  // default-1600, endless) in log steps; the last two are from `bench energy --only scaling-efficiency`.
+  // Pairs of equal loss. They interpolate the rows of four islands of `bench quality` (default-400,
+  // default-1600, endless) in log steps.
   it.each([
     [2, 400, 4, 282],
     [8, 400, 4, 642],
     [16, 400, 4, 827],
     [2, 1600, 4, 992],
     [8, 1600, 4, 2965],
-    [4, 200, 1, 400],
-    [16, 200, 1, 620],
   ])('gives %i islands of %i steps the progress of %i of %i', (islands, steps, others, theirSteps) => {
-    expect(Math.abs(progressAfter(islands, steps) / progressAfter(others, theirSteps) - 1)).toBeLessThan(0.16);
+    expect(Math.abs(progressAfter(islands, steps) / progressAfter(others, theirSteps) - 1)).toBeLessThan(0.12);
+  });
+
+  it('predicts scaling.pretraining.4 of `bench scaling`', () => {
+    expect(Math.abs(progressAfter(4, 512, 256) / (0.795 * 2_048 * 256) - 1)).toBeLessThan(0.12);
   });
 });
 
-// From `bench energy --only lora-efficiency`: the share of 800 steps with which one island reaches the same loss.
-it.each([
-  [2, 0.54],
-  [4, 0.28],
-])('%i islands that share a LoRA run have the measured efficiency of %f', (islands, efficiency) => {
-  expect(Math.abs(progressAfter(islands, 800 / islands, 512, true) / (800 * 512) - efficiency)).toBeLessThan(0.02);
+it('predicts the long LoRA run of `bench scaling`, and promises no more than the short ones reached', () => {
+  const efficiency = (islands: number, steps: number) =>
+    progressAfter(islands, steps / islands, 256, true) / (steps * 256);
+  expect(Math.abs(efficiency(4, 4_096) - 0.616)).toBeLessThan(0.02);
+  for (const [i, measured] of [0.924, 0.81, 0.654].entries()) expect(efficiency(2 << i, 1_024)).toBeLessThan(measured);
 });
 
 const START_MS = Date.UTC(2027, 0);

@@ -33,15 +33,32 @@ const MOMENTUM_ROUNDS = 32;
 /** Nesterov's step on islands that reach their optimum is stable for η < 2(1 + μ) / (1 + 2μ), which is above this. */
 const MAX_SHORT_RUN_RATE = 1.4;
 
-/** @param islands effective islands in the merge @param rounds that the whole run would have at this round's length */
-export function fineTuneRates(optimizer: FineTuneOptimizer, islands: number, rounds = MOMENTUM_ROUNDS): OuterRates {
+/**
+ * A run of very few steps has rounds of one Muon step, whose norm is fixed. η then only scales the inner learning rate,
+ * and may grow further with the square root of the batch, up to twofold.
+ */
+const singleStepBoost = (islands: number, rounds: number): number =>
+  Math.min(2, Math.sqrt(islands)) ** Math.max(0, 1 - rounds / MOMENTUM_ROUNDS);
+
+/**
+ * @param islands effective islands in the merge
+ * @param rounds that the whole run would have at this round's length
+ * @param innerSteps that length
+ */
+export function fineTuneRates(
+  optimizer: FineTuneOptimizer,
+  islands: number,
+  rounds = MOMENTUM_ROUNDS,
+  innerSteps?: number,
+): OuterRates {
   if (isLone(islands)) return PLAIN_AVERAGE;
   const { gainExponent, maxMomentum, maxRate } = FINE_TUNE[optimizer];
   const buildUp = Math.sqrt(Math.min(1, rounds / MOMENTUM_ROUNDS));
   const momentum = maxMomentum * (1 - 1 / islands ** 2) * buildUp;
   const limit = buildUp * maxRate + (1 - buildUp) * MAX_SHORT_RUN_RATE;
   const rate = Math.min(limit, islands ** gainExponent * (1 - momentum));
-  return { rate: twoDecimals(rate), momentum: twoDecimals(momentum) };
+  const boost = optimizer === 'muon' && innerSteps === 1 ? singleStepBoost(islands, rounds) : 1;
+  return { rate: twoDecimals(boost * rate), momentum: twoDecimals(momentum) };
 }
 
 const twoDecimals = (value: number): number => Number(value.toFixed(2));

@@ -52,7 +52,7 @@ describe.each([1, 2, 4, 16])('a fine-tune that was planned for %i islands', (pla
 it('has less momentum with AdamW, and with few rounds', () => {
   expect(stepOf({ ...fineTune(1), elasticFineTune: 'adamw' }, [1, 1, 1, 1])).toEqual([1.3, 0.19]);
   expect(stepOf(fineTune(1), [1, 1, 1, 1], 8)).toEqual([1.25, 0.33]);
-  expect(stepOf(fineTune(1, {}, 32), [1, 1, 1, 1])).toEqual([1.25, 0.33]);
+  expect(stepOf(fineTune(1, {}, 32), [1, 1, 1, 1])).toEqual([2.1, 0.33]);
 });
 
 it('converges with any islands and rounds if each island reaches the optimum of a quadratic', () => {

@@ -29,7 +29,11 @@ export function ratesOf(
     // The settings of a run for one island are already those of a lone island, and the user may have changed them.
     if (isLone(islands)) return expectedIslands > 1 ? PLAIN_AVERAGE : undefined;
     const planned = fineTuneRates(elasticFineTune, expectedIslands);
-    return rescaledRates(outer, planned, fineTuneRates(elasticFineTune, islands, rounds));
+    return rescaledRates(
+      outer,
+      planned,
+      fineTuneRates(elasticFineTune, islands, rounds, Math.round(stepsEach / rounds)),
+    );
   }
   const merged = outer.adaptiveRates === true ? Math.round(islands) : expectedIslands;
   // Only values from the table depend on the number of rounds.

@@ -9,7 +9,8 @@ export const epochsFigure = (epochs: number): string =>
 export const epochsText = (epochs: number): string =>
   epochsFigure(epochs) === '1' ? '1 epoch' : `${epochsFigure(epochs)} epochs`;
 
-const about = ({ isEpochEstimated }: Work): string => (isEpochEstimated ? 'about ' : '');
+const about = ({ isEpochEstimated, coverage }: Work): string =>
+  `${coverage?.cause === 'unassigned-steps' ? 'up to ' : ''}${isEpochEstimated ? 'about ' : ''}`;
 
 /** Bounds are rounded outward, so that they remain bounds. */
 const atLeast = (share: number): string => `at least ${Math.floor(100 * share + 1e-6)} %`;
@@ -26,7 +27,7 @@ export function coverageText({ coverage }: Work): string | null {
   if (coverage === null) return null;
   const { cause, min, max } = coverage;
   if (cause === 'unassigned-steps')
-    return `${atLeast(min)} of the data; some islands trained on data that the coordinator did not assign`;
+    return `${atLeast(min)} of the data; some steps used an island's own files, or an earlier version that does not track records`;
   return max < 1
     ? `${atMost(max)} of the data; each island read a fixed shard`
     : 'each fixed shard had the steps for a full pass; single records are not tracked';

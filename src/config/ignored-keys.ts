@@ -308,6 +308,12 @@ const BY_PLACE: Rules = [
     why: "on islands that run on the host's machine",
   },
   {
+    names: ['stop.totalSteps'],
+    when: ({ written }) => written.get('stop.steps') === 'endless',
+    why: 'because stop.steps is endless',
+    or: 'remove stop.steps',
+  },
+  {
     names: ['outer.dataAssignment'],
     when: ({ outer, islands }) => outer.dataAssignment === 'shards' && outer.handOver === true && islands === 1,
     why: 'because a run that hands over has one data order',

@@ -46,7 +46,7 @@ ${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
 | --- | --- | --- |
 | ${rl === undefined ? `${headline.name}, ${headline.of} | ${loss(headline.before)} | ${loss(headline.after)}` : `held-out reward: ${rl.of} | ${rl.before} | ${rl.after}`} |
 ${second === null || rl !== undefined ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}${metricRows(s)}${(s.tasks ?? []).map(taskRow).join('')}
-${warningItems(s)}${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${integer(s.steps)} steps, ${integer(s.work?.tokens ?? s.tokens)} ${unit}, ${duration(s.wallS)}.
+${warningItems(s)}${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${count(s.steps, 'step')}${s.work && s.work.steps !== s.steps ? ' per planned island' : ''}, ${integer(s.work?.tokens ?? s.tokens)} ${unit}, ${duration(s.wallS)}.
 ${workItems(s)}${rl === undefined ? '' : `- Reinforcement learning with GRPO, in groups of ${job.rl?.groupSize} completions: ${rl.rollouts}.\n`}- Exchanged: ${bytes(s.bytesPerIsland)} per island${s.bytesPerIsland > s.bytesPerIslandDataParallel ? ', including the initial download' : ''}; per-step data-parallel training in float32 would have needed ${bytes(s.bytesPerIslandDataParallel)}.
 - Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${gramsCO2e(s.gCO2e)}, ${s.carbonMethod}.${s.energyQuality === undefined ? '' : ` Overall, these figures are ${s.energyQuality}.`}
 ${
@@ -133,7 +133,8 @@ function sentence(
   s: Summary,
 ): string {
   const [first, last] = [outer.innerSteps, innerStepsAt(outer, s.steps)];
-  const exchange = `exchanged parameters every ${last > first ? `${first} to ${last}` : first} steps (${markdownText(outer.strategy)}, outer learning rate ${outer.rate}, momentum ${outer.momentum}${outer.elastic === true ? ', all adjusted to the islands in each merge' : ''}`;
+  const interval = `every ${last > first ? `${first} to ${last}` : first} steps`;
+  const exchange = `exchanged parameters ${outer.elastic === true ? `in ${count(s.merges, 'merge')}` : interval} (${markdownText(outer.strategy)}, outer learning rate ${outer.rate}, momentum ${outer.momentum}${outer.elastic === true ? ', both adjusted to the islands in each merge' : ''}`;
   if (model === null)
     return `A model with ${integer(s.parameters)} parameters, trained in PyTorch by ${count(s.islands, 'island')} of compute that ${exchange}).`;
   const sizes = isLanguage(model)

@@ -31,7 +31,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   tokenizer: 'path vocabularySize',
   inner: 'optimizer rate warmUpSteps recompute slowMomentum.halfLifeSteps slowMomentum.share',
   'inner.differentialPrivacy': 'epsilon delta clip noise',
-  stop: 'steps totalSteps epochs minutes',
+  stop: 'steps epochs minutes',
   evaluation: 'everyMerges',
   tasks: 'file limit fewshot chat dataRoots',
   checkpoints: 'everyMerges keep',

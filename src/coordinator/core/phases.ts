@@ -58,6 +58,7 @@ export function initialState(settings: RunSettings): RunState {
     merges: 0,
     mergedTokens: 0,
     mergedSteps: 0,
+    ...(settings.dataOrder && { dataOrder: settings.dataOrder }),
     ...(settings.work && { work: newWork() }),
     ...(settings.limitsIslands ? { limitsIslands: true } : {}),
     trainedMs: 0,

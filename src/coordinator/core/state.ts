@@ -19,7 +19,7 @@ import type { MeasuredSchedule, MeasuredSettings, RoundEnd } from './schedule-st
 import type { NextShard } from './shards.ts';
 import type { SiteQuality } from './site-quality.ts';
 import type { SiteTotals } from './site-totals.ts';
-import type { LeaseSupport, MergedWork, WorkSettings, WorkState } from './work-state.ts';
+import type { DataOrder, LeaseSupport, MergedWork, WorkSettings, WorkState } from './work-state.ts';
 
 /** A run's settings and state, as plain JSON. Checkpoints store it, so field names and values must not change. */
 
@@ -33,6 +33,7 @@ export interface RunSettings {
   /** Islands to wait for before training starts; defaults to `expectedIslands`. */
   readonly awaitedIslands?: number | undefined;
   readonly stop: {
+    readonly totalSteps?: number | undefined;
     readonly tokens?: number | undefined;
     readonly loss?: number | undefined;
     readonly patience?: number | undefined;
@@ -80,6 +81,8 @@ export interface RunSettings {
   readonly handsOver?: true;
   /** Set if islands lease ranges of one data order (`work-leases.ts`), instead of reading fixed shards. */
   readonly work?: WorkSettings | undefined;
+  /** Absent in simulations, and in logs from earlier versions. */
+  readonly dataOrder?: DataOrder;
   /** The inner optimizer of a fine-tune whose outer step follows its islands (`outer.elastic`). */
   readonly elasticFineTune?: FineTuneOptimizer | undefined;
   /** Set for reinforcement learning. `expectedIslands` then counts only the learners. */
@@ -132,6 +135,8 @@ export interface RunState {
   /** Each island's part of the merged work, summed over fragments. */
   readonly mergedByIsland?: PersistentMap<MergedWork> | undefined;
   readonly work?: WorkState | undefined;
+  /** The order of the merged steps; `changed` if the run was resumed with another, so that they form no epochs. */
+  readonly dataOrder?: DataOrder | 'changed';
   /** Copied from the settings when the run begins, so that a run of an earlier version keeps its energy plan. */
   readonly limitsIslands?: true;
   /** The number of secure sums that were, or may have been, revealed. Each spends privacy budget. */

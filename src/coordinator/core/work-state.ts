@@ -53,3 +53,15 @@ export interface MergedWork {
   readonly steps: number;
   readonly tokens: number;
 }
+
+/** The run-file settings that decide which records a step reads, and how many steps the run has. */
+export interface DataOrder {
+  readonly islands: number;
+  readonly batchSize: number;
+  readonly sequenceLength: number;
+  readonly seed: number;
+  readonly 'outer.dataAssignment': 'ranges' | 'shards';
+}
+
+export const changedKeyOf = (before?: DataOrder, now?: DataOrder): keyof DataOrder | undefined =>
+  before && now && (Object.keys(before) as (keyof DataOrder)[]).find((key) => before[key] !== now[key]);

@@ -33,7 +33,7 @@ export interface PlannedJob {
 function writtenTotalOf(job: Job, islands: number): number | undefined {
   const { steps, totalSteps } = job.stop;
   if (job.rl !== undefined || isEndless(steps)) return undefined;
-  if (totalSteps !== undefined) return totalStepsOf(job);
+  if (totalSteps !== undefined) return Math.min(totalSteps, totalStepsOf(job));
   return isProvisional(job, 'stop', 'steps') ? undefined : steps * islands;
 }
 

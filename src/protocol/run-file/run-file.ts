@@ -31,7 +31,7 @@ const stopSchema = z
     totalSteps: count(Number.MAX_SAFE_INTEGER)
       .optional()
       .describe(
-        'Inner steps of all islands together, however many take part. stop.steps is then this number divided by `islands`, rounded up. Any other stop.steps replaces it with stop.steps × islands. Default: from stop.epochs.',
+        'Inner steps of all islands together, however many take part. stop.steps is then this number divided by `islands`, rounded up. To extend a run that has begun, raise its stop.steps. Default: from stop.epochs.',
       ),
     epochs: positive
       .max(1_000_000)
@@ -363,7 +363,10 @@ function checkFile(file: RunFile, fields: FileSchema['shape'], context: z.Refine
     });
 }
 
-function checkFineTuning({ model, data, rl, dpo, stop, checkpoints }: RunFile, context: z.RefinementCtx): void {
+function checkFineTuning(
+  { islands, model, data, rl, dpo, stop, checkpoints }: RunFile,
+  context: z.RefinementCtx,
+): void {
   const refuse = (path: string[], message: string): void => context.addIssue({ code: 'custom', path, message });
   if (stop.epochs !== undefined && (data?.private === true || model.architecture === 'external'))
     refuse(
@@ -372,6 +375,8 @@ function checkFineTuning({ model, data, rl, dpo, stop, checkpoints }: RunFile, c
     );
   if (stop.totalSteps !== undefined && (data?.private === true || model.architecture === 'external'))
     refuse(['stop', 'totalSteps'], 'needs data that the host can assign to any island: use stop.steps or stop.tokens');
+  if (isEndless(Math.ceil((stop.totalSteps ?? 0) / islands)))
+    refuse(['stop', 'totalSteps'], `must be below ${ENDLESS_STEPS} per island: lower it, or use \`steps: endless\``);
   if (dpo !== undefined && model.base === undefined) refuse(['dpo'], 'needs model.base, the reference model');
   if (dpo !== undefined && rl !== undefined) refuse(['dpo'], 'cannot be combined with `rl`: remove one of them');
   if (checkpoints.keepBest === true && rl !== undefined)

@@ -21,6 +21,7 @@ import { readBestModel } from '../checkpoints/best-model.ts';
 import { openCheckpoint, saveCheckpoint } from '../checkpoints/run-checkpoint.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
+import { requireSameDataOrder } from '../prepare/work-defaults.ts';
 
 export interface LoadRunStateOptions {
   readonly prepared: PreparedRun;
@@ -80,6 +81,7 @@ export async function loadRunState({
   }
   const last = history.sessions.at(-1);
   if (last !== undefined) checkResumedSettings(last.settings.outer, settings.outer);
+  if (last !== undefined && recovery?.state.merges !== 0) requireSameDataOrder(last.settings, settings);
   // Checked this late for a resumed run, because a finished run is served without loading its weights.
   checkCoordinatorMemory(prepared.job, prepared.dataFolder, prepared.trainedCount);
   // A checkpoint from before the first merge may predate the model description, and so have different tensors.

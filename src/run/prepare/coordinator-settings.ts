@@ -66,6 +66,13 @@ export function settingsOf(
     seed: job.seed,
     upCodecs: upCodecsOf(job.outer, fragments),
     ...(assignsWork(job) ? { work: sharesSteps(job) ? { totalSteps: totalStepsOf(job) } : {} } : {}),
+    dataOrder: {
+      islands: job.islands,
+      batchSize: job.batch,
+      sequenceLength: job.context,
+      seed: job.seed,
+      'outer.dataAssignment': assignsWork(job) ? 'ranges' : 'shards',
+    },
     ...(handsOver(job) ? { handsOver: true } : {}),
     ...(mayLimitIslands(job) ? { limitsIslands: true } : {}),
   };

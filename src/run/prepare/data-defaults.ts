@@ -6,7 +6,7 @@ import { explicitRunFile, resolveAgain } from '../../config/run-file.ts';
 import { cachedShareOf } from '../../data-loading/hub-dataset-files.ts';
 import type { LanguageConfig } from '../../ml/models/model.ts';
 import { ENDLESS_STEPS, isEndless } from '../../protocol/run-file/endless.ts';
-import { assignsWork, totalStepsOf } from '../../protocol/run-file/job.ts';
+import { assignsWork, sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
 import { DEFAULT_DPO_BETA, type Job, type RunFile } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
@@ -64,8 +64,15 @@ export function withRunLength(
   const task = target?.kind === 'number' ? 'regression' : 'classification';
   const job = withTableSize(asked, isNew ? { rows: data.training, task } : undefined);
   const { provisional, ...settled } = job;
-  if (job.stop.epochs === undefined && (provisional === undefined || !isNew)) return settled;
-  const { epochs: _, ...stop } = { ...job.stop, ...lengthOf(job, withChosenBatch(data, job), isNew) };
+  // Of several limits, the first ends a new run. A stored run follows the one that the user has raised.
+  const limit = isNew ? job.stop.totalSteps : undefined;
+  const limited = (stop: Job['stop']): Job['stop'] =>
+    limit !== undefined && limit < totalStepsOf({ ...job, stop })
+      ? { ...stop, steps: Math.ceil(limit / job.islands), totalSteps: limit }
+      : stop;
+  if (job.stop.epochs === undefined && (provisional === undefined || !isNew))
+    return { ...settled, stop: limited(job.stop) };
+  const { epochs: _, ...stop } = limited({ ...job.stop, ...lengthOf(job, withChosenBatch(data, job), isNew) });
   const file = { ...explicitRunFile(job), stop };
   const resolved = resolveAgain(file, base?.width);
   if (!isNew || !isFineTune(job)) return resolved;
@@ -171,10 +178,11 @@ export function describeSettings(job: Job, data: Amounts): string {
   const epochs = totalStepsOf(job) / job.islands / stepsPerEpoch(job, data);
   const shown = Number(epochs < 1 ? epochs.toPrecision(2) : epochs.toFixed(1));
   const passes = shown === 1 ? '1 epoch' : `${shown} epochs`;
+  const total = job.islands > 1 && sharesSteps(job) ? ` per island, ${integer(totalStepsOf(job))} in all` : '';
   const settings = [
     ...(isFineTune(job) ? [job.model.lora ? `LoRA of rank ${job.model.lora.rank}` : 'all weights'] : []),
     ...(job.dpo === undefined ? [] : [`DPO with β ${job.dpo.beta}`]),
-    ...(isEndless(steps) ? [] : [`${count(steps, 'step')}${job.data.private ? '' : ` (${passes})`}`]),
+    ...(isEndless(steps) ? [] : [`${count(steps, 'step')}${total}${job.data.private ? '' : ` (${passes})`}`]),
     `batch ${job.batch}`,
     ...('packing' in job.data ? [`context ${integer(job.context)}`] : []),
     `${OPTIMIZER_NAMES[job.inner.optimizer]} at a learning rate of ${job.inner.rate}`,
@@ -187,7 +195,7 @@ export function lengthNotices(asked: Job, job: Job, data: Amounts): readonly str
   const epochs = epochsOf(job, data);
   const notices: string[] = [];
   if (epochs + 1e-3 < (asked.stop.epochs ?? 0))
-    notices.push(`stop.steps or stop.tokens ends the run before stop.epochs ${asked.stop.epochs}.`);
+    notices.push(`Another stop condition ends the run before stop.epochs ${asked.stop.epochs}.`);
   if (job.inner.warmUpSteps > job.stop.steps)
     notices.push(
       `inner.warmupSteps ${job.inner.warmUpSteps} exceeds the run's ${count(job.stop.steps, 'step')}, so the learning rate never reaches inner.learningRate.`,

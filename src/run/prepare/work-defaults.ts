@@ -1,8 +1,11 @@
-/** Decides whether the islands of a new run lease ranges of its data, or read fixed shards. */
+/** Decides whether a run's islands lease ranges of its data or read fixed shards, and keeps that order on resume. */
 import { involves, refusalsOf } from '../../combinations/lookup.ts';
+import type { RunSettings } from '../../coordinator/core/state.ts';
+import { changedKeyOf, type DataOrder } from '../../coordinator/core/work-state.ts';
 import { elasticInnerSteps } from '../../outer/elastic.ts';
 import { assignsWork, sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 
 /**
@@ -29,15 +32,37 @@ export function withFixedShards({ outer: { dataAssignment: _, ...outer }, ...job
 const withoutTotalSteps = ({ stop: { totalSteps: _, ...stop }, ...job }: Job): Job => ({ ...job, stop });
 
 /** @param asked the job before its data were read */
-export function totalStepsNotices({ stop: { totalSteps } }: Job, job: Job): readonly string[] {
+export function totalStepsNotices({ stop: { steps, totalSteps, epochs } }: Job, job: Job): readonly string[] {
   if (totalSteps === undefined) return [];
   const each = `each island takes ${integer(job.stop.steps)} steps`;
   if (!assignsWork(job))
     return [`stop.totalSteps needs outer.dataAssignment ranges. This run has fixed shards, so ${each}.`];
   const total = totalStepsOf(job);
-  return total === totalSteps
-    ? []
-    : [
-        `stop.steps or stop.epochs replaces stop.totalSteps ${integer(totalSteps)}: the run has ${integer(total)} steps in all.`,
-      ];
+  if (epochs === undefined && job.stop.steps < steps)
+    return [`stop.totalSteps ends the run before stop.steps ${integer(steps)}.`];
+  if (total >= totalSteps) return [];
+  const remedy = epochs === undefined ? ` To reach it, set stop.steps to ${Math.ceil(totalSteps / job.islands)}.` : '';
+  return [
+    `stop.${epochs === undefined ? 'steps' : 'epochs'} ends the run before stop.totalSteps ${integer(totalSteps)}: it has ${integer(total)} steps in all.${remedy}`,
+  ];
 }
+
+/**
+ * A run whose length is a total counts its merged batches by their place in one order.
+ * @throws HelioError HELIO-1001 if it is resumed with another order, which would skip some records and repeat others
+ */
+export function requireSameDataOrder(before: RunSettings, now: RunSettings): void {
+  const key = before.stop.totalSteps === undefined ? undefined : changedKeyOf(before.dataOrder, now.dataOrder);
+  if (key === undefined) return;
+  const was = before.dataOrder![key];
+  throw new HelioError(
+    'HELIO-1001',
+    `${key} is ${now.dataOrder![key]}, but this run was started with ${was}. It would skip some records or repeat them.`,
+    `Set it back to ${was} in its run.yaml, or start another run.${ALTERNATIVES[key] ?? ''} Nothing was changed.`,
+  );
+}
+
+const ALTERNATIVES: Partial<Record<keyof DataOrder, string>> = {
+  islands: ' To continue with other islands, use `serve --resume` with --islands.',
+  batchSize: ' To use less memory, raise inner.microBatches.',
+};

@@ -20,12 +20,15 @@ type Planned = Pick<BuiltinRun, 'job'> & Partial<Pick<BuiltinRun, 'targets'>>;
 
 export interface MergedSoFar extends TrainedWork {
   readonly runStep: number;
+  /** The run was resumed with other batches, so its steps form no epochs. */
+  readonly isReordered?: boolean;
   readonly shardOf: (island: string) => number | undefined;
 }
 
 export const mergedIn = (state: RunState): MergedSoFar => ({
   ...trainedWorkOf(state),
   runStep: runStepOf(state),
+  isReordered: state.dataOrder === 'changed',
   shardOf: (island) => islandOf(state.islands, island)?.shard,
 });
 
@@ -44,7 +47,8 @@ export function workOf({ job, targets }: Planned, merged: MergedSoFar, status?: 
   const { name } = runKindOf(job);
   if (name === 'analytics' || name === 'rl') return undefined;
   const { steps, tokens } = merged;
-  const epochSteps = targets === undefined || job.data.private ? null : targets.perEpoch / targets.perStep;
+  const epochSteps =
+    targets === undefined || job.data.private || merged.isReordered ? null : targets.perEpoch / targets.perStep;
   const epochsIn = (some: number | null): number | null =>
     some === null || epochSteps === null ? null : some / epochSteps;
   const plannedSteps = isEndless(job.stop.steps) ? null : plannedStepsOf(job);
@@ -78,10 +82,12 @@ function coverageOf(job: Job, { steps, islands, order, shardOf }: MergedSoFar, e
   const shareOf = (some: number): number => (some > epochSteps - 1e-6 ? 1 : some / epochSteps);
   if (order?.unassignedSteps === 0) return null;
   if (order !== undefined) {
-    // Each record is in at most one batch per epoch, so distinct batches cover at least their mean per epoch.
-    const min = shareOf(
-      Math.max(order.completeSteps, order.distinctSteps / Math.ceil(Math.max(steps, totalStepsOf(job)) / epochSteps)),
-    );
+    // Each record is in at most one batch per epoch. At worst, the batches hold the same records in every epoch.
+    const { completeSteps, distinctSteps } = order;
+    const length = Math.max(steps, totalStepsOf(job));
+    const [whole, rest] = [Math.floor(length / epochSteps), length % epochSteps];
+    const inWhole = whole === 0 ? 0 : (distinctSteps - rest) / whole;
+    const min = shareOf(Math.max(completeSteps, distinctSteps / (whole + 1), inWhole));
     return { cause: 'unassigned-steps', min, max: shareOf(steps) };
   }
   const byShard = new Map<number, number>();

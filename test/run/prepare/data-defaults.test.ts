@@ -8,6 +8,10 @@ import { runOriginOf, SERVE_DEFAULTS } from '../../../src/api/serve.ts';
 import { usesIslandPerDevice } from '../../../src/config/defaults/fine-tune-defaults.ts';
 import { parseRunFile, readRunFile, resolveJob, resolveRunFile, writeRunFile } from '../../../src/config/run-file.ts';
 import { submittedJob } from '../../../src/config/submitted-run.ts';
+import { initialState } from '../../../src/coordinator/core/phases.ts';
+import { type RunSettings, type RunState, runStepOf } from '../../../src/coordinator/core/state.ts';
+import { newWork } from '../../../src/coordinator/core/work-ledger.ts';
+import { transition } from '../../../src/coordinator/state-machine.ts';
 import { learningRateSum } from '../../../src/island/core/layout.ts';
 import type { Job } from '../../../src/protocol/run-file/run-file.ts';
 import { saveTrained } from '../../../src/run/checkpoints/save-model.ts';
@@ -16,6 +20,8 @@ import { settingsOf } from '../../../src/run/prepare/coordinator-settings.ts';
 import { initialParameters } from '../../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
+import { requireSameDataOrder } from '../../../src/run/prepare/work-defaults.ts';
+import { mergedIn, workOf } from '../../../src/run/views/work.ts';
 import { folderWith, grayPng, pattern } from '../../fixtures/images/files.ts';
 import { writeTinyBase } from '../../host/new-run/fixtures.ts';
 
@@ -230,7 +236,7 @@ it('a run that has begun keeps its settings', async () => {
     stop: { steps: 45, totalSteps: 45 },
     checkpoints: { ...begun.checkpoints, keepBest: undefined },
   });
-  expect(readRunFile(stored).job.stop).toEqual({ steps: 45 });
+  expect(readRunFile(stored).job.stop).toEqual({ steps: 45, totalSteps: 45 });
 });
 
 describe('the work of a new run', () => {
@@ -243,6 +249,9 @@ describe('the work of a new run', () => {
   it.each([
     [{ stop: { epochs: 1 }, outer: { strategy: 'diloco', innerSteps: 2 } }, { totalSteps: 9 }],
     [{ stop: { totalSteps: 11 } }, { totalSteps: 11 }],
+    [{ stop: { totalSteps: 5, epochs: 1 } }, { totalSteps: 5 }],
+    [{ stop: { totalSteps: 5, steps: 100 } }, { totalSteps: 5 }],
+    [{ stop: { totalSteps: 50, epochs: 1 } }, { totalSteps: 9 }],
     [{ stop: { steps: 11 } }, {}],
     [{ stop: { steps: 2, epochs: 3 } }, {}],
     [{ stop: { steps: 'endless', totalSteps: 11 } }, {}],
@@ -274,4 +283,35 @@ it('continuing from an unchanged run file does not warn about the data assignmen
     { runs, environment: {}, notify: (each) => notices.push(each) },
   );
   expect([prepared.job.outer.dataAssignment, notices]).toEqual(['ranges', []]);
+});
+
+it('refuses a stop.totalSteps that no run can have', () => {
+  expect(() => read({ stop: { totalSteps: 9e15 } })).toThrow(/totalSteps.*must be below/s);
+});
+
+describe('resuming with another data order', () => {
+  const settingsFor = async (more: object) =>
+    settingsOf(await prepare({ islands: 2, ...more }), { gatherS: 1, leaseS: 1 });
+  const resumed = (state: RunState, settings: RunSettings): RunState =>
+    transition(settings, { ...state, merges: 1 }, { kind: 'recovered', trainedMs: 0 }, 0).state;
+
+  it.each([{ islands: 1 }, { batch: 4 }, { seed: 2 }, { outer: { dataAssignment: 'shards' } }])(
+    '%j is refused in a run of epochs, and leaves a run of steps without a count of epochs',
+    async (change) => {
+      const [before, now] = [await settingsFor({}), await settingsFor(change)];
+      expect(() => requireSameDataOrder(before, now)).toThrow(/but this run was started with/);
+      const stop = { steps: 20 };
+      const [first, second] = [await settingsFor({ stop }), await settingsFor({ stop, ...change })];
+      requireSameDataOrder(first, second);
+      const run = await prepare({ islands: 2, stop });
+      const epochsWith = (settings: RunSettings) =>
+        workOf(run, mergedIn(resumed(initialState(first), settings)))!.epochs;
+      expect([epochsWith(first), epochsWith(second)]).toEqual([0, null]);
+    },
+  );
+
+  it('a run that has merged more than its new total is at its end', async () => {
+    const settings = await settingsFor({ stop: { totalSteps: 11 } });
+    expect(runStepOf(resumed({ ...initialState(settings), work: newWork(11) }, settings))).toBe(6);
+  });
 });

@@ -76,3 +76,9 @@ it('lists the 100 busiest islands, and counts all', () => {
   );
   expect([steps, islands.length, islands[0]!.steps]).toEqual([20_100, 100, 200]);
 });
+
+it('does not halve the coverage because the last batch reaches into the next epoch', () => {
+  const order = { completeSteps: 0, distinctSteps: 52, unassignedSteps: 50 };
+  const work = workAfter({ stop: { steps: 51 } }, [52, 50], { order });
+  expect([work.coverage!.min, workText(work)]).toEqual([0.5, 'up to 1.02 epochs, 1,020 tokens in 102 steps']);
+});

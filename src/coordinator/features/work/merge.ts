@@ -10,7 +10,7 @@ import { runStepOf } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
 import { awaitLease, grantLeases, leaveIdle, revokeLease } from '../../core/work-leases.ts';
 import { leaseOf, newWork, unleasedSteps, withoutLeases } from '../../core/work-ledger.ts';
-import type { WorkState } from '../../core/work-state.ts';
+import { changedKeyOf, type WorkState } from '../../core/work-state.ts';
 
 /**
  * Leases work between merges: to islands that start in the middle of a round, and to idle ones when the islands that
@@ -141,11 +141,18 @@ function revoke(tx: Transition, name: string): void {
 /** After a coordinator restart. Leases stay, so that islands keep the steps of their round. */
 export function resumeWork(tx: Transition): void {
   const { settings, state } = tx;
+  if (settings.dataOrder !== undefined && state.dataOrder !== 'changed') {
+    const hasChanged = state.merges > 0 && changedKeyOf(state.dataOrder, settings.dataOrder) !== undefined;
+    tx.update({ dataOrder: hasChanged ? 'changed' : settings.dataOrder });
+  }
   if (settings.work === undefined) return state.work && tx.update({ work: undefined });
   const work = state.work ?? inheritedWork(tx);
   // Late updates were held only in memory.
   const { free } = withoutLeases({ ...work, leases: emptyMap });
   tx.update({ work: { ...work, free, late: emptyMap, waiting: emptyMap, idle: undefined } });
+  // The user has shortened the run to less than it has merged. No further merge would take it to its last step.
+  if (work.doneSteps >= (settings.work.totalSteps ?? Number.POSITIVE_INFINITY) && runStepOf(state) < settings.steps)
+    tx.fragment(0, { runStep: settings.steps, progress: settings.steps, nextStep: settings.steps });
 }
 
 /** The ledger of a run that began without one, as version 0.4.0 handed over. Several islands may have left gaps. */

@@ -48,7 +48,7 @@
 <Cards label="Where to train" {options} bind:value={entries.on} />
 {#if entries.on === 'invited'}
   <p class="muted">
-    <Message text="The run's page shows the invitation link, and training begins when the islands have joined. Each downloads its shard of the data. Other machines can reach a host that was started with `--host 0.0.0.0`." />
+    <Message text="The run's page shows the invitation link, and training begins when the islands have joined. Each downloads its part of the data. Other machines can reach a host that was started with `--host 0.0.0.0`." />
   </p>
 {:else if entries.on === 'market' && account === null}
   <p class="muted"><Message text="This host knows no market. Restart it with `--with-market`, or with `--market URL`." /></p>

@@ -234,6 +234,11 @@ describe('one island with 100 ms steps, 5 s validations and 2 s checkpoints', ()
     expect(state.merges / rounds).toBeCloseTo(1, 1);
   });
 
+  it('validates in each quarter of a short run that keeps its best model, whatever that costs', () => {
+    const short = { steps: 2_000, measured: { ...MEASURED, validationShare: 0.001 } };
+    expect([train(short).state.evaluations, train({ ...short, keepsBest: true }).state.evaluations]).toEqual([2, 5]);
+  });
+
   it('keeps an explicit interval', () => {
     const { state } = train({ steps: 4_000, measured: { ...MEASURED, validationShare: undefined } });
     expect([state.merges, state.evaluations]).toEqual([80, 41]);

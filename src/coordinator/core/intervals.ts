@@ -28,6 +28,9 @@ export const diskIntervalMs = (bytes: number): number => (86_400_000 * bytes) / 
 /** Validations that a run keeps, whatever they write: the best model is chosen among them. */
 const MIN_SAVED_VALIDATIONS = 30;
 
+/** Validations that such a run keeps whatever time they take, so that its result depends little on its islands' speed. */
+const MIN_CANDIDATES = 4;
+
 /** How often a run of `runMs` may validate if it keeps its best model, for which each validation saves the weights. */
 export const bestModelIntervalMs = (trainedParameters: number, runMs: number): number =>
   Math.min(
@@ -47,7 +50,8 @@ export function isValidationDue(tx: Transition): boolean {
     (SAFETY_FACTOR * validation.costMs) / measured.validationShare,
     keepsBest === true ? bestModelIntervalMs(measured.trainedParameters, runMs) : 0,
   );
-  return hasPassed(tx, validation, evaluation.everyMerges, intervalMs);
+  const lacksCandidate = keepsBest === true && runStepOf(tx.state) - validation.runStep >= steps / MIN_CANDIDATES;
+  return hasPassed(tx, validation, evaluation.everyMerges, lacksCandidate ? 0 : intervalMs);
 }
 
 export function isCheckpointDue(tx: Transition): boolean {

@@ -11,7 +11,7 @@ import { awaitLease } from '../../core/work-leases.ts';
 /**
  * Decides which islands train a run that hands over (`outer.handOver`). The others are on standby: they have the model
  * and receive the merges, but take no steps. One takes over when the last training island has stopped and its work has
- * arrived. Further islands start only at a merge, where the next round is divided among them.
+ * arrived. Further islands start with the run or at a merge, where the next round is divided among them.
  */
 
 const stateOf = (tx: Transition): HandOverState => tx.state.handOver ?? NO_HAND_OVERS;
@@ -28,6 +28,7 @@ function setStage(tx: Transition, island: string, stage: Turn['stage']): void {
 export const handOverHooks: MergeHooks = {
   holdsBack(tx, name) {
     if (tx.settings.handsOver !== true) return false;
+    if (sharesFirstRound(tx, name)) change(tx, { turns: [...stateOf(tx).turns, { island: name, stage: 'training' }] });
     const mayTrain = !stateOf(tx).relieved.includes(name) && (turnOf(tx, name) !== undefined || isVacantFor(tx, name));
     if (mayTrain) beginTurn(tx, name);
     else putOnStandby(tx, name);
@@ -77,6 +78,14 @@ export const handOverHooks: MergeHooks = {
     }
   },
 };
+
+/** Before the run's first step there is no optimizer state to wait for. */
+function sharesFirstRound(tx: Transition, name: string): boolean {
+  const { maxIslands, relieved } = stateOf(tx);
+  const { size } = tx.state.islands.training;
+  const isWanted = size > 1 && size <= (maxIslands ?? size) && !relieved.includes(name);
+  return tx.state.phase === 'measuring' && isWanted && turnOf(tx, name) === undefined;
+}
 
 /** Whether an island may take over: no other trains, has work on its way, or is likely to reconnect. */
 function isVacantFor(tx: Transition, name: string): boolean {

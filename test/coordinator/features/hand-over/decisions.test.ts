@@ -125,6 +125,12 @@ describe('further islands', () => {
     expect(run.state.phase).toBe('concluding');
   });
 
+  it('share the first round if they are ready before it, up to the limit', () => {
+    const run = runOf(2, ['attic', 'barn', 'cellar'], { evaluation: { everyMerges: 1_000, parts: 1 } });
+    run.take({ kind: 'evaluated', island: 'attic', evaluation: run.state.evaluations, part: 0, lossSum: 3, tokens: 1 });
+    expect([run.round(), run.batches]).toEqual([[10, 10], everyBatchOnce(20)]);
+  });
+
   it('take steps by their speed in a measured schedule', () => {
     const run = runOf(null, ['attic', 'barn'], { steps: 1_000, measured: { warmUpMs: 0, trainedParameters: 100 } });
     const rounds = [];

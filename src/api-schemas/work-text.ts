@@ -43,3 +43,7 @@ export function shortfallText(work: Work): string {
   const data = coverage === null || coverage.max === 1 ? '' : `, on ${atMost(coverage.max)} of the data`;
   return `Training ended short: ${integer(steps)} of ${count(plannedSteps ?? steps, 'planned step')}${passes}${data}.`;
 }
+
+/** Null if the saved model holds all merged work. */
+export const savedText = ({ savedStep }: Work): string | null =>
+  savedStep === undefined ? null : `the model of step ${integer(savedStep)}, which had the lowest validation loss`;

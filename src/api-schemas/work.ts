@@ -24,6 +24,8 @@ export const workSchema = z.object({
   isShort: z.boolean(),
   /** Set where a record may have been skipped or repeated: bounds of the share of the data that was trained on. */
   coverage: z.object({ cause: z.enum(['fixed-shards', 'unassigned-steps']), min: amount, max: amount }).nullable(),
+  /** Set if `checkpoints.keepBest` has saved the model of an earlier step of the run, which lacks the later work. */
+  savedStep: count.optional(),
   /** The 100 islands with the most steps, in that order. */
   islands: z.array(z.object({ island: z.string(), ...merged })).max(MAX_LISTED_ISLANDS),
 });

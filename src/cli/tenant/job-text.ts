@@ -2,7 +2,7 @@
 
 import type { HostedJob, JobEvent, JobQuote, TenantAccount } from '../../api-schemas/community.ts';
 import { againstOneMachine, quotedWorkText, signalText, verificationText } from '../../api-schemas/quote-text.ts';
-import { coverageText, workText } from '../../api-schemas/work-text.ts';
+import { coverageText, savedText, workText } from '../../api-schemas/work-text.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';
@@ -82,6 +82,7 @@ export function jobLines(job: HostedJob): readonly string[] {
       progress: progressText(job),
       trained: job.work === undefined ? null : workText(job.work),
       coverage: job.work === undefined ? null : coverageText(job.work),
+      saved: job.work === undefined ? null : savedText(job.work),
       cost:
         budgetMicro === null ? null : `${formatCredits(spentMicro)} of at most ${formatCredits(budgetMicro)} credits`,
       emissions: emissionsText(job),

@@ -18,5 +18,6 @@ export function withKeptFigures(summary: Summary, { validated }: KeptModel): Sum
 export function withBestModel(summary: Summary, kept: KeptModel): Summary {
   if (summary.diverged !== undefined) return summary;
   const best = { step: kept.validated?.runStep ?? summary.steps, lastLoss: summary.validationLoss.after };
-  return { ...(kept.validated === undefined ? summary : withKeptFigures(summary, kept)), best };
+  const work = summary.work && best.step < summary.steps && { work: { ...summary.work, savedStep: best.step } };
+  return { ...(kept.validated === undefined ? summary : withKeptFigures(summary, kept)), best, ...work };
 }

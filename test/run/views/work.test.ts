@@ -1,7 +1,8 @@
 /** Expected values are worked by hand, for two islands and an epoch of 100 steps of 10 tokens. */
 import { expect, it } from 'vitest';
-import { coverageText, shortfallText, workText } from '../../../src/api-schemas/work-text.ts';
+import { coverageText, savedText, shortfallText, workText } from '../../../src/api-schemas/work-text.ts';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
+import { withBestModel } from '../../../src/run/lifecycle/best-summary.ts';
 import { type MergedSoFar, workOf } from '../../../src/run/views/work.ts';
 
 /** Island i reads shard i. */
@@ -81,4 +82,11 @@ it('does not halve the coverage because the last batch reaches into the next epo
   const order = { completeSteps: 0, distinctSteps: 52, unassignedSteps: 50 };
   const work = workAfter({ stop: { steps: 51 } }, [52, 50], { order });
   expect([work.coverage!.min, workText(work)]).toEqual([0.5, 'up to 1.02 epochs, 1,020 tokens in 102 steps']);
+});
+
+it('names the saved step only if it is not the last', () => {
+  const summary = { steps: 50, work: workAfter(ONE_EPOCH, [50, 50]), validationLoss: {}, islandDetails: [] };
+  const savedAt = (runStep: number) =>
+    savedText(withBestModel(summary as never, { validated: { runStep } } as never).work!);
+  expect([savedAt(20), savedAt(50)]).toEqual([expect.stringContaining('step 20'), null]);
 });

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { coverageText, epochsFigure, workText } from '../../../../src/api-schemas/work-text.ts';
+  import { coverageText, epochsFigure, savedText, workText } from '../../../../src/api-schemas/work-text.ts';
   import type { Work } from '../../../../src/api-schemas/work.ts';
   import { integer } from '../../../../src/util/format.ts';
   import Scroll from '../../design/Scroll.svelte';
@@ -14,7 +14,8 @@
 
 <section aria-labelledby={heading}>
   <h2 id={heading}>Work by island</h2>
-  <p>Merged into the model: {workText(work)}. {#if coverage !== null}Coverage: {coverage}.{/if}</p>
+  <p>Trained: {workText(work)}. {#if coverage !== null}Coverage: {coverage}.{/if}</p>
+  {#if work.savedStep !== undefined}<p>The result is {savedText(work)}.</p>{/if}
   <Scroll label="Table of work by island">
     <table>
       <thead>

@@ -36,7 +36,7 @@ export const PRETRAINING: Workload = {
 };
 export const PUBLISHED: Workload = {
   ...{ model: 'published', corpus: 'austen', sequences: 800, testTokens: 4_096, seeds: [1], minSteps: 400 },
-  tuned: { learningRate: 0.00125, batchSize: 2 },
+  tuned: { learningRate: 0.0025, batchSize: 2 },
 };
 
 /** For `--short`, which only shows that the benchmark runs. */

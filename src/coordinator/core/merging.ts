@@ -143,7 +143,10 @@ export function merge(tx: Transition, index: number, stage: Collecting): void {
     doneSteps === undefined
       ? nextDue(tx.settings, index, runStep)
       : endOfSharedRound(tx, doneSteps, sharedRoundSteps(tx.settings, tx.state, runStep));
-  const nextStep = isMeasured(tx.settings) ? planRound(tx, contributions, runStep, usualStep) : usualStep;
+  const plan = (): number => (isMeasured(tx.settings) ? planRound(tx, contributions, runStep, usualStep) : usualStep);
+  let planned: number | undefined;
+  for (const feature of tx.features) planned ??= feature.planRound?.(tx, { contributions, runStep }, plan);
+  const nextStep = planned ?? plan();
   applyMerge(tx, { fragment: index, contributions, runStep, progress, nextStep }, keysOf(stage.asked));
 }
 

@@ -172,6 +172,8 @@ export const jobSchema = z.object({
   id: z.string(),
   name: z.string(),
   tenant: z.string(),
+  /** The tenant's display name. Absent on servers of earlier versions. */
+  tenantName: z.string().optional(),
   state: z.enum(JOB_STATES),
   status: explainedStatusSchema,
   createdAtS: amount,

@@ -3,7 +3,7 @@
   import { router } from './data/router.svelte.ts';
   import { live } from './data/live.svelte.ts';
   import { saved } from './data/saved.ts';
-  import { isTenant, session } from './data/session.ts';
+  import { isCommunityOperator, isTenant, session } from './data/session.ts';
   import { theme } from './data/theme.svelte.ts';
   import HostExited from './design/HostExited.svelte';
   import Icon from './design/Icon.svelte';
@@ -30,6 +30,7 @@
     job: () => import('./pages/Job.svelte') as Module,
     sweep: () => import('./pages/Sweep.svelte') as Module,
     account: () => import('./pages/Account.svelte') as Module,
+    admin: () => import('./pages/Admin.svelte') as Module,
     missing: () => import('./pages/NotFound.svelte') as Module,
   };
   const TABS = [
@@ -45,6 +46,7 @@
   const run = $derived(router.parts[0] === 'runs' ? (router.parts[1] ?? null) : null);
   const page = $derived.by(() => {
     const [first, name, part, island] = router.parts;
+    if (first === 'admin' || (first === undefined && isCommunityOperator())) return 'admin';
     if (first === undefined || (first === 'runs' && name === undefined)) return isTenant() ? 'jobs' : 'runs';
     if (first === 'jobs') return name === undefined ? 'jobs' : part === undefined ? 'job' : 'missing';
     if (first === 'sweeps') return name !== undefined && part === undefined ? 'sweep' : 'missing';
@@ -57,10 +59,11 @@
   const newLabel = $derived(isTenant() ? 'New job' : 'New run');
   /** The pages of the whole host that this visitor can use: page, label and path. */
   const links = $derived.by(() => {
-    const { role, run: only, maySubmit, hasMarket, community } = session.data ?? {};
+    const { maySubmit, hasMarket } = session.data ?? {};
     const all = [
-      [!isTenant(), 'runs', 'Runs', '/'],
-      [isTenant() || (community !== undefined && role === 'operator' && only === null), 'jobs', 'Jobs', '/jobs'],
+      [isCommunityOperator(), 'admin', 'Admin', '/admin'],
+      [isTenant() || isCommunityOperator(), 'jobs', 'Jobs', '/jobs'],
+      [!isTenant(), 'runs', 'Runs', isCommunityOperator() ? '/runs' : '/'],
       [maySubmit, 'new', newLabel, '/new'],
       [hasMarket, 'market', 'Market', '/market'],
       [isTenant(), 'account', 'Account', '/account'],
@@ -70,7 +73,7 @@
   /** These pages differ for tenants. */
   const awaitsSession = $derived(['runs', 'new'].includes(page) && session.data === undefined && session.problem === undefined);
   /** These pages poll instead of using the live connection. */
-  const isPolled = $derived(['jobs', 'job', 'sweep', 'account'].includes(page) || (page === 'market' && live.state === 'refused'));
+  const isPolled = $derived(['jobs', 'job', 'sweep', 'account', 'admin'].includes(page) || (page === 'market' && live.state === 'refused'));
   /** The run, job or sweep that the page is about. */
   const subject = $derived(page === 'job' || page === 'sweep' ? router.parts[1]! : (run ?? ''));
   const title = $derived([page === 'run' || page === 'runs' ? null : page === 'new' ? newLabel : page, run, 'Heliotrope'].filter(Boolean).join(' · '));

@@ -8,16 +8,8 @@ import { bytes, integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { collect, credits, exitOnStdinCloseOption, whole, withAddress } from '../common/arguments.ts';
 import { confirmation } from '../common/confirm.ts';
-import {
-  type CommandContext,
-  onParentGone,
-  print,
-  printJson,
-  type Registrar,
-  stopSignal,
-  tell,
-} from '../common/context.ts';
-import { askHost } from '../common/host-client.ts';
+import { type CommandContext, onParentGone, type Registrar, stopSignal, tell } from '../common/context.ts';
+import { ask, show } from '../community/ask.ts';
 import { rentFor } from '../market/rent.ts';
 import { serveMany } from './serve.ts';
 
@@ -136,21 +128,6 @@ function serve(options: CommunityServeOptions, context: CommandContext): Promise
   );
 }
 
-/** @throws HelioError HELIO-4002 if no community server runs in the runs folder */
-async function ask<T>(
-  context: CommandContext,
-  method: 'GET' | 'POST' | 'PATCH' | 'DELETE',
-  at: string,
-  body?: object,
-): Promise<T> {
-  await askHost(undefined, context, 'GET', '/v1/community').catch((cause: unknown) => {
-    if (!(cause instanceof HelioError) || !['HELIO-4002', 'HELIO-1005'].includes(cause.code)) throw cause;
-    const remedy = 'Start one with `heliotrope community serve`, or give its --runs FOLDER.';
-    throw new HelioError('HELIO-4002', `No community server runs in ${context.runs}.`, remedy, { cause });
-  });
-  return askHost<T>(undefined, context, method, at, body);
-}
-
 const changeOf = ({ credits, addCredits, storageGb, maxJobs, maxRunning, shares }: AccountOptions): TenantChange => ({
   credits: credits ?? addCredits,
   quotas: { storageBytes: storageGb && Math.round(1e9 * storageGb), jobs: maxJobs, running: maxRunning, shares },
@@ -182,12 +159,6 @@ async function listJobs(context: CommandContext): Promise<number> {
     hasMore = page.hasMore;
   }
   return show(context, jobs, jobs.length === 0 ? ['No jobs.'] : jobs.map(describeJob));
-}
-
-function show({ json }: CommandContext, value: object, lines: readonly string[]): number {
-  if (json) printJson(value);
-  else for (const line of lines) print(line);
-  return 0;
 }
 
 function describeTenant({ name, availableMicro, quotas, usage, isSuspended }: TenantAccount): string {

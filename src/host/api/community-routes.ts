@@ -134,7 +134,7 @@ const ROUTES = {
   }),
 } as const;
 
-function requireOperator(c: Context<ApiEnvironment>): void {
+export function requireOperator(c: Context<ApiEnvironment>): void {
   const { role, run } = c.get('visitor');
   if (role !== 'operator' || run !== null)
     throw new HelioError('HELIO-1007', 'Only the operator of this server can do this.', "Use an operator's token.");
@@ -212,10 +212,11 @@ export function addCommunityRoutes(app: Api, community: Community, options: ApiO
     return c.body(null, 204);
   });
 
-  app.use('/v1/tenants/*', (c, next) => {
-    requireOperator(c);
-    return next();
-  });
+  for (const paths of ['/v1/tenants/*', '/v1/operator/*'])
+    app.use(paths, (c, next) => {
+      requireOperator(c);
+      return next();
+    });
   app.openapi(ROUTES.tenants, async (c) =>
     c.json(await Promise.all((await tenants.all()).map((each) => community.accounts.view(each))), 200),
   );

@@ -11,7 +11,7 @@ import { presentedCredential, tenantVisitor, visitorOf } from './sign-in.ts';
 
 /** The routes that only the primary host of a cluster answers. */
 const PRIMARY_ROUTES =
-  /^\/(?:openai\/v1\/(?!chat\/)|v1\/(?:tenants?|jobs|sweeps|quotes|files|drafts|previews|market)(?:\/|$))/;
+  /^\/(?:openai\/v1\/(?!chat\/)|v1\/(?:tenants?|operator|jobs|sweeps|quotes|files|drafts|previews|market)(?:\/|$))/;
 /** A suspended tenant can still sign out, or sign in as someone else. */
 const SESSION_CHANGE = /^(?:POST|DELETE) \/v1\/session$/;
 

@@ -18,7 +18,7 @@ import { noSuchJobError } from './job-store.ts';
 import { requireTenantRunFile } from './run-file-limits.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { Services } from './services.ts';
-import type { Tenant } from './tenants.ts';
+import { displayNameOf, type Tenant } from './tenants.ts';
 
 const DAY_S = 86_400;
 const DEFAULT_DEADLINE_S = 14 * DAY_S;
@@ -128,16 +128,18 @@ export class Jobs {
   async list(caller: string | null, { after, limit }: { after?: string | undefined; limit: number }): Promise<JobList> {
     const { store, tenants } = this.#services;
     const page = await store.page(caller, after === undefined ? undefined : await this.#own(caller, after), limit + 1);
-    const names = new Map(
-      (caller === null ? await tenants.all() : [await tenants.get(caller)]).map(({ id, name }) => [id, name]),
+    const owners = new Map(
+      (caller === null ? await tenants.all() : [await tenants.get(caller)]).map((each) => [each.id, each]),
     );
-    const jobs = await Promise.all(page.slice(0, limit).map((job) => this.#view(job, names.get(job.tenant) ?? '')));
+    const jobs = await Promise.all(
+      page.slice(0, limit).map((job) => this.#view(job, owners.get(job.tenant) ?? { name: '' })),
+    );
     return { jobs, hasMore: page.length > limit };
   }
 
   async get(caller: string | null, id: string): Promise<HostedJob> {
     const job = await this.#own(caller, id);
-    return this.#view(job, (await this.#services.tenants.get(job.tenant)).name);
+    return this.#view(job, await this.#services.tenants.get(job.tenant));
   }
 
   async file(caller: string | null, id: string): Promise<string> {
@@ -231,9 +233,10 @@ export class Jobs {
     return job;
   }
 
-  async #view(job: JobRecord, tenant: string): Promise<HostedJob> {
+  async #view(job: JobRecord, tenant: Pick<Tenant, 'name' | 'displayName'>): Promise<HostedJob> {
     const current = job.stage === 'running' ? await this.#scheduler.budgets.withSpending(job) : job;
-    return viewOf(current, tenant, () => this.#scheduler.queuedStatus(job.id));
+    const view = viewOf(current, tenant.name, () => this.#scheduler.queuedStatus(job.id));
+    return { ...view, tenantName: displayNameOf(tenant) };
   }
 
   /** Waits for background work, but no longer than a request may take. */

@@ -8,7 +8,9 @@ import type { Usage } from './fair-share.ts';
 
 export interface Tenant {
   readonly id: string;
+  /** The account name, which commands and URLs use. */
   readonly name: string;
+  readonly displayName?: string | undefined;
   /** The tenant's account in the ledger. Its private key is not kept, so only the operator's commands move credits. */
   readonly account: string;
   readonly quotas: Quotas;
@@ -20,13 +22,21 @@ export interface Tenant {
 
 export const DEFAULT_QUOTAS: Quotas = { storageBytes: 20e9, jobs: 200, running: 4, shares: 1 };
 
+export const displayNameOf = ({ displayName, name }: Pick<Tenant, 'name' | 'displayName'>): string =>
+  displayName ?? name;
+
 const SECRET = /^heliot_[A-Za-z0-9_-]{32}$/;
 /** Per tenant and kind. The oldest links and sessions are evicted. */
 const MAX_CREDENTIALS = 100;
 
 const nowS = (): number => Math.floor(Date.now() / 1000);
 const sha256 = (secret: string): string => createHash('sha256').update(secret).digest('hex');
-const tenantIn = (row: Row | undefined): Tenant | undefined => row && JSON.parse(String(row.data));
+
+/** A quota that is newer than the stored tenant has its default. */
+function tenantIn(row: Row | undefined): Tenant | undefined {
+  const stored: Tenant | undefined = row && JSON.parse(String(row.data));
+  return stored && { ...stored, quotas: { ...DEFAULT_QUOTAS, ...stored.quotas } };
+}
 
 /** Tenant accounts and their credentials. Only the SHA-256 of a secret is stored: 192 random bits need no slow hash. */
 export class Tenants {

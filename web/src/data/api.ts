@@ -102,8 +102,8 @@ function fromReport<T>(report: NonNullable<typeof saved>, path: string): T {
 
 const post = (path: string, body: object, init: RequestInit = {}): Promise<Response> =>
   request(path, {
-    ...init,
     method: 'POST',
+    ...init,
     headers: { 'content-type': 'application/json' },
     body: JSON.stringify(body),
   });
@@ -118,6 +118,10 @@ export const remove = async (path: string): Promise<void> =>
 /** Sends a POST request and returns the JSON response. @throws ApiError */
 export const postJson = async <T>(path: string, body: object): Promise<T> =>
   (await (await post(path, body)).json()) as T;
+
+/** Sends a PATCH request and returns the JSON response. @throws ApiError */
+export const patchJson = async <T>(path: string, body: object): Promise<T> =>
+  (await (await post(path, body, { method: 'PATCH' })).json()) as T;
 
 /** Sends a POST request and yields each line of JSON as it arrives. Only `signal` limits the time. @throws ApiError */
 export async function* postLines<T>(path: string, body: object, signal: AbortSignal): AsyncGenerator<T> {

@@ -7,6 +7,7 @@ import { HelioError } from '../../util/errors.ts';
 import { duration } from '../../util/format.ts';
 import type { StoredJournalRecord } from '../core/ledger/journal.ts';
 import type { StatementLine } from '../core/ledger/statement.ts';
+import { requireRestriction } from '../core/matching/trust.ts';
 import { type Message, signMessage, signReading } from '../core/message.ts';
 import type { Command } from '../core/model/commands.ts';
 import type { OrderRequirements } from '../core/model/terms.ts';
@@ -203,7 +204,8 @@ export class MarketClient {
   }
 
   /** An older market would ignore these requirements and rent out any machine. */
-  #requireSupported({ acceleratorModels, acceleratorCount, acceleratorMemory }: OrderRequirements): void {
+  #requireSupported({ acceleratorModels, acceleratorCount, acceleratorMemory, restrictTo }: OrderRequirements): void {
+    requireRestriction(restrictTo, this.about.machineGroups);
     if (acceleratorMemory !== undefined && !this.about.features?.includes('accelerator-memory')) {
       if (!this.#hasWarnedOfMemory)
         this.#warn?.("this market's version cannot match GPU memory, and ignores that condition");

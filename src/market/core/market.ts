@@ -4,6 +4,7 @@ import { assign } from './handlers/assignment.ts';
 import { audit } from './handlers/audits.ts';
 import { passTime, pruneClosed } from './handlers/clock.ts';
 import type { MarketContext } from './handlers/context.ts';
+import { enroll } from './handlers/enrollment.ts';
 import { settleIncomingFunds } from './handlers/escrow.ts';
 import { endPayout, payout, topUp, transfer } from './handlers/funds.ts';
 import { decide, dispute, work } from './handlers/payments.ts';
@@ -68,6 +69,20 @@ export const tick = (market: Market, nowS: number, heardS: MarketContext['heardS
     },
   );
 
+/** Applies a decision of the operator that has no command, atomically. */
+export const administer = (
+  market: Market,
+  { nowS, heardS }: Pick<MarketContext, 'nowS' | 'heardS'>,
+  apply: (context: MarketContext) => void,
+): CommandResult =>
+  transact(
+    { market, id: `operator-${market.head.number + 1}`, by: null, nowS, heardS, events: [], entries: [] },
+    (context) => {
+      apply(context);
+      return context.id;
+    },
+  );
+
 function transact(context: MarketContext, work: (context: MarketContext) => string): CommandResult {
   const { market, events, entries, by, nowS } = context;
   try {
@@ -119,6 +134,8 @@ function dispatch(context: MarketContext, command: Command, receipts: readonly G
       return takeOver(context, command);
     case 'offer':
       return offer(context, command);
+    case 'enroll':
+      return enroll(context, command);
     case 'bid':
       return bid(context, command);
     case 'withdraw':

@@ -70,6 +70,7 @@ export class Watchers {
 
 function concernedBy({ table, id, row }: MarketChange): readonly string[] {
   if (table === 'accounts') return id.startsWith(fundsOf('')) ? [id.slice(fundsOf('').length)] : [];
+  if (table === 'heldOffers') return [id];
   if (table === 'transfers' || row === undefined) return [];
   const { tenant, provider, asked } = row as Partial<Order & Offer>;
   return [tenant, provider, ...(asked ?? [])].filter((key) => key !== undefined);

@@ -7,15 +7,19 @@ import { type Identity, isSignedBy } from '../../protocol/identity.ts';
 import { isGenuine } from '../../protocol/receipts.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
+import type { MarketContext } from '../core/handlers/context.ts';
+import { enrollmentOf } from '../core/handlers/enrollment.ts';
 import { claimOf, debtOf, escrowOf, fundsOf } from '../core/ledger/accounts.ts';
 import { readRecord, type StoredJournalRecord } from '../core/ledger/journal.ts';
 import { imbalanceOf } from '../core/ledger/ledger.ts';
 import { type StatementLine, statementOf } from '../core/ledger/statement.ts';
-import { type CommandRequest, type CommandResult, executeCommand, tick } from '../core/market.ts';
+import { administer, type CommandRequest, type CommandResult, executeCommand, tick } from '../core/market.ts';
+import { admissionOf, hasRegistry, providerModeOf } from '../core/matching/trust.ts';
 import { MESSAGE_LIFETIME_S, type Message, readMessage, type VerifiedCommand } from '../core/message.ts';
 import { type Command, type CommandOf, islandText, OPERATOR_COMMANDS } from '../core/model/commands.ts';
 import type { GenuineReceipt } from '../core/model/state.ts';
 import { DEFAULT_MARKET_RULES, type Market, type MarketRules, newMarket, restore } from '../core/model/state.ts';
+import type { OfferTerms } from '../core/model/terms.ts';
 import { Watchers } from './long-polls.ts';
 import { MarketStore } from './market-store.ts';
 import type { MarketSummary, ParticipantView } from './schema.ts';
@@ -119,13 +123,21 @@ export class MarketHost {
   async #take({ by, id, command }: VerifiedCommand, address: string): Promise<string> {
     const market = await this.#market();
     const nowMs = 1000 * this.#nowS();
-    const isNew = market.offers.get(by) === undefined && market.accounts.get(fundsOf(by)) === undefined;
+    const isNew = (market.offers.get(by) ?? market.machines.get(by) ?? market.accounts.get(fundsOf(by))) === undefined;
     if (!this.#commands.take(by, nowMs) || (isNew && !this.#newcomers.take(address, nowMs)))
       throw new HelioError('HELIO-7005', 'Too many requests.', 'Try again in a minute.');
     this.#heartbeats.set(by, this.nowS);
     if (command.kind === 'islands') await requireIslands(market, by, command);
     const receipts = command.kind === 'work' ? await genuineReceipts(market, by, command) : [];
-    return this.#execute({ command, id, by, receipts });
+    const held = market.heldOffers.get(by)?.terms;
+    const done = await this.#execute({ command, id, by, receipts });
+    if (command.kind === 'offer' && command.showsAdmission !== true) explainHeldOffer(market, by, held);
+    return done;
+  }
+
+  /** Applies a decision of the operator about machines, and resolves once it is durable. */
+  async administer(apply: (context: MarketContext) => void): Promise<void> {
+    await this.#write((market) => administer(market, { nowS: this.nowS, heardS: this.#heardS }, apply));
   }
 
   /** Executes an operator command. Repeating an `id` has no further effect. */
@@ -204,6 +216,10 @@ export class MarketHost {
       nowS: this.nowS,
       feePermille: market.rules.feePermille,
       features: ['hourly-cap', 'accelerator-lists', 'accelerator-memory', 'reachability', 'verification'],
+      ...(hasRegistry(market) && {
+        providers: providerModeOf(market),
+        machineGroups: [...enrollmentOf(market).groups],
+      }),
       offers: market.offers.size,
       openOrders: market.orders.of('open').length,
       leases: market.leases.of('active').length,
@@ -263,6 +279,16 @@ export class MarketHost {
     this.#watchers.close();
     await this.#store.close();
   }
+}
+
+/**
+ * Providers up to 0.4.0 show their owner only errors, and then repeat the command. So the first held offer of each
+ * process, which is recognized by its measured speed, is answered with an error although it was stored.
+ */
+function explainHeldOffer(market: Market, provider: string, before: OfferTerms | undefined): void {
+  const held = market.heldOffers.get(provider);
+  if (held !== undefined && held.terms.flopPerS !== before?.flopPerS)
+    throw new HelioError('HELIO-7002', admissionOf(market, provider)!.text, 'Keep the provider running.');
 }
 
 // Verification of the signatures inside commands, which the pure state machine takes as given.

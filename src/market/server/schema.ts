@@ -3,6 +3,7 @@ import { PREFERENCES } from '../../protocol/run-file/market.ts';
 import { explainedStatusSchema } from '../../protocol/status.ts';
 import { CONDITIONS } from '../core/matching/screen.ts';
 import { HEALTH_STATES } from '../core/model/health.ts';
+import { MACHINE_STATES, PROVIDER_MODES } from '../core/model/machines.ts';
 import {
   hoursSchema,
   leaseEnergySchema,
@@ -31,6 +32,9 @@ export const marketSummarySchema = z.object({
    * `verification`: accepts `report-verification`. Absent in older markets.
    */
   features: z.array(z.string()).optional(),
+  /** Which machines get orders, and the groups for `restrictTo`. Only a community server after 0.4.0 has them. */
+  providers: z.enum(PROVIDER_MODES).optional(),
+  machineGroups: z.array(z.string()).optional(),
   /** The market's clock, by which signatures expire. Absent in older markets. */
   nowS: seconds.optional(),
   offers: count,
@@ -275,6 +279,10 @@ export const participantViewSchema = z.object({
   key: z.string(),
   funds: z.object({ availableMicro: micro, heldMicro: micro, owedMicro: micro, claimedMicro: micro }),
   offer: offerSchema.nullable(),
+  /** Whether the operator lets this machine work. Absent unless a community server has registered it. */
+  admission: z.object({ state: z.enum(MACHINE_STATES), isAdmitted: z.boolean(), text: z.string() }).optional(),
+  /** The invitations to this tenant's runs whose machines have lost access. The tenant revokes them. */
+  revoked: z.array(z.object({ run: z.string(), invitations: z.array(z.string()) })).optional(),
   deployments: z.array(deployment),
   groups: z.array(group),
   orders: z.array(order),

@@ -6,6 +6,7 @@ import { describeOpening, nextOpeningS } from '../core/matching/next-opening.ts'
 import { quoteFor } from '../core/matching/quote.ts';
 import { hasLeaseHistory, leaseRecordOf, reliabilityOf, trustIn } from '../core/matching/reputation.ts';
 import { billedPriceMicro, expectedOf, screenAll, screeningSentences } from '../core/matching/screen.ts';
+import { admissionOf } from '../core/matching/trust.ts';
 import { hoursAhead } from '../core/matching/windows.ts';
 import { amountOf, type Bid, type Lease, type Market, type Order, type Payment } from '../core/model/state.ts';
 import { type OrderRequirements, perMTokensMicro } from '../core/model/terms.ts';
@@ -36,6 +37,11 @@ export function participantViewOf(market: Market, key: string, nowS: number): Om
   const orders = market.orders.of(key);
   const own = newest(orders.filter(({ tenant }) => tenant === key));
   const bids = [...market.bids.of(key), ...own.flatMap(({ id }) => market.bids.of(id))];
+  const admission = admissionOf(market, key);
+  const revoked = market.holders
+    .of(key)
+    .filter((holder) => holder.tenant === key && holder.revoked.length > 0)
+    .map((holder) => ({ run: holder.run, invitations: [...holder.revoked] }));
   return {
     key,
     funds: {
@@ -44,7 +50,9 @@ export function participantViewOf(market: Market, key: string, nowS: number): Om
       owedMicro: -accountOf(market, debtOf(key)).balanceMicro,
       claimedMicro: accountOf(market, claimOf(key)).balanceMicro,
     },
-    offer: market.offers.get(key)?.terms ?? null,
+    offer: (market.offers.get(key) ?? market.heldOffers.get(key))?.terms ?? null,
+    ...(admission && { admission }),
+    ...(revoked.length > 0 && { revoked }),
     deployments: newest(market.deployments.of(key)).map((deployment) => ({
       id: deployment.id,
       run: deployment.run,

@@ -4,6 +4,9 @@ import { z } from 'zod';
 export const PREFERENCES = ['price', 'carbon', 'reliability', 'speed'] as const;
 export type Preference = (typeof PREFERENCES)[number];
 
+/** As `restrictTo`, stands for every approved machine. No group can have this name. */
+export const ALL_APPROVED = 'approved';
+
 /** The `market` section of a run file: requirements for rented islands. It is not sent to islands. */
 export const marketSchema = z.strictObject({
   prefer: z
@@ -49,6 +52,14 @@ export const marketSchema = z.strictObject({
     .max(20)
     .optional()
     .describe('Public keys of trusted auditors. Only offers that they have signed are accepted.'),
+  restrictTo: z
+    .string()
+    .min(1)
+    .max(64)
+    .optional()
+    .describe(
+      'On a community server, the only machines that may receive the data: `approved` for those that the operator has approved, or the name of a machine group.',
+    ),
   hours: z
     .string()
     .regex(/^\d{1,2}:\d{2}-\d{1,2}:\d{2}$/, 'must be a time range such as 22:00-06:00')

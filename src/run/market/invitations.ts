@@ -1,24 +1,13 @@
 import { inviteTo, newInvitationId, readServed } from '../../listener/addresses.ts';
 import { isNamedAfter } from '../../market/agents/island-names.ts';
+import { invitationIdOf } from '../../market/core/model/lease-invitation.ts';
 import { chanceOfCheck } from '../../market/core/verification-rate.ts';
 import type { LeaseView } from '../../market/server/schema.ts';
-import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
 import { recordInvitation } from '../../run-folder/invitations-file.ts';
 import { runKeyOf } from '../../run-folder/run-key.ts';
-import { HelioError } from '../../util/errors.ts';
 
 /** Validity of a lease's invitation for the first join. Reconnects need no invitation. */
 const INVITATION_VALID_S = 30 * 86_400;
-
-/** The invitation ID in a link, or undefined if the link is malformed: the API accepts any text as a lease's link. */
-function invitationIdOf(link: string): string | undefined {
-  try {
-    return claimedInvitation(readLink(link).invitation ?? '')?.id;
-  } catch (error) {
-    if (error instanceof HelioError) return undefined;
-    throw error;
-  }
-}
 
 /** An invitation link for rented islands. The provider's `reliability` sets how often their work is verified. */
 export async function invitationTo(folder: string, islands: number, reliability: number): Promise<string> {

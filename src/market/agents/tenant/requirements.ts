@@ -31,6 +31,8 @@ export interface Conditions {
   readonly attribute?: Readonly<Record<string, string>>;
   /** Public keys of trusted auditors. */
   readonly signedBy?: readonly string[];
+  /** `approved`, or a machine group of a community server. */
+  readonly restrictTo?: string;
   /** The daily hours in which to train, such as `22:00-06:00`, in local time. */
   readonly hours?: string;
   /** An Akash SDL file that describes the machines. */
@@ -175,6 +177,7 @@ export const wantsOf = (
     region,
     attribute,
     signedBy,
+    restrictTo,
     hours,
     machines,
   }: Conditions,
@@ -189,6 +192,7 @@ export const wantsOf = (
   ...(minReliability === undefined ? {} : { minReliability }),
   ...(region === undefined ? {} : { regions: [...region] }),
   ...(attribute === undefined ? {} : { attributes: { ...machines?.attributes, ...attribute } }),
+  ...(restrictTo === undefined ? {} : { restrictTo }),
   ...(signedBy === undefined ? {} : { signedBy: [...signedBy] }),
   ...(hours === undefined ? {} : { hours: hoursOf(hours, Date.now()) }),
 });

@@ -11,6 +11,7 @@ import { type MarketContext, recordEvent } from './context.ts';
 import { payHours } from './escrow.ts';
 import { end } from './payments.ts';
 import { matchOffer } from './provider.ts';
+import { pruneRegistry } from './registry.ts';
 
 /** A lease is closed if its islands have not joined within this time. */
 const JOIN_TIMEOUT_S = 900;
@@ -18,7 +19,7 @@ const JOIN_TIMEOUT_S = 900;
 const TENANT_TIMEOUT_S = 900;
 const BILLING_INTERVAL_S = 600;
 /** How long closed objects stay visible. The journal keeps them permanently. */
-const RETENTION_S = 86_400;
+export const RETENTION_S = 86_400;
 
 /** Applies all timeouts and payments that are due. */
 export function passTime(context: MarketContext): void {
@@ -31,6 +32,8 @@ export function passTime(context: MarketContext): void {
       recordEvent(context, 'offer-gone', provider, 'silent');
     } else if (offer.terms.windows.some(({ fromS }) => offer.updatedS < fromS && fromS <= nowS))
       matchOffer(context, offer);
+  for (const [provider] of [...market.heldOffers.entries()])
+    if (heardS(provider) < nowS - market.rules.silentS) market.heldOffers.delete(provider);
   for (const bid of market.bids.of('open')) if (bid.validUntilS <= nowS) closeBid(context, bid, 'expired');
   for (const order of [...market.orders.of('open'), ...market.orders.of('active')]) {
     const isOver = order.wants.hours !== undefined && order.wants.hours.untilS <= nowS;
@@ -81,6 +84,7 @@ const isLate = ({ beganS, life, health }: Lease, nowS: number): boolean =>
 /** Prunes objects that were closed long ago, and their dependents. */
 export function pruneClosed({ market, nowS }: MarketContext): void {
   pruneTransfers(market, nowS);
+  pruneRegistry(market, nowS);
   const isOld = ({ life }: { readonly life: { readonly state: string; readonly sinceS: number } }): boolean =>
     (life.state === 'closed' || life.state === 'lost') && life.sinceS < nowS - RETENTION_S;
   const prune = <Row extends { readonly life: { readonly state: string; readonly sinceS: number } }>(

@@ -20,6 +20,7 @@ import type { Hours } from '../model/terms.ts';
 import { closed, moved } from '../model/transitions.ts';
 import { type MarketContext, recordEvent } from './context.ts';
 import { coverWithheld, payHours, refundEscrow } from './escrow.ts';
+import { recordLeaseEnd } from './registry.ts';
 
 /** Cascading closure: a deployment closes its groups, a group its order, and an order its bids and leases. */
 
@@ -29,7 +30,7 @@ export function closeBid(context: MarketContext, bid: Bid, end: BidEnd): void {
 }
 
 /** Close reasons after which the order reopens for a replacement. */
-const REPLACED: ReadonlySet<LeaseEnd> = new Set([...BROKEN, 'reclaimed']);
+const REPLACED: ReadonlySet<LeaseEnd> = new Set([...BROKEN, 'reclaimed', 'access-revoked']);
 
 /** Reclaiming with less notice than this counts as a broken lease, whatever the bid said. */
 const MIN_NOTICE_S = 60;
@@ -55,6 +56,7 @@ export function closeLease(context: MarketContext, { id }: Lease, end: LeaseEnd)
   const lease = payHours(context, before);
   market.leases.set(lease.id, { ...lease, premiumMicro: null, life: closed(LEASE, lease.id, lease.life, end, nowS) });
   recordEvent(context, 'lease-closed', lease.id, end);
+  recordLeaseEnd(context, lease);
   const workedS = lease.paidUntilS === null ? 0 : nowS - lease.beganS;
   // Downloads and pauses are not billed, so they do not count as slow training either.
   const trainingS = Math.max(Math.min(1, workedS), workedS * lease.islands - (lease.idleS ?? 0));

@@ -5,6 +5,7 @@ import { formatCredits } from '../ledger/money.ts';
 import { MAX_BIDS_PER_PROVIDER, perHourMicroOf } from '../matching/bidding.ts';
 import { freeIslandsOf } from '../matching/capacity.ts';
 import { isCheap, screen } from '../matching/screen.ts';
+import { isAdmitted } from '../matching/trust.ts';
 import type { CommandOf } from '../model/commands.ts';
 import { LEASE } from '../model/lifecycles.ts';
 import type { Offer, Order } from '../model/state.ts';
@@ -13,6 +14,7 @@ import { invalidState, moved } from '../model/transitions.ts';
 import { closeBid, closeLease, releaseNeedlessBids } from './closing.ts';
 import { type MarketContext, ownRow, recordEvent } from './context.ts';
 import { islandId } from './payments.ts';
+import { recordMachine } from './registry.ts';
 
 const MAX_BIDS = 1_000;
 
@@ -21,6 +23,12 @@ const providerOf = ({ provider }: { readonly provider: string }): readonly strin
 export function offer(context: MarketContext, { offer: terms }: CommandOf<'offer'>): string {
   const { market } = context;
   const provider = context.by!;
+  recordMachine(context, provider, terms);
+  if (!isAdmitted(market, provider)) {
+    if (terms === null) market.heldOffers.delete(provider);
+    else market.heldOffers.set(provider, { provider, terms, updatedS: context.nowS });
+    return provider;
+  }
   if (market.absentOffers.get(provider) !== undefined) market.absentOffers.delete(provider);
   if (terms === null) {
     for (const bid of market.bids.of(provider)) if (bid.life.state === 'open') closeBid(context, bid, 'withdrawn');

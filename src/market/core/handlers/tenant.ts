@@ -5,6 +5,7 @@ import { availableMicro } from '../ledger/ledger.ts';
 import { formatCredits } from '../ledger/money.ts';
 import { orderCapacity } from '../matching/capacity.ts';
 import { matchingProviders } from '../matching/screen.ts';
+import { mayRun } from '../matching/trust.ts';
 import type { CommandOf } from '../model/commands.ts';
 import { BID, GROUP, LEASE } from '../model/lifecycles.ts';
 import type { Group, Lease } from '../model/state.ts';
@@ -13,6 +14,7 @@ import { hoursOver, invalidState, moved } from '../model/transitions.ts';
 import { closeDeployment, closeGroup, closeLease, closeOrder, fill, orderOf, settleOrder } from './closing.ts';
 import { type MarketContext, ownRow, recordEntry, recordEvent } from './context.ts';
 import { pay } from './payments.ts';
+import { recordHolder } from './registry.ts';
 import { replaceStalled } from './replacement.ts';
 
 const tenantOf = ({ tenant }: { readonly tenant: string }): readonly string[] => [tenant];
@@ -143,6 +145,7 @@ export function accept(
   };
   market.bids.set(id, { ...bid, life });
   market.leases.set(id, lease);
+  recordHolder(context, lease);
   recordEvent(context, 'lease-made', id);
   replaceStalled(context, order, hours);
   fill(context, order);
@@ -241,6 +244,8 @@ export function takeOver(
       `The group ${groupId} has no room for ${lease.islands} more islands in these hours.`,
       'Order more islands.',
     );
+  if (!mayRun(market, lease.provider, order.wants))
+    throw invalidState(`The machine of the lease ${id} is outside your order's restriction.`, 'Choose another lease.');
   const { premiumMicro, tenant: seller } = lease;
   if (-premiumMicro > availableMicro(market, fundsOf(seller)))
     throw invalidState(
@@ -291,6 +296,7 @@ export function takeOver(
     ...nothingBilled(nowS),
   };
   market.leases.set(next.id, next);
+  recordHolder(context, next);
   recordEvent(context, 'lease-made', next.id);
   replaceStalled(context, order, hours);
   fill(context, order);

@@ -1,3 +1,4 @@
+import { ALL_APPROVED } from '../../../protocol/run-file/market.ts';
 import { formatCredits } from '../ledger/money.ts';
 import type { Market, Offer } from '../model/state.ts';
 import {
@@ -12,6 +13,7 @@ import {
 } from '../model/terms.ts';
 import { HEADROOMS } from './bidding.ts';
 import { isAudited, reliabilityOf, speedKeptBy } from './reputation.ts';
+import { mayRun, type Registry } from './trust.ts';
 
 /**
  * Bid screening, as in Akash's AEP-67: which offers match an order, and which requirement excluded each of the others,
@@ -30,10 +32,11 @@ export const CONDITIONS = [
   'audits',
   'hours',
   'assignment',
+  'approval',
 ] as const;
 export type Condition = (typeof CONDITIONS)[number];
 
-type TrackRecords = Pick<Market, 'reputations' | 'audits'>;
+type TrackRecords = Pick<Market, 'reputations' | 'audits'> & Registry;
 
 /** An offer's expected throughput, total price and carbon intensity for one order. */
 export interface Expected {
@@ -142,6 +145,7 @@ const CHECKS: Readonly<Record<Condition, (asked: Candidate) => boolean>> = {
   audits: ({ market, offer, wants, nowS }) =>
     wants.signedBy === undefined || isAudited(market, offer, wants.signedBy, nowS),
   hours: ({ offer, wants, nowS }) => windowsIn(offer.terms, wants, nowS).length > 0,
+  approval: ({ market, offer, wants }) => mayRun(market, offer.provider, wants),
   assignment: ({ offer, wants }) => wants.providers?.includes(offer.provider) ?? true,
 };
 
@@ -256,6 +260,8 @@ const DESCRIPTIONS: Readonly<Record<Condition, (wants: OrderRequirements) => str
   reliability: ({ minReliability }) => `a reliability of ${Math.round(100 * (minReliability ?? 0))} %`,
   audits: () => "a trusted auditor's signature",
   hours: ({ hours }) => (hours === undefined ? 'availability right now' : 'availability in the requested hours'),
+  approval: ({ restrictTo = ALL_APPROVED }) =>
+    restrictTo === ALL_APPROVED ? "the operator's approval" : `the operator's approval for the group "${restrictTo}"`,
   assignment: () => 'an assignment by the scheduler',
 };
 

@@ -112,7 +112,14 @@ export const commandSchema = z.discriminatedUnion('kind', [
   }),
   z.object({ kind: z.literal('take-over'), lease: idSchema, group: idSchema, invitation }),
   // Provider commands.
-  z.object({ kind: z.literal('offer'), offer: offerSchema.nullable() }),
+  z.object({
+    kind: z.literal('offer'),
+    offer: offerSchema.nullable(),
+    /** Whether the provider shows its owner the `admission` of its view. Otherwise the market explains it in an error. */
+    showsAdmission: z.boolean().optional(),
+  }),
+  /** Approves the sender's machine with the code of an operator's invitation. */
+  z.object({ kind: z.literal('enroll'), code: z.string().min(1).max(200) }),
   z.object({ kind: z.literal('bid'), bid: bidSchema }),
   z.object({ kind: z.literal('withdraw'), bid: idSchema }),
   /** Registers a lease's islands. Each has signed {@link islandText} to prove that it works for this provider. */

@@ -82,7 +82,7 @@ export const ORDER: LifecycleSpec<OrderState, OrderEnd> = {
 
 /** A bid is a provider's response to an order. It reserves the provider's islands while it is valid. */
 export type BidState = 'open' | 'active' | 'lost';
-export type BidEnd = 'expired' | 'withdrawn' | 'order-closed' | 'lease-closed';
+export type BidEnd = 'expired' | 'withdrawn' | 'order-closed' | 'lease-closed' | 'access-revoked';
 export type BidLife = Lifecycle<BidState, BidEnd>;
 
 export const BID: LifecycleSpec<BidState, BidEnd> = {
@@ -90,6 +90,7 @@ export const BID: LifecycleSpec<BidState, BidEnd> = {
   ways: { open: ['active', 'lost'], active: [], lost: [] },
   ends: {
     expired: { said: 'it expired before it was accepted', fix: null },
+    'access-revoked': { said: 'the operator no longer allows its machine to run this order', fix: null },
     withdrawn: { said: 'its provider withdrew it', fix: null },
     'order-closed': { said: 'its order is closed', fix: null },
     'lease-closed': { said: 'its lease is over', fix: 'heliotrope ledger statement' },
@@ -111,6 +112,7 @@ export type LeaseEnd =
   | 'false-work'
   | 'tenant-silent'
   | 'taken-over'
+  | 'access-revoked'
   | 'replaced';
 export type LeaseLife = Lifecycle<LeaseState, LeaseEnd>;
 
@@ -132,6 +134,7 @@ export const LEASE: LifecycleSpec<LeaseState, LeaseEnd> = {
     'provider-silent': { said: 'the market lost contact with its provider', fix: 'heliotrope provide --market URL' },
     'tenant-silent': { said: 'the market lost contact with its tenant', fix: null },
     'false-work': { said: 'its work failed verification', fix: 'heliotrope market lease ID' },
+    'access-revoked': { said: 'the operator no longer allows its machine to train this run', fix: null },
     'taken-over': { said: 'another tenant took it over', fix: null },
     replaced: { said: 'its island was not training, and the tenant accepted another bid', fix: null },
   },

@@ -13,6 +13,7 @@ import type {
   OrderLife,
   PaymentLife,
 } from './lifecycles.ts';
+import type { DataHolder, Enrollment, MachineInvitation, RegisteredMachine } from './machines.ts';
 import type { BidTerms, Hours, LeaseEnergy, OfferTerms, OrderRequirements, Price, RunOfLease } from './terms.ts';
 import type { WorkVerification } from './verification.ts';
 
@@ -221,6 +222,12 @@ export interface Market extends Ledger {
   readonly reputations: Table<Reputation>;
   readonly audits: Table<Audit>;
   readonly payouts: Table<Payout>;
+  readonly enrollment: Table<Enrollment>;
+  readonly machines: Table<RegisteredMachine>;
+  readonly machineInvitations: Table<MachineInvitation>;
+  /** The offers of machines that are not admitted. No order sees them. */
+  readonly heldOffers: Table<Offer>;
+  readonly holders: Table<DataHolder>;
   head: ChainHead;
 }
 
@@ -256,6 +263,11 @@ export const newMarket = (rules: MarketRules = DEFAULT_MARKET_RULES): Market => 
   reputations: new Table(),
   audits: new Table(({ provider }) => [provider]),
   payouts: new Table(({ key }) => [key]),
+  enrollment: new Table(),
+  machines: new Table(),
+  machineInvitations: new Table(({ sha256 }) => [sha256]),
+  heldOffers: new Table(),
+  holders: new Table(({ tenant, provider }) => [tenant, provider]),
   head: NO_RECORDS,
 });
 
@@ -277,6 +289,11 @@ export const TABLES = [
   'reputations',
   'audits',
   'payouts',
+  'enrollment',
+  'machines',
+  'machineInvitations',
+  'heldOffers',
+  'holders',
 ] as const;
 export type TableName = (typeof TABLES)[number];
 

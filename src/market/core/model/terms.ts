@@ -82,6 +82,8 @@ export const orderRequirementsSchema = z.object({
   minReliability: z.number().min(0).max(1).optional(),
   /** Public keys of the only providers that may bid, once for each of their islands. If empty, no provider may. */
   providers: providersSchema.optional(),
+  /** `approved`, or a group of approved machines that the operator has defined. */
+  restrictTo: z.string().min(1).max(64).optional(),
   /** Default: from now until the run ends. */
   hours: hoursSchema.optional(),
 });

@@ -29,6 +29,12 @@ export type CommunityInfo = z.output<typeof communitySchema>;
 export const quotasSchema = z.strictObject({
   /** Total size of uploaded files. */
   storageBytes: z.int().min(0).max(1e15),
+  /** Total size of the jobs' models, checkpoints and logs. */
+  resultBytes: z.int().min(0).max(1e15),
+  /** The server's memory for all running jobs together, as estimated from their trained parameters. */
+  memoryBytes: z.int().min(0).max(1e15),
+  /** Chat and prediction requests that run or wait at the same time. */
+  chatRequests: z.int().min(0).max(1_000),
   /** Jobs that are kept, whether unfinished or ended. */
   jobs: z.int().min(0).max(100_000),
   /** Jobs that run at the same time. */
@@ -50,7 +56,7 @@ export const tenantSchema = z.object({
   /** The unspent budgets of unfinished jobs, and withheld payments whose objection is undecided. */
   reservedMicro: micro,
   quotas: quotasSchema,
-  usage: z.object({ storageBytes: count, jobs: count, running: count }),
+  usage: z.object({ storageBytes: count, resultBytes: count, memoryBytes: count, jobs: count, running: count }),
   /** Says who can see uploaded data. Clients show it before an upload. */
   notice: z.string(),
 });

@@ -24,6 +24,9 @@ interface AccountOptions {
   readonly credits?: string;
   readonly addCredits?: string;
   readonly storageGb?: number;
+  readonly resultsGb?: number;
+  readonly memoryGb?: number;
+  readonly maxChats?: number;
   readonly maxJobs?: number;
   readonly maxRunning?: number;
   readonly shares?: number;
@@ -38,6 +41,9 @@ function positive(text: string): number {
 const withQuotas = (command: Command): Command =>
   command
     .option('--storage-gb <n>', 'total size of uploads; a new tenant has 20', positive)
+    .option('--results-gb <n>', 'total size of models and checkpoints; a new tenant has 200', positive)
+    .option('--memory-gb <n>', "the server's memory for running jobs; a new tenant has 16", positive)
+    .option('--max-chats <n>', 'chat and prediction requests at the same time; a new tenant has 4', whole(0, 1_000))
     .option('--max-jobs <n>', 'jobs that are kept, ended ones included; a new tenant has 200', whole(0, 100_000))
     .option('--max-running <n>', 'jobs that run at the same time; a new tenant has 4', whole(0, 1_000))
     .option('--shares <n>', 'weight in the order of the queue; a new tenant has 1', positive);
@@ -128,9 +134,27 @@ function serve(options: CommunityServeOptions, context: CommandContext): Promise
   );
 }
 
-const changeOf = ({ credits, addCredits, storageGb, maxJobs, maxRunning, shares }: AccountOptions): TenantChange => ({
+const changeOf = ({
+  credits,
+  addCredits,
+  storageGb,
+  resultsGb,
+  memoryGb,
+  maxChats,
+  maxJobs,
+  maxRunning,
+  shares,
+}: AccountOptions): TenantChange => ({
   credits: credits ?? addCredits,
-  quotas: { storageBytes: storageGb && Math.round(1e9 * storageGb), jobs: maxJobs, running: maxRunning, shares },
+  quotas: {
+    storageBytes: storageGb && Math.round(1e9 * storageGb),
+    resultBytes: resultsGb && Math.round(1e9 * resultsGb),
+    memoryBytes: memoryGb && Math.round(1e9 * memoryGb),
+    chatRequests: maxChats,
+    jobs: maxJobs,
+    running: maxRunning,
+    shares,
+  },
 });
 
 async function invite(name: string, options: AccountOptions, context: CommandContext): Promise<number> {
@@ -169,6 +193,7 @@ function describeTenant({ name, availableMicro, quotas, usage, isSuspended }: Te
     `running ${usage.running} of ${quotas.running}`,
     `jobs ${integer(usage.jobs)} of ${integer(quotas.jobs)}`,
     `uploads ${bytes(usage.storageBytes)} of ${bytes(quotas.storageBytes)}`,
+    `results ${bytes(usage.resultBytes)} of ${bytes(quotas.resultBytes)}`,
   ];
   return `${name}: ${parts.join(', ')}`;
 }

@@ -27,6 +27,10 @@ export function accountLines(account: TenantAccount, origin: string): readonly s
           ? 'none needed; jobs are free of charge'
           : `${formatCredits(availableMicro)} available, ${formatCredits(reservedMicro)} reserved`,
       storage: `${bytes(usage.storageBytes)} of ${bytes(quotas.storageBytes)}`,
+      // A server of an earlier version has no such quota.
+      ...(quotas.resultBytes !== undefined && {
+        results: `${bytes(usage.resultBytes)} of ${bytes(quotas.resultBytes)}`,
+      }),
       jobs: `${integer(usage.jobs)} of ${integer(quotas.jobs)}; up to ${integer(quotas.running)} run at a time`,
     }),
   ];

@@ -14,6 +14,7 @@ import { Guard, incomingOf, isTableUpload, socketOf } from './guard.ts';
 import { addInferenceRoutes } from './inference-routes.ts';
 import { addMarketRoutes, PUBLIC_MARKET_ROUTES } from './market-handlers.ts';
 import { addNewRunRoutes } from './new-run-routes.ts';
+import { addOperationsRoutes } from './operations-routes.ts';
 import { addOtherRoutes } from './other-handlers.ts';
 import { addPages } from './pages.ts';
 import { problem, problemOf } from './problem.ts';
@@ -111,6 +112,7 @@ export function hostApi(options: ApiOptions, adapters: readonly ApiAdapter[] = [
   for (const adapter of adapters) adapter.addRoutes(app, options, runner);
   if (options.community !== undefined) addCommunityRoutes(app, options.community, options, guard);
   if (options.community !== undefined) addSweepRoutes(app, options.community);
+  if (options.community !== undefined) addOperationsRoutes(app, options.community);
   if (options.market !== undefined) addMarketRoutes(app, options.market, options);
   app.openAPIRegistry.registerComponent('securitySchemes', 'token', {
     type: 'http',

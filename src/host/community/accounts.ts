@@ -4,6 +4,7 @@ import { parseCredits } from '../../market/core/ledger/money.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import type { Jobs } from './jobs.ts';
+import { totalNeedOf } from './resource-quotas.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { Services } from './services.ts';
 import type { Tenant } from './tenants.ts';
@@ -26,10 +27,10 @@ export class Accounts {
   }
 
   async view(tenant: Tenant): Promise<TenantAccount> {
-    const { store, files } = this.#services;
+    const { store, files, disk } = this.#services;
     const { budgets } = this.#scheduler;
     const { id, name, isSuspended, createdAtS, quotas } = tenant;
-    const unfinished = await store.inStages(['validating', 'queued', 'running', 'ending'], id);
+    const running = await store.inStages(['running'], id);
     return {
       id,
       name,
@@ -41,8 +42,10 @@ export class Accounts {
       quotas,
       usage: {
         storageBytes: (await (await files.of(tenant)).data.list()).uploads!.usedBytes,
+        resultBytes: await disk.resultBytesOf(id),
+        memoryBytes: totalNeedOf(running, 'memoryBytes'),
         jobs: await store.count(id),
-        running: unfinished.filter(({ stage }) => stage === 'running').length,
+        running: running.length,
       },
       notice: NOTICE,
     };

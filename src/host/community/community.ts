@@ -20,6 +20,7 @@ import type { Cluster } from '../failover/cluster.ts';
 import { Accounts } from './accounts.ts';
 import { Ticker } from './background.ts';
 import { type CommunityDatabase, openDatabase, setOnce } from './database.ts';
+import { Disk } from './disk.ts';
 import { electPrimary } from './election.ts';
 import type { Rent } from './job-order.ts';
 import { JobRunner, type RunnerOptions } from './job-runner.ts';
@@ -65,6 +66,7 @@ export const communityFolder = (runs: string): string => path.join(runs, '.commu
 export class Community {
   readonly info: CommunityInfo;
   readonly tenants: Tenants;
+  readonly disk: Disk;
   /** The market of the current primary. Routes are added once, while a host can gain and lose the market. */
   readonly market = new Proxy({} as MarketHost, {
     get: (_, name: keyof MarketHost) => {
@@ -89,12 +91,14 @@ export class Community {
     const store = new JobStore(database.ask);
     this.info = { isFree, operator };
     this.tenants = new Tenants(database.ask);
+    this.disk = new Disk({ runs, folder, store, tenants: this.tenants, say: options.say });
     this.#options = options;
     this.#database = database;
     this.#services = {
       tenants: this.tenants,
       store,
       ask: database.ask,
+      disk: this.disk,
       files: new TenantFiles({ folder: path.join(folder, 'uploads'), runs, shared, jobs: store, cluster }),
       cluster,
       host: cluster?.host ?? 'single',
@@ -114,6 +118,7 @@ export class Community {
     const { cluster, runs, market } = options;
     const community = new Community(options, await openDatabase(communityFolder(runs), cluster?.ask));
     try {
+      await community.disk.maintain();
       if (cluster === undefined) await community.#promote();
       else {
         // Signed messages name the market's key, so all hosts need the same.
@@ -186,6 +191,7 @@ export class Community {
   async close(): Promise<void> {
     await this.stop();
     await this.#demote();
+    await this.disk.close();
     await this.#database.close();
     this.#restoreEnvironment();
   }

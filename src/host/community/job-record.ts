@@ -6,6 +6,7 @@ import type { OrderRequirements } from '../../market/core/model/terms.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { jobPrefixOf } from '../auth/visitor.ts';
+import type { HostNeeds } from '../new-run/host-needs.ts';
 import type { Placeable } from '../new-run/placeable.ts';
 import { comparisonFor, type Scheduling } from './placement.ts';
 import { forTenant } from './run-file-limits.ts';
@@ -45,6 +46,8 @@ export interface JobPlan {
   readonly placeable?: Placeable | string;
   /** Absent in the plans of earlier versions. Read it with `sharingOf`. */
   readonly sharing?: Sharing;
+  /** Absent in the plans of earlier versions. Read it with `needsOf`. */
+  readonly needs?: HostNeeds;
   /** The uploads that the job reads, relative to its tenant's folder. */
   readonly uploads: readonly string[];
 }

@@ -15,6 +15,7 @@ import { orTimeout } from './background.ts';
 import { transferOf } from './budgets.ts';
 import { hasEnded, hasRunOut, type JobRecord, NO_PROGRESS, newJobId, viewOf } from './job-record.ts';
 import { noSuchJobError } from './job-store.ts';
+import { requireResultQuota } from './resource-quotas.ts';
 import { requireTenantRunFile } from './run-file-limits.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { Services } from './services.ts';
@@ -66,8 +67,10 @@ export class Jobs {
 
   /** Checks a request for `jobs` jobs, and returns a record with its whole budget. The caller holds the tenant's lock. */
   async draft(caller: string, request: JobRequest, jobs = 1): Promise<JobRecord> {
-    const { store, tenants, files } = this.#services;
+    const { store, tenants, files, disk } = this.#services;
     const tenant = await tenants.get(caller);
+    await disk.requireSpace();
+    requireResultQuota(await disk.resultBytesOf(caller), tenant.quotas);
     if ((await store.count(caller)) + jobs > tenant.quotas.jobs)
       throw new HelioError(
         'HELIO-1006',

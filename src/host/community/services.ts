@@ -1,5 +1,6 @@
 import type { Cluster } from '../failover/cluster.ts';
 import type { SqlQuery } from '../failover/tables.ts';
+import type { Disk } from './disk.ts';
 import type { JobRecord } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
 import type { TenantFiles } from './tenant-files.ts';
@@ -11,6 +12,7 @@ export interface Services {
   readonly store: JobStore;
   readonly ask: SqlQuery;
   readonly files: TenantFiles;
+  readonly disk: Disk;
   readonly cluster: Cluster | undefined;
   /** This process in a cluster. A single host keeps its ID across restarts. */
   readonly host: string;

@@ -10,13 +10,15 @@ import { makeFolder } from '../../util/files.ts';
 import { portablePath } from '../../util/platform/files.ts';
 import type { Cluster } from '../failover/cluster.ts';
 import { DataFolders, UPLOAD_LIMITS } from '../new-run/data-folders.ts';
+import type { HostNeeds } from '../new-run/host-needs.ts';
 import type { Draft, DraftRequest, Preview } from '../new-run/schema.ts';
 import { Workspace } from '../new-run/workspace.ts';
 import { FileMirror } from './file-mirror.ts';
 import type { JobPlan, JobRecord } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
+import { whyOverQuota } from './resource-quotas.ts';
 import { requireTenantRunFile } from './run-file-limits.ts';
-import type { Tenant } from './tenants.ts';
+import { DEFAULT_QUOTAS, type Tenant } from './tenants.ts';
 
 interface FilesOptions {
   /** Holds one folder per tenant. */
@@ -35,6 +37,7 @@ export class TenantWorkspace extends Workspace {
   readonly folder: string;
   /** Undefined on a single host. */
   readonly mirror: FileMirror | undefined;
+  quotas = DEFAULT_QUOTAS;
   readonly #tenant: string;
   readonly #jobs: JobStore;
 
@@ -56,7 +59,8 @@ export class TenantWorkspace extends Workspace {
   override async preview(submission: Submission, signal: AbortSignal): Promise<Preview> {
     const file = readSweep(submission.file, 'run.yaml')?.trials[0]?.text ?? submission.file;
     requireTenantRunFile(file);
-    return (await this.inspect(this.submissionOf(file, this.storedFrom(submission.from)), signal)).preview;
+    const { preview, needs } = await this.inspect(this.submissionOf(file, this.storedFrom(submission.from)), signal);
+    return { ...preview, notices: this.#noticesOf(preview, needs) };
   }
 
   /** Reads a run file's data and base model. @throws HelioError the error with which the job would fail to start */
@@ -66,7 +70,10 @@ export class TenantWorkspace extends Workspace {
     signal: AbortSignal,
   ): Promise<{ plan: JobPlan; totalSteps: number; epochs: number; notices: string[]; whyUnverified: string | null }> {
     requireTenantRunFile(file);
-    const { preview, paths, base, placeable, sharing } = await this.inspect(this.submissionOf(file, from), signal);
+    const { preview, paths, base, placeable, sharing, needs } = await this.inspect(
+      this.submissionOf(file, from),
+      signal,
+    );
     const relative = (place: string): string => portablePath(path.relative(this.folder, place));
     const plan = {
       order: preview.order,
@@ -77,15 +84,21 @@ export class TenantWorkspace extends Workspace {
       tokens: preview.targets,
       placeable,
       sharing,
+      needs,
       uploads: paths.filter((place) => isWithin(place, this.folder)).map(relative),
     };
     return {
       plan,
       totalSteps: preview.totalSteps!,
       epochs: preview.targets / preview.targetsPerEpoch,
-      notices: preview.notices,
+      notices: this.#noticesOf(preview, needs),
       whyUnverified: preview.whyUnverified ?? null,
     };
+  }
+
+  #noticesOf({ notices }: Preview, needs: HostNeeds): string[] {
+    const overQuota = whyOverQuota(needs, this.quotas);
+    return overQuota === undefined ? notices : [overQuota, ...notices];
   }
 
   /** Converts `from` to the form that is valid on every host. @throws HelioError HELIO-1007 */
@@ -154,6 +167,7 @@ export class TenantFiles {
   async of({ id, quotas }: Pick<Tenant, 'id' | 'quotas'>): Promise<TenantWorkspace> {
     const workspace = this.#workspaces.get(id) ?? new TenantWorkspace(id, this.#options);
     this.#workspaces.set(id, workspace);
+    workspace.quotas = quotas;
     workspace.data.limits = { ...UPLOAD_LIMITS, fileBytes: quotas.storageBytes, totalBytes: quotas.storageBytes };
     const restored = this.#restored?.get(id) ?? workspace.mirror?.pull();
     if (restored !== undefined) this.#restored?.set(id, restored);

@@ -20,7 +20,16 @@ export interface Tenant {
   readonly usage: Usage;
 }
 
-export const DEFAULT_QUOTAS: Quotas = { storageBytes: 20e9, jobs: 200, running: 4, shares: 1 };
+/** Enough to keep ten LoRA fine-tunes of an 8 B model, and to run four. */
+export const DEFAULT_QUOTAS: Quotas = {
+  storageBytes: 20e9,
+  resultBytes: 200e9,
+  memoryBytes: 16e9,
+  chatRequests: 4,
+  jobs: 200,
+  running: 4,
+  shares: 1,
+};
 
 export const displayNameOf = ({ displayName, name }: Pick<Tenant, 'name' | 'displayName'>): string =>
   displayName ?? name;

@@ -1,8 +1,6 @@
 import { statfs } from 'node:fs/promises';
+import { diskSpaceOf } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';
-
-/** Below this much free space, writes of a run's costs, logs and data shards soon fail. */
-const MIN_FREE_BYTES = 2 ** 22;
 
 /** Free space that optional copies of finished runs must leave for active runs. */
 const RESERVED_BYTES = 2 ** 30;
@@ -33,9 +31,9 @@ export class DiskSpaceMonitor {
 
   /** Refreshes `isFull` in the background, because a network file system can be slow to respond. */
   look(): Promise<void> {
-    this.#polling ??= statfs(this.#folder)
-      .then(({ bavail, bsize }) => {
-        this.#isFull = bavail * bsize < MIN_FREE_BYTES;
+    this.#polling ??= diskSpaceOf(this.#folder)
+      .then(({ state }) => {
+        this.#isFull = state === 'full';
       })
       // If statfs fails, the next failed write reports the problem.
       .catch(() => {})

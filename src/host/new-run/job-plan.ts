@@ -16,6 +16,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { prepareRun } from '../../run/prepare/prepare-run.ts';
 import { totalStepsNotices } from '../../run/prepare/work-defaults.ts';
 import { HelioError } from '../../util/errors.ts';
+import { type HostNeeds, hostNeedsOf } from './host-needs.ts';
 import { previewOfRun, requireBuiltin } from './preview.ts';
 import type { Preview } from './schema.ts';
 
@@ -26,6 +27,7 @@ export interface PlannedJob {
   readonly preview: Preview;
   /** Resolves the run file to the previewed run again when the job starts. */
   readonly sharing: Sharing;
+  readonly needs: HostNeeds;
   readonly whyNoHandOver?: string | undefined;
 }
 
@@ -83,7 +85,7 @@ export async function planJob(submission: Submission, roots: readonly string[]):
     // The tenant is not warned about a key that the server has added.
     const hidden = written.stop.totalSteps === undefined ? totalStepsNotices(asked, run.job) : [];
     const notices = [...read.notices.filter((each) => !hidden.includes(each)), ...fixedShardNotices(run.job)];
-    return { written, sharing, preview: { ...read, order, notices } };
+    return { written, sharing, needs: hostNeedsOf(run), preview: { ...read, order, notices } };
   };
   const isElastic = needsElastic(written, submission.file);
   let whyNoHandOver = handOverObstacleIn(written);

@@ -34,14 +34,20 @@ const calls = {
     withShortPaths(roots, async () => previewOf(await submittedJob(submission, roots), submission.file)),
   async inspect(submission: Submission, roots: readonly string[]) {
     const paths: string[] = [];
-    const { base, placeable, sharing, ...preview } = await withShortPaths(roots, async () => {
+    const { base, placeable, sharing, needs, ...preview } = await withShortPaths(roots, async () => {
       const planned = await planJob(submission, roots);
       const job = planned.written;
       movePaths(job, (file) => paths[paths.push(file) - 1]!);
       if ('path' in job.tokenizer) paths.push(job.tokenizer.path);
-      return { ...planned.preview, base: job.model.base, sharing: planned.sharing, placeable: placeableOf(planned) };
+      return {
+        ...planned.preview,
+        base: job.model.base,
+        sharing: planned.sharing,
+        needs: planned.needs,
+        placeable: placeableOf(planned),
+      };
     });
-    return { preview, paths, placeable, sharing, base: base === undefined ? null : nameOfModel(base) };
+    return { preview, paths, placeable, sharing, needs, base: base === undefined ? null : nameOfModel(base) };
   },
   /** The resolved run file, whose paths are absolute and inside `roots`. */
   async resolve(submission: Submission, roots: readonly string[]): Promise<string> {

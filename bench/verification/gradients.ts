@@ -28,6 +28,8 @@ export interface Study {
   readonly text: string;
   readonly context: number;
   readonly rows: readonly Row[];
+  /** Such a base needs the PyTorch engine. */
+  readonly hasExperts?: boolean;
 }
 
 /** What an island computes in place of row `index` at the current weights. */
@@ -125,7 +127,7 @@ export class Gradients {
   }
 
   async #open(): Promise<Material> {
-    const { id, base, context } = this.study;
+    const { id, base, context, hasExperts } = this.study;
     const workbench = await openWorkbench(this.#python, base, context);
     const batchOf = batchesFrom(workbench, this.study.text);
     const file = path.join(CACHE, id, 'snapshots.f32');
@@ -133,7 +135,8 @@ export class Gradients {
     if (!existsSync(file)) {
       const trained = new Float32Array(SNAPSHOTS * length);
       const names = workbench.run.fragments[0]!.tensors.map(({ name }) => name);
-      const engine = await startIsland(workbench, { engine: 'embedded', precision: 'float32', base: 'none' }, false);
+      const exact = { engine: hasExperts ? 'pytorch' : 'embedded', precision: 'float32', base: 'none' } as const;
+      const engine = await startIsland(workbench, exact, false);
       for (let step = 0; step < SNAPSHOTS * SNAPSHOT_STEPS; step++) {
         // Training reads the text from its end, and the measured rows from its start.
         await engine.step(batchOf(TRAINING_ROW, -2 - step));

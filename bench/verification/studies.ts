@@ -1,7 +1,8 @@
 /** The models, rows, honest islands and shortcuts that the benchmark compares. */
+import path from 'node:path';
 import type { Numerics } from '../../src/ml/training/step-record.ts';
 import type { Deviation, Row, Study } from './gradients.ts';
-import type { Arithmetic } from './workbench.ts';
+import { type Arithmetic, CACHE } from './workbench.ts';
 
 const times = (count: number, row: Row): Row[] => Array.from({ length: count }, () => row);
 
@@ -28,6 +29,19 @@ export const TEST: Study = {
       ? { tokens: 20, targets: 1 + (i % 4), repeats: true }
       : { tokens: 20, targets: [20, 5, 20, 1][i % 4]! },
   ),
+};
+
+const longRows = (count: number): Row[] =>
+  Array.from({ length: count }, (_, i) => {
+    const tokens = [256, 512, 256, 256, 1_024][i % 5]!;
+    return { tokens, targets: i % 4 === 3 ? tokens / 4 : tokens };
+  });
+
+/** The studies of honest pay. `tiny_moe.py` writes the second base. */
+export const LONG_ROWS: Study = { ...CALIBRATION, id: 'long-rows', context: 1_024, rows: longRows(40) };
+export const TINY_MOE: Study = {
+  ...{ id: 'tiny-moe', base: path.join(CACHE, 'tiny-moe-base'), text: TEST.text, layers: 8, context: 1_024 },
+  ...{ rows: longRows(60), hasExperts: true },
 };
 
 export interface HonestIsland extends Arithmetic, Deviation {

@@ -1,6 +1,7 @@
 """Varies the PyTorch engine's arithmetic. Python imports this file at start-up, from `PYTHONPATH`.
 
 - `BENCH_ATTENTION=math`: attention uses separate matrix products instead of the fused kernel.
+- `BENCH_FAST_BFLOAT16=1`: matrix products use `fast_bfloat16.py`.
 - `BENCH_SKIP_BLOCK=1`: the middle transformer block is left out.
 """
 
@@ -22,7 +23,23 @@ def _skip_middle_block() -> None:
     Blocks.forward = forward
 
 
+def _use_fast_bfloat16() -> None:
+    from fast_bfloat16 import FastBfloat16
+
+    from heliotrope.builtin.passes import Passes
+
+    real_accumulate = Passes.accumulate
+
+    def accumulate(*given: Any) -> Any:
+        with FastBfloat16():
+            return real_accumulate(*given)
+
+    Passes.accumulate = accumulate
+
+
 if "HELIOTROPE_ENGINE" in os.environ:
+    if os.environ.get("BENCH_FAST_BFLOAT16") == "1":
+        _use_fast_bfloat16()
     if os.environ.get("BENCH_ATTENTION") == "math":
         import torch
 

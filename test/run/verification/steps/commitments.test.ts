@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers/promises';
 import { expect, it } from 'vitest';
 import type { StepChecksHost } from '../../../../src/coordinator/server/work-checks.ts';
 import { encodeSample, stepChecksIslandSchemas } from '../../../../src/protocol/step-checks.ts';
@@ -7,8 +8,8 @@ import type { SampledModel } from '../../../../src/run/verification/steps/sample
 import { StepTrail } from '../../../../src/run/verification/steps/step-trail.ts';
 import { StepVerifier } from '../../../../src/run/verification/steps/step-verifier.ts';
 
-/** A verifier that challenges every step of its one island. */
-function joined() {
+/** A verifier that challenges every step of its one island. After a restart with `findings`, the island is away. */
+function joined(findings: StepFindings['islands'] = {}, nowS = () => 0) {
   const sample = new Float32Array(4);
   const model = {
     ...{ terms: { runSteps: 100, answerBytes: 16 }, tokensPerStep: 256 },
@@ -20,15 +21,15 @@ function joined() {
   } as unknown as SampledModel;
   let kept: StepFindings | undefined;
   const verifier = new StepVerifier({
-    ...{ model, files: { write() {} } as unknown as CheckFiles, restorePoints: undefined, findings: {} },
+    ...{ model, files: { write() {}, remove() {} } as unknown as CheckFiles, restorePoints: undefined, findings },
     ...{ check: async () => ({ outcome: 'passed' }), rest: async () => {} },
-    ...{ chanceOf: () => 0.1, random: () => 0, nowS: () => 0, say() {} },
+    ...{ chanceOf: () => 0.1, random: () => 0, nowS, say() {} },
     keep(findings) {
       kept = findings;
     },
   });
   verifier.attach({ send() {}, mergedTokens: async () => new Map() } as unknown as StepChecksHost);
-  verifier.onJoined({ island: 'odd', key: 'key', invitation: 'rented', shard: 0 });
+  if (findings.key === undefined) verifier.onJoined({ island: 'odd', key: 'key', invitation: 'rented', shard: 0 });
   const hash = '0'.repeat(64);
   const commit = (first: number, fields: object): void => {
     const step = {
@@ -57,4 +58,16 @@ it('challenges no step after its last checks, unless the run trains on', async (
   await verifier.onPlace('odd', { version: 0, runStep: 0 });
   commit(1, {});
   expect(finding().pending).toBe(1);
+});
+
+it('gives an island time to reconnect and answer if the host restarts before its last checks', async () => {
+  const before = joined();
+  before.commit(0, {});
+  let nowS = 0;
+  const { verifier, finding } = joined({ key: before.finding() }, () => nowS);
+  const finished = verifier.finish();
+  expect(await Promise.race([finished, setImmediate('waiting')])).toBe('waiting');
+  nowS = 150;
+  await finished;
+  expect(finding().account).toMatchObject({ open: [], forfeitedTokens: 512 });
 });

@@ -5,6 +5,7 @@ import { countPyTorchGpus, requirePyTorch } from '../engine-choice/local-devices
 import { BaseCache, baseCacheFolder } from '../island/node/storage/base-cache.ts';
 import { routesOf } from '../island/node/transport/routes.ts';
 import { openIslandLink } from '../provider/bandwidth-limits.ts';
+import { installedPackages } from '../run/verification/host-ability.ts';
 import { GradientThread } from '../run/verification/steps/gradient-thread.ts';
 import { runVerifier } from '../run/verification/trusted/run-verifier.ts';
 import type { VerifierLink } from '../run/verification/trusted/wire.ts';
@@ -43,6 +44,7 @@ export async function joinAsVerifier(
       routes,
       token: link.token,
       thread: new GradientThread({ threads, requirePyTorch: findPyTorch, preferred }),
+      packages: options.engine === 'embedded' ? [] : await installedPackages(environment),
       baseCache: new BaseCache(baseCacheFolder(stateFolder(environment))),
       fromHub: (source, from) => hub?.(source, from, ownLink.down),
       down: ownLink.down,

@@ -16,7 +16,12 @@ const PACKAGES: Partial<Record<Capability, readonly string[]>> = {
 const FIND = 'import importlib.util as u, sys; print(*filter(u.find_spec, sys.argv[1:]))';
 const FIND_TIMEOUT_MS = 60_000;
 
-function packagesOf(python: string, env: NodeJS.ProcessEnv): Promise<readonly string[]> {
+/** The Python packages with which PyTorch provides these capabilities. */
+export const packagesFor = (capabilities: readonly Capability[]): string[] => [
+  ...new Set(['torch', ...capabilities.flatMap((capability) => PACKAGES[capability] ?? [])]),
+];
+
+export function packagesOf(python: string, env: NodeJS.ProcessEnv): Promise<readonly string[]> {
   const args = ['-c', FIND, 'torch', ...Object.values(PACKAGES).flat()];
   return promisify(execFile)(python, args, { env, timeout: FIND_TIMEOUT_MS, windowsHide: true }).then(
     ({ stdout }) => stdout.split(/\s+/),
@@ -36,7 +41,6 @@ export async function offeredCapabilities(
   const python = selection.pytorch?.python ?? (maySwitch ? findPytorch(environment)?.python : undefined);
   const found = python === undefined ? [] : await find(python, environment);
   return REQUIREMENTS.filter(
-    ({ capability, needsPyTorch }) =>
-      !needsPyTorch || ['torch', ...(PACKAGES[capability] ?? [])].every((name) => found.includes(name)),
+    ({ capability, needsPyTorch }) => !needsPyTorch || packagesFor([capability]).every((name) => found.includes(name)),
   ).map(({ capability }) => capability);
 }

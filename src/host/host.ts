@@ -35,6 +35,7 @@ import { Community, type CommunitySettings } from './community/community.ts';
 import { respondRetryLater } from './failover/proxy.ts';
 import { ClusterRouter } from './failover/router.ts';
 import { DataFolders } from './new-run/data-folders.ts';
+import type { HostVerification } from './new-run/host-verification.ts';
 import { type RentalMarket, Workspace } from './new-run/workspace.ts';
 import { OPENAI_ADAPTER } from './openai/routes.ts';
 import { Placements } from './placement.ts';
@@ -70,6 +71,7 @@ export class RunHost implements Runs {
   readonly #runs: RunRegistry;
   readonly #grants: Grants;
   readonly #verifiers: Verifiers;
+  readonly #verification: HostVerification;
   readonly #workspace: Workspace;
   readonly #placements: Placements;
   readonly #router: ClusterRouter | undefined;
@@ -81,7 +83,6 @@ export class RunHost implements Runs {
   private constructor(options: RunHostOptions) {
     this.#options = options;
     const data = new DataFolders(options.dataRoots, options.uploads);
-    this.#workspace = new Workspace(options.runs, data, () => this.#rentalMarket());
     this.#placements = new Placements(options.runs, (run, sentence) => options.emit(run, { kind: 'notice', sentence }));
     this.#verifiers = new Verifiers({
       grantOf: (token) => this.#grants.find(token, 'verifier'),
@@ -90,10 +91,12 @@ export class RunHost implements Runs {
       nowMs: () => performance.now(),
       say: (sentence) => options.emit(undefined, { kind: 'notice', sentence }),
     });
+    this.#verification = { verifiers: this.#verifiers, requiresStepChecks: options.community?.requiresStepChecks };
+    this.#workspace = new Workspace(options.runs, data, () => this.#rentalMarket(), this.#verification);
     this.#runs = new RunRegistry(
       {
         ...options,
-        verifiers: this.#verifiers,
+        ...this.#verification,
         dataRoots: data.roots,
         emit: (run, line) => {
           options.emit(run, line);
@@ -138,7 +141,9 @@ export class RunHost implements Runs {
     const { store, community, dataRoots: shared } = this.#options;
     const market = { folder: marketFolder(runs), store, rules: marketRules, onFault };
     const say = (sentence: string): void => emit(undefined, { kind: 'notice', sentence });
-    this.#community = community && (await Community.open({ ...community, runs, shared, market, cluster, say }));
+    this.#community =
+      community &&
+      (await Community.open({ ...community, verification: this.#verification, runs, shared, market, cluster, say }));
     this.#market = this.#community?.market ?? (hasMarket ? await MarketHost.open(market) : undefined);
     const api = hostApi(
       {

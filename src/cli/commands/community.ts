@@ -17,6 +17,7 @@ interface CommunityServeOptions extends Omit<ServeOptions, 'lan' | 'lease' | 'st
   readonly free?: boolean;
   readonly operator?: string;
   readonly maxJobs: number;
+  readonly requireStepChecks?: boolean;
   readonly peerAddress?: readonly string[];
 }
 
@@ -58,6 +59,7 @@ export function registerCommunity({ command, finish, context }: Registrar): void
     .option('--free', 'charge nothing; jobs start in the order of fair shares')
     .option('--operator <text>', 'shown to visitors: who runs the server, and what a credit is worth')
     .option('--max-jobs <n>', 'jobs that this host runs at the same time; the others are queued', whole(1, 1_000), 8)
+    .option('--require-step-checks', 'refuse machines older than 0.4.0, whose work gets weaker checks or none')
     .option('--data-root <folder>', 'folder of models and data that every tenant may read; may be repeated', collect)
     .option('--store <url>', 'postgres://USER@HOST:PORT/DATABASE, shared by all hosts; default: SQLite')
     .option('--blobs <url>', 's3://BUCKET/PREFIX for uploads and checkpoints; required with --store')
@@ -130,7 +132,7 @@ function serve(options: CommunityServeOptions, context: CommandContext): Promise
     { ...options, lan: false, lease, storePatience, withMarket: true, reachedAt: peerAddress },
     context,
     AbortSignal.any([parentGone.signal, stopSignal(['SIGINT', 'SIGHUP', 'SIGBREAK', 'SIGTERM'])]),
-    { isFree: free, operator, maxJobs, rent: rentFor },
+    { isFree: free, operator, maxJobs, requiresStepChecks: options.requireStepChecks, rent: rentFor },
   );
 }
 

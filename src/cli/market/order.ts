@@ -11,6 +11,7 @@ import { invitationTo } from '../../run/market/invitations.ts';
 import { hasStepChecks, verificationLines } from '../../run/market/verification-summary.ts';
 import { workloadOf } from '../../run/market/workload.ts';
 import { prepareRun } from '../../run/prepare/prepare-run.ts';
+import { verificationPackagesOf, whyHostCannotVerify } from '../../run/verification/host-ability.ts';
 import { whyUnverifiable } from '../../run/verification/verifiable.ts';
 import { readRunFileAndBase } from '../../run-folder/find-model.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
@@ -41,7 +42,10 @@ async function plannedOrder(file: string, asked: PlanOptions, context: CommandCo
     ...wantsFor(prepared.job, islands, prepared.parameterCount, options),
     workload: workloadOf(prepared),
   };
-  return { market, wants, prefer, whyUnverified: whyUnverifiable(prepared.job, prepared.trainedCount) };
+  const whyUnverified =
+    whyUnverifiable(prepared.job, prepared.trainedCount) ??
+    (await whyHostCannotVerify(verificationPackagesOf(prepared), context.environment));
+  return { market, wants, prefer, whyUnverified };
 }
 
 /** Shows which offers match a run file, and why the others do not. Nothing is ordered. */

@@ -17,7 +17,7 @@ export interface WorkChecks {
   readonly steps?: StepChecks | undefined;
   /** False if this run's rounds cannot be recomputed, so that islands without that capability are not verified. */
   readonly canRepeatRounds?: boolean | undefined;
-  /** True if only versions with `step-checks` can train this run. An island that omits it is evading the checks. */
+  /** True if only versions with `step-checks` can or may train this run. A rented island without it is refused. */
   readonly requiresSteps?: boolean | undefined;
 }
 

@@ -17,6 +17,7 @@ import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
 import type { Cluster } from '../failover/cluster.ts';
+import type { HostVerification } from '../new-run/host-verification.ts';
 import { Accounts } from './accounts.ts';
 import { Ticker } from './background.ts';
 import { type CommunityDatabase, openDatabase, setOnce } from './database.ts';
@@ -37,6 +38,8 @@ import { Tenants } from './tenants.ts';
 export interface CommunitySettings extends CommunityInfo {
   /** Jobs that one host runs at the same time. */
   readonly maxJobs: number;
+  /** Whether verified jobs refuse machines that cannot commit to their steps. */
+  readonly requiresStepChecks?: boolean | undefined;
   readonly rent: Rent;
 }
 
@@ -45,6 +48,7 @@ interface CommunityOptions extends CommunitySettings {
   /** Folders that every tenant may read. */
   readonly shared: readonly string[];
   readonly market: MarketHostOptions;
+  readonly verification?: HostVerification;
   readonly cluster: Cluster | undefined;
   readonly say: (sentence: string) => void;
 }
@@ -99,7 +103,14 @@ export class Community {
       store,
       ask: database.ask,
       disk: this.disk,
-      files: new TenantFiles({ folder: path.join(folder, 'uploads'), runs, shared, jobs: store, cluster }),
+      files: new TenantFiles({
+        folder: path.join(folder, 'uploads'),
+        runs,
+        shared,
+        jobs: store,
+        verification: options.verification,
+        cluster,
+      }),
       cluster,
       host: cluster?.host ?? 'single',
       maxJobs,

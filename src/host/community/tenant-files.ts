@@ -11,6 +11,7 @@ import { portablePath } from '../../util/platform/files.ts';
 import type { Cluster } from '../failover/cluster.ts';
 import { DataFolders, UPLOAD_LIMITS } from '../new-run/data-folders.ts';
 import type { HostNeeds } from '../new-run/host-needs.ts';
+import type { HostVerification } from '../new-run/host-verification.ts';
 import type { Draft, DraftRequest, Preview } from '../new-run/schema.ts';
 import { Workspace } from '../new-run/workspace.ts';
 import { FileMirror } from './file-mirror.ts';
@@ -27,6 +28,7 @@ interface FilesOptions {
   /** Folders that every tenant may read. */
   readonly shared: readonly string[];
   readonly jobs: JobStore;
+  readonly verification?: HostVerification | undefined;
   readonly cluster: Cluster | undefined;
 }
 
@@ -41,9 +43,9 @@ export class TenantWorkspace extends Workspace {
   readonly #tenant: string;
   readonly #jobs: JobStore;
 
-  constructor(tenant: string, { folder, runs, shared, jobs, cluster }: FilesOptions) {
+  constructor(tenant: string, { folder, runs, shared, jobs, verification, cluster }: FilesOptions) {
     const own = path.join(folder, tenant);
-    super(runs, new DataFolders(shared, own, UPLOAD_LIMITS, 'first'), () => undefined);
+    super(runs, new DataFolders(shared, own, UPLOAD_LIMITS, 'first'), () => undefined, verification);
     this.folder = own;
     this.#tenant = tenant;
     this.#jobs = jobs;

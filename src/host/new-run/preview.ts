@@ -16,6 +16,7 @@ import { openRlTask } from '../../rl/task.ts';
 import { workloadOf } from '../../run/market/workload.ts';
 import { keyWarnings } from '../../run/prepare/key-warnings.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
+import { verificationPackagesOf } from '../../run/verification/host-ability.ts';
 import { whyUnverifiable } from '../../run/verification/verifiable.ts';
 import { plannedStepsOf } from '../../run/views/work.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -68,6 +69,7 @@ export async function previewOfRun(run: BuiltinRun, source?: string): Promise<Pr
     notices: [...run.notices, ...(source === undefined ? [] : keyWarnings(source, run))],
     order: { ...wantsFor(job, islands, run.parameterCount, {}), workload: workloadOf(run) },
     whyUnverified: whyUnverifiable(job, run.trainedCount) ?? null,
+    verificationPackages: verificationPackagesOf(run),
   };
 }
 

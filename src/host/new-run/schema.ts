@@ -147,6 +147,8 @@ export const previewSchema = z.object({
   order: orderRequirementsSchema,
   /** Why the work of rented islands would not be verified; null if it would be. Absent in earlier versions. */
   whyUnverified: z.string().nullable().optional(),
+  /** The Python packages that the host, or a trusted verifier, needs for that. */
+  verificationPackages: z.array(z.string()).optional(),
 });
 export type Preview = z.output<typeof previewSchema>;
 

@@ -20,6 +20,7 @@ import { stateFolder } from '../../util/state-folder.ts';
 import { runCommandProcess } from './child-command.ts';
 import type { DataFolders } from './data-folders.ts';
 import type { DraftOptions } from './draft.ts';
+import { type HostVerification, withHostVerification } from './host-verification.ts';
 import { requireBuiltin } from './preview.ts';
 import { Reader } from './reader.ts';
 import type { ReaderCalls } from './reader-thread.ts';
@@ -41,11 +42,18 @@ export class Workspace {
   /** The market on which this host rents islands. */
   readonly market: () => RentalMarket | undefined;
   readonly #runs: string;
+  readonly #verification: HostVerification;
   readonly #reader = new Reader();
   #scratch: string | undefined;
   #estimate: { readonly stop: AbortController; readonly ended: Promise<unknown> } | undefined;
 
-  constructor(runs: string, data: DataFolders, market: () => RentalMarket | undefined) {
+  constructor(
+    runs: string,
+    data: DataFolders,
+    market: () => RentalMarket | undefined,
+    verification: HostVerification = {},
+  ) {
+    this.#verification = verification;
     this.#runs = runs;
     this.data = data;
     this.market = market;
@@ -55,13 +63,15 @@ export class Workspace {
     return this.#reader.call('draft', [request, this.data.roots, this.#runs], signal);
   }
 
-  preview(submission: Submission, signal: AbortSignal): Promise<Preview> {
-    return this.#reader.call('preview', [submission, this.data.roots], signal);
+  async preview(submission: Submission, signal: AbortSignal): Promise<Preview> {
+    const preview = await this.#reader.call('preview', [submission, this.data.roots], signal);
+    return withHostVerification(preview, this.#verification);
   }
 
   /** Previews a job for rented islands, and names the files that it reads. */
-  protected inspect(submission: Submission, signal: AbortSignal): ReturnType<ReaderCalls['inspect']> {
-    return this.#reader.call('inspect', [submission, this.data.roots], signal);
+  protected async inspect(submission: Submission, signal: AbortSignal): ReturnType<ReaderCalls['inspect']> {
+    const read = await this.#reader.call('inspect', [submission, this.data.roots], signal);
+    return { ...read, preview: await withHostVerification(read.preview, this.#verification) };
   }
 
   /**

@@ -75,6 +75,8 @@ export interface StartRunOptions {
   readonly onWritten?: (() => Promise<void>) | undefined;
   /** The host's trusted verifiers, which recompute checks in its place. */
   readonly verifiers?: Verifiers | undefined;
+  /** Refuses rented islands that cannot commit to steps, if the run can be verified. */
+  readonly requiresStepChecks?: boolean | undefined;
   /** Whether to advertise the run on the local network, if the host listens there. */
   readonly lan: boolean;
   readonly emit: (line: ServeLine) => void;
@@ -222,7 +224,16 @@ async function openParts(
   const hashing = new AbortController();
   const offered = base && { payload: base, offer: offerBase(prepared, base, hashing.signal) };
   const trusted = shards && options.verifiers?.offer({ name, prepared, base: offered, say, ended: hashing.signal });
-  const checks = startVerification({ run, prepared, folder, say, data: shards, restorePoints, trusted });
+  const checks = startVerification({
+    run,
+    prepared,
+    folder,
+    say,
+    data: shards,
+    restorePoints,
+    trusted,
+    requiresStepChecks: options.requiresStepChecks,
+  });
   const initialTraffic = new InitialTraffic(earlier);
   let resultFetchers: RunServer['resultFetchers'] = [];
   let hasMerged = false;

@@ -111,6 +111,8 @@ export interface VerificationOptions {
   readonly data?: DataSource | undefined;
   readonly restorePoints?: RestorePoints | undefined;
   readonly trusted?: TrustedGradient | undefined;
+  /** Refuses rented islands that cannot commit to steps, if the run can be verified. */
+  readonly requiresStepChecks?: boolean | undefined;
 }
 
 /** Starts verifying the work of paid islands. Undefined if the run cannot be verified. */
@@ -165,7 +167,8 @@ export function startVerification(options: VerificationOptions): Verification | 
       },
     });
   const checks = new RunChecks({
-    ...{ ...common, job, steps, canRepeatRounds: repeatsRounds, requiresSteps: pyTorchReason(job) !== undefined },
+    ...{ ...common, job, steps, canRepeatRounds: repeatsRounds },
+    requiresSteps: options.requiresStepChecks === true || pyTorchReason(job) !== undefined,
     async repeat(work, moments) {
       requireSameData();
       return recomputer.repeat(work, moments);

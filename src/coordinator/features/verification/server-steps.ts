@@ -1,4 +1,5 @@
 import { ANSWER_PART_BYTES } from '../../../protocol/step-checks.ts';
+import { HelioError } from '../../../util/errors.ts';
 import { islandOf } from '../../core/roster.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
@@ -26,6 +27,16 @@ export function stepChecksFeature({ options, state, take, peer: peerOf, receipts
     },
   });
   return {
+    inspectHello(_, { key, capabilities }, isVerified) {
+      if (!isVerified || checks!.requiresSteps !== true || capabilities.includes('step-checks')) return;
+      // An island that joined before the requirement keeps its method until the run ends.
+      if (checks!.methodOf?.(key) === 'rounds') return;
+      throw new HelioError(
+        'HELIO-4006',
+        'This host requires step checks of rented islands, and this island does not support them.',
+        'Upgrade Heliotrope on this machine to 0.4.0 or later.',
+      );
+    },
     messages: {
       commitments: (_, island, message) => steps.onCommitments(island, message),
       unanswerable: (_, island, { id }) => steps.onUnanswerable(island, id),

@@ -64,7 +64,10 @@ export class GradientThread {
 }
 
 /** The two engines quantize differently, so a quantized base is recomputed by the island's engine. */
-function pyTorchReasonOf({ job, parameterCount }: RecomputedModel, { engine, base }: Numerics): string | undefined {
+export function pyTorchReasonOf(
+  { job, parameterCount }: Pick<RecomputedModel, 'job' | 'parameterCount'>,
+  { engine, base }: Omit<Numerics, 'precision'>,
+): string | undefined {
   if (base !== 'none') return engine === 'pytorch' ? `an island trains on an ${base} base in PyTorch` : undefined;
   return pyTorchReason(job) ?? (parameterCount > MAX_EMBEDDED_PARAMETERS ? 'the model is large' : undefined);
 }

@@ -23,6 +23,10 @@ const BASES = ['none', 'int8', 'nf4'];
 /** Islands quantize no smaller base unless the run file asks for it. */
 const MIN_QUANTIZED_PARAMETERS = 5e7;
 
+/** The coarsest base format that an island may declare. */
+export const coarsestBaseOf = ({ model }: Job, frozenParameters: number): StepCommitment['base'] =>
+  model.quantization ?? (frozenParameters >= MIN_QUANTIZED_PARAMETERS ? 'nf4' : 'none');
+
 /** The sizes of a run's trained weights, and their values at the sampled and the secret indices. */
 export class SampledModel {
   readonly terms: { readonly runSteps: number; readonly answerBytes: number };
@@ -64,7 +68,7 @@ export class SampledModel {
     // The host could not recompute such a step, and would pay for it unchecked.
     if (engine === 'embedded' && pyTorchReason(this.#job) !== undefined)
       return 'it declares the embedded engine, which cannot train this run';
-    const { quantization = this.#frozen >= MIN_QUANTIZED_PARAMETERS ? 'nf4' : 'none' } = this.#job.model;
+    const quantization = coarsestBaseOf(this.#job, this.#frozen);
     const isAllowed = BASES.indexOf(base) <= BASES.indexOf(quantization) && (engine === 'pytorch' || base !== 'nf4');
     return isAllowed ? undefined : `it trains on an ${base} base, which this run does not allow`;
   }

@@ -18,6 +18,8 @@ export interface VerifierOptions {
   readonly routes: readonly Route[];
   readonly token: string;
   readonly thread: GradientThread;
+  /** The installed Python packages, from which the host knows which runs this machine can check. */
+  readonly packages?: readonly string[];
   readonly baseCache: BaseCache;
   readonly fromHub: FetchBaseOptions['fromHub'];
   readonly down: BandwidthLimiter | undefined;
@@ -65,7 +67,7 @@ class Verifier {
   }
 
   async run(): Promise<void> {
-    const { routes, patienceS, thread, log, signal } = this.#options;
+    const { routes, patienceS, thread, packages = [], log, signal } = this.#options;
     let [heardMs, workedMs, refusals, status] = [performance.now(), performance.now(), 0, ''];
     const report = (sentence: string): void => {
       if (sentence !== status) log(sentence);
@@ -75,7 +77,7 @@ class Verifier {
       if (performance.now() - workedMs > REST_AFTER_MS) await thread.rest();
       let body: ArrayBuffer;
       try {
-        body = await (await this.#request('checks/next')).arrayBuffer();
+        body = await (await this.#request(`checks/next?packages=${packages.join(',')}`)).arrayBuffer();
       } catch (error) {
         signal.throwIfAborted();
         // The link may also name other hosts of a cluster, which do not know the token.

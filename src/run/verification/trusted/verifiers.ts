@@ -73,6 +73,8 @@ export class Verifiers {
   readonly #checks = new Set<Check>();
   /** By the ID of its grant: when a verifier last asked for a check, or worked on one that is still wanted. */
   readonly #heard = new Map<string, VerifierGrant & { readonly atMs: number }>();
+  /** By the ID of its grant: the Python packages that a verifier has reported. */
+  readonly #packages = new Map<string, readonly string[]>();
   #isClosed = false;
 
   constructor(options: VerifiersOptions) {
@@ -99,9 +101,18 @@ export class Verifiers {
     };
   }
 
-  #isPresent(run: string): boolean {
+  /** The Python packages of each connected verifier that may check any run. */
+  get packages(): readonly (readonly string[])[] {
+    return this.#present.filter(({ run }) => run === null).map(({ id }) => this.#packages.get(id) ?? []);
+  }
+
+  get #present(): readonly VerifierGrant[] {
     const sinceMs = this.#options.nowMs() - SILENCE_MS;
-    return [...this.#heard.values()].some((verifier) => verifier.atMs > sinceMs && mayCheck(verifier, run));
+    return [...this.#heard.values()].filter(({ atMs }) => atMs > sinceMs);
+  }
+
+  #isPresent(run: string): boolean {
+    return this.#present.some((verifier) => mayCheck(verifier, run));
   }
 
   async #resultOf(check: Check, signal: AbortSignal): Promise<RecomputedGradient | string> {
@@ -128,8 +139,10 @@ export class Verifiers {
       const grant = this.#authenticate(request);
       const { pathname, searchParams } = new URL(request.url!, 'http://localhost');
       const [, method, kind, name] = ROUTE.exec(`${request.method} ${pathname}`) ?? [];
-      if (method === 'GET' && kind === 'checks' && name === 'next')
+      if (method === 'GET' && kind === 'checks' && name === 'next') {
+        this.#packages.set(grant.id, searchParams.get('packages')?.split(',') ?? []);
         return await this.#sendNext(grant, request, response);
+      }
       if (method === 'POST' && kind === 'checks') return await this.#receive(grant, name!, request, response);
       const base = method === 'GET' && kind === 'bases' && mayCheck(grant, name!) && this.#runs.get(name!)?.base;
       const from = Number(searchParams.get('from'));

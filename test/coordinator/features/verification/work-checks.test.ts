@@ -111,6 +111,24 @@ it('a request to a disconnected island fails, and unrequested optimizer state is
 });
 
 it.each([
+  { requiresSteps: true, capabilities: [], earlier: undefined, answer: 'refused' },
+  { requiresSteps: true, capabilities: [], earlier: 'rounds', answer: 'welcome' },
+  { requiresSteps: true, capabilities: ['step-checks'], earlier: undefined, answer: 'welcome' },
+  { requiresSteps: false, capabilities: [], earlier: undefined, answer: 'welcome' },
+] as const)(
+  'admits a rented island by its step checks: %j',
+  async ({ requiresSteps, capabilities, earlier, answer }) => {
+    const identity = await newIdentity();
+    const steps = { attach() {}, onJoined() {}, onLeft() {}, onPlace() {} };
+    const methodOf = (key: string) => (key === identity.publicKey ? earlier : undefined);
+    run = await hosted({ checks: { isChecked: () => true, steps, requiresSteps, methodOf } as unknown as WorkChecks });
+    attic = new Puppet(run.server.port, 'attic', identity);
+    await attic.hello(run.invite(), { capabilities });
+    expect(JSON.stringify(await attic.hears(answer)).includes('requires step checks')).toBe(answer === 'refused');
+  },
+);
+
+it.each([
   { run: {}, capabilities: ['step-checks'], method: 'steps' },
   { run: {}, capabilities: [], method: 'rounds' },
   { run: { canRepeatRounds: false }, capabilities: [], method: 'none' },

@@ -161,6 +161,11 @@ export class RunServer {
     return this.#connections.handshake.joinRequests;
   }
 
+  /** @param islands whether the islands that joined with the invitation are removed too */
+  revoke(invitation: string, islands: boolean): void {
+    this.#machine.take({ kind: 'revoked', invitation, islands });
+  }
+
   /** Bytes exchanged with one island over all its connections. */
   readonly trafficOf = (island: string): Traffic => this.#peers.trafficOf(island);
 
@@ -389,7 +394,7 @@ export class RunServer {
       factors: options.job.energy,
       host: {
         state: () => this.state,
-        revoke: (invitation, islands) => this.#machine.take({ kind: 'revoked', invitation, islands }),
+        revoke: (invitation, islands) => this.revoke(invitation, islands),
         receipts: (island) => options.store.receipts(island),
       },
       codes: options.codes,

@@ -107,7 +107,7 @@ export class RunHost implements Runs {
         port: () => this.#port,
         dashboard: () => this.#link(),
         onStage: (hosted) => options.isLasting && this.#placements.follow(hosted),
-        beforeResume: (run) => this.#community?.fetchUploads(run),
+        beforeResume: (run) => this.#community?.prepareResume(run),
         onGone: (run) => this.#placements.release(run),
       },
     );

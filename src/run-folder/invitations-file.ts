@@ -10,6 +10,8 @@ export interface IssuedInvitation extends Pick<Invitation, 'id' | 'uses' | 'expi
   readonly by: 'serve' | 'invite';
   /** For paid islands, the probability that an update is verified by recomputation. */
   readonly checked?: number | undefined;
+  /** Set if the market has ended the access of the invitation's machine. The coordinator applies it when it starts. */
+  readonly isRevoked?: boolean | undefined;
 }
 
 const FILE = 'invitations.jsonl';
@@ -19,15 +21,28 @@ const issuedSchema = z.object({
   expiresAt: z.number(),
   by: z.enum(['serve', 'invite']).default('invite'),
   checked: z.number().min(0).max(1).optional(),
+  isRevoked: z.boolean().optional(),
 });
 
 /** @throws HelioError when it cannot be written */
-export function recordInvitation(folder: string, { id, uses, expiresAt, by, checked }: IssuedInvitation): void {
+export function recordInvitation(
+  folder: string,
+  { id, uses, expiresAt, by, checked, isRevoked }: IssuedInvitation,
+): void {
   const file = secretFile(folder, FILE);
   try {
-    appendFileSync(file, `${JSON.stringify({ id, uses, expiresAt, by, checked })}\n`, { mode: 0o600 });
+    appendFileSync(file, `${JSON.stringify({ id, uses, expiresAt, by, checked, isRevoked })}\n`, { mode: 0o600 });
   } catch (error) {
     throw explainSystemError(error, `write ${file}`);
+  }
+}
+
+/** Marks invitations as revoked. @throws HelioError when the file cannot be written */
+export function recordRevoked(folder: string, ids: readonly string[]): void {
+  const issued = issuedIn(folder);
+  for (const id of ids) {
+    const invitation: IssuedInvitation = issued.get(id) ?? { id, uses: 0, expiresAt: 0, by: 'invite' };
+    if (invitation.isRevoked !== true) recordInvitation(folder, { ...invitation, isRevoked: true });
   }
 }
 

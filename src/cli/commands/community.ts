@@ -3,6 +3,7 @@ import type { ServeOptions } from '../../api/host-options.ts';
 import { SERVE_DEFAULTS } from '../../api/serve.ts';
 import type { HostedJob, Invited, JobList, TenantAccount, TenantChange } from '../../api-schemas/community.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
+import { PROVIDER_MODES, type ProviderMode } from '../../market/core/model/machines.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
@@ -10,11 +11,13 @@ import { collect, credits, exitOnStdinCloseOption, whole, withAddress } from '..
 import { confirmation } from '../common/confirm.ts';
 import { type CommandContext, onParentGone, type Registrar, stopSignal, tell } from '../common/context.ts';
 import { ask, show } from '../community/ask.ts';
+import { proposeProviders, registerMachines } from '../community/machines.ts';
 import { rentFor } from '../market/rent.ts';
 import { serveMany } from './serve.ts';
 
 interface CommunityServeOptions extends Omit<ServeOptions, 'lan' | 'lease' | 'storePatience'> {
   readonly free?: boolean;
+  readonly providers?: ProviderMode;
   readonly operator?: string;
   readonly maxJobs: number;
   readonly requireStepChecks?: boolean;
@@ -53,9 +56,15 @@ export function registerCommunity({ command, finish, context }: Registrar): void
   const community = command(
     'community',
     'run one server on which tenants submit jobs and providers train them',
-    '  heliotrope community serve --host 0.0.0.0\n  heliotrope community invite alice --credits 100\n  heliotrope community set alice --add-credits 50\n  heliotrope community jobs',
+    '  heliotrope community serve --providers approved --host 0.0.0.0\n  heliotrope community machines invite lab-pc\n  heliotrope community invite alice --credits 100\n  heliotrope community set alice --add-credits 50\n  heliotrope community jobs',
   );
   withAddress(community.command('serve').description('start the market and the host on one port'), 7_420)
+    .addOption(
+      new Option(
+        '--providers <mode>',
+        "which machines get jobs and tenants' data: those that you invite or approve, or any; default: the stored choice, else open",
+      ).choices(PROVIDER_MODES),
+    )
     .option('--free', 'charge nothing; jobs start in the order of fair shares')
     .option('--operator <text>', 'shown to visitors: who runs the server, and what a credit is worth')
     .option('--max-jobs <n>', 'jobs that this host runs at the same time; the others are queued', whole(1, 1_000), 8)
@@ -104,6 +113,7 @@ export function registerCommunity({ command, finish, context }: Registrar): void
     .action(async (name: string, { yes }: { readonly yes?: boolean }) =>
       finish(await remove(name, yes === true, context())),
     );
+  registerMachines(community, { finish, context });
   community
     .command('jobs')
     .description('list the jobs of all tenants, newest first')
@@ -117,7 +127,7 @@ export function registerCommunity({ command, finish, context }: Registrar): void
     });
 }
 
-function serve(options: CommunityServeOptions, context: CommandContext): Promise<number> {
+async function serve(options: CommunityServeOptions, context: CommandContext): Promise<number> {
   const { free = false, operator = null, maxJobs, peerAddress = [], store, blobs } = options;
   if ((store === undefined) !== (blobs === undefined) || (store !== undefined && !/^postgres(ql)?:\/\//.test(store)))
     throw new HelioError(
@@ -125,6 +135,7 @@ function serve(options: CommunityServeOptions, context: CommandContext): Promise
       'A community server takes --store postgres://… and --blobs s3://… only together.',
       'Give both to run several hosts, or neither to keep everything in the runs folder.',
     );
+  const providers = options.providers ?? (await proposeProviders(context, store !== undefined));
   const parentGone = new AbortController();
   if (options.parent === true) onParentGone(() => parentGone.abort());
   const { lease, storePatience } = SERVE_DEFAULTS;
@@ -132,7 +143,7 @@ function serve(options: CommunityServeOptions, context: CommandContext): Promise
     { ...options, lan: false, lease, storePatience, withMarket: true, reachedAt: peerAddress },
     context,
     AbortSignal.any([parentGone.signal, stopSignal(['SIGINT', 'SIGHUP', 'SIGBREAK', 'SIGTERM'])]),
-    { isFree: free, operator, maxJobs, requiresStepChecks: options.requireStepChecks, rent: rentFor },
+    { isFree: free, operator, providers, maxJobs, requiresStepChecks: options.requireStepChecks, rent: rentFor },
   );
 }
 

@@ -7,6 +7,7 @@ import { type EngineOptions, engineArguments } from '../../engine-choice/options
 import { MACHINE, selectEngine, withoutRepeats } from '../../engine-choice/select-engine.ts';
 import { type Selection, selectionArguments } from '../../engine-choice/selection.ts';
 import { spawnSelf } from '../../launch/local/local-run.ts';
+import { machineCodeIn } from '../../market/agents/machine-link.ts';
 import type { MarketClient } from '../../market/agents/market-client.ts';
 import type { StartIsland } from '../../market/agents/provider/leased-island.ts';
 import { priceAsker, pricesOf } from '../../market/agents/provider/prices.ts';
@@ -129,6 +130,9 @@ export async function provideOnMarket(
   const provider = new Provider({
     client,
     name: site.name,
+    invitationCode: machineCodeIn(options.market ?? context.environment.HELIOTROPE_MARKET ?? ''),
+    onAdmission: () =>
+      void copyMarketAccount(client, options.market ?? '', folder, site.location.timeZone).catch(() => {}),
     offer: () => outsideOwnersPause(offer(), readOverride(siteFolder(context.environment)), Date.now()),
     restsUntilS: () => restsUntilS(siteFolder(context.environment), Date.now()),
     rules: { noticeS: notice, validS: VALID_S },

@@ -12,6 +12,7 @@ import { addCommunityRoutes, PUBLIC_COMMUNITY_ROUTES } from './community-routes.
 import { type Api, type ApiEnvironment, type ApiOptions, explainRemoval } from './context.ts';
 import { Guard, incomingOf, isTableUpload, socketOf } from './guard.ts';
 import { addInferenceRoutes } from './inference-routes.ts';
+import { addMachineRoutes } from './machine-routes.ts';
 import { addMarketRoutes, PUBLIC_MARKET_ROUTES } from './market-handlers.ts';
 import { addNewRunRoutes } from './new-run-routes.ts';
 import { addOperationsRoutes } from './operations-routes.ts';
@@ -113,6 +114,7 @@ export function hostApi(options: ApiOptions, adapters: readonly ApiAdapter[] = [
   if (options.community !== undefined) addCommunityRoutes(app, options.community, options, guard);
   if (options.community !== undefined) addSweepRoutes(app, options.community);
   if (options.community !== undefined) addOperationsRoutes(app, options.community);
+  if (options.community !== undefined) addMachineRoutes(app, options.community, options);
   if (options.market !== undefined) addMarketRoutes(app, options.market, options);
   app.openAPIRegistry.registerComponent('securitySchemes', 'token', {
     type: 'http',

@@ -9,9 +9,6 @@ import type { Scheduler } from './scheduler.ts';
 import type { Services } from './services.ts';
 import type { Tenant } from './tenants.ts';
 
-const NOTICE =
-  "The server's operator can read the files that you upload. So can the providers who train your job, and they also see its model.";
-
 /** A tenant's account as the API shows it, and the operator's changes to it. */
 export class Accounts {
   readonly #services: Services;
@@ -47,7 +44,7 @@ export class Accounts {
         jobs: await store.count(id),
         running: running.length,
       },
-      notice: NOTICE,
+      notice: await this.#services.uploadNotice(),
     };
   }
 

@@ -9,10 +9,14 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import type { CommunityInfo } from '../../api-schemas/community.ts';
+import { PROVIDERS_TEXT } from '../../api-schemas/machine-text.ts';
 import { loadOrCreateIdentity } from '../../config/identity-file.ts';
+import { providerModeOf } from '../../market/core/matching/trust.ts';
+import type { ProviderMode } from '../../market/core/model/machines.ts';
 import { MarketHost, type MarketHostOptions } from '../../market/server/market-host.ts';
 import { newIdentity } from '../../protocol/identity.ts';
 import type { ServeLine } from '../../report/records.ts';
+import { recordRevoked } from '../../run-folder/invitations-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
@@ -27,6 +31,7 @@ import type { Rent } from './job-order.ts';
 import { JobRunner, type RunnerOptions } from './job-runner.ts';
 import { JobStore } from './job-store.ts';
 import { Jobs } from './jobs.ts';
+import { Machines, prepareRegistry } from './machines.ts';
 import { Quotes } from './quotes.ts';
 import { dropHubCredentials } from './run-file-limits.ts';
 import { Scheduler } from './scheduler.ts';
@@ -40,6 +45,8 @@ export interface CommunitySettings extends CommunityInfo {
   readonly maxJobs: number;
   /** Whether verified jobs refuse machines that cannot commit to their steps. */
   readonly requiresStepChecks?: boolean | undefined;
+  /** Replaces the stored choice of which machines get jobs. */
+  readonly providers?: ProviderMode | undefined;
   readonly rent: Rent;
 }
 
@@ -61,9 +68,14 @@ interface Primary {
   readonly sweeps: Sweeps;
   readonly quotes: Quotes;
   readonly accounts: Accounts;
+  readonly machines: Machines;
 }
 
 const ELECTION_MS = 1_000;
+const MACHINE_COMMANDS: Readonly<Record<ProviderMode, string>> = {
+  open: 'To require your approval, start with --providers approved, or run: heliotrope community providers approved',
+  approved: 'To invite one: heliotrope community machines invite NAME',
+};
 
 export const communityFolder = (runs: string): string => path.join(runs, '.community');
 
@@ -118,6 +130,7 @@ export class Community {
         this.#primary?.scheduler.wake();
         this.#runner?.wake();
       },
+      uploadNotice: () => this.machines.uploadNotice(),
       updateReport: async (job) => this.#runner?.updateReport(job),
       onFault: options.market.onFault,
     };
@@ -139,6 +152,8 @@ export class Community {
         const onError = (error: unknown): void =>
           options.say(`Could not determine or become the primary host yet: ${error}`);
         await community.#elect(cluster).catch(onError);
+        if (community.#primary === undefined && options.providers !== undefined)
+          options.say('Only the primary host applies --providers. To check the choice: heliotrope community providers');
         community.#election = new Ticker(ELECTION_MS, () => community.#elect(cluster), onError);
       }
       return community;
@@ -172,6 +187,10 @@ export class Community {
     return this.#requirePrimary().quotes;
   }
 
+  get machines(): Machines {
+    return this.#requirePrimary().machines;
+  }
+
   get accounts(): Accounts {
     return this.#requirePrimary().accounts;
   }
@@ -181,10 +200,13 @@ export class Community {
     return this.#services.files.of(await this.tenants.get(tenant));
   }
 
-  /** Brings the uploads of a job to this host, before its run is resumed. */
-  async fetchUploads(run: string): Promise<void> {
+  /** Brings the uploads and the revoked invitations of a job to this host, before its run is resumed. */
+  async prepareResume(run: string): Promise<void> {
     const tenant = tenantOfRun(run);
-    if (tenant !== undefined) await this.#services.files.of(await this.tenants.get(tenant));
+    if (tenant === undefined) return;
+    const { files, store } = this.#services;
+    await files.of(await this.tenants.get(tenant));
+    recordRevoked(path.join(this.#options.runs, run), (await store.find(run))?.revokedInvitations ?? []);
   }
 
   log(run: string, line: ServeLine): void {
@@ -222,6 +244,17 @@ export class Community {
     const services = this.#services;
     const pool = await setOnce(this.#database.ask, 'pool', (await newIdentity()).publicKey);
     const market = await MarketHost.open(this.#options.market);
+    // A failover must not reopen a server on which the operator has required approval since this host started.
+    const { providers, say } = this.#options;
+    const isFailover = this.#election !== undefined;
+    await prepareRegistry(services, market, isFailover && providers === 'open' ? undefined : providers).catch(
+      async (error: unknown) => {
+        await market.close();
+        throw error;
+      },
+    );
+    const mode = await market.look(providerModeOf);
+    say(`${PROVIDERS_TEXT[mode]} ${MACHINE_COMMANDS[mode]}`);
     services.files.isPrimary = true;
     const scheduler = new Scheduler(services, market);
     const jobs = new Jobs(services, scheduler, isFree ? pool : undefined);
@@ -233,6 +266,7 @@ export class Community {
       jobs,
       sweeps,
       quotes,
+      machines: new Machines(services, market),
       accounts: new Accounts(services, scheduler, jobs, isFree),
     };
   }
@@ -242,6 +276,7 @@ export class Community {
     this.#primary = undefined;
     this.#services.files.isPrimary = false;
     await primary?.scheduler.close();
+    await primary?.machines.close();
     await primary?.market.close();
   }
 

@@ -119,6 +119,8 @@ export interface JobRecord extends Scheduling {
   /** Attempts to validate or start that have not ended. A job that kills the process must not do so forever. */
   readonly attempts: number;
   readonly trial?: Trial | undefined;
+  /** The run invitations of machines that may no longer read the job's data. */
+  readonly revokedInvitations?: readonly string[] | undefined;
 }
 
 export const MAX_ATTEMPTS = 3;

@@ -22,5 +22,7 @@ export interface Services {
   readonly wake: () => void;
   /** Puts a job's comparison with one machine into its run's report, if this host has the run. */
   readonly updateReport: (job: JobRecord) => Promise<void>;
+  /** Tells a tenant who can read an upload. Only on the primary host. */
+  readonly uploadNotice: () => Promise<string>;
   readonly onFault: (error: unknown, place: string) => void;
 }

@@ -27,6 +27,7 @@ import type { Summary } from '../../report/summary.ts';
 import { unusedWeightNotices } from '../../report/weighting-text.ts';
 import { openRlTask } from '../../rl/task.ts';
 import { adminTokenOf, isAdminToken, removeLocalToken, writeLocalToken } from '../../run-folder/admin-token.ts';
+import { issuedIn } from '../../run-folder/invitations-file.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf } from '../../run-folder/run-key.ts';
 import { openStores } from '../../run-folder/stores.ts';
@@ -299,6 +300,9 @@ async function openParts(
   );
   started = server;
   restorePoints.attach(server.rollback);
+  // No request has been handled yet, so a machine that lost its access while the run was stopped gets nothing.
+  for (const { id, isRevoked } of issuedIn(folder).values())
+    if (isRevoked === true && state.revoked?.[id] !== true) server.revoke(id, true);
   const costs = new CostCounter(
     {
       folder,

@@ -11,10 +11,11 @@ import type { LeaseView, ParticipantView } from '../../server/schema.ts';
 import { leasedIslandName } from '../island-names.ts';
 import { describeUnpaid } from '../lease-text.ts';
 import { Bidder, type BidderOptions } from './bidder.ts';
+import { Enrollment, type EnrollmentOptions } from './enrollment.ts';
 import { LeasedIsland, type StartIsland } from './leased-island.ts';
 import { publishedOffer } from './published-offer.ts';
 
-export interface ProviderOptions extends BidderOptions {
+export interface ProviderOptions extends BidderOptions, EnrollmentOptions {
   /** The home's name, used as the prefix of island names. */
   readonly name: string;
   /** The current offer, which changes with the solar forecast. Undefined if nothing is available in the coming days. */
@@ -43,6 +44,7 @@ export class Provider {
   readonly #options: ProviderOptions;
   readonly #islands = new Map<string, readonly LeasedIsland[]>();
   readonly #bidder: Bidder;
+  readonly #enrollment: Enrollment;
   /** The offer last sent, as JSON. */
   #offered = '';
   #offeredMs = Number.NEGATIVE_INFINITY;
@@ -58,6 +60,7 @@ export class Provider {
   constructor(options: ProviderOptions) {
     this.#options = options;
     this.#bidder = new Bidder(options);
+    this.#enrollment = new Enrollment(options);
   }
 
   /** Runs until the signal is aborted and the last lease has ended. Throws only if the offer is invalid. */
@@ -122,10 +125,11 @@ export class Provider {
 
   /** Publishes the offer when it changes, and renews it regularly. */
   async #offer(): Promise<void> {
+    await this.#enrollment.redeem();
     const offer = this.#terms;
     const text = JSON.stringify(offer);
     if (text === this.#offered && performance.now() - this.#offeredMs < OFFER_INTERVAL_MS) return;
-    await this.#options.client.send({ kind: 'offer', offer });
+    await this.#options.client.send({ kind: 'offer', offer, showsAdmission: true });
     this.#offered = text;
     this.#offeredMs = performance.now();
   }
@@ -167,6 +171,7 @@ export class Provider {
 
   /** Applies the market's state. Returns true if it should be polled again immediately. */
   async #follow(mine: ParticipantView): Promise<boolean> {
+    this.#enrollment.follow(mine);
     const own = mine.leases.filter(({ provider }) => provider === mine.key);
     this.#isCommitted =
       own.some(({ standing }) => standing.state !== 'closed') ||

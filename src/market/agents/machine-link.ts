@@ -1,0 +1,7 @@
+/** A machine invitation is a market's address with a code in its fragment, which providers up to 0.4.0 ignore. */
+
+export const machineInvitationLink = (marketUrl: string, code: string): string =>
+  `${marketUrl}${marketUrl.includes('#') ? '&' : '/#'}machine=${code}`;
+
+export const machineCodeIn = (link: string): string | undefined =>
+  new URLSearchParams(link.split('#')[1]).get('machine') || undefined;

@@ -21,6 +21,10 @@ export interface Served {
   readonly isBehindTlsProxy?: true;
   /** The self-signed TLS certificate in PEM, if there is one. */
   readonly certificate?: string | null;
+  /** With `--tls-cert`: a file with the certificate in use, which follows renewals. */
+  readonly certificateFile?: string | undefined;
+  /** The origin for browsers, if they would refuse the certificate or the cookie at the local address. */
+  readonly page?: string | undefined;
   /** The local listening address. */
   readonly listens: { readonly host: string; readonly port: number };
 }

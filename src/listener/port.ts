@@ -8,7 +8,15 @@ import { membersWriter, readMembers } from '../run-folder/members-file.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 import { addressesOf, addressFamilyNotice, type Served } from './addresses.ts';
 import { originOf, type PublicAddress, publicAddressOf } from './public-address.ts';
-import { readPair, type Tls, type TlsOptions, tlsOf } from './tls.ts';
+import {
+  nameMismatchNotice,
+  publishCertificate,
+  publishedCertificateFile,
+  readPair,
+  type Tls,
+  type TlsOptions,
+  tlsOf,
+} from './tls.ts';
 
 /** Poll interval. Another program renews certificates every few weeks. */
 const POLL_MS = 10_000;
@@ -100,6 +108,7 @@ export class HostPort {
     if (tls !== undefined && tlsCert !== undefined && tlsKey !== undefined)
       this.#stopWatching = watchCertificate({ cert: tlsCert, key: tlsKey }, tls, {
         use: (pair) => {
+          publishCertificate(options.folder, pair.cert);
           this.#certificate = pair.cert;
           listener.useCertificate(pair);
         },
@@ -130,7 +139,17 @@ export class HostPort {
       handedOn,
       elsewhere,
     });
-    return new HostPort(options, tls, listener);
+    const opened = new HostPort(options, tls, listener);
+    if (options.tls.tlsCert === undefined) return opened;
+    try {
+      publishCertificate(folder, tls!.cert);
+    } catch (error) {
+      await opened.close();
+      throw error;
+    }
+    const mismatch = opened.isLocal ? undefined : nameMismatchNotice(tls!.cert, opened.served('', '').addresses);
+    if (mismatch !== undefined) say(mismatch);
+    return opened;
   }
 
   get isSecure(): boolean {
@@ -179,15 +198,23 @@ export class HostPort {
       secure: this.isSecure,
       ...(isBehindTlsProxy ? { isBehindTlsProxy } : {}),
       certificate: fingerprint === undefined ? null : this.#tls!.cert,
+      ...(this.#options.tls.tlsCert !== undefined && {
+        certificateFile: publishedCertificateFile(this.#options.folder),
+      }),
+      ...(this.#hasPublicPage && { page: this.page }),
       listens: { host, port },
     };
   }
 
-  /** The dashboard's base URL, on localhost unless the host is behind a TLS proxy. */
+  get #hasPublicPage(): boolean {
+    return this.#public.isBehindTlsProxy || (this.isAnnounced && this.#options.tls.tlsCert !== undefined);
+  }
+
+  /** The dashboard's base URL, on localhost unless the host has a certificate or a TLS proxy for its public name. */
   get page(): string {
     const { host } = this.#options;
-    const { addresses: announced, isBehindTlsProxy } = this.#public;
-    if (isBehindTlsProxy) return originOf(addressesOf(host, this.listener.port, announced)[0]!, true);
+    const { addresses: announced } = this.#public;
+    if (this.#hasPublicPage) return originOf(addressesOf(host, this.listener.port, announced)[0]!, true);
     const isHere = ['0.0.0.0', '::'].includes(host) || isLoopback(host);
     const [first] = addressesOf(isHere ? 'localhost' : host, this.listener.port, isHere ? [] : announced);
     return `${this.isSecure ? 'https' : 'http'}://${first}`;

@@ -1,5 +1,6 @@
 import { createHash, createPrivateKey, X509Certificate } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
+import { isIP } from 'node:net';
 import path from 'node:path';
 import { createSecureContext } from 'node:tls';
 import { secretFile } from '../run-folder/run-secrets.ts';
@@ -95,4 +96,22 @@ export function readPair(certFile: string, keyFile: string): { readonly cert: st
       'Provide a valid certificate in PEM format.',
     );
   }
+}
+
+export const publishedCertificateFile = (folder: string): string => path.resolve(folder, 'tls.served.pem');
+
+/** Stores the certificate in use for local commands, without its chain. An unchanged one needs no disk space. */
+export function publishCertificate(folder: string, cert: string): void {
+  const [file, leaf] = [publishedCertificateFile(folder), new X509Certificate(cert).toString()];
+  if (!existsSync(file) || read(file) !== leaf) writeFileAtomic(file, leaf);
+}
+
+/** A warning if clients would refuse the certificate at all of these addresses (HOST:PORT). */
+export function nameMismatchNotice(cert: string, addresses: readonly string[]): string | undefined {
+  const leaf = new X509Certificate(cert);
+  const hosts = addresses.map((address) => address.replace(/:\d+$/, '').replace(/^\[|\]$/g, ''));
+  if (hosts.some((host) => (isIP(host) === 0 ? leaf.checkHost(host) : leaf.checkIP(host)) !== undefined))
+    return undefined;
+  const names = (leaf.subjectAltName ?? leaf.subject).replace(/DNS:|IP Address:/g, '');
+  return `Links name ${hosts[0]}, but the certificate is for ${names}, so clients will refuse them. Give the certificate's name with --announce NAME:PORT.`;
 }

@@ -107,8 +107,11 @@ export async function requestJson<T>(
   { host, port, secure, certificate }: Address,
   { method, at, body, authorization, withinMs = ANSWER_MS, alone = false, remedy }: JsonRequest,
 ): Promise<T> {
-  // The certificate is pinned, so its host name is not checked.
-  const trust = certificate === undefined ? {} : { ca: certificate, checkServerIdentity: () => undefined };
+  // The certificate is pinned, so neither its issuer nor its host name is checked.
+  const trust =
+    certificate === undefined
+      ? {}
+      : { ca: certificate, allowPartialTrustChain: true, checkServerIdentity: () => undefined };
   const payload = body === undefined ? undefined : JSON.stringify(body);
   const headers = {
     ...(authorization === undefined ? {} : { authorization }),

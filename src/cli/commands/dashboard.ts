@@ -51,7 +51,7 @@ export async function dashboard(options: DashboardOptions, context: CommandConte
     ? undefined
     : await whereShown(options.port === undefined ? hostsOf(context.runs) : [], own, context);
   if (shown !== undefined) {
-    print(link(baseUrlOf(shown)));
+    print(link(shown.page ?? baseUrlOf(shown)));
     tell('A running server already shows these runs. This link signs in one browser and is valid for ten minutes.');
     return 0;
   }

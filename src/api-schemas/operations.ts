@@ -17,3 +17,7 @@ export const diskReportSchema = z.object({
   tenants: z.array(z.object({ id: z.string(), name: z.string(), uploadBytes: count, resultBytes: count })),
 });
 export type DiskReport = z.output<typeof diskReportSchema>;
+
+/** POST /v1/operator/snapshots: a folder in `.snapshots/` of the runs folder, which is deleted after ten idle minutes. */
+export const takenSnapshotSchema = z.object({ name: z.string() });
+export type TakenSnapshot = z.output<typeof takenSnapshotSchema>;

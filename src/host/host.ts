@@ -26,6 +26,7 @@ import { Verifiers } from '../run/verification/trusted/verifiers.ts';
 import { VERIFIER_PATH } from '../run/verification/trusted/wire.ts';
 import { pagesFolder } from '../run/views/pages-folder.ts';
 import type { RunSource, Runs } from '../run/views/run-source.ts';
+import { whyUnwritable } from '../util/disk-space.ts';
 import { makeFolder } from '../util/files.ts';
 import { PACKAGE_FOLDER, VERSION } from '../util/package.ts';
 import { type HostApi, hostApi } from './api/api.ts';
@@ -159,7 +160,8 @@ export class RunHost implements Runs {
         known: { hosts: namesOf({ host, announced }), origins },
         secure,
         isPublic: false,
-        whyNotReady: () => (this.#runs.isClosing ? 'this host is shutting down' : (cluster?.whyNotReady ?? null)),
+        whyNotReady: () =>
+          this.#runs.isClosing ? 'this host is shutting down' : (cluster?.whyNotReady ?? whyUnwritable(runs)),
         introduced: this.#router?.introduced,
         elsewhere: this.#router?.requestElsewhere,
         toHost: this.#router?.toHost,

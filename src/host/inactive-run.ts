@@ -2,6 +2,8 @@ import type { RunCommand } from '../api-schemas/commands.ts';
 import type { ExplainedStatus } from '../protocol/status.ts';
 import type { RunAction, RunNow, RunSource } from '../run/views/run-source.ts';
 import { HelioError } from '../util/errors.ts';
+import { tenantOfRun } from './auth/visitor.ts';
+import { forTenant } from './community/tenant-errors.ts';
 import { invitationOf, type Stage } from './run-supervisor.ts';
 
 /** The API's view of a run that is not training: its folder's content, overlaid with its stage on this host. */
@@ -102,11 +104,10 @@ export function inactiveRunStatus(run: string, stage: Stage): Partial<Pick<RunNo
           `heliotrope runs resume ${run}`,
         ),
       };
-    case 'failed':
-      return {
-        state: 'failed',
-        standing: status('failed', 'host-error', stage.error.what, stage.error.remedy),
-      };
+    case 'failed': {
+      const { what, remedy } = tenantOfRun(run) === undefined ? stage.error : forTenant(stage.error);
+      return { state: 'failed', standing: status('failed', 'host-error', what, remedy) };
+    }
     case 'live':
     case 'over':
       return {};

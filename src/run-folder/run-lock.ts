@@ -2,6 +2,7 @@ import { existsSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { hostname } from 'node:os';
 import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
+import { withReserve } from '../util/disk-reserve.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 import { isLocked, lockFile } from '../util/file-lock.ts';
 import { writeFileAtomic } from '../util/files.ts';
@@ -38,7 +39,7 @@ export function isHosted(folder: string): boolean {
 }
 
 /** Probes a file read-only. Errors of the run's database other than a lock are ignored. */
-function refuseIfLocked(file: string, folder: string): void {
+export function refuseIfLocked(file: string, folder: string): void {
   if (!existsSync(file)) return;
   let probe: DatabaseSync | undefined;
   try {
@@ -67,7 +68,7 @@ export function lockFolder(folder: string): () => void {
   let unlock: (() => void) | undefined;
   try {
     const { ino } = statSync(folder);
-    unlock = lockFile(lockIn(folder));
+    unlock = withReserve(path.dirname(folder), () => lockFile(lockIn(folder)));
     // If the folder was renamed while this process waited, the lock is on the wrong folder.
     if (statSync(folder).ino !== ino) throw new Error('database is locked: the folder was replaced');
     refuseIfLocked(databaseIn(folder), folder);

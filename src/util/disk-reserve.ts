@@ -9,12 +9,13 @@ import { readdirSync, rmSync } from 'node:fs';
 import { mkdir, writeFile } from 'node:fs/promises';
 import path from 'node:path';
 import { orUndefined } from './attempt.ts';
-import { type DiskSpace, isDiskFull } from './disk-space.ts';
+import { type DiskSpace, diskSpaceOf, isDiskFull } from './disk-space.ts';
 
 export const RESERVE_FOLDER = '.reserve';
 const PIECES = 64;
 const MAX_PIECE_BYTES = 2 ** 19;
 const MAX_SHARE_OF_DISK = 1 / 16;
+const START_BYTES = 2 ** 19;
 
 const piecesIn = (folder: string): readonly string[] => orUndefined(() => readdirSync(folder)) ?? [];
 
@@ -52,4 +53,10 @@ export function withReserve<T>(runs: string, write: () => T, isEssential = true)
       if (!isDiskFull(error) || !releaseReserve(runs, isEssential)) throw error;
     }
   }
+}
+
+/** Lets a server start on a full disk, so that people can delete their files. */
+export async function releaseForStart(runs: string): Promise<void> {
+  if (piecesIn(path.join(runs, RESERVE_FOLDER)).length === 0) return;
+  while ((await diskSpaceOf(runs)).freeBytes < START_BYTES) if (!releaseReserve(runs)) return;
 }

@@ -1,5 +1,5 @@
 import { existsSync, statfsSync } from 'node:fs';
-import { lstat, readdir, statfs } from 'node:fs/promises';
+import { access, constants, lstat, readdir, statfs } from 'node:fs/promises';
 import path from 'node:path';
 import { orUndefined } from './attempt.ts';
 import { HelioError } from './errors.ts';
@@ -42,6 +42,16 @@ export async function diskSpaceOf(folder: string): Promise<DiskSpace> {
   const minFreeBytes = Math.min(Math.max(FULL.share * totalBytes, FULL.minBytes), FULL.maxBytes);
   const isFull = blocks > 0 && (freeBytes < minFreeBytes || (files > 0 && ffree < FULL.inodes));
   return { state: isFull ? 'full' : freeBytes < LOW_SHARE * totalBytes ? 'low' : 'ok', totalBytes, freeBytes };
+}
+
+/** Why nothing can be stored in a folder, or null. The text is public, so it names no path. */
+export async function whyUnwritable(folder: string): Promise<string | null> {
+  try {
+    await access(folder, constants.W_OK);
+    return (await diskSpaceOf(folder)).state === 'full' ? 'the disk is full' : null;
+  } catch (error) {
+    return `the disk cannot be written (${(error as NodeJS.ErrnoException).code})`;
+  }
 }
 
 /** SQLITE_FULL, and SQLITE_IOERR_SHMSIZE for the index of a write-ahead log (sqlite.org/rescode.html). */

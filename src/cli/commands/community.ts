@@ -11,6 +11,7 @@ import { collect, credits, exitOnStdinCloseOption, whole, withAddress } from '..
 import { confirmation } from '../common/confirm.ts';
 import { type CommandContext, onParentGone, type Registrar, stopSignal, tell } from '../common/context.ts';
 import { ask, show } from '../community/ask.ts';
+import { registerBackup } from '../community/backup.ts';
 import { proposeProviders, registerMachines } from '../community/machines.ts';
 import { rentFor } from '../market/rent.ts';
 import { serveMany } from './serve.ts';
@@ -114,6 +115,7 @@ export function registerCommunity({ command, finish, context }: Registrar): void
       finish(await remove(name, yes === true, context())),
     );
   registerMachines(community, { finish, context });
+  registerBackup(community, { finish, context });
   community
     .command('jobs')
     .description('list the jobs of all tenants, newest first')

@@ -64,8 +64,7 @@ export class S3Blobs implements BlobStore {
   /** @param run names the run's folder under the prefix */
   constructor(options: S3Options, run: string, retry: Partial<RetryPolicy> = {}) {
     this.#client = new S3Client(options, retry);
-    const { pathname } = new URL(options.url);
-    this.#prefix = [...pathname.split('/').filter((part) => part !== ''), run, 'blobs', ''].join('/');
+    this.#prefix = prefixOf(options.url, run, 'blobs');
   }
 
   /** @throws HelioError HELIO-1006 if no credentials are found */
@@ -100,21 +99,7 @@ export class S3Blobs implements BlobStore {
   }
 
   async list(): Promise<readonly string[]> {
-    const names: string[] = [];
-    let token: string | undefined;
-    for (let page = 0; page < MAX_PAGES; page++) {
-      const query = new URLSearchParams({ 'list-type': '2', prefix: this.#prefix });
-      if (token !== undefined) query.set('continuation-token', token);
-      const text = textOf(await this.#client.request({ method: 'GET', at: `?${query}` }));
-      names.push(...[...text.matchAll(/<Key>[^<]*\/([0-9a-f]{64})<\/Key>/g)].map(([, name]) => name!));
-      token = inside(text, 'NextContinuationToken');
-      if (token === undefined) return names;
-    }
-    throw new HelioError(
-      'HELIO-3006',
-      `The blob store ${this.#client.base} returns an endless listing under ${this.#prefix}.`,
-      'Choose another prefix with --blobs.',
-    );
+    return (await listKeys(this.#client, this.#prefix)).map((key) => key.slice(key.lastIndexOf('/') + 1));
   }
 
   /** Aborts abandoned multipart uploads, which are invisible but billed. */
@@ -222,6 +207,34 @@ export class S3Blobs implements BlobStore {
       'Restore it from a copy, or start the run afresh.',
     );
   }
+}
+
+const prefixOf = (url: string, ...folders: readonly string[]): string =>
+  [...new URL(url).pathname.split('/').filter((part) => part !== ''), ...folders, ''].join('/');
+
+/** The blobs of all runs, each as `RUN/blobs/HASH`. */
+export async function listAllBlobs(options: S3Options): Promise<readonly string[]> {
+  const prefix = prefixOf(options.url);
+  const keys = await listKeys(new S3Client(options, {}), prefix);
+  return keys.map((key) => key.slice(prefix.length)).filter((name) => /^(?:[\w-][^/]*\/)+blobs\/\w+$/.test(name));
+}
+
+async function listKeys(client: S3Client, prefix: string): Promise<readonly string[]> {
+  const names: string[] = [];
+  let token: string | undefined;
+  for (let page = 0; page < MAX_PAGES; page++) {
+    const query = new URLSearchParams({ 'list-type': '2', prefix });
+    if (token !== undefined) query.set('continuation-token', token);
+    const text = textOf(await client.request({ method: 'GET', at: `?${query}` }));
+    names.push(...[...text.matchAll(/<Key>([^<]*\/[0-9a-f]{64})<\/Key>/g)].map(([, name]) => name!));
+    token = inside(text, 'NextContinuationToken');
+    if (token === undefined) return names;
+  }
+  throw new HelioError(
+    'HELIO-3006',
+    `The blob store ${client.base} returns an endless listing under ${prefix}.`,
+    'Choose another prefix with --blobs.',
+  );
 }
 
 const textOf = ({ bytes }: S3Answer): string => new TextDecoder().decode(bytes);

@@ -1,10 +1,18 @@
-import { existsSync, statSync } from 'node:fs';
+import { existsSync, realpathSync, statSync } from 'node:fs';
+import path from 'node:path';
 import { DatabaseSync, type StatementSync } from 'node:sqlite';
+import { orUndefined } from '../../util/attempt.ts';
+import { releaseReserve } from '../../util/disk-reserve.ts';
+import { isDiskFull } from '../../util/disk-space.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import type { Database, Row, Transaction, Value } from './database.ts';
 import { claim, type RunOwnership, takeRun } from './fencing.ts';
 
 const BUSY_TIMEOUT_MS = 1_000;
+
+const connections = new Map<string, DatabaseSync>();
+/** This thread's databases by their real paths. Their exclusive locks keep out any other reader, such as a backup. */
+export const openDatabases: ReadonlyMap<string, DatabaseSync> = connections;
 
 /**
  * Opens a run's SQLite file with an exclusive lock. WAL with full sync makes each commit durable, and discards a torn
@@ -23,6 +31,8 @@ export function openSqlite(file: string): Database & { readonly read: Transactio
   } catch (error) {
     throw explain(error, file, 'open');
   }
+  const realFile = orUndefined(() => realpathSync(file));
+  if (realFile !== undefined) connections.set(realFile, database);
   const statements = new Map<string, StatementSync>();
   const prepared = (sql: string): StatementSync => {
     const known = statements.get(sql);
@@ -34,7 +44,16 @@ export function openSqlite(file: string): Database & { readonly read: Transactio
   const transaction: Transaction = {
     query: async (sql: string, values: readonly Value[] = []): Promise<readonly Row[]> => prepared(sql).all(...values),
   };
-  const atomically = async <T>(work: () => Promise<T>): Promise<T> => {
+  /** @returns whether a write that a full disk has refused may succeed now */
+  const makeRoom = (isFirstTry: boolean): boolean => {
+    const folder = path.dirname(file);
+    // The server's own databases are in hidden folders, beside those of the runs.
+    if (!isFirstTry && !releaseReserve(path.dirname(folder), path.basename(folder).startsWith('.'))) return false;
+    // After a checkpoint, SQLite overwrites its log instead of extending it.
+    orUndefined(() => database.exec('PRAGMA wal_checkpoint(RESTART)'));
+    return true;
+  };
+  const atomically = async <T>(work: () => Promise<T>, isFirstTry = true): Promise<T> => {
     try {
       database.exec('BEGIN IMMEDIATE');
       const result = await work();
@@ -42,6 +61,7 @@ export function openSqlite(file: string): Database & { readonly read: Transactio
       return result;
     } catch (error) {
       if (database.isTransaction) database.exec('ROLLBACK');
+      if (isDiskFull(error) && makeRoom(isFirstTry)) return atomically(work, false);
       throw explain(error, file, 'write');
     }
   };
@@ -84,6 +104,7 @@ export function openSqlite(file: string): Database & { readonly read: Transactio
       }
     },
     async close() {
+      if (realFile !== undefined && connections.get(realFile) === database) connections.delete(realFile);
       database.close();
     },
   };
@@ -124,7 +145,7 @@ function explain(error: unknown, file: string, doing: 'open' | 'read' | 'write')
       { cause: error },
     );
   }
-  if (/disk is full/.test(text)) return explainSystemError({ code: 'ENOSPC' }, `${doing} the run's database ${file}`);
+  if (isDiskFull(error)) return explainSystemError({ code: 'ENOSPC' }, `${doing} the run's database ${file}`);
   if (/readonly|read-only/.test(text))
     return explainSystemError({ code: 'EACCES' }, `${doing} the run's database ${file}`);
   return explainSystemError(error, `${doing} the run's database ${file}`);

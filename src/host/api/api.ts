@@ -5,8 +5,8 @@ import type { Context, MiddlewareHandler } from 'hono';
 import { HTTPException } from 'hono/http-exception';
 import { describeFault, firstFault } from '../../formats/yaml-document.ts';
 import { isProxied } from '../../net/request-address.ts';
-import { HelioError } from '../../util/errors.ts';
-import { forTenant } from '../community/run-file-limits.ts';
+import { isDiskFull } from '../../util/disk-space.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { ModelRunner } from '../inference/model-runner.ts';
 import { addCommunityRoutes, PUBLIC_COMMUNITY_ROUTES } from './community-routes.ts';
 import { type Api, type ApiEnvironment, type ApiOptions, explainRemoval } from './context.ts';
@@ -24,6 +24,7 @@ import { visitorOf } from './sign-in.ts';
 import { EventStreams } from './streams.ts';
 import { addSweepRoutes } from './sweep-routes.ts';
 import { addTenantGuard } from './tenant-guard.ts';
+import { redactResponses } from './tenant-responses.ts';
 import { addWriteRoutes } from './write-handlers.ts';
 
 export interface HostApi {
@@ -46,6 +47,8 @@ export interface ApiAdapter {
 const PUBLIC_ROUTES =
   /^(?:POST|DELETE) \/v1\/session$|^GET \/(?:healthz|readyz|v1\/openapi\.json|v1\/runs\/[^/]+\/offer)$/;
 
+const STORAGE_FAULTS: ReadonlySet<string> = new Set(['HELIO-3003', 'HELIO-3004', 'HELIO-3007', 'HELIO-7004']);
+
 const NOT_SIGNED_IN = 'You are not signed in.';
 const NOT_VALID = 'This token is not valid here: it has expired, was revoked, or belongs to another host.';
 
@@ -67,11 +70,11 @@ export function hostApi(options: ApiOptions, adapters: readonly ApiAdapter[] = [
   app.onError(async (thrown, c) => {
     const run = c.get('run');
     const error = run === undefined ? thrown : await explainRemoval(runs, run, thrown);
-    if (error instanceof HelioError && c.get('visitor')?.role === 'tenant') {
-      const { what, remedy } = forTenant(error);
-      return problemOf(c, new HelioError(error.code, what, remedy));
-    }
+    // A tenant's response does not have the details.
+    if (error instanceof HelioError && STORAGE_FAULTS.has(error.code) && c.get('visitor')?.role === 'tenant')
+      onFault(error, `${c.req.method} ${c.req.path}`);
     if (error instanceof HelioError) return problemOf(c, error);
+    if (isDiskFull(error)) return problemOf(c, explainSystemError({ code: 'ENOSPC' }, 'answer the request'));
     // A client error that the HTTP framework raised, for example for malformed JSON.
     if (error instanceof HTTPException && error.status < 500) return problem(c, 400, error.message);
     onFault(error, `${c.req.method} ${c.req.path}`);
@@ -80,6 +83,7 @@ export function hostApi(options: ApiOptions, adapters: readonly ApiAdapter[] = [
   const guard = new Guard(options.known, () => performance.now());
   for (const { paths, errors } of adapters) app.use(paths, errors);
   app.use('*', guard.check);
+  if (options.community !== undefined) app.use('*', redactResponses(options.community.paths));
   if (options.community !== undefined) addTenantGuard(app, options.community, options, guard);
   addProxyRoutes(app, options, guard);
   const signedIn = async (c: Parameters<typeof guard.check>[0], next: () => Promise<void>) => {
@@ -103,7 +107,7 @@ export function hostApi(options: ApiOptions, adapters: readonly ApiAdapter[] = [
   app.use('/v1/*', signedIn);
   app.use('/metrics', signedIn);
   for (const { paths } of adapters) app.use(paths, signedIn);
-  const streams = new EventStreams(runs);
+  const streams = new EventStreams(runs, options.community?.paths);
   addReadRoutes(app, options);
   addWriteRoutes(app, options, guard);
   const runner = new ModelRunner();

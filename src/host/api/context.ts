@@ -35,7 +35,7 @@ export interface ApiOptions {
   /** Whether unauthenticated clients get the viewer role. */
   readonly isPublic: boolean;
   /** Readiness check: why the host cannot accept runs or islands right now, or null if it can. */
-  readonly whyNotReady?: (() => string | null) | undefined;
+  readonly whyNotReady?: (() => string | null | Promise<string | null>) | undefined;
   /** Returns the user of a proxied request, as authenticated by the host that forwarded it. */
   readonly introduced?: ((request: IncomingMessage) => Visitor | undefined) | undefined;
   /** Returns a proxy to the run's owner, or to a host with capacity for a new run. Undefined for this host. */

@@ -9,8 +9,10 @@ import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { orUndefined } from '../../util/attempt.ts';
+import { diskSpaceOf } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
+import { tenantOfRun } from '../auth/visitor.ts';
 import type { ModelRunner } from '../inference/model-runner.ts';
 import { adapterFolder, formatsOf } from '../inference/run-model.ts';
 
@@ -25,9 +27,9 @@ export interface Download {
 /** Whether a file belongs to a model in the Hugging Face layout. */
 const isDownloadable = (file: string): boolean => isModelFile(file) || /^(preparation\.json|README\.md)$/.test(file);
 
-/** Each download reads a whole model from disk. */
+/** Per tenant. Each download reads a whole model from disk. */
 const MAX_CONCURRENT_DOWNLOADS = 4;
-let open = 0;
+const openByTenant = new Map<string | undefined, number>();
 
 interface Converter {
   readonly runner: ModelRunner;
@@ -44,6 +46,9 @@ export async function download(
   format: DownloadFormat,
   converter?: Converter,
 ): Promise<Download> {
+  const tenant = tenantOfRun(source.run);
+  const count = (change: number): void => void openByTenant.set(tenant, (openByTenant.get(tenant) ?? 0) + change);
+  const open = openByTenant.get(tenant) ?? 0;
   if (open >= MAX_CONCURRENT_DOWNLOADS)
     throw new HelioError('HELIO-3006', `Too many model downloads are in progress (${open}).`, 'Try again in a minute.');
   const isOffered = checkpoint === 'final' && converter !== undefined && formatsOf(source).includes(format);
@@ -54,8 +59,8 @@ export async function download(
       `/v1/runs/${source.run}/inference lists the formats of the final model.`,
     );
   const { folder, release } = await source.model(checkpoint);
-  open++;
-  const cleanups = [() => open--, release];
+  count(1);
+  const cleanups = [() => count(-1), release];
   const done = (): void => {
     for (const cleanup of cleanups.splice(0)) cleanup();
   };
@@ -79,13 +84,15 @@ export async function download(
         yielding(encodeGguf(trained.model, trained.parameters, trained, name, 'f16')),
       );
     }
-    const scratch = mkdtempSync(path.join(scratchBeside(source.folder), 'export-'));
+    const isFull = (await diskSpaceOf(source.folder)).state === 'full';
+    const scratch = mkdtempSync(path.join(isFull ? tmpdir() : scratchBeside(source.folder), 'export-'));
     cleanups.push(() => rmSync(scratch, { recursive: true, force: true }));
     const file = format === 'onnx' ? `${name}.onnx` : `${name}-q8_0.gguf`;
     const out = path.join(scratch, file);
     const options = { format: format === 'onnx' ? 'onnx' : 'gguf', type: 'q8_0', out } as const;
     const { runner, signal } = converter!;
     await runner.run({
+      client: tenant === undefined ? undefined : { id: `downloads of ${tenant}`, maxTasks: MAX_CONCURRENT_DOWNLOADS },
       signal,
       prepare: async () => ({ kind: 'export', weights: { kind: 'final', key: folder, folder }, options }),
     });
@@ -107,8 +114,8 @@ export async function download(
 const scratchFolders = new Map<string, string>();
 
 /**
- * A conversion is as large as the model, so it is built on the disk that holds the runs, unless that is read-only. The
- * system's temporary folder may be in memory, or limited by a quota.
+ * A conversion is as large as the model, so it is built on the disk that holds the runs, unless that is read-only or
+ * full. The system's temporary folder may be in memory, or limited by a quota.
  */
 function scratchBeside(runFolder: string): string {
   const parent = path.join(path.dirname(runFolder), '.scratch');

@@ -16,12 +16,13 @@ import {
 import { json } from '../../net/openapi.ts';
 import type { RunSource, Runs } from '../../run/views/run-source.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { ModelRunner } from '../inference/model-runner.ts';
+import type { ModelRunner, TaskRunner } from '../inference/model-runner.ts';
 import { baseWeights, inferenceOf, inputOf, requireTrained, trainedWeights } from '../inference/run-model.ts';
 import type { Progress, TextRequest, TokenCounts } from '../inference/tasks.ts';
 import { type Api, type ApiOptions, explainRemoval, requestedRun } from './context.ts';
 import { incomingOf } from './guard.ts';
 import { body, ERROR_RESPONSES, get, runName } from './routes.ts';
+import { runnerFor } from './tenant-runner.ts';
 
 /** Routes that run a model. Everyone who may download a run's model may use them. */
 
@@ -65,20 +66,22 @@ export const INFERENCE_ROUTES = {
 
 /** Decoding is bound by memory bandwidth, so more threads gain little. */
 const MAX_THREADS = 4;
-/** Each uploaded table is held in memory until it has been predicted. */
+/** Per tenant. Each uploaded table is held in memory until it has been predicted. */
 const MAX_UPLOADS = 4;
 /** Enough for the largest table at 0.25 Mbit/s. */
 const UPLOAD_TIMEOUT_MS = 600_000;
 /** An empty line is sent this often, so that proxies keep a waiting response open. */
 const HEARTBEAT_MS = 10_000;
 
-export function addInferenceRoutes(app: Api, { runs, onFault, expectBody }: ApiOptions, runner: ModelRunner): void {
+export function addInferenceRoutes(app: Api, options: ApiOptions, shared: ModelRunner): void {
+  const { runs, onFault, expectBody } = options;
   app.openapi(INFERENCE_ROUTES.inference, async (c) => c.json(await inferenceOf(await requestedRun(c, runs)), 200));
   app.openapi(INFERENCE_ROUTES.generate, async (c) => {
     const source = await requestedRun(c, runs);
     const generation = c.req.valid('json');
     requireInput(source, ['text', 'chat'], 'generate text');
     if (generation.model === 'trained' || source.live === undefined) await requireTrained(source);
+    const runner = await runnerFor(c, options, shared);
     const stream = generated(runner, runs, source, generation, (error) => onFault(error, 'text generation'));
     return c.body(stream, 200, { 'content-type': NDJSON, 'x-accel-buffering': 'no' }) as never;
   });
@@ -86,6 +89,7 @@ export function addInferenceRoutes(app: Api, { runs, onFault, expectBody }: ApiO
     const source = await requestedRun(c, runs);
     requireInput(source, ['table', 'images'], 'predict a row or an image');
     await requireTrained(source);
+    const runner = await runnerFor(c, options, shared);
     let runStep = 0;
     const prediction = await runner.run<Omit<Prediction, 'runStep'>>({
       signal: c.req.raw.signal,
@@ -97,14 +101,17 @@ export function addInferenceRoutes(app: Api, { runs, onFault, expectBody }: ApiO
     });
     return c.json({ ...prediction, runStep }, 200);
   });
-  let uploads = 0;
+  const uploadsByTenant = new Map<string | undefined, number>();
   app.openapi(INFERENCE_ROUTES.predictTable, async (c) => {
     const source = await requestedRun(c, runs);
     requireInput(source, ['table'], 'predict a table');
     await requireTrained(source);
+    const runner = await runnerFor(c, options, shared);
+    const { tenant } = c.get('visitor');
+    const uploads = uploadsByTenant.get(tenant) ?? 0;
     if (uploads >= MAX_UPLOADS)
       throw new HelioError('HELIO-3006', `The model is busy with ${uploads} tables.`, 'Try again in a minute.');
-    uploads++;
+    uploadsByTenant.set(tenant, uploads + 1);
     try {
       const upload = { name: c.req.valid('query').name, bytes: await readUpload(c, expectBody) };
       let runStep = 0;
@@ -118,7 +125,7 @@ export function addInferenceRoutes(app: Api, { runs, onFault, expectBody }: ApiO
       });
       return c.json({ ...prediction, runStep }, 200);
     } finally {
-      uploads--;
+      uploadsByTenant.set(tenant, uploadsByTenant.get(tenant)! - 1);
     }
   });
 }
@@ -148,7 +155,7 @@ function requireInput(source: RunSource, kinds: readonly string[], action: strin
 
 /** Queues a generation. @throws HelioError HELIO-3006 at once if the queue is full */
 export function generateWith(
-  runner: ModelRunner,
+  runner: TaskRunner,
   source: RunSource,
   generation: TextRequest,
   report: (progress: Progress) => void,
@@ -171,7 +178,7 @@ export function generateWith(
 
 /** The response needs no backpressure: it has at most one short line per token. @throws HelioError if the queue is full */
 function generated(
-  runner: ModelRunner,
+  runner: TaskRunner,
   runs: Runs,
   source: RunSource,
   generation: Generation,
@@ -196,7 +203,9 @@ function generated(
         const error = await explainRemoval(runs, source.run, thrown);
         if (!(error instanceof HelioError)) onFault(error);
         const { code, what, remedy } =
-          error instanceof HelioError ? error : new HelioError('HELIO-5003', 'Internal error.', "See the host's log.");
+          error instanceof HelioError
+            ? error
+            : new HelioError('HELIO-5003', 'Internal error.', "Report this to the host's operator.");
         report({ kind: 'error', code, detail: what, remedy });
       },
     )

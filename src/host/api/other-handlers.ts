@@ -23,8 +23,8 @@ export function addOtherRoutes(
     return c.body(file, 200, { 'content-type': 'application/yaml; charset=utf-8' }) as never;
   });
   app.openapi(OTHER_ROUTES.health, (c) => c.text('ok\n', 200));
-  app.openapi(OTHER_ROUTES.ready, (c) => {
-    const why = whyNotReady?.() ?? null;
+  app.openapi(OTHER_ROUTES.ready, async (c) => {
+    const why = (await whyNotReady?.()) ?? null;
     return why === null ? c.text('ready\n', 200) : c.text(`${why}\n`, 503);
   });
   app.openapi(OTHER_ROUTES.metrics, async (c) => {

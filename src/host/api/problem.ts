@@ -2,6 +2,7 @@ import type { Context } from 'hono';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';
 import type { Problem } from '../../api-schemas/access.ts';
 import type { ErrorCode, HelioError } from '../../util/errors.ts';
+import { TooManyRequests } from '../inference/model-runner.ts';
 
 /** Error responses in the RFC 9457 format, extended with the code and remedy of a HelioError. */
 
@@ -54,5 +55,9 @@ const STATUS: Readonly<Partial<Record<ErrorCode, ContentfulStatusCode>>> = {
 
 export function problemOf(c: Context, error: HelioError): Response {
   const { code, what, remedy } = error;
+  if (error instanceof TooManyRequests) {
+    c.header('retry-after', '5');
+    return problem(c, 429, what, { code, remedy });
+  }
   return problem(c, STATUS[code] ?? 500, what, { code, remedy });
 }

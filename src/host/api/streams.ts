@@ -4,9 +4,11 @@ import type { Run, RunLine } from '../../api-schemas/runs.ts';
 import { runOf } from '../../run/views/overview.ts';
 import type { Runs } from '../../run/views/run-source.ts';
 import { forViewers, maySee, type Visitor } from '../auth/visitor.ts';
+import type { ServerPaths } from '../community/tenant-errors.ts';
 import { finalResponses } from './final-state.ts';
 import { addressOf } from './guard.ts';
 import { problem } from './problem.ts';
+import { redacted } from './tenant-responses.ts';
 
 /** Server-sent event streams, one per open page. A frame is sent at most once a second, and only if it has changed. */
 
@@ -36,12 +38,14 @@ const encoder = new TextEncoder();
 
 export class EventStreams {
   readonly #runs: Runs;
+  readonly #paths: ServerPaths | undefined;
   readonly #listeners = new Set<Listener>();
   #timer: NodeJS.Timeout | undefined;
   #isBroadcasting = false;
 
-  constructor(runs: Runs) {
+  constructor(runs: Runs, paths?: ServerPaths) {
     this.#runs = runs;
+    this.#paths = paths;
   }
 
   /** @param run the run to watch, or undefined for the list of runs */
@@ -132,7 +136,8 @@ export class EventStreams {
       if (nowMs - listener.sentMs > STUCK_MS) this.#drop(listener);
       return;
     }
-    const told = JSON.stringify(visibleTo(visitor, frame));
+    const visible = visibleTo(visitor, frame);
+    const told = JSON.stringify(visitor.role === 'tenant' && this.#paths ? redacted(visible, this.#paths) : visible);
     if (told === listener.told) {
       if (nowMs - listener.sentMs < HEARTBEAT_MS) return;
       controller.enqueue(encoder.encode('event: beat\ndata: {}\n\n'));

@@ -4,6 +4,7 @@ import path from 'node:path';
 import { z } from 'zod';
 import { roleSchema } from '../../api-schemas/access.ts';
 import { hostFolder } from '../../listener/host-address.ts';
+import { withReserve } from '../../util/disk-reserve.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 
@@ -55,7 +56,9 @@ export class Grants {
     const grant: Grant = { id, ...terms, sha256: sha256(secret), createdS, expiresS: createdS + Math.ceil(forS) };
     makeFolder(this.#folder);
     chmodSync(this.#folder, 0o700);
-    writeFileAtomic(this.#fileOf(id), `${JSON.stringify(grant, null, 2)}\n`, 0o600);
+    withReserve(path.dirname(this.#folder), () =>
+      writeFileAtomic(this.#fileOf(id), `${JSON.stringify(grant, null, 2)}\n`, 0o600),
+    );
     return { secret, grant };
   }
 

@@ -7,6 +7,7 @@
  */
 
 import { readFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { CommunityInfo } from '../../api-schemas/community.ts';
 import { PROVIDERS_TEXT } from '../../api-schemas/machine-text.ts';
@@ -17,9 +18,14 @@ import { MarketHost, type MarketHostOptions } from '../../market/server/market-h
 import { newIdentity } from '../../protocol/identity.ts';
 import type { ServeLine } from '../../report/records.ts';
 import { recordRevoked } from '../../run-folder/invitations-file.ts';
+import { releaseForStart } from '../../util/disk-reserve.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
+import { PACKAGE_FOLDER } from '../../util/package.ts';
+import { stateFolder } from '../../util/state-folder.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
+import { endLostPeriods } from '../backup/lost-periods.ts';
+import { snapshotsFolder, takeSnapshot } from '../backup/snapshot.ts';
 import type { Cluster } from '../failover/cluster.ts';
 import type { HostVerification } from '../new-run/host-verification.ts';
 import { Accounts } from './accounts.ts';
@@ -37,6 +43,7 @@ import { dropHubCredentials } from './run-file-limits.ts';
 import { Scheduler } from './scheduler.ts';
 import type { Services } from './services.ts';
 import { Sweeps } from './sweeps.ts';
+import { ServerPaths } from './tenant-errors.ts';
 import { TenantFiles, type TenantWorkspace } from './tenant-files.ts';
 import { Tenants } from './tenants.ts';
 
@@ -83,6 +90,7 @@ export class Community {
   readonly info: CommunityInfo;
   readonly tenants: Tenants;
   readonly disk: Disk;
+  readonly paths: ServerPaths;
   /** The market of the current primary. Routes are added once, while a host can gain and lose the market. */
   readonly market = new Proxy({} as MarketHost, {
     get: (_, name: keyof MarketHost) => {
@@ -134,12 +142,15 @@ export class Community {
       updateReport: async (job) => this.#runner?.updateReport(job),
       onFault: options.market.onFault,
     };
+    const internal = [runs, stateFolder(process.env), tmpdir(), PACKAGE_FOLDER];
+    this.paths = new ServerPaths({ uploads: path.join(folder, 'uploads'), shared, internal });
     this.#restoreEnvironment = dropHubCredentials(process.env, folder);
   }
 
   /** @throws HelioError if the stores are unusable, or another server uses them */
   static async open(options: CommunityOptions): Promise<Community> {
     const { cluster, runs, market } = options;
+    await releaseForStart(runs);
     const community = new Community(options, await openDatabase(communityFolder(runs), cluster?.ask));
     try {
       await community.disk.maintain();
@@ -200,6 +211,17 @@ export class Community {
     return this.#services.files.of(await this.tenants.get(tenant));
   }
 
+  /** @returns the name of a new snapshot of the runs folder */
+  async snapshot(): Promise<string> {
+    const { runs, cluster } = this.#options;
+    if (cluster === undefined) return path.basename(await takeSnapshot(runs, snapshotsFolder(runs)));
+    throw new HelioError(
+      'HELIO-1006',
+      'This server keeps its state in PostgreSQL and S3.',
+      'Give its --store and --blobs to `heliotrope community backup`.',
+    );
+  }
+
   /** Brings the uploads and the revoked invitations of a job to this host, before its run is resumed. */
   async prepareResume(run: string): Promise<void> {
     const tenant = tenantOfRun(run);
@@ -243,7 +265,8 @@ export class Community {
     const { isFree } = this.info;
     const services = this.#services;
     const pool = await setOnce(this.#database.ask, 'pool', (await newIdentity()).publicKey);
-    const market = await MarketHost.open(this.#options.market);
+    const isUndone = await endLostPeriods(this.#database.ask, Date.now() / 1000);
+    const market = await MarketHost.open({ ...this.#options.market, isUndone });
     // A failover must not reopen a server on which the operator has required approval since this host started.
     const { providers, say } = this.#options;
     const isFailover = this.#election !== undefined;

@@ -5,6 +5,7 @@ import { fillReserve } from '../../util/disk-reserve.ts';
 import { type DiskSpace, diskSpaceOf, folderBytes } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
+import { removeAbandonedSnapshots } from '../backup/snapshot.ts';
 import { Ticker } from './background.ts';
 import type { JobRecord, JobStage } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
@@ -49,6 +50,7 @@ export class Disk {
   }
 
   async maintain(): Promise<void> {
+    await removeAbandonedSnapshots(this.#options.runs);
     const space = await this.#measure();
     if (space.state !== 'full') await fillReserve(this.#options.runs, space);
   }

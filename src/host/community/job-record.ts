@@ -9,7 +9,7 @@ import { jobPrefixOf } from '../auth/visitor.ts';
 import type { HostNeeds } from '../new-run/host-needs.ts';
 import type { Placeable } from '../new-run/placeable.ts';
 import { comparisonFor, type Scheduling } from './placement.ts';
-import { forTenant } from './run-file-limits.ts';
+import { forTenant } from './tenant-errors.ts';
 
 /**
  * The stored state of a job.

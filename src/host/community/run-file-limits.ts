@@ -28,19 +28,6 @@ export function requireTenantRunFile(text: string): void {
     );
 }
 
-type Explanation = Pick<HelioError, 'what' | 'remedy'>;
-
-/** Replaces the server's data folders, and the advice to add one, which only the operator can follow. */
-export function forTenant({ code, what, remedy }: Explanation & { readonly code: string }): Explanation {
-  if (!remedy.includes('--data-root')) return { what, remedy };
-  if (code !== 'HELIO-1007')
-    return { what, remedy: "Delete earlier uploads, or ask the server's operator for more storage." };
-  return {
-    what: what.replace(/(matches nothing) inside .*$/s, "$1 among your uploads or the server's shared files."),
-    remedy: "Correct the path, which starts at the run file's folder. `heliotrope runs files` lists your uploads.",
-  };
-}
-
 /**
  * Makes the process an anonymous client of the Hugging Face Hub, with empty caches. The operator's own caches may hold
  * private or gated models. Threads and child processes inherit the environment.

@@ -7,7 +7,7 @@ import { lowerBackgroundPriority } from '../../util/priority.ts';
 import type { Progress, Reply, Request, Task } from './tasks.ts';
 
 export interface RunnerLimits {
-  /** Tasks that are running or waiting. */
+  /** Tasks without a client that are running or waiting. */
   readonly maxTasks: number;
   /** The process exits, and so frees its memory, after this long without a task. */
   readonly idleMs: number;
@@ -23,6 +23,21 @@ export interface Job {
   readonly report?: (progress: Progress) => void;
   /** Removes the task from the queue, or stops generation after the current token. */
   readonly signal: AbortSignal;
+  /** Each client has a limit of its own, and clients take turns. */
+  readonly client?: { readonly id: string; readonly maxTasks: number } | undefined;
+}
+
+export type TaskRunner = Pick<ModelRunner, 'run'>;
+
+/** A client has reached its own limit, while others can still be served. */
+export class TooManyRequests extends HelioError {
+  constructor(requests: string, limit: number) {
+    super(
+      'HELIO-3006',
+      `You have reached your limit of ${requests} at the same time, which is ${limit}.`,
+      'Send this one again when another has ended.',
+    );
+  }
 }
 
 interface Started {
@@ -38,9 +53,10 @@ const SCRIPT = new URL(`./model-process${path.extname(import.meta.url)}`, import
  */
 export class ModelRunner {
   readonly #limits: RunnerLimits;
-  /** Each function starts a waiting task. */
-  readonly #waiting = new Set<() => void>();
-  #isBusy = false;
+  /** The functions that start the waiting tasks, by client, in the order of their turns. */
+  readonly #waiting = new Map<string, Set<() => void>>();
+  /** The client whose task runs. */
+  #serving: string | undefined;
   #isClosed = false;
   #started: Started | undefined;
   #idle: NodeJS.Timeout | undefined;
@@ -55,10 +71,12 @@ export class ModelRunner {
 
   /** @throws HelioError HELIO-3006 at once if the queue is full. The promise rejects with the task's error. */
   run<Result>(job: Job): Promise<Result> {
-    const tasks = this.#waiting.size + Number(this.#isBusy);
-    if (tasks >= this.#limits.maxTasks)
+    const { id, maxTasks } = job.client ?? { id: '', maxTasks: this.#limits.maxTasks };
+    const tasks = (this.#waiting.get(id)?.size ?? 0) + Number(this.#serving === id);
+    if (tasks >= maxTasks && job.client !== undefined) throw new TooManyRequests('requests to models', maxTasks);
+    if (tasks >= maxTasks)
       throw new HelioError('HELIO-3006', `The model is busy with ${tasks} requests.`, 'Try again in a minute.');
-    return this.#turn(job).then(() => this.#perform(job).finally(() => this.#next())) as Promise<Result>;
+    return this.#turn(id, job).then(() => this.#perform(job).finally(() => this.#next(id))) as Promise<Result>;
   }
 
   close(): void {
@@ -66,28 +84,37 @@ export class ModelRunner {
     this.#stop();
   }
 
-  #turn({ signal, report }: Job): Promise<void> {
+  #turn(client: string, { signal, report }: Job): Promise<void> {
     clearTimeout(this.#idle);
-    if (!this.#isBusy) {
-      this.#isBusy = true;
+    if (this.#serving === undefined) {
+      this.#serving = client;
       return Promise.resolve();
     }
     report?.({ kind: 'status', status: 'queued' });
+    const own = this.#waiting.get(client) ?? new Set();
+    this.#waiting.set(client, own);
     return new Promise((resolve, reject) => {
-      this.#waiting.add(resolve);
-      signal.addEventListener('abort', () => this.#waiting.delete(resolve) && reject(canceled()), { once: true });
+      own.add(resolve);
+      signal.addEventListener('abort', () => own.delete(resolve) && reject(canceled()), { once: true });
     });
   }
 
-  #next(): void {
-    const [start] = this.#waiting;
-    if (start === undefined) {
-      this.#isBusy = false;
-      this.#idle = setTimeout(() => this.#stop(), this.#limits.idleMs).unref();
-    } else {
-      this.#waiting.delete(start);
-      start();
+  /** Round robin: the client that was just served goes last. */
+  #next(served: string): void {
+    const rest = this.#waiting.get(served);
+    this.#waiting.delete(served);
+    if (rest !== undefined) this.#waiting.set(served, rest);
+    for (const [client, starts] of this.#waiting) {
+      const [start] = starts;
+      if (start === undefined) this.#waiting.delete(client);
+      else {
+        starts.delete(start);
+        this.#serving = client;
+        return start();
+      }
     }
+    this.#serving = undefined;
+    this.#idle = setTimeout(() => this.#stop(), this.#limits.idleMs).unref();
   }
 
   async #perform({ prepare, report, signal }: Job): Promise<unknown> {

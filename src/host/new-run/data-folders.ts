@@ -201,7 +201,7 @@ export class DataFolders {
       throw new HelioError(
         'HELIO-1003',
         `${name} (${bytes(length)}) was not stored: ${exceeded[1]}.`,
-        'Remove earlier uploads, or keep large data on the host: `heliotrope serve --data-root FOLDER`.',
+        "Remove earlier uploads, or ask the server's operator for more storage. Large data can also stay on the host: `heliotrope serve --data-root FOLDER`.",
       );
   }
 

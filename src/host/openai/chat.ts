@@ -1,4 +1,5 @@
 /** OpenAI's models and chat completions. A model's id is that of the job that trained it. */
+
 import { randomInt, randomUUID } from 'node:crypto';
 import { RESPONSE_ALREADY_SENT } from '@hono/node-server/utils/response';
 import { z } from 'zod';
@@ -7,6 +8,7 @@ import { MAX_MESSAGES, MAX_NEW_TOKENS } from '../../api-schemas/inference.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Api, type ApiOptions, requestedRun, tenantOf } from '../api/context.ts';
 import { generateWith } from '../api/inference-routes.ts';
+import { runnerFor } from '../api/tenant-runner.ts';
 import { maySee } from '../auth/visitor.ts';
 import type { ModelRunner } from '../inference/model-runner.ts';
 import { inputOf, requireTrained } from '../inference/run-model.ts';
@@ -111,10 +113,11 @@ export function addChatRoutes(app: Api, options: ApiOptions, runner: ModelRunner
     if (inputOf(source)?.kind !== 'chat' && inputOf(source)?.kind !== 'text')
       throw new FieldError('model', `${model} is not a language model that this server can run.`, 'Download it.');
     await requireTrained(source);
+    const ownRunner = await runnerFor(c, options, runner);
     const generation = generationOf(request);
     const complete: Complete = (onText, signal) =>
       completeWith(generation, request.stop, onText, (report, stopped) =>
-        generateWith(runner, source, generation, report, AbortSignal.any([signal, stopped])),
+        generateWith(ownRunner, source, generation, report, AbortSignal.any([signal, stopped])),
       );
     const head = { id: `chatcmpl-${randomUUID()}`, created: Math.floor(Date.now() / 1000), model };
     if (request.stream) {

@@ -34,6 +34,8 @@ export interface MarketHostOptions {
   readonly rules?: Partial<MarketRules> | undefined;
   /** Receives errors of background work. */
   readonly onFault: (error: unknown, place: string) => void;
+  /** Whether a provider's receipt is for work that the restore of a backup has undone. It is then ignored. */
+  readonly isUndone?: (receipt: GenuineReceipt) => boolean;
   /** Returns the current Unix time in seconds. */
   readonly nowS?: () => number;
 }
@@ -128,7 +130,9 @@ export class MarketHost {
       throw new HelioError('HELIO-7005', 'Too many requests.', 'Try again in a minute.');
     this.#heartbeats.set(by, this.nowS);
     if (command.kind === 'islands') await requireIslands(market, by, command);
-    const receipts = command.kind === 'work' ? await genuineReceipts(market, by, command) : [];
+    const genuine = command.kind === 'work' ? await genuineReceipts(market, by, command) : [];
+    const isOfTenant = command.kind === 'work' && market.leases.get(command.lease)?.tenant === by;
+    const receipts = genuine.filter((receipt) => isOfTenant || this.#options.isUndone?.(receipt) !== true);
     const held = market.heldOffers.get(by)?.terms;
     const done = await this.#execute({ command, id, by, receipts });
     if (command.kind === 'offer' && command.showsAdmission !== true) explainHeldOffer(market, by, held);

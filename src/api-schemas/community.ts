@@ -153,6 +153,8 @@ export const MAX_DEADLINE_S = 90 * 86_400;
 export const jobRequestSchema = jobQuoteRequestSchema.extend({
   /** A label, which need not be unique. */
   name: label,
+  /** Shows `name` to the owners of the machines that train the job. */
+  sharesName: z.boolean().optional(),
   /** The maximum cost, which is reserved at once. Required unless jobs are free of charge. */
   budget: creditsSchema.optional(),
   metadata: metadata.optional(),
@@ -180,6 +182,8 @@ export const jobSchema = z.object({
   tenant: z.string(),
   /** The tenant's display name. Absent on servers of earlier versions. */
   tenantName: z.string().optional(),
+  /** Whether the owners of the job's machines see its name. Absent in earlier versions. */
+  sharesName: z.boolean().optional(),
   state: z.enum(JOB_STATES),
   status: explainedStatusSchema,
   createdAtS: amount,
@@ -221,6 +225,8 @@ export const jobEventSchema = z.object({
   atS: amount,
   level: z.enum(['info', 'warn', 'error']),
   message: z.string(),
+  /** Set for entries about the market and the protocol, which the app and `runs logs` show only on request. */
+  isDetail: z.boolean().optional(),
   metrics: z.object({ step: count, validationLoss: z.number() }).optional(),
 });
 export type JobEvent = z.output<typeof jobEventSchema>;

@@ -28,6 +28,8 @@ export const RUN_STATES = [
 export const runLineSchema = z.object({
   /** The name of the run's folder, used in URL paths. */
   run: z.string(),
+  /** The name of the job, if the run trains one for a community server. */
+  title: z.string().optional(),
   state: z.enum(RUN_STATES),
   /** The reason for the state, what happens next, and a command that helps. */
   standing: explainedStatusSchema,

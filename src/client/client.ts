@@ -40,10 +40,18 @@ export function openClient<Run>(
   const sweep = (named: string, { retryS }: Pick<ConnectOptions, 'retryS'> = {}) =>
     findSweep(connection, named, retryS);
   const submit = async <T>(at: string, run: Run, submitOptions: SubmitOptions = {}): Promise<T> => {
-    const { name, budget, metadata, deadline, ...transfer } = submitOptions;
+    const { name, sharesName, budget, metadata, deadline, ...transfer } = submitOptions;
     const deadlineS = secondsOf(deadline);
     const bundled = await upload(run, transfer);
-    const body = { file: bundled.text, name: name ?? bundled.name, budget, metadata, deadlineS, key: randomUUID() };
+    const body = {
+      file: bundled.text,
+      name: name ?? bundled.name,
+      sharesName,
+      budget,
+      metadata,
+      deadlineS,
+      key: randomUUID(),
+    };
     return connection.json({ method: 'POST', at, body, isIdempotent: true, signal: transfer.signal });
   };
   return {

@@ -30,6 +30,8 @@ export interface QuoteOptions extends TransferOptions {
 export interface SubmitOptions extends QuoteOptions {
   /** Default: the run file's name. */
   readonly name?: string | undefined;
+  /** Shows the name to the owners of the machines that train the job. Default: false. */
+  readonly sharesName?: boolean | undefined;
   /** The maximum cost in credits, such as `'2.5'`. Required unless the server is free of charge. */
   readonly budget?: string | undefined;
   readonly metadata?: Readonly<Record<string, string>> | undefined;

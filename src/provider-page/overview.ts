@@ -1,4 +1,5 @@
 /** Assembles what the provider's page and `heliotrope status` show. */
+
 import { clockTime } from '../energy/policy/local-time.ts';
 import type { Site } from '../energy/site/site-schema.ts';
 import { pricesSchema } from '../market/core/matching/pricing.ts';
@@ -15,6 +16,7 @@ import { modeObstacles } from '../provider/site-file.ts';
 import { readSleepProblem } from '../provider/sleep/watch-sleep.ts';
 import { isRunning, readSiteStatus, type SiteStatus } from '../provider/status-file.ts';
 import { describeEngine } from '../report/engine-text.ts';
+import { sanitized } from '../util/terminal-text.ts';
 import type { HomeOverview, JoinedView } from './types.ts';
 
 export const DEFAULT_PRICE_PER_HOUR = pricesSchema.parse({}).hour;
@@ -82,7 +84,6 @@ export class OverviewReader {
       mode: site.policy.mode,
       modeObstacles: this.#obstacles,
       device: engine === undefined ? null : describeEngine(engine),
-      run: status?.part ? runNameOf(status.part.run) : null,
       ...workOf(this.#folder, status),
       days: this.#totals.days(nowMs),
       feedIn:
@@ -106,18 +107,26 @@ export class OverviewReader {
 
 const MAX_SHOWN_RUNS = 50;
 
-function workOf(folder: string, status: SiteStatus | undefined): Pick<HomeOverview, 'current' | 'history' | 'account'> {
+function workOf(
+  folder: string,
+  status: SiteStatus | undefined,
+): Pick<HomeOverview, 'run' | 'current' | 'history' | 'account'> {
   const account = readMarketAccount(folder);
+  const nameOf = (run: string): string => {
+    const title = account?.runs[run]?.title;
+    return title === undefined ? runNameOf(run) : sanitized(title ?? 'A private job');
+  };
   const runs = readRunHistory(folder)
     .slice(0, MAX_SHOWN_RUNS)
     .map((record) => {
-      const { tenant = null, billedMicro = null } = account?.runs[record.run] ?? {};
-      return { ...record, name: runNameOf(record.run), tenant, billedMicro };
+      const { tenant = null, billedMicro = null, title } = account?.runs[record.run] ?? {};
+      return { ...record, name: nameOf(record.run), tenant, billedMicro, ...(title !== undefined && { isJob: true }) };
     });
   const current = runs.find(({ run }) => run === status?.part?.run);
   const { step = 0, stepMs = 0 } = status?.island?.progress ?? {};
   const remainingS = current && stepMs > 0 ? (Math.max(0, current.totalSteps - step) * stepMs) / 1000 : null;
   return {
+    run: status?.part ? nameOf(status.part.run) : null,
     current: current === undefined ? null : { ...current, step, remainingS },
     history: runs.filter((run) => run !== current),
     account:

@@ -24,6 +24,8 @@ export interface RunView extends RunRecord {
   /** The tenant's public key. */
   readonly tenant: string | null;
   readonly billedMicro: number | null;
+  /** Set for a job of a community server, whose `tenant` is a key for that job alone. */
+  readonly isJob?: boolean;
 }
 
 export interface CurrentRun extends RunView {

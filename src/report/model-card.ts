@@ -16,6 +16,7 @@ import { markdownCode, markdownText } from '../util/markdown.ts';
 import { PACKAGE_FOLDER } from '../util/package.ts';
 import { json } from '../util/terminal-text.ts';
 import { energyAccountingLines } from './energy-text.ts';
+import { workByMachine } from './machine-work.ts';
 import { divergenceLines, headlineOf, overfittingNotice, qualityOf } from './model-quality.ts';
 import { rlResultOf } from './rl-text.ts';
 import type { Summary } from './summary.ts';
@@ -38,7 +39,7 @@ co2_eq_emissions:
   emissions: ${s.gCO2e.toPrecision(4)}
   source: ${json(`Heliotrope, ${s.energyMethod}; ${s.carbonMethod}`)}
 ${model === null ? '' : `  training_type: ${job.model.base === undefined ? 'pre-training' : 'fine-tuning'}\n`}${s.location === undefined ? '' : `  geographical_location: ${json(s.location)}\n`}${s.hardware === undefined || s.hardware === '' ? '' : `  hardware_used: ${json(s.hardware)}\n`}---
-# ${markdownText(s.name)}
+# ${markdownText(s.title ?? s.name)}
 
 ${[...(s.work?.isShort === true ? [`**${shortfallText(s.work)}**`] : []), sentence(job, model, s), ...divergenceLines(s).map(markdownText)].join('\n\n')}
 ${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
@@ -47,7 +48,7 @@ ${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
 | ${rl === undefined ? `${headline.name}, ${headline.of} | ${loss(headline.before)} | ${loss(headline.after)}` : `held-out reward: ${rl.of} | ${rl.before} | ${rl.after}`} |
 ${second === null || rl !== undefined ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}${metricRows(s)}${(s.tasks ?? []).map(taskRow).join('')}
 ${warningItems(s)}${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${count(s.steps, 'step')}${s.work && s.work.steps !== s.steps ? ' per planned island' : ''}, ${integer(s.work?.tokens ?? s.tokens)} ${unit}, ${duration(s.wallS)}.
-${workItems(s)}${rl === undefined ? '' : `- Reinforcement learning with GRPO, in groups of ${job.rl?.groupSize} completions: ${rl.rollouts}.\n`}- Exchanged: ${bytes(s.bytesPerIsland)} per island${s.bytesPerIsland > s.bytesPerIslandDataParallel ? ', including the initial download' : ''}; per-step data-parallel training in float32 would have needed ${bytes(s.bytesPerIslandDataParallel)}.
+${workItems(s)}${rl === undefined ? '' : `- Reinforcement learning with GRPO, in groups of ${job.rl?.groupSize} completions: ${rl.rollouts}.\n`}- Exchanged: ${trafficText(s)}
 - Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${gramsCO2e(s.gCO2e)}, ${s.carbonMethod}.${s.energyQuality === undefined ? '' : ` Overall, these figures are ${s.energyQuality}.`}
 ${
   s.energy === undefined
@@ -61,12 +62,25 @@ ${model === null ? WITH_OWN_CODE : isLanguage(model) ? inTransformers(autoClass)
 `;
 }
 
-function workItems({ work }: Summary): string {
+/** Data-parallel training needs the initial download too, so the comparison leaves it out. */
+function trafficText({
+  bytesPerIsland,
+  bytesPerIslandInitial: initial = 0,
+  bytesPerIslandDataParallel,
+}: Summary): string {
+  const baseline = `per-step data-parallel training in float32 would have needed ${bytes(bytesPerIslandDataParallel)}`;
+  return initial === 0
+    ? `${bytes(bytesPerIsland)} per island, including any initial download; ${baseline}.`
+    : `${bytes(Math.max(0, bytesPerIsland - initial))} per island during training; ${baseline}. The initial download of the model and data took another ${bytes(initial)}.`;
+}
+
+function workItems({ work, title }: Summary): string {
   if (work === undefined) return '';
   const coverage = coverageText(work);
+  const parts = title === undefined ? work.islands : workByMachine(work);
   return [
     `- Trained: ${workText(work)}.\n`,
-    ...work.islands.map((own) => `  - ${markdownText(own.island)}: ${workText(work, own)}\n`),
+    ...parts.map((own) => `  - ${markdownText('machine' in own ? own.machine : own.island)}: ${workText(work, own)}\n`),
     coverage === null ? '' : `- Coverage: ${coverage}.\n`,
   ].join('');
 }
@@ -147,7 +161,7 @@ function sentence(
     : '';
   const adapted =
     lora !== undefined
-      ? ` Only low-rank adapters${modules} of ${integer(s.trainedParameters)} parameters were trained, on the base ${markdownCode(nameOfModel(base ?? ''))}; they are merged into these weights. The run's folder also has them separately, in \`adapter/\`.`
+      ? ` Only low-rank adapters${modules} of ${integer(s.trainedParameters)} parameters were trained, on the base ${markdownCode(publicPath(nameOfModel(base ?? '')))}; they are merged into these weights. Heliotrope exports them separately in the format \`peft\`.`
       : '';
   return `A ${titleOf(model)} of ${integer(s.parameters)} parameters${sizes}, trained by ${count(s.islands, 'island')} of compute that ${exchange}; inner optimizer ${inner.optimizer}).${adapted}`;
 }

@@ -52,8 +52,8 @@ export type ServeLine =
   | { readonly kind: 'record'; readonly record: LiveRecord }
   /** An unknown island asks to join. */
   | { readonly kind: 'join-request'; readonly island: string; readonly key: string; readonly address: string }
-  /** A notice for the operator, for example that a store is unavailable. */
-  | { readonly kind: 'notice'; readonly sentence: string }
+  /** A notice for the operator, for example that a store is unavailable. A detail concerns only the protocol. */
+  | { readonly kind: 'notice'; readonly sentence: string; readonly isDetail?: boolean }
   /** An unexpected error on one connection. This is a bug and should be reported. */
   | { readonly kind: 'fault'; readonly place: string; readonly what: string }
   /** An attempt to join with a LAN code. */

@@ -15,6 +15,8 @@ import type { HomeTotals } from '../simulate/homes/home-records.ts';
 /** `summary.json` of a run. Byte counts are sent plus received, averaged over islands. */
 export interface Summary {
   readonly name: string;
+  /** The name of the job, if the run trained one for a community server. */
+  readonly title?: string;
   readonly status: 'finished' | 'interrupted' | 'failed';
   readonly reason: string;
   /**

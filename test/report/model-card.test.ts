@@ -145,3 +145,23 @@ it.each(['/srv/uploads/ada', '../.community/uploads/b6/chats-c1'])('names data w
   const job = { ...jobOf({}), data: { paths: [`${folder}/chats.jsonl`], heldOut: 0.1 } } as unknown as Job;
   expect(modelCard(job, MODEL, SUMMARY)).toContain('- Data: `chats.jsonl`;');
 });
+
+it('compares traffic without the download of the base', () => {
+  const traffic = { bytesPerIsland: 16.2e9, bytesPerIslandInitial: 16e9, bytesPerIslandDataParallel: 50e9 };
+  expect(modelCard(jobOf({}), MODEL, { ...SUMMARY, ...traffic })).toMatch(
+    /Exchanged: 200 MB per island during training; .* 50.0 GB\. .* another 16.0 GB/,
+  );
+});
+
+it("adds up the leases of a job's machine", () => {
+  const islands = ['attic-0a1b2c-1', 'lab-pc-2-99aa00-1', 'attic-ffee00-1'].map((island, i) => ({
+    island,
+    steps: 4 - i,
+    tokens: 10,
+    epochs: null,
+  }));
+  const work = { steps: 9, tokens: 30, epochs: null, unit: 'tokens', coverage: null, islands };
+  const card = modelCard(jobOf({}), MODEL, { ...SUMMARY, title: 'Flowers', work } as Summary);
+  expect(card).toContain('# Flowers\n');
+  expect(card).toContain('  - attic: 20 tokens in 6 steps\n  - lab-pc-2: 10 tokens in 3 steps\n');
+});

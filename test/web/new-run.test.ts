@@ -38,7 +38,7 @@ it('shows prices in readable units', () => {
     '0.036',
     '1,234.57',
     '0.00',
-    'under 0.0001',
+    '0.000003',
   ]);
   expect([creditRange(160_000, 160_400), creditRange(50_000, 160_000)]).toEqual([undefined, '0.05 to 0.16']);
 });

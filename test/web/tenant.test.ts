@@ -62,13 +62,13 @@ it.skipIf(findChromium() === undefined).each(
       .getByText(/Before you upload: .*operator.*providers.*can read your data/)
       .waitFor();
     await page.getByLabel('Upload a folder').setInputFiles(writeTinyBase(path.join(server.folder, 'tiny')));
-    await page.getByRole('radio', { name: 'tiny On this host', checked: true }).waitFor();
+    await page.getByRole('radio', { name: 'tiny On this server', checked: true }).waitFor();
     await page.getByLabel('Job name').fill('Fahrräder & Co');
     await page.getByLabel('Steps').fill('3');
     const chats = { name: 'chats.jsonl', mimeType: 'text/plain', buffer: Buffer.from(CONVERSATIONS) };
     await page.getByLabel('Upload files').setInputFiles(chats);
     await region('Summary').getByText('No offer fits the job now').waitFor();
-    await region('Summary').getByText('Work is verified by recomputation').waitFor();
+    await region('Summary').getByText("The machines' work is checked").waitFor();
     await page.getByLabel('Budget in credits').fill('11');
     await page.getByText('The budget exceeds your credits.').waitFor();
     await page.getByLabel('Budget in credits').fill('4');
@@ -77,7 +77,7 @@ it.skipIf(findChromium() === undefined).each(
     await page.getByRole('heading', { name: /^Fahrräder & Co is (waiting|in the queue)/ }).waitFor();
     await page
       .locator('.reason')
-      .getByText(/offer|provider/i)
+      .getByText(/offer|machine/i)
       .waitFor();
     await confirm('Change limits', { 'More credits': '1' });
     await page.getByText('of 5.00').waitFor();
@@ -100,17 +100,17 @@ it.skipIf(findChromium() === undefined).each(
       await headline('has finished');
       const [download] = await Promise.all([page.waitForEvent('download'), link('GGUF').click()]);
       expect(readFileSync(await download.path()).toString('latin1', 0, 4)).toBe('GGUF');
-      await region('Work by island')
+      await region('Work by machine')
         .getByText(/1\.33 epochs, [\d,]+ tokens in 3 steps/)
         .waitFor();
       await region('Try it').getByText('The model of step 3').waitFor();
       await expectAccessible(page);
-      await link('Charts and islands').click();
+      await link('Technical details').click();
       await page.getByRole('heading', { name: 'Checkpoints' }).waitFor();
       await link('← Job').click();
 
       await link('New job').click();
-      await page.getByRole('radio', { name: 'tiny On this host' }).check();
+      await page.getByRole('radio', { name: 'tiny On this server' }).check();
       await page.getByRole('radio', { name: 'chats.jsonl' }).check();
       await region('Summary')
         .getByText(/^about [\d.]+ credits$/)

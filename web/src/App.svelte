@@ -76,7 +76,8 @@
   const isPolled = $derived(['jobs', 'job', 'sweep', 'account', 'admin'].includes(page) || (page === 'market' && live.state === 'refused'));
   /** The run, job or sweep that the page is about. */
   const subject = $derived(page === 'job' || page === 'sweep' ? router.parts[1]! : (run ?? ''));
-  const title = $derived([page === 'run' || page === 'runs' ? null : page === 'new' ? newLabel : page, run, 'Heliotrope'].filter(Boolean).join(' · '));
+  const runTitle = $derived(run === 'latest' || live.run?.run === run ? live.run?.title : undefined);
+  const title = $derived([page === 'run' || page === 'runs' ? null : page === 'new' ? newLabel : page, runTitle ?? run, 'Heliotrope'].filter(Boolean).join(' · '));
   let main: HTMLElement;
   let seen = '';
 
@@ -112,7 +113,7 @@
         {#if isTenant()}
           <a class="run" href="/jobs/{encodeURIComponent(run)}">← Job</a>
         {:else}
-          <a class="run" href="/runs/{encodeURIComponent(run)}">{run === 'latest' ? (live.run?.run ?? run) : run}</a>
+          <a class="run" href="/runs/{encodeURIComponent(run)}">{runTitle ?? (run === 'latest' ? (live.run?.run ?? run) : run)}</a>
         {/if}
         <ul>
           {#each tabs as [name, label, path] (name)}

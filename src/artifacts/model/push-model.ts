@@ -82,7 +82,10 @@ function cardFor(folder: string, format: ExportFormat, repo: string, file: strin
   if (format !== 'transformers')
     card = card
       .replace(/^library_name: .*$/m, `library_name: ${format}`)
-      .replace(/; they are merged into these weights and also saved separately in `adapter\/`/, '')
+      .replace(
+        /; they are merged into these weights.*/,
+        format === 'peft' ? '.' : '; they are merged into these weights.',
+      )
       .replace(/```python\nfrom transformers .*?```/s, (usage) =>
         format === 'peft' && !usage.includes('AutoModelForCausalLM')
           ? adapterUsage(usage, repo)

@@ -85,6 +85,7 @@ export function addHostCommands(
     .option('--name <name>', "a job's name, or a run's if its run file sets none; default: the file name")
     .option('--budget <credits>', "rent islands for at most this amount; default for a tenant: the quote's", credits)
     .option(...DEADLINE)
+    .option('--share-name', "show the job's name to the owners of the machines that train it")
     .option('--follow', 'print the log until the job ends')
     .option('--upload', "with an operator's --host: upload the local data, as a tenant's command always does")
     .option(...YES)
@@ -143,6 +144,7 @@ export function addJobCommands(group: Command, callbacks: CommandCallbacks): voi
     .option('--yes', 'upload the data without asking')
     .action((file: string, options: Options) => withJobs(options, (jobs) => jobs.quote(file, options)));
   subcommand('logs <job>', "print a job's log; with --json, one event per line")
+    .option('--details', 'also print the entries about bids, leases and connections, as --json always does')
     .option('--follow', 'continue until the job ends; the exit status is 0 only if it has succeeded')
     .action((job: string, options: Options) => withJobs(options, (jobs) => jobs.logs(job, options)));
   subcommand('cancel <job>', 'end a job, and keep the model that it has trained so far').action(
@@ -172,11 +174,11 @@ export function addJobCommands(group: Command, callbacks: CommandCallbacks): voi
 }
 
 async function submitRun(file: string, options: Options, target: Target, context: CommandContext): Promise<number> {
-  const unused = (['deadline', 'follow'] as const).find((name) => options[name] !== undefined);
+  const unused = (['deadline', 'follow', 'shareName'] as const).find((name) => options[name] !== undefined);
   if (unused !== undefined)
     throw new HelioError(
       'HELIO-1006',
-      `--${unused} needs a community server.`,
+      `--${unused === 'shareName' ? 'share-name' : unused} needs a community server.`,
       'Remove it, or `heliotrope login LINK`.',
     );
   if (options.upload !== true) return submit(file, options, context);
@@ -226,7 +228,7 @@ export async function list({ host }: RunOptions, context: CommandContext, only?:
       : [await askHost<RunLine>(host, context, 'GET', `/v1/runs/${encodeURIComponent(only)}`, undefined, only)];
   if (context.json) printJson(only === undefined ? runs : runs[0]);
   else if (runs.length === 0) print('This host has no run yet. Submit one: heliotrope runs submit RUN.yaml');
-  for (const { run, state, runStep, steps, islands, validationLoss, standing, simulation } of context.json
+  for (const { run, title, state, runStep, steps, islands, validationLoss, standing, simulation } of context.json
     ? []
     : runs) {
     const loss = validationLoss === null ? '–' : validationLoss.toFixed(4);
@@ -234,6 +236,7 @@ export async function list({ host }: RunOptions, context: CommandContext, only?:
     print(
       `${run.padEnd(24)} ${state.padEnd(12)} ${at.padEnd(24)} loss ${loss.padEnd(8)} ${islands.training} training${simulation ? `  ${sanitized(simulation.label, 40)}` : ''}`,
     );
+    if (title !== undefined) print(`${' '.repeat(24)} ${sanitized(title, 200)}`);
     if (standing.next !== null) print(`${' '.repeat(24)} ${sanitized(standing.next.what, 200)}`);
   }
   return 0;

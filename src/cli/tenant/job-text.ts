@@ -4,6 +4,7 @@ import type { HostedJob, JobEvent, JobQuote, TenantAccount } from '../../api-sch
 import { againstOneMachine, quotedWorkText, signalText, verificationText } from '../../api-schemas/quote-text.ts';
 import { coverageText, savedText, workText } from '../../api-schemas/work-text.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
+import { workByMachine } from '../../report/machine-work.ts';
 import { bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';
 
@@ -75,6 +76,11 @@ const progressText = ({ step, steps, validationLoss }: HostedJob): string =>
 export const jobLine = (job: HostedJob): string =>
   plain(`${job.id}  ${job.name.padEnd(20)} ${job.state.padEnd(11)} ${progressText(job)}`);
 
+const machineLines = ({ work }: HostedJob): readonly string[] =>
+  work === undefined
+    ? []
+    : workByMachine(work).flatMap((own) => rows({ '': `${own.machine}: ${workText(work, own)}` }));
+
 export function jobLines(job: HostedJob): readonly string[] {
   const { id, name, state, status, error, budgetMicro, spentMicro, endsAtS, endedAtS, deadlineS, hasModel } = job;
   const isEnded = endedAtS !== null;
@@ -85,12 +91,16 @@ export function jobLines(job: HostedJob): readonly string[] {
       status: error === null ? (status.next?.what ?? null) : `${error.code} ${error.what} ${error.remedy}`,
       progress: progressText(job),
       trained: job.work === undefined ? null : workText(job.work),
+    }),
+    ...machineLines(job),
+    ...rows({
       coverage: job.work === undefined ? null : coverageText(job.work),
       saved: job.work === undefined ? null : savedText(job.work),
       cost:
         budgetMicro === null ? null : `${formatCredits(spentMicro)} of at most ${formatCredits(budgetMicro)} credits`,
       emissions: emissionsText(job),
       finish: isEnded || endsAtS === null ? null : timeText(endsAtS),
+      ended: isEnded ? timeText(endedAtS) : null,
       deadline: isEnded ? null : timeText(deadlineS),
       model: hasModel && isEnded ? `heliotrope runs download ${id}` : null,
     }),

@@ -25,6 +25,8 @@ export interface JobOptions {
   readonly steps?: number;
   readonly yes?: boolean;
   readonly follow?: boolean;
+  readonly details?: boolean;
+  readonly shareName?: boolean;
   readonly format?: DownloadFormat;
   readonly out?: string;
   readonly remove?: string;
@@ -158,7 +160,7 @@ export class JobCommands {
       );
     const what = quote.trials === undefined ? 'the job' : `the ${quote.trials} trials`;
     await requireConsent(`Submit ${what}${budget === undefined ? '' : ` for at most ${budget} credits`}?`, options);
-    const terms = { name: options.name, budget, deadline: deadlineOf(options) };
+    const terms = { name: options.name, sharesName: options.shareName, budget, deadline: deadlineOf(options) };
     if (quote.trials !== undefined) {
       const sweep = await this.#client.submitSweep(bundle, terms);
       tell(`You can disconnect now. To compare the trials: heliotrope runs status ${sweep.id}`);
@@ -186,11 +188,14 @@ export class JobCommands {
   }
 
   /** With --json, prints one event per line. With --follow, ends with the job, and fails unless it has succeeded. */
-  async logs(named: string, { follow }: JobOptions): Promise<number> {
+  async logs(named: string, { follow, details }: JobOptions): Promise<number> {
     const found = await this.#find(named);
     if ('trials' in found) return follow === true ? this.#followSweep(found) : this.#showSweep(found);
     const { id } = found;
-    for await (const event of this.#client.logs(id, { follow })) print(this.#isJson ? json(event) : eventLine(event));
+    for await (const event of this.#client.logs(id, { follow })) {
+      if (this.#isJson) print(json(event));
+      else if (details === true || event.isDetail !== true) print(eventLine(event));
+    }
     if (follow !== true) return 0;
     const job = await this.#client.job(id);
     for (const line of this.#isJson ? [json(withRun(job))] : jobLines(job)) print(line);
@@ -257,18 +262,27 @@ export class JobCommands {
     };
   }
 
-  /** The job of this name or id, or else the sweep. */
+  /** The job or sweep with this id, or the only one with this name. */
   async #find(named: string): Promise<HostedJob | Sweep> {
-    try {
-      return await this.#client.job(named);
-    } catch (error) {
-      if (!(error instanceof HelioError && error.code === 'HELIO-1005')) throw error;
-      // A server of an earlier version has no route for sweeps.
-      if (!(await this.#client.jobs()).some(({ sweep }) => sweep !== undefined)) throw error;
-      return this.#client.sweep(named).catch((other: unknown) => {
-        throw other instanceof HelioError && other.code === 'HELIO-1005' ? error : other;
-      });
+    const orMissing = (error: unknown): HelioError => {
+      if (error instanceof HelioError && error.code === 'HELIO-1005') return error;
+      throw error;
+    };
+    const job = await this.#client.job(named).catch(orMissing);
+    if (!(job instanceof HelioError) && job.id === named) return job;
+    // A server of an earlier version has no route for sweeps.
+    const hasSweeps = (await this.#client.jobs()).some((each) => each.sweep !== undefined);
+    const sweep = hasSweeps ? await this.#client.sweep(named).catch(orMissing) : undefined;
+    if (sweep === undefined || sweep instanceof HelioError) {
+      if (job instanceof HelioError) throw job;
+      return job;
     }
+    if (job instanceof HelioError || sweep.id === named) return sweep;
+    throw new HelioError(
+      'HELIO-1006',
+      `A job and a sweep are both named ${named}.`,
+      `Give the id instead: ${job.id} or ${sweep.id}.`,
+    );
   }
 
   /** Tells each change of a trial's state, through any outage. Fails unless a trial has succeeded. */

@@ -3,11 +3,13 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { Readable } from 'node:stream';
 import { create } from 'tar';
+import { downloadStem } from '../../api-schemas/download-name.ts';
 import type { DownloadFormat } from '../../api-schemas/inference.ts';
 import { encodeGguf } from '../../ml/gguf/gguf.ts';
 import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
+import { readTitle } from '../../run-folder/title-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { diskSpaceOf } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -64,7 +66,7 @@ export async function download(
   const done = (): void => {
     for (const cleanup of cleanups.splice(0)) cleanup();
   };
-  const name = `${source.run}-${checkpoint}`;
+  const name = `${downloadStem(source.run, readTitle(source.folder))}-${checkpoint}`;
   const sent = (file: string, type: string, pieces: AsyncIterable<Uint8Array>): Download => ({
     name: file,
     type,

@@ -19,7 +19,7 @@ export const PUBLIC_MARKET_ROUTES = /^(?:GET|POST) \/v1\/market(?:\/(?!operator(
 export function addMarketRoutes(
   app: Api,
   market: MarketHost,
-  { onKnown, fingerprint }: Pick<ApiOptions, 'onKnown' | 'fingerprint'>,
+  { onKnown, fingerprint, community }: Pick<ApiOptions, 'onKnown' | 'fingerprint' | 'community'>,
 ): void {
   const reader = (c: Context): Promise<string> => {
     const { pathname, search } = new URL(c.req.url);
@@ -67,6 +67,10 @@ export function addMarketRoutes(
   app.openapi(MARKET_ROUTES.statement, async (c) =>
     c.json([...(await market.statement(await reader(c), c.req.valid('query').deployment))], 200),
   );
+  app.openapi(MARKET_ROUTES.titles, async (c) => {
+    const { leases } = await market.mine(await reader(c), undefined, addressOf(c));
+    return c.json((await community?.names.titlesFor(leases)) ?? {}, 200);
+  });
   app.openapi(MARKET_ROUTES.journal, async (c) => {
     const by = c.req.header('authorization') === undefined ? undefined : await reader(c);
     return c.json([...(await market.journal(c.req.valid('query').after, by))], 200);

@@ -5,6 +5,7 @@ import { idSchema, orderRequirementsSchema } from '../../market/core/model/terms
 import {
   dialBackSchema,
   doneSchema,
+  jobTitlesSchema,
   journalSchema,
   marketSummarySchema,
   offerLineSchema,
@@ -93,6 +94,14 @@ export const MARKET_ROUTES = {
     ...get('/v1/market/statement', 'Credits and debits of your account or of one deployment.', statementSchema),
     ...open,
     request: { query: z.object({ deployment: idSchema.optional() }) },
+  }),
+  titles: createRoute({
+    ...get(
+      '/v1/market/titles',
+      'The names of the jobs of your leases, where their tenants share them.',
+      jobTitlesSchema,
+    ),
+    ...open,
   }),
   journal: createRoute({
     ...get(

@@ -1,6 +1,7 @@
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { AggregatorRegistry, Gauge, Registry } from 'prom-client';
+import { attachmentNamed } from '../../api-schemas/download-name.ts';
 import { RUN_STATES } from '../../api-schemas/runs.ts';
 import type { Runs } from '../../run/views/run-source.ts';
 import { maySee, type Visitor } from '../auth/visitor.ts';
@@ -50,7 +51,7 @@ export function addOtherRoutes(
     return c.body(rest ?? (await start()).stream, 200, {
       'x-resumed-at': String(rest === undefined ? 0 : offset),
       'content-type': type,
-      'content-disposition': `attachment; filename="${name}"`,
+      'content-disposition': attachmentNamed(name),
     }) as never;
   });
 }

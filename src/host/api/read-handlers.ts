@@ -6,6 +6,7 @@ import { islandsOf, placesOf, replayOf, sitesOf } from '../../run/views/islands.
 import { memoized } from '../../run/views/memoize.ts';
 import { offerOf } from '../../run/views/offer.ts';
 import { runOf } from '../../run/views/overview.ts';
+import { runQualityOf } from '../../run/views/quality.ts';
 import { timelineOf } from '../../run/views/timeline.ts';
 import { readRental } from '../../run-folder/rental-file.ts';
 import { mayControlIsland, maySee, maySeeQuality } from '../auth/visitor.ts';
@@ -61,6 +62,10 @@ export function addReadRoutes(app: Api, options: ApiOptions): void {
     const source = await requestedRun(c, runs);
     const { points } = c.req.valid('query');
     return c.json(await memoized(source, `energy ${points}`, CURVE_CACHE_MS, () => energyCurveOf(source, points)), 200);
+  });
+  app.openapi(READ_ROUTES.quality, async (c) => {
+    const source = await requestedRun(c, runs);
+    return c.json(await memoized(source, 'quality', CURVE_CACHE_MS, () => runQualityOf(source)), 200);
   });
   app.openapi(READ_ROUTES.rl, async (c) => {
     const source = await requestedRun(c, runs);

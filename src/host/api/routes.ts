@@ -26,6 +26,7 @@ import {
   replaySchema,
   sitesSchema,
 } from '../../api-schemas/islands.ts';
+import { runQualitySchema } from '../../api-schemas/quality.ts';
 import { rlViewSchema } from '../../api-schemas/rl.ts';
 import { runLineSchema, runSchema, streamSchema } from '../../api-schemas/runs.ts';
 import { RECORD_KINDS } from '../../coordinator/store/series.ts';
@@ -118,6 +119,10 @@ export const READ_ROUTES = {
   energy: createRoute({
     ...get('/v1/runs/{run}/energy', 'Energy and emissions over time.', energyCurveSchema),
     request: { params: run, query: points },
+  }),
+  quality: createRoute({
+    ...get('/v1/runs/{run}/quality', 'Held-out scores before and after training.', runQualitySchema),
+    request: { params: run },
   }),
   rl: createRoute({
     ...get('/v1/runs/{run}/rl', 'Rewards, samples and roles in reinforcement learning.', rlViewSchema.nullable()),

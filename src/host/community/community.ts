@@ -33,6 +33,7 @@ import { Ticker } from './background.ts';
 import { type CommunityDatabase, openDatabase, setOnce } from './database.ts';
 import { Disk } from './disk.ts';
 import { electPrimary } from './election.ts';
+import { JobNames } from './job-names.ts';
 import type { Rent } from './job-order.ts';
 import { JobRunner, type RunnerOptions } from './job-runner.ts';
 import { JobStore } from './job-store.ts';
@@ -89,6 +90,7 @@ export const communityFolder = (runs: string): string => path.join(runs, '.commu
 export class Community {
   readonly info: CommunityInfo;
   readonly tenants: Tenants;
+  readonly names: JobNames;
   readonly disk: Disk;
   readonly paths: ServerPaths;
   /** The market of the current primary. Routes are added once, while a host can gain and lose the market. */
@@ -116,6 +118,7 @@ export class Community {
     this.info = { isFree, operator };
     this.tenants = new Tenants(database.ask);
     this.disk = new Disk({ runs, folder, store, tenants: this.tenants, say: options.say });
+    this.names = new JobNames(store);
     this.#options = options;
     this.#database = database;
     this.#services = {
@@ -154,6 +157,7 @@ export class Community {
     const community = new Community(options, await openDatabase(communityFolder(runs), cluster?.ask));
     try {
       await community.disk.maintain();
+      await community.names.titleRuns(runs);
       if (cluster === undefined) await community.#promote();
       else {
         // Signed messages name the market's key, so all hosts need the same.

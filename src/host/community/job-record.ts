@@ -83,6 +83,8 @@ export interface JobRecord extends Scheduling {
   readonly id: string;
   readonly tenant: string;
   readonly name: string;
+  /** Whether the owners of the job's machines may see its name. */
+  readonly sharesName?: boolean | undefined;
   readonly metadata: Readonly<Record<string, string>>;
   /** The base of the run file's relative paths: relative to the tenant's folder, or absolute in a shared one. */
   readonly from: string | null;
@@ -176,7 +178,7 @@ const ENDINGS: Readonly<Record<Exclude<Outcome['reason'], 'error'>, string>> = {
   budget: 'The budget is used up. To continue, extend the job with more credits.',
   pruned: 'The sweep stopped this trial, because others had a lower validation loss. To continue, extend it.',
   incomplete:
-    "With this job's outer settings, no island takes over the work of one that is missing or slow. To train all of it, submit the job without those settings, or with `islands: 1`.",
+    "With this job's outer settings, no machine takes over the work of one that is missing or slow. To train all of it, submit the job without those settings, or with `islands: 1`.",
   operator: "The server's operator stopped the job. To continue, extend it.",
 };
 
@@ -202,6 +204,7 @@ export function viewOf(job: JobRecord, tenant: string, queued: () => ExplainedSt
     tokens: progress.work?.tokens ?? progress.tokens,
     id,
     name,
+    sharesName: job.sharesName === true,
     tenant,
     state: status.state as HostedJob['state'],
     status,
@@ -220,22 +223,36 @@ export function viewOf(job: JobRecord, tenant: string, queued: () => ExplainedSt
   };
 }
 
+/** A run explains these waits to its operator, in terms of islands and invitations. */
+const WAITS: Readonly<Record<string, string>> = {
+  'run-gathering': 'Training starts when a machine has taken the job and downloaded the model.',
+  'run-measuring': 'Validation continues when a machine is available.',
+  'run-paused': 'No machine is training now. The job continues when one is available.',
+};
+
+function waitingStatus({ reason, next }: ExplainedStatus): ExplainedStatus {
+  const what = WAITS[reason];
+  return what === undefined
+    ? { state: 'waiting', reason, next, fix: null }
+    : statusOf('waiting', reason, what, next?.atS);
+}
+
 function stageStatus(job: JobRecord): ExplainedStatus {
   const { stage, outcome, needsStart, progress, placement } = job;
   if (outcome !== null)
     return hasEnded(job)
       ? statusOf(outcome.state, outcome.reason, describeOutcome(outcome, progress))
-      : statusOf('ending', outcome.reason, 'The model is being saved, and the providers are being paid.');
+      : statusOf('ending', outcome.reason, 'The model is being saved, and the machines are being paid.');
   if (stage === 'validating')
     return statusOf(stage, stage, 'The server is reading the data, and downloads the base model if necessary.');
-  if (needsStart) return statusOf('waiting', 'starting', 'The server is preparing the run.');
+  if (needsStart) return statusOf('waiting', 'starting', 'The server is preparing the job.');
   if (placement?.islands.length === 0) return statusOf('waiting', placement.reason, placement.what, placement.nextS);
-  if (progress.waiting !== null) return { ...progress.waiting, state: 'waiting', fix: null };
+  if (progress.waiting !== null) return waitingStatus(progress.waiting);
   if (job.plan !== null && progress.step >= job.plan.steps)
     return statusOf(
       'running',
       'saving',
       'Training has ended. The server finishes its checks, and evaluates and saves the model.',
     );
-  return statusOf('running', 'training', placement?.what ?? 'Rented islands are training the model.', progress.endsAtS);
+  return statusOf('running', 'training', placement?.what ?? 'The model is being trained.', progress.endsAtS);
 }

@@ -14,8 +14,11 @@ import { integer } from '../../util/format.ts';
 import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
 import { Ticker } from './background.ts';
+import { JobLog } from './job-log.ts';
+import { titleRun } from './job-names.ts';
 import { JobOrder, type OrderOptions } from './job-order.ts';
 import { failure, type JobRecord, MAX_ATTEMPTS, type Outcome, type Progress, sharingOf } from './job-record.ts';
+import type { LogLevel } from './job-store.ts';
 import { comparisonFor } from './placement.ts';
 import type { Services } from './services.ts';
 import { judgeTrial } from './sweep-trials.ts';
@@ -65,6 +68,7 @@ export class JobRunner {
   readonly #orders = new Map<string, JobOrder>();
   readonly #reportedMs = new Map<string, number>();
   readonly #retryAtMs = new Map<string, number>();
+  readonly #jobLog = new JobLog();
   #isClosed = false;
 
   constructor(services: Services, options: RunnerOptions) {
@@ -81,10 +85,10 @@ export class JobRunner {
     this.#ticker.wake();
   }
 
-  /** Takes a line of a run's output. Notices and validations go to the log of its job. */
+  /** Takes a line of a run's output, for the log of its job. */
   log(run: string, line: ServeLine): void {
     if (tenantOfRun(run) === undefined || this.#isClosed) return;
-    if (line.kind === 'notice') this.#log(run, line.sentence);
+    for (const { level, text } of this.#jobLog.entriesOf(run, line)) this.#log(run, text, level);
     if (line.kind === 'record' && ['phase', 'checkpoint'].includes(line.record.kind))
       void this.#orders.get(run)?.readReceipts();
     if (line.kind !== 'record' || line.record.kind !== 'evaluation' || !Number.isFinite(line.record.loss)) return;
@@ -119,9 +123,9 @@ export class JobRunner {
     await Promise.all(this.#busy.values());
   }
 
-  #log(id: string, sentence: string): void {
+  #log(id: string, sentence: string, level: LogLevel = 'info'): void {
     // An unavailable database is reported by the next tick.
-    void this.#services.store.log(id, 'info', this.#withoutPaths(id, sentence)).catch(() => {});
+    void this.#services.store.log(id, level, this.#withoutPaths(id, sentence)).catch(() => {});
   }
 
   #withoutPaths(id: string, text: string): string {
@@ -220,6 +224,7 @@ export class JobRunner {
         if (isLengthened) lengthen(source.folder, steps);
         await runs.resume(id);
       }
+      titleRun(this.#options.folder, job);
       this.wake();
     } catch (error) {
       if (!(error instanceof HelioError)) this.#services.onFault(error, `the start of ${id}`);
@@ -252,7 +257,7 @@ export class JobRunner {
         hosted.broke(error);
       };
       // The agent suggests commands that need the order's key, which the tenant does not have.
-      const say = (sentence: string): void => this.#log(id, sentence.replace(/ Try: heliotrope .*/, ''));
+      const say = (sentence: string): void => this.#log(id, sentence.replace(/ Try: heliotrope .*/, ''), 'detail');
       this.#orders.set(id, new JobOrder(job, source, { ...this.#options, say, onError }));
     }
     this.#orders

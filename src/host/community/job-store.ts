@@ -10,6 +10,8 @@ const MAX_EVENTS = 5_000;
 const MAX_MESSAGE_CHARS = 2_000;
 const VISIBLE = "stage NOT IN ('deleting', 'deleted')";
 
+export type LogLevel = JobEvent['level'] | 'detail';
+
 const jobIn = ({ data }: Row): JobRecord => JSON.parse(String(data));
 
 /** When the primary host must look at a job that does not run. */
@@ -154,9 +156,11 @@ export class JobStore {
     await this.#ask('DELETE FROM helio_jobs WHERE id = $1', [id]);
   }
 
-  async log(id: string, level: JobEvent['level'], text: string, metrics?: JobEvent['metrics']): Promise<void> {
+  /** @param level `detail` for the market and the protocol. All other entries speak of the job and of machines. */
+  async log(id: string, level: LogLevel, text: string, metrics?: JobEvent['metrics']): Promise<void> {
     const message = sanitized(text).slice(0, MAX_MESSAGE_CHARS);
-    const event = JSON.stringify({ atS: Date.now() / 1000, level, message, metrics });
+    const kind = level === 'detail' ? { level: 'info', isDetail: true } : { level };
+    const event = JSON.stringify({ atS: Date.now() / 1000, ...kind, message, metrics });
     // Two hosts may choose the same number.
     for (;;) {
       const [row] = await this.#ask(

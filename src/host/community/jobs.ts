@@ -90,6 +90,7 @@ export class Jobs {
       id,
       tenant: caller,
       name: request.name,
+      sharesName: request.sharesName,
       metadata: request.metadata ?? {},
       from: (await files.of(tenant)).storedFrom(request.from),
       stage: 'validating',

@@ -1,6 +1,7 @@
 import { existsSync, realpathSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import path from 'node:path';
+import { parseRunFile } from '../../config/run-file.ts';
 import type { Submission } from '../../config/submitted-run.ts';
 import { readSweep } from '../../config/sweep.ts';
 import { GLOB } from '../../data/text/corpus-files.ts';
@@ -62,7 +63,7 @@ export class TenantWorkspace extends Workspace {
     const file = readSweep(submission.file, 'run.yaml')?.trials[0]?.text ?? submission.file;
     requireTenantRunFile(file);
     const { preview, needs } = await this.inspect(this.submissionOf(file, this.storedFrom(submission.from)), signal);
-    return { ...preview, notices: this.#noticesOf(preview, needs) };
+    return { ...preview, name: parseRunFile(file, 'run.yaml').name, notices: this.#noticesOf(preview, needs) };
   }
 
   /** Reads a run file's data and base model. @throws HelioError the error with which the job would fail to start */

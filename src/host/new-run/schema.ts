@@ -130,6 +130,8 @@ export type Sample = z.output<typeof sampleSchema>;
 
 /** POST /v1/previews: how a run file's data are read, and what the run would train. */
 export const previewSchema = z.object({
+  /** For a tenant: the `name` that the run file sets. */
+  name: z.string().optional(),
   sample: sampleSchema,
   settings: z.object({ islands: count, steps: count, batch: count, context: count, learningRate: count }),
   /** The steps of all islands together. Absent in earlier versions. */

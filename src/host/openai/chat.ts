@@ -1,5 +1,4 @@
-/** OpenAI's models and chat completions. A model's id is that of the job that trained it. */
-
+/** OpenAI's models and chat completions. A model's id is that of the job that trained it, whose name is an alias. */
 import { randomInt, randomUUID } from 'node:crypto';
 import { RESPONSE_ALREADY_SENT } from '@hono/node-server/utils/response';
 import { z } from 'zod';
@@ -51,6 +50,7 @@ const chatSchema = z.strictObject({
   stream_options: z
     .strictObject({ include_usage: z.boolean().optional(), include_obfuscation: only(false) })
     .optional(),
+  user: z.string().optional(),
   n: only(1),
   frequency_penalty: only(0),
   presence_penalty: only(0),
@@ -67,8 +67,9 @@ interface Ending {
 /** Queues the generation. @throws HelioError at once if the queue is full */
 type Complete = (onText: (text: string) => void, signal: AbortSignal) => Promise<Ending>;
 
-const modelObject = ({ id, endedAtS, createdAtS, tenant }: HostedJob) => ({
+const modelObject = ({ id, name, endedAtS, createdAtS, tenant }: HostedJob) => ({
   id,
+  name,
   object: 'model',
   created: Math.floor(endedAtS ?? createdAtS),
   owned_by: tenant,
@@ -77,12 +78,24 @@ const modelObject = ({ id, endedAtS, createdAtS, tenant }: HostedJob) => ({
 const isMissing = (error: unknown): boolean => error instanceof HelioError && error.code === 'HELIO-1005';
 
 const noSuchModel = (model: string): FieldError =>
-  new FieldError('model', `There is no model ${model}.`, "Use a finished job's `fine_tuned_model`.", 404);
+  new FieldError('model', `There is no model ${model}.`, "Use a finished job's name or `fine_tuned_model`.", 404);
 
 export function addChatRoutes(app: Api, options: ApiOptions, runner: ModelRunner): void {
+  const idOf = async (c: RequestContext, model: string): Promise<string> => {
+    const tenant = tenantOf(c);
+    if (maySee(c.get('visitor'), model)) return model;
+    const ids = await options.community!.names.modelsNamed(tenant, model);
+    if (ids.length === 0) throw noSuchModel(model);
+    if (ids.length === 1) return ids[0]!;
+    throw new FieldError(
+      'model',
+      `${ids.length} of your models are named ${model}.`,
+      `Give the id instead. The newest is ${ids[0]}.`,
+    );
+  };
   const jobOf = async (c: RequestContext, model: string): Promise<HostedJob> => {
     const { tenant, jobs } = callerOf(c, options);
-    const job = await jobs.get(tenant, model).catch((error: unknown) => {
+    const job = await jobs.get(tenant, await idOf(c, model)).catch((error: unknown) => {
       if (!isMissing(error)) throw error;
     });
     if (job?.hasModel === true) return job;
@@ -103,9 +116,7 @@ export function addChatRoutes(app: Api, options: ApiOptions, runner: ModelRunner
     const body = await readJsonBody(c);
     const request = parseJson(chatSchema, body);
     // The run's host answers, which need not be the one with the job queue.
-    const { model } = request;
-    tenantOf(c);
-    if (!maySee(c.get('visitor'), model)) throw noSuchModel(model);
+    const model = await idOf(c, request.model);
     if (await forwardToOwner(c, options, model, body)) return RESPONSE_ALREADY_SENT;
     const source = await requestedRun(c, options.runs, model).catch((error: unknown) => {
       throw isMissing(error) ? noSuchModel(model) : error;

@@ -44,6 +44,7 @@ export function addFineTuningRoutes(app: Api, options: ApiOptions): void {
       .submit(caller.tenant, {
         file,
         name: request.suffix ?? upload.filename.replace(/\.jsonl$/, ''),
+        sharesName: request.metadata.share_name === 'true',
         budget: budget ?? (await quotedBudget(caller, file).catch(refuse)),
         deadlineS: deadline === undefined ? undefined : Date.parse(deadline) / 1000,
         metadata: metadataOf(request, settings),
@@ -156,6 +157,6 @@ async function allEvents({ tenant, jobs }: Caller, id: string): Promise<readonly
   for (;;) {
     const { events, hasMore } = await jobs.events(tenant, id, { after: all.at(-1)?.number ?? 0, limit: EVENT_PAGE });
     all.push(...events);
-    if (!hasMore) return all;
+    if (!hasMore) return all.filter(({ isDetail }) => isDetail !== true);
   }
 }

@@ -34,6 +34,7 @@ export const jobRequestSchema = z.strictObject({
   metadata: z
     .object({
       budget: creditsSchema.optional(),
+      share_name: z.enum(['true', 'false'], 'must be "true" or "false"').optional(),
       islands: z
         .string()
         .regex(/^[1-9]\d{0,3}$/, 'must be a number such as "2"')
@@ -135,6 +136,7 @@ export function jobObject(job: HostedJob) {
     error: errorOf(job),
     model: settings?.model ?? job.base ?? '',
     fine_tuned_model: isDone ? job.id : null,
+    user_provided_suffix: job.name,
     organization_id: job.tenant,
     training_file: settings?.trainingFile ?? '',
     validation_file: null,

@@ -13,6 +13,7 @@ import type { Command } from '../core/model/commands.ts';
 import type { OrderRequirements } from '../core/model/terms.ts';
 import type {
   DialBack,
+  JobTitles,
   MarketPlan,
   MarketSummary,
   OfferLine,
@@ -166,6 +167,10 @@ export class MarketClient {
 
   statement(deployment?: string): Promise<readonly StatementLine[]> {
     return this.#read(`/v1/market/statement${deployment === undefined ? '' : `?deployment=${deployment}`}`);
+  }
+
+  titles(): Promise<JobTitles> {
+    return this.#read('/v1/market/titles');
   }
 
   journal(after: number): Promise<readonly StoredJournalRecord[]> {

@@ -239,6 +239,10 @@ const lease = z.object({
 });
 export type LeaseView = z.output<typeof lease>;
 
+/** GET /v1/market/titles: by run ID, the names of the jobs that a provider has trained. Null for a private name. */
+export const jobTitlesSchema = z.record(z.string(), z.string().max(200).nullable());
+export type JobTitles = z.output<typeof jobTitlesSchema>;
+
 /** GET /v1/runs/RUN/rental: the islands that a run rents, for its operator. */
 export const rentalSchema = z.object({
   deployment,

@@ -1,9 +1,11 @@
 /** A copy of this home's account on a market, which the provider's process keeps for the page and `status`. */
+
 import path from 'node:path';
 import { z } from 'zod';
 import type { MarketClient } from '../../market/agents/market-client.ts';
 import { isIncome } from '../../market/core/ledger/statement.ts';
 import { amountOf } from '../../market/core/model/state.ts';
+import { jobTitlesSchema } from '../../market/server/schema.ts';
 import { readJson, writeFileAtomic } from '../../util/files.ts';
 import { writeEarnings } from './daily-counts.ts';
 
@@ -19,8 +21,8 @@ const accountSchema = z.object({
   /** Payments that wait for verification, and withheld ones that can still be disputed. */
   unverifiedMicro: z.number().optional(),
   disputableMicro: z.number().optional(),
-  /** By run id: the tenant's public key, and what its leases have billed. */
-  runs: z.record(z.string(), z.object({ tenant: z.string(), billedMicro: z.number() })),
+  /** By run id: the tenant's public key, what its leases have billed, and a job's name, or null if that is private. */
+  runs: z.record(z.string(), z.object({ tenant: z.string(), billedMicro: z.number(), title: z.string().nullish() })),
 });
 export type MarketAccount = z.output<typeof accountSchema>;
 
@@ -42,10 +44,15 @@ export async function copyMarketAccount(
   const { funds, leases, payments, key } = await client.mine();
   const current = new Map<string, MarketAccount['runs'][string]>();
   const own = leases.filter(({ provider }) => provider === key);
-  for (const { run, tenant, billedMicro } of own)
-    current.set(run.id, { tenant, billedMicro: billedMicro + (current.get(run.id)?.billedMicro ?? 0) });
+  const known = readMarketAccount(folder)?.runs ?? {};
+  // A market of an earlier version has no titles.
+  const titles = own.length === 0 ? {} : jobTitlesSchema.safeParse(await client.titles().catch(() => undefined)).data;
+  for (const { run, tenant, billedMicro } of own) {
+    const title = titles !== undefined && Object.hasOwn(titles, run.id) ? titles[run.id] : known[run.id]?.title;
+    current.set(run.id, { tenant, title, billedMicro: billedMicro + (current.get(run.id)?.billedMicro ?? 0) });
+  }
   // The market forgets old leases.
-  const earlier = Object.entries(readMarketAccount(folder)?.runs ?? {}).filter(([run]) => !current.has(run));
+  const earlier = Object.entries(known).filter(([run]) => !current.has(run));
   const runs = Object.fromEntries([...current, ...earlier].slice(0, MAX_RUNS));
   const unverifiedMicro = own
     .filter(({ verification }) => verification?.method === 'steps')

@@ -15,6 +15,7 @@ import type { Summary } from '../../report/summary.ts';
 import { withRlResult } from '../../rl/summary.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { readValidation } from '../../run-folder/metrics-file.ts';
+import { readTitle } from '../../run-folder/title-file.ts';
 import { writeFileAtomic, writeInBackground } from '../../util/files.ts';
 import { optionalOutputWarning, tryOptionalOutput } from '../../util/optional-output.ts';
 import type { KeptModel } from '../checkpoints/best-model.ts';
@@ -80,9 +81,11 @@ export async function conclude(
       ? await tryOptionalOutput('the metrics', say, () => finalMetrics(prepared, server.state, { ...kept, parameters }))
       : undefined;
   const outcome = withDivergence(withRlResult(totals, prepared.job, server.state), prepared.job, server.state, kept);
+  const title = readTitle(folder);
   const summary: Summary = {
     ...(prepared.job.checkpoints.keepBest === true ? withBestModel(outcome, kept) : outcome),
     ...metrics,
+    ...(title === undefined ? {} : { title }),
     ...(tasks === undefined ? {} : { tasks }),
     ...(simulation === undefined ? {} : { simulation }),
   };

@@ -271,7 +271,7 @@ async function openParts(
       hostCpuS: () => (earlier?.cpuS ?? 0) + since.cpuS(),
       isLocal: port.isLocal,
       onFault: (error, place) => options.emit({ kind: 'fault', place, what: faultText(error) }),
-      onNotice: say,
+      onNotice: (sentence) => options.emit({ kind: 'notice', sentence, isDetail: true }),
       codes: lan?.server,
       checks: checks?.checks,
       finishChecks: checks && ((signal) => checks.checks.finish(signal)),

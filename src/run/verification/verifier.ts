@@ -124,7 +124,7 @@ export class RunChecks implements WorkChecks {
     if (signal?.aborted) return;
     this.#isOver = true;
     const { size } = this.#waiting;
-    if (size > 0) this.#options.say(`verifying the last work of rented islands: ${size} to go`);
+    if (size > 0) this.#options.say(`verifying the last work of rented machines: ${size} to go`);
     const aborted = new Promise((resolve) => signal?.addEventListener('abort', resolve));
     await Promise.race([Promise.all(this.#waiting), aborted]);
     await this.steps?.finish(signal);

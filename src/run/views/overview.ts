@@ -9,6 +9,7 @@ import { questionSentence } from '../../report/question-text.ts';
 import { heldOutRewardOf } from '../../rl/view.ts';
 import { readComparison } from '../../run-folder/comparison-file.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
+import { readTitle } from '../../run-folder/title-file.ts';
 import { count, duration, roughly, watthours } from '../../util/format.ts';
 import { lastKnown } from './memoize.ts';
 import type { RunSource } from './run-source.ts';
@@ -21,8 +22,10 @@ export async function lineOf(source: RunSource): Promise<RunLine> {
   const now = source.now();
   const { state, standing, startedAtS, endedAtS, runStep, islands, tokens, tokensPerS, energy } = now;
   const losses = await lastKnown(source, 'losses', 5_000, [], () => newestLosses(source));
+  const title = readTitle(source.folder);
   return {
     run: source.run,
+    ...(title === undefined ? {} : { title }),
     state,
     standing,
     startedAtS,
@@ -56,7 +59,7 @@ export async function runOf(source: RunSource, may: (action: Run['may'][number])
   const { energy, joinRequests, invitation } = now;
   const heldOutReward = await heldOutRewardOf(source);
   const comparison = readComparison(source.folder);
-  const hasPerplexity = line.unit === 'tokens' && runKindOf(job).name !== 'external' && job.dpo === undefined;
+  const hasPerplexity = hasPerplexityIn(job);
   return {
     ...now,
     ...line,
@@ -74,6 +77,10 @@ export async function runOf(source: RunSource, may: (action: Run['may'][number])
     may: source.possible().filter(may),
   };
 }
+
+/** Whether the loss is in nats per token. */
+export const hasPerplexityIn = (job: RunSource['job']): boolean =>
+  unitOf(job) === 'tokens' && runKindOf(job).name !== 'external' && job.dpo === undefined;
 
 function modelOf(job: RunSource['job']): string {
   const { model } = job;

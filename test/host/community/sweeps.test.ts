@@ -88,6 +88,11 @@ it('quotes, submits, lists, cancels and deletes a sweep, which outlasts a restar
   expect((await runs('status')).output).toMatch(/rates-2 [\s\S]*rates \(sweep-\S+\): 0 of 2 trials/);
   expect((await runs('remove', 'rates')).output).toContain('2 unfinished trials');
   expect((await runs('download', 'rates')).output).toContain('has no best trial');
+  const namesake = await alice.submit({ name: 'rates' });
+  expect((await runs('cancel', 'rates')).output).toContain(`${namesake.id} or ${page.sweeps[0]!.id}`);
+  await runs('cancel', namesake.id);
+  await alice.until(namesake.id);
+  await runs('remove', namesake.id);
 
   // The others get the budget of a cancelled trial.
   await alice.until((await alice.ask<{ id: string }>('POST', `/v1/jobs/${seeds.trials[0]!.id}/cancel`, {})).id);

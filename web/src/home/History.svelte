@@ -53,7 +53,7 @@
         <li>
           <div class="spread"><strong>{run.name}</strong><span class="muted small">{dayOf(run.lastMs, timeZone)} · {run.ending === null ? 'interrupted' : ENDINGS[run.ending]}</span></div>
           <span class="muted small">
-            {run.purpose} for {run.tenant === null ? run.host : tenantName(run.tenant)} · {count(run.steps, 'step')} merged{run.billedMicro === null ? '' : ` · ${credits(run.billedMicro / 1e6)} credits billed`}
+            {run.purpose} for {run.tenant === null || run.isJob ? run.host : tenantName(run.tenant)} · {count(run.steps, 'step')} merged{run.billedMicro === null ? '' : ` · ${credits(run.billedMicro / 1e6)} credits billed`}
           </span>
         </li>
       {/each}

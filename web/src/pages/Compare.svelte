@@ -76,7 +76,7 @@
     const x = [...new Set(points.flat().map(([value]) => value))].toSorted((a, b) => a - b);
     const lines: Line[] = points.map((of, i) => {
       const at = new Map(of);
-      return { name: compared![i]!.run.run, values: x.map((value) => at.get(value) ?? null), ...LINE_STYLES[i % LINE_STYLES.length]! };
+      return { name: nameOf(compared![i]!.run), values: x.map((value) => at.get(value) ?? null), ...LINE_STYLES[i % LINE_STYLES.length]! };
     });
     return { x, lines };
   });
@@ -87,16 +87,16 @@
     const different = incomparableIn(compared!.map(({ settings }) => settings));
     if (different !== undefined) return `The losses are not comparable: these runs use different ${different}.`;
     if (['energy', 'carbon', 'cost'].includes(against) && !a.run.simulation !== !b.run.simulation)
-      return `${(a.run.simulation ? a : b).run.run} is simulated, so its ${axis.name.toLowerCase()} cannot be compared with that of a real run.`;
+      return `${nameOf((a.run.simulation ? a : b).run)} is simulated, so its ${axis.name.toLowerCase()} cannot be compared with that of a real run.`;
     const best = ({ curve }: Compared) => Math.min(...curve.validationLoss.filter((loss) => loss !== null));
     const loss = Math.max(best(a), best(b));
     const [first, second] = [a, b].map(({ curve }) => xAtLoss(curve.validationLoss, axis.values(curve), loss));
     if (!Number.isFinite(loss) || first == null || second == null || first === 0 || second === 0)
-      return `${a.run.run} and ${b.run.run} cannot be compared by ${axis.name.toLowerCase()} yet.`;
+      return `${nameOf(a.run)} and ${nameOf(b.run)} cannot be compared by ${axis.name.toLowerCase()} yet.`;
     const [better, other, share] = first <= second ? [a, b, first / second] : [b, a, second / first];
     const word = { step: 'fewer steps', tokens: `fewer ${a.curve.unit}`, time: 'less time', energy: 'less energy', carbon: 'lower emissions', cost: 'lower cost' }[against];
-    if (share > 0.995) return `${a.run.run} and ${b.run.run} reached a validation loss of ${loss.toFixed(3)} with about the same ${axis.name.toLowerCase()}.`;
-    return `${better.run.run} reached a validation loss of ${loss.toFixed(3)} with ${Math.round(100 * (1 - share))} % ${word} than ${other.run.run}.`;
+    if (share > 0.995) return `${nameOf(a.run)} and ${nameOf(b.run)} reached a validation loss of ${loss.toFixed(3)} with about the same ${axis.name.toLowerCase()}.`;
+    return `${nameOf(better.run)} reached a validation loss of ${loss.toFixed(3)} with ${Math.round(100 * (1 - share))} % ${word} than ${nameOf(other.run)}.`;
   });
 
   const marked = (run: Run, value: string) => (run.simulation ? `${value} (simulated)` : value);
@@ -113,6 +113,11 @@
   const settings = $derived(differences((compared ?? []).map((one) => one.settings)));
   const formatX = $derived((value: number) => axis.format(value, compared![0]!.curve));
   const short = (value: number) => String(Number(value.toPrecision(4)));
+
+  /** Jobs may have the same name, and then keep their IDs. */
+  function nameOf({ run, title }: { run: string; title?: string | undefined }): string {
+    return title === undefined || compared?.some((other) => other.run.run !== run && other.run.title === title) ? run : title;
+  }
 </script>
 
 {#if problem !== undefined}<ErrorAlert main {problem} />{/if}
@@ -139,7 +144,7 @@
       <h2>Summary</h2>
       <Scroll label="Summary">
         <table>
-          <thead><tr><td></td>{#each compared as { run } (run.run)}<th scope="col" class="number"><a href="/runs/{encodeURIComponent(run.run)}">{run.run}</a></th>{/each}</tr></thead>
+          <thead><tr><td></td>{#each compared as { run } (run.run)}<th scope="col" class="number"><a href="/runs/{encodeURIComponent(run.run)}">{nameOf(run)}</a></th>{/each}</tr></thead>
           <tbody>
             {#each FIGURES.filter(([, of]) => compared!.some(({ run }) => of(run) !== '–')) as [name, of] (name)}
               <tr><th scope="row">{name}</th>{#each compared as { run } (run.run)}<td class="number">{of(run)}</td>{/each}</tr>
@@ -155,7 +160,7 @@
       {:else}
         <Scroll label="Settings">
           <table class="settings">
-            <thead><tr><td></td>{#each compared as { run } (run.run)}<th scope="col">{run.run}</th>{/each}</tr></thead>
+            <thead><tr><td></td>{#each compared as { run } (run.run)}<th scope="col">{nameOf(run)}</th>{/each}</tr></thead>
             <tbody>
               {#each settings as { name, values } (name)}
                 <tr>

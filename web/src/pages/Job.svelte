@@ -6,7 +6,7 @@
   import { gramsCO2e, integer, watthours } from '../charts/curves.ts';
   import { runPath } from '../data/api.ts';
   import { poll, Resource } from '../data/resource.svelte.ts';
-  import { dateOf, upcomingTime, utcOf } from '../data/text.ts';
+  import { dateOf, utcOf } from '../data/text.ts';
   import ErrorAlert from '../design/ErrorAlert.svelte';
   import Figures from '../design/Figures.svelte';
   import Fix from '../design/Fix.svelte';
@@ -15,7 +15,9 @@
   import State from '../design/State.svelte';
   import Actions from './job/Actions.svelte';
   import Log from './job/Log.svelte';
-  import { HEADLINES, jobPath, reasonOf } from './job/text.ts';
+  import Results from './job/Results.svelte';
+  import Settings from './job/Settings.svelte';
+  import { finishFigure, HEADLINES, jobPath, reasonOf } from './job/text.ts';
   import Work from './job/Work.svelte';
   import { credits } from './market/prices.ts';
   import Downloads from './run/Downloads.svelte';
@@ -41,12 +43,12 @@
 
   const figures = $derived.by(() => {
     if (job === undefined) return [];
-    const { work, validationLoss, budgetMicro, spentMicro, energyWh, gCO2e } = job;
+    const { work, budgetMicro, spentMicro, energyWh, gCO2e } = job;
     const [step, steps] = work?.plannedSteps == null || job.endedAtS === null ? [job.step, job.steps] : [work.steps, work.plannedSteps];
     return [
+      finishFigure(job),
       { name: 'Steps', value: integer(step), note: steps === 0 || isEndless(steps) ? undefined : `of ${integer(steps)}` },
       ...(work?.epochs == null ? [] : [{ name: work.isEpochEstimated ? 'Epochs, estimated' : 'Epochs', value: epochsFigure(work.epochs), note: work.plannedEpochs === null ? undefined : `of ${epochsFigure(work.plannedEpochs)}` }]),
-      { name: 'Validation loss', value: validationLoss?.toFixed(3) ?? '–' },
       ...(budgetMicro === null ? [] : [{ name: 'Credits spent', value: credits(spentMicro), note: `of ${credits(budgetMicro)}` }]),
       { name: 'Energy', value: energyWh === null ? '–' : watthours(energyWh) },
       { name: 'Emissions', value: gCO2e === null ? '–' : gramsCO2e(gCO2e) },
@@ -73,22 +75,23 @@
     {#if job.endedAtS === null}
       {#if job.steps > 0 && !isEndless(job.steps)}<progress aria-label="Steps" max={job.steps} value={job.step}></progress>{/if}
       <p class="muted small">
-        {#if job.endsAtS !== null}Expected to finish at about {upcomingTime(job.endsAtS)}.{/if}
         Deadline: <time title={utcOf(job.deadlineS)}>{dateOf(job.deadlineS)}</time>. You can close this page.
       </p>
     {/if}
     <!-- The buttons below replace the commands that do the same. -->
     {#if job.status.fix !== null && job.error === null && !job.status.fix.startsWith('heliotrope ')}<Fix text={job.status.fix} />{/if}
-    {#if model !== undefined && model.formats.length > 0}<Downloads run={id} formats={model.formats} />{/if}
+    {#if model !== undefined && model.formats.length > 0}<Downloads run={id} title={job.name} formats={model.formats} />{/if}
     <div class="buttons">
-      {#if job.startedAtS !== null}<a class="button" href="/runs/{encodeURIComponent(id)}">Charts and islands</a>{/if}
+      {#if job.startedAtS !== null}<a class="button" href="/runs/{encodeURIComponent(id)}">Technical details</a>{/if}
       {#if job.sweep !== undefined}<a class="button" href="/sweeps/{encodeURIComponent(job.sweep)}">Compare the trials</a>{/if}
       <Actions {job} changed={refresh} />
     </div>
   </div>
   <Figures {figures} />
+  {#if job.startedAtS !== null}<Results {job} />{/if}
   {#if model?.input}<TryIt run={id} startedAtS={job.startedAtS} input={model.input} trained={model.trained} />{/if}
   {#if job.work !== undefined && job.work.steps > 0}<Work work={job.work} />{/if}
+  <Settings {job} />
   <Log {id} />
 {/if}
 

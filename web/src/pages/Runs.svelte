@@ -79,11 +79,11 @@
               type="checkbox"
               checked={chosen.includes(run.run)}
               onchange={({ currentTarget }) => choose(run.run, currentTarget.checked)}
-            /><span class="hidden-text">Compare {run.run}</span>
+            /><span class="hidden-text">Compare {run.title ?? run.run}</span>
           </label>
         {/if}
         <div class="name">
-          <a href="/runs/{encodeURIComponent(run.run)}">{run.run}</a>
+          <a href="/runs/{encodeURIComponent(run.run)}">{run.title ?? run.run}</a>
           <div class="meta">
             <State state={shownRunState(run.state, run.islands.training)} />
             {#if run.simulation}<b title={run.simulation.note} data-simulated>{run.simulation.label}</b>{/if}

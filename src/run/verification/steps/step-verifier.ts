@@ -206,7 +206,7 @@ export class StepVerifier implements StepChecks {
     if (accounts.length === 0) return;
     [this.#isFinishing, this.#progressAtS] = [true, nowS()];
     const pending = accounts.reduce((sum, [, { open }]) => sum + open.length, 0);
-    if (pending > 0) say(`verifying the last work of rented islands: ${count(pending, 'check')} to go`);
+    if (pending > 0) say(`verifying the last work of rented machines: ${count(pending, 'check')} to go`);
     while (signal?.aborted !== true && (this.#queue.length > 0 || this.#expectsAnswer())) await sleep(POLL_MS);
     this.#isFinishing = false;
     if (signal?.aborted === true) return;

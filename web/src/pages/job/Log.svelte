@@ -13,6 +13,8 @@
   const MAX_EVENTS = 5_000;
   let events = $state.raw<readonly JobEvent[]>([]);
   let shown = $state(PAGE_SIZE);
+  let showsDetails = $state(false);
+  const listed = $derived(showsDetails ? events : events.filter(({ isDetail }) => isDetail !== true));
 
   poll(async () => {
     try {
@@ -29,19 +31,27 @@
 </script>
 
 <section aria-labelledby={heading}>
-  <h2 id={heading}>Log</h2>
+  <div>
+    <h2 id={heading}>Log</h2>
+    <label class="small"><input type="checkbox" bind:checked={showsDetails} /> Show details</label>
+  </div>
   <ol>
-    {#each events.slice(0, shown) as { number, atS, level, message } (number)}
+    {#each listed.slice(0, shown) as { number, atS, level, message, isDetail } (number)}
       <li>
         <time class="muted small" title={utcOf(atS)}>{dateOf(atS)}</time>
-        <p>{#if level !== 'info'}<b class={level}>{level === 'warn' ? 'Warning' : 'Error'}:</b>{' '}{/if}<Message text={asSentence(message)} /></p>
+        <p class:muted={isDetail}>{#if level !== 'info'}<b class={level}>{level === 'warn' ? 'Warning' : 'Error'}:</b>{' '}{/if}<Message text={asSentence(message)} /></p>
       </li>
     {/each}
   </ol>
-  {#if events.length > shown}<button type="button" class="button" onclick={() => (shown += 10 * PAGE_SIZE)}>Show older entries</button>{/if}
+  {#if listed.length > shown}<button type="button" class="button" onclick={() => (shown += 10 * PAGE_SIZE)}>Show older entries</button>{/if}
 </section>
 
 <style>
+  div {
+    display: flex;
+    align-items: baseline;
+    justify-content: space-between;
+  }
   ol {
     margin: var(--s3) 0;
   }

@@ -1,10 +1,11 @@
 <script lang="ts">
   import { coverageText, epochsFigure, savedText, workText } from '../../../../src/api-schemas/work-text.ts';
   import type { Work } from '../../../../src/api-schemas/work.ts';
+  import { workByMachine } from '../../../../src/report/machine-work.ts';
   import { integer } from '../../../../src/util/format.ts';
   import Scroll from '../../design/Scroll.svelte';
 
-  /** The merged work in the job's model, by island. */
+  /** The merged work in the job's model, by machine. */
   const { work }: { work: Work } = $props();
   const heading = $props.id();
   const coverage = $derived(coverageText(work));
@@ -13,23 +14,23 @@
 </script>
 
 <section aria-labelledby={heading}>
-  <h2 id={heading}>Work by island</h2>
+  <h2 id={heading}>Work by machine</h2>
   <p>Trained: {workText(work)}. {#if coverage !== null}Coverage: {coverage}.{/if}</p>
   {#if work.savedStep !== undefined}<p>The result is {savedText(work)}.</p>{/if}
-  <Scroll label="Table of work by island">
+  <Scroll label="Table of work by machine">
     <table>
       <thead>
         <tr>
-          <th scope="col">Island</th>
+          <th scope="col">Machine</th>
           {#if work.epochs !== null}<th scope="col" class="number">Epochs</th>{/if}
           <th scope="col" class="number">{work.unit === 'tokens' ? 'Tokens' : 'Examples'}</th>
           <th scope="col" class="number">Steps</th>
         </tr>
       </thead>
       <tbody>
-        {#each work.islands as { island, epochs, tokens, steps } (island)}
+        {#each workByMachine(work) as { machine, epochs, tokens, steps } (machine)}
           <tr>
-            <td>{island}</td>
+            <td>{machine}</td>
             {#if epochs !== null}<td class="number">{epochsFigure(epochs)}</td>{/if}
             <td class="number">{integer(tokens)}</td>
             <td class="number">{integer(steps)}</td>

@@ -9,10 +9,9 @@ export const MODEL_SIZES = {
 } as const;
 export type ModelSize = keyof typeof MODEL_SIZES;
 
-/** An amount in credits: two decimals, or two significant digits below 0.1. Exact amounts use `formatCredits`. */
+/** An amount in credits: two decimals, or two significant digits below 0.1, down to one micro-credit. */
 export function credits(micro: number): string {
-  const amount = micro / MICRO;
-  if (amount !== 0 && Math.abs(amount) < 0.0001) return amount > 0 ? 'under 0.0001' : '0';
+  const amount = Math.abs(micro) < 1 ? Math.max(0, Math.sign(micro)) / MICRO : micro / MICRO;
   const isSmall = amount !== 0 && Math.abs(amount) < 0.1;
   const digits = isSmall ? { maximumSignificantDigits: 2 } : { minimumFractionDigits: 2, maximumFractionDigits: 2 };
   return amount.toLocaleString('en-US', digits);

@@ -20,4 +20,13 @@
   If you enter a deadline, the job uses it to wait for cleaner hours. The job waits through nights and outages, so you can close this page once it is submitted. At the deadline{availableMicro === null ? '' : ', or when the budget is spent'},
   it stops and keeps the model so far.{availableMicro === null ? '' : ' Unused credits are refunded.'}
 </p>
+<label class="share"><input type="checkbox" bind:checked={form.entries.sharesName} />Show the job's name to the owners of the machines that train it</label>
 <FieldError problem={form.tenant.problem} />
+
+<style>
+  .share {
+    display: flex;
+    align-items: baseline;
+    gap: var(--s2);
+  }
+</style>

@@ -174,7 +174,7 @@
           <span class="small muted">{entry.bytes === null ? 'folder' : bytes(entry.bytes)}</span>
         </label>
         {#if entry.folder === uploads?.folder}
-          <button type="button" class="quiet" aria-label="Delete {entry.name}" onclick={() => confirm(`Delete ${entry.name} from the host?`) && remove(entry)}><Icon name="remove" /></button>
+          <button type="button" class="quiet" aria-label="Delete {entry.name}" onclick={() => confirm(`Delete ${entry.name} from the ${form.isTenant ? 'server' : 'host'}?`) && remove(entry)}><Icon name="remove" /></button>
         {/if}
       </li>
     {/each}

@@ -20,7 +20,7 @@
     ...SUGGESTED_BASES,
     ...(form.stored.data?.entries ?? [])
       .filter(({ kind }) => kind === 'model')
-      .map(({ folder, name }) => ({ id: `${folder}/${name}`, name, note: 'On this host' })),
+      .map(({ folder, name }) => ({ id: `${folder}/${name}`, name, note: form.isTenant ? 'On this server' : 'On this host' })),
     { id: '', name: 'Another model', note: 'From the Hugging Face Hub' },
   ]);
 </script>
@@ -48,7 +48,7 @@
       <input type="checkbox" bind:checked={entries.lora} />
       <span>Train LoRA adapters <span class="muted">instead of all weights: less memory and traffic</span></span>
     </label>
-    <p class="small muted">The host downloads a Hub model once, when it first reads your data.</p>
+    <p class="small muted">The {form.isTenant ? 'server' : 'host'} downloads a Hub model once, when it first reads your data.</p>
   {/if}
 {/if}
 <FieldError problem={form.problemAt('model')} />

@@ -1,6 +1,7 @@
 <script lang="ts">
   import { count, integer } from '../../../../src/util/format.ts';
   import Icon from '../../design/Icon.svelte';
+  import Message from '../../design/Message.svelte';
   import Scroll from '../../design/Scroll.svelte';
   import type { NewRunForm } from './form.svelte.ts';
   import Tokens from './Tokens.svelte';
@@ -84,7 +85,7 @@
       </p>
       <Tokens documents={sample.documents} noun={sample.kind === 'text' ? 'Document' : 'Conversation'} />
     {/if}
-    {#each notices as notice, i (i)}<p class="notice small"><Icon name="attention" /><span>{notice}</span></p>{/each}
+    {#each notices as notice, i (i)}<p class="notice small"><Icon name="attention" /><span><Message text={notice} /></span></p>{/each}
   </div>
 {/if}
 

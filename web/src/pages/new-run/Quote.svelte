@@ -61,13 +61,18 @@
     </table>
     <p class="small muted">One machine that starts at once emits {gramsCO2e(emissions.oneMachineGCO2e)}. {signalText(emissions)}</p>
   {/if}
-  {#if quote.meetsDeadline === false}<p class="small"><b>The job is not expected to finish by its deadline.</b> Allow more days, or set more islands.</p>{/if}
+  {#if quote.meetsDeadline === false}<p class="small"><b>The job is not expected to finish by its deadline.</b> Allow more days, or more machines.</p>{/if}
   {#if !quote.isFree && quote.costMicro !== null && form.budget !== null && form.budget * MICRO < quote.costMicro}
     <p class="small"><b>The budget is below the cost, so the job would stop early.</b></p>
   {/if}
-  {#if quote.verification !== undefined}<p class="small"><Message text={verificationText(quote.verification)} /></p>{/if}
+  {#if quote.verification !== undefined}
+    <details class="small" open={!quote.verification.isVerified}>
+      <summary>The machines' work is {quote.verification.isVerified ? 'checked' : 'not checked'}</summary>
+      <p><Message text={verificationText(quote.verification)} /></p>
+    </details>
+  {/if}
   {#each quote.notices.filter((notice) => !form.preview?.notices.includes(notice)) as notice, i (i)}<p class="small"><Message text={notice} /></p>{/each}
-  <p class="small muted">Modelled from the current offers, and not binding.</p>
+  <p class="small muted">Modelled from the machines' current prices and speeds, and not binding.</p>
 {:else if problem !== undefined}
   <FieldError {problem} />
   <button type="button" class="button" onclick={() => attempts++}>Ask for a quote again</button>

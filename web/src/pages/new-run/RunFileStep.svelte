@@ -7,7 +7,7 @@
   /** The run file that Start submits. Editing it gives access to every setting. */
   const { form }: { form: NewRunForm } = $props();
   const { entries, file } = $derived(form);
-  const hint = $derived(`Edit it to change any other setting. Saved beside the data, it runs with \`heliotrope train ${form.name}.yaml\`.`);
+  const hint = $derived(`Edit it to change any other setting. Saved beside the data, it runs with \`heliotrope ${form.isTenant ? 'runs submit' : 'train'} ${form.name}.yaml\`.`);
 </script>
 
 {#if file === undefined}

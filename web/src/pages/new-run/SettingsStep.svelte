@@ -5,14 +5,14 @@
 
   /** The run's name and hyperparameters. An empty field shows its default. */
   const { form }: { form: NewRunForm } = $props();
-  const SETTINGS: readonly (readonly [Setting, string])[] = [
+  const SETTINGS: readonly (readonly [Setting, string])[] = $derived([
     ['epochs', 'Epochs'],
     ['steps', 'Steps'],
-    ['islands', 'Islands'],
+    ['islands', form.isTenant ? 'Machines, at most' : 'Islands'],
     ['batch', 'Batch size'],
     ['context', 'Context length'],
     ['learningRate', 'Learning rate'],
-  ];
+  ]);
   function defaultOf(key: Setting): number | undefined {
     if (key === 'epochs') return form.epochs;
     const { settings, order } = form.preview ?? {};
@@ -30,7 +30,7 @@
   {/each}
 </div>
 <p class="small muted">
-  Empty fields are chosen to suit the data. Steps and batch size are per island. If epochs and steps are both set, the shorter applies.
+  Empty fields are chosen to suit the data. Steps and batch size are per {form.isTenant ? 'machine' : 'island'}. If epochs and steps are both set, the shorter applies.
   {#if !form.isTenant && form.entries.name.trim() !== '' && form.entries.name.trim() !== form.name}The run will be named <b>{form.name}</b>.{/if}
   {#if form.runNames.includes(form.name)}A run named {form.name} exists. If it has ended, it is kept under a numbered name.{/if}
 </p>

@@ -44,7 +44,7 @@
   const rows = $derived.by((): readonly (readonly [string, string])[] => {
     if (preview === undefined || form.failure !== undefined) return ['Parameters', 'Training', 'Epochs'].map((name) => [name, '–']);
     const { parameters, trainedParameters, targets, settings, order } = preview;
-    const islands = `${order.islands > settings.islands ? 'up to ' : ''}${count(order.islands, 'island')}`;
+    const islands = `${order.islands > settings.islands ? 'up to ' : ''}${count(order.islands, form.isTenant ? 'machine' : 'island')}`;
     return [
       ['Parameters', compact(parameters)],
       ...(trainedParameters < parameters ? [['Trainable', compact(trainedParameters)] as const] : []),
@@ -93,6 +93,7 @@
 <section aria-labelledby="summary">
   <h2 id="summary">Summary</h2>
   <dl>
+    {#if form.isTenant && entries.data !== null}<div><dt>Name</dt><dd>{form.jobName}</dd></div>{/if}
     {#if entries.data !== null && entries.edited === null}<div><dt>Data</dt><dd>{entries.data.name}</dd></div>{/if}
     {#each rows as [name, value] (name)}<div><dt>{name}</dt><dd>{value}</dd></div>{/each}
   </dl>

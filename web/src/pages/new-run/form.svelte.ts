@@ -22,6 +22,7 @@ interface Entries extends Record<Setting, number | null> {
   lora: boolean;
   size: DraftRequest['size'];
   name: string;
+  sharesName: boolean;
   on: 'local' | 'invited' | 'market';
   budget: number | null;
   /** A job's deadline, in days from its submission. */
@@ -46,6 +47,7 @@ const DEFAULTS: Entries = {
   lora: true,
   size: 'small',
   name: '',
+  sharesName: false,
   on: 'local',
   budget: null,
   days: null,
@@ -143,6 +145,12 @@ export class NewRunForm {
     return this.entries.budget ?? (Number(this.quote?.suggestedBudget) || null);
   }
 
+  /** A drafted file has the entered name without its spaces and accents, so only another name replaces that. */
+  get jobName(): string {
+    const written = this.entries.edited === null ? undefined : this.preview?.name;
+    return written !== undefined && written !== this.name ? written : this.entries.name.trim() || this.name;
+  }
+
   /** The part that a quote and a job have in common. */
   jobRequest(): object {
     const { days } = this.entries;
@@ -235,7 +243,8 @@ export class NewRunForm {
     const kind = /^["']?sweep["']?\s*:/m.test(this.file ?? '') || this.quote?.trials !== undefined ? 'sweeps' : 'jobs';
     const { id } = await ask<Pick<HostedJob, 'id'>>(`/v1/${kind}`, {
       ...this.jobRequest(),
-      name: this.entries.name.trim() || this.name,
+      name: this.jobName,
+      sharesName: this.entries.sharesName,
       budget: this.tenant.data?.isFree ? undefined : this.budget?.toFixed(6),
       key: this.#submitted.key,
     });

@@ -1,13 +1,17 @@
 <script lang="ts">
+  import { downloadStem } from '../../../../src/api-schemas/download-name.ts';
   import type { DownloadFormat } from '../../../../src/api-schemas/inference.ts';
   import { runPath } from '../../data/api.ts';
   import Command from '../../design/Command.svelte';
   import Icon from '../../design/Icon.svelte';
+  import { normalizeRunName } from '../new-run/names.ts';
 
   /** One link for each export format of the final model. */
-  const { run, formats }: { run: string; formats: readonly DownloadFormat[] } = $props();
+  const { run, title, formats }: { run: string; title: string | undefined; formats: readonly DownloadFormat[] } = $props();
   const id = $props.id();
-  const gguf = $derived(`${run}-final-f16.gguf`);
+  const stem = $derived(downloadStem(run, title));
+  const gguf = $derived(`${stem}-final-f16.gguf`);
+  const inOllama = $derived((normalizeRunName(stem) || run).toLowerCase());
   const FORMATS: Readonly<Record<DownloadFormat, readonly [name: string, use: string]>> = {
     hf: ['Hugging Face', 'safetensors'],
     gguf: ['GGUF', 'llama.cpp, Ollama'],
@@ -35,8 +39,8 @@
     <p>With llama.cpp:</p>
     <Command text="llama-cli -m {gguf}" />
     <p>With Ollama, save the line <code>FROM ./{gguf}</code> as <code>Modelfile</code> beside the download. Then:</p>
-    <Command text="ollama create {run.toLowerCase()}" />
-    <Command text="ollama run {run.toLowerCase()}" />
+    <Command text="ollama create {inOllama}" />
+    <Command text="ollama run {inOllama}" />
   </details>
 {/if}
 

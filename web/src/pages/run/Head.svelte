@@ -48,7 +48,7 @@
   {#if run.state !== 'finished' && next !== undefined && !headline.includes(next)}<p><Message text={asSentence(next)} /></p>{/if}
   <!-- Try it and Invite replace the suggested commands that do the same. -->
   {#if run.standing.fix !== null && !(run.state === 'finished' && canTry) && !suggestsInvite}<Fix text={run.standing.fix} />{/if}
-  {#if formats.length > 0}<Downloads run={run.run} {formats} />{/if}
+  {#if formats.length > 0}<Downloads run={run.run} title={run.title} {formats} />{/if}
   {#if run.may.length > 0}
     <div class="buttons"><Commands {run} {changed} />{#if !over}<Invite {run} isNeeded={suggestsInvite && run.state === 'gathering'} />{/if}</div>
   {/if}

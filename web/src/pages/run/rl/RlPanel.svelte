@@ -6,7 +6,8 @@
   import { polled, type RunPage } from '../../../data/run-page.svelte.ts';
   import ErrorAlert from '../../../design/ErrorAlert.svelte';
   import Scroll from '../../../design/Scroll.svelte';
-  import StepChart from './StepChart.svelte';
+  import { rewardChart } from '../../../charts/step-lines.ts';
+  import StepChart from '../../../charts/StepChart.svelte';
 
   /** The charts and tables of a reinforcement learning run. They replace the loss curve. */
   const { run, page }: { run: string; page: RunPage } = $props();
@@ -15,20 +16,6 @@
 
   const ROLES = { learner: 'Learners', rollout: 'Rollout islands' } as const;
   const last = (values: readonly (number | null)[], digits: number): string => values.at(-1)?.toFixed(digits) ?? '–';
-
-  function rewardChart({ steps, heldOut }: RlView) {
-    const x = [...new Set([...steps.step, ...heldOut.step])].sort((a, b) => a - b);
-    const aligned = ({ step, reward }: RlView['heldOut']) => {
-      const byStep = new Map(step.map((at, i) => [at, reward[i]!]));
-      return x.map((at) => byStep.get(at) ?? null);
-    };
-    const lines: Line[] = [
-      { name: 'Training, sampled', values: aligned(steps), color: 'training' },
-      { name: 'Held-out, greedy', values: aligned(heldOut), color: 'ink', shape: 'dots' },
-    ];
-    const description = `Held-out reward was ${heldOut.reward[0]?.toFixed(3)} at step ${heldOut.step[0]}, and is ${last(heldOut.reward, 3)} at step ${heldOut.step.at(-1)}.`;
-    return { x, lines, description };
-  }
 
   /** The second line is dashed, so that the first shows through where both are near zero. */
   const klLines = ({ kl, samplerKl }: RlView['steps']): Line[] => [

@@ -18,7 +18,7 @@
   <header>
     <h2 {id}>Try it</h2>
     <p class="muted small">
-      {#if trained === null}The trained model is available from the first checkpoint.{:else if trained.checkpoint === 'final'}The model of step {integer(trained.runStep)}, running on the host.{:else}The checkpoint of step {integer(trained.runStep)}. Training has priority, so answers may be slow.{/if}
+      {#if trained === null}The trained model is available from the first checkpoint.{:else if trained.checkpoint === 'final'}The model of step {integer(trained.runStep)}.{:else}The checkpoint of step {integer(trained.runStep)}. Training has priority, so answers may be slow.{/if}
     </p>
   </header>
   {#if input.kind === 'table'}

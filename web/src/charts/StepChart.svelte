@@ -1,7 +1,7 @@
 <script lang="ts">
-  import Chart from '../../../charts/Chart.svelte';
-  import { integer } from '../../../charts/curves.ts';
-  import Lines, { type Line } from '../../../charts/Lines.svelte';
+  import Chart from './Chart.svelte';
+  import { integer } from './curves.ts';
+  import Lines, { type Line } from './Lines.svelte';
 
   /** Some quantities over the run's steps. */
   const {
@@ -10,11 +10,12 @@
     x,
     lines,
     height = 170,
-  }: { title: string; description: string; x: readonly number[]; lines: readonly Line[]; height?: number } = $props();
+    showsZero = true,
+  }: { title: string; description: string; x: readonly number[]; lines: readonly Line[]; height?: number; showsZero?: boolean } = $props();
 
   const formatX = (step: number): string => (Number.isInteger(step) ? integer(step) : '');
   const formatY = (value: number): string => String(Number(value.toPrecision(3)));
-  const fromZero = $derived(lines.every(({ values }) => values.every((value) => value === null || value >= 0)));
+  const fromZero = $derived(showsZero && lines.every(({ values }) => values.every((value) => value === null || value >= 0)));
   const columns = $derived([
     { name: 'step', values: x, format: formatX },
     ...lines.map(({ name, values }) => ({ name, values, format: formatY })),

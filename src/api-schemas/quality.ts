@@ -1,0 +1,15 @@
+import { z } from 'zod';
+import { count, known } from './fields.ts';
+
+/** GET /v1/runs/{run}/quality: the model on held-out data, before and after training. */
+export const runQualitySchema = z.object({
+  /** By ascending step, without steps that were undone. Empty in reinforcement learning. */
+  validations: z.array(z.object({ step: count, loss: z.number() })),
+  /** `after` belongs to the saved model, or to the latest validation while the run trains. */
+  scores: z.array(
+    z.object({ metric: z.enum(['loss', 'perplexity', 'accuracy', 'reward']), before: known, after: known }),
+  ),
+  /** One prompt with the texts of the initial and the trained model. */
+  sample: z.object({ before: z.string(), after: z.string() }).nullable(),
+});
+export type RunQuality = z.output<typeof runQualitySchema>;

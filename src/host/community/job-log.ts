@@ -1,0 +1,93 @@
+import { machineOf } from '../../market/agents/island-names.ts';
+import { describeRecord } from '../../report/describe-record.ts';
+import type { LiveRecord, ServeLine } from '../../report/records.ts';
+import { integer } from '../../util/format.ts';
+import type { LogLevel } from './job-store.ts';
+
+export interface LogEntry {
+  readonly level: LogLevel;
+  readonly text: string;
+}
+
+type IslandRecord = Extract<LiveRecord, { readonly kind: 'island' }>;
+
+interface RunMemory {
+  readonly statuses: Map<string, IslandRecord['status']>;
+  isEnding: boolean;
+}
+
+/** More than a host runs at a time. A run that fails or moves to another host sends no last line. */
+const MAX_RUNS = 1_000;
+const ENDING_PHASES: ReadonlySet<string> = new Set(['concluding', 'finished', 'interrupted', 'failed']);
+
+/** Turns the output of jobs' runs into log entries about the job and its machines. Validation losses are not included. */
+export class JobLog {
+  readonly #runs = new Map<string, RunMemory>();
+
+  entriesOf(run: string, line: ServeLine): readonly LogEntry[] {
+    if (line.kind === 'serving' || line.kind === 'result') this.#runs.delete(run);
+    if (line.kind !== 'notice' && line.kind !== 'record') return [];
+    const memory = this.#runs.get(run) ?? { statuses: new Map(), isEnding: false };
+    this.#runs.set(run, memory);
+    if (this.#runs.size > MAX_RUNS) this.#runs.delete(this.#runs.keys().next().value!);
+    return line.kind === 'notice'
+      ? [{ level: line.isDetail === true ? 'detail' : 'info', text: withMachineNames(line.sentence, memory) }]
+      : entriesOfRecord(line.record, memory);
+  }
+}
+
+const withMachineNames = (text: string, { statuses }: RunMemory): string =>
+  text.replace(/[\w.-]*\w/g, (word) => (statuses.has(word) ? machineOf(word) : word));
+
+function entriesOfRecord(record: LiveRecord, memory: RunMemory): readonly LogEntry[] {
+  const withDetail = (level: LogLevel, text?: string): readonly LogEntry[] => [
+    ...(text === undefined ? [] : [{ level, text }]),
+    { level: 'detail', text: describeRecord(record)! },
+  ];
+  switch (record.kind) {
+    case 'phase':
+      memory.isEnding = ENDING_PHASES.has(record.phase);
+      return [];
+    case 'island': {
+      const before = memory.statuses.get(record.island);
+      memory.statuses.set(record.island, record.status);
+      return before === record.status || memory.isEnding ? [] : withDetail('info', changeText(record, before));
+    }
+    case 'offence':
+      return withDetail(
+        'warn',
+        record.banned
+          ? `The machine ${machineOf(record.island)} sent invalid work, and is excluded from the job.`
+          : undefined,
+      );
+    case 'rollback':
+      return withDetail(
+        'warn',
+        `The job returns from step ${integer(record.fromStep)} to step ${integer(record.toStep)}, to undo invalid work.`,
+      );
+    case 'evaluation-given-up':
+      return withDetail('warn', `Step ${integer(record.runStep)}: the model could not be validated.`);
+    case 'rl-validation':
+      return [{ level: 'info', text: `Step ${integer(record.runStep)}: held-out reward ${record.reward.toFixed(4)}.` }];
+    case 'rl-warning':
+      return [{ level: 'warn', text: withMachineNames(describeRecord(record)!, memory) }];
+    default:
+      return [];
+  }
+}
+
+function changeText({ island, status }: IslandRecord, before: IslandRecord['status'] | undefined): string | undefined {
+  const machine = `The machine ${machineOf(island)}`;
+  switch (status) {
+    case 'joining':
+      return before === undefined ? `${machine} is loading the model.` : undefined;
+    case 'training':
+      return `${machine} is training${before === 'away' ? ' again' : ''}.`;
+    case 'away':
+      return `${machine} has paused.`;
+    case 'gone':
+      return before === undefined ? undefined : `${machine} has left the job.`;
+    default:
+      return undefined;
+  }
+}

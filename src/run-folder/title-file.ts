@@ -1,0 +1,13 @@
+import path from 'node:path';
+import { readJson, writeFileAtomic } from '../util/files.ts';
+
+/** `title.json`: the name of the job that a run trains. It is not in the run file, which every island receives. */
+const fileOf = (folder: string): string => path.join(folder, 'title.json');
+
+export const writeTitle = (folder: string, title: string): void =>
+  writeFileAtomic(fileOf(folder), JSON.stringify({ title }));
+
+export function readTitle(folder: string): string | undefined {
+  const title = readJson<{ readonly title?: unknown }>(fileOf(folder))?.title;
+  return typeof title === 'string' ? title : undefined;
+}

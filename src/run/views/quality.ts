@@ -1,0 +1,53 @@
+import type { RunQuality } from '../../api-schemas/quality.ts';
+import { rlViewOf } from '../../rl/view.ts';
+import { readSummary } from '../../run-folder/summary-file.ts';
+import { hasPerplexityIn } from './overview.ts';
+import type { RunSource } from './run-source.ts';
+
+interface Validation {
+  readonly step: number;
+  readonly loss: number;
+  readonly accuracy: number | undefined;
+}
+
+/** What training has changed, for a live or ended run. */
+export async function runQualityOf(source: RunSource): Promise<RunQuality> {
+  // The summary of a resumed run describes its earlier model.
+  const sample = (source.live === undefined ? readSummary(source.folder)?.samples : null) ?? null;
+  const rl = await rlViewOf(source);
+  if (rl !== null) {
+    const { step, reward } = rl.heldOut;
+    const [before, after] = [step[0] === 0 ? reward[0]! : null, (step.at(-1) ?? 0) > 0 ? reward.at(-1)! : null];
+    return { validations: [], scores: step.length === 0 ? [] : [{ metric: 'reward', before, after }], sample };
+  }
+  const validations = await validationsOf(source);
+  const first = validations.find(({ step }) => step === 0);
+  const now = validations.some(({ step }) => step > 0) ? source.now() : undefined;
+  const [before, after] = [first?.loss ?? null, now?.validationLoss ?? null];
+  const perplexity = (loss: number | null): number | null =>
+    loss === null || !hasPerplexityIn(source.job) ? null : Math.exp(loss);
+  const scores: RunQuality['scores'] = [
+    { metric: 'loss', before, after },
+    { metric: 'perplexity', before: perplexity(before), after: perplexity(after) },
+    { metric: 'accuracy', before: first?.accuracy ?? null, after: now?.accuracy ?? null },
+  ];
+  return {
+    validations: validations.map(({ step, loss }) => ({ step, loss })),
+    scores: scores.filter((score) => (score.before ?? score.after) !== null),
+    sample,
+  };
+}
+
+async function validationsOf({ history }: RunSource): Promise<readonly Validation[]> {
+  const kept: Validation[] = [];
+  const dropFrom = (step: number): void => {
+    while ((kept.at(-1)?.step ?? -1) >= step) kept.pop();
+  };
+  for (const { record } of await history.records({ kinds: ['evaluation', 'rollback'] })) {
+    if (record.kind === 'rollback') dropFrom(record.toStep + 1);
+    if (record.kind !== 'evaluation' || !Number.isFinite(record.loss)) continue;
+    dropFrom(record.runStep);
+    kept.push({ step: record.runStep, loss: record.loss, accuracy: record.accuracy });
+  }
+  return kept;
+}

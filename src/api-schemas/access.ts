@@ -18,6 +18,8 @@ export const sessionSchema = z.object({
   island: z.string().nullable(),
   /** The name of the token or session. */
   name: z.string(),
+  /** Set for a tenant that has a display name. */
+  displayName: z.string().optional(),
   version: z.string(),
   hasMarket: z.boolean(),
   /** Whether the visitor can submit runs to this host. Absent in older hosts. */

@@ -16,6 +16,21 @@ const label = z
 export const tenantNameSchema = z
   .string()
   .regex(/^[a-z0-9][a-z0-9._-]{0,39}$/, 'use up to 40 lowercase letters, digits, dots, hyphens or underscores');
+/** The name of a person or a group in any script, such as "Zoë O'Neil" or "Class 7B". */
+export const displayNameSchema = z
+  .string()
+  .trim()
+  .normalize()
+  .min(1)
+  .max(100)
+  .regex(/^(?:[^\p{C}\p{Zl}\p{Zp}]|\u200c|\u200d)*$/u, 'must not contain control characters')
+  .regex(/[\p{L}\p{N}\p{S}]/u, 'must contain a letter or a digit');
+export const emailSchema = z
+  .string()
+  .trim()
+  .toLowerCase()
+  .max(254)
+  .regex(/^[^\s@\p{C}]+@[^\s@\p{C}]+$/u, 'must be an email address');
 
 /** GET /v1/community: the public description of the server. */
 export const communitySchema = z.object({
@@ -48,6 +63,14 @@ export type Quotas = z.output<typeof quotasSchema>;
 export const tenantSchema = z.object({
   id: z.string(),
   name: z.string(),
+  /** Absent on servers of earlier versions, as are the next four. */
+  displayName: z.string().optional(),
+  group: z.string().nullish(),
+  email: z.string().nullish(),
+  /** Whether the tenant has a session or a token, only an unused link, or neither. */
+  access: z.enum(['signed-in', 'invited', 'none']).optional(),
+  /** Accurate to an hour. */
+  lastSeenAtS: known.optional(),
   isFree: z.boolean(),
   isSuspended: z.boolean(),
   createdAtS: amount,
@@ -66,13 +89,33 @@ export type TenantAccount = z.output<typeof tenantSchema>;
 export const tenantChangeSchema = z.strictObject({
   /** Added to the tenant's balance. */
   credits: creditsSchema.optional(),
+  /** Taken from the available balance. */
+  removeCredits: creditsSchema.optional(),
+  /** Shown beside the change of the balance. */
+  note: label.optional(),
+  /** An idempotency key: a repeated request changes the balance once. */
+  key: z
+    .string()
+    .regex(/^[\w-]{1,64}$/)
+    .optional(),
+  displayName: displayNameSchema.optional(),
+  /** A class or a team. Null removes it. */
+  group: displayNameSchema.nullish(),
+  /** Tells namesakes apart. The server sends no mail. */
+  email: emailSchema.nullish(),
   quotas: quotasSchema.partial().optional(),
   isSuspended: z.boolean().optional(),
 });
 export type TenantChange = z.output<typeof tenantChangeSchema>;
 /** POST /v1/tenants: creates the tenant if it is new, and a single-use invitation link. */
-export const tenantInvitationSchema = tenantChangeSchema.omit({ isSuspended: true }).extend({ name: tenantNameSchema });
-export const invitedSchema = z.object({ link: z.string(), tenant: tenantSchema });
+export const tenantInvitationSchema = tenantChangeSchema.omit({ isSuspended: true, removeCredits: true }).extend({
+  /** An account name, or a display name from which one is derived. */
+  name: displayNameSchema,
+  /** Creates an account even if another tenant has this name. */
+  isNew: z.boolean().optional(),
+});
+export type TenantInvitation = z.output<typeof tenantInvitationSchema>;
+export const invitedSchema = z.object({ link: z.string(), expiresAtS: amount.optional(), tenant: tenantSchema });
 export type Invited = z.output<typeof invitedSchema>;
 
 /** POST /v1/login: exchanges the CODE of a link `…/#open=CODE` for a token. */

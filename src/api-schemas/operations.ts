@@ -14,7 +14,9 @@ export const diskReportSchema = z.object({
   /** Models and data sets from the Hub. */
   cacheBytes: count,
   /** Largest first. */
-  tenants: z.array(z.object({ id: z.string(), name: z.string(), uploadBytes: count, resultBytes: count })),
+  tenants: z.array(
+    z.object({ id: z.string(), name: z.string(), displayName: z.string(), uploadBytes: count, resultBytes: count }),
+  ),
 });
 export type DiskReport = z.output<typeof diskReportSchema>;
 

@@ -33,7 +33,7 @@ export function parseDelimited(input: string, options: TableOptions): RawTable {
   text = text.replace(/^#TYPE .*/, '');
   checkLineLengths(text, options.source);
   const read = (standard: string): RawTable => {
-    const separator = declared?.index === 0 ? declared[1]! : detectSeparator(standard, options);
+    const separator = declared?.index === 0 ? declared[1]! : (options.separator ?? detectSeparator(standard, options));
     checkSize(standard, separator, options);
     return toRawTable(recordsOf(standard, separator, options.source), options, separator);
   };

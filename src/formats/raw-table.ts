@@ -43,6 +43,10 @@ export interface TableOptions {
   readonly expected?: readonly string[] | undefined;
   /** Whether the file has a header. Detected by default. */
   readonly hasHeader?: boolean | undefined;
+  /** Whether a row may hold only its first cell, as in a list of names. It is then neither a note nor cut off. */
+  readonly isSparse?: boolean | undefined;
+  /** The separator of a text table. Detected by default. */
+  readonly separator?: string | undefined;
   /** Memory that the cells may take. `table-file.ts` sets it from the size of the JavaScript heap. */
   readonly memoryBytes?: number | undefined;
   /** The part of `memoryBytes` that earlier files of the same table take. */
@@ -140,7 +144,9 @@ function isUnitsRow(record: TableRecord, body: Body): boolean {
 }
 
 /** Removes totals and notes from the end of `rows`. */
-function dropFooter(rows: TableRecord[], width: number, body: Body, notices: string[]): void {
+function dropFooter(rows: TableRecord[], width: number, body: Body, isSparse: boolean, notices: string[]): void {
+  // Without other cells, only its punctuation and digits tell a note from a name.
+  const prose = isSparse ? /[:#*†©]|\d{4}/ : /[\s:#]/;
   for (let dropped = 0; dropped < MAX_PREAMBLE_RECORDS && rows.length > 1 && width > 1; dropped++) {
     const last = rows.at(-1)!;
     const at = last.cells.findIndex((cell) => cell !== '');
@@ -157,7 +163,7 @@ function dropFooter(rows: TableRecord[], width: number, body: Body, notices: str
       (last.cells.length < width && NOTE.test(word)) ||
       (filledCount(last) === 1 &&
         isWord(label) &&
-        (body.typed.includes(at) || ((isApart || last.cells.length === 1) && /[\s:#]/.test(String(label)))));
+        (body.typed.includes(at) || ((isApart || last.cells.length === 1) && prose.test(String(label)))));
     if (!isTotal && !isNote) return;
     rows.pop();
     notices.push(
@@ -168,7 +174,7 @@ function dropFooter(rows: TableRecord[], width: number, body: Body, notices: str
 
 /** @throws HelioError if there is no record, a row has another length than the header, or two columns have one name */
 export function toRawTable(all: readonly TableRecord[], options: TableOptions, separator?: string): RawTable {
-  const { source, expected = [] } = options;
+  const { source, expected = [], isSparse = false } = options;
   const records = all.filter((record) => !isBlankRecord(record));
   if (records.length === 0) throw unreadable(source, 'it is empty', 'Export it again.');
   const body = bodyOf(records.slice(0, SAMPLE_RECORDS));
@@ -187,7 +193,7 @@ export function toRawTable(all: readonly TableRecord[], options: TableOptions, s
   let rows = records.slice(hasHeader ? start + 1 : start);
   if (hasHeader && rows.length > 1 && isUnitsRow(rows[0]!, body))
     notices.push(`Skipped line ${rows.shift()!.line}, which has units or a second header.`);
-  dropFooter(rows, names.length, body, notices);
+  dropFooter(rows, names.length, body, isSparse, notices);
   if (hasHeader && names.length > 1) {
     const count = rows.length;
     rows = rows.filter(({ cells }) => !first.cells.every((name, i) => cells[i] === name));
@@ -207,7 +213,8 @@ export function toRawTable(all: readonly TableRecord[], options: TableOptions, s
   const above = records[start - 1];
   if (hasHeader && above?.line === first.line - 1) names = withGroupNames(names, above, notices);
   if (hasHeader && hasRowNames(rows, names.length, separator)) names = ['', ...names];
-  if (hasHeader) rows = withOmittedCells(rows, names, body, expected, notices);
+  if (isSparse) rows = rows.map((row) => padded(row, names.length));
+  else if (hasHeader) rows = withOmittedCells(rows, names, body, expected, notices);
 
   const copies = copiedColumns(names, rows, notices);
   const kept = names.flatMap((name, i) =>
@@ -301,10 +308,11 @@ function withOmittedCells(
   if (!(isRegular || isTrimmed) || length < width / 2 || isNeeded) return rows;
   const column = quoted(isRegular ? omitted[0] : omitted.at(-1));
   notices.push(`${counted(short.length, 'row')} end before column ${column}; the remaining cells count as empty.`);
-  return rows.map((row) =>
-    row.cells.length < width ? { ...row, cells: Array.from({ length: width }, (_, i) => row.cells[i] ?? '') } : row,
-  );
+  return rows.map((row) => padded(row, width));
 }
+
+const padded = (row: TableRecord, width: number): TableRecord =>
+  row.cells.length < width ? { ...row, cells: Array.from({ length: width }, (_, i) => row.cells[i] ?? '') } : row;
 
 /** Whether rows begin with R row names: write.table gives each row a distinct name, and the header no cell for it. */
 const hasRowNames = (rows: readonly TableRecord[], width: number, separator: string | undefined): boolean =>

@@ -106,7 +106,8 @@ export class RunHost implements Runs {
       },
       {
         port: () => this.#port,
-        dashboard: () => this.#link(),
+        // Nobody would open the link of a tenant's job.
+        dashboard: (run) => (run !== undefined && tenantOfRun(run) !== undefined ? null : this.#link()),
         onStage: (hosted) => options.isLasting && this.#placements.follow(hosted),
         beforeResume: (run) => this.#community?.prepareResume(run),
         onGone: (run) => this.#placements.release(run),

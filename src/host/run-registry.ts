@@ -47,7 +47,7 @@ export interface RunRegistryOptions
 /** The parts of the host that runs need. They are functions, because the port opens after the registry is created. */
 interface HostServices {
   readonly port: () => HostPort;
-  readonly dashboard: () => string | null;
+  readonly dashboard: (run?: string) => string | null;
   readonly onStage: (hosted: RunSupervisor) => void;
   /** Fetches what a run needs from outside its folder. */
   readonly beforeResume?: (run: string) => Promise<void> | undefined;

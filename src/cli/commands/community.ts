@@ -1,18 +1,18 @@
-import { type Command, InvalidArgumentError, Option } from 'commander';
+import { Option } from 'commander';
 import type { ServeOptions } from '../../api/host-options.ts';
 import { SERVE_DEFAULTS } from '../../api/serve.ts';
-import type { HostedJob, Invited, JobList, TenantAccount, TenantChange } from '../../api-schemas/community.ts';
-import { formatCredits } from '../../market/core/ledger/money.ts';
+import type { HostedJob, JobList } from '../../api-schemas/community.ts';
 import { PROVIDER_MODES, type ProviderMode } from '../../market/core/model/machines.ts';
 import { HelioError } from '../../util/errors.ts';
-import { bytes, integer } from '../../util/format.ts';
+import { integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { collect, credits, exitOnStdinCloseOption, whole, withAddress } from '../common/arguments.ts';
-import { confirmation } from '../common/confirm.ts';
-import { type CommandContext, onParentGone, type Registrar, stopSignal, tell } from '../common/context.ts';
+import { collect, exitOnStdinCloseOption, whole, withAddress } from '../common/arguments.ts';
+import { type CommandContext, onParentGone, type Registrar, stopSignal } from '../common/context.ts';
 import { ask, show } from '../community/ask.ts';
 import { registerBackup } from '../community/backup.ts';
 import { proposeProviders, registerMachines } from '../community/machines.ts';
+import { addOperatorCommands } from '../community/operator.ts';
+import { addPeopleCommands } from '../community/people.ts';
 import { rentFor } from '../market/rent.ts';
 import { serveMany } from './serve.ts';
 
@@ -24,34 +24,6 @@ interface CommunityServeOptions extends Omit<ServeOptions, 'lan' | 'lease' | 'st
   readonly requireStepChecks?: boolean;
   readonly peerAddress?: readonly string[];
 }
-
-interface AccountOptions {
-  readonly credits?: string;
-  readonly addCredits?: string;
-  readonly storageGb?: number;
-  readonly resultsGb?: number;
-  readonly memoryGb?: number;
-  readonly maxChats?: number;
-  readonly maxJobs?: number;
-  readonly maxRunning?: number;
-  readonly shares?: number;
-  readonly suspend?: boolean;
-}
-
-function positive(text: string): number {
-  if (/^\d+(\.\d+)?$/.test(text) && Number(text) > 0) return Number(text);
-  throw new InvalidArgumentError('Use a positive number, such as 2 or 0.5.');
-}
-
-const withQuotas = (command: Command): Command =>
-  command
-    .option('--storage-gb <n>', 'total size of uploads; a new tenant has 20', positive)
-    .option('--results-gb <n>', 'total size of models and checkpoints; a new tenant has 200', positive)
-    .option('--memory-gb <n>', "the server's memory for running jobs; a new tenant has 16", positive)
-    .option('--max-chats <n>', 'chat and prediction requests at the same time; a new tenant has 4', whole(0, 1_000))
-    .option('--max-jobs <n>', 'jobs that are kept, ended ones included; a new tenant has 200', whole(0, 100_000))
-    .option('--max-running <n>', 'jobs that run at the same time; a new tenant has 4', whole(0, 1_000))
-    .option('--shares <n>', 'weight in the order of the queue; a new tenant has 1', positive);
 
 export function registerCommunity({ command, finish, context }: Registrar): void {
   const community = command(
@@ -81,39 +53,8 @@ export function registerCommunity({ command, finish, context }: Registrar): void
     .addOption(new Option('--log <format>', 'write structured logs to stderr').choices(['json']))
     .addOption(exitOnStdinCloseOption())
     .action(async (options: CommunityServeOptions) => finish(await serve(options, context())));
-  withQuotas(
-    community
-      .command('invite <name>')
-      .description('create a tenant if it is new, and print a single-use link that is valid for 7 days')
-      .option('--credits <credits>', "add to the tenant's balance", credits),
-  ).action(async (name: string, options: AccountOptions) => finish(await invite(name, options, context())));
-  withQuotas(
-    community
-      .command('set <name>')
-      .description("change a tenant's credits, quotas or access")
-      .option('--add-credits <credits>', "add to the tenant's balance", credits)
-      .option('--suspend', "refuse the tenant's requests, and start none of its jobs")
-      .option('--no-suspend', 'end a suspension'),
-  ).action(async (name: string, options: AccountOptions) => {
-    const change = { ...changeOf(options), isSuspended: options.suspend };
-    const tenant = await ask<TenantAccount>(context(), 'PATCH', `/v1/tenants/${encodeURIComponent(name)}`, change);
-    finish(show(context(), tenant, [describeTenant(tenant)]));
-  });
-  community
-    .command('tenants')
-    .description('list the tenants with their credits and usage')
-    .action(async () => {
-      const tenants = await ask<TenantAccount[]>(context(), 'GET', '/v1/tenants');
-      const none = ['No tenants yet. Invite one: heliotrope community invite NAME'];
-      finish(show(context(), tenants, tenants.length === 0 ? none : tenants.map(describeTenant)));
-    });
-  community
-    .command('remove <name>')
-    .description('delete a tenant with its jobs, models and files')
-    .option('--yes', 'do not ask for confirmation')
-    .action(async (name: string, { yes }: { readonly yes?: boolean }) =>
-      finish(await remove(name, yes === true, context())),
-    );
+  addPeopleCommands(community, { finish, context });
+  addOperatorCommands(community, { finish, context });
   registerMachines(community, { finish, context });
   registerBackup(community, { finish, context });
   community
@@ -149,43 +90,6 @@ async function serve(options: CommunityServeOptions, context: CommandContext): P
   );
 }
 
-const changeOf = ({
-  credits,
-  addCredits,
-  storageGb,
-  resultsGb,
-  memoryGb,
-  maxChats,
-  maxJobs,
-  maxRunning,
-  shares,
-}: AccountOptions): TenantChange => ({
-  credits: credits ?? addCredits,
-  quotas: {
-    storageBytes: storageGb && Math.round(1e9 * storageGb),
-    resultBytes: resultsGb && Math.round(1e9 * resultsGb),
-    memoryBytes: memoryGb && Math.round(1e9 * memoryGb),
-    chatRequests: maxChats,
-    jobs: maxJobs,
-    running: maxRunning,
-    shares,
-  },
-});
-
-async function invite(name: string, options: AccountOptions, context: CommandContext): Promise<number> {
-  const invited = await ask<Invited>(context, 'POST', '/v1/tenants', { name, ...changeOf(options) });
-  if (!context.json)
-    tell(`${describeTenant(invited.tenant)}\nSend this link to ${name}. It works once, within 7 days:`);
-  return show(context, invited, [invited.link]);
-}
-
-async function remove(name: string, isConfirmed: boolean, context: CommandContext): Promise<number> {
-  if ((await confirmation(isConfirmed, false)?.(`Delete ${name} with all its jobs, models and files?`)) !== true)
-    throw new HelioError('HELIO-1006', `${name} was not deleted.`, 'To confirm, add --yes.');
-  await ask(context, 'DELETE', `/v1/tenants/${encodeURIComponent(name)}`, {});
-  return show(context, { name, removed: true }, [`${name} is deleted.`]);
-}
-
 async function listJobs(context: CommandContext): Promise<number> {
   const jobs: HostedJob[] = [];
   for (let hasMore = true; hasMore; ) {
@@ -200,18 +104,5 @@ async function listJobs(context: CommandContext): Promise<number> {
   return show(context, jobs, jobs.length === 0 ? ['No jobs.'] : jobs.map(describeJob));
 }
 
-function describeTenant({ name, availableMicro, quotas, usage, isSuspended }: TenantAccount): string {
-  const parts = [
-    ...(isSuspended ? ['suspended'] : []),
-    ...(availableMicro === null ? [] : [`${formatCredits(availableMicro)} credits`]),
-    `shares ${quotas.shares}`,
-    `running ${usage.running} of ${quotas.running}`,
-    `jobs ${integer(usage.jobs)} of ${integer(quotas.jobs)}`,
-    `uploads ${bytes(usage.storageBytes)} of ${bytes(quotas.storageBytes)}`,
-    `results ${bytes(usage.resultBytes)} of ${bytes(quotas.resultBytes)}`,
-  ];
-  return `${name}: ${parts.join(', ')}`;
-}
-
-const describeJob = ({ id, tenant, state, step, steps, name }: HostedJob): string =>
-  `${id}  ${tenant.padEnd(12)} ${state.padEnd(10)} step ${integer(step)} of ${integer(steps)}  ${sanitized(name)}`;
+const describeJob = ({ id, tenant, tenantName = tenant, state, step, steps, name }: HostedJob): string =>
+  `${id}  ${tenantName.padEnd(12)} ${state.padEnd(10)} step ${integer(step)} of ${integer(steps)}  ${sanitized(name)}`;

@@ -3,6 +3,7 @@ import path from 'node:path';
 import { Option } from 'commander';
 import { hostOptions, listenAddress, type ServeOptions, tlsChoice } from '../../api/host-options.ts';
 import { listenAddressOf, runOriginOf, SERVE_DEFAULTS, serveRun } from '../../api/serve.ts';
+import { tenantOfRun } from '../../host/auth/visitor.ts';
 import type { CommunitySettings } from '../../host/community/community.ts';
 import { RunHost } from '../../host/host.ts';
 import { uploadFolderOf } from '../../host/new-run/data-folders.ts';
@@ -232,7 +233,10 @@ export async function serveMany(
     isLasting: true,
     hasMarket: options.withMarket === true,
     ...(community && { community, rentsIslands: true, briefGatherS: JOB_GATHER_S }),
-    emit: (run, line) => {
+    emit: (run, emitted) => {
+      // A job's machines come from the market. Its invitation would let any reader of the log fetch the tenant's data.
+      const isJobStart = emitted.kind === 'serving' && tenantOfRun(run ?? '') !== undefined;
+      const line: ServeLine = isJobStart ? { kind: 'notice', sentence: 'the job has started' } : emitted;
       if (options.jsonl === true) process.stdout.write(`${json({ run: run ?? null, ...line })}\n`);
       else if (log !== undefined) log(line, run);
       else {

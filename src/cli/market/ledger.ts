@@ -104,16 +104,21 @@ export async function topUp(
   );
 }
 
+const named = (key: string, name: string | undefined): string =>
+  name === undefined ? key : `${sanitized(name)} (${key})`;
+
 export async function listOperatorQueue(kind: 'payouts' | 'disputes', context: CommandContext): Promise<number> {
   const { payouts, disputes } = await askMarketHost<OperatorQueue>(context, 'GET', '/v1/market/operator/desk');
   if (context.json) printJson(kind === 'payouts' ? payouts : disputes);
   else if (kind === 'payouts') {
-    for (const { id, amountMicro, to, key } of payouts)
-      print(`${id}  ${formatCredits(amountMicro)} credits from ${key} to ${sanitized(to, 200)}`);
+    for (const { id, amountMicro, to, key, name } of payouts)
+      print(`${id}  ${formatCredits(amountMicro)} credits from ${named(key, name)} to ${sanitized(to, 200)}`);
     print(payouts.length === 0 ? 'No pending payouts.' : 'After sending one: heliotrope ledger paid PAYOUT');
   } else {
-    for (const { id, coveredMicro, owedMicro, objection, answer, provider, tenant } of disputes) {
-      print(`${id}  ${formatCredits(coveredMicro + owedMicro)} credits from ${tenant} to ${provider}`);
+    for (const { id, coveredMicro, owedMicro, objection, answer, provider, providerName, tenant } of disputes) {
+      print(
+        `${id}  ${formatCredits(coveredMicro + owedMicro)} credits from ${tenant} to ${named(provider, providerName)}`,
+      );
       print(`    the tenant: ${sanitized(`${objection?.check}: ${objection?.evidence}`, 1_000)}`);
       if (answer !== null) print(`    the provider: ${sanitized(answer, 1_000)}`);
     }

@@ -12,14 +12,11 @@ import { problem } from './problem.ts';
 import { body, ERROR_RESPONSES, get, runName } from './routes.ts';
 
 const DAY_S = 86_400;
-const INVITATION_S = 7 * DAY_S;
 const LINK_S = 3_600;
-const LOGIN_S = 365 * DAY_S;
 
-export const PUBLIC_COMMUNITY_ROUTES = /^(?:GET \/v1\/community|POST \/v1\/login)$/;
+export const PUBLIC_COMMUNITY_ROUTES = /^(?:GET \/v1\/community|POST \/v1\/(?:login|session\/password))$/;
 
 const job = z.object({ job: runName });
-const tenant = z.object({ name: schemas.tenantNameSchema });
 const limit = (fallback: number) => z.coerce.number().int().min(1).max(1_000).default(fallback);
 export const post = <P extends string, R extends z.ZodType>(path: P, summary: string, answer: R) => ({
   ...get(path, summary, answer),
@@ -110,28 +107,6 @@ const ROUTES = {
     ...remove('/v1/jobs/{job}', 'Deletes an ended job and its model.'),
     request: { params: job },
   }),
-  tenants: createRoute(get('/v1/tenants', 'All tenants. Operators only.', z.array(schemas.tenantSchema))),
-  invite: createRoute({
-    ...post(
-      '/v1/tenants',
-      'Creates a tenant if it is new, and an invitation link. Operators only.',
-      schemas.invitedSchema,
-    ),
-    request: body(schemas.tenantInvitationSchema),
-  }),
-  change: createRoute({
-    ...get(
-      '/v1/tenants/{name}',
-      'Adds credits, sets quotas, or suspends a tenant. Operators only.',
-      schemas.tenantSchema,
-    ),
-    method: 'patch',
-    request: { params: tenant, ...body(schemas.tenantChangeSchema) },
-  }),
-  deleteTenant: createRoute({
-    ...remove('/v1/tenants/{name}', 'Deletes a tenant with its jobs and files. Operators only.'),
-    request: { params: tenant },
-  }),
 } as const;
 
 export function requireOperator(c: Context<ApiEnvironment>): void {
@@ -153,22 +128,23 @@ export function blameRunFile(error: unknown): never {
   throw isOfRunFile ? new HelioError('HELIO-1002', error.what, error.remedy) : error;
 }
 
+/** A tenant's sign-in link at the server's public address. */
+export function linkWith(secret: string, { publicUrl }: ApiOptions): string {
+  const [base, pin] = publicUrl!().split('#');
+  return `${base!.replace(/\/$/, '')}/#open=${secret}${pin === undefined ? '' : `&${pin}`}`;
+}
+
 export function addCommunityRoutes(app: Api, community: Community, options: ApiOptions, guard: Guard): void {
   const { tenants } = community;
-  const linkFor = async (id: string, name: string, forS: number): Promise<string> => {
-    const { secret } = await tenants.issue(id, 'link', name, forS);
-    const [base, pin] = options.publicUrl!().split('#');
-    return `${base!.replace(/\/$/, '')}/#open=${secret}${pin === undefined ? '' : `&${pin}`}`;
-  };
   app.openapi(ROUTES.about, (c) => c.json(community.info, 200));
   app.openapi(ROUTES.login, async (c) => {
     const { code, name } = c.req.valid('json');
-    const invited = await tenants.authenticate(code, 'link');
+    const invited = await tenants.redeem(code);
     if (invited === undefined) {
       const remedy = "Ask the server's operator for a new invitation.";
       return (guard.wrong(c) ?? problem(c, 401, 'This link has expired or was already used.', { remedy })) as never;
     }
-    const { id, secret } = await tenants.issue(invited.id, 'token', name, LOGIN_S);
+    const { id, secret } = await tenants.logIn(invited.id, 'token', name);
     return c.json({ id, token: secret, tenant: invited.name }, 200);
   });
   app.openapi(ROUTES.account, async (c) => c.json(await community.accounts.view(await tenants.get(tenantOf(c))), 200));
@@ -183,7 +159,10 @@ export function addCommunityRoutes(app: Api, community: Community, options: ApiO
     if (await tenants.revoke(tenantOf(c), id)) return c.body(null, 204);
     throw new HelioError('HELIO-1005', `You have no token ${id}.`, 'Check the ID against the list of your tokens.');
   });
-  app.openapi(ROUTES.link, async (c) => c.json({ link: await linkFor(tenantOf(c), 'a sign-in link', LINK_S) }, 200));
+  app.openapi(ROUTES.link, async (c) => {
+    const { secret } = await tenants.issue(tenantOf(c), 'link', 'a sign-in link', LINK_S);
+    return c.json({ link: linkWith(secret, options) }, 200);
+  });
 
   app.openapi(ROUTES.quote, async (c) => {
     const quote = await community.quotes.quote(tenantOf(c), c.req.valid('json')).catch(blameRunFile);
@@ -212,31 +191,9 @@ export function addCommunityRoutes(app: Api, community: Community, options: ApiO
     return c.body(null, 204);
   });
 
-  for (const paths of ['/v1/tenants/*', '/v1/operator/*'])
+  for (const paths of ['/v1/tenants/*', '/v1/operator/*', '/v1/password', '/v1/sessions'])
     app.use(paths, (c, next) => {
       requireOperator(c);
       return next();
     });
-  app.openapi(ROUTES.tenants, async (c) =>
-    c.json(await Promise.all((await tenants.all()).map((each) => community.accounts.view(each))), 200),
-  );
-  app.openapi(ROUTES.invite, async (c) => {
-    const { name, ...change } = c.req.valid('json');
-    const invited = await community.accounts.change(name, change, true);
-    return c.json(
-      {
-        link: await linkFor(invited.id, 'an invitation', INVITATION_S),
-        tenant: await community.accounts.view(invited),
-      },
-      200,
-    );
-  });
-  app.openapi(ROUTES.change, async (c) => {
-    const changed = await community.accounts.change(c.req.valid('param').name, c.req.valid('json'), false);
-    return c.json(await community.accounts.view(changed), 200);
-  });
-  app.openapi(ROUTES.deleteTenant, async (c) => {
-    await community.accounts.remove(c.req.valid('param').name);
-    return c.body(null, 204);
-  });
 }

@@ -64,7 +64,7 @@ export const sessionOf = (
 export interface ApiEnvironment {
   readonly Variables: {
     readonly visitor: Visitor;
-    /** Set before `visitor` if the request has a tenant's credential, whose lookup is asynchronous. */
+    /** Set before `visitor` if the request has a credential from the community's database, whose lookup is asynchronous. */
     readonly tenantVisitor: Visitor | undefined;
     /** The run that the request reads, once it has been found. See {@link explainRemoval}. */
     readonly run: string | undefined;

@@ -1,5 +1,6 @@
 import type { IncomingMessage } from 'node:http';
 import type { Context, MiddlewareHandler } from 'hono';
+import { MAX_CLASS_LIST_BYTES } from '../../api-schemas/people-text.ts';
 import { MAX_TABLE_BYTES } from '../../api-schemas/table-limits.ts';
 import { rateLimitKey } from '../../net/address.ts';
 import { type Rate, RateByAddress } from '../../net/limits.ts';
@@ -118,8 +119,9 @@ function checkMutation(c: Context): Response | undefined {
       remedy: 'Send content-type: application/json.',
     });
   const length = Number(c.req.header('content-length') ?? (c.req.header('transfer-encoding') === undefined ? 0 : NaN));
-  if (!(length <= MAX_BODY_BYTES))
-    return problem(c, 413, `The request needs a content-length of at most ${MAX_BODY_BYTES} bytes.`);
+  // A class list is sent as Base64.
+  const maxBytes = c.req.path === '/v1/operator/people/import' ? 2 * MAX_CLASS_LIST_BYTES : MAX_BODY_BYTES;
+  if (!(length <= maxBytes)) return problem(c, 413, `The request needs a content-length of at most ${maxBytes} bytes.`);
   return undefined;
 }
 

@@ -14,13 +14,18 @@ import { type Api, type ApiOptions, requestedRun, sessionOf } from './context.ts
 import { islandProgressOf } from './island-progress.ts';
 import { problem } from './problem.ts';
 import { OTHER_ROUTES, READ_ROUTES } from './routes.ts';
+import { renewCookie } from './sign-in.ts';
 
 /** Every open dashboard polls the curves, so each is computed at most once a second. */
 const CURVE_CACHE_MS = 1_000;
 
 export function addReadRoutes(app: Api, options: ApiOptions): void {
   const { runs } = options;
-  app.openapi(READ_ROUTES.session, (c) => c.json(sessionOf(c.get('visitor'), options), 200));
+  app.openapi(READ_ROUTES.session, (c) => {
+    // Every page asks for the session when it loads.
+    renewCookie(c, options);
+    return c.json(sessionOf(c.get('visitor'), options), 200);
+  });
   app.openapi(READ_ROUTES.runs, async (c) => {
     const visitor = c.get('visitor');
     return c.json(

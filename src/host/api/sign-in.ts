@@ -7,11 +7,17 @@ import { listRuns } from '../../run-folder/run-folder.ts';
 import type { Grants } from '../auth/grants.ts';
 import type { Visitor } from '../auth/visitor.ts';
 import type { Community } from '../community/community.ts';
+import { IDLE_S, type Tenant, type Tenants } from '../community/tenants.ts';
 import { type Guard, incomingOf } from './guard.ts';
 
 /** Authentication: browsers use a session cookie, programs use a token, and the CLI uses the run's operator token. */
 
+/** A session ends when it has not been used for this long, except on a community server. */
 const SESSION_S = 30 * 86_400;
+/** The longest lifetime that browsers accept. The server decides when the session ends. */
+const COOKIE_S = 400 * 86_400;
+
+const idleSOf = ({ community }: SignInOptions): number => (community === undefined ? SESSION_S : IDLE_S.session);
 
 export interface SignInOptions {
   readonly grants: Grants;
@@ -38,17 +44,20 @@ export function presentedCredential(c: Context, { secure }: Pick<SignInOptions, 
   return secret === undefined ? undefined : ({ secret, kind: bearer === undefined ? 'session' : 'token' } as const);
 }
 
-export const tenantVisitor = ({ id, name }: { readonly id: string; readonly name: string }): Visitor => ({
+export const OPERATOR_VISITOR: Visitor = { role: 'operator', run: null, island: null, name: 'a browser' };
+
+export const tenantVisitor = ({ id, name, displayName }: Pick<Tenant, 'id' | 'name' | 'displayName'>): Visitor => ({
   role: 'tenant',
   run: null,
   island: null,
   name,
+  ...(displayName !== undefined && { displayName }),
   tenant: id,
 });
 
 /** @returns the visitor; undefined if unauthenticated; a 429 response after too many invalid credentials */
 export function visitorOf(c: Context, options: SignInOptions, guard: Guard): Visitor | Response | undefined {
-  const { grants, isPublic, introduced } = options;
+  const { isPublic, introduced } = options;
   const incoming = incomingOf(c);
   const known: Visitor | undefined = (incoming && introduced?.(incoming)) ?? c.get('tenantVisitor');
   if (known !== undefined) return known;
@@ -56,10 +65,22 @@ export function visitorOf(c: Context, options: SignInOptions, guard: Guard): Vis
   const credential = presentedCredential(c, options);
   if (credential === undefined) return anonymous;
   const { secret, kind } = credential;
-  const found = kind === 'session' ? grants.find(secret, kind) : byToken(c, secret, options);
+  const found = kind === 'session' ? bySession(c, secret, options) : byToken(c, secret, options);
   // On a public host, a browser with an expired cookie falls back to the viewer role.
   if (found === undefined) return guard.wrong(c) ?? (kind === 'session' ? anonymous : undefined);
   return visitorIn(found);
+}
+
+function bySession(c: Context, secret: string, options: SignInOptions): Visitor | undefined {
+  const session = options.grants.find(secret, 'session');
+  if (session !== undefined && options.grants.renew(session, idleSOf(options))) renewCookie(c, options);
+  return session;
+}
+
+/** Restarts the lifetime of the request's session cookie, if it has one. */
+export function renewCookie(c: Context, options: SignInOptions): void {
+  const credential = presentedCredential(c, options);
+  if (credential?.kind === 'session') setSession(c, credential.secret, options.secure);
 }
 
 function byToken(c: Context, token: string, { grants, folder }: SignInOptions): Visitor | undefined {
@@ -74,21 +95,32 @@ function byToken(c: Context, token: string, { grants, folder }: SignInOptions): 
 }
 
 /** Exchanges an unused sign-in link for a session cookie. */
-export function signIn(c: Context, code: string, { grants, secure }: SignInOptions): Visitor | undefined {
+export function signIn(c: Context, code: string, options: SignInOptions): Visitor | undefined {
+  const { grants, secure } = options;
   const link = grants.useUp(code);
   if (link === undefined) return undefined;
   const visitor = { role: link.role, run: link.run, island: link.island, name: 'a browser' };
-  setSession(c, grants.make({ kind: 'session', ...visitor, forS: SESSION_S }).secret, secure);
+  setSession(c, grants.make({ kind: 'session', ...visitor, forS: idleSOf(options) }).secret, secure);
   return visitor;
 }
 
 /** Like {@link signIn}, for a tenant's link. */
 export async function signInTenant(c: Context, code: string, options: SignInOptions): Promise<Visitor | undefined> {
   const tenants = options.community?.tenants;
-  const tenant = await tenants?.authenticate(code, 'link');
+  const tenant = await tenants?.redeem(code);
   if (tenants === undefined || tenant === undefined) return undefined;
-  setSession(c, (await tenants.issue(tenant.id, 'session', 'a browser', SESSION_S)).secret, options.secure);
+  await startSession(c, tenants, tenant.id, options);
   return tenantVisitor(tenant);
+}
+
+/** Starts a session that every host of a community server accepts. */
+export async function startSession(
+  c: Context,
+  tenants: Tenants,
+  owner: string,
+  { secure }: SignInOptions,
+): Promise<void> {
+  setSession(c, (await tenants.logIn(owner, 'session', 'a browser')).secret, secure);
 }
 
 const setSession = (c: Context, secret: string, secure: boolean): void =>
@@ -97,7 +129,7 @@ const setSession = (c: Context, secret: string, secure: boolean): void =>
     httpOnly: true,
     sameSite: 'Strict',
     secure,
-    maxAge: SESSION_S,
+    maxAge: COOKIE_S,
   });
 
 const visitorIn = ({ role, run, island, name }: Visitor): Visitor => ({ role, run, island, name });

@@ -4,16 +4,17 @@ import { isProxied } from '../../net/request-address.ts';
 import { noSuchRunError } from '../../run/views/run-source.ts';
 import { tenantRefusal } from '../auth/tenant-access.ts';
 import type { Community } from '../community/community.ts';
+import { OPERATOR } from '../community/tenants.ts';
 import type { Api, ApiOptions } from './context.ts';
 import { type Guard, incomingOf } from './guard.ts';
 import { problem } from './problem.ts';
-import { presentedCredential, tenantVisitor, visitorOf } from './sign-in.ts';
+import { OPERATOR_VISITOR, presentedCredential, tenantVisitor, visitorOf } from './sign-in.ts';
 
 /** The routes that only the primary host of a cluster answers. */
 const PRIMARY_ROUTES =
   /^\/(?:openai\/v1\/(?!chat\/)|v1\/(?:tenants?|operator|jobs|sweeps|quotes|files|drafts|previews|market)(?:\/|$))/;
 /** A suspended tenant can still sign out, or sign in as someone else. */
-const SESSION_CHANGE = /^(?:POST|DELETE) \/v1\/session$/;
+const SESSION_CHANGE = /^(?:POST|DELETE) \/v1\/session(?:\/password)?$/;
 
 /** Authenticates tenants, confines them to their routes and runs, and forwards requests to the primary host. */
 export function addTenantGuard(app: Api, community: Community, options: ApiOptions, guard: Guard): void {
@@ -22,7 +23,9 @@ export function addTenantGuard(app: Api, community: Community, options: ApiOptio
     if (!/^\/(?:v1\/|openai\/|metrics$)/.test(path)) return next();
     const incoming = incomingOf(c);
     const credential = presentedCredential(c, options);
-    const tenant = credential && (await community.tenants.authenticate(credential.secret, credential.kind));
+    const owner = credential && (await community.tenants.authenticate(credential.secret, credential.kind));
+    if (owner === OPERATOR) c.set('tenantVisitor', OPERATOR_VISITOR);
+    const tenant = owner === OPERATOR ? undefined : owner;
     if (tenant?.isSuspended === true && !SESSION_CHANGE.test(`${method} ${path}`))
       return problem(c, 403, 'Your account is suspended.', { remedy: "Ask the server's operator." });
     if (tenant !== undefined) c.set('tenantVisitor', tenantVisitor(tenant));

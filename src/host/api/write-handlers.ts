@@ -18,7 +18,7 @@ export function addWriteRoutes(app: Api, options: ApiOptions, guard: Guard): voi
       remedy:
         options.community === undefined
           ? 'Create a new link: `heliotrope dashboard`.'
-          : "Ask the server's operator for a new link. Operators create theirs with `heliotrope dashboard`.",
+          : "Ask the server's operator for a new link. Operators use their password at /admin, or `heliotrope dashboard`.",
     });
     return (guard.wrong(c) ?? refused) as never;
   });

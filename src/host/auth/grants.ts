@@ -15,6 +15,8 @@ import { makeFolder, writeFileAtomic } from '../../util/files.ts';
  */
 
 export const MAX_NAME_CHARS = 100;
+/** A login that is used is renewed this often. */
+export const RENEWAL_S = 86_400;
 
 const grantSchema = z.object({
   id: z.string().regex(/^[a-z0-9]{10}$/),
@@ -54,12 +56,29 @@ export class Grants {
     const secret = `helio_${id}_${randomBytes(24).toString('base64url')}`;
     const createdS = Math.floor(this.#nowS());
     const grant: Grant = { id, ...terms, sha256: sha256(secret), createdS, expiresS: createdS + Math.ceil(forS) };
+    this.#write(grant);
+    return { secret, grant };
+  }
+
+  /** Makes a grant valid for `forS` from now, at most once a day. @returns whether it was renewed */
+  renew(grant: Grant, forS: number): boolean {
+    const expiresS = Math.floor(this.#nowS()) + forS;
+    if (expiresS < grant.expiresS + RENEWAL_S) return false;
+    try {
+      this.#write({ ...grant, expiresS });
+      return true;
+    } catch {
+      // A full disk must not refuse a valid session. The next request tries again.
+      return false;
+    }
+  }
+
+  #write(grant: Grant): void {
     makeFolder(this.#folder);
     chmodSync(this.#folder, 0o700);
     withReserve(path.dirname(this.#folder), () =>
-      writeFileAtomic(this.#fileOf(id), `${JSON.stringify(grant, null, 2)}\n`, 0o600),
+      writeFileAtomic(this.#fileOf(grant.id), `${JSON.stringify(grant, null, 2)}\n`, 0o600),
     );
-    return { secret, grant };
   }
 
   /** Returns the grant of a secret, or undefined if it is unknown, of another kind, expired or revoked. */

@@ -2,7 +2,7 @@ import { maySee, tenantOfRun, type Visitor } from './visitor.ts';
 
 /** The API routes that a tenant may call, as `METHOD PATH`. All others are refused, so a new route is closed by default. */
 const TENANT_ROUTES: readonly RegExp[] = [
-  /^\w+ \/v1\/(?:session|login|community|openapi\.json|drafts|previews|quotes)$/,
+  /^\w+ \/v1\/(?:session|session\/password|login|community|openapi\.json|drafts|previews|quotes)$/,
   /^\w+ \/v1\/(?:tenant|jobs|sweeps|files)(?:\/|$)/,
   /^\w+ \/v1\/market(?:$|\/(?!operator))/,
   /^GET \/v1\/(?:events$|runs(?:\/|$))/,

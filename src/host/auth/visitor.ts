@@ -9,6 +9,7 @@ export interface Visitor {
   /** The island that a user with the owner role controls. Null for other roles. */
   readonly island: string | null;
   readonly name: string;
+  readonly displayName?: string | undefined;
   /** The account ID of a visitor with the tenant role. */
   readonly tenant?: string | undefined;
 }

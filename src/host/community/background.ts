@@ -68,3 +68,13 @@ export async function orTimeout<T>(work: Promise<T>, ms: number): Promise<T | un
     clearTimeout(timer);
   }
 }
+
+/** Maps a long list one item at a time. SQLite's promises resolve at once, so other requests get a turn in between. */
+export async function inTurn<T, R>(items: readonly T[], work: (item: T) => Promise<R>): Promise<R[]> {
+  const results: R[] = [];
+  for (const item of items) {
+    results.push(await work(item));
+    await new Promise(setImmediate);
+  }
+  return results;
+}

@@ -39,6 +39,7 @@ import { JobRunner, type RunnerOptions } from './job-runner.ts';
 import { JobStore } from './job-store.ts';
 import { Jobs } from './jobs.ts';
 import { Machines, prepareRegistry } from './machines.ts';
+import { OperatorPassword } from './people/operator-password.ts';
 import { Quotes } from './quotes.ts';
 import { dropHubCredentials } from './run-file-limits.ts';
 import { Scheduler } from './scheduler.ts';
@@ -91,6 +92,7 @@ export class Community {
   readonly info: CommunityInfo;
   readonly tenants: Tenants;
   readonly names: JobNames;
+  readonly password: OperatorPassword;
   readonly disk: Disk;
   readonly paths: ServerPaths;
   /** The market of the current primary. Routes are added once, while a host can gain and lose the market. */
@@ -119,6 +121,7 @@ export class Community {
     this.tenants = new Tenants(database.ask);
     this.disk = new Disk({ runs, folder, store, tenants: this.tenants, say: options.say });
     this.names = new JobNames(store);
+    this.password = new OperatorPassword(database.ask);
     this.#options = options;
     this.#database = database;
     this.#services = {
@@ -294,7 +297,7 @@ export class Community {
       sweeps,
       quotes,
       machines: new Machines(services, market),
-      accounts: new Accounts(services, scheduler, jobs, isFree),
+      accounts: new Accounts(services, market, scheduler, jobs, isFree),
     };
   }
 

@@ -14,6 +14,7 @@ const TABLES = [
   'CREATE TABLE IF NOT EXISTS helio_tenants (id TEXT PRIMARY KEY, name TEXT NOT NULL UNIQUE, version BIGINT NOT NULL, data TEXT NOT NULL)',
   `CREATE TABLE IF NOT EXISTS helio_credentials (id TEXT PRIMARY KEY, tenant TEXT NOT NULL, kind TEXT NOT NULL, name TEXT NOT NULL,
     sha256 TEXT NOT NULL UNIQUE, created_s BIGINT NOT NULL, expires_s BIGINT NOT NULL)`,
+  'CREATE INDEX IF NOT EXISTS helio_credentials_by_tenant ON helio_credentials (tenant)',
   `CREATE TABLE IF NOT EXISTS helio_jobs (id TEXT PRIMARY KEY, tenant TEXT NOT NULL, request_key TEXT, created_ms BIGINT NOT NULL,
     stage TEXT NOT NULL, due_s BIGINT, version BIGINT NOT NULL, data TEXT NOT NULL, file TEXT NOT NULL)`,
   'CREATE INDEX IF NOT EXISTS helio_jobs_by_tenant ON helio_jobs (tenant, created_ms)',

@@ -64,9 +64,9 @@ export class Disk {
   async report(): Promise<DiskReport> {
     const { folder, tenants } = this.#options;
     const all: DiskReport['tenants'] = [];
-    for (const { id, name } of await tenants.all()) {
+    for (const { id, name, displayName = name } of await tenants.all()) {
       const uploadBytes = await folderBytes(path.join(folder, 'uploads', id));
-      all.push({ id, name, uploadBytes, resultBytes: await this.resultBytesOf(id) });
+      all.push({ id, name, displayName, uploadBytes, resultBytes: await this.resultBytesOf(id) });
     }
     return {
       ...(await this.#measure()),

@@ -141,6 +141,13 @@ export class Jobs {
     return { jobs, hasMore: page.length > limit };
   }
 
+  /** The unfinished jobs of all tenants, oldest first. */
+  async unfinished(): Promise<HostedJob[]> {
+    const { store, tenants } = this.#services;
+    const jobs = await store.inStages(['validating', 'queued', 'running', 'ending']);
+    return Promise.all(jobs.map(async (job) => this.#view(job, await tenants.get(job.tenant))));
+  }
+
   async get(caller: string | null, id: string): Promise<HostedJob> {
     const job = await this.#own(caller, id);
     return this.#view(job, await this.#services.tenants.get(job.tenant));

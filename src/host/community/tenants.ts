@@ -1,8 +1,10 @@
 import { createHash, randomBytes } from 'node:crypto';
-import type { Credential, Quotas } from '../../api-schemas/community.ts';
+import { type Credential, type Quotas, type TenantAccount, tenantNameSchema } from '../../api-schemas/community.ts';
 import type { Row } from '../../coordinator/store/database.ts';
+import { foldName } from '../../formats/cells.ts';
 import { newIdentity } from '../../protocol/identity.ts';
 import { HelioError } from '../../util/errors.ts';
+import { RENEWAL_S } from '../auth/grants.ts';
 import type { SqlQuery } from '../failover/tables.ts';
 import type { Usage } from './fair-share.ts';
 
@@ -11,6 +13,13 @@ export interface Tenant {
   /** The account name, which commands and URLs use. */
   readonly name: string;
   readonly displayName?: string | undefined;
+  readonly group?: string | undefined;
+  readonly email?: string | undefined;
+  /** The row of a class list that last named this tenant. See `listingOf`. */
+  readonly listedAs?: string | undefined;
+  /** Credits from a class list that may not be in the ledger yet. */
+  readonly startingMicro?: number | undefined;
+  readonly lastSeenAtS?: number | undefined;
   /** The tenant's account in the ledger. Its private key is not kept, so only the operator's commands move credits. */
   readonly account: string;
   readonly quotas: Quotas;
@@ -34,6 +43,23 @@ export const DEFAULT_QUOTAS: Quotas = {
 export const displayNameOf = ({ displayName, name }: Pick<Tenant, 'name' | 'displayName'>): string =>
   displayName ?? name;
 
+/** Equal for the spellings of a name that differ in case, spacing or the form of the apostrophe. */
+export const nameKey = (name: string): string => foldName(name).replaceAll('’', "'");
+
+/** The owner of the sessions that were started with the operator's password. */
+export const OPERATOR = 'operator';
+/** A login ends when it has not been used for this long. A browser's outlasts the summer holidays. */
+export const IDLE_S = { session: 180 * 86_400, token: 365 * 86_400 } as const;
+/** Begins the ID of a token from `heliotrope login`. Other tokens keep the lifetime that their owner chose. */
+const LOGIN_PREFIX = 'login-';
+const LAST_SEEN_S = 3_600;
+
+interface Issued {
+  readonly id: string;
+  readonly secret: string;
+  readonly expiresAtS: number;
+}
+
 const SECRET = /^heliot_[A-Za-z0-9_-]{32}$/;
 /** Per tenant and kind. The oldest links and sessions are evicted. */
 const MAX_CREDENTIALS = 100;
@@ -56,7 +82,7 @@ export class Tenants {
   }
 
   /** Returns the tenant of that name, which is created if it is new. */
-  async ensure(name: string): Promise<Tenant> {
+  async ensure(name: string, initial: Partial<Tenant> = {}): Promise<Tenant> {
     const tenant: Tenant = {
       id: randomBytes(5).toString('hex'),
       name,
@@ -65,6 +91,7 @@ export class Tenants {
       isSuspended: false,
       createdAtS: nowS(),
       usage: { flop: 0, atS: 0 },
+      ...initial,
     };
     const values = [tenant.id, name, JSON.stringify(tenant)];
     await this.#ask(
@@ -74,9 +101,23 @@ export class Tenants {
     return this.named(name);
   }
 
-  /** @throws HelioError HELIO-1005 */
+  /** @param name an account name, or else a display name @throws HelioError HELIO-1006 if several tenants have it */
+  async find(name: string): Promise<Tenant | undefined> {
+    if (tenantNameSchema.safeParse(name).success)
+      return tenantIn((await this.#ask('SELECT data FROM helio_tenants WHERE name = $1', [name]))[0]);
+    const found = (await this.all()).filter((tenant) => nameKey(displayNameOf(tenant)) === nameKey(name));
+    if (found.length <= 1) return found[0];
+    const accounts = found.map((each) => (each.group === undefined ? each.name : `${each.name} (${each.group})`));
+    throw new HelioError(
+      'HELIO-1006',
+      `${found.length} tenants are called ${name}.`,
+      `Give the account name: ${accounts.join(' or ')}.`,
+    );
+  }
+
+  /** Like {@link find}. @throws HelioError HELIO-1005 */
   async named(name: string): Promise<Tenant> {
-    const tenant = tenantIn((await this.#ask('SELECT data FROM helio_tenants WHERE name = $1', [name]))[0]);
+    const tenant = await this.find(name);
     if (tenant === undefined) throw noSuchTenantError(name);
     return tenant;
   }
@@ -107,17 +148,17 @@ export class Tenants {
   }
 
   async remove(id: string): Promise<void> {
-    await this.#ask('DELETE FROM helio_credentials WHERE tenant = $1', [id]);
+    await this.revokeAll(id);
     await this.#ask('DELETE FROM helio_tenants WHERE id = $1', [id]);
   }
 
+  /** Issues a credential that lasts while it is used. */
+  logIn(owner: string, kind: keyof typeof IDLE_S, name: string): Promise<Issued> {
+    return this.issue(owner, kind, name, IDLE_S[kind], kind === 'token' ? LOGIN_PREFIX : '');
+  }
+
   /** @returns the secret, which cannot be recovered later @throws HelioError HELIO-1006 at the limit of tokens */
-  async issue(
-    tenant: string,
-    kind: Credential['kind'],
-    name: string,
-    forS: number,
-  ): Promise<{ id: string; secret: string }> {
+  async issue(tenant: string, kind: Credential['kind'], name: string, forS: number, idPrefix = ''): Promise<Issued> {
     await this.#ask('DELETE FROM helio_credentials WHERE expires_s <= $1', [nowS()]);
     const surplus = (await this.credentials(tenant)).filter((each) => each.kind === kind).slice(MAX_CREDENTIALS - 1);
     if (kind === 'token' && surplus.length > 0)
@@ -127,21 +168,46 @@ export class Tenants {
         'Revoke unused tokens.',
       );
     for (const { id } of surplus) await this.revoke(tenant, id);
-    const [id, secret] = [randomBytes(6).toString('hex'), `heliot_${randomBytes(24).toString('base64url')}`];
+    const [id, secret] = [idPrefix + randomBytes(6).toString('hex'), `heliot_${randomBytes(24).toString('base64url')}`];
+    const expiresAtS = nowS() + forS;
     await this.#ask(
       'INSERT INTO helio_credentials (id, tenant, kind, name, sha256, created_s, expires_s) VALUES ($1, $2, $3, $4, $5, $6, $7)',
-      [id, tenant, kind, name, sha256(secret), nowS(), nowS() + forS],
+      [id, tenant, kind, name, sha256(secret), nowS(), expiresAtS],
     );
-    return { id, secret };
+    return { id, secret, expiresAtS };
   }
 
-  /** The tenant of a valid credential. A link is consumed: of two concurrent requests, only one succeeds. */
-  async authenticate(secret: string, kind: Credential['kind']): Promise<Tenant | undefined> {
+  /** Consumes a link, and returns its tenant. Of two concurrent requests, only one succeeds. */
+  async redeem(secret: string): Promise<Tenant | undefined> {
     if (!SECRET.test(secret)) return undefined;
-    const valid = 'FROM helio_credentials WHERE sha256 = $1 AND kind = $2 AND expires_s > $3';
-    const sql = kind === 'link' ? `DELETE ${valid} RETURNING tenant` : `SELECT tenant ${valid}`;
-    const [row] = await this.#ask(sql, [sha256(secret), kind, nowS()]);
+    const [row] = await this.#ask(
+      "DELETE FROM helio_credentials WHERE sha256 = $1 AND kind = 'link' AND expires_s > $2 RETURNING tenant",
+      [sha256(secret), nowS()],
+    );
     return row && this.get(String(row.tenant));
+  }
+
+  /** The owner of a valid credential. Renews a login, unless that cannot be stored now, as on a full disk. */
+  async authenticate(secret: string, kind: keyof typeof IDLE_S): Promise<Tenant | typeof OPERATOR | undefined> {
+    if (!SECRET.test(secret)) return undefined;
+    const [row] = await this.#ask(
+      'SELECT id, tenant, expires_s FROM helio_credentials WHERE sha256 = $1 AND kind = $2 AND expires_s > $3',
+      [sha256(secret), kind, nowS()],
+    );
+    if (row === undefined) return undefined;
+    const [id, expiresS] = [String(row.id), nowS() + IDLE_S[kind]];
+    if ((kind === 'session' || id.startsWith(LOGIN_PREFIX)) && expiresS >= Number(row.expires_s) + RENEWAL_S)
+      await this.#ask('UPDATE helio_credentials SET expires_s = $2 WHERE id = $1', [id, expiresS]).catch(() => {});
+    if (row.tenant === OPERATOR) return OPERATOR;
+    const tenant = await this.get(String(row.tenant));
+    if (nowS() < (tenant.lastSeenAtS ?? 0) + LAST_SEEN_S) return tenant;
+    return this.update(tenant.id, () => ({ lastSeenAtS: nowS() })).catch(() => tenant);
+  }
+
+  async accessOf(tenant: string): Promise<NonNullable<TenantAccount['access']>> {
+    const credentials = await this.credentials(tenant);
+    if (credentials.length === 0) return 'none';
+    return credentials.every(({ kind }) => kind === 'link') ? 'invited' : 'signed-in';
   }
 
   /** Newest first. */
@@ -165,6 +231,11 @@ export class Tenants {
       (await this.#ask('DELETE FROM helio_credentials WHERE tenant = $1 AND id = $2 RETURNING id', [tenant, id]))
         .length > 0
     );
+  }
+
+  /** Revokes all links, sessions and tokens, except the one with the secret `kept`. */
+  async revokeAll(owner: string, kept = ''): Promise<void> {
+    await this.#ask('DELETE FROM helio_credentials WHERE tenant = $1 AND sha256 <> $2', [owner, sha256(kept)]);
   }
 
   async endSession(secret: string): Promise<void> {

@@ -321,7 +321,17 @@ export const journalSchema = z.array(
 
 /** GET /v1/market/operator/desk: payouts and disputes that await the operator. */
 export const operatorQueueSchema = z.object({
-  payouts: z.array(z.object({ id: z.string(), key: z.string(), amountMicro: micro, to: z.string(), askedS: seconds })),
-  disputes: z.array(payment.extend({ tenant: z.string(), provider: z.string() })),
+  /** Markets of earlier versions give no `name` or `providerName`. */
+  payouts: z.array(
+    z.object({
+      id: z.string(),
+      key: z.string(),
+      name: z.string().optional(),
+      amountMicro: micro,
+      to: z.string(),
+      askedS: seconds,
+    }),
+  ),
+  disputes: z.array(payment.extend({ tenant: z.string(), provider: z.string(), providerName: z.string().optional() })),
 });
 export type OperatorQueue = z.output<typeof operatorQueueSchema>;

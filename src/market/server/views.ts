@@ -6,7 +6,7 @@ import { describeOpening, nextOpeningS } from '../core/matching/next-opening.ts'
 import { quoteFor } from '../core/matching/quote.ts';
 import { hasLeaseHistory, leaseRecordOf, reliabilityOf, trustIn } from '../core/matching/reputation.ts';
 import { billedPriceMicro, expectedOf, screenAll, screeningSentences } from '../core/matching/screen.ts';
-import { admissionOf } from '../core/matching/trust.ts';
+import { admissionOf, machineNameOf } from '../core/matching/trust.ts';
 import { hoursAhead } from '../core/matching/windows.ts';
 import { amountOf, type Bid, type Lease, type Market, type Order, type Payment } from '../core/model/state.ts';
 import { type OrderRequirements, perMTokensMicro } from '../core/model/terms.ts';
@@ -225,10 +225,11 @@ export const windowsOf = (market: Market, nowS: number): Windows => ({
 });
 
 export const operatorQueueOf = (market: Market): OperatorQueue => ({
-  payouts: [...market.payouts.entries()].map(([, payout]) => payout),
+  payouts: [...market.payouts.entries()].map(([, payout]) => ({ ...payout, name: machineNameOf(market, payout.key) })),
   disputes: [...market.payments.of('objected'), ...market.payments.of('disputed')].map((payment) => ({
     ...paymentOf(payment),
     tenant: payment.tenant,
     provider: payment.provider,
+    providerName: machineNameOf(market, payment.provider),
   })),
 });

@@ -1,7 +1,7 @@
 <script lang="ts">
-  import { encode } from 'uqr';
   import { postJson, send } from '../data/api.ts';
   import Command from '../design/Command.svelte';
+  import QrCode from '../design/QrCode.svelte';
   import { home, problemOf } from './home.svelte.ts';
   import Refusal from './Refusal.svelte';
 
@@ -23,15 +23,12 @@
     <Command text="heliotrope provide --lan" />
   {:else}
     {#await request then { link }}
-      {@const { data, size } = encode(link, { border: 4 })}
-      <svg viewBox="0 0 {size} {size}" role="img" aria-label="QR code of the sign-in link" shape-rendering="crispEdges">
-        <path d={data.flatMap((row, y) => row.map((isDark, x) => (isDark ? `M${x} ${y}h1v1h-1z` : ''))).join('')} />
-      </svg>
+      <QrCode {link} width="15rem" />
       <Command text={link} />
     {:catch error}
       <Refusal problem={problemOf(error)} />
     {/await}
-    <p class="muted">Scan the code within ten minutes. It signs in one device for 30 days. The connection is not encrypted, so use it only in a network that you trust.</p>
+    <p class="muted">Scan the code within ten minutes. It signs in one device, until that has not been used for 30 days. The connection is not encrypted, so use it only in a network that you trust.</p>
   {/if}
   <div class="actions">
     {#if isOnNetwork}<button type="button" class="button" onclick={() => (request = newLink())}>New code</button>{/if}
@@ -44,11 +41,5 @@
     justify-self: center;
     justify-items: start;
     width: min(100%, 42rem);
-  }
-  svg {
-    width: 15rem;
-    border-radius: 12px;
-    background: white;
-    fill: black;
   }
 </style>

@@ -36,7 +36,7 @@
 {#if account.problem !== undefined}<ErrorAlert main={account.data === undefined} problem={account.problem} />{/if}
 {#if account.data !== undefined}
   {@const operator = session.data?.community?.operator}
-  <Headline text="Signed in as {account.data.name}." />
+  <Headline text="Signed in as {account.data.displayName}." />
   {#if account.data.isSuspended}<p role="alert"><b>The operator has suspended this account.</b></p>{/if}
   <Figures figures={figuresOf(account.data)} />
   <p class="muted">For {account.data.isFree ? '' : 'more credits or '}higher quotas, ask the operator{operator ? `: ${operator}` : '.'}</p>

@@ -4,6 +4,7 @@
   import ErrorAlert from '../design/ErrorAlert.svelte';
   import Icon from '../design/Icon.svelte';
   import { ADMIN_PAGES } from './admin/pages.ts';
+  import PasswordForm from './admin/PasswordForm.svelte';
   import NotFound from './NotFound.svelte';
   import './admin/admin.css';
 
@@ -11,7 +12,9 @@
   const shown = $derived(router.parts[1] === undefined ? ADMIN_PAGES[0] : ADMIN_PAGES.find(({ name }) => name === router.parts[1]));
 </script>
 
-{#if session.data === undefined}
+{#if session.problem?.status === 401 || session.problem?.status === 403 || (session.data?.community !== undefined && !isCommunityOperator())}
+  <PasswordForm />
+{:else if session.data === undefined}
   {#if session.problem !== undefined}<ErrorAlert main problem={session.problem} />{/if}
 {:else if !isCommunityOperator() || shown === undefined}
   <NotFound />
@@ -65,7 +68,7 @@
   nav a[aria-current] :global(svg) {
     color: var(--training);
   }
-  @media (max-width: 52rem) {
+  @media print, (max-width: 52rem) {
     .frame {
       grid-template-columns: minmax(0, 1fr);
     }

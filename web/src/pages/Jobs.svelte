@@ -26,12 +26,12 @@
 {#if list.problem !== undefined}<ErrorAlert main={list.data === undefined} problem={list.problem} />{/if}
 {#if list.data?.jobs.length === 0 && after === null}
   <div>
-    <Headline text={isTenant() ? `Welcome, ${session.data?.name}. You have no jobs yet.` : 'No tenant has submitted a job yet.'} />
+    <Headline text={isTenant() ? `Welcome, ${session.data?.displayName ?? session.data?.name}. You have no jobs yet.` : 'No tenant has submitted a job yet.'} />
     {#if isTenant()}
       <p class="lead">Upload data, check the quote and submit. Other people's machines train the model while yours is off.</p>
       <a class="button primary" href="/new"><Icon name="play" />Submit your first job</a>
     {:else}
-      <p class="lead"><Message text="Invite a tenant with `heliotrope community invite NAME`." /></p>
+      <p class="lead"><a href="/admin/people">Invite people</a>, and their jobs appear here.</p>
     {/if}
   </div>
 {:else if list.data !== undefined}
@@ -43,7 +43,7 @@
           <a href="/jobs/{encodeURIComponent(job.id)}">{job.name}</a>
           <div class="meta small muted">
             <State state={job.state} />
-            {#if !isTenant()}<span>{job.tenant}</span>{/if}
+            {#if !isTenant()}<span>{job.tenantName}</span>{/if}
             <time title={utcOf(job.createdAtS)}>{dateOf(job.createdAtS)}</time>
             {#if job.sweep !== undefined}<a class="sweep" href="/sweeps/{encodeURIComponent(job.sweep)}">Compare the trials</a>{/if}
           </div>

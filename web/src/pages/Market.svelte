@@ -3,7 +3,6 @@
   import type { CommunityInfo } from '../../../src/api-schemas/community.ts';
   import type { Account as HostAccount } from '../../../src/host/new-run/schema.ts';
   import type { MarketSummary, OperatorQueue, OfferLine, Windows } from '../../../src/market/server/schema.ts';
-  import { formatCredits } from '../../../src/market/core/ledger/money.ts';
   import { flopPerTokenOf } from '../../../src/market/core/model/throughput.ts';
   import { compact, integer } from '../../../src/util/format.ts';
   import { ApiError, get, postJson } from '../data/api.ts';
@@ -17,6 +16,7 @@
   import Headline from '../design/Headline.svelte';
   import ErrorAlert from '../design/ErrorAlert.svelte';
   import Account from './market/Account.svelte';
+  import Decisions from './market/Decisions.svelte';
   import { hardwareText } from './market/hardware.ts';
   import Introduction from './market/Introduction.svelte';
   import Offer from './market/Offer.svelte';
@@ -85,7 +85,8 @@
   {#if about.problem !== undefined}<ErrorAlert main problem={about.problem} />{/if}
 {:else}
   <Headline text="{islands(about.data.islands.offered)} on offer, and {about.data.islands.rented === 0 ? 'none' : integer(about.data.islands.rented)} rented." />
-  <Introduction market={about.data} {community} isOpen={!isOperator && !isTenant()} />
+  {#if community !== undefined && session.data === undefined}<p class="muted">Have an invitation? Open its link. Do you run this server? <a href="/admin" target="_self">Sign in as the operator</a>.</p>{/if}
+  <Introduction market={about.data} {community} {isOperator} isOpen={!isOperator && !isTenant()} />
   <div class="panels">
     <Rent {address} {community} bind:size maySubmit={account.data?.isOwnMarket === true} changes={offers.data} />
     <Offer {address} isFree={community?.isFree === true} market={about.data} offers={offers.data ?? []} />
@@ -156,24 +157,7 @@
   {#if queue !== undefined && queue.payouts.length + queue.disputes.length > 0}
     <section>
       <h2>Pending payouts and disputes</h2>
-      <ul>
-        {#each queue.payouts as { id, amountMicro, to } (id)}
-          <li class="decision">
-            <span>{formatCredits(amountMicro)} credits to {to}</span>
-            <button type="button" class="button" onclick={() => decide({ kind: 'end-payout', payout: id, paid: true })}>Mark as paid</button>
-            <button type="button" class="quiet" onclick={() => decide({ kind: 'end-payout', payout: id, paid: false })}>Reject</button>
-          </li>
-        {/each}
-        {#each queue.disputes as { id, coveredMicro, owedMicro, objection, answer } (id)}
-          <li class="decision">
-            <span>
-              {formatCredits(coveredMicro + owedMicro)} credits disputed. Tenant's evidence: {objection?.evidence ?? '–'}. Provider's response: {answer ?? 'none yet'}.
-            </span>
-            <button type="button" class="button" onclick={() => decide({ kind: 'decide', payment: id, paid: true })}>Pay the provider</button>
-            <button type="button" class="button" onclick={() => decide({ kind: 'decide', payment: id, paid: false })}>Deny payment</button>
-          </li>
-        {/each}
-      </ul>
+      <Decisions {queue} changed={() => load(size)} />
     </section>
   {/if}
   <section>
@@ -240,16 +224,5 @@
     display: flex;
     justify-content: space-between;
     margin-top: var(--s1);
-  }
-  .decision {
-    display: flex;
-    flex-wrap: wrap;
-    align-items: center;
-    gap: var(--s2) var(--s4);
-    padding: var(--s3) 0;
-    border-top: 1px solid var(--line);
-  }
-  .decision span {
-    flex: 1 1 20rem;
   }
 </style>

@@ -1,5 +1,6 @@
 <script lang="ts">
   import type { RunLine } from '../../../src/api-schemas/runs.ts';
+  import { tenantOfRun } from '../../../src/host/auth/visitor.ts';
   import { shownRunState } from '../../../src/report/state-text.ts';
   import { isEndless } from '../../../src/protocol/run-file/endless.ts';
   import { compact, gramsCO2e, integer, UNITS, watthours } from '../charts/curves.ts';
@@ -8,7 +9,7 @@
   import { router } from '../data/router.svelte.ts';
   import { live } from '../data/live.svelte.ts';
   import { Resource } from '../data/resource.svelte.ts';
-  import { session } from '../data/session.ts';
+  import { isCommunityOperator, session } from '../data/session.ts';
   import { asSentence, dateOf, describeRuns, utcOf } from '../data/text.ts';
   import Command from '../design/Command.svelte';
   import Icon from '../design/Icon.svelte';
@@ -27,7 +28,8 @@
     if (asked.problem?.status !== 401 || hasSignInFailed()) return;
     get('/v1/market').then(() => router.path === '/' && router.replace('/market'), () => {});
   });
-  const runs = $derived(live.runs ?? asked.data);
+  /** Only a job knows why its run has stopped, so the operator finds tenants' runs through their jobs. */
+  const runs = $derived((live.runs ?? asked.data)?.filter(({ run }) => !isCommunityOperator() || tenantOfRun(run) === undefined));
   let chosen = $state.raw<readonly string[]>([]);
 
   function choose(run: string, on: boolean) {
@@ -37,6 +39,7 @@
 
 {#snippet mark({ simulation }: RunLine)}{#if simulation}<dd class="muted small">simulated</dd>{/if}{/snippet}
 
+{#if isCommunityOperator()}<p class="muted">These are your own runs. What tenants train is under <a href="/jobs">Jobs</a>.</p>{/if}
 {#if runs === undefined}
   {#if asked.problem !== undefined}<ErrorAlert main problem={asked.problem} />{/if}
 {:else if runs.length === 0}

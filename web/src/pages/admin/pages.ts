@@ -11,5 +11,10 @@ interface AdminPage {
 
 /** The operator's pages, in the order of the navigation. The first is the start page. */
 export const ADMIN_PAGES: readonly AdminPage[] = [
-  { name: 'queue', label: 'Queue', icon: 'waiting', load: () => import('../Jobs.svelte') },
+  { name: 'overview', label: 'Overview', icon: 'house', load: () => import('./Overview.svelte') },
+  { name: 'people', label: 'People', icon: 'person', load: () => import('./People.svelte') },
+  { name: 'queue', label: 'Queue', icon: 'waiting', load: () => import('./Queue.svelte') },
+  { name: 'storage', label: 'Storage', icon: 'disk', load: () => import('./Storage.svelte') },
+  { name: 'payouts', label: 'Payouts', icon: 'credits', load: () => import('./Payouts.svelte') },
+  { name: 'sign-in', label: 'Sign-in', icon: 'key', load: () => import('./SignIn.svelte') },
 ];

@@ -2,6 +2,7 @@
   import type { Account } from '../../../../src/host/new-run/schema.ts';
   import { MICRO } from '../../../../src/market/core/ledger/money.ts';
   import { randomId } from '../../data/random-id.ts';
+  import { isCommunityOperator } from '../../data/session.ts';
   import NumberInput from '../../design/NumberInput.svelte';
   import { credits } from './prices.ts';
 
@@ -29,7 +30,7 @@
   <h2>Credits</h2>
   <p>
     {#if own !== undefined}This host has <b>{credits(own.availableMicro)} credits</b> for its runs.{/if}
-    As the market's operator, you add credits when you have received a payment.
+    {#if isCommunityOperator()}Give tenants their credits under <a href="/admin/people">People</a>.{:else}As the market's operator, you add credits when you have received a payment.{/if}
   </p>
   <form class="form-row" onsubmit={add}>
     <NumberInput label="Credits to add" min={0.000001} max={1_000_000} required bind:value={amount} />

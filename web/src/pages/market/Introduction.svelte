@@ -1,9 +1,10 @@
 <script lang="ts">
   import type { CommunityInfo } from '../../../../src/api-schemas/community.ts';
   import type { MarketSummary } from '../../../../src/market/server/schema.ts';
+  import { isTenant } from '../../data/session.ts';
 
   /** Explains the market to a first visitor: islands, credits, the operator and installation. */
-  const { market, community, isOpen }: { market: MarketSummary; community: CommunityInfo | undefined; isOpen: boolean } = $props();
+  const { market, community, isOperator, isOpen }: { market: MarketSummary; community: CommunityInfo | undefined; isOperator: boolean; isOpen: boolean } = $props();
 </script>
 
 <details open={isOpen}>
@@ -31,16 +32,20 @@
     <div>
       <dt>Who operates it?</dt>
       <dd>
-        {#if community?.operator}<b>{community.operator}</b><br />{:else}The person or group that runs <b>{location.host}</b>.{/if}
-        {community === undefined ? 'Ask them for credits. Providers' : 'Ask them for an invitation. They and the providers'} can read
-        the training data, so submit nothing confidential.
+        {#if community?.operator}<b>{community.operator}</b><br />{:else if !isOperator}The person or group that runs <b>{location.host}</b>.{/if}
+        {#if isOperator}
+          You do. Providers can read the data of the jobs that they train.
+        {:else}
+          {community === undefined ? 'Ask them for credits. Providers' : `${isTenant() ? '' : 'Ask them for an invitation. '}They and the providers`} can read
+          the training data, so submit nothing confidential.
+        {/if}
       </dd>
     </div>
     <div>
       <dt>What do I install?</dt>
       <dd>
         {#if community !== undefined}Tenants need only a browser.{/if}
-        The commands below need Node 20 or later, and Heliotrope. It is not on npm: ask the operator for the URL of its
+        The commands below need Node 20 or later, and Heliotrope. It is not on npm: {isOperator ? 'take' : 'ask the operator for'} the URL of its
         repository, and run <code>npm install <span>--global</span> git+URL</code>.
       </dd>
     </div>

@@ -5,7 +5,7 @@
   import type { QuoteView } from '../../../../src/market/server/schema.ts';
   import { abbreviatedList, compact, count } from '../../../../src/util/format.ts';
   import { ApiError, postJson } from '../../data/api.ts';
-  import { isTenant } from '../../data/session.ts';
+  import { isCommunityOperator, isTenant } from '../../data/session.ts';
   import Command from '../../design/Command.svelte';
   import NumberInput from '../../design/NumberInput.svelte';
   import Panel from './Panel.svelte';
@@ -62,6 +62,9 @@
   {#if isTenant()}
     <p class="small muted">Upload data to get a quote for your own job.</p>
     <a class="button primary" href="/new">New job</a>
+  {:else if isCommunityOperator()}
+    <p class="small muted">The people whom you invite can upload data and submit jobs.</p>
+    <a class="button primary" href="/admin/people">Invite people</a>
   {:else if community !== undefined}
     <p class="small muted">Tenants join by invitation. Ask the operator for a link and open it in this browser. You can then upload data and submit jobs.</p>
   {:else if maySubmit}

@@ -1,0 +1,105 @@
+import { parse } from 'csv-parse/sync';
+import { expect, it } from 'vitest';
+import { invitationsCsv } from '../../../../src/api-schemas/people-text.ts';
+import { readClassList } from '../../../../src/host/community/people/class-list.ts';
+import { planImport } from '../../../../src/host/community/people/import-plan.ts';
+
+const read = async (content: string | Uint8Array) => (await readClassList(Buffer.from(content))).people;
+const plan = async (text: string, tenants: Parameters<typeof planImport>[1] = []): Promise<string[]> =>
+  planImport(await read(text), tenants).map(({ action, name, note }) => [action, name, note].filter(Boolean).join(' '));
+
+it.each([
+  ['UTF-8 with a byte order mark', "\ufeffName,Class,Credits\r\nZoë O'Neil,7B,12.5\r\nLi Na,7B,\r\n,,\r\n"],
+  [
+    'German Excel',
+    Buffer.from(
+      "Klassenliste;;;;\r\n;;;;\r\nNr.;Name;Vorname;Klasse;Guthaben\r\n1;O'Neil;Zoë;7B;12,50\r\n2;Na;Li;7B;\r\n",
+      'latin1',
+    ),
+  ],
+  [
+    'Unicode text',
+    Buffer.from(
+      "\ufeffFirst Name [Required]\tSURNAME\tForm\tCredits\r\nZoe\u0308\tO'Neil \t7B\t€12.50\r\nLi\tNa\t7B\t-",
+      'utf16le',
+    ),
+  ],
+  [
+    'a sheet with a title and a total',
+    "Class,7B,\nTeacher,Ms Roy,Room 4\nStudent name,Group,Credits\nZoë\u00a0O'Neil,7B,12.5\n\nLi Na,7B,\nTotal,,12.5",
+  ],
+])('reads a list saved as %s', async (_, content) => {
+  expect(await read(content)).toMatchObject([
+    { displayName: "Zoë O'Neil", group: '7B', creditsMicro: 12_500_000, error: undefined },
+    { displayName: 'Li Na', group: '7B', creditsMicro: undefined, error: undefined },
+  ]);
+});
+
+it.each([
+  ['Ann Lee\nBo Kim', ['Ann Lee', 'Bo Kim']],
+  ['Full name\nAnn Lee\nBo Kim', ['Ann Lee', 'Bo Kim']],
+  ['Class 7B\n\nName\nLee, Ann\n"Kim, Bo"', ['Lee, Ann', 'Kim, Bo']],
+  ['Name,First name\nAnn Lee,Ann\nBo Kim,Bo', ['Ann Lee', 'Bo Kim']],
+  ['Name,Credits\nAnn Lee,5\n\nBo Kim,', ['Ann Lee', 'Bo Kim']],
+  ['Name,Credits\nAnn Lee,5\nBo Kim', ['Ann Lee', 'Bo Kim']],
+])('finds every name in %j', async (text, names) => {
+  expect((await read(text)).map(({ displayName }) => displayName)).toEqual(names);
+});
+
+it('refuses a table whose columns it would have to guess', async () => {
+  await expect(read('Lee,Ann\nKim,Bo')).rejects.toThrow('no column has a heading for names');
+  await expect(read('Name,Credits\n')).rejects.toThrow('no rows');
+  await expect(read('')).rejects.toThrow('empty');
+});
+
+it('reports every bad row', async () => {
+  const rows = ['Ann,,1,', ',,2,', 'Bo,,-1,', 'Cy,,ten,', 'Di,d i,1,', 'Ed,,1,ed', 'ANN,,1,', '#REF!,,1,', 'Fay,,###,'];
+  expect(await plan(['Name,Account,Credits,Email', ...rows].join('\n'))).toEqual(
+    [
+      'create ann',
+      'no name',
+      '"-1" is not',
+      '"ten" is not',
+      '"d i" is not',
+      '"ed" is not',
+      'Line 2 has',
+      'formula',
+      '"###" is not',
+    ].map((part) => expect.stringContaining(part)),
+  );
+});
+
+it('derives distinct account names in any script', async () => {
+  expect(await plan("Name\nZoë O'Neil\nZoe ONeil\nŁukasz Groß\n王芳\nمحمد\n../x")).toEqual(
+    ['zoe-oneil', 'zoe-oneil-2', 'lukasz-gross', 'person', 'person-2', 'x'].map((name) => `create ${name}`),
+  );
+});
+
+it("gives neither a namesake nor a sibling someone else's account", async () => {
+  const ann = { name: 'ann-lee', displayName: 'Ann Lee', group: '7A', email: 'lee@example.org' };
+  const first = async (text: string, tenants = [ann]) => (await plan(text, tenants))[0];
+  expect(await first('Name,Class\nAnn Lee,7A')).toBe('keep ann-lee');
+  expect(await first('Name,Class\nAnn Lee,8B')).toMatch(/^create ann-lee-2 Someone in 7A has the same name/);
+  expect(await first('Name,Email\nAnn Lee,other@example.org')).toMatch(/^create ann-lee-2/);
+  expect(await first('Name,Email\nBen Lee,lee@example.org')).toMatch(/^error Ann Lee has this email address/);
+  expect(await first('Name,Class,Email\nAnn Lee,8A,LEE@example.org')).toBe('update ann-lee The group was 7A.');
+  expect(await first('Name\nAnn Lee', [ann, { ...ann, name: 'ann-2', group: '8B' }])).toMatch(/^error .* both fit/);
+});
+
+it('exports links in which no cell is a formula, and reads that export back', async () => {
+  const names = ['=HYPERLINK("x")', '@Zoë, "Z"', '-1+1'];
+  const group = '7B;=1+1';
+  const csv = invitationsCsv(
+    names.map((displayName, i) => ({
+      displayName,
+      name: `p${i}`,
+      group,
+      email: null,
+      link: 'https://x/#open=1',
+      expiresAtS: 0,
+    })),
+  );
+  const cells = [...parse(csv, { bom: true }).flat(), ...csv.split(/[;\n]/)];
+  expect(cells.filter((cell) => /^"?[=+\-@]/.test(cell))).toEqual([]);
+  expect(await read(csv)).toMatchObject(names.map((displayName, i) => ({ displayName, account: `p${i}`, group })));
+});

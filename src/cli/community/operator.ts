@@ -1,7 +1,8 @@
-/** The `community` commands that match the operator's Overview, Queue and Sign-in pages. */
+/** The `community` commands that match the operator's Overview, Queue, Storage and Sign-in pages. */
 import { text } from 'node:stream/consumers';
 import type { Command } from 'commander';
 import type { Attention, QueueEntry } from '../../api-schemas/administration.ts';
+import type { DiskReport } from '../../api-schemas/operations.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
@@ -25,6 +26,13 @@ export function addOperatorCommands(
     .action(async () => {
       const jobs = await ask<QueueEntry[]>(context(), 'GET', '/v1/operator/queue');
       finish(show(context(), jobs, jobs.length === 0 ? ['The queue is empty.'] : jobs.flatMap(describeEntry)));
+    });
+  community
+    .command('disk')
+    .description('show the free disk space, and who uses the rest')
+    .action(async () => {
+      const disk = await ask<DiskReport>(context(), 'GET', '/v1/operator/disk');
+      finish(show(context(), disk, describeDisk(disk)));
     });
   community
     .command('password')
@@ -61,6 +69,17 @@ function describeAttention({ items, totals }: Attention): readonly string[] {
     ]),
     ...(items.length === 0 ? ['Nothing needs your attention.'] : []),
     `${count(people, 'tenant')}; ${machinesOnline} of ${count(machines, 'machine')} online; ${count(jobsRunning, 'job')} running, ${jobsWaiting} waiting; ${bytes(freeBytes)} free`,
+  ];
+}
+
+function describeDisk(disk: DiskReport): readonly string[] {
+  const usage = (of: Pick<DiskReport, 'uploadBytes' | 'resultBytes'>): string =>
+    `uploads ${bytes(of.uploadBytes)}, results ${bytes(of.resultBytes)}`;
+  return [
+    `${bytes(disk.freeBytes)} of ${bytes(disk.totalBytes)} free; ${usage(disk)}, Hub downloads ${bytes(disk.cacheBytes)}`,
+    ...disk.tenants
+      .filter((each) => each.uploadBytes + each.resultBytes > 0)
+      .map((each) => `${each.displayName}: ${usage(each)}`),
   ];
 }
 

@@ -1,6 +1,7 @@
 /** What needs the operator's attention. Pure; `../api/overview-routes.ts` gathers the facts. */
 import type { Attention, AttentionItem, QueueEntry } from '../../api-schemas/administration.ts';
 import type { HostedJob } from '../../api-schemas/community.ts';
+import { OPEN_SERVER_TEXT } from '../../api-schemas/machine-text.ts';
 import type { MachineList } from '../../api-schemas/machines.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { OperatorQueue } from '../../market/server/schema.ts';
@@ -68,8 +69,8 @@ function* machineItems({ fleet: { providers, isChosen, machines } }: ServerFacts
     yield {
       kind: 'open-enrollment',
       level: isChosen ? 'info' : 'problem',
-      title: 'Enrollment is open: any machine can receive data',
-      detail: "Anyone who knows this server's address can offer a machine, and read the data of the jobs that it gets.",
+      title: 'Enrollment is open',
+      detail: OPEN_SERVER_TEXT,
       page,
       command: 'heliotrope community machines providers approved',
     };

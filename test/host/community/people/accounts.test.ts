@@ -146,7 +146,9 @@ it('signs the operator in with a password, and limits guesses', async () => {
   await browse(desk, 'DELETE', '/v1/sessions');
   expect(await Promise.all([desk, linked].map(statusOf))).toEqual([200, 401]);
   vi.spyOn(performance, 'now').mockReturnValue(performance.now());
-  for (let i = 0; i < 10; i++) await signIn('a guess');
+  await browse(desk, 'DELETE', '/v1/password');
+  for (let i = 0; i < 10; i++) expect((await signIn('another long password')).ok).toBe(false);
+  await browse(desk, 'POST', '/v1/password', { password: 'another long password' });
   expect((await signIn('another long password')).status).toBe(429);
 });
 

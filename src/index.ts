@@ -11,6 +11,7 @@ import { HelioError } from './util/errors.ts';
 
 export type * from './api/types.ts';
 export type { HostedJob, JobEvent, JobQuote, TenantAccount } from './api-schemas/community.ts';
+export type { JobMachines } from './api-schemas/machines.ts';
 export type { Sweep, SweepTrial } from './api-schemas/sweeps.ts';
 export type {
   Client,

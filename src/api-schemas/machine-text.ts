@@ -10,14 +10,13 @@ export const PROVIDERS_TEXT: Readonly<Record<MachineList['providers'], string>> 
   approved: "Only machines that you invite or approve get jobs and tenants' data.",
 };
 
-const READERS =
-  "The server's operator can read the files that you upload. So can the providers who train your job, and they also see its model.";
-
-/** Shown before every upload. */
-export const UPLOAD_NOTICES: Readonly<Record<MachineList['providers'], string>> = {
-  open: `${READERS} This server is open: anyone who knows its address can become a provider, unless you restrict the job to approved machines (market.restrictTo).`,
-  approved: `${READERS} Only machines that the operator has approved get jobs.`,
+/** Shown to a tenant before every upload. */
+export const PROVIDERS_NOTICES: Readonly<Record<MachineList['providers'], string>> = {
+  open: 'This server is open: anyone who knows its address can add a machine and receive your data, unless you restrict the job to approved machines.',
+  approved: 'Only machines that the operator has approved get jobs.',
 };
+
+export const RESTRICTION_HINT = 'To do so, add `market: { restrictTo: approved }` to the run file.';
 
 export function machineStateText({ state, isAdmitted }: Pick<MachineView, 'state' | 'isAdmitted'>): string {
   if (state !== 'waiting') return state;

@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { HostedJob, JobEvent, JobEvents, JobList, JobQuote, TenantAccount } from '../api-schemas/community.ts';
+import type { JobMachines } from '../api-schemas/machines.ts';
 import { HelioError } from '../util/errors.ts';
 import { Connection, type ConnectionOptions } from './connection.ts';
 import { findNamed } from './find-named.ts';
@@ -60,6 +61,8 @@ export function openClient<Run>(
     account,
     job,
     jobs: () => listJobs(connection),
+    machines: async (named) =>
+      connection.json<JobMachines>({ method: 'GET', at: `${pathOf((await job(named)).id)}/machines` }),
     logs: (named, logOptions = {}) => readLog(connection, named, logOptions),
     async quote(run, { deadline, ...transfer } = {}) {
       const deadlineS = secondsOf(deadline);

@@ -1,5 +1,6 @@
 import type { HostedJob, JobEvent, JobQuote, TenantAccount } from '../api-schemas/community.ts';
 import type { DownloadFormat } from '../api-schemas/inference.ts';
+import type { JobMachines } from '../api-schemas/machines.ts';
 import type { Sweep } from '../api-schemas/sweeps.ts';
 
 /** Give `url` and `token`, or `invitation`, or neither to use the login of `heliotrope login`. */
@@ -79,6 +80,8 @@ export interface Client<Run = string | object> {
   /** Newest first. */
   readonly jobs: () => Promise<readonly HostedJob[]>;
   readonly job: (job: string) => Promise<HostedJob>;
+  /** The machines that were given the job's data. Needs a server after 0.4.0. */
+  readonly machines: (job: string) => Promise<JobMachines>;
   /** The job's events, oldest first. */
   readonly logs: (job: string, options?: LogOptions) => AsyncIterable<JobEvent>;
   /** Ends the job, and keeps the model that it has trained so far. */

@@ -59,7 +59,12 @@ export class OverviewReader {
     const forecast = this.#forecast.day;
     const now = status ?? observed;
     const sought = joined?.state !== 'running' ? 'none' : joined.kind === 'market' ? 'market' : 'connecting';
-    const activity = activityOf({ standing: now?.standing, island: status?.island, work: status ? 'island' : sought });
+    const activity = activityOf({
+      standing: now?.standing,
+      island: status?.island,
+      work: status ? 'island' : sought,
+      barred: readMarketAccount(this.#folder)?.barred,
+    });
     const isByPolicy = activity.state === 'training' && now?.standing.reason === 'at-work';
     const endMs = isByPolicy && forecast !== null ? expectedEndMs(forecast, nowMs) : undefined;
     const until =

@@ -55,6 +55,8 @@ async function logIn(link: string | undefined, options: LoginOptions, context: C
     ...(options.showToken === true && { token: login.token }),
     ...(options.browser === true && (await connection.json<{ readonly link: string }>(linkRequest))),
   };
+  // The token may go to an OpenAI client, which shows no notice before an upload.
+  if (options.showToken === true && process.stderr.isTTY) tell(account.notice);
   const asked = Object.values(secrets);
   if (context.json) printJson({ url: login.url, account, ...secrets });
   else for (const line of asked.length > 0 ? asked : accountLines(account, connection.origin)) print(line);

@@ -147,6 +147,9 @@ export function addJobCommands(group: Command, callbacks: CommandCallbacks): voi
     .option('--details', 'also print the entries about bids, leases and connections, as --json always does')
     .option('--follow', 'continue until the job ends; the exit status is 0 only if it has succeeded')
     .action((job: string, options: Options) => withJobs(options, (jobs) => jobs.logs(job, options)));
+  subcommand('machines <job>', "list the machines that were given a job's data").action(
+    (job: string, options: Options) => withJobs(options, (jobs) => jobs.machines(job)),
+  );
   subcommand('cancel <job>', 'end a job, and keep the model that it has trained so far').action(
     (job: string, options: Options) => withJobs(options, (jobs) => jobs.cancel(job)),
   );

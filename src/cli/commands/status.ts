@@ -187,7 +187,15 @@ async function showProvider(context: CommandContext): Promise<number> {
     (site && new OverviewReader(site, folder).read({ status: runningStatus(folder, Date.now()) }, Date.now()));
   const awaitsTenant = onPage === undefined && read !== undefined && isAwaitingTenant(read, folder);
   const overview = awaitsTenant
-    ? { ...read, activity: activityOf({ standing: undefined, island: undefined, work: 'market' }) }
+    ? {
+        ...read,
+        activity: activityOf({
+          standing: undefined,
+          island: undefined,
+          work: 'market',
+          barred: readMarketAccount(folder)?.barred,
+        }),
+      }
     : read;
   const idle = awaitsTenant ? overview : onPage;
   if (idle !== undefined && !idle.isIslandRunning && !context.json) {

@@ -1,6 +1,8 @@
 /** What the tenant's commands print. Times are local. */
 
 import type { HostedJob, JobEvent, JobQuote, TenantAccount } from '../../api-schemas/community.ts';
+import { holderText, INCOMPLETE_HOLDERS_TEXT, restrictionText } from '../../api-schemas/machine-text.ts';
+import type { JobMachines } from '../../api-schemas/machines.ts';
 import { againstOneMachine, quotedWorkText, signalText, verificationText } from '../../api-schemas/quote-text.ts';
 import { coverageText, savedText, workText } from '../../api-schemas/work-text.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
@@ -109,3 +111,14 @@ export function jobLines(job: HostedJob): readonly string[] {
 
 export const eventLine = ({ atS, level, message }: JobEvent): string =>
   plain(`${timeText(atS)}  ${level === 'info' ? '' : `${level}: `}${message}`);
+
+export const holderLines = ({ restrictTo, isComplete, machines }: JobMachines): readonly string[] =>
+  [
+    ...(restrictTo === null ? [] : [`The job is restricted to ${restrictionText(restrictTo)}.`]),
+    ...(isComplete ? [] : [INCOMPLETE_HOLDERS_TEXT]),
+    ...(isComplete && machines.length === 0 ? ['No machine has received the data.'] : []),
+    ...machines.map(
+      (each) =>
+        `${each.id}  ${each.name} (${holderText(each)}): ${timeText(each.fromS)} to ${each.untilS === null ? 'now' : timeText(each.untilS)}`,
+    ),
+  ].map((line) => plain(line));

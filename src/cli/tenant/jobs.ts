@@ -14,7 +14,7 @@ import { bytes, count } from '../../util/format.ts';
 import { json, plain } from '../../util/terminal-text.ts';
 import { confirmation } from '../common/confirm.ts';
 import { type CommandContext, print, printJson, tell } from '../common/context.ts';
-import { eventLine, jobLine, jobLines, quoteLines } from './job-text.ts';
+import { eventLine, holderLines, jobLine, jobLines, quoteLines } from './job-text.ts';
 import { sweepLine, sweepLines, trialState } from './sweep-text.ts';
 
 export interface JobOptions {
@@ -200,6 +200,11 @@ export class JobCommands {
     const job = await this.#client.job(id);
     for (const line of this.#isJson ? [json(withRun(job))] : jobLines(job)) print(line);
     return job.state === 'succeeded' ? 0 : 1;
+  }
+
+  async machines(named: string): Promise<number> {
+    const held = await this.#client.machines(named);
+    return this.#show(held, holderLines(held));
   }
 
   async cancel(named: string): Promise<number> {

@@ -131,7 +131,7 @@ export class ShardServer {
       if (!this.#mayReadRows(client, stream.rowsPerBlock, reached, { pieces: 0 })) return tooOften(response);
       const block = await stream.block(shard, Number(number), reached);
       if (typeof block === 'string') return problem(response, 503, block, RETRY_AFTER_S);
-      return this.#sendData(request, response, block);
+      return this.#sendData(island, request, response, block);
     }
     const wanted = rowRequestOf(route);
     if (wanted !== undefined) {
@@ -141,7 +141,7 @@ export class ShardServer {
       if (wanted.count > index.rows.maxRows)
         return problem(response, 400, `Request at most ${index.rows.maxRows} rows, not ${wanted.count}.`);
       if (!this.#mayReadRows(client, wanted.count, reached, index)) return tooOften(response);
-      return this.#sendData(request, response, await index.rows.read(wanted));
+      return this.#sendData(island, request, response, await index.rows.read(wanted));
     }
     const hash = /^pieces\/([0-9a-f]{64})$/.exec(route)?.[1];
     if (hash === undefined)
@@ -152,7 +152,7 @@ export class ShardServer {
       if (!this.#withinRateLimit(client, part, index))
         return problem(response, 429, 'Rate limit reached: this island has downloaded its data several times.', 1);
       const piece = await index.read(hash);
-      if (piece !== undefined) return this.#sendData(request, response, piece, hash);
+      if (piece !== undefined) return this.#sendData(island, request, response, piece, hash);
     }
     problem(response, 404, 'No piece of this island’s data has that hash.');
   }
@@ -181,9 +181,17 @@ export class ShardServer {
     return true;
   }
 
-  async #sendData(request: IncomingMessage, response: ServerResponse, data: Uint8Array, hash?: string): Promise<void> {
+  async #sendData(
+    island: string,
+    request: IncomingMessage,
+    response: ServerResponse,
+    data: Uint8Array,
+    hash?: string,
+  ): Promise<void> {
     await this.#yieldToTensors();
     await this.#options.up?.turn(data.length);
+    // The island may have lost its access while the response waited for its turn.
+    if (islandOf(this.#options.state().islands, island)?.sentAway === true) return void response.destroy();
     send(request, response, data, 'application/octet-stream', hash);
   }
 

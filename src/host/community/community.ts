@@ -134,6 +134,7 @@ export class Community {
         runs,
         shared,
         jobs: store,
+        checkRestriction: async (file) => this.#primary?.machines.requireKnownGroup(file),
         verification: options.verification,
         cluster,
       }),

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { UPLOAD_NOTICES } from '../../api-schemas/machine-text.ts';
+import { PROVIDERS_NOTICES, RESTRICTION_HINT } from '../../api-schemas/machine-text.ts';
 import type {
   JobMachines,
   MachineInvitationRequest,
@@ -7,6 +7,7 @@ import type {
   MachineList,
   MachineView,
 } from '../../api-schemas/machines.ts';
+import { parseRunFile } from '../../config/run-file.ts';
 import type { MarketContext } from '../../market/core/handlers/context.ts';
 import {
   addGroup,
@@ -18,7 +19,7 @@ import {
   removeGroup,
   setProviderMode,
 } from '../../market/core/handlers/enrollment.ts';
-import { providerModeOf } from '../../market/core/matching/trust.ts';
+import { providerModeOf, requireRestriction } from '../../market/core/matching/trust.ts';
 import type { ProviderMode } from '../../market/core/model/machines.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -29,6 +30,8 @@ import { findMachine, holdersOf, machineListOf } from './machine-views.ts';
 import type { Services } from './services.ts';
 import { displayNameOf } from './tenants.ts';
 
+const READERS =
+  "The server's operator can read the files that you upload. So can the providers who train your job, and they also see its model.";
 const DAY_S = 86_400;
 /** How long the server remembers who held the data of a deleted job, or of a run outside the job queue. */
 const HOLDERS_S = 90 * DAY_S;
@@ -85,7 +88,14 @@ export class Machines {
 
   /** Tells a tenant who can read an upload. */
   async uploadNotice(): Promise<string> {
-    return UPLOAD_NOTICES[await this.#market.look(providerModeOf)];
+    const mode = await this.#market.look(providerModeOf);
+    return [READERS, PROVIDERS_NOTICES[mode], ...(mode === 'open' ? [RESTRICTION_HINT] : [])].join(' ');
+  }
+
+  /** @throws HelioError HELIO-1002 if the run file restricts its job to an unknown group */
+  requireKnownGroup(file: string): Promise<void> {
+    const restrictTo = parseRunFile(file, 'run.yaml').market?.restrictTo;
+    return this.#market.look((market) => requireRestriction(restrictTo, enrollmentOf(market).groups));
   }
 
   async list(): Promise<MachineList> {

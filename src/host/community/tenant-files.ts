@@ -29,6 +29,8 @@ interface FilesOptions {
   /** Folders that every tenant may read. */
   readonly shared: readonly string[];
   readonly jobs: JobStore;
+  /** Refuses a run file that is restricted to an unknown machine group. */
+  readonly checkRestriction: (file: string) => Promise<void>;
   readonly verification?: HostVerification | undefined;
   readonly cluster: Cluster | undefined;
 }
@@ -43,13 +45,15 @@ export class TenantWorkspace extends Workspace {
   quotas = DEFAULT_QUOTAS;
   readonly #tenant: string;
   readonly #jobs: JobStore;
+  readonly #checkRestriction: FilesOptions['checkRestriction'];
 
-  constructor(tenant: string, { folder, runs, shared, jobs, verification, cluster }: FilesOptions) {
+  constructor(tenant: string, { folder, runs, shared, jobs, checkRestriction, verification, cluster }: FilesOptions) {
     const own = path.join(folder, tenant);
     super(runs, new DataFolders(shared, own, UPLOAD_LIMITS, 'first'), () => undefined, verification);
     this.folder = own;
     this.#tenant = tenant;
     this.#jobs = jobs;
+    this.#checkRestriction = checkRestriction;
     this.mirror =
       cluster &&
       new FileMirror(cluster.ask, openBlobs(cluster.options.blobs, '', `uploads-${tenant}`, {}), tenant, own);
@@ -73,6 +77,7 @@ export class TenantWorkspace extends Workspace {
     signal: AbortSignal,
   ): Promise<{ plan: JobPlan; totalSteps: number; epochs: number; notices: string[]; whyUnverified: string | null }> {
     requireTenantRunFile(file);
+    await this.#checkRestriction(file);
     const { preview, paths, base, placeable, sharing, needs } = await this.inspect(
       this.submissionOf(file, from),
       signal,

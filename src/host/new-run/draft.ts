@@ -69,6 +69,7 @@ export async function draftOf(request: DraftOptions, roots: readonly string[], r
     inner: learningRate === undefined ? drafted.inner : { ...drafted.inner, learningRate },
     islands,
     stop: (steps ?? epochs) === undefined ? usual.stop : { steps, epochs },
+    ...(request.restrictTo !== undefined && { market: { restrictTo: request.restrictTo } }),
   };
   return {
     kind: set.kind,

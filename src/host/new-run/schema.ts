@@ -66,6 +66,8 @@ export const draftRequestSchema = z.strictObject({
   target: z.string().min(1).max(1_000).optional(),
   /** Whether the host trains the run itself. A fine-tune then gets one island per device. */
   isLocal: z.boolean().optional(),
+  /** The run file's `market.restrictTo`. */
+  restrictTo: z.string().optional(),
   // The run file's schema checks the ranges, and reports them with its own messages.
   islands: z.number().optional(),
   epochs: z.number().optional(),

@@ -85,7 +85,7 @@ export function addFileRoutes(app: Api, options: ApiOptions, runner: ModelRunner
     return { ...adapter, atS: job.endedAtS ?? job.createdAtS };
   };
   app.post(`${PREFIX}/files`, async (c) => {
-    const { tenant } = callerOf(c, options);
+    const { tenant, community } = callerOf(c, options);
     const own = uploading.filter((each) => each === tenant);
     if (uploading.length >= MAX_UPLOADS.inAll || own.length >= MAX_UPLOADS.perTenant)
       throw new HelioError('HELIO-3006', 'Too many uploads are in progress.', 'Try again in a minute.');
@@ -97,6 +97,8 @@ export function addFileRoutes(app: Api, options: ApiOptions, runner: ModelRunner
       const { data, mirror } = await uploadsOf(c, options);
       await data.upload(`${id}-${filename}`, file.size, file.stream());
       await mirror?.push(`${id}-${filename}`);
+      // OpenAI's clients have no step before an upload. No machine gets the file before a job names it.
+      c.header('heliotrope-notice', await community.machines.uploadNotice());
       return c.json(fileObject(id, filename, file.size, Date.now() / 1000));
     } finally {
       uploading.splice(uploading.indexOf(tenant), 1);

@@ -37,7 +37,7 @@ export function addFineTuningRoutes(app: Api, options: ApiOptions): void {
     const settings = settingsOf(request);
     const upload = await findFile(c, options, request.training_file, 'training_file');
     await checkMethod(upload.file, settings);
-    const file = runFileOf(settings, upload.name, request.metadata.islands);
+    const file = runFileOf(settings, upload.name, request.metadata.islands, request.metadata.restrict_to);
     const { budget, deadline } = request.metadata;
     const refuse = (error: unknown): never => blameModel(error, settings);
     const job = await caller.jobs

@@ -34,6 +34,7 @@ export const jobRequestSchema = z.strictObject({
   metadata: z
     .object({
       budget: creditsSchema.optional(),
+      restrict_to: z.string().min(1).max(64).optional(),
       share_name: z.enum(['true', 'false'], 'must be "true" or "false"').optional(),
       islands: z
         .string()
@@ -76,13 +77,19 @@ export function settingsOf({ model, training_file, seed, method, hyperparameters
 }
 
 /** A LoRA fine-tune of the upload `name`. */
-export function runFileOf({ model, seed, hyperparameters }: Settings, name: string, islands?: string): string {
+export function runFileOf(
+  { model, seed, hyperparameters }: Settings,
+  name: string,
+  islands?: string,
+  restrictTo?: string,
+): string {
   const { n_epochs: epochs, batch_size: batchSize, beta } = hyperparameters;
   return stringify({
     model,
     data: `./${name}`,
     seed,
     ...(islands !== undefined && { islands: Number(islands) }),
+    ...(restrictTo !== undefined && { market: { restrictTo } }),
     ...(batchSize !== 'auto' && { batchSize }),
     ...(epochs !== 'auto' && { stop: { epochs } }),
     ...(beta !== 'auto' && { dpo: { beta } }),

@@ -1,6 +1,8 @@
 /** Says why a home trains or waits. The provider's page, `heliotrope status` and Home Assistant show the same words. */
+
 import type { ExplainedStatus, Reason } from '../../protocol/status.ts';
 import type { IslandActivity } from './live.ts';
+import type { MarketAccount } from './market-account.ts';
 
 export const ACTIVITY_STATES = ['training', 'waiting', 'paused', 'off', 'idle'] as const;
 
@@ -20,6 +22,7 @@ export interface ActivityInput {
   readonly island: IslandActivity | undefined;
   /** `connecting`: the island has not reached its host. `market`: the machine is offered, and has no lease. */
   readonly work: 'none' | 'connecting' | 'market' | 'island';
+  readonly barred?: MarketAccount['barred'];
 }
 
 const HEADLINES: Readonly<Record<string, string>> = {
@@ -42,12 +45,17 @@ const HEADLINES: Readonly<Record<string, string>> = {
   'too-hot': 'Waiting to cool down',
 } satisfies Partial<Record<Reason, string>>;
 
-export function activityOf({ standing, island, work }: ActivityInput): Activity {
+export function activityOf({ standing, island, work, barred }: ActivityInput): Activity {
   const why = standing?.next?.what ?? '';
   if (standing?.reason === 'paused-by-owner')
     return { state: 'paused', headline: 'Paused', detail: why, isStopped: true };
   if (standing?.reason === 'switched-off')
     return { state: 'off', headline: 'Training is off', detail: why, isStopped: true };
+  if (work === 'market' && barred !== undefined)
+    return waiting(
+      barred.state === 'waiting' ? 'Waiting for approval' : 'The operator has stopped this machine',
+      barred.text,
+    );
   const isAllowed = standing?.state === 'training';
   if (work !== 'island') {
     const mayTrain = isAllowed || standing?.reason === 'starts-soon';

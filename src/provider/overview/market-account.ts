@@ -21,6 +21,8 @@ const accountSchema = z.object({
   /** Payments that wait for verification, and withheld ones that can still be disputed. */
   unverifiedMicro: z.number().optional(),
   disputableMicro: z.number().optional(),
+  /** Why the operator gives this machine no work. */
+  barred: z.object({ state: z.string(), text: z.string() }).optional(),
   /** By run id: the tenant's public key, what its leases have billed, and a job's name, or null if that is private. */
   runs: z.record(z.string(), z.object({ tenant: z.string(), billedMicro: z.number(), title: z.string().nullish() })),
 });
@@ -41,7 +43,7 @@ export async function copyMarketAccount(
   timeZone: string,
 ): Promise<void> {
   writeEarnings(folder, (await client.statement()).filter(isIncome), timeZone);
-  const { funds, leases, payments, key } = await client.mine();
+  const { funds, leases, payments, key, admission } = await client.mine();
   const current = new Map<string, MarketAccount['runs'][string]>();
   const own = leases.filter(({ provider }) => provider === key);
   const known = readMarketAccount(folder)?.runs ?? {};
@@ -60,6 +62,7 @@ export async function copyMarketAccount(
   const disputableMicro = payments
     .filter(({ lease, standing }) => standing.state === 'objected' && own.some(({ id }) => id === lease))
     .reduce((sum, payment) => sum + amountOf(payment), 0);
-  const account: MarketAccount = { link, atMs: Date.now(), ...funds, unverifiedMicro, disputableMicro, runs };
+  const barred = admission?.isAdmitted === false ? { state: admission.state, text: admission.text } : undefined;
+  const account: MarketAccount = { barred, link, atMs: Date.now(), ...funds, unverifiedMicro, disputableMicro, runs };
   writeFileAtomic(fileOf(folder), `${JSON.stringify(account)}\n`, 0o600);
 }

@@ -14,6 +14,7 @@
   import Message from '../design/Message.svelte';
   import State from '../design/State.svelte';
   import Actions from './job/Actions.svelte';
+  import DataHolders from './job/DataHolders.svelte';
   import Log from './job/Log.svelte';
   import Results from './job/Results.svelte';
   import Settings from './job/Settings.svelte';
@@ -91,6 +92,7 @@
   {#if job.startedAtS !== null}<Results {job} />{/if}
   {#if model?.input}<TryIt run={id} startedAtS={job.startedAtS} input={model.input} trained={model.trained} />{/if}
   {#if job.work !== undefined && job.work.steps > 0}<Work work={job.work} />{/if}
+  <DataHolders {id} />
   <Settings {job} />
   <Log {id} />
 {/if}

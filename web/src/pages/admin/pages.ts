@@ -13,6 +13,7 @@ interface AdminPage {
 export const ADMIN_PAGES: readonly AdminPage[] = [
   { name: 'overview', label: 'Overview', icon: 'house', load: () => import('./Overview.svelte') },
   { name: 'people', label: 'People', icon: 'person', load: () => import('./People.svelte') },
+  { name: 'machines', label: 'Machines', icon: 'machine', load: () => import('./Machines.svelte') },
   { name: 'queue', label: 'Queue', icon: 'waiting', load: () => import('./Queue.svelte') },
   { name: 'storage', label: 'Storage', icon: 'disk', load: () => import('./Storage.svelte') },
   { name: 'payouts', label: 'Payouts', icon: 'credits', load: () => import('./Payouts.svelte') },

@@ -49,4 +49,5 @@
   {/snippet}
   <p class="small muted">Run this on the machine. It trains only when your energy rules allow:</p>
   <Command text="heliotrope provide --market {address}{isFree ? '' : ` --price ${Number.isNaN(priceMicro) ? 'PRICE' : formatCredits(priceMicro)}`}" />
+  {#if market.providers === 'approved'}<p class="small muted">The machine gets work once the operator has approved it. Tell the operator the ID that the command prints.</p>{/if}
 </Panel>

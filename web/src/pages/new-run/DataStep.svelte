@@ -1,5 +1,6 @@
 <script lang="ts">
   import { untrack } from 'svelte';
+  import { PROVIDERS_NOTICES } from '../../../../src/api-schemas/machine-text.ts';
   import { DATA_NOTICE } from '../../../../src/api-schemas/upload-parts.ts';
   import type { DataEntry } from '../../../../src/host/new-run/schema.ts';
   import { bytes, count, integer } from '../../../../src/util/format.ts';
@@ -120,7 +121,8 @@
 </script>
 
 {#if form.isTenant}
-  <p class="notice" role="note"><Icon name="attention" /><span><strong>Before you upload:</strong> {DATA_NOTICE}</span></p>
+  {@const providers = form.market.data?.providers}
+  <p class="notice" role="note"><Icon name="attention" /><span><strong>Before you upload:</strong> {DATA_NOTICE} {providers && PROVIDERS_NOTICES[providers]}</span></p>
 {/if}
 {#if uploads !== null}
   <!-- svelte-ignore a11y_no_static_element_interactions -->

@@ -1,6 +1,7 @@
 import type { HostedJob, JobQuote, TenantAccount } from '../../../../src/api-schemas/community.ts';
 import type { RunLine } from '../../../../src/api-schemas/runs.ts';
 import type { Account, DataList, Draft, DraftRequest, Preview } from '../../../../src/host/new-run/schema.ts';
+import type { MarketSummary } from '../../../../src/market/server/schema.ts';
 import type { Problem } from '../../data/api.ts';
 import { randomId } from '../../data/random-id.ts';
 import { Resource } from '../../data/resource.svelte.ts';
@@ -27,6 +28,8 @@ interface Entries extends Record<Setting, number | null> {
   budget: number | null;
   /** A job's deadline, in days from its submission. */
   days: number | null;
+  /** `approved`, a machine group, or '' for no restriction. */
+  restrictTo: string;
   /** The run file, once the user has edited it. It then replaces the entries from which it was drafted. */
   edited: string | null;
 }
@@ -51,6 +54,7 @@ const DEFAULTS: Entries = {
   on: 'local',
   budget: null,
   days: null,
+  restrictTo: '',
   edited: null,
 };
 export const DEFAULT_DEADLINE_DAYS = 14;
@@ -81,6 +85,7 @@ export class NewRunForm {
   /** A tenant submits a job to the queue of a community server. */
   readonly isTenant = isTenant();
   readonly tenant = new Resource<TenantAccount>();
+  readonly market = new Resource<MarketSummary>();
   quote = $state.raw<JobQuote>();
   draft = $state.raw<Draft>();
   preview = $state.raw<Preview>();
@@ -115,6 +120,7 @@ export class NewRunForm {
         lora,
         size,
         isLocal: on === 'local' && !this.isTenant,
+        restrictTo: this.entries.restrictTo || undefined,
         ...given,
       }
     );
@@ -135,7 +141,7 @@ export class NewRunForm {
 
   async load(): Promise<void> {
     const others = this.isTenant
-      ? [this.tenant.load('/v1/tenant')]
+      ? [this.tenant.load('/v1/tenant'), this.market.load('/v1/market')]
       : [this.runs.load('/v1/runs'), this.account.load('/v1/account')];
     await Promise.all([this.stored.load('/v1/files'), ...others]);
   }

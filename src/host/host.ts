@@ -143,9 +143,22 @@ export class RunHost implements Runs {
     const { store, community, dataRoots: shared } = this.#options;
     const market = { folder: marketFolder(runs), store, rules: marketRules, onFault };
     const say = (sentence: string): void => emit(undefined, { kind: 'notice', sentence });
+    const liveRun = (run: string): RunSource | undefined => {
+      const stage = this.hosted(run)?.stage;
+      return stage?.kind === 'live' ? stage.source : undefined;
+    };
     this.#community =
       community &&
-      (await Community.open({ ...community, verification: this.#verification, runs, shared, market, cluster, say }));
+      (await Community.open({
+        ...community,
+        liveRun,
+        verification: this.#verification,
+        runs,
+        shared,
+        market,
+        cluster,
+        say,
+      }));
     this.#market = this.#community?.market ?? (hasMarket ? await MarketHost.open(market) : undefined);
     const api = hostApi(
       {

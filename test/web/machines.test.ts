@@ -20,11 +20,9 @@ async function confirm(within: Page | Locator, name: string, fill?: (dialog: Loc
   await dialog.waitFor({ state: 'hidden' });
 }
 
-let shots = 0; // SHOT
 async function expectAccessibleAtBothWidths(page: Page): Promise<void> {
   for (const width of [1280, 390]) {
     await page.setViewportSize({ width, height: 800 });
-    await page.screenshot({ path: `/tmp/trust-${shots++}.png`, fullPage: true }); // SHOT
     await expectAccessible(page);
   }
 }
@@ -43,7 +41,6 @@ it.skipIf(findChromium() === undefined)(
     const open = async (link: string): Promise<Page> => {
       const page = await browser.newPage({ viewport: { width: 390, height: 800 }, reducedMotion: 'reduce' });
       page.setDefaultTimeout(0);
-      page.setDefaultTimeout(60000); // SHOT
       page.on('pageerror', (error) => errors.push(error.message));
       await page.goto(link);
       return page;
@@ -55,21 +52,19 @@ it.skipIf(findChromium() === undefined)(
     await confirm(operator.getByRole('listitem').filter({ hasText: lab.id }), 'Approve', async (dialog) => {
       await dialog.getByLabel('Name').fill('Physics PC');
       await dialog.getByLabel(GROUP).check();
-      await operator.screenshot({ path: '/tmp/trust-dialog.png' }); // SHOT
     });
 
     const { link } = await server.operator.ask<Invited>('POST', '/v1/tenants', { name: 'alice', credits: '10' });
     const tenant = await open(link);
     await tenant.getByRole('link', { name: 'Submit your first job' }).click();
     await tenant.getByText(/Before you upload: .*This server is open/).waitFor();
-    await tenant.getByRole('radio', { name: /new model|from scratch/i }).check();
+    await tenant.getByRole('radio', { name: 'Train a new model' }).check();
     await tenant.getByLabel('Machines that may receive the data').selectOption(GROUP);
     await tenant.getByLabel('Job name').fill('Essays');
     await tenant.getByLabel('Steps').fill('3');
     await tenant.getByLabel('Budget in credits').fill('4');
     const file = { name: 'text.txt', mimeType: 'text/plain', buffer: Buffer.from(TEXT) };
     await tenant.getByLabel('Upload files').setInputFiles(file);
-    await tenant.screenshot({ path: '/tmp/trust-form.png', fullPage: true }); // SHOT
     await tenant.getByRole('button', { name: 'Submit job' }).click();
     const holders = tenant.getByRole('region', { name: 'Machines that held the data' });
     await holders.getByText(`restricted to the group "${GROUP}"`).waitFor();

@@ -38,7 +38,7 @@ import type { Rent } from './job-order.ts';
 import { JobRunner, type RunnerOptions } from './job-runner.ts';
 import { JobStore } from './job-store.ts';
 import { Jobs } from './jobs.ts';
-import { Machines, prepareRegistry } from './machines.ts';
+import { type LiveRunOf, Machines, prepareRegistry } from './machines.ts';
 import { OperatorPassword } from './people/operator-password.ts';
 import { Quotes } from './quotes.ts';
 import { dropHubCredentials } from './run-file-limits.ts';
@@ -64,6 +64,7 @@ interface CommunityOptions extends CommunitySettings {
   /** Folders that every tenant may read. */
   readonly shared: readonly string[];
   readonly market: MarketHostOptions;
+  readonly liveRun: LiveRunOf;
   readonly verification?: HostVerification;
   readonly cluster: Cluster | undefined;
   readonly say: (sentence: string) => void;
@@ -297,7 +298,7 @@ export class Community {
       jobs,
       sweeps,
       quotes,
-      machines: new Machines(services, market),
+      machines: new Machines(services, market, this.#options.liveRun),
       accounts: new Accounts(services, market, scheduler, jobs, isFree),
     };
   }

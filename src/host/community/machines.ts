@@ -22,6 +22,8 @@ import {
 import { providerModeOf, requireRestriction } from '../../market/core/matching/trust.ts';
 import type { ProviderMode } from '../../market/core/model/machines.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
+import type { RunSource } from '../../run/views/run-source.ts';
+import { nameIn } from '../../run-folder/run-identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import { Ticker } from './background.ts';
@@ -66,13 +68,18 @@ async function copyRevocations({ store }: Services, market: MarketHost): Promise
   }
 }
 
+/** The run of this name, if it is live on this host. */
+export type LiveRunOf = (name: string) => Pick<RunSource, 'revoke'> | undefined;
+
 /** What the operator does with machines, and what tenants learn about them. The registry is in the market. */
 export class Machines {
   readonly #services: Services;
   readonly #market: MarketHost;
+  readonly #liveRun: LiveRunOf;
   readonly #pruning: Ticker;
 
-  constructor(services: Services, market: MarketHost) {
+  constructor(services: Services, market: MarketHost, liveRun: LiveRunOf) {
+    this.#liveRun = liveRun;
     this.#services = services;
     this.#market = market;
     this.#pruning = new Ticker(
@@ -174,6 +181,10 @@ export class Machines {
 
   async #decide(apply: (context: MarketContext) => void): Promise<void> {
     await this.#market.administer(apply);
+    // Runs on other hosts learn of their revocations through their rentals.
+    await this.#market.look(({ holders }) => {
+      for (const [, { run, revoked }] of holders.entries()) this.#liveRun(nameIn(run))?.revoke?.(revoked);
+    });
     this.#services.wake();
     await copyRevocations(this.#services, this.#market);
   }

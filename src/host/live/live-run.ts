@@ -240,6 +240,11 @@ export class LiveRun implements RunSource {
     return this.#handle.checkpoints.model(checkpoint);
   }
 
+  revoke(invitations: readonly string[]): void {
+    const { server } = this.#handle;
+    for (const id of invitations) if (server.state.revoked?.[id] !== true) server.revoke(id, true);
+  }
+
   possible(): readonly RunAction[] {
     return isOver(this.#handle.server.state.phase) ? [] : ['stop', 'pause', 'admit', 'invite'];
   }

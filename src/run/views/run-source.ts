@@ -39,6 +39,8 @@ export interface RunSource {
   possible(): readonly RunAction[];
   /** @throws HelioError if the current state does not allow the command */
   act(command: RunCommand): Promise<void>;
+  /** Revokes invitations of a live run, and disconnects the islands that joined with them. */
+  revoke?(invitations: readonly string[]): void;
   /** Creates an invitation. @returns its link */
   invite(terms: { readonly uses: number; readonly expiresS: number }): Promise<string>;
   /** Prometheus metrics of a live run, labeled by `run`. */

@@ -24,6 +24,8 @@ export interface ScriptedOptions {
   readonly train?: (value: number) => number;
   /** Disconnects without notice after this many merged fragments. */
   readonly leavesAfter?: number;
+  /** If given, the island stays connected after its welcome, and never becomes ready. */
+  readonly onWelcome?: (welcome: Told<'welcome'>) => void;
 }
 
 export interface Scripted {
@@ -107,8 +109,8 @@ export async function takePart(link: string, options: ScriptedOptions = {}): Pro
         case 'welcome':
           welcome = message;
           fragments = fragmentsIn(message.manifest);
-          wanted = new Set(message.fragments);
-          return;
+          if (options.onWelcome === undefined) wanted = new Set(message.fragments);
+          return options.onWelcome?.(message);
         case 'place':
           places[message.fragment] = message;
           return;

@@ -38,6 +38,9 @@
     border-radius: var(--radius);
     background: var(--wash);
   }
+  button {
+    flex: none;
+  }
   code {
     overflow-wrap: anywhere;
   }

@@ -1,0 +1,125 @@
+import { expect, it, onTestFinished, vi } from 'vitest';
+import type { TenantAccount } from '../../../src/api-schemas/community.ts';
+import type { InvitedMachine, JobMachines, MachineList } from '../../../src/api-schemas/machines.ts';
+import type { CommunitySettings } from '../../../src/host/community/community.ts';
+import { machineCodeIn } from '../../../src/market/agents/machine-link.ts';
+import { MarketClient } from '../../../src/market/agents/market-client.ts';
+import { newIdentity } from '../../../src/protocol/identity.ts';
+import { readLink } from '../../../src/protocol/invitation.ts';
+import { OFFER } from '../../market/world.ts';
+import { takePart } from '../../run/model-upload/scripted-island.ts';
+import { type IdleMachine, idleMachine } from './idle-machine.ts';
+import { type CommunityServer, runFile, startCommunity, TEXT } from './server.ts';
+
+const MACHINES = '/v1/operator/machines';
+const PATIENT = { timeout: 300_000, interval: 100 };
+
+async function start(settings: Partial<CommunitySettings>, notices: string[] = []): Promise<CommunityServer> {
+  const server = await startCommunity(settings, {
+    emit: (_, line) => void (line.kind === 'notice' && notices.push(line.sentence)),
+  });
+  onTestFinished(() => server.close());
+  return server;
+}
+
+/** Joins with the invitation of a machine's lease. Unlike a provider's island, it stays when the lease ends. */
+async function joinAs({ id: name, invitations }: IdleMachine) {
+  const link = await vi.waitUntil(() => invitations[0], PATIENT);
+  const identity = await newIdentity();
+  const { promise, resolve, reject } = Promise.withResolvers<{ path: string; token: string }>();
+  const ended = takePart(link, { name, identity, onWelcome: ({ data }) => data.kind === 'delivered' && resolve(data) });
+  void ended.then(({ end }) => reject(new Error(JSON.stringify(end))), reject);
+  const { path, token } = await promise;
+  const dataStatus = async (): Promise<number> => {
+    const url = `http://${readLink(link).addresses[0]}${path}/training`;
+    return (await fetch(url, { headers: { authorization: `Bearer ${token}` } })).status;
+  };
+  await expect.poll(dataStatus, PATIENT).toBe(200);
+  return {
+    ended,
+    async expectNoAccess(): Promise<void> {
+      expect(await dataStatus()).toBe(401);
+      for (const island of [{ name, identity }, { name: 'another' }])
+        expect((await takePart(link, island)).end).toMatchObject({ what: expect.stringContaining('revoked') });
+    },
+  };
+}
+
+it('stays open without a choice and says so, and keeps a choice through a restart', async () => {
+  const notices: string[] = [];
+  const server = await start({}, notices);
+  const alice = await server.invite('alice');
+  const notice = async (): Promise<string> => (await alice.ask<TenantAccount>('GET', '/v1/tenant')).notice;
+  expect(await notice()).toContain('This server is open');
+  await server.restart();
+  await expect(alice.ask('PATCH', '/v1/operator/enrollment', { providers: 'approved' })).rejects.toThrow(/^403/);
+  await server.operator.ask('PATCH', '/v1/operator/enrollment', { providers: 'approved' });
+  await server.restart();
+  expect(notices.filter((sentence) => sentence.includes('This server is open'))).toHaveLength(2);
+  expect(await notice()).toContain('Only machines that the operator has approved');
+});
+
+it('explains the wait to new and released providers, and refuses unclear names and unknown groups', async () => {
+  const server = await start({ providers: 'approved' });
+  const { operator } = server;
+  const current = await idleMachine(server, {}, 'mistyped');
+  await expect.poll(() => current.said.join(), PATIENT).toMatch(new RegExp(`expired.*approves it.*${current.id}`));
+  // A released provider logs the error, and sends its offer again.
+  const released = await MarketClient.open(server.url, await newIdentity());
+  await expect(released.send({ kind: 'offer', offer: OFFER })).rejects.toThrow(/approves it.*ID: [0-9a-f]{12}/);
+  await released.send({ kind: 'offer', offer: OFFER });
+  expect(await released.offers()).toEqual([]);
+
+  const approve = (named: string, groups?: string[]) =>
+    operator.ask('PATCH', `${MACHINES}/${named}`, { state: 'approved', groups });
+  await expect(approve('home')).rejects.toThrow(new RegExp(`2 machines are called.*${current.id}`));
+  await expect(approve('attic')).rejects.toThrow(/^404/);
+  await expect(approve(current.id, ['lab'])).rejects.toThrow(/no machine group/);
+  await expect(operator.ask('POST', '/v1/operator/machine-groups', { name: 'Approved' })).rejects.toThrow(/reserved/);
+  await approve(released.identity.publicKey);
+  expect(await released.offers()).toMatchObject([{ provider: released.identity.publicKey }]);
+});
+
+it("ends a machine's access to a restricted job at once, also while the job is stopped", async () => {
+  const server = await start({ providers: 'open' });
+  const { operator } = server;
+  const alice = await server.invite('alice');
+  await alice.upload('text.txt', TEXT);
+  const file = runFile(20, { market: { restrictTo: 'lab' }, outer: { innerSteps: 10, elastic: false } });
+  await expect(alice.submit({ file })).rejects.toThrow(/no such machine group.*Use one of: approved/);
+  await operator.ask('POST', '/v1/operator/machine-groups', { name: 'lab' });
+  const invited = async (name: string): Promise<IdleMachine> => {
+    const request = { name, groups: ['lab'] };
+    const { link } = await operator.ask<InvitedMachine>('POST', '/v1/operator/machine-invitations', request);
+    return idleMachine(server, {}, machineCodeIn(link));
+  };
+  const cheapest = await idleMachine(server, { perHourMicro: 1 });
+  const { id } = await alice.submit({ file });
+  const first = await joinAs(await invited('first'));
+  await expect(operator.ask('DELETE', '/v1/operator/machine-groups?name=lab', {})).rejects.toThrow(/1 unfinished job/);
+  const { machines } = await operator.ask<MachineList>('GET', MACHINES);
+  expect(machines).toMatchObject([{ work: [] }, { name: 'first', work: [{ job: id, tenant: 'alice' }] }]);
+
+  await operator.ask('PATCH', `${MACHINES}/first`, { state: 'suspended' });
+  await first.expectNoAccess();
+  await first.ended;
+
+  const second = await joinAs(await invited('second'));
+  await alice.ask('POST', `/v1/jobs/${id}/cancel`, {});
+  await alice.until(id);
+  await operator.ask('DELETE', `${MACHINES}/second`, {});
+  const third = await invited('third');
+  await alice.ask('POST', `/v1/jobs/${id}/extend`, { budget: '1' });
+  await vi.waitUntil(() => server.host.hosted(id)?.stage.kind === 'live', { ...PATIENT, interval: 1 });
+  await second.expectNoAccess();
+  await joinAs(third);
+
+  expect(cheapest.invitations).toEqual([]);
+  const held = await alice.ask<JobMachines>('GET', `/v1/jobs/${id}/machines`);
+  expect(held).toMatchObject({ restrictTo: 'lab', isComplete: true });
+  expect(held.machines.map(({ name, state, untilS }) => [name, state, untilS === null]).sort()).toEqual([
+    ['first', 'suspended', false],
+    ['second', 'removed', false],
+    ['third', 'approved', true],
+  ]);
+}, 900_000);

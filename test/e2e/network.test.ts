@@ -1,3 +1,4 @@
+import { cpSync } from 'node:fs';
 import { createServer, type Server } from 'node:http';
 import { type AddressInfo, connect } from 'node:net';
 import path from 'node:path';
@@ -79,6 +80,26 @@ describe('over the network', () => {
     // Data downloads use the proxy too.
     expect([attic.status, new Set(asked)]).toEqual([0, new Set([new URL(link).host])]);
     await serving.done;
+  });
+
+  it('of two islands with copies of one state folder, one is refused and the other stays', async () => {
+    const folder = scratch();
+    // The run waits for a second island, so the state folder is at rest.
+    const serving = startWarm(['serve', tiny(folder, 'cloned', 100_000), '--port', '0', '--islands', '2'], folder);
+    const link = await invited(serving);
+    const original = join(link, folder, {}, '--state', 'one');
+    await serving.said('attic is ready');
+    cpSync(path.join(folder, 'one'), path.join(folder, 'two'), {
+      recursive: true,
+      filter: (file) => !/lock/.test(path.basename(file)),
+    });
+    const copy = join(link, folder, {}, '--state', 'two');
+    expect((await copy.done).stderr).toMatch(/same key.*state folder was probably copied/s);
+    await original.said(/reconnected/);
+    for (const each of [original, serving]) {
+      each.child.kill('SIGINT');
+      await each.done;
+    }
   });
 
   it('an invitation enforces its use limit and expiry', async () => {

@@ -2,7 +2,9 @@ import { BandwidthMeter } from '../../net/bandwidth-meter.ts';
 import { type Traffic, TrafficCounter } from '../../net/traffic-counter.ts';
 import type { PartialTransfer } from '../../protocol/frame.ts';
 import type { LinkQuality } from '../../protocol/link-quality.ts';
+import { refusal } from '../../protocol/refusal.ts';
 import type { Reason } from '../../protocol/status.ts';
+import { HelioError } from '../../util/errors.ts';
 import { type Delivery, deliveryOver, mergeBytesOf } from '../core/download-time.ts';
 import type { ControlMessage } from '../core/events.ts';
 import { Leases, timeoutReason } from '../core/leases.ts';
@@ -41,6 +43,9 @@ export class InterruptedTransfers {
   }
 }
 
+/** A replaced process returns within this time, which allows for a long step. */
+const DUPLICATE_WINDOW_MS = 600_000;
+
 export interface PeersContext {
   /** Whether the run knows this name. Nothing is stored for unknown names, since any client can invent them. */
   readonly isIsland: (name: string) => boolean;
@@ -60,6 +65,8 @@ export class Peers {
   readonly #nowMs: () => number;
   readonly #context: PeersContext;
   readonly #mergeBytes: number;
+  /** When each connection replaced an open one of its island. */
+  readonly #replacedAtMs = new WeakMap<Peer, number>();
   #hellos = 0;
 
   constructor(options: ServerOptions, context: PeersContext) {
@@ -167,16 +174,31 @@ export class Peers {
   /** Registers an admitted island, replacing any connection under the same name. */
   arrives(peer: Peer, name: string, leaseMs: number): void {
     const before = this.#peers.get(name);
-    if (before !== undefined) {
-      this.forget(before, 'the island reconnected', 'connected-again');
-      before.socket.terminate();
-    }
+    if (before !== undefined) this.#replace(before, peer);
     peer.channel.resumeFrom(this.#interrupted.take(name));
     peer.number = ++this.#hellos;
     peer.link = new BandwidthMeter(peer.socket, peer.wire, this.#nowMs);
     peer.link.look(true);
     this.#peers.set(name, peer);
     this.#leases.seen(name, this.#nowMs(), leaseMs);
+  }
+
+  /**
+   * Two processes with one key would replace each other forever. So a connection that has just replaced another, and is
+   * replaced in turn, is refused. An island that only reconnects has abandoned that connection, and never reads this.
+   */
+  #replace(before: Peer, peer: Peer): void {
+    this.forget(before, 'the island reconnected', 'connected-again');
+    const sinceMs = this.#replacedAtMs.get(before);
+    if (sinceMs === undefined || this.#nowMs() - sinceMs > DUPLICATE_WINDOW_MS) {
+      this.#replacedAtMs.set(peer, this.#nowMs());
+      return before.socket.terminate();
+    }
+    const what = `Another process is connected as ${before.name} with the same key, so a state folder was probably copied.`;
+    const remedy = 'On this machine, join with another --name and an empty --state folder.';
+    before.stage = 'refused';
+    before.channel.send(refusal(new HelioError('HELIO-4003', what, remedy)));
+    before.socket.close(1008, 'duplicate island');
   }
 
   heard(peer: Peer, island: string): void {

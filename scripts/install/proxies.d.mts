@@ -1,1 +1,1 @@
-export function findProxy(name: 'nginx' | 'caddy'): string | undefined;
+export function findProxy(name: 'nginx' | 'caddy' | 'squid'): string | undefined;

@@ -1,12 +1,13 @@
 /** HTTP requests to one host, repeated while the host or the network is briefly down. */
-import { request as httpRequest, type IncomingMessage } from 'node:http';
-import { request as httpsRequest } from 'node:https';
+import type { IncomingMessage } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isTransient } from '../api-schemas/upload-parts.ts';
-import { type Address, addressOfUrl } from '../net/http-client.ts';
+import { type Address, addressOfUrl, networkRemedy, sendToHost } from '../net/http-client.ts';
 import { tryParseJson } from '../util/attempt.ts';
 import { backoffMs } from '../util/backoff.ts';
 import { ERROR_CODES, type ErrorCode, HelioError } from '../util/errors.ts';
+import { ProxyError } from '../util/http/proxy-rules.ts';
+import { readText } from '../util/http/transport.ts';
 
 /** Long enough for a restart or a failover of the server. */
 export const DEFAULT_RETRY_S = 120;
@@ -109,7 +110,7 @@ export class Connection {
 
   /** Sends a request once. @returns a successful response, whose body is unread */
   async open({ method, at, body, idleTimeoutMs = IDLE_TIMEOUT_MS, signal }: HostRequest): Promise<IncomingMessage> {
-    const { host, port, secure, certificate } = await this.#resolve();
+    const address = await this.#resolve();
     const { token } = this.#options;
     const isBinary = body instanceof Uint8Array;
     const payload = isBinary ? body : Buffer.from(body === undefined ? '' : JSON.stringify(body));
@@ -120,14 +121,9 @@ export class Connection {
     };
     // A request that cannot be repeated must not meet a pooled connection that the host is just closing.
     const pool = method === 'GET' || method === 'PUT' ? {} : { agent: false };
-    const options = { host, port, path: at, method, headers, timeout: idleTimeoutMs, signal, ...pool };
-    // The certificate is pinned, so its host name is not checked.
-    const trust = certificate === undefined ? {} : { ca: certificate, checkServerIdentity: () => undefined };
-    const response = await new Promise<IncomingMessage>((resolve, reject) => {
-      const request = secure ? httpsRequest({ ...options, ...trust }) : httpRequest(options);
-      request.on('timeout', () => request.destroy(new Error(`no data for ${idleTimeoutMs / 1000} s`)));
-      request.on('response', resolve).on('error', (error) => reject(this.#networkError(error)));
-      request.end(payload);
+    const options = { path: at, method, headers, timeout: idleTimeoutMs, signal, ...pool };
+    const response = await sendToHost(address, options, payload).catch((error: Error) => {
+      throw this.#networkError(error);
     });
     if (response.statusCode! < 300) return response;
     throw this.#refusal(response.statusCode!, await this.#textOf(response));
@@ -143,15 +139,9 @@ export class Connection {
   }
 
   async #textOf(response: IncomingMessage): Promise<string> {
-    const chunks: Buffer[] = [];
-    let length = 0;
-    for await (const chunk of this.chunksOf(response)) {
-      length += chunk.length;
-      if (length > MAX_RESPONSE_BYTES)
-        throw new HelioError('HELIO-4004', `The response of ${this.origin} is too large.`, 'Check the address.');
-      chunks.push(chunk);
-    }
-    return Buffer.concat(chunks).toString();
+    const text = await readText(this.chunksOf(response), MAX_RESPONSE_BYTES);
+    if (text !== undefined) return text;
+    throw new HelioError('HELIO-4004', `The response of ${this.origin} is too large.`, 'Check the address.');
   }
 
   async #resolve(): Promise<Address> {
@@ -164,7 +154,8 @@ export class Connection {
     }
   }
 
-  #networkError({ code = '', message }: NodeJS.ErrnoException, isUnsent = NOT_SENT.test(code)): HelioError {
+  #networkError(error: NodeJS.ErrnoException, isUnsent = error instanceof ProxyError): HelioError {
+    const { code = '', message } = error;
     if (/CERT|UNABLE_TO_VERIFY/.test(code))
       return new HelioError(
         'HELIO-4003',
@@ -172,7 +163,8 @@ export class Connection {
         "Use the operator's whole link, including `fingerprint=…`, and check this machine's clock.",
       );
     const what = `${this.origin} does not answer (${message || code}).`;
-    return new RequestError('HELIO-4002', what, 'Check your connection, and try again.', 0, isUnsent);
+    const remedy = networkRemedy(error) ?? 'Check your connection, and try again.';
+    return new RequestError('HELIO-4002', what, remedy, 0, isUnsent || NOT_SENT.test(code));
   }
 
   #refusal(status: number, text: string): RequestError {

@@ -2,16 +2,15 @@ import { createHash } from 'node:crypto';
 import { lookup as resolveName } from 'node:dns';
 import { closeSync, createReadStream, existsSync, openSync, rmSync, writeSync } from 'node:fs';
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http';
-import { request } from 'node:https';
 import { isIP, type LookupFunction } from 'node:net';
 import path from 'node:path';
-import { HttpsProxyAgent } from 'https-proxy-agent';
-import { getProxyForUrl } from 'proxy-from-env';
 import type { BandwidthLimiter } from '../net/bandwidth-limiter.ts';
 import type { WebFile } from '../protocol/delivery.ts';
 import { backoffMs } from '../util/backoff.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 import { bytesOf, makeFolder } from '../util/files.ts';
+import { proxyFor } from '../util/http/proxy-rules.ts';
+import { sendRequest } from '../util/http/transport.ts';
 import { renamePath } from '../util/platform/files.ts';
 import { stateFolder } from '../util/state-folder.ts';
 import { isPublic } from './public-address.ts';
@@ -223,17 +222,14 @@ async function get(url: URL, from: number, options: Options, redirects: number):
   const name = url.hostname.replace(/^\[|\]$/g, '');
   // IP literals skip the DNS lookup, so check them here.
   if (isIP(name) !== 0 && !mayReach(name)) throw notPublic(url);
-  const proxy = getProxyForUrl(url.href);
-  if (proxy !== '') await refuseOwnNetwork(url, name, mayReach);
-  const response = await new Promise<IncomingMessage>((resolve, reject) => {
-    const pending = request(url, {
-      headers: { ...own, ...(span === undefined ? {} : { range: `bytes=${span}` }) },
-      timeout: STALL_TIMEOUT_MS,
-      ...(ca === undefined ? {} : { ca }),
-      ...(proxy === '' ? { lookup: guarded(url, mayReach), agent: false } : { agent: new HttpsProxyAgent(proxy) }),
-    });
-    pending.on('response', resolve).on('error', reject).end();
-    pending.on('timeout', () => pending.destroy(new Error(`no response within ${STALL_TIMEOUT_MS / 1000} s`)));
+  const isDirect = proxyFor(url) === undefined;
+  if (!isDirect) await refuseOwnNetwork(url, name, mayReach);
+  const response = await sendRequest(url, {
+    headers: { ...own, ...(span === undefined ? {} : { range: `bytes=${span}` }) },
+    timeout: STALL_TIMEOUT_MS,
+    agent: false,
+    ...(ca === undefined ? {} : { ca }),
+    ...(isDirect ? { lookup: guarded(url, mayReach) } : {}),
   });
   const { statusCode = 0, headers } = response;
   if (statusCode === 200 || statusCode === 206) return response;

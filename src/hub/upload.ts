@@ -1,9 +1,9 @@
 /** Uploads files to a model repository on the Hugging Face Hub, through the Hub's own client. */
 
-import http from 'node:http';
 import { pathToFileURL } from 'node:url';
 import type { CommitOperation } from '@huggingface/hub';
 import { HelioError } from '../util/errors.ts';
+import { fetchWithProxy } from '../util/http/fetch.ts';
 import { isOffline, tokenOf } from './local-cache.ts';
 import { HUB } from './names.ts';
 
@@ -70,8 +70,7 @@ export async function uploadToHub(target: UploadTarget, upload: Upload): Promise
   const hub = await import('@huggingface/hub');
   const { files, title, isPublic, supersedes, say } = upload;
   // With an explicit type, an owner called "datasets" or "spaces" is not read as a kind of repository.
-  const at = { ...target, repo: { type: 'model', name: target.repo } } as const;
-  const restoreProxy = http.setGlobalProxyFromEnv();
+  const at = { ...target, repo: { type: 'model', name: target.repo }, fetch: fetchUnbuffered } as const;
   try {
     const operations: CommitOperation[] = [];
     for (const each of files) {
@@ -89,7 +88,7 @@ export async function uploadToHub(target: UploadTarget, upload: Upload): Promise
       say(`created the ${isPublic ? 'public' : 'private'} repository ${target.repo}`);
     }
     const announced = new Set<string>();
-    for await (const event of hub.commitIter({ ...at, title, operations, fetch: fetchUnbuffered })) {
+    for await (const event of hub.commitIter({ ...at, title, operations })) {
       if (event.event !== 'fileProgress' || event.state !== 'uploading' || announced.has(event.path)) continue;
       announced.add(event.path);
       say(`uploading ${event.path}`);
@@ -97,14 +96,12 @@ export async function uploadToHub(target: UploadTarget, upload: Upload): Promise
     return `${target.hubUrl}/${target.repo}`;
   } catch (error) {
     throw uploadFailure(target, error, error instanceof hub.HubApiError ? error.statusCode : undefined);
-  } finally {
-    restoreProxy();
   }
 }
 
 /** `fetch` keeps a copy of a body in memory unless it need not repeat the request for a redirect. */
 const fetchUnbuffered: typeof fetch = (url, init) =>
-  fetch(url, init?.method === 'PUT' ? { ...init, redirect: 'error', window: null } : init);
+  fetchWithProxy(url, init?.method === 'PUT' ? { ...init, redirect: 'error', window: null } : init);
 
 function uploadFailure({ repo }: UploadTarget, error: unknown, status: number | undefined): HelioError {
   const { message, cause } = error as Error;

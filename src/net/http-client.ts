@@ -1,9 +1,11 @@
 import { X509Certificate } from 'node:crypto';
-import { request as httpRequest } from 'node:http';
-import { request as httpsRequest } from 'node:https';
-import { connect } from 'node:tls';
+import type { IncomingMessage } from 'node:http';
+import { isIPv6 } from 'node:net';
+import type { TLSSocket } from 'node:tls';
 import { tryParseJson } from '../util/attempt.ts';
 import { ERROR_CODES, type ErrorCode, HelioError } from '../util/errors.ts';
+import { ProxyError } from '../util/http/proxy-rules.ts';
+import { openRequest, readText, sendRequest, type TransportOptions } from '../util/http/transport.ts';
 import { localNetworkRemedy } from '../util/platform/local-network.ts';
 
 /** A JSON client for a Heliotrope host's API. The host's errors are rethrown with their codes. */
@@ -30,7 +32,7 @@ export interface JsonRequest {
 }
 
 const ANSWER_MS = 10_000;
-const MAX_ANSWER_CHARS = 64 * 2 ** 20;
+const MAX_ANSWER_BYTES = 64 * 2 ** 20;
 /** Statuses with which a proxy or a busy host says that the same request may succeed later. */
 const TRANSIENT_STATUSES: ReadonlySet<number> = new Set([408, 429, 502, 503, 504]);
 /** Paths of a host's own pages and API. A URL copied from the browser may end in one. */
@@ -47,6 +49,7 @@ export async function addressOfUrl(
   named: string,
   option: string,
   remedy = 'Check that the host is running.',
+  transport: TransportOptions = {},
 ): Promise<Address> {
   const url = URL.canParse(named) ? new URL(named) : undefined;
   if (url === undefined || !/^https?:$/.test(url.protocol))
@@ -65,19 +68,31 @@ export async function addressOfUrl(
   const port = Number(url.port === '' ? (secure ? 443 : 80) : url.port);
   const host = url.hostname.replace(/^\[|\]$/g, '');
   const fingerprint = new URLSearchParams(url.hash.slice(1)).get('fingerprint');
-  const certificate = fingerprint === null ? undefined : await certificateOf(host, port, fingerprint, remedy);
+  const certificate =
+    fingerprint === null ? undefined : await certificateOf(host, port, fingerprint, remedy, transport);
   return { host, port, secure, certificate };
 }
 
 /** Fetches a server's certificate. @throws HelioError HELIO-4003 if it does not match the fingerprint */
-async function certificateOf(host: string, port: number, fingerprint: string, remedy: string): Promise<string> {
+async function certificateOf(
+  host: string,
+  port: number,
+  fingerprint: string,
+  remedy: string,
+  transport: TransportOptions,
+): Promise<string> {
   const raw = await new Promise<Buffer>((resolve, reject) => {
-    const socket = connect({ host, port, rejectUnauthorized: false, timeout: ANSWER_MS }, () => {
-      resolve(socket.getPeerCertificate().raw);
-      socket.destroy();
-    });
-    socket.on('timeout', () => socket.destroy(new Error('no answer')));
-    socket.on('error', (error) => reject(unreachable(host, port, error, remedy)));
+    const options = { ...transport, agent: false, rejectUnauthorized: false, timeout: ANSWER_MS };
+    // The request is never sent.
+    const request = openRequest(urlOf(host, port, true), options).on('error', reject);
+    request.on('socket', (socket) =>
+      socket.once('secureConnect', () => {
+        resolve((socket as TLSSocket).getPeerCertificate().raw);
+        request.destroy();
+      }),
+    );
+  }).catch((error: Error) => {
+    throw unreachable(host, port, error, remedy);
   });
   const shown = new X509Certificate(raw);
   if (shown.fingerprint256.replaceAll(':', '').toLowerCase() === fingerprint.toLowerCase()) return shown.toString();
@@ -92,11 +107,34 @@ async function certificateOf(host: string, port: number, fingerprint: string, re
 export const clockRemedy = (): string =>
   `This machine's clock shows ${new Date().toISOString().slice(0, 16).replace('T', ' ')} UTC. If that is wrong, set it.`;
 
+/** Advice for a failed connection whose cause is on this side. */
+export function networkRemedy(error: NodeJS.ErrnoException): string | undefined {
+  if (error instanceof ProxyError) return error.remedy;
+  return error.code === 'CERT_NOT_YET_VALID' ? clockRemedy() : localNetworkRemedy(error);
+}
+
+const urlOf = (host: string, port: number, secure: boolean): URL =>
+  new URL(`${secure ? 'https' : 'http'}://${isIPv6(host) ? `[${host}]` : host}:${port}`);
+
+/** Sends a request to a host. @returns the response, whose body is unread */
+export async function sendToHost(
+  { host, port, secure, certificate }: Address,
+  options: TransportOptions,
+  body?: string | Uint8Array,
+): Promise<IncomingMessage> {
+  // The certificate is pinned, so neither its issuer nor its host name is checked.
+  const trust =
+    certificate === undefined
+      ? {}
+      : { ca: certificate, allowPartialTrustChain: true, checkServerIdentity: () => undefined };
+  return sendRequest(urlOf(host, port, secure), { ...options, ...trust }, body);
+}
+
 const unreachable = (host: string, port: number, error: NodeJS.ErrnoException, remedy: string): HelioError =>
   new HelioError(
     'HELIO-4002',
     `No coordinator answers at ${host}:${port} (${error.message}).`,
-    error.code === 'CERT_NOT_YET_VALID' ? clockRemedy() : (localNetworkRemedy(error) ?? remedy),
+    networkRemedy(error) ?? remedy,
     {
       cause: error,
     },
@@ -104,14 +142,10 @@ const unreachable = (host: string, port: number, error: NodeJS.ErrnoException, r
 
 /** @throws HelioError HELIO-4002 if the host does not answer, also behind a proxy, or the error that the host returns */
 export async function requestJson<T>(
-  { host, port, secure, certificate }: Address,
+  address: Address,
   { method, at, body, authorization, withinMs = ANSWER_MS, alone = false, remedy }: JsonRequest,
 ): Promise<T> {
-  // The certificate is pinned, so neither its issuer nor its host name is checked.
-  const trust =
-    certificate === undefined
-      ? {}
-      : { ca: certificate, allowPartialTrustChain: true, checkServerIdentity: () => undefined };
+  const { host, port } = address;
   const payload = body === undefined ? undefined : JSON.stringify(body);
   const headers = {
     ...(authorization === undefined ? {} : { authorization }),
@@ -119,26 +153,14 @@ export async function requestJson<T>(
       ? {}
       : { 'content-type': 'application/json', 'content-length': Buffer.byteLength(payload) }),
   };
-  const options = { host, port, path: at, method, headers, timeout: withinMs, ...(alone ? { agent: false } : {}) };
-  const { status, text, isHtml } = await new Promise<{ status: number; text: string; isHtml: boolean }>(
-    (resolve, reject) => {
-      const request = secure ? httpsRequest({ ...options, ...trust }) : httpRequest(options);
-      request.on('response', (response) => {
-        let text = '';
-        response.setEncoding('utf8').on('data', (data: string) => {
-          text += data;
-          if (text.length > MAX_ANSWER_CHARS) response.destroy(new Error('the response is too large'));
-        });
-        // The connection may break during the response.
-        response.on('error', (error) => reject(unreachable(host, port, error, remedy)));
-        const isHtml = response.headers['content-type']?.startsWith('text/html') === true;
-        response.on('end', () => resolve({ status: response.statusCode ?? 0, text, isHtml }));
-      });
-      request.on('timeout', () => request.destroy(new Error(`no answer within ${withinMs / 1000} s`)));
-      request.on('error', (error) => reject(unreachable(host, port, error, remedy)));
-      request.end(payload);
-    },
-  );
+  const options = { path: at, method, headers, timeout: withinMs, ...(alone ? { agent: false } : {}) };
+  const fail = (error: Error): never => {
+    throw unreachable(host, port, error, remedy);
+  };
+  const response = await sendToHost(address, options, payload).catch(fail);
+  const text = (await readText(response, MAX_ANSWER_BYTES).catch(fail)) ?? fail(new Error('the response is too large'));
+  const status = response.statusCode ?? 0;
+  const isHtml = response.headers['content-type']?.startsWith('text/html') === true;
   if (status === 204) return undefined as T;
   const answer = parsed(text);
   if (status < 300 && !isHtml) return answer as T;

@@ -113,7 +113,7 @@ describe('a download', () => {
   it('goes through the proxy, except to hosts in NO_PROXY', async () => {
     const [proxy, index] = [await localIndex([['/file', CONTENT]]), await localIndex([['/file', CONTENT]])];
     const url = new URL(`${index.origin}/file`);
-    await download(url, settings({ HTTP_PROXY: proxy.origin }));
+    await download(url, settings({ HTTP_PROXY: proxy.origin, no_proxy: '' }));
     expect([proxy.requests.map((request) => request.url), index.requests.length]).toEqual([[url.href], 0]);
     await download(url, settings({ HTTP_PROXY: proxy.origin, no_proxy: 'example.org, 127.0.0.1' }));
     expect([proxy.requests.length, index.requests.length]).toEqual([1, 1]);

@@ -26,7 +26,7 @@ it('data requests through a proxy accept only the pinned certificate', async () 
   vi.stubEnv('https_proxy', `http://127.0.0.1:${await portOf(proxy)}`).stubEnv('no_proxy', 'nobody.invalid');
   onTestFinished(() => void vi.unstubAllEnvs());
   const get = (fingerprint: string): Promise<Response> => {
-    const requests = new DataRequests([{ url: `wss://127.0.0.1:${port}/`, fingerprint, localAddress: undefined }]);
+    const requests = new DataRequests([{ url: `wss://host.invalid:${port}/`, fingerprint, localAddress: undefined }]);
     onTestFinished(() => requests.close());
     return requests.get('/', {});
   };

@@ -4,11 +4,10 @@
  */
 
 import { readFileSync } from 'node:fs';
-import { get as httpGet, type IncomingMessage } from 'node:http';
-import { get as httpsGet } from 'node:https';
+import type { IncomingMessage } from 'node:http';
 import { unescape as percentDecode } from 'node:querystring';
 import { getCACertificates } from 'node:tls';
-import { HttpsProxyAgent } from 'https-proxy-agent';
+import { basicAuthorization, sendRequest } from '../../util/http/transport.ts';
 import { type IndexSettings, redact } from './index-settings.ts';
 
 export interface IndexFile {
@@ -101,33 +100,18 @@ export async function download(
 }
 
 function send(url: URL, { environment, netrc }: IndexSettings, signal: AbortSignal): Promise<IncomingMessage> {
-  const proxy = proxyFor(url, environment);
   const ca = trustedCertificates(environment);
   const credentials =
     url.username || url.password
       ? `${percentDecode(url.username)}:${percentDecode(url.password)}`
       : netrcLogin(netrc, url.hostname);
-  const headers = { accept: 'text/html, */*;q=0.1', ...(credentials ? { authorization: basic(credentials) } : {}) };
+  const headers = {
+    accept: 'text/html, */*;q=0.1',
+    ...(credentials ? { authorization: basicAuthorization(credentials) } : {}),
+  };
   const target = Object.assign(new URL(url), { username: '', password: '', hash: '' });
-  return new Promise((resolve, reject) => {
-    const get = (to: URL, options: object): void =>
-      void (to.protocol === 'https:' ? httpsGet : httpGet)(
-        to,
-        { headers, ca, signal, agent: false, ...options },
-        resolve,
-      ).on('error', reject);
-    if (proxy === undefined) return get(target, {});
-    if (url.protocol === 'https:') return get(target, { agent: new HttpsProxyAgent(proxy, { ca, signal }) });
-    // Proxies usually refuse to tunnel to port 80, and expect the whole URL in the request instead.
-    const login = `${percentDecode(proxy.username)}:${percentDecode(proxy.password)}`;
-    get(new URL(proxy.origin), {
-      path: target.href,
-      headers: { ...headers, host: url.host, ...(proxy.username ? { 'proxy-authorization': basic(login) } : {}) },
-    });
-  });
+  return sendRequest(target, { headers, ca, signal, environment, agent: false });
 }
-
-const basic = (credentials: string): string => `Basic ${Buffer.from(credentials).toString('base64')}`;
 
 /** A company's TLS proxy has its certificate in the system's store or in a configured bundle. */
 const trustedCertificates = ({ SSL_CERT_FILE }: NodeJS.ProcessEnv): string[] => [
@@ -135,19 +119,6 @@ const trustedCertificates = ({ SSL_CERT_FILE }: NodeJS.ProcessEnv): string[] => 
   ...getCACertificates('system'),
   ...(SSL_CERT_FILE ? [readFileSync(SSL_CERT_FILE, 'utf8')] : []),
 ];
-
-/** As in curl and uv. `proxy-from-env` reads only `process.env`, which lacks pip's `proxy` setting. */
-function proxyFor({ protocol, hostname }: URL, environment: NodeJS.ProcessEnv): URL | undefined {
-  const variable = (name: string): string => environment[name] || environment[name.toUpperCase()] || '';
-  const isExempt = variable('no_proxy')
-    .split(/[\s,]+/)
-    .some((entry) => entry === '*' || (entry !== '' && `.${hostname}`.endsWith(`.${entry.replace(/^\*?\./, '')}`)));
-  const proxy = variable(`${protocol.slice(0, -1)}_proxy`) || variable('all_proxy');
-  if (isExempt || proxy === '') return undefined;
-  const url = URL.parse(proxy.includes('://') ? proxy : `http://${proxy}`);
-  if (url === null || !/^https?:$/.test(url.protocol)) throw new Error('the proxy is not an http:// or https:// URL');
-  return url;
-}
 
 function netrcLogin(netrc: string, host: string): string | undefined {
   const entry = netrc

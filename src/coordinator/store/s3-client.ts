@@ -1,5 +1,6 @@
 import { AwsV4Signer } from 'aws4fetch';
 import { HelioError } from '../../util/errors.ts';
+import { fetchWithProxy } from '../../util/http/fetch.ts';
 import { type Attempt, DEFAULT_RETRY, ResponseTimeoutError, type RetryPolicy, withRetries } from './retry.ts';
 import type { CredentialSource, S3Credentials } from './s3-credentials.ts';
 
@@ -148,7 +149,7 @@ export class S3Client {
       // A redirect would invalidate the signature, and carry the session token to another host.
       // The signal goes to fetch itself. A Request object, as aws4fetch's own fetch makes, stops forwarding its
       // signal once it is garbage collected, and the request then never times out.
-      const response = await fetch(signed.url, {
+      const response = await fetchWithProxy(signed.url, {
         method,
         headers: signed.headers,
         signal: abort.signal,

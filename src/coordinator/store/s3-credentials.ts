@@ -1,4 +1,5 @@
 import { HelioError } from '../../util/errors.ts';
+import { createAgent } from '../../util/http/transport.ts';
 import { within } from './retry.ts';
 
 export interface S3Credentials {
@@ -60,7 +61,9 @@ export class AwsCredentialChain implements CredentialSource {
 
   async #newProvider(): Promise<() => Promise<S3Credentials>> {
     const { defaultProvider } = await import('@aws-sdk/credential-provider-node');
-    const clientConfig = this.#region === undefined ? {} : { region: this.#region };
+    const sts = process.env.AWS_ENDPOINT_URL_STS || `https://sts.${this.#region ?? 'us-east-1'}.amazonaws.com`;
+    const requestHandler = { httpsAgent: createAgent(new URL(sts.replace(/^http:/, 'https:'))) };
+    const clientConfig = { requestHandler, ...(this.#region === undefined ? {} : { region: this.#region }) };
     // Without ignoreCache, a credentials file that another program rotates would be read only once.
     return defaultProvider({ ignoreCache: true, clientConfig, logger: SILENT });
   }

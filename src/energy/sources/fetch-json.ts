@@ -1,4 +1,6 @@
 import { HelioError } from '../../util/errors.ts';
+import { fetchWithProxy } from '../../util/http/fetch.ts';
+import { readText } from '../../util/http/transport.ts';
 
 /** Fetches JSON from a web service, with a timeout, a size limit and descriptive errors. */
 
@@ -43,7 +45,7 @@ export async function fetchJson(
   const at = `${name} at ${url.host}`;
   let text: string;
   try {
-    const response = await fetch(url, {
+    const response = await fetchWithProxy(url, {
       headers: { accept: 'application/json', ...options.headers },
       ...(form === undefined ? {} : { method: 'POST', body: form }),
       redirect: 'manual',
@@ -103,13 +105,7 @@ function statusError(
 }
 
 async function readBody(at: string, response: Response): Promise<string> {
-  const pieces: Uint8Array[] = [];
-  let bytes = 0;
-  for await (const piece of response.body ?? []) {
-    bytes += piece.length;
-    if (bytes > MAX_RESPONSE_BYTES)
-      throw new NoAnswer('HELIO-6202', `${at} answered more than ${MAX_RESPONSE_BYTES} bytes.`, 'Check the base URL.');
-    pieces.push(piece);
-  }
-  return Buffer.concat(pieces).toString('utf8');
+  const text = response.body === null ? '' : await readText(response.body, MAX_RESPONSE_BYTES);
+  if (text !== undefined) return text;
+  throw new NoAnswer('HELIO-6202', `${at} answered more than ${MAX_RESPONSE_BYTES} bytes.`, 'Check the base URL.');
 }

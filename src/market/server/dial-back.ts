@@ -1,5 +1,6 @@
 import { isIPv6 } from 'node:net';
 import { addressOfUrl } from '../../net/http-client.ts';
+import { DIRECT } from '../../util/http/transport.ts';
 import type { DialBack, Reachability } from './schema.ts';
 
 /**
@@ -15,7 +16,7 @@ export async function dialBack(
   const address = caller.replace(/^::ffff:(?=\d+\.)/, '');
   if (port === undefined || fingerprint === undefined) return { address, isReachable: null };
   const url = `https://${isIPv6(address) ? `[${address}]` : address}:${port}/#fingerprint=${fingerprint}`;
-  const isReachable = await addressOfUrl(url, '').then(
+  const isReachable = await addressOfUrl(url, '', '', DIRECT).then(
     () => true,
     () => false,
   );

@@ -1,8 +1,8 @@
 import { createHash, randomBytes } from 'node:crypto';
-import http from 'node:http';
-import https from 'node:https';
+import type http from 'node:http';
 import { tryParseJson } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
+import { DIRECT, readText, sendRequest } from '../../util/http/transport.ts';
 import { MissingValue, meterRefused, meterTimeout, unreachable, unusableResponse } from '../core/fault.ts';
 import { numberInText } from '../template/evaluate.ts';
 import { at, parsePath } from '../template/json-path.ts';
@@ -26,41 +26,20 @@ export interface Request {
 const MAX_RESPONSE_BYTES = 2 ** 20;
 
 /** Sends one HTTP request to a local device, without redirects or a proxy. Fails with HELIO-6101 or HELIO-6105. */
-export function request(device: string, url: URL, options: Request): Promise<Answer> {
+export async function request(device: string, url: URL, options: Request): Promise<Answer> {
   const { method, headers, body, timeoutMs, selfSigned } = options;
-  const { promise, resolve, reject } = Promise.withResolvers<Answer>();
-  const send = url.protocol === 'https:' ? https.request : http.request;
-  const sent = send(
-    url,
-    { method, headers, agent: false, ...(selfSigned ? { rejectUnauthorized: false } : {}) },
-    (response) => {
-      const pieces: Buffer[] = [];
-      let bytes = 0;
-      response.on('data', (piece: Buffer) => {
-        bytes += piece.length;
-        if (bytes > MAX_RESPONSE_BYTES)
-          sent.destroy(new Error(`its answer is longer than ${MAX_RESPONSE_BYTES} bytes`));
-        else pieces.push(piece);
-      });
-      response.on('end', () =>
-        resolve({
-          status: response.statusCode ?? 0,
-          headers: response.headers,
-          body: Buffer.concat(pieces).toString('utf8'),
-        }),
-      );
-      response.on('error', (error) => reject(unreachable(device, url.host, error)));
-    },
-  );
   // A total timeout, not an idle timeout, so that a slow trickle of bytes cannot block forever.
-  const timer = setTimeout(() => {
-    reject(meterTimeout(device, url.host, `answer ${url.pathname}`, timeoutMs));
-    sent.destroy();
-  }, timeoutMs);
-  sent.on('error', (error) => reject(unreachable(device, url.host, error)));
-  sent.on('close', () => clearTimeout(timer));
-  sent.end(body);
-  return promise;
+  const signal = AbortSignal.timeout(Math.ceil(timeoutMs));
+  const trust = selfSigned ? { rejectUnauthorized: false } : {};
+  try {
+    const response = await sendRequest(url, { ...DIRECT, ...trust, method, headers, signal, agent: false }, body);
+    const text = await readText(response, MAX_RESPONSE_BYTES);
+    if (text === undefined) throw new Error(`its answer is longer than ${MAX_RESPONSE_BYTES} bytes`);
+    return { status: response.statusCode ?? 0, headers: response.headers, body: text };
+  } catch (error) {
+    if (signal.aborted) throw meterTimeout(device, url.host, `answer ${url.pathname}`, timeoutMs);
+    throw unreachable(device, url.host, error as Error);
+  }
 }
 
 type Template = TemplateOf<'http'>;

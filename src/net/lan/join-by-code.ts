@@ -1,9 +1,8 @@
-import { request as httpRequest } from 'node:http';
-import { request as httpsRequest } from 'node:https';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type InvitationLink, readLink } from '../../protocol/invitation.ts';
 import { tryParseJson } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
+import { readText, sendRequest } from '../../util/http/transport.ts';
 import { beginAnswerSchema, CODE_PATHS, finishAnswerSchema } from '../join-code-routes.ts';
 import { joinerBegins, joinerFinishes } from './opaque-messages.ts';
 import { unseal } from './sealed.ts';
@@ -26,7 +25,7 @@ const MAX_ANSWER_BYTES = 16_384;
  * @param address HOST:PORT
  * @throws Error if the host does not respond in time
  */
-export function postJson(
+export async function postJson(
   address: string,
   secure: boolean,
   path: string,
@@ -42,33 +41,15 @@ export function postJson(
     // The timeout covers the whole exchange, including a response that trickles.
     signal: AbortSignal.any([signal, AbortSignal.timeout(ANSWER_MS)]),
   };
-  return new Promise((resolve, reject) => {
-    const request = secure
-      ? httpsRequest(url, { ...options, rejectUnauthorized: false, checkServerIdentity: () => undefined })
-      : httpRequest(url, options);
-    request.on('error', reject);
-    request.on('response', (response) => {
-      const pieces: Buffer[] = [];
-      let bytes = 0;
-      response.on('data', (piece: Buffer) => {
-        bytes += piece.length;
-        if (bytes <= MAX_ANSWER_BYTES) return void pieces.push(piece);
-        // A response this large comes from some other program.
-        resolve({ status: response.statusCode ?? 0, retryAfterS: undefined, body: undefined });
-        request.destroy();
-      });
-      response.on('error', reject);
-      response.on('end', () => {
-        const after = Number(response.headers['retry-after']);
-        resolve({
-          status: response.statusCode ?? 0,
-          retryAfterS: Number.isFinite(after) && after > 0 ? after : undefined,
-          body: tryParseJson(Buffer.concat(pieces).toString()),
-        });
-      });
-    });
-    request.end(payload);
-  });
+  const response = await sendRequest(url, { ...options, rejectUnauthorized: false }, payload);
+  // A larger response comes from some other program.
+  const text = await readText(response, MAX_ANSWER_BYTES);
+  const after = Number(response.headers['retry-after']);
+  return {
+    status: response.statusCode ?? 0,
+    retryAfterS: Number.isFinite(after) && after > 0 ? after : undefined,
+    body: tryParseJson(text ?? ''),
+  };
 }
 
 /** A host that was found on the network and not verified yet. */

@@ -1,10 +1,9 @@
-import { type ClientRequest, Agent as HttpAgent, type IncomingMessage, request as plainRequest } from 'node:http';
-import { Agent as HttpsAgent, request as secureRequest } from 'node:https';
+import type { ClientRequest, Agent as HttpAgent, IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { Readable } from 'node:stream';
-import { HttpsProxyAgent } from 'https-proxy-agent';
-import { getProxyForUrl } from 'proxy-from-env';
 import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
+import { responseOf } from '../../../util/http/fetch.ts';
+import { createAgent, openRequest } from '../../../util/http/transport.ts';
 import type { Route } from '../../transport/route-search.ts';
 import { certificateOf, OTHER_CERTIFICATE } from './route-errors.ts';
 
@@ -60,14 +59,14 @@ export class DataRequests {
   #send(route: Route, path: string, headers: Readonly<Record<string, string>>, body?: string): Promise<Response> {
     const url = new URL(path, route.url.replace(/^ws/, 'http'));
     const { fingerprint } = route;
-    const send = url.protocol === 'https:' ? secureRequest : plainRequest;
     // Set on the request, because a proxy agent's TLS options apply only to the connection to the proxy.
     const trust = fingerprint === undefined ? {} : { rejectUnauthorized: false };
     return new Promise((resolve, reject) => {
       const [method, agent] = [body === undefined ? 'GET' : 'POST', this.#agentOf(route, url)];
-      const request = send(url, { ...trust, method, headers, agent, timeout: IDLE_TIMEOUT_MS });
-      request.on('response', (answer) => resolve(responseOf(answer, this.#down)));
-      request.on('timeout', () => request.destroy(new Error(`no answer within ${IDLE_TIMEOUT_MS / 1000} s`)));
+      const request = openRequest(url, { ...trust, method, headers, agent, timeout: IDLE_TIMEOUT_MS });
+      request.on('response', (answer) =>
+        resolve(responseOf(answer, this.#down && Readable.from(throttled(answer, this.#down)))),
+      );
       request.on('error', reject);
       if (fingerprint === undefined) request.end(body);
       else sendIfPinned(request, fingerprint, body);
@@ -85,13 +84,7 @@ export class DataRequests {
       maxCachedSessions: 0,
       ...(localAddress === undefined ? {} : { localAddress }),
     };
-    const proxy = getProxyForUrl(url.href);
-    const made =
-      proxy !== ''
-        ? new HttpsProxyAgent(proxy, settings)
-        : url.protocol === 'https:'
-          ? new HttpsAgent(settings)
-          : new HttpAgent(settings);
+    const made = createAgent(url, settings);
     this.#agents.set(route, made);
     return made;
   }
@@ -116,13 +109,3 @@ async function* throttled(answer: IncomingMessage, down: BandwidthLimiter): Asyn
     yield part;
   }
 }
-
-const responseOf = (answer: IncomingMessage, down: BandwidthLimiter | undefined): Response => {
-  const headers = Object.entries(answer.headers).map(([name, value]) => [name, String(value)] as [string, string]);
-  // Some proxies return status codes outside 200 to 599, which `Response` rejects.
-  const { statusCode = 502 } = answer;
-  const status = statusCode >= 200 && statusCode <= 599 ? statusCode : 502;
-  const hasBody = ![204, 205, 304].includes(status);
-  const body = down === undefined ? answer : Readable.from(throttled(answer, down));
-  return new Response(hasBody ? (Readable.toWeb(body) as ReadableStream) : null, { status, headers });
-};

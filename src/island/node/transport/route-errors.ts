@@ -1,7 +1,6 @@
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
-import { clockRemedy } from '../../../net/http-client.ts';
-import { localNetworkRemedy } from '../../../util/platform/local-network.ts';
+import { networkRemedy } from '../../../net/http-client.ts';
 import type { Route, RouteError } from '../../transport/route-search.ts';
 
 export const OTHER_CERTIFICATE: RouteError = {
@@ -26,7 +25,6 @@ export function routeErrorOf(error: Error & { readonly code?: string }, { url }:
       why: 'its certificate is not signed by a trusted CA, and the link contains no fingerprint',
       remedy: 'Copy the entire invitation link, in quotes: it includes the fingerprint.',
     };
-  if (code === 'CERT_NOT_YET_VALID') return { why: message, remedy: clockRemedy() };
   if (code === 'CERT_HAS_EXPIRED' || code === 'ERR_TLS_CERT_ALTNAME_INVALID')
     return { why: message, remedy: 'Ask the host to renew its certificate for the name in the link.' };
   if (isSecure && /wrong version number|packet length too long|unexpected message/i.test(message))
@@ -39,7 +37,7 @@ export function routeErrorOf(error: Error & { readonly code?: string }, { url }:
       why: 'the connection was closed without a response',
       remedy: 'Copy the invitation link as the host printed it: it may begin with https:// instead of http://.',
     };
-  return { why: message === '' ? code : message, remedy: localNetworkRemedy(error) };
+  return { why: message === '' ? code : message, remedy: networkRemedy(error) };
 }
 
 /** Explains an HTTP response to a WebSocket request. */

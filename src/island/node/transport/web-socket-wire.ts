@@ -1,10 +1,8 @@
 import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { type IncomingMessage, request as plainRequest } from 'node:http';
-import { type RequestOptions, request as secureRequest } from 'node:https';
+import type { Agent, IncomingMessage } from 'node:http';
+import type { RequestOptions } from 'node:https';
 import type { Socket } from 'node:net';
-import { HttpsProxyAgent } from 'https-proxy-agent';
-import { getProxyForUrl } from 'proxy-from-env';
 import { WebSocket } from 'ws';
 import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import { BandwidthMeter } from '../../../net/bandwidth-meter.ts';
@@ -12,6 +10,7 @@ import { StreamBundle, streamsOf } from '../../../net/stream-bundle.ts';
 import { overWebSocket } from '../../../protocol/channel.ts';
 import { MAX_WELCOME_BYTES } from '../../../protocol/messages.ts';
 import { STREAMS, writeStreamHeader } from '../../../protocol/streams.ts';
+import { createAgent, openRequest } from '../../../util/http/transport.ts';
 import type { Wire, WireHandlers } from '../../transport/coordinator-socket.ts';
 import type { Route } from '../../transport/route-search.ts';
 import { certificateOf, OTHER_CERTIFICATE, refusalOf, routeErrorOf } from './route-errors.ts';
@@ -73,7 +72,8 @@ export async function openStreams(
   options: RequestOptions,
   signal: AbortSignal,
 ): Promise<StreamBundle> {
-  const request = url.startsWith('wss:') ? secureRequest : plainRequest;
+  const target = new URL(url.replace(/^ws/, 'http'));
+  const agent = agentFor(url, options.localAddress, signal);
   const bundle = randomBytes(16).toString('hex');
   const ends: (() => void)[] = [];
   const open = (index: number): Promise<Socket> =>
@@ -83,8 +83,7 @@ export async function openStreams(
         upgrade: STREAMS,
         [STREAMS]: writeStreamHeader({ bundle, index, count }),
       };
-      // Use no shared agent: a resumed TLS session presents no certificate.
-      const asking = request(url.replace(/^ws/, 'http'), { agent: false, ...options, headers });
+      const asking = openRequest(target, { agent, ...options, headers });
       asking.on('upgrade', (_, socket) => opened(socket.on('error', failed)));
       asking.on('response', (answer) => failed(new StreamsRefused(answer)));
       asking.on('error', failed).end();
@@ -106,7 +105,7 @@ export const openWebSocket = (route: Route, handlers: WireHandlers, down?: Bandw
   const abort = new AbortController();
   const connectOptions = {
     ...(localAddress === undefined ? {} : { localAddress }),
-    ...proxyFor(url, localAddress, abort.signal),
+    agent: agentFor(url, localAddress, abort.signal),
     // The invitation pins the certificate's fingerprint, so no CA is needed.
     ...(fingerprint === undefined ? {} : { rejectUnauthorized: false }),
   };
@@ -195,14 +194,6 @@ export const openWebSocket = (route: Route, handlers: WireHandlers, down?: Bandw
   };
 };
 
-/** Honors HTTPS_PROXY, HTTP_PROXY and NO_PROXY. */
-function proxyFor(
-  url: string,
-  localAddress: string | undefined,
-  signal: AbortSignal,
-): { readonly agent?: HttpsProxyAgent<string> } {
-  const proxy = getProxyForUrl(url.replace(/^ws/, 'http'));
-  if (proxy === '') return {};
-  const from = localAddress === undefined ? {} : { localAddress };
-  return { agent: new HttpsProxyAgent(proxy, { ...from, signal } as object) };
-}
+/** Caches no TLS session, because a resumed one presents no certificate. */
+const agentFor = (url: string, localAddress: string | undefined, signal: AbortSignal): Agent =>
+  createAgent(new URL(url), { localAddress, signal, maxCachedSessions: 0 });

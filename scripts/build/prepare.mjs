@@ -20,6 +20,7 @@ import {
 import path from 'node:path';
 import { findNode, installNode, ROOT, runNpm } from '../../bin/runtime.mjs';
 import { removeForwarding, writeForwarding } from '../forwarding.mjs';
+import { listExports } from './exports.mjs';
 
 const { env } = process;
 const isRoot = (folder) => folder !== undefined && existsSync(folder) && realpathSync(folder) === realpathSync(ROOT);
@@ -86,6 +87,7 @@ async function build() {
   const isPacked = /^(pack|publish)$/.test(env.npm_command ?? '') || path.basename(ROOT).startsWith('git-clone');
   if (!isPacked || compiled.status !== 0) removeForwarding(ROOT);
   check(compiled, 'compiling src/');
+  if (isPacked) listExports(ROOT);
 }
 
 const isOwnInstall = isRoot(env.npm_config_local_prefix) && /^(ci|install|update|rebuild)/.test(env.npm_command ?? '');

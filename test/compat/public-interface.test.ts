@@ -1,8 +1,8 @@
-import { spawnSync } from 'node:child_process';
 import { cpSync, globSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { listExports, restoreWildcard } from '../../scripts/build/exports.mjs';
 import { removeForwarding, writeForwarding } from '../../scripts/forwarding.mjs';
 import { exportedNames, type PublicInterface, publicInterfaceOf, removedFrom } from './public-interface.ts';
 import { fixturesOf, RELEASES, ROOT } from './releases.ts';
@@ -15,7 +15,8 @@ describe('the public interface', () => {
   let current: PublicInterface;
   beforeAll(async () => {
     for (const name of readdirSync(ROOT))
-      if (name === 'src') cpSync(path.join(ROOT, name), path.join(packed, name), { recursive: true });
+      if (name === 'src' || name === 'package.json')
+        cpSync(path.join(ROOT, name), path.join(packed, name), { recursive: true });
       else symlinkSync(path.join(ROOT, name), path.join(packed, name), 'junction');
     writeForwarding(packed);
     current = await publicInterfaceOf(packed);
@@ -27,9 +28,13 @@ describe('the public interface', () => {
     expect(removedFrom(released, current), ADVICE).toEqual([]);
   });
 
-  it('is what package.json exports', () => {
-    const check = spawnSync(process.execPath, ['scripts/generate/write-exports.ts', '--check'], { cwd: ROOT });
-    expect([check.status, `${check.stderr}`]).toEqual([0, '']);
+  it('is listed in package.json only while packing', () => {
+    const manifest = (root: string) => readFileSync(path.join(root, 'package.json'), 'utf8');
+    listExports(packed);
+    expect(manifest(packed)).toContain('"./dist/util/errors.*"');
+    expect(manifest(packed)).not.toContain('"./*"');
+    restoreWildcard(packed);
+    expect(manifest(packed)).toBe(manifest(ROOT));
   });
 
   it('has forwarding modules that can be removed without a trace', () => {

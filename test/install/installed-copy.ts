@@ -39,7 +39,7 @@ export async function output(command: readonly string[], cwd: string, env: NodeJ
 export function copySources(folder: string): void {
   const list = ['ls-files', '-z', '--cached', '--others', '--exclude-standard'];
   for (const file of execFileSync('git', list, { cwd: ROOT, encoding: 'utf8' }).split('\0'))
-    if (file !== '' && !file.startsWith('test/') && existsSync(path.join(ROOT, file)))
+    if (file !== '' && !/^test\/(?!.*\/interface\.json$)/.test(file) && existsSync(path.join(ROOT, file)))
       cpSync(path.join(ROOT, file), path.join(folder, file));
 }
 

@@ -395,7 +395,7 @@ export class RunServer {
       host: {
         state: () => this.state,
         revoke: (invitation, islands) => this.revoke(invitation, islands),
-        receipts: (island) => options.store.receipts(island),
+        receipts: (island, skip) => options.store.receipts(island, skip),
       },
       codes: options.codes,
       plan: () => this.plan,

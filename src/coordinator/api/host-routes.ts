@@ -10,7 +10,7 @@ import type { SignedReceipt } from '../store/receipts.ts';
 export interface HostRouteHandlers {
   readonly state: () => RunState;
   readonly revoke: (invitation: string, islands: boolean) => void;
-  readonly receipts: (island: string | null) => Promise<readonly SignedReceipt[]>;
+  readonly receipts: (island: string | null, skip?: number) => Promise<readonly SignedReceipt[]>;
 }
 
 const id = z.string().regex(/^[A-Za-z0-9_-]{1,32}$/);
@@ -41,9 +41,9 @@ const ROUTES = {
   receipts: createRoute({
     method: 'get',
     path: '/v1/receipts',
-    summary: 'List the latest receipts (at most 10,000), for one island or all.',
+    summary: 'List the latest receipts (at most 10,000), for one island or all. `skip` omits the newest ones.',
     security: [{ host: [] }],
-    request: { query: z.object({ island: island.optional() }) },
+    request: { query: z.object({ island: island.optional(), skip: z.coerce.number().int().min(0).optional() }) },
     responses: { 200: json(z.array(signedSchema), 'Receipts for merged updates, signed by the island and the host.') },
   }),
 } as const;
@@ -65,7 +65,10 @@ export function addHostRoutes(app: OpenAPIHono, { state, revoke, receipts }: Hos
     revoke(invitation, c.req.valid('json').islands);
     return c.json(described(state(), invitation), 200);
   });
-  app.openapi(ROUTES.receipts, async (c) => c.json([...(await receipts(c.req.valid('query').island ?? null))], 200));
+  app.openapi(ROUTES.receipts, async (c) => {
+    const { island = null, skip } = c.req.valid('query');
+    return c.json([...(await receipts(island, skip))], 200);
+  });
 }
 
 function described({ islands, revoked = {} }: RunState, invitation: string): z.output<typeof invitationSchema> {

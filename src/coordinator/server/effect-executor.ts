@@ -229,7 +229,8 @@ export class EffectExecutor {
     this.#context.logProgress();
     const record = recordOf(effect, decision.state, (island) => this.#receipts.hashOf(fragment, island));
     const what = { ...record, ...(isCopy && { isCopy }) };
-    await store.commitMerge({ seq: decision.seq, fragment, version, blob: hash, what });
+    const receipts = await this.#receipts.sign(fragment, version, contributions);
+    await store.commitMerge({ seq: decision.seq, fragment, version, blob: hash, what }, receipts);
     committed();
     if (!isMomentum(this.#options.settings.outer, fragment))
       this.#context.record({ kind: 'agreement', fragment, version, ...agreement });
@@ -251,9 +252,7 @@ export class EffectExecutor {
       const turn = this.#yieldTurn();
       if (turn !== undefined) await turn;
     }
-    this.#receipts
-      .merged(fragment, version, contributions, (island) => this.#peerOf(island, decision))
-      .catch((error: unknown) => this.#context.failed(error));
+    this.#receipts.send(receipts, (island) => this.#peerOf(island, decision));
   }
 
   async #save(id: string, state: RunState, seq: number): Promise<void> {

@@ -1,6 +1,6 @@
 import { type Receipt, receiptText } from '../../protocol/receipts.ts';
 import type { MergedUpdate } from '../core/state.ts';
-import type { SignedReceipt } from '../store/receipts.ts';
+import type { ReceiptBatch, SignedReceipt } from '../store/receipts.ts';
 import type { ServerOptions } from './options.ts';
 import type { Peer } from './peer.ts';
 
@@ -46,8 +46,17 @@ export class Receipts {
     return this.#last;
   }
 
-  /** Issues the receipts of a committed merge in the background. Rejects if the store fails. */
+  /** @deprecated A crash can separate a merge from these receipts. Use {@link sign} and {@link send}. */
   merged(fragment: number, version: number, contributions: Contributions, peerOf: PeerOf): Promise<void> {
+    return this.issue(this.#take(fragment, version, contributions), peerOf);
+  }
+
+  /** The receipts of a merge. The caller commits them with it, so that no crash leaves merged work unpaid. */
+  sign(fragment: number, version: number, contributions: Contributions): Promise<ReceiptBatch> {
+    return this.#sign(this.#take(fragment, version, contributions));
+  }
+
+  #take(fragment: number, version: number, contributions: Contributions): readonly Receipt[] {
     const waiting = this.#waiting[fragment] ?? new Map<string, SignedUpdate>();
     // Late updates stay pending for a later merge.
     const merged = new Set(contributions.map(({ island }) => island));
@@ -55,13 +64,12 @@ export class Receipts {
     const { run, nowS } = this.#options;
     const sum = contributions.reduce((total, { weight }) => total + weight, 0);
     const atS = Math.floor(nowS());
-    const receipts = contributions.flatMap(({ island, weight, steps, tokens }): Receipt[] => {
+    return contributions.flatMap(({ island, weight, steps, tokens }): Receipt[] => {
       const what = waiting.get(island);
       if (what === undefined || weight === 0) return [];
       const { signature: handedIn, ...rest } = what;
       return [{ run, island, fragment, merged: version, share: weight / sum, atS, handedIn, steps, tokens, ...rest }];
     });
-    return this.issue(receipts, peerOf);
   }
 
   /** Signs, stores and sends receipts in the background. Rejects if the store fails. */
@@ -75,8 +83,15 @@ export class Receipts {
   }
 
   async #issue(receipts: readonly Receipt[], peerOf: PeerOf): Promise<void> {
-    const { sign, store } = this.#options;
     if (receipts.length === 0) return;
+    const batch = await this.#sign(receipts);
+    await this.#options.store.addReceipts(batch.signed, batch.purgeAtS);
+    this.send(batch, peerOf);
+  }
+
+  async #sign(receipts: readonly Receipt[]): Promise<ReceiptBatch> {
+    const { sign } = this.#options;
+    if (receipts.length === 0) return { signed: [] };
     const { atS } = receipts[0]!;
     const signed = await Promise.all(
       receipts.map(
@@ -86,7 +101,10 @@ export class Receipts {
     // The absolute value covers a clock that was set back.
     const isPurging = Math.abs(atS - this.#purgedAtS) >= PURGE_S;
     if (isPurging) this.#purgedAtS = atS;
-    await store.addReceipts(signed, isPurging ? atS : undefined);
+    return { signed, purgeAtS: isPurging ? atS : undefined };
+  }
+
+  send({ signed }: ReceiptBatch, peerOf: PeerOf): void {
     for (const { receipt, signature } of signed) {
       const peer = peerOf(receipt.island);
       if (peer?.capabilities.includes('receipts') === true) peer.channel.send({ kind: 'receipt', receipt, signature });

@@ -8,11 +8,17 @@ export interface SignedReceipt {
   readonly signature: string;
 }
 
+export interface ReceiptBatch {
+  readonly signed: readonly SignedReceipt[];
+  /** The current Unix time, if expired receipts are to be deleted too. */
+  readonly purgeAtS?: number | undefined;
+}
+
 /** Minimum retention: 400 days. */
 const RETENTION_S = 400 * 86_400;
 /** The gap between two merges counts as at most a day of age, so that a clock jump cannot expire receipts. */
 const MAX_PAUSE_S = 86_400;
-const MAX_RECEIPTS = 10_000;
+export const MAX_RECEIPTS = 10_000;
 /** Rows in one statement. */
 const ROWS = 500;
 
@@ -64,15 +70,16 @@ export async function purgeReceipts(transaction: Transaction, run: string, nowS:
     );
 }
 
-/** The latest receipts, for one island or all. */
+/** The latest receipts, for one island or all, without the `skip` newest. */
 export async function selectReceipts(
   transaction: Transaction,
   run: string,
   island: string | null,
+  skip = 0,
 ): Promise<readonly SignedReceipt[]> {
   const [which, values] = island === null ? ['', [run]] : ['AND island = $2', [run, island]];
   const rows = await transaction.query(
-    `SELECT receipt FROM helio_receipts WHERE run = $1 ${which} ORDER BY at_s DESC, fragment, merged, island LIMIT ${MAX_RECEIPTS}`,
+    `SELECT receipt FROM helio_receipts WHERE run = $1 ${which} ORDER BY at_s DESC, fragment, merged, island LIMIT ${MAX_RECEIPTS} OFFSET ${Math.trunc(skip)}`,
     values,
   );
   return rows.map((row) => JSON.parse(String(row.receipt)) as SignedReceipt);

@@ -4,7 +4,7 @@ import type { TrainingProgress } from '../core/rollback.ts';
 import { islandOf } from '../core/roster.ts';
 import type { MergedUpdate, RunSettings, RunState } from '../core/state.ts';
 import type { Bucket } from './downsample.ts';
-import type { SignedReceipt } from './receipts.ts';
+import type { ReceiptBatch, SignedReceipt } from './receipts.ts';
 import type { RecordQuery, SeriesPoint, SeriesQuery, StoredRecord } from './series.ts';
 
 /** A run's event log, committed merges, and snapshots to replay from. Only committed data survives a restart. */
@@ -15,8 +15,8 @@ export interface RunStore {
   flush(): Promise<void>;
   /** Records the settings with which a coordinator starts or resumes. */
   beginSession(settings: RunSettings): Promise<void>;
-  /** Commits a merge together with all buffered events. */
-  commitMerge(merge: CommittedMerge): Promise<void>;
+  /** Commits a merge together with its receipts and all buffered events. */
+  commitMerge(merge: CommittedMerge, receipts?: ReceiptBatch): Promise<void>;
   /** Stores the coordinator's part of a checkpoint that islands are still saving. */
   saveCheckpoint(checkpoint: Snapshot & { readonly id: string }): Promise<void>;
   /**
@@ -51,8 +51,8 @@ export interface RunStore {
   truncate(seq: number): Promise<void>;
   /** Stores a merge's receipts for 400 days. With `purgeAtS`, the current Unix time, also deletes expired ones. */
   addReceipts(receipts: readonly SignedReceipt[], purgeAtS?: number): Promise<void>;
-  /** The latest receipts, for one island or all. */
-  receipts(island: string | null): Promise<readonly SignedReceipt[]>;
+  /** The latest receipts, for one island or all, without the `skip` newest. */
+  receipts(island: string | null, skip?: number): Promise<readonly SignedReceipt[]>;
   /** All receipts, the oldest first, a page at a time. */
   allReceipts(): AsyncIterable<readonly SignedReceipt[]>;
   /** Stores history records and metric buckets. With `pruneAtS`, also applies the retention limits. */

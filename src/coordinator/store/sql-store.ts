@@ -4,7 +4,14 @@ import type { RunSettings, RunState } from '../core/state.ts';
 import { type Database, insertRows, type Row, type Transaction } from './database.ts';
 import type { Bucket } from './downsample.ts';
 import { migrate } from './migrations.ts';
-import { insertReceipts, purgeReceipts, type SignedReceipt, selectReceipts, selectReceiptsAfter } from './receipts.ts';
+import {
+  insertReceipts,
+  purgeReceipts,
+  type ReceiptBatch,
+  type SignedReceipt,
+  selectReceipts,
+  selectReceiptsAfter,
+} from './receipts.ts';
 import type {
   Checkpoint,
   CommittedMerge,
@@ -101,8 +108,11 @@ export class SqlRunStore implements RunStore {
     });
   }
 
-  commitMerge(merge: CommittedMerge): Promise<void> {
-    return this.#transact((transaction) => insertMerge(transaction, this.#run, merge));
+  commitMerge(merge: CommittedMerge, receipts: ReceiptBatch = { signed: [] }): Promise<void> {
+    return this.#transact(async (transaction) => {
+      await insertMerge(transaction, this.#run, merge);
+      await this.#insertReceipts(transaction, receipts);
+    });
   }
 
   saveCheckpoint({ id, ...snapshot }: Snapshot & { readonly id: string }): Promise<void> {
@@ -284,15 +294,17 @@ export class SqlRunStore implements RunStore {
     });
   }
 
-  addReceipts(receipts: readonly SignedReceipt[], purgeAtS?: number): Promise<void> {
-    return this.#transact(async (transaction) => {
-      await insertReceipts(transaction, this.#run, receipts);
-      if (purgeAtS !== undefined) await purgeReceipts(transaction, this.#run, purgeAtS);
-    });
+  addReceipts(signed: readonly SignedReceipt[], purgeAtS?: number): Promise<void> {
+    return this.#transact((transaction) => this.#insertReceipts(transaction, { signed, purgeAtS }));
   }
 
-  receipts(island: string | null): Promise<readonly SignedReceipt[]> {
-    return this.#transact((transaction) => selectReceipts(transaction, this.#run, island));
+  async #insertReceipts(transaction: Transaction, { signed, purgeAtS }: ReceiptBatch): Promise<void> {
+    await insertReceipts(transaction, this.#run, signed);
+    if (purgeAtS !== undefined) await purgeReceipts(transaction, this.#run, purgeAtS);
+  }
+
+  receipts(island: string | null, skip = 0): Promise<readonly SignedReceipt[]> {
+    return this.#transact((transaction) => selectReceipts(transaction, this.#run, island, skip));
   }
 
   async *allReceipts(): AsyncIterable<readonly SignedReceipt[]> {

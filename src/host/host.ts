@@ -84,7 +84,11 @@ export class RunHost implements Runs {
   private constructor(options: RunHostOptions) {
     this.#options = options;
     const data = new DataFolders(options.dataRoots, options.uploads);
-    this.#placements = new Placements(options.runs, (run, sentence) => options.emit(run, { kind: 'notice', sentence }));
+    this.#placements = new Placements(
+      options.runs,
+      (run, sentence) => options.emit(run, { kind: 'notice', sentence }),
+      options.cluster?.ask,
+    );
     this.#verifiers = new Verifiers({
       grantOf: (token) => this.#grants.find(token, 'verifier'),
       letIn: (socket) => this.#port.listener.guard.letIn(socket),

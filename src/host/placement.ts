@@ -6,10 +6,13 @@ import { countsOf } from '../config/checks/memory-checks.ts';
 import { selectEngine } from '../engine-choice/select-engine.ts';
 import { selectionArguments } from '../engine-choice/selection.ts';
 import { IslandSupervisor } from '../launch/local/local-run.ts';
+import { wantsFor } from '../market/agents/tenant/requirements.ts';
+import { parseCredits } from '../market/core/ledger/money.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
+import { type Coordinator, coordinatorOf, Rental } from '../run/market/rental.ts';
 import { HelioError } from '../util/errors.ts';
-import { runCommandProcess } from './new-run/child-command.ts';
 import { readPlacement, writePlacement } from './new-run/placement-file.ts';
+import { connectAsUser } from './new-run/workspace.ts';
 import type { RunSupervisor } from './run-supervisor.ts';
 
 interface Session {
@@ -27,10 +30,12 @@ export class Placements {
   readonly #runs: string;
   readonly #say: (run: string, sentence: string) => void;
   readonly #sessions = new Map<string, Session>();
+  readonly #database: Coordinator['database'];
   #isClosed = false;
 
-  constructor(runs: string, say: (run: string, sentence: string) => void) {
+  constructor(runs: string, say: (run: string, sentence: string) => void, database?: Coordinator['database']) {
     this.#runs = runs;
+    this.#database = database;
     this.#say = say;
   }
 
@@ -111,9 +116,17 @@ export class Placements {
     marketUrl: string | undefined,
     signal: AbortSignal,
   ): Promise<void> {
-    const { run } = hosted;
-    const args = ['market', 'order', run, '--budget', budget, '--keep-open', '--runs', this.#runs];
-    await runCommandProcess(args, (line) => this.#say(run, line), signal, { HELIOTROPE_MARKET: marketUrl });
+    if (hosted.stage.kind !== 'live') return;
+    const { run, folder, job, parameters } = hosted.stage.source;
+    const live = () => (hosted.stage.kind === 'live' ? hosted.stage.source.live : undefined);
+    const rental = await Rental.open(folder, coordinatorOf(live, this.#database), {
+      client: await connectAsUser(marketUrl ?? process.env.HELIOTROPE_MARKET),
+      wants: wantsFor(job, job.islands, parameters, {}),
+      budgetMicro: parseCredits(budget),
+      ...{ accepts: true, stands: true, outlastsDeployment: true, prefer: job.market?.prefer, signal },
+      say: (sentence) => this.#say(run, sentence),
+    });
+    await rental.run();
     // The budget is used up. The run ends with a checkpoint, from which it can be resumed.
     if (!signal.aborted) hosted.stop();
   }

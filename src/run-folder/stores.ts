@@ -1,7 +1,11 @@
+import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { storedJobOf } from '../config/run-file.ts';
 import type { BlobStore } from '../coordinator/store/blobs.ts';
+import type { Transaction } from '../coordinator/store/database.ts';
 import { FileBlobs } from '../coordinator/store/file-blobs.ts';
 import { type AssignedRun, openPostgres } from '../coordinator/store/postgres.ts';
+import { type SignedReceipt, selectReceipts } from '../coordinator/store/receipts.ts';
 import type { RetryPolicy } from '../coordinator/store/retry.ts';
 import type { RunStore } from '../coordinator/store/run-store.ts';
 import { S3Blobs, s3Options } from '../coordinator/store/s3-blobs.ts';
@@ -9,6 +13,7 @@ import { SqlRunStore } from '../coordinator/store/sql-store.ts';
 import { openSqlite } from '../coordinator/store/sqlite.ts';
 import { HelioError } from '../util/errors.ts';
 import { readJson, writeFileAtomic } from '../util/files.ts';
+import { runIdentity } from './run-identity.ts';
 import { findSecrets, secretFile } from './run-secrets.ts';
 
 /** URLs of a run's database and blob store. Each defaults to the run's folder. */
@@ -39,6 +44,29 @@ export async function openStores(
   await blobs.tidy().catch((error: Error) => retry.say?.(`Could not remove partially written blobs: ${error.message}`));
   if (places.store !== undefined || places.blobs !== undefined) writePlaces(places, folder);
   return { store, blobs };
+}
+
+/**
+ * `RunStore.receipts` of a run without a coordinator. Nothing is written to its folder, whose disk may be full.
+ * @param shared the database of a cluster
+ */
+export async function storedReceipts(
+  folder: string,
+  skip: number,
+  shared?: Transaction['query'],
+): Promise<readonly SignedReceipt[]> {
+  const run = runIdentity(storedJobOf(folder).name, folder);
+  const select = (query: Transaction['query']) => selectReceipts({ query }, run, null, skip);
+  const place = withCredentials(readJson<StorePlaces>(placesFile(folder))?.store, folder);
+  const file = path.join(folder, 'run.sqlite');
+  if (place === undefined && existsSync(file)) {
+    const database = openSqlite(file);
+    return select(database.read).finally(() => database.close());
+  }
+  if (shared !== undefined) return select(shared);
+  if (place === undefined) return [];
+  const store = await openStore(place, folder, run, {}, undefined);
+  return store.receipts(null, skip).finally(() => store.close());
 }
 
 async function openStore(

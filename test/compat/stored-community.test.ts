@@ -1,7 +1,6 @@
 import { globSync, writeFileSync } from 'node:fs';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import type { HostedJob, TenantAccount } from '../../src/api-schemas/community.ts';
-import { rentFor } from '../../src/cli/market/rent.ts';
 import { RunHost } from '../../src/host/host.ts';
 import { findingsIn } from '../../src/run/verification/findings-file.ts';
 import { Caller, startProvider } from '../host/community/server.ts';
@@ -46,7 +45,7 @@ async function restart(commit: string) {
       waitsForIslands: true,
       // One job asks for more islands than the provider has.
       gatherS: 1,
-      community: { isFree: false, operator: null, maxJobs: 8, rent: rentFor },
+      community: { isFree: false, operator: null, maxJobs: 8 },
       emit: (_, line) => void (line.kind === 'fault' && faults.push(`${line.place}: ${line.what}`)),
     }),
   );

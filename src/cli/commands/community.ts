@@ -13,7 +13,6 @@ import { registerBackup } from '../community/backup.ts';
 import { proposeProviders, registerMachines } from '../community/machines.ts';
 import { addOperatorCommands } from '../community/operator.ts';
 import { addPeopleCommands } from '../community/people.ts';
-import { rentFor } from '../market/rent.ts';
 import { serveMany } from './serve.ts';
 
 interface CommunityServeOptions extends Omit<ServeOptions, 'lan' | 'lease' | 'storePatience'> {
@@ -86,7 +85,7 @@ async function serve(options: CommunityServeOptions, context: CommandContext): P
     { ...options, lan: false, lease, storePatience, withMarket: true, reachedAt: peerAddress },
     context,
     AbortSignal.any([parentGone.signal, stopSignal(['SIGINT', 'SIGHUP', 'SIGBREAK', 'SIGTERM'])]),
-    { isFree: free, operator, providers, maxJobs, requiresStepChecks: options.requireStepChecks, rent: rentFor },
+    { isFree: free, operator, providers, maxJobs, requiresStepChecks: options.requireStepChecks },
   );
 }
 

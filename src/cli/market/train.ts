@@ -94,18 +94,12 @@ export async function trainOnMarket(
           signal: over.signal,
         }),
       )
-      .then(
-        // If the credits run out, the run stops with a checkpoint and can be resumed.
-        (rented) => {
-          stop.abort();
-          return rented;
-        },
-        (error: unknown) => {
-          failure = error;
-          stop.abort();
-          return undefined;
-        },
-      );
+      .catch((error: unknown) => {
+        failure = error;
+        return undefined;
+      })
+      // If the credits run out, the run stops with a checkpoint and can be resumed.
+      .finally(() => stop.abort());
   };
   const summary = await hostRun({
     ...hostOptions({ ...options, lan: false, lease: LEASE_S, storePatience: STORE_TIMEOUT_S }, at, context),

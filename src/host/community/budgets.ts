@@ -22,6 +22,10 @@ export const transferOf = ({ id }: Pick<JobRecord, 'id'>, amountMicro: number): 
       : { reference: `${amountMicro > 0 ? 'budget' : 'refund'} of ${id} ${randomUUID().slice(0, 8)}`, amountMicro },
 });
 
+/** What the job may still take from its payer. */
+const unfundedMicro = ({ budgetMicro, fundedMicro }: JobRecord): number =>
+  Math.max(0, (budgetMicro ?? Number.POSITIVE_INFINITY) - fundedMicro);
+
 /** Moves credits between tenants and their jobs. Each transfer happens exactly once, wherever the process is killed. */
 export class Budgets {
   readonly #market: MarketHost;
@@ -71,7 +75,8 @@ export class Budgets {
   async withSpending(job: JobRecord): Promise<JobRecord> {
     if (job.pendingTransfer !== null) return job;
     const { fundsMicro, escrowMicro, withheldMicro, owedMicro } = await this.#balance(job);
-    return { ...job, spentMicro: Math.max(0, job.fundedMicro - fundsMicro - escrowMicro - withheldMicro + owedMicro) };
+    const billedMicro = job.fundedMicro - fundsMicro - escrowMicro - withheldMicro + owedMicro;
+    return { ...job, spentMicro: Math.max(0, Math.min(billedMicro, job.fundedMicro + unfundedMicro(job))) };
   }
 
   /** A tenant's credits that its jobs hold: unspent budgets, and what ended jobs have withheld from providers. */
@@ -87,11 +92,11 @@ export class Budgets {
     return this.#market.look(({ payments }) => payments.of(account).some(({ life }) => life.state !== 'closed'));
   }
 
-  /** Refunds the rest of the budget. If the last merge cost more than was left, pays that debt as far as the payer can. */
+  /** Refunds the rest of the budget, or pays late bills within it. A debt beyond it waits for an extension. */
   async settle(unsettled: JobRecord): Promise<JobRecord> {
     const job = await this.complete(unsettled);
     const { fundsMicro, owedMicro } = await this.#balance(job);
-    const amountMicro = Math.min(owedMicro - fundsMicro, await this.available(job.payer));
+    const amountMicro = Math.min(owedMicro - fundsMicro, unfundedMicro(job), await this.available(job.payer));
     const settled = await this.complete(await this.#jobs.update(job.id, () => transferOf(job, amountMicro)));
     const { spentMicro } = await this.withSpending(settled);
     return this.#jobs.update(job.id, () => ({ spentMicro }));

@@ -34,7 +34,6 @@ import { type CommunityDatabase, openDatabase, setOnce } from './database.ts';
 import { Disk } from './disk.ts';
 import { electPrimary } from './election.ts';
 import { JobNames } from './job-names.ts';
-import type { Rent } from './job-order.ts';
 import { JobRunner, type RunnerOptions } from './job-runner.ts';
 import { JobStore } from './job-store.ts';
 import { Jobs } from './jobs.ts';
@@ -56,7 +55,6 @@ export interface CommunitySettings extends CommunityInfo {
   readonly requiresStepChecks?: boolean | undefined;
   /** Replaces the stored choice of which machines get jobs. */
   readonly providers?: ProviderMode | undefined;
-  readonly rent: Rent;
 }
 
 interface CommunityOptions extends CommunitySettings {
@@ -186,7 +184,7 @@ export class Community {
   /** Starts running jobs. Called once the previous process's runs are resumed. */
   start(host: Pick<RunnerOptions, 'runs' | 'connect'>): void {
     if (this.#isStopped) return;
-    this.#runner = new JobRunner(this.#services, { ...host, rent: this.#options.rent, folder: this.#options.runs });
+    this.#runner = new JobRunner(this.#services, { ...host, folder: this.#options.runs });
     this.#runner.wake();
   }
 
@@ -244,7 +242,7 @@ export class Community {
     this.#runner?.log(run, line);
   }
 
-  /** Stops scheduling, and settles the orders while the market and the coordinators still run. */
+  /** Stops scheduling, and leaves the leases to the next process. */
   async stop(): Promise<void> {
     this.#isStopped = true;
     await this.#election?.stop();

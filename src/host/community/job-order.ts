@@ -1,39 +1,27 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
-import { isAffordable } from '../../market/agents/bid-text.ts';
+import { RUN_VERIFIES } from '../../coordinator/api/verification-status.ts';
 import type { MarketClient } from '../../market/agents/market-client.ts';
-import type { TenantOptions } from '../../market/agents/tenant/options.ts';
 import { wantsFor } from '../../market/agents/tenant/requirements.ts';
-import type { OrderRequirements } from '../../market/core/model/terms.ts';
+import { closeDeployments } from '../../market/agents/tenant/settlement.ts';
 import type { BidView, LeaseView, ParticipantView } from '../../market/server/schema.ts';
 import { type Identity, identityFromPem } from '../../protocol/identity.ts';
 import { islandsOfLease } from '../../run/market/invitations.ts';
+import { type Coordinator, Rental } from '../../run/market/rental.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
 import { HelioError } from '../../util/errors.ts';
+import { BudgetGuard } from './budget-guard.ts';
 import { type HandOverRun, JobMover } from './job-mover.ts';
 import type { JobRecord } from './job-record.ts';
 import { providersOf } from './placement.ts';
 
 const RETRY_MS = 5_000;
-/** How long a job waits for a cheaper bid after one that it could not afford. */
-const CHEAPER_BID_MS = 60_000;
-
-/** Runs a tenant's agent for the run in `folder`, until its deployment closes or the signal aborts. */
-export type Rent = (
-  folder: string,
-  wants: OrderRequirements,
-  options: Pick<
-    TenantOptions,
-    'client' | 'budgetMicro' | 'accepts' | 'canAfford' | 'stands' | 'prefer' | 'receipts' | 'say' | 'signal'
-  >,
-) => Promise<unknown>;
 
 export interface OrderOptions {
-  readonly rent: Rent;
+  readonly coordinator: Coordinator;
   readonly connect: (identity: Identity) => Promise<MarketClient>;
   readonly say: (sentence: string) => void;
-  /** Called for an error that a new order would meet again. */
-  readonly onError: (error: unknown) => void;
+  /** Like `say`, for what the tenant should act on. */
+  readonly warn: (sentence: string) => void;
 }
 
 const activeIn = ({ deployments }: ParticipantView) => deployments.find(({ standing }) => standing.state === 'active');
@@ -63,7 +51,25 @@ function handOverOf(source: RunSource): HandOverRun | undefined {
 }
 
 /**
- * Keeps an order on the market while a job runs. It resumes the deployment of a killed process, and replaces one that
+ * Ends a job's leases and pays for their work. It can be repeated, and needs no order of this process.
+ * @param folder undefined if the run's records are lost. The market then pays what providers have proved, after its hold.
+ * @param isFinal whether the job ends, so that no further check follows
+ */
+export async function settleJob(
+  { keyPem, plan }: JobRecord,
+  folder: string | undefined,
+  isFinal: boolean,
+  { connect, coordinator, say }: OrderOptions,
+): Promise<void> {
+  const client = await connect(await identityFromPem(keyPem));
+  if (folder === undefined || (await client.mine()).leases.length === 0) return closeDeployments(client);
+  const noOrder = { budgetMicro: 0, accepts: false, stands: false, signal: AbortSignal.abort() };
+  const rental = await Rental.open(folder, coordinator, { ...noOrder, client, wants: plan!.order, say });
+  await rental.settlement.settle(isFinal);
+}
+
+/**
+ * Keeps an order on the market while a job runs. It resumes the deployment of an earlier process, and replaces one that
  * the market has closed. Either way it can spend only what is left in the job's account.
  */
 export class JobOrder {
@@ -71,18 +77,18 @@ export class JobOrder {
   readonly #stop = new AbortController();
   #client: MarketClient | undefined;
   readonly #source: RunSource;
-  #receipts: readonly SignedReceipt[] = [];
+  #rental: Rental | undefined;
+  readonly #budget: BudgetGuard;
   /** Undefined unless the scheduler chooses the job's providers. */
   readonly #mover: JobMover | undefined;
-  #leftMicro = 0;
   #leases: readonly LeaseView[] = [];
-  /** Since when every bid has been too expensive for the remaining budget. */
-  #unaffordableMs: number | undefined;
 
-  constructor(job: JobRecord, source: RunSource, options: OrderOptions) {
+  /** @param onError receives an error that a new order would meet again */
+  constructor(job: JobRecord, source: RunSource, options: OrderOptions, onError: (error: unknown) => void) {
+    this.#budget = new BudgetGuard(job.plan!, source, options.warn);
     this.#source = source;
     this.#mover = job.placeable && new JobMover(providersOf(job), handOverOf(source), this.#stop.signal);
-    this.ended = this.#keepOrdering(job, source, options).catch(options.onError);
+    this.ended = this.#keepOrdering(job, source, options).catch(onError);
   }
 
   /** As of the last budget check. Undefined unless the run is reinforcement learning. */
@@ -98,52 +104,32 @@ export class JobOrder {
     if (this.#client !== undefined) await this.#mover?.follow(providersOf(job), this.#client);
   }
 
-  /** The run's store closes when the run ends, so its last receipts are kept for the final payments. */
-  async readReceipts(): Promise<readonly SignedReceipt[]> {
-    this.#receipts = (await this.#source.live?.store.receipts(null).catch(() => undefined)) ?? this.#receipts;
-    return this.#receipts;
-  }
-
-  /** Pays for the merged work, and ends the leases. */
-  close(): Promise<void> {
+  /** Stops attending to the order. Its leases stay open, so that their islands keep their rounds through a restart. */
+  detach(): Promise<void> {
     this.#stop.abort();
     return this.ended;
   }
 
   /**
    * Moves added credits into escrow.
-   * @returns whether the job must stop: its budget pays for no merge or bid. False while the market is unreachable.
+   * @returns whether the job must stop: its budget pays for no further round. False while the market is unreachable.
    */
-  async checkBudget(leftShare: number, fundedMicro: number): Promise<boolean> {
+  async checkBudget(): Promise<boolean> {
     const client = this.#client;
     const mine = await client?.mine().catch(() => undefined);
     if (client === undefined || mine === undefined) return false;
     const [deployment, amountMicro] = [activeIn(mine)?.id, mine.funds.availableMicro];
     if (deployment !== undefined && amountMicro > 0)
       await client.send({ kind: 'deposit', deployment, amountMicro }).catch(() => {});
-    const leftMicro = remainingMicro(mine);
     this.#leases = mine.leases.filter(({ standing }) => standing.state !== 'closed');
-    if (this.#leases.length > 0 || leftMicro > this.#leftMicro || this.#mover?.providers.length === 0)
-      this.#unaffordableMs = undefined;
-    this.#leftMicro = leftMicro;
-    if (performance.now() - (this.#unaffordableMs ?? Number.POSITIVE_INFINITY) > CHEAPER_BID_MS) return true;
-    const lastPayments = this.#leases.map(({ id }) => mine.payments.find(({ lease }) => lease === id));
-    const nextMicro = lastPayments.reduce((sum, payment) => sum + (payment?.coveredMicro ?? 0), 0);
-    const restMicro = ((fundedMicro - leftMicro) * leftShare) / Math.max(1e-9, 1 - leftShare);
-    return leftShare > 0 && (leftMicro === 0 || leftMicro < Math.min(nextMicro, restMicro));
-  }
-
-  /** A job that needs less than the usual minimum of training can afford a bid that pays for the rest. */
-  #canAfford(bid: BidView, tokensLeft: number): boolean {
-    const isEnough = isAffordable(bid, this.#leftMicro) || (tokensLeft * bid.perMTokensMicro) / 1e6 <= this.#leftMicro;
-    this.#unaffordableMs = isEnough ? undefined : (this.#unaffordableMs ?? performance.now());
-    return isEnough;
+    if (this.#mover?.providers.length === 0) this.#budget.forgetBids();
+    return this.#budget.isExhausted(remainingMicro(mine), mine.leases, this.#rental?.settlement);
   }
 
   async #keepOrdering(
     { keyPem, plan }: JobRecord,
     source: RunSource,
-    { rent, connect, say }: OrderOptions,
+    { coordinator, connect, say }: OrderOptions,
   ): Promise<void> {
     const { signal } = this.#stop;
     const identity = await identityFromPem(keyPem);
@@ -152,8 +138,9 @@ export class JobOrder {
       try {
         this.#client ??= await connect(identity);
         const client = this.#client;
-        const budgetMicro = remainingMicro(await client.mine());
-        this.#leftMicro = budgetMicro;
+        const mine = await client.mine();
+        const budgetMicro = remainingMicro(mine);
+        this.#budget.leftMicro = budgetMicro;
         const { job, folder, parameters } = source;
         const progress = { done: source.now().runStep / job.stop.steps, others: 0 };
         const providers = this.#mover?.providers;
@@ -163,11 +150,19 @@ export class JobOrder {
           workload: plan!.order.workload,
           ...assigned,
         };
-        const canAfford = (bid: BidView): boolean =>
-          this.#canAfford(bid, plan!.tokens * (1 - source.now().runStep / job.stop.steps));
-        const terms = { client, budgetMicro, canAfford, accepts: true, stands: true, prefer: job.market?.prefer };
-        if (budgetMicro > 0 && !signal.aborted)
-          await rent(folder, wants, { ...terms, receipts: () => this.readReceipts(), say, signal });
+        const canAfford = (bid: BidView): boolean => this.#budget.canAfford(bid);
+        const terms = { client, wants, budgetMicro, canAfford, prefer: job.market?.prefer, say, signal };
+        // The last checks need only the islands that did the work.
+        const needsIslands = activeIn(mine) !== undefined || source.now().standing.reason !== RUN_VERIFIES;
+        if (budgetMicro > 0 && needsIslands && !signal.aborted) {
+          this.#rental = await Rental.open(folder, coordinator, {
+            ...terms,
+            accepts: true,
+            stands: true,
+            watchesBudget: true,
+          });
+          await this.#rental.rent();
+        }
       } catch (error) {
         if (!(error instanceof HelioError)) throw error;
         if (error.what !== lastError && !signal.aborted) say(`${error.what} The server orders again.`);

@@ -21,7 +21,7 @@ import { forTenant } from './tenant-errors.ts';
  * ```
  *
  * A job that is cancelled or fails before it runs goes straight to `ending`, where its credits are settled. The host of
- * its run ends `running` and `deleting`, and the primary host ends the other stages.
+ * its run ends `running`, once the providers are paid, and `deleting`, and the primary host ends the other stages.
  */
 export type JobStage = (typeof JOB_STAGES)[number];
 export const JOB_STAGES = ['validating', 'queued', 'running', 'ending', 'ended', 'deleting', 'deleted'] as const;
@@ -175,7 +175,7 @@ const ENDINGS: Readonly<Record<Exclude<Outcome['reason'], 'error'>, string>> = {
   finished: 'The model is trained.',
   cancelled: 'The job was cancelled.',
   deadline: 'The job reached its deadline. To continue, extend it with a later deadline.',
-  budget: 'The budget is used up. To continue, extend the job with more credits.',
+  budget: 'The budget pays for no further round. To continue, extend the job with more credits.',
   pruned: 'The sweep stopped this trial, because others had a lower validation loss. To continue, extend it.',
   incomplete:
     "With this job's outer settings, no machine takes over the work of one that is missing or slow. To train all of it, submit the job without those settings, or with `islands: 1`.",

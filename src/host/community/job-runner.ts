@@ -2,8 +2,10 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
 import type { Submission } from '../../config/submitted-run.ts';
+import { RUN_VERIFIES } from '../../coordinator/api/verification-status.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { ServeLine } from '../../report/records.ts';
+import { coordinatorOf } from '../../run/market/rental.ts';
 import { findingsIn, writeFindings } from '../../run/verification/findings-file.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
 import { writeReport } from '../../run/views/write-report.ts';
@@ -16,7 +18,7 @@ import { tenantOfRun } from '../auth/visitor.ts';
 import { Ticker } from './background.ts';
 import { JobLog } from './job-log.ts';
 import { titleRun } from './job-names.ts';
-import { JobOrder, type OrderOptions } from './job-order.ts';
+import { JobOrder, type OrderOptions, settleJob } from './job-order.ts';
 import { failure, type JobRecord, MAX_ATTEMPTS, type Outcome, type Progress, sharingOf } from './job-record.ts';
 import type { LogLevel } from './job-store.ts';
 import { comparisonFor } from './placement.ts';
@@ -29,6 +31,8 @@ const REPORT_MS = 2_000;
 /** Errors of the server's disk or stores. They are not the job's fault, so it is resumed until its deadline. */
 const OUTAGES: ReadonlySet<string> = new Set(['HELIO-3002', 'HELIO-3005', 'HELIO-3006']);
 const OUTAGE_RETRY_MS = 30_000;
+/** A job that is ending still holds its machines and credits. */
+const ENDING_RETRY_MS = 2_000;
 
 /** What the runner uses of the host's `RunSupervisor` and `RunRegistry`. */
 interface HostedRun {
@@ -52,7 +56,7 @@ interface HostRuns {
   remove(run: string): Promise<void>;
 }
 
-export interface RunnerOptions extends Pick<OrderOptions, 'rent' | 'connect'> {
+export interface RunnerOptions extends Pick<OrderOptions, 'connect'> {
   readonly runs: HostRuns;
   /** The directory of the run folders, which is removed from the messages that tenants see. */
   readonly folder: string;
@@ -67,7 +71,9 @@ export class JobRunner {
   readonly #busy = new Map<string, Promise<void>>();
   readonly #orders = new Map<string, JobOrder>();
   readonly #reportedMs = new Map<string, number>();
-  readonly #retryAtMs = new Map<string, number>();
+  readonly #failures = new Map<string, { readonly atMs: number; readonly error: string }>();
+  /** Paused jobs whose leases this process has ended. */
+  readonly #released = new Set<string>();
   readonly #jobLog = new JobLog();
   #isClosed = false;
 
@@ -89,8 +95,6 @@ export class JobRunner {
   log(run: string, line: ServeLine): void {
     if (tenantOfRun(run) === undefined || this.#isClosed) return;
     for (const { level, text } of this.#jobLog.entriesOf(run, line)) this.#log(run, text, level);
-    if (line.kind === 'record' && ['phase', 'checkpoint'].includes(line.record.kind))
-      void this.#orders.get(run)?.readReceipts();
     if (line.kind !== 'record' || line.record.kind !== 'evaluation' || !Number.isFinite(line.record.loss)) return;
     const { runStep: step, loss: validationLoss } = line.record;
     const message = `Step ${integer(step)}: validation loss ${validationLoss.toFixed(4)}.`;
@@ -115,11 +119,11 @@ export class JobRunner {
     );
   }
 
-  /** Settles the orders. The runs remain, and get new orders when a host resumes them. */
+  /** The runs and their leases remain, for the host that resumes them. */
   async close(): Promise<void> {
     this.#isClosed = true;
     await this.#ticker.stop();
-    await Promise.all([...this.#orders.keys()].map((id) => this.#closeOrder(id)));
+    await Promise.all([...this.#orders.keys()].map((id) => this.#detach(id)));
     await Promise.all(this.#busy.values());
   }
 
@@ -139,13 +143,16 @@ export class JobRunner {
     const own = (await store.inStages(['running', 'deleting'])).filter(
       (job) => job.host === host || runs.hosted(job.id)?.stage.kind === 'live',
     );
-    for (const id of this.#orders.keys()) if (runs.hosted(id) === undefined) void this.#closeOrder(id);
-    for (const { id } of own) {
-      if (this.#busy.has(id) || this.#isClosed || performance.now() < (this.#retryAtMs.get(id) ?? 0)) continue;
-      this.#retryAtMs.delete(id);
+    for (const id of this.#orders.keys()) if (runs.hosted(id) === undefined) void this.#detach(id);
+    for (const { id, outcome } of own) {
+      const last = this.#failures.get(id);
+      const isEnding = outcome !== null || runs.hosted(id)?.stage.kind === 'over';
+      const retryAtMs = last === undefined ? 0 : last.atMs + (isEnding ? ENDING_RETRY_MS : OUTAGE_RETRY_MS);
+      if (this.#busy.has(id) || this.#isClosed || performance.now() < retryAtMs) continue;
+      this.#failures.delete(id);
       const step = this.#advance(id).catch((error: unknown) => {
-        this.#retryAtMs.set(id, performance.now() + OUTAGE_RETRY_MS);
-        onFault(error, id);
+        this.#failures.set(id, { atMs: performance.now(), error: String(error) });
+        if (String(error) !== last?.error) onFault(error, id);
       });
       this.#busy.set(
         id,
@@ -163,7 +170,7 @@ export class JobRunner {
     const hosted = runs.hosted(id);
     if (hosted?.stage.kind === 'preparing') return;
     if (hosted?.stage.kind === 'live' && job.stage === 'running') return this.#watch(job, hosted, hosted.stage.source);
-    await this.#closeOrder(id);
+    await this.#detach(id);
     const source = await runs.find(id).catch((error: unknown) => {
       if (!(error instanceof HelioError) || OUTAGES.has(error.code)) throw error;
       // The folder is damaged.
@@ -181,7 +188,11 @@ export class JobRunner {
     const stage = hosted?.stage;
     const isPaused = stage?.kind === 'paused';
     if (outcome !== null && isPaused) return runs.resume(id);
-    if (source !== undefined && isPaused) return this.#report(job, source);
+    if (source !== undefined && isPaused) {
+      if (!this.#released.has(id)) await this.#settle(job, source, false);
+      this.#released.add(id);
+      return this.#report(job, source);
+    }
     if (stage?.kind === 'failed') return this.#fail(job, stage.error, source);
     if (source === undefined) return this.#finish(job, outcome ?? failure(REMOVED), source);
     const { state, standing, work } = source.now();
@@ -235,6 +246,7 @@ export class JobRunner {
   async #watch(assigned: JobRecord, hosted: HostedRun, source: RunSource): Promise<void> {
     const { store, host, onFault } = this.#services;
     const { id } = assigned;
+    this.#released.delete(id);
     const job = await store.update(id, ({ startedAtS, needsStart, progress }) => ({
       host,
       needsStart: false,
@@ -246,30 +258,53 @@ export class JobRunner {
       await store.update(id, (now) => (now.outcome === null ? { outcome } : undefined));
       hosted.stop();
     };
-    const { state, runStep } = source.now();
-    // A run that is saving its final model is left to finish.
-    if (state === 'concluding' || state === 'finished')
-      return job.progress.step === runStep && job.progress.waiting === null ? undefined : this.#report(job, source);
-    if (job.outcome !== null || isLate(job)) return stop(DEADLINE);
-    if (!this.#orders.has(id) && !this.#isClosed) {
+    const { state, standing } = source.now();
+    const isTrained = state === 'concluding' || state === 'finished';
+    // The last checks can take hours. Otherwise, a trained run is left to save its model.
+    const isStopping = isTrained
+      ? job.outcome?.reason === 'cancelled' || (standing.reason === RUN_VERIFIES && isLate(job))
+      : job.outcome !== null || isLate(job);
+    if (isStopping) return stop(DEADLINE);
+    if (!this.#orders.has(id) && !this.#isClosed && state !== 'finished') {
       const onError = (error: unknown): void => {
         onFault(error, `the order of ${id}`);
         hosted.broke(error);
       };
-      // The agent suggests commands that need the order's key, which the tenant does not have.
-      const say = (sentence: string): void => this.#log(id, sentence.replace(/ Try: heliotrope .*/, ''), 'detail');
-      this.#orders.set(id, new JobOrder(job, source, { ...this.#options, say, onError }));
+      this.#orders.set(id, new JobOrder(job, source, this.#orderOptions(id), onError));
     }
-    this.#orders
-      .get(id)
-      ?.follow(job)
-      .catch((error: unknown) => onFault(error, `the move of ${id}`));
+    const order = this.#orders.get(id);
+    if (standing.reason !== RUN_VERIFIES && state !== 'finished')
+      order?.follow(job).catch((error: unknown) => onFault(error, `the move of ${id}`));
     if (performance.now() < (this.#reportedMs.get(id) ?? 0) + REPORT_MS) return;
     this.#reportedMs.set(id, performance.now());
     await this.#report(job, source);
-    const leftShare = Math.max(0, 1 - runStep / source.job.stop.steps);
-    if (job.pendingTransfer === null && (await this.#orders.get(id)?.checkBudget(leftShare, job.fundedMicro)))
+    if (!isTrained && job.pendingTransfer === null && (await order?.checkBudget()))
       await stop({ state: 'stopped', reason: 'budget' });
+  }
+
+  #orderOptions(id: string): OrderOptions {
+    const { runs, connect } = this.#options;
+    const live = (): RunSource['live'] => {
+      const stage = runs.hosted(id)?.stage;
+      return stage?.kind === 'live' ? stage.source.live : undefined;
+    };
+    return {
+      connect,
+      coordinator: coordinatorOf(live, this.#services.cluster?.ask),
+      // The agent suggests commands that need the order's key, which the tenant does not have.
+      say: (sentence) => this.#log(id, sentence.replace(/ Try: heliotrope .*/, ''), 'detail'),
+      warn: (sentence) => this.#log(id, sentence),
+    };
+  }
+
+  async #settle(job: JobRecord, source: RunSource | undefined, isFinal: boolean): Promise<void> {
+    const options = this.#orderOptions(job.id);
+    await settleJob(job, source?.folder, isFinal, options).catch((error: unknown) => {
+      if (!(error instanceof HelioError) || error.code !== 'HELIO-3001') throw error;
+      // Damaged records would keep the job from ending.
+      this.#services.onFault(error, `the settlement of ${job.id}`);
+      return settleJob(job, undefined, isFinal, options);
+    });
   }
 
   async #report({ id }: JobRecord, source: RunSource): Promise<void> {
@@ -285,13 +320,16 @@ export class JobRunner {
     const [what, remedy] = [this.#withoutPaths(job.id, error.what), this.#withoutPaths(job.id, error.remedy)];
     if (!OUTAGES.has(error.code) && !this.#isClosed)
       return this.#finish(job, job.outcome ?? failure({ code: error.code, what, remedy }), source);
-    this.#retryAtMs.set(job.id, performance.now() + OUTAGE_RETRY_MS);
+    this.#failures.set(job.id, { atMs: performance.now(), error: String(error) });
     this.#log(job.id, `${what} The server tries again.`);
     await this.#services.store.update(job.id, () => ({ needsStart: true, attempts: 0 }));
   }
 
   async #finish(job: JobRecord, outcome: Outcome, source: RunSource | undefined): Promise<void> {
     const { id } = job;
+    // A failure leaves the job running, so that this host or the next one settles again.
+    await this.#settle(job, source, true);
+    this.#released.delete(id);
     // The primary, which has the last minute's emissions, may not have the run's folder.
     if (this.#services.cluster !== undefined) await this.updateReport(job);
     this.#reportedMs.delete(id);
@@ -310,8 +348,8 @@ export class JobRunner {
     this.#services.wake();
   }
 
-  async #closeOrder(id: string): Promise<void> {
-    await this.#orders.get(id)?.close();
+  async #detach(id: string): Promise<void> {
+    await this.#orders.get(id)?.detach();
     this.#orders.delete(id);
   }
 }

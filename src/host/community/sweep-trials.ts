@@ -47,7 +47,7 @@ const needsBudget = ({ stage, outcome, deadlineS }: JobRecord): boolean =>
  * The caller holds the tenant's lock, and repeats the call after a crash. Each recipient records its grant for that.
  */
 export async function passOnBudget(store: JobStore, budgets: Budgets, donor: JobRecord): Promise<void> {
-  const { id, trial, budgetMicro, spentMicro, outcome } = donor;
+  const { id, trial, budgetMicro, spentMicro, fundedMicro, outcome } = donor;
   if (trial?.isManaged !== true || budgetMicro === null) return;
   // A trial that continued ends again, with another budget.
   const grant = `${trial.index}:${budgetMicro}`;
@@ -57,9 +57,11 @@ export async function passOnBudget(store: JobStore, budgets: Budgets, donor: Job
   // Two trials without credits would pass the last of them back and forth.
   const stopped = outcome?.reason === 'budget' ? [] : open.filter(needsBudget).sort((a, b) => lossOf(a) - lossOf(b));
   const recipients = stopped.length > 0 ? stopped.slice(0, 1) : open.filter(isUnfinished);
+  // Withheld credits stay with the trial, since their provider may win a dispute.
+  const refundedMicro = budgetMicro - Math.max(spentMicro, fundedMicro);
   let givenMicro = others.reduce((sum, job) => sum + (job.trial!.grants[grant] ?? 0), 0);
   for (const [i, recipient] of recipients.entries()) {
-    const amountMicro = Math.floor((budgetMicro - spentMicro - givenMicro) / (recipients.length - i));
+    const amountMicro = Math.floor((refundedMicro - givenMicro) / (recipients.length - i));
     if (amountMicro > 0 && (await give(store, budgets, recipient, grant, amountMicro))) givenMicro += amountMicro;
   }
   if (givenMicro === 0) return;

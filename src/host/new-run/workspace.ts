@@ -127,12 +127,12 @@ export class Workspace {
   async account(): Promise<Account | null> {
     const market = this.market();
     if (market === undefined) return null;
-    const { key, funds } = await (await this.#client()).mine();
+    const { key, funds } = await (await connectAsUser(this.market()?.url)).mine();
     return { key, availableMicro: funds.availableMicro, isOwnMarket: market.isOwn };
   }
 
   async quote(wants: QuoteRequest): Promise<QuoteView> {
-    return (await this.#client()).quote(wants);
+    return (await connectAsUser(this.market()?.url)).quote(wants);
   }
 
   /**
@@ -148,7 +148,7 @@ export class Workspace {
       return local;
     }
     requireRentable(job);
-    const { availableMicro } = (await (await this.#client()).mine()).funds;
+    const { availableMicro } = (await (await connectAsUser(this.market()?.url)).mine()).funds;
     if (availableMicro < parseCredits(placement.budget))
       throw new HelioError(
         'HELIO-7003',
@@ -163,16 +163,15 @@ export class Workspace {
     await Promise.all([this.#reader.close(), this.#estimate?.ended]);
     if (this.#scratch !== undefined) rmSync(this.#scratch, { recursive: true, force: true });
   }
+}
 
-  /** Connects with the key that the market commands of the host's user have. */
-  async #client(): Promise<MarketClient> {
-    const market = this.market();
-    if (market === undefined)
-      throw new HelioError(
-        'HELIO-1006',
-        'This host knows no market.',
-        'Restart it with --with-market, or with --market URL.',
-      );
-    return MarketClient.open(market.url, await loadOrCreateIdentity(path.join(stateFolder(process.env), 'market.key')));
-  }
+/** Connects to a market with the key that the market commands of the host's user have. */
+export async function connectAsUser(url: string | undefined): Promise<MarketClient> {
+  if (url === undefined)
+    throw new HelioError(
+      'HELIO-1006',
+      'This host knows no market.',
+      'Restart it with --with-market, or with --market URL.',
+    );
+  return MarketClient.open(url, await loadOrCreateIdentity(path.join(stateFolder(process.env), 'market.key')));
 }

@@ -1,13 +1,21 @@
-import { inviteTo, newInvitationId, readServed } from '../../listener/addresses.ts';
+import { inviteTo, newInvitationId, readServed, type Served } from '../../listener/addresses.ts';
 import { isNamedAfter } from '../../market/agents/island-names.ts';
 import { invitationIdOf } from '../../market/core/model/lease-invitation.ts';
 import { chanceOfCheck } from '../../market/core/verification-rate.ts';
 import type { LeaseView } from '../../market/server/schema.ts';
+import { readLink } from '../../protocol/invitation.ts';
 import { recordInvitation } from '../../run-folder/invitations-file.ts';
 import { runKeyOf } from '../../run-folder/run-key.ts';
+import { orUndefined } from '../../util/attempt.ts';
 
 /** Validity of a lease's invitation for the first join. Reconnects need no invitation. */
 const INVITATION_VALID_S = 30 * 86_400;
+
+/** Whether a link names an address or a certificate that the run no longer has. */
+export function isOutdated(link: string, served: Served): boolean {
+  const { addresses = [], fingerprint = served.fingerprint } = orUndefined(() => readLink(link)) ?? {};
+  return fingerprint !== served.fingerprint || addresses.some((address) => !served.addresses.includes(address));
+}
 
 /** An invitation link for rented islands. The provider's `reliability` sets how often their work is verified. */
 export async function invitationTo(folder: string, islands: number, reliability: number): Promise<string> {

@@ -51,6 +51,8 @@ export interface RunSource {
     readonly store: RunStore;
     readonly blobs: BlobStore;
     readonly handOver?: HandOverControl | undefined;
+    /** With the ID of the invitation that each island joined with. */
+    islands(): readonly (IslandView & { readonly invitation: string | null })[];
   };
 }
 

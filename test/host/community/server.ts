@@ -3,7 +3,6 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { vi } from 'vitest';
 import type { HostedJob, Invited, IssuedToken } from '../../../src/api-schemas/community.ts';
-import { rentFor } from '../../../src/cli/market/rent.ts';
 import { Grants } from '../../../src/host/auth/grants.ts';
 import type { CommunitySettings } from '../../../src/host/community/community.ts';
 import { RunHost, type RunHostOptions } from '../../../src/host/host.ts';
@@ -114,7 +113,7 @@ export async function startCommunity(settings: Partial<CommunitySettings> = {}, 
       hostOptions(runs, {
         port,
         waitsForIslands: true,
-        community: { isFree: false, operator: null, maxJobs: 8, rent: rentFor, ...settings },
+        community: { isFree: false, operator: null, maxJobs: 8, ...settings },
         emit: (_, line) => void (line.kind === 'fault' && faults.push(`${line.place}: ${line.what}`)),
         ...change,
       }),

@@ -120,7 +120,9 @@ export class LeaseMonitor {
       return { state };
     }
     const delayS = islands.some((island) => startsSoon(island, unixS)) ? START_DELAY_S : 0;
-    const timeoutS = phase === 'not-connected' ? this.#connectTimeoutS : PAUSE_TIMEOUT_S + delayS;
+    // After an outage of the host, an island that holds its round reconnects with a backoff.
+    const isReturning = islands.some(({ standing }) => standing.reason === 'coordinator-restarted');
+    const timeoutS = phase === 'not-connected' || isReturning ? this.#connectTimeoutS : PAUSE_TIMEOUT_S + delayS;
     if (nowS - track.connectedS < Math.min(backoff * timeoutS, MAX_TIMEOUT_S)) return undefined;
     if (phase !== 'paused') return { state: phase };
     // An island that resumes after a long pause gets the full startup timeout again.

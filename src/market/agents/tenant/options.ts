@@ -15,6 +15,8 @@ export interface TenantOptions {
   readonly wants: OrderRequirements;
   /** Held in escrow for the run; the unused part is refunded. */
   readonly budgetMicro: number;
+  /** Whether the caller warns of a low budget itself, because it knows how much work is left. */
+  readonly watchesBudget?: boolean;
   readonly accepts: boolean;
   /** Whether the budget allows a bid for this many islands. Default: if it pays for five minutes of training. */
   readonly canAfford?: (bid: BidView) => boolean;
@@ -24,8 +26,10 @@ export interface TenantOptions {
   readonly stands: boolean;
   /** Creates an invitation link for this many islands. */
   readonly invite: (islands: number, reliability: number) => Promise<string>;
-  /** The receipts signed by the run's host; at least the newest ones. */
-  readonly receipts: () => Promise<readonly SignedReceipt[]>;
+  /** Whether a lease's invitation may no longer lead to the run. Such a lease is closed if it stalls. */
+  readonly isOutdated?: (lease: LeaseView) => boolean;
+  /** The receipts signed by the run's host, newest first: all, or one page of them after the first `skip`. */
+  readonly receipts: (skip?: number) => Promise<readonly SignedReceipt[]>;
   /** Energy use and emissions so far, by island name. */
   readonly energy: () => Promise<ReadonlyMap<string, LeaseEnergy>>;
   /** The reason for each ban by the coordinator, by island name. */

@@ -1,18 +1,23 @@
-import type { SignedReceipt } from '../../../coordinator/store/receipts.ts';
+import { setTimeout as wait } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
+import { MAX_RECEIPTS, type SignedReceipt } from '../../../coordinator/store/receipts.ts';
 import type { Receipt } from '../../../protocol/receipts.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { integer } from '../../../util/format.ts';
 import type { CommandOf } from '../../core/model/commands.ts';
 import { PAYMENT_HOLD } from '../../core/verification-rate.ts';
-import type { LeaseView } from '../../server/schema.ts';
+import type { LeaseView, ParticipantView } from '../../server/schema.ts';
 import { isNamedAfter } from '../island-names.ts';
 import { sumOfEnergy } from '../lease-energy.ts';
-import { MAX_RECEIPTS_PER_MESSAGE } from '../market-client.ts';
+import { MAX_RECEIPTS_PER_MESSAGE, type MarketClient } from '../market-client.ts';
 import type { IslandVerification, TenantOptions } from './options.ts';
 import { hasLostResults, VerificationReporter } from './verification-reporter.ts';
 
 /** The time that a provider has for submitting the last receipts of a closed lease itself, with its idle time. */
 const OWN_RECEIPTS_S = 120;
+/** The same at the end of a run. A provider submits every two seconds once its island has exited. */
+const LAST_RECEIPTS_MS = 6_000;
+const POLL_MS = 500;
 
 /** A tenant's count of merged tokens per island. It uses the same rules as the market's `work` command. */
 export class MergedTokens {
@@ -62,12 +67,21 @@ export function newestReceipts(
     .sort((a, b) => a.receipt.merged - b.receipt.merged);
 }
 
+/** Ends the leases of one run, or by default of all the client's runs. */
+export async function closeDeployments(client: MarketClient, runId?: string): Promise<void> {
+  for (const { id, run, standing } of (await client.mine()).deployments)
+    if (standing.state === 'active' && run.id === (runId ?? run.id))
+      await client.send({ kind: 'close-deployment', deployment: id, because: 'run-is-over' });
+}
+
+const idOf = ({ receipt }: SignedReceipt): string => `${receipt.key} ${receipt.fragment} ${receipt.merged}`;
+
 /** The tenant's side of payment: checks each lease against the host's receipts, then confirms or rejects its work. */
 export class Settlement {
   readonly #options: TenantOptions;
   readonly #merged = new MergedTokens();
   readonly #reporter: VerificationReporter;
-  #receipts: readonly SignedReceipt[] = [];
+  readonly #receipts = new Map<string, SignedReceipt>();
   /** Island names by public key. */
   readonly #names = new Map<string, string>();
   /** Unconfirmed tokens by lease, with the time and model version at which they were first seen. */
@@ -84,8 +98,47 @@ export class Settlement {
     this.#reporter = new VerificationReporter(options);
   }
 
-  isRejected({ id }: LeaseView): boolean {
-    return this.#rejected.has(id);
+  /**
+   * Ends the run's leases, and pays, forfeits or rejects all their work. The result depends only on the stored receipts,
+   * findings and leases, so any process can repeat the call after a failure at any point.
+   *
+   * @param waivesChecks also pays work that awaits a check, because the run will not continue to make it
+   * @throws HelioError if the records cannot be read, or the market fails
+   */
+  async settle(waivesChecks = false): Promise<void> {
+    const { client, run } = this.#options;
+    await this.#readReceipts();
+    await this.reject(await this.leases());
+    const isAwaited = (lease: LeaseView): boolean =>
+      lease.standing.state !== 'closed' && (!this.isSettled(lease) || this.awaitsKey(lease));
+    const untilMs = performance.now() + LAST_RECEIPTS_MS;
+    while (performance.now() < untilMs && (await this.leases()).some(isAwaited)) await wait(POLL_MS);
+    await closeDeployments(client, run.id);
+    // The run may go on without this order, and have merged meanwhile.
+    await this.#readReceipts();
+    await this.submitMissingReceipts(undefined, waivesChecks);
+    await this.reportEnergy(await this.leases());
+  }
+
+  /** Pays what is due while the run goes on. */
+  async pay(leases: readonly LeaseView[]): Promise<void> {
+    await this.reject(leases);
+    await this.completeClosed(leases);
+    await this.confirm(leases, false);
+  }
+
+  /** The run's leases. Those of earlier deployments may still lack receipts, or await verification. */
+  async leases(mine?: ParticipantView): Promise<readonly LeaseView[]> {
+    return (mine ?? (await this.#options.client.mine())).leases.filter(({ run }) => run.id === this.#options.run.id);
+  }
+
+  /** The merged tokens of a lease that the market has yet to bill, as of the last count of receipts. */
+  unbilledTokens(lease: LeaseView): number {
+    return this.isRejected(lease) ? 0 : Math.max(0, this.#merged.of(lease.keys) - lease.tokens);
+  }
+
+  isRejected({ id, isRejected }: LeaseView): boolean {
+    return isRejected === true || this.#rejected.has(id);
   }
 
   hasReportedEnergy({ id }: LeaseView): boolean {
@@ -93,18 +146,22 @@ export class Settlement {
   }
 
   /** Whether the market has counted all merged work of a lease, or the work was rejected. */
-  isSettled({ id, keys, tokens }: LeaseView): boolean {
-    return this.#rejected.has(id) || this.#merged.of(keys) <= tokens;
+  isSettled(lease: LeaseView): boolean {
+    return this.unbilledTokens(lease) === 0;
   }
 
-  /**
-   * Whether an island of an open lease has merged work, but its provider has not registered its key yet. A closed lease
-   * accepts no keys, so closing it now would leave that work unpaid.
-   */
-  awaitsKey({ id, keys, standing }: LeaseView): boolean {
-    if (standing.state === 'closed' || this.#rejected.has(id)) return false;
-    const registered = new Set(keys.map((key) => this.#names.get(key)));
-    return [...this.#names.values()].some((name) => isNamedAfter(id, name) && !registered.has(name));
+  /** Whether an island of an open lease has merged work, but its provider has not registered its key yet. */
+  awaitsKey(lease: LeaseView): boolean {
+    return (
+      lease.standing.state !== 'closed' && !this.isRejected(lease) && this.#unregistered(lease, [lease]).length > 0
+    );
+  }
+
+  /** The keys of a lease's islands that have merged work, and that none of `leases` lists. */
+  #unregistered({ id }: LeaseView, leases: readonly LeaseView[]): readonly string[] {
+    return [...this.#names].flatMap(([key, name]) =>
+      isNamedAfter(id, name) && !leases.some(({ keys }) => keys.includes(key)) ? [key] : [],
+    );
   }
 
   /** Rejects all unpaid and future work of leases whose islands were banned or failed verification. */
@@ -112,14 +169,17 @@ export class Settlement {
     const { client, say } = this.#options;
     const refuted = this.#options.refuted();
     const banned = await this.#options.banned();
+    // Receipts tell which key a banned name has.
+    if (banned.size > 0) await this.countReceipts();
     const objectionTo = (key: string): Omit<CommandOf<'reject'>, 'kind' | 'lease'> | undefined => {
       const evidence = refuted.get(key);
       if (evidence !== undefined) return { check: 'computed-again', evidence };
       const why = banned.get(this.#names.get(key) ?? '');
       return why === undefined ? undefined : { check: 'banned', evidence: why };
     };
-    for (const { id, keys } of leases) {
-      const why = this.#rejected.has(id) ? undefined : keys.map(objectionTo).find((each) => each !== undefined);
+    for (const lease of leases) {
+      const { id, keys } = lease;
+      const why = this.isRejected(lease) ? undefined : keys.map(objectionTo).find((each) => each !== undefined);
       if (why === undefined) continue;
       await client.send({ kind: 'reject', lease: id, ...why });
       this.#rejected.add(id);
@@ -131,17 +191,18 @@ export class Settlement {
    * Reports the verification of the run's leases, and confirms tokens, which releases their payment. Tokens of islands
    * with step checks are confirmed only once they are payable, also when the run has stopped.
    */
-  async confirm(leases: readonly LeaseView[], isOver: boolean): Promise<void> {
+  async confirm(leases: readonly LeaseView[], isOver: boolean, waivesChecks = false): Promise<void> {
     const { client, verification } = this.#options;
     const verificationOf = verification?.() ?? (() => undefined);
     // Forfeited tokens must be withheld before the tokens around them are confirmed.
     await this.#reporter.report(leases, verificationOf, isOver);
-    const open = leases.filter(
-      ({ id, tokens, confirmedTokens }) => tokens > confirmedTokens && !this.#rejected.has(id),
-    );
-    if (open.length === 0 || !(await this.countReceipts())) return;
+    const open = leases.filter((lease) => lease.tokens > lease.confirmedTokens && !this.isRejected(lease));
+    if (open.length === 0) return;
+    if (isOver) await this.#readReceipts();
+    else if (!(await this.countReceipts())) return;
     for (const lease of open) {
-      const tokens = this.#releasedTokens(lease, verificationOf, isOver);
+      const isWaived = waivesChecks && !hasLostResults(lease, verificationOf);
+      const tokens = isWaived ? lease.tokens : this.#releasedTokens(lease, verificationOf, isOver);
       if (tokens > lease.confirmedTokens) await client.send({ kind: 'confirm', lease: lease.id, tokens });
     }
   }
@@ -181,13 +242,14 @@ export class Settlement {
   async reportEnergy(leases: readonly LeaseView[]): Promise<void> {
     if (leases.length === 0) return;
     const energy = await this.#options.energy();
-    for (const { id, keys, confirmedTokens } of leases) {
+    for (const { id, keys, confirmedTokens, energy: known } of leases) {
       this.#energyReported.add(id);
       // An island that lost its key has a new key under the same name.
       const names = new Set(keys.map((key) => this.#names.get(key) ?? ''));
       const used = [...names].flatMap((name) => energy.get(name) ?? []);
       if (used.length === 0) continue;
       const sum = used.reduce(sumOfEnergy);
+      if (isDeepStrictEqual(sum, known)) continue;
       await this.#options.client.send({ kind: 'confirm', lease: id, tokens: confirmedTokens, energy: sum });
     }
   }
@@ -195,18 +257,29 @@ export class Settlement {
   /** Fetches and counts the host's receipts. False if the host is unreachable, as it briefly is when a run ends. */
   async countReceipts(): Promise<boolean> {
     try {
-      this.#receipts = await this.#options.receipts();
-      const receipts = this.#receipts.map(({ receipt }) => receipt);
-      this.#merged.take(receipts);
-      for (const { key, island, merged } of receipts) {
-        this.#names.set(key, island);
-        this.#newest = Math.max(this.#newest, merged);
-      }
+      await this.#readReceipts();
       return true;
     } catch (error) {
       if (error instanceof HelioError) return false;
       throw error;
     }
+  }
+
+  /** Reads pages of receipts back to one that is known. */
+  async #readReceipts(): Promise<void> {
+    const added = new Map<string, SignedReceipt>();
+    const isKnown = (each: SignedReceipt): boolean => this.#receipts.has(idOf(each)) || added.has(idOf(each));
+    for (let skip = 0, hasMore = true; hasMore; skip += MAX_RECEIPTS) {
+      const page = await this.#options.receipts(skip);
+      hasMore = page.length === MAX_RECEIPTS && !isKnown(page.at(-1)!);
+      for (const each of page) if (!isKnown(each)) added.set(idOf(each), each);
+    }
+    for (const [id, each] of added) {
+      this.#receipts.set(id, each);
+      this.#names.set(each.receipt.key, each.receipt.island);
+      this.#newest = Math.max(this.#newest, each.receipt.merged);
+    }
+    this.#merged.take([...added.values()].map(({ receipt }) => receipt));
   }
 
   /**
@@ -219,7 +292,7 @@ export class Settlement {
       if (standing.state === 'closed' && !this.#completeAtS.has(id)) this.#completeAtS.set(id, nowS + OWN_RECEIPTS_S);
     const due = leases.filter(({ id }) => (this.#completeAtS.get(id) ?? Number.POSITIVE_INFINITY) <= nowS);
     if (due.length === 0 || !(await this.countReceipts())) return;
-    await this.#submitMissing(due);
+    await this.#submitMissing(due, leases);
     // An island reports its last energy when it leaves, which is after its lease has closed.
     await this.reportEnergy(due);
     for (const { id } of due) this.#completeAtS.set(id, Number.POSITIVE_INFINITY);
@@ -229,26 +302,28 @@ export class Settlement {
    * Submits the receipts that providers lack because an island was killed or left early, so all work is paid. That
    * includes the run's earlier deployments, whose last merges may have followed their end.
    */
-  async submitMissingReceipts(): Promise<void> {
-    const { client, run } = this.#options;
-    const leases = async () => (await client.mine()).leases.filter((lease) => lease.run.id === run.id);
-    await this.#submitMissing(await leases());
-    await this.confirm(await leases(), true);
+  async submitMissingReceipts(_deployment?: string, waivesChecks = false): Promise<void> {
+    await this.#submitMissing(await this.leases());
+    await this.confirm(await this.leases(), true, waivesChecks);
   }
 
-  async #submitMissing(leases: readonly LeaseView[]): Promise<void> {
-    const { client, banned, say } = this.#options;
-    const bannedNames = await banned();
-    for (const { id, keys, tokens } of leases) {
+  async #submitMissing(due: readonly LeaseView[], leases = due): Promise<void> {
+    const { say } = this.#options;
+    const [banned, refuted] = [await this.#options.banned(), this.#options.refuted()];
+    const isHonest = (key: string): boolean => !refuted.has(key) && !banned.has(this.#names.get(key) ?? '');
+    const receipts = [...this.#receipts.values()];
+    for (const each of due) {
+      const { id, tokens } = each;
+      // A home can lose power between its first merge and the registration of its island.
+      const keys = [...each.keys, ...this.#unregistered(each, leases).filter(isHonest)];
       const missing = this.#merged.of(keys) - tokens;
-      const isBanned = keys.some((key) => bannedNames.has(this.#names.get(key) ?? ''));
-      if (missing <= 0 || this.#rejected.has(id) || isBanned) continue;
+      if (missing <= 0 || this.isRejected(each) || !keys.every(isHonest)) continue;
       try {
         // The newest receipts usually suffice. An island that continued after a power cut may lack an older one.
-        await this.#submit(id, newestReceipts(this.#receipts, keys, missing));
-        const lease = (await client.mine()).leases.find((each) => each.id === id);
+        await this.#submit(id, newestReceipts(receipts, keys, missing));
+        const lease = (await this.leases()).find((now) => now.id === id);
         if (lease !== undefined && !this.isSettled(lease))
-          await this.#submit(id, newestReceipts(this.#receipts, keys, Number.POSITIVE_INFINITY));
+          await this.#submit(id, newestReceipts(receipts, keys, Number.POSITIVE_INFINITY));
       } catch (error) {
         if (!(error instanceof HelioError) || error.code !== 'HELIO-7002') throw error;
         say(`lease ${id}: ${integer(missing)} merged tokens stay unpaid. ${error.what}`);

@@ -3,6 +3,7 @@ import { HelioError } from '../../../util/errors.ts';
 import { count, duration } from '../../../util/format.ts';
 import { sanitized } from '../../../util/terminal-text.ts';
 import { formatCredits } from '../../core/ledger/money.ts';
+import { isStalled } from '../../core/model/health.ts';
 import { flopPerTokenOf } from '../../core/model/throughput.ts';
 import type { LeaseView, ParticipantView } from '../../server/schema.ts';
 import { BidSelector, type Obstacle } from './bid-selector.ts';
@@ -12,30 +13,31 @@ import type { TenantOptions } from './options.ts';
 import { Settlement } from './settlement.ts';
 import { withWaitExplained } from './waiting-status.ts';
 
+const SUMMARY_KEYS = [
+  'id',
+  'provider',
+  'islands',
+  'tokens',
+  'billedMicro',
+  'pendingMicro',
+  'withheldMicro',
+  'verification',
+  'energy',
+  'standing',
+] as const;
+type LeaseSummary = Pick<LeaseView, (typeof SUMMARY_KEYS)[number]>;
+
 export interface RentalSummary {
   readonly deployment: string;
-  readonly leases: readonly Pick<
-    LeaseView,
-    | 'id'
-    | 'provider'
-    | 'islands'
-    | 'tokens'
-    | 'billedMicro'
-    | 'pendingMicro'
-    | 'withheldMicro'
-    | 'verification'
-    | 'energy'
-    | 'standing'
-  >[];
+  readonly leases: readonly LeaseSummary[];
   readonly tokens: number;
   readonly billedMicro: number;
 }
 
 const BIDDING_S = 120;
 const RETRY_DELAY_MS = 5_000;
-/** How long to wait for the last receipts after a run: since the latest, and in total. Later ones are still paid. */
-const SETTLE_MS = 6_000;
-const SETTLE_ALL_MS = 30_000;
+/** Attempts to settle before `run` gives up. The next order for the run settles what is left. */
+const SETTLE_ATTEMPTS = 3;
 
 /** Order status reasons that explain why the run is waiting. */
 const WAITING_ORDER: ReadonlySet<string> = new Set(['nobody-fits', 'replacing', 'no-replacement']);
@@ -55,7 +57,7 @@ export class Tenant {
   readonly #logged = new Map<string, string>();
   readonly #monitor: LeaseMonitor;
   readonly #bids: BidSelector;
-  readonly #settlement: Settlement;
+  readonly settlement: Settlement;
   /** This run's leases, as last fetched from the market. */
   #leases: readonly LeaseView[] = [];
   #version: string | undefined;
@@ -78,16 +80,31 @@ export class Tenant {
     const startsPyTorch = options.wants.acceleratorMemory !== undefined;
     this.#monitor = new LeaseMonitor(Float32Array.BYTES_PER_ELEMENT * parameters, startsPyTorch);
     this.#bids = new BidSelector(options, this.#monitor);
-    this.#settlement = new Settlement(options);
+    this.settlement = new Settlement(options);
   }
 
   /**
-   * Runs until the signal is aborted or the deployment is closed.
+   * Runs until the signal is aborted or the deployment is closed, and then settles.
    *
    * @throws HelioError HELIO-7003 if the account has insufficient funds, HELIO-7006 if the order gets no lease
    */
   async run(): Promise<RentalSummary> {
-    const { client, budgetMicro, signal, say } = this.#options;
+    const deployment = await this.rent();
+    if (this.#options.outlastsDeployment === true) await this.#awaitVerification();
+    for (let attempt = 1; ; attempt++)
+      try {
+        await this.settlement.settle();
+        break;
+      } catch (error) {
+        if (!(error instanceof HelioError) || attempt === SETTLE_ATTEMPTS) throw error;
+        await wait(RETRY_DELAY_MS);
+      }
+    return this.#conclude(deployment);
+  }
+
+  /** Like {@link run}, but leaves the leases open for another process, or for `settlement`. @returns the deployment */
+  async rent(): Promise<string> {
+    const { budgetMicro, signal, say } = this.#options;
     let deployment = await this.#order(() => budgetMicro);
     await this.#attend(deployment);
     while (this.#state === 'lost' && !signal.aborted) {
@@ -97,13 +114,7 @@ export class Tenant {
       deployment = await this.#order((fundsMicro) => Math.min(leftMicro, fundsMicro) || leftMicro);
       await this.#attend(deployment);
     }
-    if (this.#options.outlastsDeployment === true) await this.#awaitVerification();
-    await this.#settle(deployment);
-    await this.#tolerateErrors(async () => {
-      const { leases } = await client.mine();
-      await this.#settlement.reportEnergy(leases.filter((lease) => lease.deployment === deployment));
-    });
-    return this.#close(deployment);
+    return deployment;
   }
 
   /**
@@ -150,28 +161,17 @@ export class Tenant {
 
   /** Follows the step checks of a closed deployment's work while the run goes on without it. */
   async #awaitVerification(): Promise<void> {
-    const { client, signal } = this.#options;
+    const { signal } = this.#options;
     let isHeld = true;
     while (isHeld && !signal.aborted)
       await this.#tolerateErrors(async () => {
-        const leases = this.#leasesOfRun(await client.mine());
-        await this.#pay(leases);
+        const leases = await this.settlement.leases();
+        await this.settlement.pay(leases);
         isHeld = leases.some(
           ({ verification, pendingMicro = 0 }) => verification?.method === 'steps' && pendingMicro > 0,
         );
         if (isHeld) await wait(RETRY_DELAY_MS, undefined, { signal }).catch(() => {});
       });
-  }
-
-  /** Includes the leases of earlier deployments, whose work may still await verification. */
-  #leasesOfRun({ leases }: ParticipantView): readonly LeaseView[] {
-    return leases.filter(({ run }) => run.id === this.#options.run.id);
-  }
-
-  async #pay(leases: readonly LeaseView[]): Promise<void> {
-    await this.#settlement.reject(leases);
-    await this.#settlement.completeClosed(leases);
-    await this.#settlement.confirm(leases, false);
   }
 
   #deploy(budgetMicro: number): Promise<string> {
@@ -213,6 +213,7 @@ export class Tenant {
   }
 
   async #follow(deployment: string, mine: ParticipantView): Promise<void> {
+    const { client, isOutdated, watchesBudget } = this.#options;
     this.#publish(deployment, mine);
     const leases = mine.leases.filter((lease) => lease.deployment === deployment);
     this.#leases = leases;
@@ -220,6 +221,14 @@ export class Tenant {
       this.#history.set(lease.id, lease);
       this.#logStatus(`lease ${lease.id}`, lease);
       if (lease.standing.reason === 'replaced') this.#monitor.noteReplaced(lease, performance.now() / 1000);
+      // The stall has reopened the order, so the provider bids again and gets a new invitation.
+      if (
+        lease.standing.state === 'active' &&
+        isStalled(lease) &&
+        lease.health?.state !== 'paused' &&
+        isOutdated?.(lease)
+      )
+        await client.send({ kind: 'close-lease', lease: lease.id });
     }
     for (const order of mine.orders) {
       if (order.deployment !== deployment) continue;
@@ -233,10 +242,11 @@ export class Tenant {
     const own = mine.deployments.find(({ id }) => id === deployment);
     if (own === undefined || own.standing.reason === 'tenant-silent') this.#state = 'lost';
     else if (own.standing.state === 'closed') this.#state = 'closed';
-    if (own !== undefined && (this.#state === 'closed' || ['overdrawn', 'credits-low'].includes(own.standing.reason)))
+    const warnings = watchesBudget === true ? [] : ['overdrawn', 'credits-low'];
+    if (own !== undefined && (this.#state === 'closed' || warnings.includes(own.standing.reason)))
       this.#logStatus('deployment', own);
-    const ofRun = this.#leasesOfRun(mine);
-    const excluded = new Set(ofRun.flatMap((lease) => (this.#settlement.isRejected(lease) ? [lease.provider] : [])));
+    const ofRun = await this.settlement.leases(mine);
+    const excluded = new Set(ofRun.flatMap((lease) => (this.settlement.isRejected(lease) ? [lease.provider] : [])));
     for (const order of mine.orders)
       if (order.deployment === deployment && order.standing.state === 'open')
         await this.#bids.decide(
@@ -245,10 +255,10 @@ export class Tenant {
           leases,
         );
     this.#logObstacle(deployment, mine);
-    await this.#pay(ofRun);
+    await this.settlement.pay(ofRun);
     // Report the energy of closed leases now, not at the end of the run.
-    await this.#settlement.reportEnergy(
-      leases.filter((lease) => lease.standing.state === 'closed' && !this.#settlement.hasReportedEnergy(lease)),
+    await this.settlement.reportEnergy(
+      leases.filter((lease) => lease.standing.state === 'closed' && !this.settlement.hasReportedEnergy(lease)),
     );
     if (this.#bids.isComparing) await wait(RETRY_DELAY_MS / 10);
   }
@@ -275,35 +285,8 @@ export class Tenant {
     this.#options.say(`${what}: ${standing.reason.replaceAll('-', ' ')}. ${next}${fix}`);
   }
 
-  /** Waits until providers have registered their islands and submitted receipts for all merged work, or times out. */
-  async #settle(deployment: string): Promise<void> {
-    let isSettled = false;
-    let known = 0;
-    let newsMs = performance.now();
-    const lastMs = newsMs + SETTLE_ALL_MS;
-    while (!isSettled && performance.now() < Math.min(newsMs + SETTLE_MS, lastMs)) {
-      await this.#tolerateErrors(async () => {
-        const mine = await this.#options.client.mine();
-        const own = mine.leases.filter((lease) => lease.deployment === deployment);
-        const isCounted = await this.#settlement.countReceipts();
-        const ofRun = this.#leasesOfRun(mine);
-        await this.#settlement.reject(ofRun);
-        await this.#settlement.confirm(ofRun, true);
-        const awaitsKey = own.some((lease) => this.#settlement.awaitsKey(lease));
-        isSettled = isCounted && !awaitsKey && ofRun.every((lease) => this.#settlement.isSettled(lease));
-        const tokens = own.reduce((sum, lease) => sum + lease.tokens, 0);
-        if (tokens > known || awaitsKey) newsMs = performance.now();
-        known = tokens;
-      });
-      if (!isSettled) await wait(RETRY_DELAY_MS / 10);
-    }
-    if (!isSettled) await this.#tolerateErrors(() => this.#settlement.submitMissingReceipts());
-  }
-
-  async #close(deployment: string): Promise<RentalSummary> {
-    const { client } = this.#options;
-    if (this.#state === 'open') await client.send({ kind: 'close-deployment', deployment, because: 'run-is-over' });
-    const mine = await client.mine();
+  async #conclude(deployment: string): Promise<RentalSummary> {
+    const mine = await this.#options.client.mine();
     this.#publish(deployment, mine);
     for (const lease of mine.leases) if (lease.deployment === deployment) this.#history.set(lease.id, lease);
     if (this.#state === 'closed' && this.#history.size === 0) {
@@ -318,31 +301,7 @@ export class Tenant {
     const leases = [...this.#history.values()];
     return {
       deployment,
-      leases: leases.map(
-        ({
-          id,
-          provider,
-          islands,
-          tokens,
-          billedMicro,
-          pendingMicro,
-          withheldMicro,
-          verification,
-          energy,
-          standing,
-        }) => ({
-          id,
-          provider,
-          islands,
-          tokens,
-          billedMicro,
-          pendingMicro,
-          withheldMicro,
-          verification,
-          energy,
-          standing,
-        }),
-      ),
+      leases: leases.map((lease) => Object.fromEntries(SUMMARY_KEYS.map((key) => [key, lease[key]])) as LeaseSummary),
       tokens: leases.reduce((sum, { tokens }) => sum + tokens, 0),
       billedMicro: leases.reduce((sum, { billedMicro }) => sum + billedMicro, 0),
     };

@@ -64,7 +64,7 @@ export function work(
     );
   // Merge order opens the fewest gaps, whose number is limited.
   for (const receipt of receipts.toSorted((a, b) => a.merged - b.merged)) {
-    const island = market.islands.get(islandId(id, receipt.key));
+    const island = market.islands.get(islandId(id, receipt.key)) ?? vouchedIsland(context, lease, receipt.key);
     if (island === undefined)
       throw invalidState(
         `The island ${receipt.key} is not registered for the lease ${id}.`,
@@ -95,6 +95,17 @@ export function work(
   if (lease.confirmedTokens >= tokens) for (const payment of pendingOf(context, id)) pay(context, payment);
   return id;
 }
+
+/** A provider cannot register an island once its lease has closed. The tenant may still pay for its work. */
+const vouchedIsland = ({ market, by }: MarketContext, lease: Lease, key: string): LeasedIsland | undefined =>
+  by === lease.tenant &&
+  lease.life.state === 'closed' &&
+  market.islands.of(key).length === 0 &&
+  market.islands.of(lease.id).length < MAX_KEYS_PER_ISLAND * lease.islands
+    ? { key, lease: lease.id, run: lease.run.id, fragments: [] }
+    : undefined;
+
+export const MAX_KEYS_PER_ISLAND = 4;
 
 export const islandId = (lease: string, key: string): string => `${lease}/${key}`;
 

@@ -13,7 +13,7 @@ import { type Hours, isWithin, perMTokensMicro } from '../model/terms.ts';
 import { invalidState, moved } from '../model/transitions.ts';
 import { closeBid, closeLease, releaseNeedlessBids } from './closing.ts';
 import { type MarketContext, ownRow, recordEvent } from './context.ts';
-import { islandId } from './payments.ts';
+import { islandId, MAX_KEYS_PER_ISLAND } from './payments.ts';
 import { recordMachine } from './registry.ts';
 
 const MAX_BIDS = 1_000;
@@ -160,7 +160,7 @@ export function islands(context: MarketContext, { lease: id, islands: named }: C
     }));
     market.islands.set(islandId(id, key), { key, lease: id, run: lease.run.id, fragments: newest });
   }
-  if (known.size > 4 * lease.islands)
+  if (known.size > MAX_KEYS_PER_ISLAND * lease.islands)
     throw invalidState(
       `The lease ${id} is for ${lease.islands} islands, but ${known.size} keys were registered.`,
       "Reuse each island's key across restarts.",

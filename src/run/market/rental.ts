@@ -1,0 +1,82 @@
+import { storedJobOf } from '../../config/run-file.ts';
+import type { IslandShare } from '../../coordinator/features/energy/run-energy.ts';
+import type { Transaction } from '../../coordinator/store/database.ts';
+import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
+import { readServed } from '../../listener/addresses.ts';
+import { energyByIsland } from '../../market/agents/lease-energy.ts';
+import type { SeenIsland } from '../../market/agents/tenant/lease-monitor.ts';
+import type { TenantOptions } from '../../market/agents/tenant/options.ts';
+import { Tenant } from '../../market/agents/tenant/tenant.ts';
+import { streamMetrics } from '../../run-folder/metrics-file.ts';
+import { writeRental } from '../../run-folder/rental-file.ts';
+import { runIdentity } from '../../run-folder/run-identity.ts';
+import { runPublicKeyOf } from '../../run-folder/run-key.ts';
+import { storedReceipts } from '../../run-folder/stores.ts';
+import { readSummary } from '../../run-folder/summary-file.ts';
+import { orUndefined } from '../../util/attempt.ts';
+import type { RunSource } from '../views/run-source.ts';
+import { invitationTo, islandsOfLease, isOutdated } from './invitations.ts';
+import { refutedIn, verificationNotice, verificationReader } from './verification-summary.ts';
+import { hostedWorkloadOf } from './workload.ts';
+
+export interface RentedIsland extends SeenIsland {
+  readonly island: string;
+  readonly invitation?: string | null;
+  readonly energy?: IslandShare | undefined;
+}
+
+/** A run's coordinator. Without an answer from it, a rental reads what the run has stored. */
+export interface Coordinator {
+  islands(): Promise<readonly RentedIsland[] | undefined>;
+  receipts(skip: number): Promise<readonly SignedReceipt[] | undefined>;
+  /** The database of a cluster, in which the run is stored. */
+  readonly database?: Transaction['query'] | undefined;
+}
+
+/** The coordinator that a run of this process has at the time of each question. */
+export const coordinatorOf = (live: () => RunSource['live'], database: Coordinator['database']): Coordinator => ({
+  islands: async () => live()?.islands(),
+  receipts: async (skip) => live()?.store.receipts(null, skip),
+  database,
+});
+
+export type RentalTerms = Omit<TenantOptions, 'run' | 'invite' | 'receipts' | 'energy' | 'banned' | 'refuted'>;
+
+/** Rents islands for the run in a folder, and pays them by its records. All commands and hosts rent through it. */
+export class Rental extends Tenant {
+  static async open(folder: string, coordinator: Coordinator, terms: RentalTerms): Promise<Rental> {
+    const { wants, signal, say } = terms;
+    const notice = verificationNotice(folder, wants);
+    if (notice !== undefined && !signal.aborted) say(notice);
+    const islands = (): ReturnType<Coordinator['islands']> => coordinator.islands().catch(() => undefined);
+    const workload =
+      wants.workload ?? (signal.aborted ? undefined : await hostedWorkloadOf(storedJobOf(folder), folder));
+    return new Rental({
+      ...terms,
+      wants: { ...wants, workload },
+      run: { id: runIdentity(storedJobOf(folder).name, folder), host: await runPublicKeyOf(folder) },
+      invite: (count, reliability) => invitationTo(folder, count, reliability),
+      isOutdated: ({ invitation }) => isOutdated(invitation, readServed(folder)),
+      islands: () => islands().then((all) => all && ((lease) => islandsOfLease(all, lease))),
+      receipts: async (skip = 0) =>
+        (await coordinator.receipts(skip).catch(() => undefined)) ?? storedReceipts(folder, skip, coordinator.database),
+      refuted: () => refutedIn(folder),
+      verification: verificationReader(folder, wants),
+      banned: async () => bansOf(folder, await islands()),
+      energy: async () => energyByIsland((await islands()) ?? readSummary(folder)?.islandDetails ?? []),
+      // The file is only for display, so a full disk must not delay payments.
+      onNews: (deployment, mine) => orUndefined(() => writeRental(folder, deployment, mine)),
+    });
+  }
+}
+
+/** The reason for each ban, by island name. */
+async function bansOf(folder: string, live: readonly RentedIsland[] | undefined): Promise<Map<string, string>> {
+  const bans = new Map<string, string>();
+  for (const { island, standing } of live ?? [])
+    if (standing.state === 'banned') bans.set(island, standing.next?.what ?? standing.reason);
+  if (live === undefined)
+    for await (const record of streamMetrics(folder, ['offence']))
+      if (record.kind === 'offence' && record.banned) bans.set(record.island, record.reason);
+  return bans;
+}

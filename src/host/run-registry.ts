@@ -23,6 +23,7 @@ import { isRunFolder, latestRun, listRuns } from '../run-folder/run-folder.ts';
 import { lockFolder } from '../run-folder/run-lock.ts';
 import { removeRunFolder } from '../run-folder/run-secrets.ts';
 import { HelioError } from '../util/errors.ts';
+import { tenantOfRun } from './auth/visitor.ts';
 import type { Cluster } from './failover/cluster.ts';
 import { HOST_HEARTBEAT_MS } from './failover/failure-detector.ts';
 import { MovedRuns } from './failover/moved-runs.ts';
@@ -284,6 +285,7 @@ export class RunRegistry implements Runs {
       ...this.#options,
       port: this.#host.port(),
       cpu: this.#cpu,
+      isJob: tenantOfRun(run) !== undefined,
       emit,
       given: () => this.#options.cluster?.given(run),
       isRoomElsewhere: () => this.#options.cluster?.isRoomElsewhere === true,

@@ -9,14 +9,17 @@ import type { JobPlan } from './job-record.ts';
 const CHEAPER_BID_MS = 60_000;
 /** The time from one check until a run that the next one stops has ended. Short rounds merge meanwhile. */
 const STOP_S = 4;
+/** A budget is called low below this share of the expected cost. The first rounds overstate that cost. */
+const LOW_SHARE = 0.9;
 
 /** Micro-credits per token: as billed so far, or else at the promised speed. */
 function rateOf(
   terms: Pick<LeaseView, 'price' | 'tokensPerS'> & Partial<Pick<LeaseView, 'tokens' | 'billedMicro' | 'withheldMicro'>>,
 ): number {
   const { price, tokensPerS, tokens = 0, billedMicro = 0, withheldMicro = 0 } = terms;
-  if (tokens > 0) return (billedMicro + withheldMicro) / tokens;
-  return Math.min(price.perMTokensMicro / 1e6, (price.maxPerHourMicro ?? Infinity) / 3_600 / tokensPerS);
+  const byTime =
+    tokens > 0 ? (billedMicro + withheldMicro) / tokens : (price.maxPerHourMicro ?? Infinity) / 3_600 / tokensPerS;
+  return Math.min(price.perMTokensMicro / 1e6, byTime);
 }
 
 interface Run {
@@ -78,7 +81,7 @@ export class BudgetGuard {
       this.#warn(`${left} do not pay for the next round, which costs about ${formatCredits(Math.ceil(nextMicro))}.`);
       return true;
     }
-    if (!this.#hasWarned && !isEndless(this.#plan.steps) && freeMicro < rate * rest) {
+    if (!this.#hasWarned && !isEndless(this.#plan.steps) && freeMicro < LOW_SHARE * rate * rest) {
       this.#hasWarned = true;
       this.#warn(
         `${left} pay for about ${Math.floor((100 * freeMicro) / (rate * rest))} % of the remaining training. To finish it, extend the job by about ${formatCredits(Math.ceil(rate * rest - freeMicro))} credits.`,

@@ -205,7 +205,7 @@ export class LiveRun implements RunSource {
       },
       energy: server.energy,
       joinRequests: [...server.joinRequests],
-      invitation: isOver(state.phase) ? null : invitation,
+      invitation: isOver(state.phase) || invitation === '' ? null : invitation,
       onlyHere: isLoopbackOnly(served) ? openingCommand(this.folder) : null,
     };
   }

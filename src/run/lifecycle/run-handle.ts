@@ -13,7 +13,13 @@ import type { AssignedRun } from '../../coordinator/store/postgres.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { namedData } from '../../data-loading/data-access.ts';
 import { isWebFile, webFileOf } from '../../data-loading/web-files.ts';
-import { defaultInvitationLink, invalidatedLinksNotice, lastServed, type Served } from '../../listener/addresses.ts';
+import {
+  defaultInvitationLink,
+  invalidatedLinksNotice,
+  lastServed,
+  type Served,
+  writeServed,
+} from '../../listener/addresses.ts';
 import { lanHost } from '../../listener/lan-host.ts';
 import type { HostPort } from '../../listener/port.ts';
 import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
@@ -57,6 +63,8 @@ export interface StartRunOptions {
   readonly waitsForIslands?: boolean | undefined;
   /** Whether islands are rented. A new run then waits only briefly for those that the market cannot supply yet. */
   readonly rentsIslands?: boolean | undefined;
+  /** A community job admits only the islands of its leases, so it gets no open invitation. */
+  readonly isJob?: boolean;
   /** That brief wait, which also applies to a resumed run. Default: five minutes. */
   readonly briefGatherS?: number;
   readonly leaseS: number;
@@ -96,6 +104,7 @@ export interface RunHandle {
   readonly checkpoints: Checkpoints;
   readonly restorePoints: StoredRestorePoints;
   readonly served: Served;
+  /** Empty for a community job. */
   readonly invitation: string;
   /** The federation sites that were connected when the run finished and that will download its result. */
   readonly resultFetchers: () => RunServer['resultFetchers'];
@@ -327,7 +336,8 @@ async function openParts(
   if (broken !== undefined) say(broken);
   if (port.isAnnounced) removeLocalToken(folder);
   else writeLocalToken(folder);
-  const invitation = await defaultInvitationLink(folder, served, identity, state.revoked);
+  if (options.isJob) writeServed(folder, served);
+  const invitation = options.isJob ? '' : await defaultInvitationLink(folder, served, identity, state.revoked);
   const hide = lan?.begin(served);
   options.emit({
     kind: 'serving',

@@ -9,7 +9,7 @@ import { RunHost, type RunHostOptions } from '../../../src/host/host.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { Provider } from '../../../src/market/agents/provider/provider.ts';
 import type { OfferTerms } from '../../../src/market/core/model/terms.ts';
-import { newIdentity } from '../../../src/protocol/identity.ts';
+import { type Identity, newIdentity } from '../../../src/protocol/identity.ts';
 import { NOVEL, type start, startWarm } from '../../e2e/command.ts';
 import { OFFER } from '../../market/world.ts';
 import { hostOptions } from '../host-options.ts';
@@ -139,8 +139,9 @@ export async function startCommunity(settings: Partial<CommunitySettings> = {}, 
       whileStopped?.();
       server.host = await open(port);
     },
-    async close(): Promise<void> {
+    async close(whenStopped?: () => void): Promise<void> {
       await server.host.close();
+      whenStopped?.();
       rmSync(folder, { recursive: true, force: true, maxRetries: 3 });
     },
   };
@@ -149,8 +150,8 @@ export async function startCommunity(settings: Partial<CommunitySettings> = {}, 
 export type CommunityServer = Awaited<ReturnType<typeof startCommunity>>;
 
 /** A provider's agent with one island, which is a real `heliotrope join` process. It has no energy policy. */
-export async function startProvider(url: string, folder: string, offer: Partial<OfferTerms> = {}) {
-  const client = await MarketClient.open(url, await newIdentity());
+export async function startProvider(url: string, folder: string, offer: Partial<OfferTerms> = {}, identity?: Identity) {
+  const client = await MarketClient.open(url, identity ?? (await newIdentity()));
   const stop = new AbortController();
   const islands: ReturnType<typeof start>[] = [];
   const ended = new Provider({

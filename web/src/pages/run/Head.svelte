@@ -1,6 +1,7 @@
 <script lang="ts">
   import type { DownloadFormat } from '../../../../src/api-schemas/inference.ts';
   import type { Run } from '../../../../src/api-schemas/runs.ts';
+  import { tenantOfRun } from '../../../../src/host/auth/visitor.ts';
   import { shownRunState } from '../../../../src/report/state-text.ts';
   import { isEndless, stepText } from '../../../../src/protocol/run-file/endless.ts';
   import { asSentence, dateOf, upcomingTime, utcOf } from '../../data/text.ts';
@@ -18,7 +19,9 @@
   const { run, formats, canTry, changed }: { run: Run; formats: readonly DownloadFormat[]; canTry: boolean; changed: () => void } = $props();
   const over = $derived(isOver(run.state));
   const step = $derived(run.trainedStep ?? run.runStep);
-  const shownState = $derived(shownRunState(run.state, run.islands.training));
+  /** A job's run is stopped on purpose, as by its sweep or its budget, and only the job knows why. */
+  const isStoppedJob = $derived(run.state === 'interrupted' && tenantOfRun(run.run) !== undefined);
+  const shownState = $derived(isStoppedJob ? 'stopped' : shownRunState(run.state, run.islands.training));
   const next = $derived(shownState === run.state ? run.standing.next?.what : undefined);
   /** A longer reason is shown below the headline. */
   const MAX_HEADLINE_REASON = 120;
@@ -47,7 +50,8 @@
   {/if}
   {#if run.state !== 'finished' && next !== undefined && !headline.includes(next)}<p><Message text={asSentence(next)} /></p>{/if}
   <!-- Try it and Invite replace the suggested commands that do the same. -->
-  {#if run.standing.fix !== null && !(run.state === 'finished' && canTry) && !suggestsInvite}<Fix text={run.standing.fix} />{/if}
+  {#if isStoppedJob}<p><a href="/jobs/{run.run}">The job's page</a> says why, and how to continue.</p>
+  {:else if run.standing.fix !== null && !(run.state === 'finished' && canTry) && !suggestsInvite}<Fix text={run.standing.fix} />{/if}
   {#if formats.length > 0}<Downloads run={run.run} title={run.title} {formats} />{/if}
   {#if run.may.length > 0}
     <div class="buttons"><Commands {run} {changed} />{#if !over}<Invite {run} isNeeded={suggestsInvite && run.state === 'gathering'} />{/if}</div>

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { isTimeZone } from '../formats/time-zones.ts';
 import { explainedStatusSchema } from '../protocol/status.ts';
 import { creditsSchema, submissionSchema } from './commands.ts';
 import { amount, count, known } from './fields.ts';
@@ -78,6 +79,8 @@ export const tenantSchema = z.object({
   availableMicro: micro.nullable(),
   /** The unspent budgets of unfinished jobs, and withheld payments whose objection is undecided. */
   reservedMicro: micro,
+  /** The default `timeZone` of a job. Absent in earlier versions, which do not accept that field. */
+  serverTimeZone: z.string().optional(),
   quotas: quotasSchema,
   usage: z.object({ storageBytes: count, resultBytes: count, memoryBytes: count, jobs: count, running: count }),
   /** Says who can see uploaded data. Clients show it before an upload. */
@@ -142,9 +145,11 @@ const metadata = z
 const signal = z.enum(['marginal', 'average']);
 
 /** POST /v1/quotes */
-export const jobQuoteRequestSchema = submissionSchema
-  .pick({ file: true, from: true })
-  .extend({ deadlineS: deadlineS.optional() });
+export const jobQuoteRequestSchema = submissionSchema.pick({ file: true, from: true }).extend({
+  deadlineS: deadlineS.optional(),
+  /** The IANA time zone of the run file's `market.hours`; by default the server's. */
+  timeZone: z.string().max(64).refine(isTimeZone, 'must be a time zone such as Europe/Berlin').optional(),
+});
 export type JobQuoteRequest = z.output<typeof jobQuoteRequestSchema>;
 
 /** A non-binding estimate from the current offers. Cost, times and emissions are null if no offer fits. */

@@ -38,6 +38,11 @@ export function openClient<Run>(
     for (const { name } of files) uploaded.add(name);
     return bundled;
   };
+  /** The run file, with this machine's time zone if it may have `market.hours`. */
+  const fileOf = async ({ text }: RunBundle): Promise<{ file: string; timeZone?: string }> =>
+    text.includes('hours') && (await account()).serverTimeZone !== undefined
+      ? { file: text, timeZone: new Intl.DateTimeFormat().resolvedOptions().timeZone }
+      : { file: text };
   const sweep = (named: string, { retryS }: Pick<ConnectOptions, 'retryS'> = {}) =>
     findSweep(connection, named, retryS);
   const submit = async <T>(at: string, run: Run, submitOptions: SubmitOptions = {}): Promise<T> => {
@@ -45,7 +50,7 @@ export function openClient<Run>(
     const deadlineS = secondsOf(deadline);
     const bundled = await upload(run, transfer);
     const body = {
-      file: bundled.text,
+      ...(await fileOf(bundled)),
       name: name ?? bundled.name,
       sharesName,
       budget,
@@ -66,7 +71,7 @@ export function openClient<Run>(
     logs: (named, logOptions = {}) => readLog(connection, named, logOptions),
     async quote(run, { deadline, ...transfer } = {}) {
       const deadlineS = secondsOf(deadline);
-      const body = { file: (await upload(run, transfer)).text, deadlineS };
+      const body = { ...(await fileOf(await upload(run, transfer))), deadlineS };
       const { signal } = transfer;
       const request = { method: 'POST', at: '/v1/quotes', body, isIdempotent: true, signal } as const;
       for (;;) {

@@ -283,11 +283,11 @@ export class RunSupervisor {
 
   async #change(what: 'stop' | 'pause' | 'resume' | 'remove'): Promise<void> {
     if (what === 'stop') return this.stop();
-    if (what === 'pause') return this.#pause();
+    if (what === 'pause') return this.pause();
     throw alreadyRunningError(this.run);
   }
 
-  async #pause(): Promise<void> {
+  async pause(): Promise<void> {
     if (this.#stage.kind !== 'live') return this.#sessionEnded;
     const { life, source } = this.#stage;
     this.#isPausing = true;

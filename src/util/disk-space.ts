@@ -6,7 +6,7 @@ import { HelioError } from './errors.ts';
 import { bytes as bytesText } from './format.ts';
 
 /** Free bytes on the disk of `folder`, which need not exist yet. Infinity if the file system does not report them. */
-function freeDiskBytes(folder: string): number {
+export function freeDiskBytes(folder: string): number {
   let existing = path.resolve(folder);
   while (!existsSync(existing) && existing !== path.dirname(existing)) existing = path.dirname(existing);
   const stats = orUndefined(() => statfsSync(existing));

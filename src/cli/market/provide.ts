@@ -295,15 +295,18 @@ const islandStarter =
     ];
     const child = spawnSelf(args, 'pipe', { HELIOTROPE_INVITATION: invitation, HELIOTROPE_SLEEP: 'never' });
     const { promise: trains, resolve } = Promise.withResolvers<void>();
+    let lastOutput = '';
     // The island may exit just before a write.
     child.stdin!.on('error', () => {});
     child.stdout!.resume();
     child.stderr!.setEncoding('utf8').on('data', (text: string) => {
       if (text.includes('training from step')) resolve();
       log.append(text.trimEnd());
+      lastOutput = text.trim() || lastOutput;
     });
     return {
       trains,
+      lastOutput: () => lastOutput,
       // Flush the log first, because the folder may be deleted once this resolves.
       ended: new Promise((settle) => child.once('close', (status) => void log.flush().then(() => settle(status)))),
       isPaused: () => readSiteStatus(statusFolder)?.standing.state === 'away',

@@ -30,7 +30,7 @@ interface Option {
   readonly chance: number;
 }
 
-function meanRate({ machine: { outlook } }: Fit, hour: number): number {
+export function meanRate({ machine: { outlook } }: Fit, hour: number): number {
   if (hour === 0) return outlook.nowGPerKWh;
   return outlook.gPerKWh.subarray(hour * SCENARIOS, (hour + 1) * SCENARIOS).reduce((a, b) => a + b) / SCENARIOS;
 }

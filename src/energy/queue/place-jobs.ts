@@ -7,9 +7,11 @@
  * 1. jobs that have been denied a machine for `MAX_DENIED_S`, which may take any;
  * 2. jobs that cannot wait any longer, which may take those of jobs that can;
  * 3. their further islands;
- * 4. jobs without a deadline, which take only free machines;
+ * 4. jobs without a deadline, which take only free machines and spare islands;
  * 5. the other jobs, those with the least time per token first;
- * 6. the rollout islands of reinforcement learning, which move to cleaner machines that are still free.
+ * 6. the rollout islands of reinforcement learning, which move to cleaner machines that are still free;
+ * 7. replacements for suspect machines;
+ * 8. spare islands: the further islands of jobs without a deadline, which they give back to any job that has none.
  */
 
 import { speedupOf } from '../schedule/returns.ts';
@@ -43,8 +45,12 @@ export interface QueuedJob {
   readonly criticalIslands: number;
   /** The remaining budget divided by the remaining tokens. */
   readonly maxMicroPerToken: number;
-  /** Jobs with equal requirements should share one array, which saves computation. */
+  /** Without a deadline, best first. Jobs with equal requirements should share one array, which saves computation. */
   readonly fits: readonly Fit[];
+  /** Machines that may not work. The job uses them only while no other is free. */
+  readonly suspects?: ReadonlySet<string>;
+  /** Whether the limits on running jobs allow this one, given the IDs of the jobs that have islands. */
+  readonly mayStart?: ((placed: ReadonlySet<string>) => boolean) | undefined;
   /** The islands that the job has now. A stateless one, such as a rollout island, can be replaced without a hand-over. */
   readonly holds: readonly { readonly machine: string; readonly sinceS: number; readonly isStateless?: boolean }[];
   /** The machines that have the job's base model. */
@@ -58,6 +64,7 @@ export interface QueuedJob {
 
 export type Reason =
   // The job trains.
+  | 'at-once'
   | 'cleanest'
   | 'deadline'
   | 'queue'
@@ -165,6 +172,7 @@ class Round {
   readonly #congestedUntilS: number;
   /** The jobs on each machine's islands. */
   readonly #users = new Map<Machine, Claim[]>();
+  readonly #placed = new Set<string>();
   readonly #cleaner: { readonly claim: Claim; readonly gPerToken: number; readonly speeds: readonly number[] }[] = [];
 
   constructor(jobs: readonly QueuedJob[], nowS: number, load: number, tuning: Tuning) {
@@ -193,12 +201,18 @@ class Round {
       else decisions.set(claim, this.#placeOrWait(claim));
     for (const claim of this.#claims)
       if (this.#moveStateless(claim) && !claim.isUrgent) decisions.set(claim, { reason: 'cleanest' });
+    const atOnce = this.#claims.filter(({ job }) => job.deadlineS === null);
+    // Jobs that wait for cleaner hours have left their machines by now.
+    for (const claim of atOnce) this.#serve(claim);
+    for (const claim of this.#claims) this.#replaceSuspects(claim);
+    for (const claim of atOnce) this.#spread(claim);
     return new Map(
       this.#claims.map((claim) => {
         const { job, islands, fits, isUrgent, isOverdue } = claim;
         const open = fits.reduce((sum, { isOpen, machine }) => sum + (isOpen ? machine.islands : 0), 0);
         const waits = open < job.minIslands ? 'closed' : 'busy';
-        const reason = islands.length === 0 ? waits : isOverdue ? 'overdue' : 'deadline';
+        const trains = isOverdue ? 'overdue' : job.deadlineS === null ? 'at-once' : 'deadline';
+        const reason = islands.length === 0 ? waits : trains;
         const isDenied = reason === 'busy' && (isUrgent || job.deadlineS === null);
         return [job.id, { islands, reason, isDenied, ...decisions.get(claim) }];
       }),
@@ -228,6 +242,19 @@ class Round {
     const slowness = ({ tokensPerS }: Fit): number => Math.max(0, neededPerS - tokensPerS);
     const ranked = this.#ranked(claim).sort((a, b) => slowness(a) - slowness(b));
     if (!this.#fill(claim, ranked, minIslands, true)) this.#release(claim);
+    // Without hand-over, each island has its own shard or role, so further islands are not spare.
+    else if (claim.job.deadlineS === null && !claim.job.mayMove) this.#spread(claim);
+  }
+
+  #spread(claim: Claim): void {
+    if (claim.islands.length > 0) this.#takeFree(claim, this.#ranked(claim), claim.job.maxIslands);
+  }
+
+  #replaceSuspects(claim: Claim): void {
+    for (const held of claim.islands.filter((fit) => isSuspect(claim.job, fit))) {
+      const sound = this.#ranked(claim).filter((fit) => !isSuspect(claim.job, fit));
+      if (this.#takeFree(claim, sound, claim.islands.length + 1)) this.#give(claim, held);
+    }
   }
 
   /** Adds or removes further islands, until the job has the fewest that meet its deadline. */
@@ -286,7 +313,7 @@ class Round {
   /** Replaces the stateless islands of a job that cannot move as a whole. @returns whether one was replaced */
   #moveStateless(claim: Claim): boolean {
     const { job, isUrgent } = claim;
-    if (job.mayMove || this.#isNew(job)) return false;
+    if (job.mayMove || job.deadlineS === null || this.#isNew(job)) return false;
     const moves = claim.islands
       .filter((fit) => isStateless(job, fit))
       .map((held) => {
@@ -305,6 +332,8 @@ class Round {
       (each) =>
         each.gPerToken === gPerToken &&
         each.claim.fits === fits &&
+        !each.claim.job.suspects?.size &&
+        !job.suspects?.size &&
         each.claim.job.handOverWh === job.handOverWh &&
         each.claim.job.minIslands === job.minIslands,
     );
@@ -313,55 +342,69 @@ class Round {
     const limitOf = (fit: Fit): number =>
       (gPerToken * (1 - 1e-6) - this.#handOverPrice(claim, fit)) / kWhPerToken(fit) - BASE_G_PER_KWH;
     const demand = job.minIslands + this.#tuning.competition * (this.#demand - job.minIslands);
-    const speeds = cleanerSpeeds(fits, limitOf, demand);
+    const speeds = cleanerSpeeds(
+      fits.filter((fit) => !isSuspect(job, fit)),
+      limitOf,
+      demand,
+    );
     this.#cleaner.push({ claim, gPerToken, speeds });
     return speeds;
   }
 
   /** gCO2e per token on a machine now, without the download of the base, which waiting would not save. */
   #priceOf(claim: Claim, fit: Fit): number {
-    const { id, outlook } = fit.machine;
-    const isHeld = claim.job.holds.some(({ machine }) => machine === id);
-    return (outlook.nowGPerKWh + BASE_G_PER_KWH) * kWhPerToken(fit) + (isHeld ? 0 : this.#handOverPrice(claim, fit));
+    const moving = isHeld(claim.job, fit) ? 0 : this.#handOverPrice(claim, fit);
+    return (fit.machine.outlook.nowGPerKWh + BASE_G_PER_KWH) * kWhPerToken(fit) + moving;
   }
 
   #handOverPrice({ job }: Claim, { machine, tokensPerS }: Fit): number {
     return gramsOf(job.handOverWh, machine) / (tokensPerS * this.#tuning.stayS);
   }
 
-  /** The open machines, by emissions per token and then by price. */
+  /** The open machines, suspects last. With a deadline, they rank by emissions per token and then by price. */
   #ranked(claim: Claim): Fit[] {
-    const { cached, downloadWh, tokensLeft } = claim.job;
+    const { job } = claim;
+    const { cached, downloadWh, tokensLeft } = job;
+    const open = claim.fits.filter(({ isOpen }) => isOpen);
+    const bySuspicion = (a: Fit, b: Fit): number => Number(isSuspect(job, a)) - Number(isSuspect(job, b));
+    if (job.deadlineS === null)
+      return open.sort((a, b) => bySuspicion(a, b) || Number(isHeld(job, b)) - Number(isHeld(job, a)));
     const download = ({ machine }: Fit): number =>
       cached.has(machine.id) ? 0 : gramsOf(downloadWh, machine) / Math.max(1, tokensLeft);
-    return claim.fits
-      .filter(({ isOpen }) => isOpen)
+    return open
       .map((fit) => ({ fit, price: this.#priceOf(claim, fit) + download(fit) }))
-      .sort((a, b) => a.price - b.price || a.fit.microPerToken - b.fit.microPerToken)
+      .sort((a, b) => bySuspicion(a.fit, b.fit) || a.price - b.price || a.fit.microPerToken - b.fit.microPerToken)
       .map(({ fit }) => fit);
   }
 
-  /** Takes free islands in the given order, and then those of other jobs. @returns whether the job has `wanted` */
-  #fill(claim: Claim, ranked: readonly Fit[], wanted: number, mayPreempt: boolean): boolean {
-    const takeFree = (fit: Fit): void => {
+  /** Takes free islands in the given order. @returns whether the job has `wanted` */
+  #takeFree(claim: Claim, ranked: readonly Fit[], wanted: number): boolean {
+    for (const fit of ranked)
       while (claim.islands.length < wanted && this.#usersOf(fit).length < fit.machine.islands) this.#take(claim, fit);
-    };
-    ranked.forEach(takeFree);
-    if (!mayPreempt || claim.islands.length >= wanted) return claim.islands.length >= wanted;
+    return claim.islands.length >= wanted;
+  }
+
+  /** Takes free islands, then spare ones, and then those that other jobs need. @returns whether the job has `wanted` */
+  #fill(claim: Claim, ranked: readonly Fit[], wanted: number, mayPreempt: boolean): boolean {
+    if (claim.islands.length === 0 && claim.job.mayStart?.(this.#placed) === false) return false;
+    if (this.#takeFree(claim, ranked, wanted)) return true;
+    const rankOf = (user: Claim): number =>
+      hasSpare(user) ? -1 : mayPreempt ? this.#victimRank(claim, user) : Number.POSITIVE_INFINITY;
+    // If possible, a job keeps its first island, which has loaded the model.
+    const isKept = (user: Claim, { machine }: Fit): boolean => hasSpare(user) && user.islands[0]!.machine === machine;
     const victims = ranked
-      .flatMap((fit) => this.#usersOf(fit).map((user) => ({ fit, user, rank: this.#victimRank(claim, user) })))
+      .flatMap((fit) => this.#usersOf(fit).map((user) => ({ fit, user, rank: rankOf(user) })))
       .filter(({ rank }) => rank < Number.POSITIVE_INFINITY)
-      .sort((a, b) => a.rank - b.rank);
+      .sort((a, b) => a.rank - b.rank || Number(isKept(a.user, a.fit)) - Number(isKept(b.user, b.fit)));
     if (claim.islands.length + victims.length < wanted) return false;
     for (const { fit, user } of victims) {
       const held = user.islands.find(({ machine }) => machine === fit.machine);
-      if (claim.islands.length >= wanted || held === undefined) continue;
+      if (claim.islands.length >= wanted || held === undefined || rankOf(user) === Number.POSITIVE_INFINITY) continue;
       this.#give(user, held);
-      takeFree(fit);
+      this.#takeFree(claim, [fit], wanted);
       if (user.islands.length < user.job.minIslands) this.#release(user);
     }
-    ranked.forEach(takeFree);
-    return claim.islands.length >= wanted;
+    return this.#takeFree(claim, ranked, wanted);
   }
 
   /** The order in which jobs lose an island to `claim`; infinite if `user` keeps it. */
@@ -378,7 +421,7 @@ class Round {
   }
 
   #isSettling({ job, islands }: Claim): boolean {
-    return islands.length >= job.minIslands && (this.#isNew(job) || !job.mayMove);
+    return islands.length >= job.minIslands && (job.deadlineS === null || this.#isNew(job) || !job.mayMove);
   }
 
   #isNew({ holds }: QueuedJob): boolean {
@@ -392,6 +435,7 @@ class Round {
 
   #take(claim: Claim, fit: Fit): void {
     claim.islands.push(fit);
+    this.#placed.add(claim.job.id);
     this.#usersOf(fit).push(claim);
   }
 
@@ -399,6 +443,7 @@ class Round {
     const users = this.#usersOf(fit);
     claim.islands.splice(claim.islands.lastIndexOf(fit), 1);
     users.splice(users.indexOf(claim), 1);
+    if (claim.islands.length === 0) this.#placed.delete(claim.job.id);
   }
 
   #release(claim: Claim): void {
@@ -422,6 +467,13 @@ function congestedUntilS(claims: readonly Claim[], nowS: number, maxShare: numbe
   }
   return untilS;
 }
+
+const hasSpare = ({ job, islands }: Claim): boolean =>
+  job.deadlineS === null && job.mayMove && islands.length > job.minIslands;
+
+const isSuspect = ({ suspects }: QueuedJob, { machine }: Fit): boolean => suspects?.has(machine.id) === true;
+
+const isHeld = ({ holds }: QueuedJob, { machine }: Fit): boolean => holds.some((hold) => hold.machine === machine.id);
 
 const isStateless = ({ holds }: QueuedJob, { machine }: Fit): boolean =>
   holds.some((hold) => hold.machine === machine.id && hold.isStateless === true);

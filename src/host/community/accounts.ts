@@ -11,6 +11,7 @@ import type { MarketHost } from '../../market/server/market-host.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import { inTurn, KeyedQueue } from './background.ts';
+import { SERVER_ZONE } from './daily-hours.ts';
 import type { Jobs } from './jobs.ts';
 import { accountNameFor } from './people/account-name.ts';
 import { readClassList } from './people/class-list.ts';
@@ -71,6 +72,7 @@ export class Accounts {
         running: running.length,
       },
       notice: await this.#services.uploadNotice(),
+      serverTimeZone: SERVER_ZONE,
     };
   }
 

@@ -288,7 +288,7 @@ export class Community {
     services.files.isPrimary = true;
     const scheduler = new Scheduler(services, market);
     const jobs = new Jobs(services, scheduler, isFree ? pool : undefined);
-    const quotes = new Quotes(services, market, isFree, scheduler.closed, scheduler.placer.fleet);
+    const quotes = new Quotes(services, market, isFree, scheduler);
     const sweeps = new Sweeps(services, scheduler, jobs);
     this.#primary = {
       market,

@@ -6,6 +6,7 @@ import { HOUR_S } from '../../energy/queue/outlook.ts';
 import { TUNING } from '../../energy/queue/place-jobs.ts';
 import type { Placeable } from '../new-run/placeable.ts';
 import type { OfferFit } from './fleet.ts';
+import type { Forecast } from './forecast.ts';
 
 /** What waiting buys: a job's emissions for several deadlines, against one machine that starts at once. Pure. */
 
@@ -25,17 +26,20 @@ interface Work {
   readonly parallel: number;
   /** When the jobs ahead have ended. */
   readonly fromS: number;
+  /** The job if it does not wait. */
+  readonly soonest: Forecast | undefined;
 }
 
 /** @returns the table, and the estimate for the job's own deadline unless it is too short to wait for anything */
 export function quoteByDeadline(
   fits: readonly OfferFit[],
-  { tokens, placeable, parallel, fromS }: Work,
+  { tokens, placeable, parallel, fromS, soonest }: Work,
   deadlineS: number | undefined,
   nowS: number,
 ): { readonly emissions: JobQuote['emissions']; readonly estimate: Estimate | undefined } {
   if (fits.length === 0 || !placeable.handsOver) return { emissions: undefined, estimate: undefined };
-  const baseline = oneMachine(fits, tokens, nowS);
+  // The machine that the job would get without a deadline, so that the table shows only what a deadline changes.
+  const baseline = oneMachine([soonest?.first ?? fits[0]!], tokens, nowS);
   if (baseline.seconds <= TUNING.minStayS) return { emissions: undefined, estimate: undefined };
   const job = { tokens, fromS, minIslands: parallel, maxIslands: parallel * placeable.maxIslands };
   const transfers = 1 + baseline.seconds * (TRANSFERS_PER_HOUR / HOUR_S);

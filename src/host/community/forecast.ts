@@ -1,128 +1,94 @@
-import { fittingIn, screen, screenAll, screeningSentences, workPriceMicro } from '../../market/core/matching/screen.ts';
-import type { Market } from '../../market/core/model/state.ts';
-import type { Hours, OrderRequirements } from '../../market/core/model/terms.ts';
+import { type Estimate, meanRate } from '../../energy/queue/estimate.ts';
+import { HOUR_S, outlookHour } from '../../energy/queue/outlook.ts';
+import { placeJobs, type QueuedJob } from '../../energy/queue/place-jobs.ts';
+import type { Hours } from '../../market/core/model/terms.ts';
+import { rangeAt } from './daily-hours.ts';
+import type { OfferFit } from './fleet.ts';
 
-/** Predicts when a job trains and what it costs, from the offers on the market. Pure. */
+/** Predicts when jobs train and what they cost, by running `placeJobs` ahead in time. No job waits for clean hours. Pure. */
 
-const DAY_S = 86_400;
-const STEP_S = 900;
-const HORIZON_S = 90 * DAY_S;
-const MAX_OFFERS = 50;
+const HORIZON_S = 90 * 86_400;
+/** Windows are followed to this share of the time ahead, which bounds the number of steps. */
+const RESOLUTION = 0.005;
 
-/** A provider's islands in one time range. */
-export interface Slot {
-  /** Undefined: always. */
-  readonly hours: Hours | undefined;
-  /** After the provider's last window, the windows of its last day are assumed to repeat daily. */
-  readonly repeats: boolean;
-  readonly islands: number;
-  /** The probability that the islands are available. */
-  readonly chance: number;
-  readonly tokensPerS: number;
-  readonly perMTokensMicro: number;
-  readonly watts: number;
-  readonly gPerKWh: number;
+export interface ForecastJob extends QueuedJob {
+  readonly fits: readonly OfferFit[];
+  readonly hours: readonly Hours[];
+  /** When the server stops the job, finished or not. */
+  readonly stopsAtS: number;
+  readonly isQuoted: boolean;
 }
 
-export interface Forecast {
-  /** The most that train at the same time. */
-  readonly islands: number;
-  readonly startsAtS: number;
-  readonly endsAtS: number;
-  readonly costMicro: number;
-  readonly energyWh: number;
-  readonly gCO2e: number;
+export interface Forecast extends Estimate {
+  /** The machine on which the job starts. */
+  readonly first: OfferFit;
+  /** The emissions at the intensity of the machines' own power, as a run's report counts them. */
+  readonly attributionalG: number;
 }
 
-/**
- * The present and later capacity that fits an order, cheapest first, and sentences on the offers that do not. A home
- * that is switched off for the night counts with the later windows that it last offered.
- */
-export function supplyFor(market: Market, order: OrderRequirements, nowS: number) {
-  // Without hours, screening would consider only the windows that are open now.
-  const wants = { ...order, hours: order.hours ?? { fromS: nowS, untilS: nowS + HORIZON_S } };
-  const screening = screenAll(market, wants, nowS);
-  const absent = [...market.absentOffers.entries()].flatMap(([, offer]) => {
-    const windows = offer.terms.windows.filter(({ fromS }) => fromS > nowS);
-    const later = screen(market, { ...offer, terms: { ...offer.terms, windows } }, wants, nowS);
-    return windows.length > 0 && later.fails.length === 0 ? [later] : [];
-  });
-  const fit = [...screening.fit, ...absent];
-  const slots = fit.slice(0, MAX_OFFERS).flatMap(({ offer: { terms }, expected }): Slot[] => {
-    const machine = { ...expected, islands: terms.islands, watts: terms.watts };
-    if (terms.windows.length === 0) return [{ ...machine, hours: undefined, repeats: false, chance: 1 }];
-    const windows = fittingIn(terms, wants, nowS);
-    const lastS = Math.max(...windows.map(({ untilS }) => untilS));
-    return windows.map(({ fromS, untilS, islands, chance, perHourMicro, gPerKWh }) => ({
-      ...machine,
-      hours: { fromS, untilS },
-      repeats: untilS > lastS - DAY_S,
-      islands: Math.min(terms.islands, islands),
-      chance,
-      perMTokensMicro: workPriceMicro(terms, wants, perHourMicro),
-      gPerKWh,
-    }));
-  });
-  return {
-    slots: slots.sort((a, b) => a.perMTokensMicro - b.perMTokensMicro),
-    sentences: screening.offers === 0 ? [] : screeningSentences(screening, order),
-  };
-}
-
-function isOpen({ hours, repeats }: Slot, atS: number): boolean {
-  if (hours === undefined) return true;
-  const sinceS = atS - hours.fromS;
-  return sinceS >= 0 && (repeats ? sinceS % DAY_S : sinceS) < hours.untilS - hours.fromS;
-}
-
-/**
- * All islands first train `aheadTokens`. The job then takes the cheapest islands at each time.
- * @param slots cheapest first
- * @returns undefined if the job does not end within 90 days
- */
-export function forecastOf(
-  slots: readonly Slot[],
-  job: { readonly tokens: number; readonly islands: number; readonly aheadTokens: number },
-  nowS: number,
-): Forecast | undefined {
-  let { tokens: leftTokens, aheadTokens } = job;
-  let startsAtS: number | undefined;
-  let [costMicro, energyWh, gCO2e, islands] = [0, 0, 0, 0];
-  const speedOf = (some: readonly Slot[]): number =>
-    some.reduce((sum, { islands, chance, tokensPerS }) => sum + islands * chance * tokensPerS, 0);
-  for (let atS = nowS; atS < nowS + HORIZON_S && slots.length > 0; ) {
-    const stepS = STEP_S - (atS % STEP_S);
-    const open = slots.filter((slot) => isOpen(slot, atS));
-    if (speedOf(open) === 0) {
-      atS += stepS;
-      continue;
+/** @returns the total of the quoted jobs; undefined unless they end within 90 days */
+export function forecastOf(queue: readonly ForecastJob[], nowS: number): Forecast | undefined {
+  const total = { islands: 0, costMicro: 0, energyWh: 0, gCO2e: 0, attributionalG: 0 };
+  let start: Pick<Forecast, 'startsAtS' | 'first'> | undefined;
+  let jobs = queue.map((job) => ({ ...job, deadlineS: null, deniedSinceS: null }));
+  for (let atS = nowS; atS < nowS + HORIZON_S; ) {
+    let untilS = nowS + HORIZON_S;
+    /** The range that is open now. The step ends when that changes. */
+    const current = <Range extends Hours>(ranges: readonly Range[]): Range | undefined => {
+      const range = rangeAt(ranges, atS);
+      if (range === undefined) return undefined;
+      untilS = Math.min(
+        untilS,
+        Math.max(range.fromS > atS ? range.fromS : range.untilS, atS + RESOLUTION * (atS - nowS)),
+      );
+      return range.fromS > atS ? undefined : range;
+    };
+    const opened = (fit: OfferFit): OfferFit[] => {
+      const window = current(fit.windows);
+      return window ? [{ ...fit, isOpen: true, microPerToken: window.microPerToken, windows: [window] }] : [];
+    };
+    const open = new Map([...new Set(jobs.map(({ fits }) => fits))].map((fits) => [fits, fits.flatMap(opened)]));
+    const decisions = placeJobs(
+      jobs.map((job) => ({ ...job, fits: current(job.hours) ? open.get(job.fits)! : [] })),
+      atS,
+    );
+    const islandsOf = ({ id }: QueuedJob) => decisions.get(id)!.islands as readonly OfferFit[];
+    const speedOf = (job: QueuedJob): number =>
+      islandsOf(job).reduce((sum, fit) => sum + fit.tokensPerS * fit.windows[0]!.chance, 0);
+    const endOf = (job: ForecastJob): number =>
+      Math.max(atS, Math.min(job.stopsAtS, atS + job.tokensLeft / speedOf(job)));
+    untilS = Math.min(untilS, ...jobs.map(endOf));
+    const quoted = jobs.filter(({ isQuoted }) => isQuoted).flatMap(islandsOf);
+    total.islands = Math.max(total.islands, quoted.length);
+    for (const fit of quoted) {
+      start ??= { startsAtS: atS, first: fit };
+      for (let hour = Math.floor(atS / HOUR_S); hour * HOUR_S < untilS; hour++) {
+        const { chance, gPerKWh } = fit.windows[0]!;
+        const seconds = chance * (Math.min(untilS, (hour + 1) * HOUR_S) - Math.max(atS, hour * HOUR_S));
+        const wh = (seconds * fit.machine.watts) / HOUR_S;
+        total.costMicro += seconds * fit.tokensPerS * fit.microPerToken;
+        total.energyWh += wh;
+        total.gCO2e += (wh * meanRate(fit, outlookHour(hour - Math.floor(nowS / HOUR_S)))) / 1000;
+        total.attributionalG += (wh * gPerKWh) / 1000;
+      }
     }
-    if (aheadTokens > 0) {
-      const waitS = Math.min(stepS, Math.ceil(aheadTokens / speedOf(open)));
-      aheadTokens -= waitS * speedOf(open);
-      atS += waitS;
-      continue;
-    }
-    startsAtS ??= atS;
-    let wanted = job.islands;
-    const taken = open.map((slot) => {
-      const islands = Math.min(wanted, slot.islands);
-      wanted -= islands;
-      return { ...slot, islands };
-    });
-    islands = Math.max(islands, job.islands - wanted);
-    const neededS = leftTokens / speedOf(taken);
-    const trainedS = Math.min(stepS, neededS);
-    for (const { islands, chance, tokensPerS, perMTokensMicro, watts, gPerKWh } of taken) {
-      const islandS = islands * chance * trainedS;
-      leftTokens -= islandS * tokensPerS;
-      costMicro += (islandS * tokensPerS * perMTokensMicro) / 1e6;
-      energyWh += (islandS * watts) / 3_600;
-      gCO2e += (islandS * watts * gPerKWh) / 3_600_000;
-    }
-    if (neededS <= stepS)
-      return { islands, startsAtS, endsAtS: atS + trainedS, costMicro: Math.ceil(costMicro), energyWh, gCO2e };
-    atS += stepS;
+    jobs = jobs
+      .filter((job) => endOf(job) > untilS)
+      .map((job) => ({
+        ...job,
+        tokensLeft: job.tokensLeft - (untilS - atS) * speedOf(job),
+        holds: islandsOf(job).map(({ machine }) => ({ machine: machine.id, sinceS: atS })),
+      }));
+    if (!jobs.some(({ isQuoted }) => isQuoted))
+      return (
+        start && {
+          ...total,
+          ...start,
+          endsAtS: untilS,
+          costMicro: Math.round(total.costMicro) || Math.ceil(total.costMicro),
+        }
+      );
+    atS = untilS;
   }
   return undefined;
 }

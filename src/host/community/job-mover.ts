@@ -66,7 +66,7 @@ export class JobMover {
     const group = mine.groups.find(({ deployment }) => deployment === order?.deployment)?.id;
     if (order === undefined || group === undefined) return;
     const { staying, leaving } = split(mine, providers);
-    const isChanged = keyOf(order.wants.providers) !== keyOf(providers);
+    const isChanged = order.wants.providers === undefined || keyOf(order.wants.providers) !== keyOf(providers);
     if (isChanged || this.#mayBeRelieved) run?.limit(Math.max(1, providers.length));
     if (this.#mayBeRelieved) for (const lease of staying) run?.recall(lease);
     this.#mayBeRelieved = false;
@@ -81,7 +81,8 @@ export class JobMover {
       this.#mayBeRelieved = true;
       await Promise.all(leaving.map((lease) => run.relieve(lease)));
     }
-    if (isChanged && !this.#signal.aborted) await client.send({ kind: 'assign', group, providers: [...providers] });
+    if (isChanged && !this.#signal.aborted)
+      await client.send({ kind: 'assign', group, providers: [...providers], finishesRounds: run === undefined });
     this.#checked = { key: keyOf(providers), atMs: performance.now() };
   }
 

@@ -79,15 +79,14 @@ export class JobOrder {
   readonly #source: RunSource;
   #rental: Rental | undefined;
   readonly #budget: BudgetGuard;
-  /** Undefined unless the scheduler chooses the job's providers. */
-  readonly #mover: JobMover | undefined;
+  readonly #mover: JobMover;
   #leases: readonly LeaseView[] = [];
 
   /** @param onError receives an error that a new order would meet again */
   constructor(job: JobRecord, source: RunSource, options: OrderOptions, onError: (error: unknown) => void) {
     this.#budget = new BudgetGuard(job.plan!, source, options.warn);
     this.#source = source;
-    this.#mover = job.placeable && new JobMover(providersOf(job), handOverOf(source), this.#stop.signal);
+    this.#mover = new JobMover(providersOf(job), handOverOf(source), this.#stop.signal);
     this.ended = this.#keepOrdering(job, source, options).catch(onError);
   }
 
@@ -101,7 +100,8 @@ export class JobOrder {
 
   /** Follows the scheduler's latest decision. */
   async follow(job: JobRecord): Promise<void> {
-    if (this.#client !== undefined) await this.#mover?.follow(providersOf(job), this.#client);
+    if (this.#client !== undefined && job.placement !== undefined)
+      await this.#mover.follow(providersOf(job), this.#client);
   }
 
   /** Stops attending to the order. Its leases stay open, so that their islands keep their rounds through a restart. */
@@ -122,7 +122,7 @@ export class JobOrder {
     if (deployment !== undefined && amountMicro > 0)
       await client.send({ kind: 'deposit', deployment, amountMicro }).catch(() => {});
     this.#leases = mine.leases.filter(({ standing }) => standing.state !== 'closed');
-    if (this.#mover?.providers.length === 0) this.#budget.forgetBids();
+    if (this.#mover.providers.length === 0) this.#budget.forgetBids();
     return this.#budget.isExhausted(remainingMicro(mine), mine.leases, this.#rental?.settlement);
   }
 
@@ -143,8 +143,8 @@ export class JobOrder {
         this.#budget.leftMicro = budgetMicro;
         const { job, folder, parameters } = source;
         const progress = { done: source.now().runStep / job.stop.steps, others: 0 };
-        const providers = this.#mover?.providers;
-        const assigned = providers && { providers: [...providers], islands: Math.max(1, providers.length) };
+        const { providers } = this.#mover;
+        const assigned = { hours: undefined, providers: [...providers], islands: Math.max(1, providers.length) };
         const wants = {
           ...wantsFor(job, plan!.order.islands, parameters, {}, progress),
           workload: plan!.order.workload,

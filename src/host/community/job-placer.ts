@@ -1,6 +1,7 @@
 import { networkEnergy, SUSTAINABLE_WEB_DESIGN } from '../../energy/accounting/index.ts';
 import { HOUR_S } from '../../energy/queue/outlook.ts';
 import {
+  affordable,
   type Decision,
   MEASURED_AFTER_S,
   placeJobs,
@@ -9,26 +10,28 @@ import {
 } from '../../energy/queue/place-jobs.ts';
 import { escrowOf, fundsOf } from '../../market/core/ledger/accounts.ts';
 import { availableMicro } from '../../market/core/ledger/ledger.ts';
-import { isStalled } from '../../market/core/model/health.ts';
 import type { Market } from '../../market/core/model/state.ts';
+import { hoursOfJob } from './daily-hours.ts';
 import { Fleet, type OfferFit, type Supply } from './fleet.ts';
+import { FleetHealth } from './fleet-health.ts';
 import { criticalIslandsOf, FootprintMeter, openLeasesOf } from './footprint-meter.ts';
-import type { JobRecord } from './job-record.ts';
+import { type Forecast, forecastOf } from './forecast.ts';
+import { type JobRecord, sharingOf } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
 import { explain, type Placement, providersOf } from './placement.ts';
 import type { PlacerMemory } from './placer-memory.ts';
-import { isRenting, queueOf, requirementsOf, tokensLeftOf } from './queue.ts';
-import { type Jobs, MAX_QUEUED, RunningLimits } from './running-limits.ts';
+import { type QueueState, queueOf, requirementsOf, tokensLeftOf } from './queue.ts';
+import { MAX_QUEUED, RunningLimits } from './running-limits.ts';
+import { type Candidate, waiting, whyNoFit, whyNotReady } from './waiting-reason.ts';
 
-/** Connects `placeJobs` to the market and the jobs' records. */
+/** Connects `placeJobs` to the market and the jobs' records. It admits, places and quotes every job. */
 
-/** Decisions are made again after this long, and whenever a job, an offer or a lease changes. */
-const REPLAN_S = 30;
 /** How often the footprint of a running and of a queued job is stored. */
 const STORE_S = { running: 60, queued: 600 };
-/** A free provider that has not trained for its job this long after it should have is avoided for `AVOID_S`. */
-const RESPONSE_TIMEOUT_S = 90;
-const AVOID_S = 1_800;
+/** A job that starts has this long to prepare its run and order its machines. */
+const PREPARE_S = 600;
+/** The most that an order can name. */
+const MAX_ISLANDS = 100;
 const MAX_BASES = 100;
 /** Assumed time to load a job on a machine that has its base. */
 const LOAD_S = 180;
@@ -37,54 +40,184 @@ const RL_SPEED_SHARE = 0.25;
 
 const networkWh = (bytes: number): number => networkEnergy(bytes, SUSTAINABLE_WEB_DESIGN).wh;
 
+export interface Schedule {
+  /** Every job's machines, or why it has none. */
+  readonly placements: ReadonlyMap<string, Placement>;
+  /** The queued and parked jobs that have got machines. */
+  readonly starting: readonly JobRecord[];
+  /** The running jobs that cannot train now, and whose places on the server others need. */
+  readonly parking: readonly JobRecord[];
+  /** The jobs that crash wherever they run, and how. */
+  readonly hopeless: ReadonlyMap<string, string>;
+}
+
 export class JobPlacer {
-  readonly fleet = new Fleet();
+  readonly health = new FleetHealth();
+  readonly #fleet = new Fleet();
   readonly #meter = new FootprintMeter();
-  #last = { key: '', atS: 0, placements: new Map<string, Placement>() };
+  #placements: Schedule['placements'] = new Map();
   #deniedSinceS = new Map<string, number>();
-  /** By job and provider: since when an assigned provider has not worked, and until when it is avoided. */
-  #silentSinceS = new Map<string, number>();
-  readonly #avoidedUntilS = new Map<string, number>();
   /** The providers that have loaded each base model, for the `MAX_BASES` latest. */
   readonly #bases = new Map<string, Set<string>>();
 
-  /** @returns the placements of the scheduled jobs that run or may start, by job */
-  place(market: Market, state: Jobs, nowS: number): ReadonlyMap<string, Placement> {
-    const key = JSON.stringify([
-      state.room,
-      state.jobs.some(({ placeable }) => placeable) &&
-        state.jobs.map(({ id, stage, deadlineS }) => [id, stage, deadlineS]),
-      [...market.offers.entries()].map(([provider, { updatedS }]) => [provider, updatedS]),
-      market.leases.of('active').map(({ id, health }) => [id, health?.state]),
-    ]);
-    if (key === this.#last.key && Math.abs(nowS - this.#last.atS) < REPLAN_S) return this.#last.placements;
-    this.fleet.observe(market, nowS);
-    const placements = state.jobs.some(({ placeable }) => placeable) ? this.#decide(market, state, nowS) : new Map();
-    this.#last = { key, atS: nowS, placements };
-    return placements;
+  /** The last decision for a job. */
+  placementOf(id: string): Placement | undefined {
+    return this.#placements.get(id);
+  }
+
+  place(market: Market, state: QueueState, nowS: number): Schedule {
+    const { running, queue, jobs } = inOrder(state, nowS);
+    this.#observe(market, running, nowS);
+    const accounts = new Set(running.map(({ account }) => account));
+    const supply = this.#fleet.supply(market, nowS, (provider) =>
+      openLeasesOf(market, provider, nowS).reduce(
+        (sum, lease) => sum + (accounts.has(lease.tenant) ? 0 : lease.islands),
+        0,
+      ),
+    );
+    this.#meter.sample(market, supply, [...running, ...queue.slice(0, MAX_QUEUED)], nowS);
+    const limits = new RunningLimits({ ...state, jobs }, supply, nowS);
+    const candidates = [...running, ...queue].map((job) => this.#candidateOf(market, supply, limits, job, nowS));
+    const placements = new Map<string, Placement>();
+    for (const [fits, alike] of Map.groupBy(candidates, (each) => each.fits)) {
+      const noFit = fits.length === 0 ? whyNoFit(market, requirementsOf(alike[0]!.job), nowS) : undefined;
+      for (const each of alike) {
+        const obstacle =
+          noFit ?? whyNotReady(each, nowS) ?? (isOrdering(market, each.job, nowS) ? undefined : NOT_ORDERING);
+        if (obstacle !== undefined) placements.set(each.job.id, obstacle);
+      }
+    }
+    const ready = candidates.filter(({ job }) => !placements.has(job.id));
+    const queued = new Map(queue.map((job) => [job.id, job]));
+    const limitOf = (job: JobRecord, placed: Iterable<string>, others = running) =>
+      job.stage === 'running'
+        ? undefined
+        : limits.obstacleOf(job, [...others, ...[...placed].flatMap((id) => queued.get(id) ?? [])]);
+    // A job that keeps failing tries again only on machines that no other job wants.
+    const planned = headOf(ready.filter(({ job }) => limitOf(job, []) === undefined)).sort(
+      (a, b) => Number(a.health.failures > 1) - Number(b.health.failures > 1),
+    );
+    const decisions = placeJobs(
+      planned.map(({ job, queued }) => ({
+        ...queued,
+        fits: unrented(queued.fits),
+        mayStart: (placed) => limitOf(job, placed) === undefined,
+      })),
+      nowS,
+      this.#fleet.load.share,
+    );
+    const denied = [...decisions].filter(([, { isDenied }]) => isDenied);
+    this.#deniedSinceS = new Map(denied.map(([id]) => [id, this.#deniedSinceS.get(id) ?? nowS]));
+    const starting = queue.filter(({ id }) => decisions.get(id)?.islands.length);
+    const started = starting.map(({ id }) => id);
+    // A job that waits for a clean machine keeps its place, which its deadline needs.
+    const stuck = running.filter(({ id, placeable }) =>
+      placements.has(id)
+        ? placements.get(id) !== NOT_ORDERING
+        : placeable === undefined && decisions.get(id)!.islands.length === 0,
+    );
+    const unstuck = running.filter((job) => !stuck.includes(job));
+    let needsPlace = false;
+    for (const each of ready) {
+      const limit = starting.includes(each.job) ? undefined : limitOf(each.job, started);
+      needsPlace ||= limit !== undefined && limitOf(each.job, started, unstuck) === undefined;
+      placements.set(
+        each.job.id,
+        limit ? waiting(limit.reason, limit.next!.what) : placementOf(each, decisions.get(each.job.id) ?? BUSY, nowS),
+      );
+    }
+    this.#placements = placements;
+    return {
+      ...{ placements, starting },
+      parking: needsPlace ? stuck.filter(({ account }) => openLeasesOf(market, account, nowS).length === 0) : [],
+      hopeless: new Map(
+        candidates.flatMap(({ job, health }) =>
+          health.isHopeless && job.stage === 'running' ? [[job.id, health.what!]] : [],
+        ),
+      ),
+    };
+  }
+
+  /** How jobs would fare if they were submitted now. @param added one job, or the trials of a sweep */
+  forecast(
+    market: Market,
+    state: QueueState,
+    added: readonly JobRecord[],
+    nowS: number,
+  ): { fits: readonly OfferFit[]; jobsAhead: number; forecast: Forecast | undefined } {
+    const { running, queue, jobs } = inOrder({ ...state, jobs: [...state.jobs, ...added] }, nowS);
+    const supply = this.#fleet.supply(market, nowS);
+    const limits = new RunningLimits({ ...state, jobs }, supply, nowS);
+    const all = [...running, ...queue.slice(0, queue.indexOf(added.at(-1)!) + 1)].map((job) =>
+      this.#candidateOf(market, supply, limits, job, nowS),
+    );
+    const own = all.filter(({ job }) => added.includes(job));
+    const fits = own[0]!.queued.fits.length > 0 ? own[0]!.queued.fits : own[0]!.fits;
+    const machines = new Set(fits.map(({ machine }) => machine.id));
+    const rivals = all.filter(
+      ({ job, queued, health }) =>
+        !added.includes(job) &&
+        health.failures <= 1 &&
+        this.placementOf(job.id)?.reason !== 'cleaner-later' &&
+        isOrdering(market, job, nowS) &&
+        limits.obstacleOf(job, []) === undefined &&
+        queued.fits.some(({ machine }) => machines.has(machine.id)),
+    );
+    const simulated = new Map([...rivals.slice(0, MAX_QUEUED), ...own].map(({ job }) => [job.id, job]));
+    const forecast = forecastOf(
+      all
+        .filter(({ job }) => simulated.has(job.id))
+        .map(({ job, queued }) => ({
+          ...queued,
+          // The head of a long queue stands for all of it.
+          ...(added.includes(job)
+            ? { fits }
+            : { tokensLeft: queued.tokensLeft * Math.max(1, rivals.length / MAX_QUEUED) }),
+          ...{ isQuoted: added.includes(job), hours: hoursOfJob(job, nowS), stopsAtS: job.deadlineS },
+          // A job that its quota never allows still gets a price.
+          mayStart: (placed) =>
+            placed.size === 0 ||
+            limits.obstacleOf(
+              job,
+              [...placed].map((id) => simulated.get(id)!),
+            ) === undefined,
+        })),
+      nowS,
+    );
+    const ahead = rivals.filter(
+      (each) => all.indexOf(each) < all.indexOf(own[0]!) && this.placementOf(each.job.id)?.reason !== 'hours',
+    );
+    return { fits, forecast, jobsAhead: ahead.length };
   }
 
   save(nowS: number): PlacerMemory {
-    return { ...this.fleet.save(nowS), bases: [...this.#bases].map(([base, providers]) => [base, [...providers]]) };
+    const bases = [...this.#bases].map(([base, providers]): [string, string[]] => [base, [...providers]]);
+    return { ...this.#fleet.save(nowS), bases, accounts: [...this.health.accounts] };
   }
 
   restore(memory: PlacerMemory): void {
-    this.fleet.restore(memory);
+    this.#fleet.restore(memory);
+    for (const account of memory.accounts) this.health.accounts.add(account);
     for (const [base, providers] of memory.bases) this.#bases.set(base, new Set(providers));
   }
 
   /** Writes the last decisions to the records of the jobs that run or start. @returns whether a job is to move */
   async store(store: JobStore, jobs: readonly JobRecord[], starting: readonly JobRecord[]): Promise<boolean> {
     let isMoving = false;
-    for (const job of jobs.filter(({ placeable }) => placeable !== undefined)) {
+    for (const job of jobs) {
       const isRunning = job.stage === 'running' || starting.includes(job);
-      const placement = isRunning ? this.#last.placements.get(job.id) : undefined;
-      const footprint = this.#meter.of(job);
-      const ageS = footprint.reference.at(-1)![0] - (job.footprint?.reference.at(-1)?.[0] ?? 0);
+      const placement = isRunning ? this.placementOf(job.id) : undefined;
+      const footprint = job.placeable && this.#meter.of(job);
+      const ageS = (footprint?.reference.at(-1)?.[0] ?? 0) - (job.footprint?.reference.at(-1)?.[0] ?? 0);
       const isSame = JSON.stringify(placement) === JSON.stringify(job.placement);
       if (isSame && ageS < STORE_S[isRunning ? 'running' : 'queued']) continue;
-      await store.update(job.id, () => ({ placement, footprint }));
-      if (placement === undefined || providersOf({ placement }).join() === providersOf(job).join()) continue;
+      await store.update(job.id, () => ({ placement, ...(footprint && { footprint }) }));
+      if (
+        placement === undefined ||
+        placement === NOT_ORDERING ||
+        providersOf({ placement }).join() === providersOf(job).join()
+      )
+        continue;
       await store.log(job.id, 'info', placement.what);
       isMoving = true;
     }
@@ -98,42 +231,27 @@ export class JobPlacer {
     return store.update(job.id, () => ({ footprint, placement: undefined }));
   }
 
-  #decide(market: Market, state: Jobs, nowS: number): Map<string, Placement> {
-    const scheduled = state.jobs.filter(({ placeable }) => placeable !== undefined);
-    const accounts = new Set(scheduled.map(({ account }) => account));
-    const supply = this.fleet.supply(market, nowS, (provider) =>
-      openLeasesOf(market, provider, nowS).reduce(
-        (sum, lease) => sum + (accounts.has(lease.tenant) ? 0 : lease.islands),
-        0,
-      ),
-    );
-    const running = state.jobs.filter(({ stage }) => stage === 'running');
-    const queue = queueOf(state.jobs, state.tenants, nowS).slice(0, MAX_QUEUED);
-    this.#meter.sample(market, supply, [...running, ...queue], nowS);
-    this.#watchProviders(market, running, nowS);
-    const limits = new RunningLimits(state, supply, nowS);
-    const planned = [
-      ...running.filter((job) => job.placeable !== undefined || isRenting(market, job, nowS)),
-      ...queue.filter((job) => limits.mayStart(job)),
-    ];
-    const decisions = placeJobs(
-      planned.map((job) => this.#queuedJob(market, supply, job, limits.finishByS(job), nowS)),
-      nowS,
-      this.fleet.load.share,
-    );
-    const denied = planned.filter(({ id }) => decisions.get(id)!.isDenied);
-    // A job without a deadline keeps its turn until it has rented the island that was freed for it.
-    const renting = planned.filter(({ id, placeable }) => placeable === undefined && this.#deniedSinceS.has(id));
-    this.#deniedSinceS = new Map([...denied, ...renting].map(({ id }) => [id, this.#deniedSinceS.get(id) ?? nowS]));
-    return new Map(
-      planned
-        .filter(({ placeable }) => placeable !== undefined)
-        .map((job) => [job.id, placementOf(job, decisions.get(job.id)!, supply.fitsFor(requirementsOf(job)), nowS)]),
-    );
+  #observe(market: Market, running: readonly JobRecord[], nowS: number): void {
+    this.health.observe(market, running, nowS);
+    this.#fleet.observe(market, (provider) => this.health.leasesOf(market, provider), nowS);
+    for (const job of running)
+      for (const { provider, health } of openLeasesOf(market, job.account, nowS))
+        if (health?.state === 'ready') this.#noteBase(baseOf(job), provider);
   }
 
-  #queuedJob(market: Market, supply: Supply, job: JobRecord, finishByS: number, nowS: number): QueuedJob {
+  #candidateOf(market: Market, supply: Supply, limits: RunningLimits, job: JobRecord, nowS: number): Candidate {
     const { id, placeable, plan } = job;
+    const all = supply.fitsFor(requirementsOf(job), plan!.market?.prefer);
+    const health = this.health.ofJob(
+      market,
+      job,
+      all.map(({ machine }) => machine.id),
+      nowS,
+    );
+    const isUsable = ({ machine }: OfferFit): boolean =>
+      this.health.of(machine.id).state !== 'benched' && !health.avoided.has(machine.id);
+    const fits = all.every(isUsable) ? all : all.filter(isUsable);
+    const holds = holdsOf(market, job, nowS);
     const tokensLeft = Math.max(1, tokensLeftOf(job));
     const { aloneS, promisedTokens } = this.#meter.of(job);
     const trainedS = job.progress.step === 0 ? 0 : aloneS;
@@ -141,66 +259,36 @@ export class JobPlacer {
     // The round in progress counts too: it can be most of the first hour.
     const trainedTokens = (plan!.tokens * (job.progress.trainedStep ?? job.progress.step)) / Math.max(1, plan!.steps);
     const speedShare = trainedS < MEASURED_AFTER_S ? assumedShare : trainedTokens / promisedTokens;
-    const fits = this.#usable(job, supply.fitsFor(requirementsOf(job)), nowS);
     // The offer of a version 0.3.0 provider lacks `emissions`, and its island would lose its round in a move.
     const isOlder = (provider: string): boolean => {
       const offer = market.offers.get(provider);
       return offer !== undefined && offer.terms.emissions === undefined;
     };
     const watts = fits.reduce((sum, { machine }) => sum + machine.watts, 0) / Math.max(1, fits.length);
-    return {
+    const { handsOver } = sharingOf(job);
+    const minIslands = typeof plan!.placeable === 'object' ? plan!.placeable.minIslands : 1;
+    const queued = {
       id,
       fits,
-      finishByS: job.hasDeadline ? finishByS : nowS,
+      holds,
+      suspects: health.suspects,
+      finishByS: job.hasDeadline ? limits.finishByS(job) : nowS,
       // A job that is slower than the offers promised counts as a longer one.
       tokensLeft: tokensLeft / Math.max(0.01, speedShare),
       uncertainty: uncertaintyOf(trainedS),
       deadlineS: placeable === undefined ? null : job.deadlineS,
-      minIslands: placeable?.minIslands ?? 1,
-      maxIslands: placeable?.maxIslands ?? 1,
-      mayMove: placeable?.handsOver === true && !providersOf(job).some(isOlder),
+      // A learner keeps its machine, and so its state, while its rollout island is replaced.
+      minIslands: placeable?.minIslands ?? (holds.length > 0 ? 1 : minIslands),
+      maxIslands: isDone(job) ? holds.length : Math.min(MAX_ISLANDS, placeable?.maxIslands ?? plan!.order.islands),
+      mayMove: handsOver && !isDone(job) && (placeable === undefined || !providersOf(job).some(isOlder)),
       criticalIslands: criticalIslandsOf(job),
-      maxMicroPerToken: job.budgetMicro === null ? Number.POSITIVE_INFINITY : budgetLeftMicro(market, job) / tokensLeft,
-      holds:
-        job.stage === 'running'
-          ? (job.placement?.islands ?? []).map(({ provider, sinceS }) => ({
-              ...{ machine: provider, sinceS },
-              isStateless: job.rolloutProviders?.includes(provider) === true,
-            }))
-          : [],
+      maxMicroPerToken: priceLimitOf(market, job, fits),
       cached: this.#bases.get(baseOf(job)) ?? new Set(),
       downloadWh: networkWh(placeable?.baseBytes ?? 0),
       handOverWh: networkWh(placeable?.handOverBytes ?? 0) + (watts * LOAD_S) / HOUR_S,
       deniedSinceS: this.#deniedSinceS.get(id) ?? null,
     };
-  }
-
-  /** Leaves out machines that others have rented, and those that failed the job while enough others are open. */
-  #usable({ id, placeable }: JobRecord, all: readonly OfferFit[], nowS: number): readonly OfferFit[] {
-    const free = all.filter(({ machine }) => machine.islands > 0);
-    const trusted = free.filter(({ machine }) => (this.#avoidedUntilS.get(`${id} ${machine.id}`) ?? 0) <= nowS);
-    const usable = trusted.filter(({ isOpen }) => isOpen).length >= (placeable?.minIslands ?? 1) ? trusted : free;
-    return usable.length === all.length ? all : usable;
-  }
-
-  /** Notes which providers have loaded which bases, and which do not train for the jobs that they are assigned to. */
-  #watchProviders(market: Market, running: readonly JobRecord[], nowS: number): void {
-    const silentSinceS = new Map<string, number>();
-    for (const job of running.filter(({ needsStart }) => !needsStart)) {
-      const leases = openLeasesOf(market, job.account, nowS);
-      for (const { provider, health } of leases) if (health?.state === 'ready') this.#noteBase(baseOf(job), provider);
-      for (const provider of providersOf(job)) {
-        const own = leases.filter((lease) => lease.provider === provider);
-        const leased = openLeasesOf(market, provider, nowS).reduce((sum, { islands }) => sum + islands, 0);
-        const isHandingOver = own.length === 0 && leased >= (market.offers.get(provider)?.terms.islands ?? 1);
-        if (isHandingOver || own.some((lease) => !isStalled(lease))) continue;
-        const key = `${job.id} ${provider}`;
-        silentSinceS.set(key, this.#silentSinceS.get(key) ?? nowS);
-        if (nowS - silentSinceS.get(key)! >= RESPONSE_TIMEOUT_S) this.#avoidedUntilS.set(key, nowS + AVOID_S);
-      }
-    }
-    this.#silentSinceS = silentSinceS;
-    for (const [key, untilS] of this.#avoidedUntilS) if (untilS <= nowS) this.#avoidedUntilS.delete(key);
+    return { job, fits: all, queued, health };
   }
 
   #noteBase(base: string, provider: string): void {
@@ -218,17 +306,96 @@ const budgetLeftMicro = (market: Market, { account }: JobRecord): number =>
     .of(account)
     .reduce((sum, { id }) => sum + availableMicro(market, escrowOf(id)), availableMicro(market, fundsOf(account)));
 
-function placementOf(job: JobRecord, decision: Decision, fits: readonly OfferFit[], nowS: number): Placement {
-  const held = job.stage === 'running' ? (job.placement?.islands ?? []) : [];
+/** The highest price of a token at which the job's budget lasts. */
+function priceLimitOf(market: Market, job: JobRecord, fits: readonly OfferFit[]): number {
+  if (job.budgetMicro === null) return Number.POSITIVE_INFINITY;
+  const limit = budgetLeftMicro(market, job) / Math.max(1, tokensLeftOf(job));
+  if (job.placeable !== undefined) return limit;
+  // Without a deadline, a job waits for a cheaper machine only if it could finish there, and leaves none for its price.
+  if (!sharingOf(job).handsOver || fits.every(({ microPerToken }) => microPerToken > limit))
+    return Number.POSITIVE_INFINITY;
+  return Math.max(
+    limit,
+    ...fits.filter(({ machine }) => providersOf(job).includes(machine.id)).map((fit) => fit.microPerToken),
+  );
+}
+
+const BUSY: Decision = { islands: [], reason: 'busy', isDenied: false };
+const NOT_ORDERING = waiting('not-ordering', 'The job needs no machine now.');
+
+const isDone = ({ stage, outcome, needsStart, progress, plan }: JobRecord): boolean =>
+  outcome != null || (stage === 'running' && !needsStart && progress.step >= plan!.steps && progress.waiting === null);
+
+/** False for a run that is paused, has ended or cannot be prepared. A machine would idle if it were kept for it. */
+function isOrdering(market: Market, job: JobRecord, nowS: number): boolean {
+  const { stage, account, assignedAtS } = job;
+  // The last checks need the machines that did the work, and no others.
+  if (isDone(job) && openLeasesOf(market, account, nowS).length === 0) return false;
+  const lives = market.deployments.of(account).map(({ life }) => life);
+  if (stage !== 'running' || lives.some(({ state }) => state === 'active')) return true;
+  return nowS < assignedAtS + PREPARE_S && lives.every(({ sinceS }) => sinceS <= assignedAtS);
+}
+
+/** A parked job queues for a place on the server again. */
+function inOrder(state: QueueState, nowS: number) {
+  const jobs = state.jobs.map((job): JobRecord => (job.isParked === true ? { ...job, stage: 'queued' } : job));
+  return { jobs, running: jobs.filter(({ stage }) => stage === 'running'), queue: queueOf(jobs, state.tenants, nowS) };
+}
+
+/** Bounds the time of a decision. Jobs with other requirements are counted apart, since they may fit other machines. */
+function headOf(candidates: readonly Candidate[]): Candidate[] {
+  const heads = new Set(
+    [...Map.groupBy(candidates, ({ fits }) => fits).values()].flatMap((alike) => alike.slice(0, MAX_QUEUED)),
+  );
+  return candidates.filter((each) => heads.has(each) || each.job.stage === 'running');
+}
+
+/** Leaves out the machines that are rented outside the queue. */
+const unrented = (fits: readonly OfferFit[]): readonly OfferFit[] =>
+  fits.every(({ machine }) => machine.islands > 0) ? fits : fits.filter(({ machine }) => machine.islands > 0);
+
+/** A job that an earlier version started has leases, but no placement. */
+function holdsOf(market: Market, job: JobRecord, nowS: number): QueuedJob['holds'] {
+  if (job.stage !== 'running') return [];
+  const held =
+    job.placement?.islands ??
+    openLeasesOf(market, job.account, nowS).flatMap(({ provider, beganS, islands }) =>
+      Array.from({ length: islands }, () => ({ provider, sinceS: beganS })),
+    );
+  return held
+    .map(({ provider, sinceS }) => ({
+      machine: provider,
+      sinceS,
+      isStateless: job.rolloutProviders?.includes(provider) === true,
+    }))
+    .sort((a, b) => a.sinceS - b.sinceS);
+}
+
+function placementOf({ fits, queued, health }: Candidate, decision: Decision, nowS: number): Placement {
   const islands = decision.islands
     .map(({ machine: { id } }) => ({
       provider: id,
-      sinceS: held.find(({ provider }) => provider === id)?.sinceS ?? nowS,
+      sinceS: queued.holds.find(({ machine }) => machine === id)?.sinceS ?? nowS,
     }))
     .sort((a, b) => a.provider.localeCompare(b.provider));
-  const isRented = decision.reason === 'closed' && fits.some(({ isOpen, machine }) => isOpen && machine.islands === 0);
-  const reason = isRented ? 'busy' : decision.reason;
+  // Some machine is open, or the job would not have been planned.
+  const reason = decision.reason === 'closed' ? 'busy' : decision.reason;
+  if (reason === 'busy' && affordable(queued).length < queued.fits.length)
+    return waiting(
+      reason,
+      'The job waits: other jobs have the machines that its budget allows. To use more expensive ones, add to the budget.',
+    );
   const named = islands.length === 0 ? fits : (decision.islands as readonly OfferFit[]);
-  const isMarginal = named.every(({ machine }) => machine.isMarginal);
-  return { islands, reason, what: explain({ ...decision, reason }, isMarginal), nextS: decision.nextS ?? null };
+  const what = explain(
+    { ...decision, reason },
+    named.every(({ machine }) => machine.isMarginal),
+  );
+  const nextS = decision.nextS ?? null;
+  if (health.what === undefined) return { islands, reason, what, nextS };
+  return {
+    islands,
+    reason: 'crashing',
+    what: `${health.what} ${islands.length === 0 ? what : 'The server tries again.'}`,
+    nextS,
+  };
 }

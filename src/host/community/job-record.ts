@@ -4,7 +4,10 @@ import { shortfallText } from '../../api-schemas/work-text.ts';
 import type { Sharing } from '../../config/submitted-run.ts';
 import type { OrderRequirements } from '../../market/core/model/terms.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
+import type { MarketRequirements } from '../../protocol/run-file/market.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
+import { isDiskFull } from '../../util/disk-space.ts';
+import { HelioError } from '../../util/errors.ts';
 import { jobPrefixOf } from '../auth/visitor.ts';
 import type { HostNeeds } from '../new-run/host-needs.ts';
 import type { Placeable } from '../new-run/placeable.ts';
@@ -44,6 +47,8 @@ export interface JobPlan {
   readonly tokens: number;
   /** How the scheduler could place the job if it has a deadline, or why it could not. */
   readonly placeable?: Placeable | string;
+  /** The run file's `market` section. The scheduler adds it to the plans of earlier versions. */
+  readonly market?: MarketRequirements;
   /** Absent in the plans of earlier versions. Read it with `sharingOf`. */
   readonly sharing?: Sharing;
   /** Absent in the plans of earlier versions. Read it with `needsOf`. */
@@ -126,6 +131,10 @@ export interface JobRecord extends Scheduling {
 }
 
 export const MAX_ATTEMPTS = 3;
+
+/** An error of the server's disk or stores. It is not the job's fault, so the job is tried again until its deadline. */
+export const isOutage = (error: unknown): boolean =>
+  isDiskFull(error) || (error instanceof HelioError && ['HELIO-3005', 'HELIO-3006'].includes(error.code));
 
 export const NO_PROGRESS: Progress = {
   step: 0,
@@ -246,7 +255,10 @@ function stageStatus(job: JobRecord): ExplainedStatus {
   if (stage === 'validating')
     return statusOf(stage, stage, 'The server is reading the data, and downloads the base model if necessary.');
   if (needsStart) return statusOf('waiting', 'starting', 'The server is preparing the job.');
-  if (placement?.islands.length === 0) return statusOf('waiting', placement.reason, placement.what, placement.nextS);
+  const isUnplaced =
+    placement?.islands.length === 0 && placement.reason !== 'not-ordering' && progress.step < job.plan!.steps;
+  if (isUnplaced || (placement?.reason === 'crashing' && progress.waiting !== null))
+    return statusOf('waiting', placement.reason, placement.what, placement.nextS);
   if (progress.waiting !== null) return waitingStatus(progress.waiting);
   if (job.plan !== null && progress.step >= job.plan.steps)
     return statusOf(
@@ -254,5 +266,6 @@ function stageStatus(job: JobRecord): ExplainedStatus {
       'saving',
       'Training has ended. The server finishes its checks, and evaluates and saves the model.',
     );
-  return statusOf('running', 'training', placement?.what ?? 'The model is being trained.', progress.endsAtS);
+  const why = job.placeable !== undefined && placement?.reason !== 'crashing' ? placement?.what : undefined;
+  return statusOf('running', 'training', why ?? 'The model is being trained.', progress.endsAtS);
 }

@@ -19,7 +19,15 @@ import { Ticker } from './background.ts';
 import { JobLog } from './job-log.ts';
 import { titleRun } from './job-names.ts';
 import { JobOrder, type OrderOptions, settleJob } from './job-order.ts';
-import { failure, type JobRecord, MAX_ATTEMPTS, type Outcome, type Progress, sharingOf } from './job-record.ts';
+import {
+  failure,
+  isOutage,
+  type JobRecord,
+  MAX_ATTEMPTS,
+  type Outcome,
+  type Progress,
+  sharingOf,
+} from './job-record.ts';
 import type { LogLevel } from './job-store.ts';
 import { comparisonFor } from './placement.ts';
 import type { Services } from './services.ts';
@@ -28,8 +36,6 @@ import { judgeTrial } from './sweep-trials.ts';
 const TICK_MS = 1_000;
 /** How often a running job's progress is stored and its budget is checked. */
 const REPORT_MS = 2_000;
-/** Errors of the server's disk or stores. They are not the job's fault, so it is resumed until its deadline. */
-const OUTAGES: ReadonlySet<string> = new Set(['HELIO-3002', 'HELIO-3005', 'HELIO-3006']);
 const OUTAGE_RETRY_MS = 30_000;
 /** A job that is ending still holds its machines and credits. */
 const ENDING_RETRY_MS = 2_000;
@@ -41,6 +47,7 @@ interface HostedRun {
     | { readonly kind: 'live'; readonly source: RunSource }
     | { readonly kind: 'failed'; readonly error: HelioError };
   stop(): void;
+  pause(): Promise<void>;
   broke(error: unknown): void;
 }
 interface HostRuns {
@@ -172,7 +179,7 @@ export class JobRunner {
     if (hosted?.stage.kind === 'live' && job.stage === 'running') return this.#watch(job, hosted, hosted.stage.source);
     await this.#detach(id);
     const source = await runs.find(id).catch((error: unknown) => {
-      if (!(error instanceof HelioError) || OUTAGES.has(error.code)) throw error;
+      if (!(error instanceof HelioError) || isOutage(error)) throw error;
       // The folder is damaged.
       return undefined;
     });
@@ -265,6 +272,7 @@ export class JobRunner {
       ? job.outcome?.reason === 'cancelled' || (standing.reason === RUN_VERIFIES && isLate(job))
       : job.outcome !== null || isLate(job);
     if (isStopping) return stop(DEADLINE);
+    if (job.isParked === true && !isTrained) return hosted.pause();
     if (!this.#orders.has(id) && !this.#isClosed && state !== 'finished') {
       const onError = (error: unknown): void => {
         onFault(error, `the order of ${id}`);
@@ -318,7 +326,7 @@ export class JobRunner {
 
   async #fail(job: JobRecord, error: HelioError, source: RunSource | undefined): Promise<void> {
     const [what, remedy] = [this.#withoutPaths(job.id, error.what), this.#withoutPaths(job.id, error.remedy)];
-    if (!OUTAGES.has(error.code) && !this.#isClosed)
+    if (!isOutage(error) && !this.#isClosed)
       return this.#finish(job, job.outcome ?? failure({ code: error.code, what, remedy }), source);
     this.#failures.set(job.id, { atMs: performance.now(), error: String(error) });
     this.#log(job.id, `${what} The server tries again.`);

@@ -99,6 +99,7 @@ export class Jobs {
       endedAtS: null,
       deadlineS: checkedDeadline(request.deadlineS),
       hasDeadline: request.deadlineS !== undefined,
+      timeZone: request.timeZone,
       settleAtS: null,
       plan: null,
       progress: NO_PROGRESS,

@@ -3,12 +3,13 @@ import type { Decision, Reason } from '../../energy/queue/place-jobs.ts';
 import { count, integer } from '../../util/format.ts';
 import type { Placeable } from '../new-run/placeable.ts';
 
-/** What is stored about a job whose islands the scheduler chooses, and how its decisions read. */
+/** What is stored about the scheduler's decisions for a job, and how they read. */
 
 export interface Placement {
   /** One entry per island. */
   readonly islands: readonly { readonly provider: string; readonly sinceS: number }[];
-  readonly reason: Reason;
+  /** A `Reason` of `placeJobs`, or why the job could not be placed at all. */
+  readonly reason: string;
   readonly what: string;
   /** When a waiting job is expected to continue. */
   readonly nextS: number | null;
@@ -18,7 +19,11 @@ export interface Placement {
 export interface Scheduling {
   /** Whether the tenant gave the deadline. */
   readonly hasDeadline?: boolean;
-  /** Set at validation if the scheduler chooses the job's islands. */
+  /** The zone of `market.hours`; by default the server's. */
+  readonly timeZone?: string | undefined;
+  /** Whether the run is paused, because the job cannot train now and another needs its place on the server. */
+  readonly isParked?: boolean;
+  /** Set if the job is scheduled by emissions. */
   readonly placeable?: Placeable;
   readonly placement?: Placement | undefined;
   readonly footprint?: Footprint;
@@ -26,7 +31,7 @@ export interface Scheduling {
   readonly rolloutProviders?: readonly string[] | undefined;
   /** The energy of the job's coordinator and traffic. */
   readonly overheadWh?: number;
-  /** Whether the job had ended before. One machine that starts at once is then no fair comparison. */
+  /** Whether the job had ended before, or got its deadline after it started. One machine that starts at once is then no fair comparison. */
   readonly wasExtended?: boolean;
 }
 
@@ -51,10 +56,11 @@ export function forDeadline(placeable: Placeable | string): ForDeadline {
   const when = handsOver
     ? 'trains in the cleanest hours before its deadline,'
     : 'waits for a clean hour, then moves its rollouts to the cleanest machines, and trains';
-  return { placeable, notice: `The job ${when} on ${count(minIslands, 'island')}${more}.` };
+  return { placeable, notice: `The job ${when} on ${count(minIslands, 'machine')}${more}.` };
 }
 
 const WHY: Readonly<Record<Reason, string>> = {
+  'at-once': 'it starts as soon as it can',
   cleanest: 'too few cleaner hours are expected before the deadline',
   deadline: 'the deadline leaves no time to wait',
   queue: 'the queue is too long for it to wait',
@@ -62,7 +68,7 @@ const WHY: Readonly<Record<Reason, string>> = {
   stays: 'a move would cost more than it saves',
   'nearly-done': 'too little work is left to gain from waiting',
   'cleaner-later': 'enough cleaner hours are expected before the deadline',
-  busy: 'other jobs have the islands that fit it',
+  busy: 'other jobs have the machines that fit it',
   closed: 'every machine that fits it is asleep, offline or paused by its owner',
 };
 
@@ -70,7 +76,8 @@ const WHY: Readonly<Record<Reason, string>> = {
 export function explain({ islands, reason, declinedGPerKWh }: Decision, isMarginal: boolean): string {
   const rate = (gPerKWh: number): string => `${integer(gPerKWh)} gCO2e/kWh (${isMarginal ? 'marginal' : 'average'})`;
   if (islands.length === 0)
-    return `The job waits: ${WHY[reason]}.${declinedGPerKWh === undefined ? '' : ` The best free island is at ${rate(declinedGPerKWh)}.`}`;
+    return `The job waits: ${WHY[reason]}.${declinedGPerKWh === undefined ? '' : ` The best free machine is at ${rate(declinedGPerKWh)}.`}`;
+  if (reason === 'at-once') return `The job trains on ${count(islands.length, 'machine')}.`;
   const mean = islands.reduce((sum, { machine }) => sum + machine.outlook.nowGPerKWh, 0) / islands.length;
-  return `The job trains on ${count(islands.length, 'island')} at ${rate(mean)}: ${WHY[reason]}.`;
+  return `The job trains on ${count(islands.length, 'machine')} at ${rate(mean)}: ${WHY[reason]}.`;
 }

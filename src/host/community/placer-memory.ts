@@ -4,17 +4,37 @@ import type { SqlQuery } from '../failover/tables.ts';
 
 /** What the scheduler has learned about the fleet. It takes two weeks to learn again, so it is kept in the database. */
 
+/** A finished lease: its offered speed, and its seconds as offered, as trained and as billed. */
+const sampleSchema = z.object({
+  lease: z.string(),
+  atS: z.number(),
+  tokensPerS: z.number(),
+  promisedS: z.number(),
+  trainedS: z.number(),
+  billedS: z.number(),
+});
+export type SpeedSample = z.output<typeof sampleSchema>;
+
 const memorySchema = z.object({
   savedS: z.number(),
   /** The recent share of the islands in use. */
   load: z.number().min(0).max(1),
   /** `rates`: hourly, in g/kWh, up to the hour of `savedS`. */
-  providers: z.array(z.object({ id: z.string(), seenS: z.number(), rates: z.array(z.number().nullable()) })),
+  providers: z.array(
+    z.object({
+      id: z.string(),
+      seenS: z.number(),
+      rates: z.array(z.number().nullable()),
+      samples: z.array(sampleSchema).readonly().default([]),
+    }),
+  ),
+  /** The accounts of the jobs whose leases the market still lists. */
+  accounts: z.array(z.string()).default([]),
   /** The providers that have each base model. */
   bases: z.array(z.tuple([z.string(), z.array(z.string())])),
 });
 export type PlacerMemory = z.output<typeof memorySchema>;
-export type SavedFleet = Omit<PlacerMemory, 'bases'>;
+export type SavedFleet = Omit<PlacerMemory, 'bases' | 'accounts'>;
 
 const NAME = 'scheduler';
 

@@ -3,16 +3,18 @@ import { quotedVerification } from '../../api-schemas/quote-text.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { HEADROOMS } from '../../market/core/matching/bidding.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
+import { gramsCO2e } from '../../util/format.ts';
 import { orTimeout } from './background.ts';
+import { hoursText } from './daily-hours.ts';
 import { quoteByDeadline } from './deadline-quote.ts';
-import type { Fleet } from './fleet.ts';
-import { forecastOf, supplyFor } from './forecast.ts';
-import { flopPerTokenOf, type JobPlan, type JobRecord } from './job-record.ts';
+import { type JobRecord, NO_PROGRESS } from './job-record.ts';
 import { checkedDeadline, RESPONSE_MS } from './jobs.ts';
 import { type ForDeadline, forDeadline } from './placement.ts';
-import { queueOf, requirementsOf, tokensLeftOf } from './queue.ts';
+import { requirementsOf } from './queue.ts';
+import type { Scheduler } from './scheduler.ts';
 import type { Services } from './services.ts';
 import { type QuotedWork, quotedWork } from './sweep-plan.ts';
+import { whyNoFit } from './waiting-reason.ts';
 
 /** An island that is slower than estimated costs more per token, up to its bid's headroom. The rest is refunded. */
 const BUDGET_MARGIN = 1.1 * Math.max(...HEADROOMS);
@@ -20,24 +22,31 @@ const MIN_BUDGET_MICRO = 10_000;
 /** A slow reading is kept for this long after it has ended, for the client's next request. */
 const KEEP_MS = 60_000;
 
+/** Below this share of the quoted emissions, a quote explains why the job's report will show less. */
+const OWN_POWER_SHARE = 0.8;
+const MIN_EXPLAINED_G = 0.1;
+/** What the scheduler reads of a job that has not been submitted. */
+const NEW_JOB: Partial<JobRecord> = {
+  ...{ stage: 'queued', account: '', budgetMicro: null, outcome: null, progress: NO_PROGRESS },
+  ...{ createdMs: Number.MAX_SAFE_INTEGER, deadlineS: Number.POSITIVE_INFINITY },
+};
+
 type Reading = Promise<QuotedWork>;
 
 /** Estimates a job's cost, finish time and emissions without submitting it. */
 export class Quotes {
   readonly #services: Services;
   readonly #market: MarketHost;
-  readonly #fleet: Fleet;
+  readonly #scheduler: Scheduler;
   readonly #isFree: boolean;
-  readonly #closed: AbortSignal;
   /** By tenant and run file, so that no tenant can tell what another has asked. */
   readonly #readings = new Map<string, Reading>();
 
-  constructor(services: Services, market: MarketHost, isFree: boolean, closed: AbortSignal, fleet: Fleet) {
-    this.#fleet = fleet;
+  constructor(services: Services, market: MarketHost, isFree: boolean, scheduler: Scheduler) {
+    this.#scheduler = scheduler;
     this.#services = services;
     this.#market = market;
     this.#isFree = isFree;
-    this.#closed = closed;
   }
 
   /** @returns undefined while the data or the base model are still being read @throws HelioError the run file's error */
@@ -48,26 +57,45 @@ export class Quotes {
     const { plan } = read;
     const { placeable, notice }: ForDeadline = deadlineS === undefined ? {} : forDeadline(plan.placeable!);
     const limits = typeof plan.placeable === 'object' ? plan.placeable : undefined;
-    // A sweep's order covers the trials that run at the same time.
-    const parallel = Math.max(1, Math.round(plan.order.islands / (limits?.maxIslands ?? 1)));
-    const ahead = await this.#jobsAhead(caller, plan);
-    const aheadFlop = ahead.reduce((sum, job) => sum + tokensLeftOf(job) * flopPerTokenOf(job), 0);
-    const work = { tokens: plan.tokens, aheadTokens: aheadFlop / flopPerTokenOf({ plan }) };
-    const { slots, sentences, fits, nowS } = await this.#market.look((market, nowS) => ({
-      ...supplyFor(market, requirementsOf({ plan }), nowS),
-      fits: this.#fleet.supply(market, nowS).fitsFor(requirementsOf({ plan })),
-      nowS,
-    }));
-    const atOnce = (islands: number) => forecastOf(slots, { ...work, islands }, nowS);
-    const fewest = placeable && atOnce(parallel * placeable.minIslands);
-    const soonest = fewest !== undefined && fewest.endsAtS <= deadlineS! ? fewest : atOnce(plan.order.islands);
+    const { trials = 1, parallel = 1 } = read;
+    const { timeZone } = request;
+    const state = await this.#scheduler.queueState();
+    const atOnce = (islands: number) => {
+      const each = { ...plan, tokens: plan.tokens / trials, order: { ...plan.order, islands } };
+      const added = Array.from(
+        { length: trials },
+        (_, i) => ({ ...NEW_JOB, id: String(i), tenant: caller, plan: each, timeZone }) as JobRecord,
+      );
+      return this.#market.look((market, nowS) => this.#scheduler.placer.forecast(market, state, added, nowS));
+    };
+    const fewest = placeable && (await atOnce(placeable.minIslands));
+    const isEnough = fewest?.forecast !== undefined && fewest.forecast.endsAtS <= deadlineS!;
+    const { fits, jobsAhead, forecast: soonest } = isEnough ? fewest : await atOnce(plan.order.islands / parallel);
+    const { nowS } = this.#market;
     const fromS = Math.max(nowS, soonest?.startsAtS ?? nowS);
     const waiting =
-      limits && quoteByDeadline(fits, { tokens: plan.tokens, placeable: limits, parallel, fromS }, deadlineS, nowS);
+      limits &&
+      quoteByDeadline(fits, { tokens: plan.tokens, placeable: limits, parallel, fromS, soonest }, deadlineS, nowS);
     const forecast = waiting?.estimate ?? soonest;
     const islands = forecast?.islands ?? plan.order.islands;
     const costMicro = this.#isFree ? 0 : (forecast?.costMicro ?? null);
-    const unknown = slots.length === 0 ? [NO_OFFER, ...sentences] : [TOO_LONG];
+    const notices = [...read.notices, ...(notice === undefined ? [] : [notice])];
+    if (plan.market?.hours !== undefined)
+      notices.push(`The job trains only in its hours, ${hoursText({ plan, timeZone })}.`);
+    if (forecast === undefined && fits.some(({ windows }) => windows.length > 0)) notices.push(TOO_LONG);
+    else if (forecast === undefined)
+      notices.push(
+        NO_OFFER,
+        (await this.#market.look((market) => whyNoFit(market, requirementsOf({ plan }), nowS))).what,
+      );
+    if (
+      soonest !== undefined &&
+      soonest.gCO2e >= MIN_EXPLAINED_G &&
+      soonest.attributionalG < OWN_POWER_SHARE * soonest.gCO2e
+    )
+      notices.push(
+        `The emissions are those that the job adds to the grid, where solar power that it does not use would replace other power. The job's report counts the machines' own power instead: about ${gramsCO2e(soonest.attributionalG)} for a start at once.`,
+      );
     return {
       isFree: this.#isFree,
       costMicro,
@@ -83,7 +111,7 @@ export class Quotes {
       trials: read.trials,
       islands,
       parameters: plan.parameters,
-      jobsAhead: ahead.length,
+      jobsAhead,
       startsAtS: forecast?.startsAtS ?? null,
       endsAtS: forecast?.endsAtS ?? null,
       meetsDeadline: forecast === undefined || deadlineS === undefined ? null : forecast.endsAtS <= deadlineS,
@@ -91,7 +119,7 @@ export class Quotes {
       gCO2e: forecast?.gCO2e ?? null,
       emissions: waiting?.emissions,
       verification: quotedVerification(read.whyUnverified),
-      notices: [...read.notices, ...(notice === undefined ? [] : [notice]), ...(forecast === undefined ? unknown : [])],
+      notices,
     };
   }
 
@@ -106,7 +134,7 @@ export class Quotes {
         workspace,
         { file, from: workspace.storedFrom(from) },
         Math.min(tenant.quotas.running, maxJobs),
-        this.#closed,
+        this.#scheduler.closed,
       );
     this.#readings.set(key, reading);
     const forget = (): unknown => this.#readings.get(key) === reading && this.#readings.delete(key);
@@ -118,15 +146,6 @@ export class Quotes {
     forget();
     return reading;
   }
-
-  /** The running jobs, and the queued jobs that would start before a new job of this tenant. */
-  async #jobsAhead(caller: string, plan: JobPlan): Promise<readonly JobRecord[]> {
-    const { store, tenants } = this.#services;
-    const jobs = await store.inStages(['queued', 'running']);
-    const added = { tenant: caller, stage: 'queued', createdMs: Number.MAX_SAFE_INTEGER, plan } as JobRecord;
-    const queue = queueOf([...jobs, added], await tenants.all(), this.#market.nowS);
-    return [...jobs.filter(({ stage }) => stage === 'running'), ...queue.slice(0, queue.indexOf(added))];
-  }
 }
 
 /** Rounds up to two significant digits. */
@@ -135,5 +154,5 @@ function roundedUp(micro: number): number {
   return Math.ceil(micro / unit) * unit;
 }
 
-const NO_OFFER = 'No offer fits the job now, so its cost and time are unknown. A submitted job waits for one.';
+const NO_OFFER = 'No offer fits the job now, so its cost and time are unknown.';
 const TOO_LONG = 'With the current offers and queue, the job would not end within 90 days.';

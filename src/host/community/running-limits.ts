@@ -1,19 +1,20 @@
+import type { ExplainedStatus } from '../../protocol/status.ts';
 import type { Supply } from './fleet.ts';
-import type { JobRecord } from './job-record.ts';
+import { type JobRecord, statusOf } from './job-record.ts';
 import { type QueueState, requirementsOf, tokensLeftOf } from './queue.ts';
-
-export type Jobs = Omit<QueueState, 'idle' | 'placements'>;
+import { quotaObstacle, type TenantWithResults } from './resource-quotas.ts';
 
 /** The head of the queue that is planned for. */
 export const MAX_QUEUED = 200;
 
 /** The limits on running jobs. A job that waits for clean hours keeps its place, so it must not keep others out. */
 export class RunningLimits {
-  readonly #isFull: boolean;
-  readonly #tenants = new Map<string, { readonly isFull: boolean; readonly finishByS: number }>();
+  readonly #isDiskFull: boolean;
+  readonly #places: number;
+  readonly #tenants = new Map<string, { readonly tenant: TenantWithResults; readonly finishByS: number }>();
   readonly #finishByS: number;
 
-  constructor({ jobs, tenants, room }: Jobs, supply: Supply, nowS: number) {
+  constructor({ jobs, tenants, room, isDiskFull = false }: QueueState, supply: Supply, nowS: number) {
     const runningIn = (some: readonly JobRecord[]): number => some.filter(({ stage }) => stage === 'running').length;
     const byTenant = Map.groupBy(jobs, ({ tenant }) => tenant);
     const speedOf = (job: JobRecord): number => {
@@ -32,19 +33,38 @@ export class RunningLimits {
       return firstS - (2 * workS) / Math.max(1, places);
     };
     const eligible: JobRecord[] = [];
-    for (const { id, quotas, isSuspended } of tenants) {
+    for (const tenant of tenants) {
+      const { id, quotas, isSuspended } = tenant;
       const own = byTenant.get(id) ?? [];
       const places = isSuspended ? 0 : quotas.running;
       const isFull = runningIn(own) >= places;
-      this.#tenants.set(id, { isFull, finishByS: isSuspended ? Number.POSITIVE_INFINITY : finishByS(own, places) });
+      this.#tenants.set(id, { tenant, finishByS: isSuspended ? Number.POSITIVE_INFINITY : finishByS(own, places) });
       eligible.push(...own.filter(({ stage }) => stage === 'running' || !isFull));
     }
-    this.#isFull = room <= 0;
-    this.#finishByS = finishByS(eligible, room + runningIn(jobs));
+    this.#isDiskFull = isDiskFull;
+    this.#places = room + runningIn(jobs);
+    this.#finishByS = finishByS(eligible, this.#places);
   }
 
-  mayStart({ tenant }: JobRecord): boolean {
-    return !this.#isFull && this.#tenants.get(tenant)?.isFull === false;
+  /** The limit that keeps a job from starting beside the `active` ones, which run or are about to. */
+  obstacleOf(job: JobRecord, active: readonly JobRecord[]): ExplainedStatus | undefined {
+    if (this.#isDiskFull)
+      return statusOf(
+        'queued',
+        'disk-full',
+        "The server's disk is full. The job starts when the operator has freed space.",
+      );
+    const tenant = this.#tenants.get(job.tenant)?.tenant;
+    const own = active.filter((each) => each.tenant === job.tenant);
+    if (tenant === undefined || tenant.isSuspended || own.length >= tenant.quotas.running)
+      return statusOf('queued', 'quota', 'Your quota of running jobs is used. The job starts when one of them ends.');
+    if (active.length >= this.#places)
+      return statusOf(
+        'queued',
+        'busy',
+        'The server runs as many jobs as it can. The job starts when one of them ends.',
+      );
+    return quotaObstacle(job, tenant, own);
   }
 
   finishByS({ tenant, deadlineS }: JobRecord): number {

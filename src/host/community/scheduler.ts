@@ -1,8 +1,8 @@
+import { parseRunFile } from '../../config/run-file.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
-import { freeIslandsOf } from '../../market/core/matching/capacity.ts';
-import type { Market } from '../../market/core/model/state.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
+import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 import { KeyedQueue, Ticker } from './background.ts';
 import { Budgets, FREE_BUDGET_MICRO, SETTLEMENT_S, transferOf } from './budgets.ts';
@@ -12,25 +12,25 @@ import {
   describeOutcome,
   failure,
   flopPerTokenOf,
+  isOutage,
   type JobRecord,
   MAX_ATTEMPTS,
   type Outcome,
   statusOf,
 } from './job-record.ts';
-import { comparisonFor, type ForDeadline, forDeadline } from './placement.ts';
+import { comparisonFor, forDeadline } from './placement.ts';
 import { loadPlacerMemory, savePlacerMemory } from './placer-memory.ts';
-import { admit } from './queue.ts';
+import type { QueueState } from './queue.ts';
 import type { Services } from './services.ts';
 import { passOnBudget } from './sweep-trials.ts';
 
 const TICK_MS = 1_000;
-/** A provider bids for an open order within this time, so islands that stay free for longer are not wanted. */
-const IDLE_AFTER_S = 3;
 /** The queue is read at most this share of the time, however long it is. */
 const QUEUE_TIME_SHARE = 0.05;
 const SETTLE_INTERVAL_S = 3_600;
 /** A crash loses this much of the history of rates, which is kept by the hour. */
 const REMEMBER_MS = 1_800_000;
+const MAX_RETRY_MS = 60_000;
 
 const nowS = (): number => Date.now() / 1000;
 
@@ -47,8 +47,8 @@ export class Scheduler {
   /** Each tenant's jobs are read one at a time, in the tenant's own thread. */
   readonly #readers = new KeyedQueue();
   readonly #validations = new Map<string, Promise<void>>();
-  #freeSinceS = new Map<string, number>();
-  #waiting: ReadonlyMap<string, ExplainedStatus> = new Map();
+  /** When the validation of a job may be repeated, after an outage of the server's disk or stores. */
+  readonly #retries = new Map<string, { readonly atMs: number; readonly outages: number }>();
   #nextQueueMs = 0;
   /** When the placer's memory was last loaded or saved. */
   #rememberedMs: number | undefined;
@@ -56,6 +56,7 @@ export class Scheduler {
   constructor(services: Services, market: MarketHost) {
     this.#services = services;
     this.#market = market;
+    market.healthOf = (provider) => this.placer.health.of(provider);
     this.budgets = new Budgets(market, services.store);
     this.#ticker = new Ticker(
       TICK_MS,
@@ -73,7 +74,20 @@ export class Scheduler {
   }
 
   queuedStatus(id: string): ExplainedStatus {
-    return this.#waiting.get(id) ?? statusOf('queued', 'busy', 'The job starts when islands are free.');
+    const placement = this.placer.placementOf(id);
+    if (placement?.islands.length !== 0) return statusOf('queued', 'busy', 'The job starts when a machine is free.');
+    return statusOf('queued', placement.reason, placement.what, placement.nextS);
+  }
+
+  async queueState(): Promise<QueueState> {
+    const { store, tenants, disk, maxJobs } = this.#services;
+    const jobs = await store.inStages(['queued', 'running']);
+    return {
+      jobs,
+      tenants: await disk.withResults(await tenants.all(), jobs),
+      isDiskFull: disk.state === 'full',
+      room: this.#hosts().length * maxJobs - jobs.filter(hasPlace).length,
+    };
   }
 
   async close(): Promise<void> {
@@ -143,6 +157,9 @@ export class Scheduler {
 
   async #validate(id: string): Promise<void> {
     const { store, tenants, files } = this.#services;
+    const { atMs = 0, outages = 0 } = this.#retries.get(id) ?? {};
+    if (performance.now() < atMs) return;
+    this.#retries.delete(id);
     if (this.closed.aborted || (await this.#hasLeftValidation(id))) return;
     const job = await store.update(id, ({ attempts }) => ({ attempts: attempts + 1 }));
     try {
@@ -158,19 +175,28 @@ export class Scheduler {
       const { plan, notices } = await workspace.plan(await store.fileOf(id), job.from, this.closed);
       // The tenant may have cancelled and deleted the job meanwhile.
       if (await this.#hasLeftValidation(id)) return;
-      const { notice, ...scheduled }: ForDeadline = job.hasDeadline === true ? forDeadline(plan.placeable!) : {};
-      for (const each of [...notices, ...(notice === undefined ? [] : [notice])]) await store.log(id, 'info', each);
+      const notice =
+        job.hasDeadline === true && typeof plan.placeable === 'string' ? [forDeadline(plan.placeable).notice!] : [];
+      for (const each of [...notices, ...notice]) await store.log(id, 'info', each);
       await store.log(id, 'info', 'The job is queued.');
       await store.update(id, ({ stage }) =>
-        stage === 'validating' ? { stage: 'queued', plan, ...scheduled, attempts: 0 } : undefined,
+        stage === 'validating' ? { stage: 'queued', plan, attempts: 0 } : undefined,
       );
       this.wake();
     } catch (error) {
       if (this.closed.aborted || (await this.#hasLeftValidation(id))) return;
+      if (isOutage(error)) {
+        this.#retries.set(id, {
+          atMs: performance.now() + backoffMs(outages, TICK_MS, MAX_RETRY_MS),
+          outages: outages + 1,
+        });
+        await store.update(id, () => ({ attempts: 0 }));
+        if (outages === 0)
+          await store.log(id, 'info', 'The server is busy or out of disk space, and reads the job again later.');
+        return this.#end(id, 'validating', { state: 'stopped', reason: 'deadline' });
+      }
       if (!(error instanceof HelioError)) this.#services.onFault(error, `the validation of ${id}`);
-      // A busy server or an unavailable store is not the job's fault, so the next tick tries again.
-      if (error instanceof HelioError && error.code === 'HELIO-3006') await store.update(id, () => ({ attempts: 0 }));
-      else await this.#end(id, 'validating', failure(error instanceof HelioError ? error : UNREADABLE));
+      await this.#end(id, 'validating', failure(error instanceof HelioError ? error : UNREADABLE));
     }
   }
 
@@ -211,44 +237,60 @@ export class Scheduler {
     await tenants.update(job.tenant, ({ usage }) => ({ usage: { flop: decayedFlop(usage, atS) + flop, atS } }));
   }
 
+  /** Schedules a job by emissions once it has a deadline, and completes the plan of an earlier version. */
+  async #updated(job: JobRecord): Promise<JobRecord> {
+    const { store } = this.#services;
+    const { id, plan, hasDeadline, startedAtS } = job;
+    if (plan!.market === undefined) {
+      const { market = {} } = parseRunFile(await store.fileOf(id), 'run.yaml');
+      return store.update(id, (now) => ({ plan: now.plan && { ...now.plan, market } }));
+    }
+    // Without `sharing`, the run was planned without the hand-over that moves need.
+    if (!hasDeadline || job.placeable || typeof plan!.placeable !== 'object' || plan!.sharing === undefined) return job;
+    const { notice, ...scheduled } = forDeadline(plan!.placeable);
+    await store.log(id, 'info', notice!);
+    return store.update(id, () => ({ ...scheduled, ...(startedAtS !== null && { wasExtended: true }) }));
+  }
+
   async #startJobs(): Promise<void> {
-    const { store, tenants, maxJobs, wake } = this.#services;
-    const [jobs, all] = [await store.inStages(['queued', 'running']), await tenants.all()];
-    const running = jobs.filter(({ stage }) => stage === 'running');
+    const { store, wake } = this.#services;
+    const state = await this.queueState();
+    const jobs = await Promise.all(state.jobs.map((job) => this.#updated(job).catch(() => job)));
+    const running = jobs.filter(hasPlace);
     const load = new Map(this.#hosts().map((host) => [host, running.filter((job) => job.host === host).length]));
-    const room = load.size * maxJobs - running.length;
-    const { starting, waiting } = await this.#market.look((market, atS) => {
-      const state = { jobs, tenants: all, room, idle: this.#idleProviders(market, atS, running.length > 0) };
-      const placements = this.placer.place(market, state, atS);
-      return admit(market, { ...state, placements }, atS);
-    });
-    this.#waiting = waiting;
+    const { starting, parking, hopeless } = await this.#market.look((market, atS) =>
+      this.placer.place(market, { ...state, jobs }, atS),
+    );
     if (await this.placer.store(store, jobs, starting)) wake();
+    for (const { id } of parking) await store.update(id, () => ({ isParked: true }));
+    for (const [id, what] of hopeless)
+      await store.update(id, ({ outcome }) => ({
+        outcome: outcome ?? failure({ code: 'HELIO-5003', what, remedy: CRASH_REMEDY }),
+      }));
     for (const job of starting) {
       // A run stays with the host that has its folder.
       const host = job.startedAtS === null ? [...load].sort((a, b) => a[1] - b[1])[0]![0] : await this.#ownerOf(job);
       if (host === undefined) continue;
       load.set(host, (load.get(host) ?? 0) + 1);
-      const started = { stage: 'running', host, assignedAtS: Math.floor(nowS()), needsStart: true } as const;
+      const started = {
+        stage: 'running',
+        host,
+        assignedAtS: Math.floor(nowS()),
+        needsStart: true,
+        isParked: false,
+      } as const;
       const isFree = job.budgetMicro === null;
       if (isFree) await this.budgets.fillPool(job.payer);
       await this.byTenant.run(job.tenant, async () => {
         const change = { ...started, ...(isFree && transferOf(job, FREE_BUDGET_MICRO)) };
         await this.budgets.complete(
-          await store.update(job.id, ({ stage }) => (stage === 'queued' ? change : undefined)),
+          await store.update(job.id, ({ stage, isParked }) =>
+            stage === 'queued' ? change : stage === 'running' && isParked ? started : undefined,
+          ),
         );
       });
     }
     if (starting.length > 0) wake();
-  }
-
-  #idleProviders(market: Market, atS: number, hasOrders: boolean): ReadonlySet<string> {
-    const free = [...market.offers.entries()].filter(
-      ([provider]) => freeIslandsOf({ market }, provider, undefined) > 0,
-    );
-    this.#freeSinceS = new Map(free.map(([provider]) => [provider, this.#freeSinceS.get(provider) ?? atS]));
-    const idle = [...this.#freeSinceS].filter(([, sinceS]) => !hasOrders || atS - sinceS >= IDLE_AFTER_S);
-    return new Set(idle.map(([provider]) => provider));
   }
 
   /** The live hosts that accept runs, this one first. */
@@ -266,6 +308,11 @@ export class Scheduler {
     return this.#hosts().includes(last) ? last : host;
   }
 }
+
+const hasPlace = ({ stage, isParked }: JobRecord): boolean => stage === 'running' && isParked !== true;
+
+const CRASH_REMEDY =
+  'Try the run file with `heliotrope train`. If it runs out of memory, lower its batch size or context.';
 
 const UNREADABLE = new HelioError(
   'HELIO-5003',

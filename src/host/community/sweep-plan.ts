@@ -14,6 +14,8 @@ export interface QuotedWork {
   readonly whyUnverified: string | null;
   /** The number of trials, if the run file has a sweep. */
   readonly trials?: number;
+  /** The trials that run at the same time. */
+  readonly parallel?: number;
 }
 
 /** Keys that leave a trial's work as it is. Reading the data once for each of their values would take minutes. */
@@ -63,5 +65,6 @@ export async function quotedWork(
     notices: [...new Set([...read.values()].flatMap(({ notices }) => notices)), scope],
     whyUnverified: [...read.values()].find(({ whyUnverified }) => whyUnverified !== null)?.whyUnverified ?? null,
     trials: plans.length,
+    parallel,
   };
 }

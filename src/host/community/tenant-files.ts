@@ -91,6 +91,7 @@ export class TenantWorkspace extends Workspace {
       isLengthened: false,
       tokens: preview.targets,
       placeable,
+      market: parseRunFile(file, 'run.yaml').market ?? {},
       sharing,
       needs,
       uploads: paths.filter((place) => isWithin(place, this.folder)).map(relative),

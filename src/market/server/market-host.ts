@@ -53,6 +53,8 @@ const MAX_RECORDS = 1_000;
 
 /** The market's I/O shell: clock, store and keys. Commands run one at a time, and are acknowledged once durable. */
 export class MarketHost {
+  /** Set by the scheduler of a community server. */
+  healthOf: ((provider: string) => ParticipantView['health']) | undefined;
   readonly #identity: Identity;
   readonly #store: MarketStore;
   readonly #options: MarketHostOptions;
@@ -253,7 +255,11 @@ export class MarketHost {
       this.#heartbeats.set(by, this.nowS);
     }
     const version = this.#watchers.versionOf(by);
-    return this.look((market, nowS) => ({ version, ...participantViewOf(market, by, nowS) }));
+    return this.look((market, nowS) => ({
+      version,
+      health: this.healthOf?.(by),
+      ...participantViewOf(market, by, nowS),
+    }));
   }
 
   /** The statement of a deployment's escrow, or by default of the participant's funds. */

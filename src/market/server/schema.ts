@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { PREFERENCES } from '../../protocol/run-file/market.ts';
 import { explainedStatusSchema } from '../../protocol/status.ts';
 import { CONDITIONS } from '../core/matching/screen.ts';
-import { HEALTH_STATES } from '../core/model/health.ts';
+import { HEALTH_STATES, machineHealthSchema } from '../core/model/health.ts';
 import { MACHINE_STATES, PROVIDER_MODES } from '../core/model/machines.ts';
 import {
   hoursSchema,
@@ -287,6 +287,8 @@ export const participantViewSchema = z.object({
   admission: z.object({ state: z.enum(MACHINE_STATES), isAdmitted: z.boolean(), text: z.string() }).optional(),
   /** The invitations to this tenant's runs whose machines have lost access. The tenant revokes them. */
   revoked: z.array(z.object({ run: z.string(), invitations: z.array(z.string()) })).optional(),
+  /** Only on a community server. */
+  health: machineHealthSchema.optional(),
   deployments: z.array(deployment),
   groups: z.array(group),
   orders: z.array(order),

@@ -9,7 +9,6 @@ import { openDatabase } from '../../../src/host/community/database.ts';
 import { JobPlacer } from '../../../src/host/community/job-placer.ts';
 import { type JobRecord, NO_PROGRESS } from '../../../src/host/community/job-record.ts';
 import { loadPlacerMemory, savePlacerMemory } from '../../../src/host/community/placer-memory.ts';
-import { admit } from '../../../src/host/community/queue.ts';
 import { DEFAULT_QUOTAS, type Tenant } from '../../../src/host/community/tenants.ts';
 import { emissionsSchema, type OfferTerms } from '../../../src/market/core/model/terms.ts';
 import { emissionsOf } from '../../../src/run/market/offer-emissions.ts';
@@ -45,14 +44,12 @@ function serverWith(offers: Readonly<Record<string, OfferTerms>>, running = DEFA
   const tenants = [
     { id: 'a', quotas: { ...DEFAULT_QUOTAS, running }, isSuspended: false, usage: { flop: 0, atS: 0 } } as Tenant,
   ];
-  /** Each job's providers, or whether it starts, or why it waits. */
+  /** Each job's providers, or why it waits. */
   const decide = (...jobs: JobRecord[]): string[] => {
-    const state = { jobs, tenants, room: 8, idle: new Set(Object.keys(offers).map(keyOf)) };
-    const placements = placer.place(world.market, state, world.nowS);
-    const { starting, waiting } = admit(world.market, { ...state, placements }, world.nowS);
-    return jobs.map((job) => {
-      const providers = placements.get(job.id)?.islands.map(({ provider }) => provider[0]);
-      return waiting.get(job.id)?.reason ?? (providers?.join('') || (starting.includes(job) ? 'starts' : 'waits'));
+    const { placements } = placer.place(world.market, { jobs, tenants, room: 8 }, world.nowS);
+    return jobs.map(({ id, stage }) => {
+      const { islands, reason } = placements.get(id)!;
+      return islands.map(({ provider }) => provider[0]).join('') || (stage === 'queued' ? reason : 'waits');
     });
   };
   return { world, placer, decide };
@@ -61,13 +58,14 @@ const runningOn = (name: string) =>
   ({
     stage: 'running',
     needsStart: false,
+    assignedAtS: BEGIN_S,
     placement: { islands: [{ provider: keyOf(name), sinceS: BEGIN_S - HOUR_S }] },
   }) as unknown as Partial<JobRecord>;
 
 describe('the queue', () => {
   it('lets a job without a deadline use the machine while another waits for cleaner hours', () => {
     expect(serverWith({ P: offerOf(400, 0) }).decide(jobOf('J'))).toEqual(['cleaner-later']);
-    expect(serverWith({ P: offerOf(400, 0) }).decide(jobOf('J'), withoutDeadline('K'))).toEqual(['busy', 'starts']);
+    expect(serverWith({ P: offerOf(400, 0) }).decide(jobOf('J'), withoutDeadline('K'))).toEqual(['busy', 'P']);
     const late = jobOf('J', { deadlineS: BEGIN_S + 11 * HOUR_S });
     expect(serverWith({ P: offerOf(400, 0) }).decide(withoutDeadline('K'), late)).toEqual(['busy', 'P']);
   });
@@ -87,11 +85,11 @@ describe('the queue', () => {
   it('counts the round in progress when it measures a speed', () => {
     // An hour at the offered speed is a tenth of the job, of which five minutes are merged.
     const footprint = { ...NO_FOOTPRINT, aloneS: HOUR_S, aloneWh: 1, promisedTokens: 3.6e6 };
-    const after = (trainedStep: number): string[] =>
+    const placedAfter = (trainedStep: number): string[] =>
       serverWith({ P: offerOf(400, 0) }).decide(
         jobOf('J', { ...runningOn('P'), footprint, progress: { ...NO_PROGRESS, step: 8, trainedStep } }),
       );
-    expect([after(100), after(8)]).toEqual([['waits'], ['P']]);
+    expect([placedAfter(100), placedAfter(8)]).toEqual([['waits'], ['P']]);
   });
 
   it('does not move a job off a provider of an earlier version, whose island would lose its round', () => {
@@ -101,11 +99,11 @@ describe('the queue', () => {
   it('moves the rollouts of reinforcement learning once it knows which provider has them', () => {
     const placeable = { ...PLACEABLE, minIslands: 2, handsOver: false };
     const placement = { islands: [...'PQ'].map((name) => ({ provider: keyOf(name), sinceS: BEGIN_S - HOUR_S })) };
-    const after = (rolloutProviders: string[]): string[] =>
+    const placedAfter = (rolloutProviders: string[]): string[] =>
       serverWith({ P: offerOf(400), Q: offerOf(400), R: offerOf(0) }).decide(
         jobOf('J', { ...runningOn('P'), placement, placeable, rolloutProviders } as Partial<JobRecord>),
       );
-    expect([after([]), after([keyOf('Q')])]).toEqual([['PQ'], ['PR']]);
+    expect([placedAfter([]), placedAfter([keyOf('Q')])]).toEqual([['PQ'], ['PR']]);
   });
 
   it('remembers the clean hours of past days through a restart', async () => {
@@ -135,7 +133,9 @@ describe('the queue', () => {
 
   it('replaces a provider that does not train', () => {
     const { world, decide } = serverWith({ P: offerOf(100), Q: offerOf(400) });
-    const seen = [0, 60, 60].map((seconds) => {
+    world.fund('J', 1);
+    world.deploy('J', {}, { providers: [keyOf('P')] }, true);
+    const seen = [0, 10, 10].map((seconds) => {
       world.pass(seconds);
       return decide(jobOf('J', runningOn('P')))[0];
     });
@@ -162,13 +162,13 @@ it('an assignment ends the other leases, invites only its providers, and keeps t
   const { deployment, group, order } = world.deploy('T', {}, { providers: [keyOf('P')] }, true);
   expect(() => world.lease('T', 'Q', order)).toThrow(/does not match the order.*assignment/);
   const lease = world.lease('T', 'P', order);
-  const after = (names: string) => {
+  const placedAfter = (names: string) => {
     world.do('T', { kind: 'assign', group, providers: [...names].map(keyOf) });
     const { asked, life } = world.market.orders.get(order)!;
     return [world.market.leases.get(lease)!.life.state, life.state, asked.map((key) => key[0]).join('')];
   };
   expect(() => world.do('Q', { kind: 'assign', group, providers: [] })).toThrow();
-  expect(['PQ', 'P', '', 'Q'].map(after)).toEqual([
+  expect(['PQ', 'P', '', 'Q'].map(placedAfter)).toEqual([
     ['active', 'open', 'PQ'],
     ['active', 'active', 'P'],
     ['closed', 'open', ''],

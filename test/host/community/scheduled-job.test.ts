@@ -90,7 +90,7 @@ it('waits for a clean hour, hands over to another provider, and compares itself'
     comparison: { signal: 'marginal' },
   });
   expect(log).toEqual(
-    expect.arrayContaining([ended.comparison!.text, expect.stringMatching(/^The job trains on 1 island at 10 gCO2e/)]),
+    expect.arrayContaining([ended.comparison!.text, expect.stringMatching(/^The job trains on 1 machine at 10 gCO2e/)]),
   );
   const report = readFileSync(path.join(server.folder, 'runs', id, 'report.html'), 'utf8');
   expect(report.includes(`"comparison":${JSON.stringify(ended.comparison!.text)}`)).toBe(true);

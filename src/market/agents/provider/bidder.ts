@@ -2,6 +2,7 @@ import { backoffS } from '../../../util/backoff.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { integer } from '../../../util/format.ts';
 import { type BiddingRules, bidsOn, HEADROOMS, perHourMicroOf, priceOfWork } from '../../core/matching/bidding.ts';
+import { isStalled } from '../../core/model/health.ts';
 import type { BidTerms, OfferTerms } from '../../core/model/terms.ts';
 import type { LeaseView, OrderView, ParticipantView } from '../../server/schema.ts';
 import { describeBidRate } from '../bid-text.ts';
@@ -22,6 +23,8 @@ const MAX_REBID_BACKOFF_S = 3_600;
 /** A run on which this machine's island failed gets no bids for this long, doubling with each failure. */
 const FAILED_RUN_BACKOFF_S = 900;
 const MAX_FAILED_RUN_BACKOFF_S = 86_400;
+/** A scheduler decides itself when to try again, and needs only the time to notice the failure. */
+const ASSIGNED_BACKOFF_S = 30;
 const MAX_FAILED_RUNS = 1_000;
 
 interface Attempts {
@@ -63,7 +66,19 @@ export class Bidder {
     const taken = [...own, ...leased].map(({ islands, hours }) => ({ islands, hours: hours ?? undefined }));
     for (const order of asked) {
       if (own.some((bid) => bid.order === order.id) || !this.#mayBid(order)) continue;
-      const usual = bidsOn(order, terms, taken, rules, Math.floor(client.nowS()));
+      // A bid beyond the assigned islands cannot win, and would keep them from the runs that they are assigned to.
+      const working = leased.reduce(
+        (sum, each) => sum + (each.order === order.id && !isStalled(each) ? each.islands : 0),
+        0,
+      );
+      const assigned = order.wants.providers?.filter((provider) => provider === key).length ?? Number.POSITIVE_INFINITY;
+      const usual = bidsOn(
+        { ...order, room: Math.min(order.room, assigned - working) },
+        terms,
+        taken,
+        rules,
+        Math.floor(client.nowS()),
+      );
       if (usual.length === 0) continue;
       const times = (this.#bids.get(callOf(order))?.times ?? 0) + 1;
       for (const each of usual) {
@@ -115,9 +130,10 @@ export class Bidder {
   }
 
   #mayBid(order: OrderView): boolean {
+    const maxS = order.wants.providers === undefined ? MAX_FAILED_RUN_BACKOFF_S : ASSIGNED_BACKOFF_S;
     return (
       isDue(this.#bids.get(callOf(order)), REBID_BACKOFF_S, MAX_REBID_BACKOFF_S) &&
-      isDue(this.#failures.get(order.run.id), FAILED_RUN_BACKOFF_S, MAX_FAILED_RUN_BACKOFF_S)
+      isDue(this.#failures.get(order.run.id), FAILED_RUN_BACKOFF_S, maxS)
     );
   }
 }

@@ -63,9 +63,16 @@ export interface StartedIsland {
   readonly ended: Promise<number | null>;
   /** Whether the owner's policy currently pauses the island. */
   isPaused?(): boolean;
+  /** The last output of a process that has ended. */
+  lastOutput?(): string;
   /** Asks the island to upload its steps, and then to exit. */
   finish?(): void;
   stop(): void;
+}
+
+export interface IslandExit {
+  readonly status: number | null;
+  readonly output: string;
 }
 
 export interface LeasedIslandSpec {
@@ -81,6 +88,8 @@ const PAYMENT_INTERVAL_MS = 60_000;
 /** Three times what an 8 B model's adapter and optimizer state need at 20 Mbit/s, and within `LATE_RECEIPTS_S`. */
 const LAST_UPLOAD_MS = 600_000;
 const MAX_STARTS = 20;
+/** Crashes without merged work in between, after which a scheduler had better try another machine or job. */
+const MAX_FRUITLESS_STARTS = 3;
 /** A process that lasted this long was not in a crash loop. A lease may last for weeks. */
 const STEADY_MS = 600_000;
 /** An island that was told that its run had ended joins again after this long, if its lease is still active. */
@@ -97,6 +106,8 @@ export class LeasedIsland {
   /** Receipts that the market has not accepted yet. */
   #unsent: readonly SignedReceipt[] = [];
   #starts = 0;
+  #fruitlessStarts = 0;
+  #lastExit: IslandExit | undefined;
   #paidMs = Number.NEGATIVE_INFINITY;
   #isRegistered = false;
   /** True while receipts from before a provider restart are resubmitted. The market already has most of them. */
@@ -123,6 +134,19 @@ export class LeasedIsland {
     return this.#started === undefined && this.#starts >= MAX_STARTS;
   }
 
+  get isRunning(): boolean {
+    return this.#started !== undefined;
+  }
+
+  get isCrashLooping(): boolean {
+    return this.#started === undefined && this.#fruitlessStarts >= MAX_FRUITLESS_STARTS;
+  }
+
+  /** How the process last crashed. */
+  get lastCrash(): IslandExit | undefined {
+    return this.#lastExit;
+  }
+
   /** Starts the island unless it is running. */
   run(): void {
     const startedMs = performance.now();
@@ -138,7 +162,12 @@ export class LeasedIsland {
     void started.ended.then((status) => {
       this.#countIdle();
       if (status === 0) this.#doneMs = performance.now();
-      if (this.#working === started && performance.now() - startedMs >= STEADY_MS) this.#starts = 0;
+      else {
+        this.#lastExit = { status, output: started.lastOutput?.() ?? '' };
+        this.#fruitlessStarts++;
+      }
+      if (this.#working === started && performance.now() - startedMs >= STEADY_MS)
+        this.#starts = this.#fruitlessStarts = 0;
       this.#started = this.#working = undefined;
     });
   }
@@ -173,6 +202,7 @@ export class LeasedIsland {
     const isEarly = this.#started !== undefined && performance.now() - this.#paidMs < PAYMENT_INTERVAL_MS;
     if (this.#unsent.length === 0 && !isEarly) this.#unsent = this.#receipts.next(MAX_RECEIPTS_PER_MESSAGE);
     if (this.#unsent.length === 0) return false;
+    this.#fruitlessStarts = 0;
     const idleMs = this.#idleMs;
     await this.#client.send({ kind: 'work', lease, receipts: [...this.#unsent], idleS: Math.round(idleMs) / 1000 });
     this.#idleMs -= idleMs;

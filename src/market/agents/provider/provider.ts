@@ -4,7 +4,9 @@ import { setTimeout as wait } from 'node:timers/promises';
 import { RECEIPTS_FILE } from '../../../report/receipts-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { makeFolder } from '../../../util/files.ts';
+import { sanitized } from '../../../util/terminal-text.ts';
 import { formatCredits } from '../../core/ledger/money.ts';
+import type { LeaseFault, MachineHealth } from '../../core/model/health.ts';
 import type { LeaseEnd } from '../../core/model/lifecycles.ts';
 import type { OfferTerms } from '../../core/model/terms.ts';
 import type { LeaseView, ParticipantView } from '../../server/schema.ts';
@@ -12,6 +14,7 @@ import { leasedIslandName } from '../island-names.ts';
 import { describeUnpaid } from '../lease-text.ts';
 import { Bidder, type BidderOptions } from './bidder.ts';
 import { Enrollment, type EnrollmentOptions } from './enrollment.ts';
+import { crashFault, diskFault } from './lease-fault.ts';
 import { LeasedIsland, type StartIsland } from './leased-island.ts';
 import { publishedOffer } from './published-offer.ts';
 
@@ -54,6 +57,8 @@ export class Provider {
   #pausedUntilS = 0;
   #isLeaving = false;
   #isCommitted = false;
+  /** Undefined unless the market has a scheduler, which also takes the reason for a closed lease. */
+  #health: MachineHealth | undefined;
   /** When the provider's notice period to its tenants ends; set once the agent is asked to stop. */
   #leavesAtS = 0;
 
@@ -180,6 +185,7 @@ export class Provider {
     const terms = this.#terms;
     if (mine.offer === null && terms !== null) this.#offeredMs = Number.NEGATIVE_INFINITY;
     if (mine.offer !== null && terms !== null) this.#noticeCopy(mine.offer, terms);
+    this.#noteHealth(mine.health);
     let isBusy = false;
     for (const lease of own) if (await this.#followLease(lease)) isBusy = true;
     // The market has pruned these leases.
@@ -188,6 +194,24 @@ export class Provider {
     if (!this.#isLeaving && terms !== null && Date.now() / 1000 >= this.#pausedUntilS)
       await this.#bidder.bid(mine, terms);
     return isBusy;
+  }
+
+  #noteHealth(health: MachineHealth | undefined): void {
+    const { say, client } = this.#options;
+    const wasBenched = this.#health?.state === 'benched';
+    this.#health = health;
+    if (health?.state === 'benched' && !wasBenched)
+      say(
+        `the server has benched this machine, and gives it no jobs until ${clockOf((health.untilS ?? 0) - client.skewS)}. ${sanitized(health.reason ?? '')} Check it with \`heliotrope doctor\`; restarting \`provide\` ends the wait`,
+      );
+    if (health?.state !== 'benched' && wasBenched) say('the server gives this machine jobs again');
+  }
+
+  /** Why the lease's islands should not be started again. */
+  #faultOf(islands: readonly LeasedIsland[]): LeaseFault | undefined {
+    if (islands.some(({ isRunning }) => isRunning)) return undefined;
+    const isHopeless = islands.every((each) => each.isHopeless || (this.#health !== undefined && each.isCrashLooping));
+    return diskFault(this.#options.folder) ?? (isHopeless ? crashFault(islands[0]!.lastCrash) : undefined);
   }
 
   /** Each process measures its speed once, so an offer with another speed comes from another process. */
@@ -223,8 +247,9 @@ export class Provider {
       this.#islands.set(id, this.#newIslands(lease));
       return true;
     }
+    const fault = standing.state === 'active' ? this.#faultOf(known) : undefined;
     // Islands stop, keeping their state, while the tenant has no credits.
-    if (standing.state === 'active') for (const island of known) island.run();
+    if (standing.state === 'active' && fault === undefined) for (const island of known) island.run();
     else if (isOver && PAID_ENDINGS.has(standing.reason))
       await Promise.all(known.map((island) => island.finish(this.#options.signal)));
     else await Promise.all(known.map((island) => island.stop()));
@@ -234,10 +259,16 @@ export class Provider {
       .filter(Boolean)
       .join('; ');
     if (isOver) await this.#end(id, `${standing.next?.what ?? ''} ${bill}`);
-    else if (known.every(({ isHopeless }) => isHopeless)) {
-      say(`lease ${id}: its island keeps crashing; see ${this.#folderOf(id)}`);
+    else if (fault !== undefined) {
+      // The island's log is deleted with the lease, so its end is repeated here.
+      const output = sanitized(known[0]!.lastCrash?.output ?? '');
+      say(
+        fault.isOfMachine
+          ? `lease ${id}: this machine cannot train, because the disk of ${this.#options.folder} is full. Free some space`
+          : `lease ${id}: its island keeps crashing. ${known[0]!.lastCrash?.status == null || output === '' ? fault.what : output}`,
+      );
       this.#bidder.noteFailure(lease);
-      await client.send({ kind: 'close-lease', lease: id });
+      await client.send({ kind: 'close-lease', lease: id, ...(this.#health !== undefined && { fault }) });
     }
     return false;
   }
@@ -268,6 +299,10 @@ export class Provider {
   #deleteState(id: string): void {
     const { receiptsFolder } = this.#options;
     const folder = this.#folderOf(id);
+    // The checkpoints go first, so that a full disk has room for the copies.
+    for (const file of globSync('*/*', { cwd: folder }))
+      if (!path.basename(file).startsWith(RECEIPTS_FILE))
+        rmSync(path.join(folder, file), { recursive: true, force: true });
     if (receiptsFolder !== undefined)
       for (const file of globSync(`*/${RECEIPTS_FILE}*`, { cwd: folder })) {
         makeFolder(receiptsFolder);

@@ -1,5 +1,6 @@
 import { openLeases } from '../matching/capacity.ts';
 import type { CommandOf } from '../model/commands.ts';
+import { isStalled } from '../model/health.ts';
 import { invalidState } from '../model/transitions.ts';
 import { closeBid, closeLease, fill, orderOf, reopen } from './closing.ts';
 import { type MarketContext, ownRow } from './context.ts';
@@ -8,7 +9,7 @@ import { type MarketContext, ownRow } from './context.ts';
  * Moves a group to the providers that a scheduler has chosen. The deployment stays open, so payments that are held for
  * verification remain held.
  */
-export function assign(context: MarketContext, { group: id, providers }: CommandOf<'assign'>): string {
+export function assign(context: MarketContext, { group: id, providers, finishesRounds }: CommandOf<'assign'>): string {
   const { market } = context;
   const group = ownRow(context, market.groups, 'group', id, ({ tenant }) => [tenant]);
   const order = orderOf(context, group);
@@ -22,7 +23,8 @@ export function assign(context: MarketContext, { group: id, providers }: Command
   for (const lease of openLeases(market, order.id).toSorted((a, b) => a.beganS - b.beganS)) {
     const left = (room.get(lease.provider) ?? 0) - lease.islands;
     if (left >= 0) room.set(lease.provider, left);
-    else if (market.leases.get(lease.id)!.life.state !== 'closed') closeLease(context, lease, 'closed-by-tenant');
+    else if (market.leases.get(lease.id)!.life.state !== 'closed')
+      closeLease(context, lease, isStalled(lease) ? 'replaced' : finishesRounds ? 'hours-over' : 'closed-by-tenant');
   }
   const reopened = market.orders.get(order.id)!;
   if (reopened.life.state === 'open') fill(context, reopened);

@@ -102,8 +102,10 @@ export function fill(context: MarketContext, order: Order): void {
  */
 export function releaseNeedlessBids(context: MarketContext, order: Order): void {
   for (const bid of context.market.bids.of(order.id)) {
-    if (bid.life.state !== 'open' || bid.hours === undefined) continue;
-    const remaining = { fromS: Math.max(bid.hours.fromS, context.nowS), untilS: bid.hours.untilS };
+    if (bid.life.state !== 'open') continue;
+    // A bid without hours can win only if an island is missing before it expires.
+    const { fromS, untilS } = bid.hours ?? { fromS: context.nowS, untilS: bid.validUntilS };
+    const remaining = { fromS: Math.max(fromS, context.nowS), untilS };
     if (isFilled(context, order, remaining)) loseBid(context, bid);
   }
 }

@@ -181,8 +181,9 @@ export function reclaim(context: MarketContext, { lease: id }: CommandOf<'reclai
   return id;
 }
 
-export function endLease(context: MarketContext, { lease: id }: CommandOf<'close-lease'>): string {
+export function endLease(context: MarketContext, { lease: id, fault }: CommandOf<'close-lease'>): string {
   const lease = ownRow(context, context.market.leases, 'lease', id, ({ tenant, provider }) => [tenant, provider]);
+  if (fault !== undefined && context.by === lease.provider) context.market.leases.set(id, { ...lease, fault });
   closeLease(context, lease, context.by === lease.tenant ? 'closed-by-tenant' : 'closed-by-provider');
   return id;
 }

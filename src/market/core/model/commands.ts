@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { KEY_PATTERN } from '../../../protocol/identity.ts';
 import { receiptSchema } from '../../../protocol/receipts.ts';
-import { HEALTH_STATES } from './health.ts';
+import { HEALTH_STATES, leaseFaultSchema } from './health.ts';
 import {
   bidSchema,
   hoursSchema,
@@ -58,7 +58,13 @@ export const commandSchema = z.discriminatedUnion('kind', [
     invitation,
   }),
   /** Limits a group to these providers, one island per entry. Other leases end, and the order takes bids again. */
-  z.object({ kind: z.literal('assign'), group: idSchema, providers: providersSchema }),
+  z.object({
+    kind: z.literal('assign'),
+    group: idSchema,
+    providers: providersSchema,
+    /** Whether the islands that leave first upload their rounds, as at the end of their hours. */
+    finishesRounds: z.boolean().optional(),
+  }),
   z.object({ kind: z.literal('pause-group'), group: idSchema }),
   z.object({ kind: z.literal('resume-group'), group: idSchema }),
   z.object({ kind: z.literal('close-group'), group: idSchema }),
@@ -142,7 +148,7 @@ export const commandSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('reclaim'), lease: idSchema }),
   z.object({ kind: z.literal('dispute'), payment: idSchema, answer: z.string().min(1).max(4_096) }),
   // Tenant or provider commands.
-  z.object({ kind: z.literal('close-lease'), lease: idSchema }),
+  z.object({ kind: z.literal('close-lease'), lease: idSchema, fault: leaseFaultSchema.optional() }),
   z.object({ kind: z.literal('payout'), amountMicro, to: z.string().min(1).max(200) }),
   // Operator commands.
   z.object({ kind: z.literal('top-up'), account: key, amountMicro, reference: z.string().min(1).max(200) }),

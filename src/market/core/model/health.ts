@@ -3,6 +3,8 @@
  * payments or reputation. It only decides whether the order takes bids for a replacement.
  */
 
+import { z } from 'zod';
+
 /** No island of the lease is working, and the grace period has passed. */
 export const STALLED = ['not-connected', 'paused', 'disconnected', 'slow-start'] as const;
 export const HEALTH_STATES = ['loading', 'ready', ...STALLED] as const;
@@ -13,6 +15,21 @@ export interface LeaseHealth {
   /** The island's own explanation of a pause. Untrusted text. */
   readonly detail?: string | undefined;
 }
+
+export const MAX_FAULT_CHARS = 400;
+
+/** Why a provider gave up a lease. Untrusted text. `isOfMachine`: any other run would fail too. */
+export const leaseFaultSchema = z.object({ what: z.string().min(1).max(MAX_FAULT_CHARS), isOfMachine: z.boolean() });
+export type LeaseFault = z.output<typeof leaseFaultSchema>;
+
+/** A community server's judgment of a machine. */
+export const machineHealthSchema = z.object({
+  state: z.enum(['healthy', 'failing', 'benched']),
+  reason: z.string().nullable(),
+  /** The end of its benching. After that, it gets only jobs that find no other machine, until it has trained one. */
+  untilS: z.number().nullable(),
+});
+export type MachineHealth = z.output<typeof machineHealthSchema>;
 
 export const isStalled = ({ health }: { readonly health?: LeaseHealth | null | undefined }): boolean =>
   STALLED.some((state) => state === health?.state);

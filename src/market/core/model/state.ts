@@ -3,7 +3,7 @@ import { type ChainHead, NO_RECORDS } from '../ledger/journal.ts';
 import { type Account, type Ledger, newLedger, type Transfer } from '../ledger/ledger.ts';
 import { type RowChange, Table } from '../ledger/table.ts';
 import type { CountedMerges } from './counted-merges.ts';
-import type { LeaseHealth } from './health.ts';
+import type { LeaseFault, LeaseHealth } from './health.ts';
 import type {
   BidLife,
   DeploymentLife,
@@ -112,6 +112,8 @@ export interface Lease {
   /** As last reported by the tenant. */
   readonly health?: LeaseHealth | undefined;
   readonly verification?: WorkVerification | undefined;
+  /** Why the provider closed the lease. */
+  readonly fault?: LeaseFault | undefined;
   readonly life: LeaseLife;
 }
 

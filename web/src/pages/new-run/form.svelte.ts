@@ -163,6 +163,7 @@ export class NewRunForm {
     return {
       file: this.file,
       from: this.draft?.from,
+      timeZone: new Intl.DateTimeFormat().resolvedOptions().timeZone,
       // Only a job with a deadline of its own waits for clean hours.
       ...(days ? { deadlineS: Date.now() / 1_000 + 86_400 * days } : {}),
     };

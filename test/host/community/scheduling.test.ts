@@ -1,0 +1,281 @@
+import { describe, expect, it } from 'vitest';
+import { hoursOfJob, rangeAt } from '../../../src/host/community/daily-hours.ts';
+import { JobPlacer } from '../../../src/host/community/job-placer.ts';
+import type { JobPlan } from '../../../src/host/community/job-record.ts';
+import { DEFAULT_QUOTAS } from '../../../src/host/community/tenants.ts';
+import { freeIslandsOf } from '../../../src/market/core/matching/capacity.ts';
+import { seededRandom } from '../../../src/util/random.ts';
+import { BEGIN_S, bidTerms, keyOf, OFFER, World } from '../../market/world.ts';
+import { seeds } from '../../soak.ts';
+import { type VirtualJob, type VirtualMachine, VirtualServer } from './virtual-server.ts';
+
+// `BEGIN_S` is 08:00 UTC in January.
+const [HOUR_S, DAY_S] = [3_600, 86_400];
+const CHEAP = { perHourMicro: OFFER.perHourMicro / 10 };
+const OVERSIZED = { wants: { memoryGB: 999 }, seconds: 1e9 };
+const NIGHT = { market: { hours: '22:00-06:00' } };
+
+const windowOf = (fromHour: number, untilHour: number) => ({
+  ...{ fromS: BEGIN_S + fromHour * HOUR_S, untilS: BEGIN_S + untilHour * HOUR_S },
+  ...{ islands: 1, chance: 1, perHourMicro: OFFER.perHourMicro, gPerKWh: 50 },
+});
+
+function serverWith(machines: Record<string, VirtualMachine>, ...jobs: VirtualJob[]): VirtualServer {
+  const server = new VirtualServer(machines);
+  for (const [i, job] of jobs.entries()) server.submit(String.fromCharCode(97 + i), job);
+  return server;
+}
+function placed(server: VirtualServer, seconds = 0): string[] {
+  server.run(seconds);
+  return server.placed;
+}
+
+/** The only home trains from 6 to 12 hours after `BEGIN_S`, and again a day later. */
+function serverAtNight(isSwitchedOff: boolean, ...jobs: VirtualJob[]): VirtualServer {
+  const server = serverWith({ P: { windows: [windowOf(6, 12), windowOf(30, 36)] } }, ...jobs);
+  if (isSwitchedOff) server.world.silent.add(keyOf('P'));
+  server.world.pass(600);
+  return server;
+}
+
+describe('admission', () => {
+  it('starts one job on each machine, past jobs that fit nowhere or wait for their hours', () => {
+    expect(placed(serverWith({ P: {}, Q: CHEAP }, OVERSIZED, NIGHT, {}, {}, {}))).toEqual([
+      'nobody-fits',
+      'hours',
+      'Q',
+      'P',
+      'busy',
+    ]);
+  });
+
+  it('looks past hundreds of jobs that wait for another machine', () => {
+    const server = serverWith({ P: { memoryGB: 64 }, Q: {} }, ...Array(250).fill({ wants: { memoryGB: 64 } }), {});
+    expect(placed(server).at(-1)).toBe('Q');
+  });
+
+  it.each([false, true])('says at night when a machine is expected (switched off: %s)', (isSwitchedOff) => {
+    const { placements } = serverAtNight(isSwitchedOff, {}, OVERSIZED).decide();
+    expect([...placements.values()].map(({ nextS }) => nextS)).toEqual([BEGIN_S + 6 * HOUR_S, null]);
+  });
+
+  it.each([
+    [{ maxJobs: 1 }, ['P', 'busy']],
+    [{ tenant: { quotas: { ...DEFAULT_QUOTAS, running: 1 } } }, ['P', 'quota']],
+    [{ tenant: { isSuspended: true } }, ['quota', 'quota']],
+  ])('respects the limits of the hosts and of the tenant (%#)', (limits, expected) => {
+    expect(placed(Object.assign(serverWith({ P: {}, Q: {} }, {}, {}), limits))).toEqual(expected);
+  });
+
+  it.each([
+    ['price', 'P'],
+    ['speed', 'Q'],
+    ['carbon', 'R'],
+  ] as const)('follows market.prefer: %s', (prefer, machine) => {
+    expect(placed(serverWith({ P: CHEAP, Q: { flopPerS: 2e9 }, R: { gPerKWh: 1 } }, { market: { prefer } }))).toEqual([
+      machine,
+    ]);
+  });
+
+  it("lends free machines to a job, and takes one back for another tenant's", () => {
+    const server = serverWith({ P: {}, Q: {} }, { wants: { islands: 4 } });
+    expect(placed(server, 10)).toEqual(['PQ']);
+    server.submit('b', { tenant: 'y', seconds: 20 });
+    expect([placed(server), placed(server, 20)]).toEqual([['P', 'Q'], ['PQ']]);
+  });
+
+  it('leaves a job that version 0.4.0 started on the machine that it has rented', () => {
+    const server = serverWith({ P: {} }, {});
+    server.run(10);
+    server.world.do('Q', { kind: 'offer', offer: { ...OFFER, ...CHEAP } });
+    server.jobs.set('a', { ...server.jobs.get('a')!, placement: undefined });
+    expect(placed(server)).toEqual(['P']);
+  });
+});
+
+it.each([
+  ['Asia/Kolkata', '22:00-06:00', '2027-01-15T08:00Z', '2027-01-15T16:30Z', 8],
+  ['America/Los_Angeles', '22:00-06:00', '2027-01-15T08:00Z', '2027-01-15T06:00Z', 8],
+  // Clocks go from 02:00 to 03:00 in this night.
+  ['Europe/Berlin', '22:00-06:00', '2027-03-27T12:00Z', '2027-03-27T21:00Z', 7],
+  ['Europe/Berlin', '2:30-6:00', '2027-03-27T12:00Z', '2027-03-28T01:30Z', 2.5],
+])('in %s, %s at %s begins at %s and lasts %f hours', (timeZone, hours, now, from, length) => {
+  const [nowS, fromS] = [Date.parse(now) / 1000, Date.parse(from) / 1000];
+  expect(rangeAt(hoursOfJob({ timeZone, plan: { market: { hours } } as JobPlan }, nowS), nowS)).toEqual({
+    fromS,
+    untilS: fromS + length * HOUR_S,
+  });
+});
+
+it("a bid that loses to a solar home's releases its machine at once", () => {
+  const world = new World();
+  world.fund('T', 10);
+  world.do('Q', { kind: 'offer', offer: { ...OFFER, islands: 1 } });
+  const { order } = world.deploy('T', {}, {}, true);
+  world.do('Q', { kind: 'bid', bid: bidTerms(order) });
+  world.lease('T', 'P', order, { hours: { fromS: BEGIN_S, untilS: BEGIN_S + HOUR_S } });
+  expect(freeIslandsOf(world, keyOf('Q'), undefined)).toBe(1);
+});
+
+describe('failures', () => {
+  const healthOf = (server: VirtualServer, name: string) => server.placer.health.of(keyOf(name));
+  const runJobs = (server: VirtualServer, ids: string): void => {
+    for (const id of ids) {
+      server.submit(id, { seconds: 20 });
+      server.run(60);
+      expect(server.outcomes.get(id)).toBe('succeeded');
+    }
+  };
+
+  it.each([
+    ['disk', 1, /^Disk full/],
+    ['crashes', 2, /2 jobs in a row .* kept crashing/],
+  ] as const)('bench the cheapest machine (%s) after %i, until its owner restarts it', (fault, jobs, reason) => {
+    const server = serverWith({ P: { ...CHEAP, fault }, Q: {} });
+    runJobs(server, 'abcd');
+    expect(server.leasesOf('P')).toHaveLength(jobs);
+    const memory = server.placer.save(server.world.nowS);
+    server.placer = new JobPlacer();
+    server.placer.restore(memory);
+    server.decide();
+    expect(healthOf(server, 'P')).toMatchObject({ state: 'benched', reason: expect.stringMatching(reason) });
+    server.machines.P!.fault = undefined;
+    server.world.do('P', { kind: 'offer', offer: { ...OFFER, ...CHEAP, islands: 1, flopPerS: 1.01e9 } });
+    server.submit('e');
+    expect([placed(server, 10), healthOf(server, 'P').state]).toEqual([['P'], 'healthy']);
+  });
+
+  it('bench a machine whose islands never connect, and then try it only when the others are busy', () => {
+    const server = serverWith({ P: { ...CHEAP, fault: 'stalls' }, Q: {} }, ...Array(3).fill({ seconds: 100 }));
+    server.run(400);
+    expect([server.outcomes.size, healthOf(server, 'P').state]).toEqual([3, 'benched']);
+    server.run(HOUR_S, 600);
+    for (const id of 'de') server.submit(id);
+    expect(placed(server)).toEqual(['Q', 'P']);
+  });
+
+  it('let only the first job wait for a machine that does not answer', () => {
+    const server = serverWith({ P: { ...CHEAP, fault: 'silent' }, Q: {} });
+    runJobs(server, 'a');
+    server.submit('b');
+    expect(placed(server)).toEqual(['Q']);
+  });
+
+  it('explain and end jobs that crash everywhere, and bench no machine for them', () => {
+    const server = serverWith({ P: {}, Q: {} }, { crashes: true }, { crashes: true });
+    expect(placed(server, 20)).toEqual(['crashing', 'crashing']);
+    expect(server.placer.placementOf('a')!.what).toBe(
+      'The job failed 2 times on 2 machines. Out of memory. The server tries again.',
+    );
+    server.run(100);
+    expect([...server.outcomes.values()]).toEqual(
+      Array(2).fill('The job failed 3 times on 2 machines. Out of memory.'),
+    );
+    expect([healthOf(server, 'P').state, healthOf(server, 'Q').state]).toEqual(['healthy', 'healthy']);
+  });
+
+  it('end a job on the only machine once another job has shown that the machine works', () => {
+    const server = serverWith({ P: {} }, { crashes: true });
+    expect(placed(server, 600)).toEqual(['crashing']);
+    runJobs(server, 'b');
+    expect(server.outcomes.get('a')).toMatch(/on 1 machine/);
+  });
+});
+
+describe('a quote', () => {
+  it.each([false, true])('trains 15 hours over three days, and pauses at night (switched off: %s)', (isSwitchedOff) => {
+    const { startsAtS, endsAtS, costMicro, energyWh, attributionalG } = serverAtNight(isSwitchedOff).quote({
+      seconds: 15 * HOUR_S,
+    }).forecast!;
+    expect([startsAtS - BEGIN_S, endsAtS - BEGIN_S]).toEqual([6 * HOUR_S, 2 * DAY_S + 9 * HOUR_S]);
+    expect([costMicro, energyWh, attributionalG]).toEqual([15 * 36_000, 15 * 200, 3 * 50]);
+  });
+
+  it('waits only for the jobs that will have its machines, and for its own hours', () => {
+    const server = serverWith({ P: {} }, OVERSIZED, NIGHT, { seconds: 900 });
+    server.decide();
+    expect(server.quote()).toMatchObject({
+      jobsAhead: 1,
+      forecast: { startsAtS: BEGIN_S + 900, endsAtS: BEGIN_S + 1_500 },
+    });
+    expect(server.quote({ ...NIGHT, timeZone: 'Europe/Berlin' }).forecast!.startsAtS).toBe(BEGIN_S + 13 * HOUR_S);
+  });
+
+  it('has the price of the machine that will be free', () => {
+    const costs = [[], [{}]].map((ahead) => serverWith({ P: CHEAP, Q: {} }, ...ahead).quote().forecast!.costMicro);
+    expect(costs).toEqual([600, 6_000]);
+  });
+
+  it('promises nothing without offers or beyond 90 days', () => {
+    expect(serverWith({}).quote().forecast).toBeUndefined();
+    expect(serverWith({ P: {} }).quote({ seconds: 91 * DAY_S }).forecast).toBeUndefined();
+  });
+
+  it.each([0.5, 1.6, 4])(
+    "equals the market's bill after one job on a machine that takes %f times as long",
+    (slowdown) => {
+      const server = serverWith({ P: { slowdown } }, {});
+      server.run(2_400);
+      const { costMicro, startsAtS, endsAtS } = server.quote({ seconds: 1_000 }).forecast!;
+      server.submit('b', { seconds: 1_000 });
+      server.run(4_000);
+      expect(costMicro / server.leasesOf('b')[0]!.billedMicro).toBeCloseTo(1, 2);
+      expect((endsAtS - startsAtS) / (1_000 * slowdown)).toBeCloseTo(1, 1);
+    },
+  );
+});
+
+it.each(seeds(200))('no sound machine idles while a sound job that it may run is ready (seed %i)', (seed) => {
+  const random = seededRandom(seed);
+  const pick = <T>(...options: T[]): T => options[random.integer(options.length)]!;
+  const machines: Record<string, VirtualMachine> = { P: { memoryGB: 32 } };
+  for (const name of 'QRST'.slice(pick(0, 1, 2, 3)))
+    machines[name] = {
+      ...{ memoryGB: pick(8, 32), perHourMicro: pick(1e3, 1e5), slowdown: pick(1, 2) },
+      windows: pick([], [], [windowOf(0, 1), windowOf(2, 4)]),
+      fault: pick(undefined, undefined, undefined, pick('crashes', 'stalls', 'disk', 'silent')),
+    };
+  const server = new VirtualServer(machines);
+  const quota = pick(1, 2, 4);
+  Object.assign(server, { maxJobs: pick(2, 4, 8), tenant: { quotas: { ...DEFAULT_QUOTAS, running: quota } } });
+  const jobs = [...'abcdefghijklmn'].map((id) => ({
+    ...{ id, minute: random.integer(120), tenant: pick(...'xyz'), seconds: pick(60, 600, 1_500) },
+    wants: { islands: pick(1, 4), memoryGB: pick(4, 4, 4, 16, 999) },
+    market: pick<{ hours?: string }>({}, {}, { hours: '09:00-09:20' }),
+    crashes: random.uniform() < 0.15,
+  }));
+  const sound = jobs.filter(({ crashes }) => !crashes);
+  const feasible = sound.filter(({ wants, market }) => wants.memoryGB <= 32 && !market.hours);
+  for (let minute = 0; minute < 480 && !feasible.every(({ id }) => server.outcomes.has(id)); minute++) {
+    for (const job of jobs) if (job.minute === minute) server.submit(job.id, job);
+    // A job leaves its machine, is parked, and loses its place to another in three rounds, a second apart.
+    for (let round = 0; round < 3; round++) server.decide();
+    const { nowS } = server.world;
+    const islandsOf = (id: string) => server.placer.placementOf(id)?.islands ?? [];
+    const active = jobs.filter(({ id }) => server.jobs.has(id) && islandsOf(id).length > 0);
+    const isInHours = ({ market }: (typeof jobs)[number]): boolean => !market.hours || (minute >= 60 && minute < 80);
+    const hasRoom = (tenant: string): boolean =>
+      active.length < server.maxJobs && active.filter((job) => job.tenant === tenant).length < quota;
+    const ready = sound.filter(
+      (job) =>
+        server.jobs.has(job.id) &&
+        isInHours(job) &&
+        islandsOf(job.id).length < job.wants.islands &&
+        (active.includes(job) || hasRoom(job.tenant)),
+    );
+    const idle = Object.entries(machines).filter(
+      ([name, { fault, windows = [] }]) =>
+        fault === undefined &&
+        freeIslandsOf(server.world, keyOf(name), undefined) > 0 &&
+        // The last six minutes of a window are for the hand-over.
+        (windows.length === 0 || windows.some(({ fromS, untilS }) => fromS <= nowS && nowS + 360 < untilS)),
+    );
+    const missed = idle.flatMap(([name, { memoryGB }]) =>
+      ready.filter(({ wants }) => wants.memoryGB <= memoryGB!).map(({ id }) => `${id} on ${name}`),
+    );
+    expect(missed, `minute ${minute}: ${[...server.jobs.keys()]} at ${server.placed}`).toEqual([]);
+    expect(active.every(isInHours) && active.length <= server.maxJobs).toBe(true);
+    server.train(60);
+  }
+  expect(feasible.map(({ id }) => server.outcomes.get(id))).toEqual(feasible.map(() => 'succeeded'));
+});

@@ -128,3 +128,42 @@ it.runIf(IS_SOAK && findPostgres() !== undefined)(
   },
   900_000,
 );
+
+it.runIf(IS_SOAK && findPostgres() !== undefined)(
+  '[soak] keeps the operator signed in and a class list imported when the primary is killed',
+  async () => {
+    const folder = newFolder();
+    const [database, blobs] = [(await startPostgres())!, await startS3()];
+    onTestFinished(async () => void (await Promise.all([database.stop(), blobs.stop()])));
+    const shared = ['--store', database.url, '--blobs', 's3://runs/community'];
+    const primary = await serve(folder, 'a', await freePort(), shared, blobs.environment);
+    const other = await serve(folder, 'b', await freePort(), shared, blobs.environment);
+    const operator = operatorOf(primary.runs, primary.url);
+    const password = { password: 'five quite random words' };
+    await operator.ask('POST', '/v1/password', password);
+    const signedIn = await operator.fetch('POST', '/v1/session/password', password);
+    // Behind one public name, the cookie would have one name on both hosts.
+    const cookie = signedIn.headers.get('set-cookie')!.split(';')[0]!.replace(/\d+/, new URL(other.url).port);
+    const browse = async (method: string, at: string, body: object): Promise<unknown> =>
+      (
+        await fetch(other.url + at, {
+          method,
+          headers: { cookie, 'content-type': 'application/json' },
+          body: JSON.stringify(body),
+        })
+      ).json();
+    const list = { base64: Buffer.from("Name,Credits\nZoë O'Neil,200").toString('base64') };
+    const importAndCorrect = async (): Promise<void> => {
+      await expect
+        .poll(() => browse('POST', '/v1/operator/people/import', list), { timeout: 200_000, interval: 500 })
+        .toMatchObject({ rows: [{ name: 'zoe-oneil' }] });
+      expect(await browse('PATCH', '/v1/tenants/zoe-oneil', { removeCredits: '180', key: 'typo' })).toMatchObject({
+        availableMicro: 20e6,
+      });
+    };
+    await importAndCorrect();
+    await primary.kill();
+    await importAndCorrect();
+  },
+  900_000,
+);

@@ -234,7 +234,7 @@ export async function serveMany(
     hasMarket: options.withMarket === true,
     ...(community && { community, rentsIslands: true, briefGatherS: JOB_GATHER_S }),
     emit: (run, emitted) => {
-      // A job's machines come from the market. Its invitation would let any reader of the log fetch the tenant's data.
+      // A job's machines come from the market, so it has no invitation to print.
       const isJobStart = emitted.kind === 'serving' && tenantOfRun(run ?? '') !== undefined;
       const line: ServeLine = isJobStart ? { kind: 'notice', sentence: 'the job has started' } : emitted;
       if (options.jsonl === true) process.stdout.write(`${json({ run: run ?? null, ...line })}\n`);

@@ -10,7 +10,7 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { ModelRunner } from '../inference/model-runner.ts';
 import { addCommunityRoutes, PUBLIC_COMMUNITY_ROUTES } from './community-routes.ts';
 import { type Api, type ApiEnvironment, type ApiOptions, explainRemoval } from './context.ts';
-import { Guard, incomingOf, isTableUpload, socketOf } from './guard.ts';
+import { Guard, incomingOf, isTableUpload, SHARED_ADDRESS_RATE, socketOf } from './guard.ts';
 import { addInferenceRoutes } from './inference-routes.ts';
 import { addMachineRoutes } from './machine-routes.ts';
 import { addMarketRoutes, PUBLIC_MARKET_ROUTES } from './market-handlers.ts';
@@ -83,7 +83,7 @@ export function hostApi(options: ApiOptions, adapters: readonly ApiAdapter[] = [
     onFault(error, `${c.req.method} ${c.req.path}`);
     return problem(c, 500, "Internal error. The host's log has the details.");
   });
-  const guard = new Guard(options.known, () => performance.now());
+  const guard = new Guard(options.known, () => performance.now(), options.community && SHARED_ADDRESS_RATE);
   for (const { paths, errors } of adapters) app.use(paths, errors);
   app.use('*', guard.check);
   if (options.community !== undefined) app.use('*', redactResponses(options.community.paths));
@@ -100,7 +100,7 @@ export function hostApi(options: ApiOptions, adapters: readonly ApiAdapter[] = [
         remedy:
           options.community === undefined
             ? 'Open the link that `heliotrope dashboard` prints. Programs need a token: `heliotrope token create`.'
-            : "Ask the server's operator for an invitation link.",
+            : "Ask the server's operator for an invitation link. Operators sign in at /admin.",
       });
     c.set('visitor', visitor);
     const socket = socketOf(c);

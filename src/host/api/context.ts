@@ -66,6 +66,8 @@ export interface ApiEnvironment {
     readonly visitor: Visitor;
     /** Set before `visitor` if the request has a credential from the community's database, whose lookup is asynchronous. */
     readonly tenantVisitor: Visitor | undefined;
+    /** Whether that credential has been revoked since, or its tenant suspended. For responses that stay open. */
+    readonly isRevoked: (() => Promise<boolean>) | undefined;
     /** The run that the request reads, once it has been found. See {@link explainRemoval}. */
     readonly run: string | undefined;
   };

@@ -12,6 +12,8 @@ import { problem } from './problem.ts';
 
 /** Request rate limit per client address. A page sends about a dozen requests when it loads. */
 const REQUEST_RATE: Rate = { burst: 400, perS: 40 };
+/** On a community server, several classes behind one address open their links in the same minute. */
+export const SHARED_ADDRESS_RATE: Rate = { burst: 4_000, perS: 200 };
 /** Rate limit per client address for invalid links, cookies and tokens. */
 const FAILED_AUTH_RATE: Rate = { burst: 20, perS: 0.2 };
 /** The largest body is a run file of a few kilobytes. */
@@ -54,10 +56,11 @@ export const isTableUpload = (c: Context): boolean =>
 export class Guard {
   readonly #known: KnownNames;
   readonly #nowMs: () => number;
-  readonly #requests = new RateByAddress(REQUEST_RATE);
+  readonly #requests: RateByAddress;
   readonly #failedAuth = new RateByAddress(FAILED_AUTH_RATE);
 
-  constructor(known: KnownNames, nowMs: () => number) {
+  constructor(known: KnownNames, nowMs: () => number, requestRate: Rate = REQUEST_RATE) {
+    this.#requests = new RateByAddress(requestRate);
     this.#known = known;
     this.#nowMs = nowMs;
   }

@@ -36,7 +36,7 @@ export function addOtherRoutes(
     const { run, final } = c.req.valid('query');
     // Resolve `latest` once, so that the stream stays on one run.
     const name = run === undefined ? undefined : (await requestedRun(c, runs, run)).run;
-    return streams.listen(c, c.get('visitor'), name, final) as never;
+    return streams.listen(c, c.get('visitor'), name, final, c.get('isRevoked')) as never;
   });
   app.openapi(OTHER_ROUTES.download, async (c) => {
     const { checkpoint, format } = c.req.valid('param');

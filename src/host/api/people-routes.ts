@@ -111,7 +111,9 @@ export function addPeopleRoutes(app: Api, community: Community, options: ApiOpti
   );
   app.openapi(ROUTES.jobs, async (c) => {
     const { id } = await tenants.named(c.req.valid('param').name);
-    return c.json(await community.jobs.list(id, { limit: MAX_JOBS }), 200);
+    const { jobs, hasMore } = await community.jobs.list(id, { limit: MAX_JOBS });
+    const unfinished = new Map((await community.jobs.unfinished(id)).map((job) => [job.id, job]));
+    return c.json({ jobs: jobs.map((job) => unfinished.get(job.id) ?? job), hasMore }, 200);
   });
   app.openapi(ROUTES.signOut, async (c) => {
     await tenants.revokeAll((await tenants.named(c.req.valid('param').name)).id);

@@ -48,9 +48,19 @@ export class EventStreams {
     this.#paths = paths;
   }
 
-  /** @param run the run to watch, or undefined for the list of runs */
-  listen(c: Context, visitor: Visitor, run: string | undefined, wantsFinal = false): Response {
-    const address = addressOf(c);
+  /**
+   * @param run the run to watch, or undefined for the list of runs
+   * @param isRevoked asked every few seconds, and ends the stream
+   */
+  listen(
+    c: Context,
+    visitor: Visitor,
+    run: string | undefined,
+    wantsFinal = false,
+    isRevoked?: () => Promise<boolean>,
+  ): Response {
+    // The tenants of a school share one address.
+    const address = visitor.tenant ?? addressOf(c);
     const fromAddress = [...this.#listeners].filter((each) => each.address === address).length;
     if (this.#listeners.size >= MAX_STREAMS || fromAddress >= MAX_STREAMS_PER_ADDRESS)
       return problem(c, 503, 'Too many pages are open.', {
@@ -70,7 +80,17 @@ export class EventStreams {
     );
     this.#timer ??= setInterval(() => void this.#broadcast(), FRAME_MS).unref();
     void this.#broadcast();
+    if (isRevoked !== undefined) void this.#watchAccess(listener!, isRevoked);
     return c.body(stream, 200, { 'content-type': 'text/event-stream', 'x-accel-buffering': 'no' });
+  }
+
+  async #watchAccess(listener: Listener, isRevoked: () => Promise<boolean>): Promise<void> {
+    for (;;) {
+      await sleep(HEARTBEAT_MS, undefined, { ref: false });
+      if (!this.#listeners.has(listener)) return;
+      // If the check fails, the page reconnects and is authenticated anew.
+      if ((await isRevoked().catch(() => true)) && this.#listeners.has(listener)) return this.#drop(listener);
+    }
   }
 
   /** Sends the `final` event to the pages that asked for it. Returns at once if there are none. Never throws. */

@@ -23,7 +23,12 @@ export function addTenantGuard(app: Api, community: Community, options: ApiOptio
     if (!/^\/(?:v1\/|openai\/|metrics$)/.test(path)) return next();
     const incoming = incomingOf(c);
     const credential = presentedCredential(c, options);
-    const owner = credential && (await community.tenants.authenticate(credential.secret, credential.kind));
+    const authenticate = async () => credential && community.tenants.authenticate(credential.secret, credential.kind);
+    const owner = await authenticate();
+    if (owner !== undefined)
+      c.set('isRevoked', () =>
+        authenticate().then((now) => now === undefined || (now !== OPERATOR && now.isSuspended)),
+      );
     if (owner === OPERATOR) c.set('tenantVisitor', OPERATOR_VISITOR);
     const tenant = owner === OPERATOR ? undefined : owner;
     if (tenant?.isSuspended === true && !SESSION_CHANGE.test(`${method} ${path}`))

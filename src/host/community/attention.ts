@@ -7,6 +7,9 @@ import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { OperatorQueue } from '../../market/server/schema.ts';
 import type { DiskSpace } from '../../util/disk-space.ts';
 import { abbreviatedList, bytes, count } from '../../util/format.ts';
+import { type JobRecord, statusOf } from './job-record.ts';
+import { needsOf } from './resource-quotas.ts';
+import type { Tenant } from './tenants.ts';
 
 export interface ServerFacts {
   readonly disk: DiskSpace;
@@ -32,6 +35,32 @@ const STUCK_REASONS = [
 const LEVELS: readonly AttentionItem['level'][] = ['problem', 'attention', 'info'];
 
 export const isStuck = ({ status }: Pick<HostedJob, 'status'>): boolean => STUCK_REASONS.includes(status.reason);
+
+/** Statuses are written for the tenant. Those about an account are restated for the operator, who can change it. */
+export function forOperator(view: HostedJob, job: JobRecord, { quotas, isSuspended }: Tenant): HostedJob {
+  const because = (reason: string, what: string): HostedJob => ({
+    ...view,
+    status: statusOf(view.state, reason, what),
+  });
+  const { reason } = view.status;
+  if (view.state === 'queued' && isSuspended)
+    return because('suspended', 'The account is suspended. End the suspension, or cancel the job.');
+  if (reason === 'quota')
+    return because(
+      quotas.running === 0 ? 'over-quota' : reason,
+      `The account may run ${count(quotas.running, 'job')} at a time.`,
+    );
+  if (!['over-quota', 'result-quota', 'memory-quota'].includes(reason)) return view;
+  const needs = needsOf(job);
+  const isMemory = reason === 'memory-quota' || needs.memoryBytes > quotas.memoryBytes;
+  const [key, use] = isMemory
+    ? (['memoryBytes', 'of server memory'] as const)
+    : (['resultBytes', 'for its results'] as const);
+  return because(
+    reason,
+    `The job needs about ${bytes(needs[key])} ${use}, and the account's jobs share a quota of ${bytes(quotas[key])}. You can raise it under People.`,
+  );
+}
 
 export function attentionOf(facts: ServerFacts): Attention {
   const { disk, fleet, queue, people } = facts;

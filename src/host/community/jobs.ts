@@ -11,6 +11,7 @@ import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
 import { newIdentity } from '../../protocol/identity.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
+import { forOperator } from './attention.ts';
 import { orTimeout } from './background.ts';
 import { transferOf } from './budgets.ts';
 import { hasEnded, hasRunOut, type JobRecord, NO_PROGRESS, newJobId, viewOf } from './job-record.ts';
@@ -142,11 +143,16 @@ export class Jobs {
     return { jobs, hasMore: page.length > limit };
   }
 
-  /** The unfinished jobs of all tenants, oldest first. */
-  async unfinished(): Promise<HostedJob[]> {
+  /** The unfinished jobs of one tenant or of all, as the operator sees them. Oldest first. */
+  async unfinished(of?: string): Promise<HostedJob[]> {
     const { store, tenants } = this.#services;
-    const jobs = await store.inStages(['validating', 'queued', 'running', 'ending']);
-    return Promise.all(jobs.map(async (job) => this.#view(job, await tenants.get(job.tenant))));
+    const jobs = await store.inStages(['validating', 'queued', 'running', 'ending'], of);
+    return Promise.all(
+      jobs.map(async (job) => {
+        const tenant = await tenants.get(job.tenant);
+        return forOperator(await this.#view(job, tenant), job, tenant);
+      }),
+    );
   }
 
   async get(caller: string | null, id: string): Promise<HostedJob> {

@@ -22,6 +22,8 @@
       ? { name: 'Cost', value: 'Free', note: 'tenants share the machines' }
       : { name: 'Credits', value: credits(availableMicro), note: reservedMicro === 0 ? undefined : `and ${credits(reservedMicro)} reserved for jobs` },
     { name: 'Storage', value: bytes(usage.storageBytes), note: `of ${bytes(quotas.storageBytes)}` },
+    { name: 'Results', value: bytes(usage.resultBytes), note: `of ${bytes(quotas.resultBytes)}` },
+    { name: 'Server memory', value: bytes(usage.memoryBytes), note: `of ${bytes(quotas.memoryBytes)}` },
     { name: 'Jobs', value: integer(usage.jobs), note: `of ${integer(quotas.jobs)}` },
     { name: 'Running', value: integer(usage.running), note: `of ${integer(quotas.running)} at a time` },
   ];

@@ -12,7 +12,7 @@
   const shown = $derived(router.parts[1] === undefined ? ADMIN_PAGES[0] : ADMIN_PAGES.find(({ name }) => name === router.parts[1]));
 </script>
 
-{#if session.problem?.status === 401 || session.problem?.status === 403 || (session.data?.community !== undefined && !isCommunityOperator())}
+{#if [401, 403, 429].includes(session.problem?.status ?? 0) || (session.data?.community !== undefined && !isCommunityOperator())}
   <PasswordForm />
 {:else if session.data === undefined}
   {#if session.problem !== undefined}<ErrorAlert main problem={session.problem} />{/if}

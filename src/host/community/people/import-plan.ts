@@ -109,5 +109,9 @@ function updateOf(person: ListedPerson, tenant: Known): ImportedRow {
     .map(([field, label]) => `The ${label} was ${before[field] ?? 'empty'}.`);
   const creditsMicro = tenant.startingMicro ?? 0;
   const action = changes.length > 0 || creditsMicro > 0 ? 'update' : 'keep';
+  if (differ(person.group, after.group ?? undefined))
+    changes.push(
+      `This account has moved from ${person.group}. For another person, write a new name in an Account column.`,
+    );
   return { line: person.line, action, name: tenant.name, ...after, creditsMicro, note: changes.join(' ') || null };
 }

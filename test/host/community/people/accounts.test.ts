@@ -87,6 +87,11 @@ it('takes back mistyped credits once, and never those that a job has reserved', 
     server.operator.ask('PATCH', '/v1/operator/people', { names: ['dave', 'carol'], removeCredits: '6' }),
   ).rejects.toThrow('carol has 5 credits available');
   expect((await account('dave')).availableMicro).toBe(10e6);
+  await change('carol', { isSuspended: true });
+  expect(await server.operator.ask('GET', '/v1/operator/queue')).toMatchObject([
+    { name: 'Poems', isStuck: true, status: { reason: 'suspended' } },
+  ]);
+  await change('carol', { isSuspended: false });
   await carol.ask('POST', `/v1/jobs/${job.id}/cancel`, {});
   await carol.until(job.id);
   expect(await server.operator.ask<CreditEntry[]>('GET', '/v1/tenants/carol/credits')).toMatchObject([
@@ -97,6 +102,16 @@ it('takes back mistyped credits once, and never those that a job has reserved', 
   ]);
   await server.operator.ask('DELETE', '/v1/tenants/carol/tokens');
   await expect(carol.job(job.id)).rejects.toThrow(/^401/);
+});
+
+it("lets a class behind one address keep its pages open, and ends a suspended pupil's", async () => {
+  const pupils = [await server.invite('gil'), await server.invite('hal')];
+  const pages: Response[] = [];
+  for (let i = 0; i < 34; i++) pages.push(await pupils[i % 2]!.fetch('GET', '/v1/events'));
+  expect(pages.filter(({ ok }) => !ok)).toEqual([]);
+  await change('gil', { isSuspended: true });
+  await pages.shift()!.text();
+  await Promise.all(pages.map(({ body }) => body!.cancel()));
 });
 
 it('manages a class from the command line', async () => {

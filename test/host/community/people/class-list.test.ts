@@ -3,12 +3,23 @@ import { expect, it } from 'vitest';
 import { invitationsCsv } from '../../../../src/api-schemas/people-text.ts';
 import { readClassList } from '../../../../src/host/community/people/class-list.ts';
 import { planImport } from '../../../../src/host/community/people/import-plan.ts';
+import { rowOf, workbookOf } from '../../../formats/workbook-writer.ts';
 
 const read = async (content: string | Uint8Array) => (await readClassList(Buffer.from(content))).people;
 const plan = async (text: string, tenants: Parameters<typeof planImport>[1] = []): Promise<string[]> =>
   planImport(await read(text), tenants).map(({ action, name, note }) => [action, name, note].filter(Boolean).join(' '));
 
 it.each([
+  [
+    'a workbook',
+    workbookOf({
+      '7B':
+        rowOf(1, ['Class list']) +
+        rowOf(3, ['Name', 'Class', 'Credits']) +
+        rowOf(4, ["Zoë O'Neil", '7B', 12.5]) +
+        rowOf(5, ['Li Na', '7B']),
+    }),
+  ],
   ['UTF-8 with a byte order mark', "\ufeffName,Class,Credits\r\nZoë O'Neil,7B,12.5\r\nLi Na,7B,\r\n,,\r\n"],
   [
     'German Excel',

@@ -1,5 +1,6 @@
 <script lang="ts">
   import { formatCredits } from '../../../../src/market/core/ledger/money.ts';
+  import { machineIdOf } from '../../../../src/market/core/model/machines.ts';
   import type { OperatorQueue } from '../../../../src/market/server/schema.ts';
   import { send } from '../../data/api.ts';
   import { randomId } from '../../data/random-id.ts';
@@ -17,10 +18,10 @@
 </script>
 
 <ul class="admin-rows">
-  {#each queue.payouts as { id, name, amountMicro, to, askedS } (id)}
+  {#each queue.payouts as { id, key, name, amountMicro, to, askedS } (id)}
     {@const amount = `${formatCredits(amountMicro)} credits`}
     <li>
-      <div><b>{name} asks for {amount}</b><p class="small muted">Requested {dateOf(askedS)}. Send to: {to}</p></div>
+      <div><b>{name} asks for {amount}</b><p class="small muted">ID {machineIdOf(key)}, requested {dateOf(askedS)}. Send to: {to}</p></div>
       <div class="admin-buttons">
         <ConfirmButton name="Mark as paid" icon="good" question="Have you paid {name}?" consequence="This removes {amount} from their account. It sends no money." act={() => decide({ kind: 'end-payout', payout: id, paid: true })} />
         <ConfirmButton name="Reject" icon="close" danger question="Reject the request of {name}?" consequence="They keep the {amount}, and can ask again." act={() => decide({ kind: 'end-payout', payout: id, paid: false })} />

@@ -38,7 +38,7 @@ import { JobRunner, type RunnerOptions } from './job-runner.ts';
 import { JobStore } from './job-store.ts';
 import { Jobs } from './jobs.ts';
 import { type LiveRunOf, Machines, prepareRegistry } from './machines.ts';
-import { OperatorPassword } from './people/operator-password.ts';
+import { OperatorPassword } from './operator-password.ts';
 import { Quotes } from './quotes.ts';
 import { dropHubCredentials } from './run-file-limits.ts';
 import { Scheduler } from './scheduler.ts';

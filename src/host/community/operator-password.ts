@@ -1,6 +1,6 @@
 import { randomBytes, scrypt, timingSafeEqual } from 'node:crypto';
-import type { SqlQuery } from '../../failover/tables.ts';
-import { KeyedQueue } from '../background.ts';
+import type { SqlQuery } from '../failover/tables.ts';
+import { KeyedQueue } from './background.ts';
 
 interface StoredHash {
   readonly cost: { readonly N: number; readonly r: number; readonly p: number };

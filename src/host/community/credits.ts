@@ -1,16 +1,16 @@
 import { randomUUID } from 'node:crypto';
-import type { CreditEntry } from '../../../api-schemas/administration.ts';
-import type { TenantChange } from '../../../api-schemas/community.ts';
-import { fundsOf, OUTSIDE } from '../../../market/core/ledger/accounts.ts';
-import { availableMicro, OPERATOR_TRANSFER } from '../../../market/core/ledger/ledger.ts';
-import { formatCredits } from '../../../market/core/ledger/money.ts';
-import type { MarketHost } from '../../../market/server/market-host.ts';
-import { newIdentity } from '../../../protocol/identity.ts';
-import { HelioError } from '../../../util/errors.ts';
-import { setOnce } from '../database.ts';
-import { JOB_STAGES } from '../job-record.ts';
-import type { Services } from '../services.ts';
-import { displayNameOf, type Tenant } from '../tenants.ts';
+import type { CreditEntry } from '../../api-schemas/administration.ts';
+import type { TenantChange } from '../../api-schemas/community.ts';
+import { fundsOf, OUTSIDE } from '../../market/core/ledger/accounts.ts';
+import { availableMicro, OPERATOR_TRANSFER } from '../../market/core/ledger/ledger.ts';
+import { formatCredits } from '../../market/core/ledger/money.ts';
+import type { MarketHost } from '../../market/server/market-host.ts';
+import { newIdentity } from '../../protocol/identity.ts';
+import { HelioError } from '../../util/errors.ts';
+import { setOnce } from './database.ts';
+import { JOB_STAGES } from './job-record.ts';
+import type { Services } from './services.ts';
+import { displayNameOf, type Tenant } from './tenants.ts';
 
 type Memo = Pick<TenantChange, 'note' | 'key'>;
 

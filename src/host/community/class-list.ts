@@ -1,13 +1,13 @@
 /** Reads a list of people as spreadsheets and school systems save it. `import-plan.ts` matches them with accounts. */
-import { displayNameSchema, emailSchema, tenantNameSchema } from '../../../api-schemas/community.ts';
-import { MAX_CLASS_LIST_BYTES, MAX_PEOPLE } from '../../../api-schemas/people-text.ts';
-import { type Cell, isMissingNumber } from '../../../formats/cells.ts';
-import { parseNumbers, symbolOf } from '../../../formats/numbers.ts';
-import { counted, quoted, type Source, unreadable } from '../../../formats/problems.ts';
-import { columnCells, type RawTable } from '../../../formats/raw-table.ts';
-import { parseTableBytes } from '../../../formats/table-file.ts';
-import { binaryFormatOf, decodeText } from '../../../formats/text-encoding.ts';
-import { MICRO } from '../../../market/core/ledger/money.ts';
+import { displayNameSchema, emailSchema, tenantNameSchema } from '../../api-schemas/community.ts';
+import { MAX_CLASS_LIST_BYTES, MAX_PEOPLE } from '../../api-schemas/people-text.ts';
+import { type Cell, isMissingNumber } from '../../formats/cells.ts';
+import { parseNumbers, symbolOf } from '../../formats/numbers.ts';
+import { counted, quoted, type Source, unreadable } from '../../formats/problems.ts';
+import { columnCells, type RawTable } from '../../formats/raw-table.ts';
+import { parseTableBytes } from '../../formats/table-file.ts';
+import { binaryFormatOf, decodeText } from '../../formats/text-encoding.ts';
+import { MICRO } from '../../market/core/ledger/money.ts';
 
 export interface ListedPerson {
   readonly line: number;

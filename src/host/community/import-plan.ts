@@ -2,10 +2,10 @@
  * Decides which rows of a class list are new people. Pure. A wrong match would give one person another's account, so a
  * row that fits several accounts, or an account that fits several rows, is an error.
  */
-import type { ImportedRow } from '../../../api-schemas/administration.ts';
-import { displayNameOf, nameKey, type Tenant } from '../tenants.ts';
+import type { ImportedRow } from '../../api-schemas/administration.ts';
 import { accountNameFor } from './account-name.ts';
 import type { ListedPerson } from './class-list.ts';
+import { displayNameOf, nameKey, type Tenant } from './tenants.ts';
 
 type Known = Pick<Tenant, 'name' | 'displayName' | 'group' | 'email' | 'listedAs' | 'startingMicro'>;
 type Person = Pick<Known, 'group' | 'email'>;

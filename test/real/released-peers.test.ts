@@ -2,14 +2,17 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import type { HostedJob } from '../../src/api-schemas/community.ts';
+import { auditMerges } from '../../bench/chaos/merge-audit.ts';
+import type { HostedJob, TenantAccount } from '../../src/api-schemas/community.ts';
+import { isNamedAfter } from '../../src/market/agents/island-names.ts';
+import type { ParticipantView } from '../../src/market/server/schema.ts';
 import { readLink, writeLink } from '../../src/protocol/invitation.ts';
 import { OLDEST_PROTOCOL } from '../../src/protocol/versions.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { findingsIn } from '../../src/run/verification/findings-file.ts';
 import { CliProcess, PROVIDER_OPTIONS, tinyRunFile } from '../compat/cli-process.ts';
 import { checkOut, RELEASES, ROOT } from '../compat/releases.ts';
-import { Caller } from '../host/community/server.ts';
+import { Caller, invite, operatorOf, runFile, TEXT } from '../host/community/server.ts';
 import { truncateToBfloat16, writeTinyBase } from '../ml/models/tiny-base.ts';
 import { freePort } from '../services/ports.ts';
 
@@ -207,6 +210,39 @@ describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('$commit', ({
       await provider.stop('SIGINT');
     },
   );
+
+  it('begins a job that is paid once after an upgrade, and loses nothing in the next restart', async () => {
+    const [released, port, steps] = [checkOut(commit), String(await freePort()), 3_000];
+    const { folder, start } = workspace(1);
+    const json = async (...args: string[]) => JSON.parse(await start(released, ...args, '--json').succeeds());
+    let server = start(released, 'community', 'serve', '--port', port);
+    const url = await server.prints(/--market '([^']+)'/);
+    const provider = start(released, 'provide', '--market', url, ...PROVIDER_OPTIONS);
+    const tenant = await invite(operatorOf(path.join(folder, 'runs'), url), 'alice');
+    await tenant.upload('text.txt', TEXT);
+    const { id } = await tenant.submit({ file: runFile(steps, { outer: { innerSteps: 50 } }), budget: '5' });
+    const runFolder = path.join(folder, 'runs', id);
+    const merged = async (): Promise<number> => (await auditMerges(runFolder, 1)).mergedTokens;
+    for (let restarts = 0, before = 0; restarts < 2; restarts++) {
+      await expect.poll(merged, { timeout: 600_000 }).toBeGreaterThan(before);
+      await server.stop('SIGTERM');
+      before = await merged();
+      expect(before).toBeLessThan(32 * steps);
+      server = start(ROOT, 'community', 'serve', '--port', port);
+      await server.prints(/--market '/);
+    }
+    const { state, spentMicro } = await tenant.until(id);
+    const { leases, funds }: ParticipantView = await json('market', 'status', '--market', url);
+    const { availableMicro, reservedMicro } = await tenant.ask<TenantAccount>('GET', '/v1/tenant');
+    expect([state, await merged(), leases.length]).toEqual(['succeeded', 32 * steps, 2]);
+    expect(leases[0]!.tokens + leases[1]!.tokens).toBe(32 * steps);
+    expect([funds.availableMicro, availableMicro + reservedMicro]).toEqual([spentMicro, 10e6 - spentMicro]);
+    // The released server ended the first lease. All that the second has trained is paid, with the source of its energy.
+    const { islandDetails }: Summary = JSON.parse(readFileSync(path.join(runFolder, 'summary.json'), 'utf8'));
+    const { tokens } = islandDetails.find(({ island }) => isNamedAfter(leases[0]!.id, island))!;
+    expect(leases[0]).toMatchObject({ tokens, withheldMicro: 0, energy: { computeWh: { unallocated: 0 } } });
+    await provider.stop('SIGINT');
+  }, 1_800_000);
 });
 
 describe.each(RELEASES.filter(({ protocol }) => protocol < OLDEST_PROTOCOL))('$commit', ({ commit }) => {

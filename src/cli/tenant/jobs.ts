@@ -158,6 +158,9 @@ export class JobCommands {
         'The cost is unknown, because no provider has a matching offer now.',
         'Set the maximum cost with --budget CREDITS. The job then waits for providers.',
       );
+    const share = budget === undefined || !quote.costMicro ? 1 : parseCredits(budget) / quote.costMicro;
+    if (share < 1)
+      tell(`The budget covers about ${Math.floor(100 * share)} % of the cost, so training would stop early.`);
     const what = quote.trials === undefined ? 'the job' : `the ${quote.trials} trials`;
     await requireConsent(`Submit ${what}${budget === undefined ? '' : ` for at most ${budget} credits`}?`, options);
     const terms = { name: options.name, sharesName: options.shareName, budget, deadline: deadlineOf(options) };

@@ -8,8 +8,10 @@ import { type JobRecord, NO_PROGRESS, type Outcome, trialIdOf } from '../../../s
 import { JobStore } from '../../../src/host/community/job-store.ts';
 import { rankingOf } from '../../../src/host/community/successive-halving.ts';
 import { judgeTrial, passOnBudget } from '../../../src/host/community/sweep-trials.ts';
+import type { Command } from '../../../src/market/core/model/commands.ts';
+import type { Market } from '../../../src/market/core/model/state.ts';
 import { MarketHost } from '../../../src/market/server/market-host.ts';
-import { keyOf } from '../../market/world.ts';
+import { keyOf, World } from '../../market/world.ts';
 
 const SWEEP = `sweep-${'a'.repeat(10)}-${'b'.repeat(14)}`;
 const payer = keyOf('T');
@@ -131,4 +133,34 @@ it('continues the best trial that ran out of credits, but not with the credits o
     ['queued', 170, 170],
     ['ended', 30, 30],
   ]);
+});
+
+it('does not pass on credits that a dispute may still cost', async () => {
+  const { store, budgets, fund, end } = await openSweep(2);
+  await fund();
+  await budgets.grant(payer, 1_000, 'other credits');
+  // Of the 50 that were not refunded, 30 are withheld.
+  await passOnBudget(store, budgets, { ...(await end(0, PRUNED, 50)), spentMicro: 20 });
+  expect(await budgets.available(payer)).toBe(1_000);
+});
+
+it('charges no more than the budget for a round that cost more', async () => {
+  const { store, ids } = await openSweep(1);
+  const world = new World();
+  const market = {
+    look: async (at: (market: Market) => unknown) => at(world.market),
+    operate: async (command: Command) => world.do(null, command),
+  };
+  const budgets = new Budgets(market as unknown as MarketHost, store);
+  world.fund('T', 1);
+  const job = await budgets.complete((await store.find(ids[0]!))!);
+  const { deployment, order } = world.deploy('A', { depositMicro: 100 });
+  const lease = world.lease('A', 'P', order);
+  world.pass(100);
+  world.work('P', lease, 100_000);
+  world.do('A', { kind: 'confirm', lease, tokens: 100_000 });
+  world.do('A', { kind: 'close-deployment', deployment, because: 'run-is-over' });
+  expect(world.market.leases.get(lease)!.billedMicro).toBe(1_000);
+  expect(await budgets.settle(job)).toMatchObject({ spentMicro: 100 });
+  expect(await budgets.available(payer)).toBe(1e6 - 100);
 });

@@ -90,7 +90,11 @@ export class VirtualMarket {
   }
 
   rent(wants: Partial<OrderRequirements> = {}, more: Partial<TenantOptions> = {}): Promise<RentalSummary> {
-    return new Tenant({
+    return new Tenant(this.tenantOptions(wants, more)).run();
+  }
+
+  tenantOptions(wants: Partial<OrderRequirements>, more: Partial<TenantOptions>): TenantOptions {
+    return {
       client: this.#clientOf('T'),
       run: { id: 'a-run', host: HOST },
       wants: { ...WANTS, ...wants },
@@ -110,7 +114,7 @@ export class VirtualMarket {
       say: (sentence) => this.said.push(sentence),
       signal: this.#over.signal,
       ...more,
-    }).run();
+    };
   }
 
   #clientOf(name: string): MarketClient {

@@ -1,0 +1,77 @@
+import { expect, it } from 'vitest';
+import type { SignedReceipt } from '../../../src/coordinator/store/receipts.ts';
+import type { TenantOptions } from '../../../src/market/agents/tenant/options.ts';
+import { Settlement } from '../../../src/market/agents/tenant/settlement.ts';
+import { HelioError } from '../../../src/util/errors.ts';
+import { islandKey, receiptOf } from '../world.ts';
+import { VirtualMarket } from './virtual-market.ts';
+
+/** A run that has ended, and whose provider has submitted `billed` of its merges. Each costs one micro-credit. */
+function endedRun(merges: number, billed: number, more: Partial<TenantOptions> = {}) {
+  const market = new VirtualMarket();
+  const { world } = market;
+  const lease = world.lease('T', 'P', world.deploy('T').order);
+  const { run } = world.market.leases.get(lease)!;
+  world.pass(600);
+  const all = Array.from({ length: merges }, (_, i) => ({
+    ...receiptOf(run.id, islandKey('P', lease), i + 1, 100, world.nowS),
+    island: `attic-${lease.slice(0, 6)}-1`,
+  }));
+  world.do('P', { kind: 'work', lease, receipts: [] }, all.slice(0, billed));
+  const stored: SignedReceipt[] = all.map((receipt) => ({ receipt, signature: '' })).reverse();
+  return {
+    market,
+    lease,
+    paidMicro: (): number => market.mine('P').funds.availableMicro,
+    /** Each call is a new process. @returns its error */
+    async settle(waivesChecks = false): Promise<unknown> {
+      const receipts = async (skip = 0) => stored.slice(skip, skip + 10_000);
+      const settlement = new Settlement(market.tenantOptions({}, { run, receipts, ...more }));
+      const ended = settlement.settle(waivesChecks).catch((error: unknown) => error);
+      await market.pass(10);
+      return ended;
+    },
+  };
+}
+
+const checked = (payableTokens: number, forfeitedTokens: number): Partial<TenantOptions> => ({
+  verification: () => () => ({ method: 'steps', passed: 1, pending: 0, payableTokens, forfeitedTokens }),
+});
+
+it('pays for more receipts than the host lists at once', async () => {
+  const { settle, paidMicro } = endedRun(12_000, 11_995);
+  expect([await settle(), paidMicro()]).toEqual([undefined, 12_000]);
+});
+
+it.each(['close-deployment', 'work', 'report-verification', 'confirm'])(
+  'completes after an outage at the command %s, and then sends nothing',
+  async (failing) => {
+    const { market, settle, paidMicro } = endedRun(10, 6, checked(700, 300));
+    market.refuse = ({ kind }) => {
+      if (kind === failing) throw new HelioError('HELIO-4002', 'No market answers.', '');
+    };
+    expect(await settle()).toMatchObject({ code: 'HELIO-4002' });
+    market.refuse = () => {};
+    expect([await settle(), paidMicro()]).toEqual([undefined, 7]);
+    market.refuse = ({ kind }) => expect.unreachable(kind);
+    expect(await settle()).toBeUndefined();
+    market.world.pass(8 * 86_400);
+    expect([paidMicro(), market.mine('T').funds.availableMicro]).toEqual([7, 100e6 - 7]);
+  },
+);
+
+it('fails if the receipts cannot be read, instead of counting none', async () => {
+  const receipts = () => Promise.reject(new HelioError('HELIO-3006', 'The database is down.', ''));
+  expect(await endedRun(10, 6, { receipts }).settle()).toMatchObject({ code: 'HELIO-3006' });
+});
+
+it('pays an island whose home lost power before it was registered', async () => {
+  const { market, lease, settle, paidMicro } = endedRun(1, 0);
+  market.world.market.islands.delete(`${lease}/${islandKey('P', lease)}`);
+  expect([await settle(), await settle(), paidMicro()]).toEqual([undefined, undefined, 1]);
+});
+
+it('pays unchecked work only if its checks are waived, and forfeited work never', async () => {
+  const { settle, paidMicro } = endedRun(10, 10, checked(0, 300));
+  expect([await settle(), paidMicro(), await settle(true), paidMicro()]).toEqual([undefined, 0, undefined, 7]);
+});

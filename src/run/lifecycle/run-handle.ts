@@ -310,8 +310,11 @@ async function openParts(
   started = server;
   restorePoints.attach(server.rollback);
   // No request has been handled yet, so a machine that lost its access while the run was stopped gets nothing.
-  for (const { id, isRevoked } of issuedIn(folder).values())
-    if (isRevoked === true && state.revoked?.[id] !== true) server.revoke(id, true);
+  for (const { id, by, isRevoked = false } of issuedIn(folder).values()) {
+    // Version 0.4.0 wrote a job's open invitation to the server's log.
+    const isLeaked = options.isJob === true && by === 'serve';
+    if ((isRevoked || isLeaked) && state.revoked?.[id] !== true) server.revoke(id, isRevoked);
+  }
   const costs = new CostCounter(
     {
       folder,

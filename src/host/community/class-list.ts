@@ -70,7 +70,7 @@ async function readTable(bytes: Uint8Array): Promise<RawTable> {
     isSparse: true,
   });
   if (binaryFormatOf(bytes) === 'ZIP') {
-    const { parseWorkbook } = await import('../../../formats/workbook.ts');
+    const { parseWorkbook } = await import('../../formats/workbook.ts');
     const { preamble, rows } = await parseWorkbook(bytes, optionsFor(undefined), MAX_UNPACKED_BYTES);
     const header = headerAmong([...preamble, ...rows].map(({ cells }) => cells));
     return parseWorkbook(bytes, optionsFor(header), MAX_UNPACKED_BYTES);

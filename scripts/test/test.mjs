@@ -37,6 +37,7 @@ const PROGRAMS = {
 };
 const REAL_PROGRAMS = {
   'lm-eval': 'lm-eval for the task tests',
+  'openai-frameworks': 'LangChain and LiteLLM for the OpenAI API',
   'home-assistant': 'Home Assistant',
   'modbus-server': 'pymodbus for the Modbus tests',
   'akash-sdk': "Akash's SDL validator",

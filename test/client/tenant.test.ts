@@ -69,12 +69,15 @@ it('takes a job from the login to its deletion', async () => {
   expect((await heliotrope('runs', 'submit', file, '--yes')).stderr).toContain('Set the maximum cost with --budget');
 
   // The job is submitted while no provider is there, and outlasts a restart.
-  const { run } = await json('runs', 'submit', file, '--yes', '--budget', '2', '--deadline', '3d');
+  const { run } = await json('runs', 'submit', file, '--yes', '--budget', '2', '--deadline', '3d', '--share-name');
   expect((await heliotrope('runs', 'download', 'novel')).stderr).toContain('has no final model');
   const following = heliotrope('runs', 'logs', 'novel', '--follow');
   await server.restart();
   const provider = await startProvider(server.url, server.folder);
   expect(await following).toMatchObject({ status: 0, stdout: expect.stringContaining(`novel (${run}): succeeded`) });
+  expect((await following).stdout).not.toMatch(/\b(bid|lease|codec)\b/);
+  expect((await heliotrope('runs', 'logs', 'novel', '--details')).stdout).toContain('lease');
+  expect(await json('runs', 'status', 'novel')).toMatchObject({ sharesName: true });
   expect((await heliotrope('runs', 'quote', file, '--yes')).stdout).toMatch(
     /cost +[\d.]+ credits[\s\S]*finish +\d{4}-/,
   );

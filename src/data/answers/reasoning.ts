@@ -33,11 +33,20 @@ export function decodeResponse(
   prompt: readonly number[],
   generated: readonly number[],
 ): string | undefined {
-  const tail = prompt.slice(-PROMPT_TAIL_TOKENS);
+  return responseOf(
+    (opensReasoning(tokenizer, prompt) ? '<think>' : '') + decodeKeeping(tokenizer, generated, MARKER_TOKEN),
+  );
+}
+
+/** The end of a prompt, with its special tokens. */
+export const promptTail = (tokenizer: Tokenizer, prompt: readonly number[]): string =>
+  decodeKeeping(tokenizer, prompt.slice(-PROMPT_TAIL_TOKENS), /./);
+
+/** Whether the generation prompt has already opened the reasoning. */
+export function opensReasoning(tokenizer: Tokenizer, prompt: readonly number[]): boolean {
   // A user's message may end with a marker too, but the end of the turn then follows it.
-  const afterMarker = decodeKeeping(tokenizer, tail, /./).split(OPENS).slice(1).at(-1);
-  const isOpen = afterMarker !== undefined && /^(?:thought)?\s*$/.test(afterMarker);
-  return responseOf((isOpen ? '<think>' : '') + decodeKeeping(tokenizer, generated, MARKER_TOKEN));
+  const afterMarker = promptTail(tokenizer, prompt).split(OPENS).slice(1).at(-1);
+  return afterMarker !== undefined && /^(?:thought)?\s*$/.test(afterMarker);
 }
 
 function decodeKeeping(tokenizer: Tokenizer, all: readonly number[], kept: RegExp): string {

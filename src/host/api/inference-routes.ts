@@ -18,7 +18,7 @@ import type { RunSource, Runs } from '../../run/views/run-source.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { ModelRunner, TaskRunner } from '../inference/model-runner.ts';
 import { baseWeights, inferenceOf, inputOf, requireTrained, trainedWeights } from '../inference/run-model.ts';
-import type { Progress, TextRequest, TokenCounts } from '../inference/tasks.ts';
+import type { Generated, Progress, TextRequest } from '../inference/tasks.ts';
 import { type Api, type ApiOptions, explainRemoval, requestedRun } from './context.ts';
 import { incomingOf } from './guard.ts';
 import { body, ERROR_RESPONSES, get, runName } from './routes.ts';
@@ -160,10 +160,10 @@ export function generateWith(
   generation: TextRequest,
   report: (progress: Progress) => void,
   signal: AbortSignal,
-): Promise<TokenCounts & { readonly runStep: number }> {
+): Promise<Generated & { readonly runStep: number }> {
   const threads = source.live === undefined ? Math.min(MAX_THREADS, Math.ceil(availableParallelism() / 2)) : 1;
   let runStep = 0;
-  const finished = runner.run<TokenCounts>({
+  const finished = runner.run<Generated>({
     signal,
     report,
     prepare: async (scratch) => {

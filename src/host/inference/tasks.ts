@@ -1,7 +1,10 @@
 import type { Example, Generation, GenerationEvent } from '../../api-schemas/inference.ts';
 import type { ExportOptions } from '../../artifacts/model/export-model.ts';
+import type { ReplyPiece } from '../../data/answers/reply-stream.ts';
+import type { CalledTool } from '../../data/answers/tool-calls.ts';
 import type { PreparedRun } from '../../run/prepare/prepare-run.ts';
 import type { HelioError } from '../../util/errors.ts';
+import type { Chat } from './chat-prompt.ts';
 
 /** The messages between the host (`model-runner.ts`) and its inference process (`model-process.ts`). */
 
@@ -29,6 +32,9 @@ export interface Upload {
 /** The OpenAI adapter's additions to a request. */
 export type TextRequest = Generation & {
   readonly topP?: number;
+  readonly topK?: number | undefined;
+  /** Replaces `messages`. The reply's text is then reported by `part`, and its tool calls with the result. */
+  readonly chat?: Chat;
   /** Refuses an input that exceeds the context, instead of ignoring its beginning. */
   readonly needsWholeInput?: boolean;
 };
@@ -38,6 +44,11 @@ export interface TokenCounts {
   readonly completionTokens: number;
 }
 
+export interface Generated extends TokenCounts {
+  readonly calls?: readonly CalledTool[];
+  readonly warnings?: readonly string[];
+}
+
 export type Task = { readonly weights: Weights } & (
   | { readonly kind: 'generate'; readonly generation: TextRequest; readonly threads: number }
   | { readonly kind: 'predict'; readonly example: Example }
@@ -45,7 +56,9 @@ export type Task = { readonly weights: Weights } & (
   | { readonly kind: 'export'; readonly options: Required<ExportOptions> }
 );
 
-export type Progress = Extract<GenerationEvent, { readonly kind: 'status' | 'text' | 'notice' }>;
+export type Progress = Extract<GenerationEvent, { readonly kind: 'status' | 'text' | 'notice' }> & {
+  readonly part?: ReplyPiece['kind'];
+};
 
 export type Request = Task | { readonly kind: 'cancel' };
 

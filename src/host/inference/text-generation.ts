@@ -1,14 +1,22 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import { type ReplyPiece, ReplyStream } from '../../data/answers/reply-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { openInference, withFullContext } from '../../engine-choice/open-inference.ts';
-import { type GenerateOptions, generateText, promptIds, weightBytes } from '../../ml/inference/generate.ts';
+import {
+  type GenerateOptions,
+  generateIds,
+  generateText,
+  promptIds,
+  weightBytes,
+} from '../../ml/inference/generate.ts';
 import type { InferenceEngine } from '../../ml/inference/inference-engine.ts';
 import type { LanguageConfig } from '../../ml/models/model.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { HelioError } from '../../util/errors.ts';
+import { type ChatPrompt, chatPrompt } from './chat-prompt.ts';
 import { openRunWeights } from './open-weights.ts';
 import { quantizationFor } from './quantization.ts';
-import type { Progress, Task, TokenCounts, Weights } from './tasks.ts';
+import type { Generated, Progress, Task, Weights } from './tasks.ts';
 
 interface Loaded {
   readonly weights: Weights;
@@ -35,23 +43,33 @@ export class TextGeneration {
     { weights, generation, threads }: Task & { readonly kind: 'generate' },
     report: (progress: Progress) => void,
     signal: AbortSignal,
-  ): Promise<TokenCounts> {
-    const { messages, maxTokens, temperature, topP = 1, seed } = generation;
-    const prompt = generation.prompt ?? messages!.at(-1)!.content;
-    const history = messages?.slice(0, -1);
+  ): Promise<Generated> {
+    const { messages, chat, maxTokens, temperature, topP = 1, topK, seed } = generation;
     const options = {
-      prompt,
-      history,
-      chat: messages !== undefined,
+      prompt: generation.prompt ?? messages?.at(-1)?.content ?? '',
+      history: messages?.slice(0, -1),
+      chat: (chat ?? messages) !== undefined,
       tokens: maxTokens,
       temperature,
       topP,
+      ...(topK !== undefined && { topK }),
       seed,
       threads,
     };
-    const { engine, tokenizer, model } = await this.#load(weights, options, report);
+    const known = this.#loaded.find((each) => each.weights.key === weights.key);
+    const tokenizer = known?.tokenizer ?? loadFolderTokenizer(weights.folder).tokenizer;
+    let prompt: ChatPrompt =
+      chat === undefined
+        ? { ids: promptIds(tokenizer, options), tools: [], warnings: [] }
+        : chatPrompt(tokenizer, chat);
+    const needed = prompt.ids.length + maxTokens;
+    const isEnough =
+      known !== undefined && known.model.contextLength >= withFullContext(known.model, needed).contextLength;
+    const { engine, model } = isEnough ? known : await this.#load(weights, tokenizer, needed, threads, report);
     report({ kind: 'status', status: 'generating' });
-    const { length } = promptIds(tokenizer, options);
+    if (chat !== undefined && prompt.ids.length >= model.contextLength)
+      prompt = chatPrompt(tokenizer, chat, model.contextLength);
+    const { length } = prompt.ids;
     if (length > model.contextLength) {
       const what = `The input has ${length} tokens, and the model's context is ${model.contextLength} tokens`;
       if (generation.needsWholeInput === true) throw new HelioError('HELIO-1003', `${what}.`, 'Shorten the messages.');
@@ -59,6 +77,7 @@ export class TextGeneration {
     }
     let completionTokens = 0;
     try {
+      if (chat !== undefined) return await generateReply(engine, tokenizer, prompt, options, report, signal);
       for await (const text of generateText(engine, tokenizer, options, () => completionTokens++)) {
         report({ kind: 'text', text });
         // Lets the piece be sent, and a cancellation arrive.
@@ -73,13 +92,15 @@ export class TextGeneration {
     }
   }
 
-  async #load(weights: Weights, options: GenerateOptions, report: (progress: Progress) => void): Promise<Loaded> {
-    const { folder, key } = weights;
-    const known = this.#loaded.find((each) => each.weights.key === key);
-    const tokenizer = known?.tokenizer ?? loadFolderTokenizer(folder).tokenizer;
-    const needed = promptIds(tokenizer, options).length + options.tokens;
-    if (known !== undefined && known.model.contextLength >= withFullContext(known.model, needed).contextLength)
-      return known;
+  /** @param needed the tokens of the prompt and the reply */
+  async #load(
+    weights: Weights,
+    tokenizer: Tokenizer,
+    needed: number,
+    threads: number,
+    report: (progress: Progress) => void,
+  ): Promise<Loaded> {
+    const { folder } = weights;
     const opened = await openRunWeights(weights, this.#scratch);
     try {
       const model = withFullContext(opened.model as LanguageConfig, needed);
@@ -90,7 +111,7 @@ export class TextGeneration {
       let reportedMs = performance.now();
       const engine = await openInference(model, opened.parameters, {
         purpose: 'text',
-        threads: options.threads,
+        threads,
         quantization: () => quantizationFor(folder, model),
         notify: (notice) => report({ kind: 'notice', notice }),
         onLoading() {
@@ -112,4 +133,29 @@ export class TextGeneration {
     this.#loaded = this.#loaded.filter(isKept);
     for (const { engine } of dropped) await engine.release();
   }
+}
+
+async function generateReply(
+  engine: InferenceEngine,
+  tokenizer: Tokenizer,
+  { ids, tools, warnings }: ChatPrompt,
+  options: GenerateOptions,
+  report: (progress: Progress) => void,
+  signal: AbortSignal,
+): Promise<Generated> {
+  const reply = new ReplyStream(tokenizer, ids, tools);
+  const send = (pieces: readonly ReplyPiece[]): void => {
+    for (const { kind, text } of pieces) report({ kind: 'text', text, part: kind });
+    // A long tool call has no text until its end, which the host must not take for a stall.
+    if (pieces.length === 0) report({ kind: 'status', status: 'generating' });
+  };
+  let completionTokens = 0;
+  for await (const id of generateIds(engine, tokenizer, ids, options)) {
+    completionTokens++;
+    send(reply.push(id));
+    await nextTurn();
+    if (signal.aborted) break;
+  }
+  send(reply.end());
+  return { promptTokens: ids.length, completionTokens, calls: reply.calls, warnings };
 }

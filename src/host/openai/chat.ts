@@ -1,9 +1,8 @@
 /** OpenAI's models and chat completions. A model's id is that of the job that trained it, whose name is an alias. */
-import { randomInt, randomUUID } from 'node:crypto';
+import { randomUUID } from 'node:crypto';
 import { RESPONSE_ALREADY_SENT } from '@hono/node-server/utils/response';
-import { z } from 'zod';
 import type { HostedJob } from '../../api-schemas/community.ts';
-import { MAX_MESSAGES, MAX_NEW_TOKENS } from '../../api-schemas/inference.ts';
+import type { CalledTool } from '../../data/answers/tool-calls.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Api, type ApiOptions, requestedRun, tenantOf } from '../api/context.ts';
 import { generateWith } from '../api/inference-routes.ts';
@@ -11,61 +10,33 @@ import { runnerFor } from '../api/tenant-runner.ts';
 import { maySee } from '../auth/visitor.ts';
 import type { ModelRunner } from '../inference/model-runner.ts';
 import { inputOf, requireTrained } from '../inference/run-model.ts';
-import type { Progress, TextRequest, TokenCounts } from '../inference/tasks.ts';
+import type { Generated, Progress, TextRequest } from '../inference/tasks.ts';
 import { allJobs, callerOf, forwardToOwner, type RequestContext } from './caller.ts';
+import { type ChatRequest, chatSchema, generationOf } from './chat-request.ts';
 import { StopSequences } from './stop-sequences.ts';
-import { errorBody, FieldError, only, PREFIX, parseJson, readJsonBody } from './wire.ts';
+import { errorBody, FieldError, PREFIX, parseJson, readJsonBody } from './wire.ts';
 
 /** A comment is sent this often, so that proxies keep a waiting stream open. */
 const HEARTBEAT_MS = 10_000;
 
-const textPart = z.strictObject({ type: z.literal('text'), text: z.string() });
-const messageSchema = z.strictObject({
-  role: z.enum(
-    ['system', 'developer', 'user', 'assistant'],
-    'only system, developer, user and assistant are supported',
-  ),
-  content: z.union([z.string(), z.array(textPart)], 'only text is supported'),
-  // A client may send an earlier response's message back as it is.
-  annotations: only([]),
-  tool_calls: only([]),
-});
-const tokenLimit = z.int().min(1).max(MAX_NEW_TOKENS).optional();
-const stop = z.string().min(1).max(200);
-
-const chatSchema = z.strictObject({
-  model: z.string().min(1).max(200),
-  messages: z
-    .array(messageSchema)
-    .min(1)
-    .max(MAX_MESSAGES)
-    .refine((messages) => messages.at(-1)?.role === 'user', "the last message must be the user's"),
-  max_completion_tokens: tokenLimit,
-  max_tokens: tokenLimit,
-  temperature: z.number().min(0).max(2).default(1),
-  top_p: z.number().gt(0).max(1).default(1),
-  seed: z.uint32().optional(),
-  stop: z.union([stop.transform((one) => [one]), z.array(stop).max(4)], 'must be up to four short texts').default([]),
-  stream: z.boolean().default(false),
-  stream_options: z
-    .strictObject({ include_usage: z.boolean().optional(), include_obfuscation: only(false) })
-    .optional(),
-  user: z.string().optional(),
-  n: only(1),
-  frequency_penalty: only(0),
-  presence_penalty: only(0),
-  logprobs: only(false),
-  store: only(false),
-  response_format: only({ type: 'text' }),
-});
-type ChatRequest = z.output<typeof chatSchema>;
+type Delta = { readonly content: string } | { readonly reasoning_content: string };
 
 interface Ending {
-  readonly finish_reason: 'stop' | 'length';
+  readonly finish_reason: 'stop' | 'length' | 'tool_calls';
+  readonly tool_calls: readonly ReturnType<typeof callObject>[];
   readonly usage: Readonly<Record<'prompt_tokens' | 'completion_tokens' | 'total_tokens', number>>;
+  /** Our addition to OpenAI's format. Undefined if there are none. */
+  readonly warnings: readonly string[] | undefined;
 }
 /** Queues the generation. @throws HelioError at once if the queue is full */
-type Complete = (onText: (text: string) => void, signal: AbortSignal) => Promise<Ending>;
+type Complete = (onDelta: (delta: Delta) => void, signal: AbortSignal) => Promise<Ending>;
+
+/** Mistral's templates accept only IDs of nine letters and digits. */
+const callObject = (call: CalledTool) => ({
+  id: randomUUID().slice(-9),
+  type: 'function',
+  function: { name: call.name, arguments: JSON.stringify(call.arguments) },
+});
 
 const modelObject = ({ id, name, endedAtS, createdAtS, tenant }: HostedJob) => ({
   id,
@@ -126,8 +97,8 @@ export function addChatRoutes(app: Api, options: ApiOptions, runner: ModelRunner
     await requireTrained(source);
     const ownRunner = await runnerFor(c, options, runner);
     const generation = generationOf(request);
-    const complete: Complete = (onText, signal) =>
-      completeWith(generation, request.stop, onText, (report, stopped) =>
+    const complete: Complete = (onDelta, signal) =>
+      completeWith(generation, request, onDelta, (report, stopped) =>
         generateWith(ownRunner, source, generation, report, AbortSignal.any([signal, stopped])),
       );
     const head = { id: `chatcmpl-${randomUUID()}`, created: Math.floor(Date.now() / 1000), model };
@@ -135,50 +106,54 @@ export function addChatRoutes(app: Api, options: ApiOptions, runner: ModelRunner
       const stream = streamed(complete, head, request.stream_options?.include_usage === true, options);
       return c.body(stream, 200, { 'content-type': 'text/event-stream', 'x-accel-buffering': 'no' });
     }
-    let content = '';
-    const { finish_reason, usage } = await complete((text) => {
-      content += text;
+    let [content, reasoning] = ['', ''];
+    const { finish_reason, tool_calls, usage, warnings } = await complete((delta) => {
+      if ('content' in delta) content += delta.content;
+      else reasoning += delta.reasoning_content;
     }, c.req.raw.signal);
-    const choice = { index: 0, message: { role: 'assistant', content, refusal: null }, logprobs: null, finish_reason };
-    return c.json({ ...head, object: 'chat.completion', choices: [choice], usage });
+    const message = {
+      role: 'assistant',
+      content,
+      refusal: null,
+      ...(reasoning !== '' && { reasoning_content: reasoning }),
+      ...(tool_calls.length > 0 && { content: content || null, tool_calls }),
+    };
+    const choice = { index: 0, message, logprobs: null, finish_reason };
+    return c.json({ ...head, object: 'chat.completion', choices: [choice], usage, warnings });
   });
 }
 
-function generationOf(request: ChatRequest): TextRequest {
-  return {
-    model: 'trained',
-    messages: request.messages.map(({ role, content }) => ({
-      role: role === 'developer' ? 'system' : role,
-      content: typeof content === 'string' ? content : content.map(({ text }) => text).join(''),
-    })),
-    maxTokens: Math.min(request.max_completion_tokens ?? MAX_NEW_TOKENS, request.max_tokens ?? MAX_NEW_TOKENS),
-    temperature: request.temperature,
-    topP: request.top_p,
-    seed: request.seed ?? randomInt(2 ** 32),
-    needsWholeInput: true,
-  };
-}
-
-/** Applies the stop sequences to a generation, and says why it ended. */
+/** Applies the stop sequences to a generation's answer, and says why it ended. */
 function completeWith(
   { maxTokens }: TextRequest,
-  stops: readonly string[],
-  onText: (text: string) => void,
-  generate: (report: (progress: Progress) => void, stopped: AbortSignal) => Promise<TokenCounts>,
+  request: ChatRequest,
+  onDelta: (delta: Delta) => void,
+  generate: (report: (progress: Progress) => void, stopped: AbortSignal) => Promise<Generated>,
 ): Promise<Ending> {
-  const cut = new StopSequences(stops);
+  const cut = new StopSequences(request.stop);
   const stopped = new AbortController();
+  const answer = (content: string): void => void (content === '' || onDelta({ content }));
+  /** The line breaks after a tag belong to the notation. */
+  let followsTag = false;
   const report = (progress: Progress): void => {
-    if (progress.kind !== 'text') return;
-    onText(cut.push(progress.text));
+    if (progress.kind !== 'text' || cut.isStopped) return;
+    const text: string = followsTag ? progress.text.trimStart() : progress.text;
+    followsTag = progress.part === 'tag' || text === '';
+    if (followsTag) return;
+    if (progress.part === 'reasoning') onDelta({ reasoning_content: text });
+    else answer(cut.push(text));
     if (cut.isStopped) stopped.abort();
   };
-  return generate(report, stopped.signal).then(({ promptTokens, completionTokens }) => {
-    onText(cut.rest);
+  return generate(report, stopped.signal).then(({ promptTokens, completionTokens, calls = [], warnings = [] }) => {
+    answer(cut.rest);
+    const made = cut.isStopped ? [] : calls.slice(0, request.parallel_tool_calls ? undefined : 1);
+    const isCutOff = completionTokens >= maxTokens && !cut.isStopped;
     const usage = { prompt_tokens: promptTokens, completion_tokens: completionTokens };
     return {
-      finish_reason: completionTokens >= maxTokens && !cut.isStopped ? 'length' : 'stop',
+      finish_reason: isCutOff ? 'length' : made.length > 0 ? 'tool_calls' : 'stop',
+      tool_calls: made.map(callObject),
       usage: { ...usage, total_tokens: promptTokens + completionTokens },
+      warnings: warnings.length > 0 ? warnings : undefined,
     };
   });
 }
@@ -199,18 +174,24 @@ function streamed(
     cancel: () => left.abort(),
   });
   const write = (line: string): void => void (left.signal.aborted || controller.enqueue(Buffer.from(`${line}\n\n`)));
-  const send = (choices: readonly object[], usage: object | null = null): void =>
-    write(`data: ${JSON.stringify({ ...head, object: 'chat.completion.chunk', choices, ...(hasUsage && { usage }) })}`);
-  const sendDelta = (delta: object, reason: string | null = null): void =>
-    send([{ index: 0, delta, logprobs: null, finish_reason: reason }]);
-  const ending = complete((content) => void (content === '' || sendDelta({ content })), left.signal);
+  const send = (fields: object): void =>
+    write(
+      `data: ${JSON.stringify({ ...head, object: 'chat.completion.chunk', ...(hasUsage && { usage: null }), ...fields })}`,
+    );
+  const sendDelta = (delta: object, end?: Ending): void =>
+    send({
+      choices: [{ index: 0, delta, logprobs: null, finish_reason: end?.finish_reason ?? null }],
+      warnings: end?.warnings,
+    });
+  const ending = complete(sendDelta, left.signal);
   sendDelta({ role: 'assistant', content: '' });
   const heartbeat = setInterval(() => write(': waiting'), HEARTBEAT_MS).unref();
   void ending
     .then(
-      ({ finish_reason, usage }) => {
-        sendDelta({}, finish_reason);
-        if (hasUsage) send([], usage);
+      (end) => {
+        for (const [index, call] of end.tool_calls.entries()) sendDelta({ tool_calls: [{ index, ...call }] });
+        sendDelta({}, end);
+        if (hasUsage) send({ choices: [], usage: end.usage });
         write('data: [DONE]');
       },
       (error: unknown) => {

@@ -1,4 +1,5 @@
 /** OpenAI's files are uploads named `ID-FILENAME` in the tenant's folder. A job's result file is its LoRA adapter. */
+
 import { randomBytes } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { readdir, stat } from 'node:fs/promises';
@@ -12,7 +13,7 @@ import { expectUpload } from '../api/new-run-routes.ts';
 import type { TenantWorkspace } from '../community/tenant-files.ts';
 import type { ModelRunner } from '../inference/model-runner.ts';
 import { callerOf, type RequestContext } from './caller.ts';
-import { FieldError, PREFIX, pageOf, pageSchema, parseFields, readBody } from './wire.ts';
+import { BOOKKEEPING, FieldError, PREFIX, pageOf, pageSchema, parseFields, readBody } from './wire.ts';
 
 /** A multipart request is parsed in memory. */
 const MAX_UPLOAD_BYTES = 64 * 2 ** 20;
@@ -22,6 +23,7 @@ const STORED_NAME = /^(file-[0-9a-f]{24})-(.+)$/;
 const RESULT_PREFIX = 'file-result-';
 
 const uploadSchema = z.strictObject({
+  ...BOOKKEEPING,
   file: z.instanceof(File, { error: 'must be a file' }),
   purpose: z.literal('fine-tune', 'only "fine-tune" is supported'),
 });

@@ -5,7 +5,7 @@ import { creditsSchema } from '../../api-schemas/commands.ts';
 import type { HostedJob, JobEvent } from '../../api-schemas/community.ts';
 import { tryParseJson } from '../../util/attempt.ts';
 import { resultFileOf } from './files.ts';
-import { FieldError, only, unsupported } from './wire.ts';
+import { BOOKKEEPING, FieldError, only, unsupported } from './wire.ts';
 
 /** The entry of a job's metadata that holds the request, which OpenAI's job object repeats. */
 const REQUEST_KEY = 'openai.request';
@@ -30,6 +30,7 @@ export const jobRequestSchema = z.strictObject({
     .regex(/^\P{C}{1,64}$/u, 'must have 1 to 64 printable characters')
     .optional(),
   seed: z.uint32().default(DEFAULT_SEED),
+  ...BOOKKEEPING,
   integrations: only([]),
   metadata: z
     .object({

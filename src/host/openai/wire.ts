@@ -78,12 +78,16 @@ export function parseJson<T>(schema: z.ZodType<T>, body: Buffer): T {
 }
 
 const MAX_DEPTH = 6;
+/** These go to the chat template, where null is a value. */
+const VERBATIM: ReadonlySet<string> = new Set(['parameters', 'arguments', 'chat_template_kwargs']);
 
 function withoutNulls(value: unknown, depth: number): unknown {
   if (typeof value !== 'object' || value === null || depth > MAX_DEPTH) return value;
   if (Array.isArray(value)) return value.map((each) => withoutNulls(each, depth + 1));
   const given = Object.entries(value).filter(([, each]) => each !== null);
-  return Object.fromEntries(given.map(([key, each]) => [key, withoutNulls(each, depth + 1)]));
+  return Object.fromEntries(
+    given.map(([key, each]) => [key, VERBATIM.has(key) ? each : withoutNulls(each, depth + 1)]),
+  );
 }
 
 /** @throws FieldError that names the first unsupported field, or else the first invalid one */
@@ -106,6 +110,13 @@ export const only = (...values: readonly unknown[]) =>
       `only ${values.map((value) => JSON.stringify(value)).join(' or ')} is supported`,
     )
     .optional();
+
+/** Fields that have no effect with any value. */
+export const ignored = <Name extends string>(...names: readonly Name[]) =>
+  Object.fromEntries(names.map((name) => [name, z.unknown().optional()])) as Record<Name, z.ZodOptional<z.ZodUnknown>>;
+
+/** Gateways add these to any request. */
+export const BOOKKEEPING = ignored('user', 'safety_identifier');
 
 export const pageSchema = z.strictObject({
   after: z.string().max(200).optional(),

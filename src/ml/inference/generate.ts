@@ -1,6 +1,7 @@
+import { type ReplyPiece, ReplyStream } from '../../data/answers/reply-stream.ts';
 import type { Message } from '../../data/chat/conversation.ts';
 import { questionOf, turnEndOf } from '../../data/chat/encode-chat.ts';
-import { textStream } from '../../data/text/text-stream.ts';
+import { type TextStream, textStream } from '../../data/text/text-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { seededRandom } from '../../util/random.ts';
 import { Graph } from '../engine/graph.ts';
@@ -281,7 +282,8 @@ export class Generator {
 
 /**
  * Streams the continuation of a prompt as text, stopping early at an end-of-text or end-of-turn token. Each piece holds
- * whole characters, and the pieces concatenate to the decoding of all tokens.
+ * whole characters, and the pieces concatenate to the decoding of all tokens. In a chat, reasoning of any notation is
+ * enclosed in `<think>` tags.
  * @param onToken called for each generated token, except the one that ends the text
  */
 export async function* generateText(
@@ -291,19 +293,37 @@ export async function* generateText(
   onToken?: () => void,
 ): AsyncGenerator<string> {
   const prompt = promptIds(tokenizer, options);
-  const stream = textStream(tokenizer, prompt);
+  const stream = options.chat === true ? replyText(tokenizer, prompt) : textStream(tokenizer, prompt);
+  for await (const id of generateIds(generator, tokenizer, prompt, options)) {
+    onToken?.();
+    const text = stream.push(id);
+    if (text !== '') yield text;
+  }
+  const rest = stream.end();
+  if (rest !== '') yield rest;
+}
+
+function replyText(tokenizer: Tokenizer, prompt: readonly number[]): TextStream {
+  const reply = new ReplyStream(tokenizer, prompt);
+  const joined = (pieces: readonly ReplyPiece[]): string => pieces.map(({ text }) => text).join('');
+  return { push: (id) => joined(reply.push(id)), end: () => joined(reply.end()) };
+}
+
+/** The tokens after `prompt`, up to the limit, and without the one that ends the text or the turn. */
+export async function* generateIds(
+  generator: Pick<InferenceEngine, 'continue'>,
+  tokenizer: Tokenizer,
+  prompt: readonly number[],
+  options: SamplingOptions & Pick<GenerateOptions, 'chat' | 'tokens' | 'seed'>,
+): AsyncGenerator<number> {
   const known = knownTo(tokenizer);
   const ends = new Set([...tokenizer.stopIds, ...(options.chat === true ? [turnEndOf(tokenizer)] : [])]);
   let added = 0;
   for await (const id of generator.continue(prompt, { ...options, known }, options.seed)) {
     if (ends.has(id)) break;
-    onToken?.();
-    const text = stream.push(id);
-    if (text !== '') yield text;
+    yield id;
     if (++added >= options.tokens) break;
   }
-  const rest = stream.end();
-  if (rest !== '') yield rest;
 }
 
 /** Encodes a prompt with the tokenizer's prefix tokens. Returns at least one token. */

@@ -16,6 +16,9 @@ import { CONVERSATIONS, writeTinyBase } from '../new-run/fixtures.ts';
 const shared = mkdtempSync(path.join(tmpdir(), 'openai-'));
 const data = path.join(shared, 'my chats.jsonl');
 const QUESTION = { messages: [{ role: 'user' as const, content: 'Is 4 even?' }], max_tokens: 8, seed: 5 };
+const TOOLS = [
+  { type: 'function', function: { name: 'get_current_timestamp', parameters: { type: 'object' } } },
+] as const;
 
 let server: CommunityServer;
 let alice: Caller;
@@ -90,12 +93,16 @@ it('trains a job with the requested settings, and returns its events and adapter
   expect(runFile).toMatchObject({ seed: 7, stop: { steps: 6 } });
   const events = (await client.fineTuning.jobs.listEvents(job.id, { limit: 100 })).data;
   expect(events.find(({ type }) => type === 'metrics')?.data).toMatchObject({ step: 6 });
+  const log = events.map(({ message }) => message).join('\n');
+  expect(log).toContain('The machine home is training.');
+  expect(log).not.toMatch(/\b(bid|lease|codec)\b/);
   const withTopic = async (topic: string) => (await client.fineTuning.jobs.list({ metadata: { topic } })).data.length;
   expect([await withTopic('numbers'), await withTopic('letters')]).toEqual([1, 0]);
   const adapter = Buffer.from(await (await client.files.content(job.result_files[0]!)).arrayBuffer());
   expect(adapter.includes('adapter_model.safetensors')).toBe(true);
   expect((await client.files.retrieve(job.result_files[0]!)).bytes).toBe(adapter.length);
-  expect((await client.models.retrieve(model)).id).toBe(model);
+  for (const named of [model, 'even'])
+    expect(await client.models.retrieve(named)).toMatchObject({ id: model, name: 'even' });
 });
 
 it('chats as our own API does, whole and streamed, and stops at a stop sequence', async () => {
@@ -119,6 +126,31 @@ it('chats as our own API does, whole and streamed, and stops at a stop sequence'
   await expect(client.chat.completions.stream(long).finalContent()).rejects.toThrow('Shorten the messages.');
 });
 
+it('gives the same answer with the fields that clients add by default', async () => {
+  const content = await ownAnswer();
+  for (const more of [
+    { model: 'even', user: 'a', metadata: { a: 'b' }, store: true, service_tier: 'auto', prompt_cache_key: 'a' },
+    { tools: [], tool_choice: 'auto', parallel_tool_calls: false, logit_bias: {}, stop: [''], top_k: -1 },
+    { max_tokens: 4_096, max_completion_tokens: 8, seed: QUESTION.seed - 2 ** 32 },
+    { reasoning_effort: 'low', chat_template_kwargs: { enable_thinking: false } },
+    {
+      messages: [
+        { ...QUESTION.messages[0], name: 'a' },
+        { role: 'assistant', content: '' },
+      ],
+    },
+  ] as object[])
+    expect((await client.chat.completions.create({ model, ...QUESTION, ...more })).choices).toMatchObject([
+      { message: { content } },
+    ]);
+  // Open WebUI streams, and offers its tools to every model. This one's template has no place for them.
+  const stream = client.chat.completions.stream({ model, ...QUESTION, tools: [...TOOLS] });
+  expect(await stream.finalChatCompletion()).toMatchObject({
+    choices: [{ message: { content } }],
+    warnings: [expect.stringContaining('The tools were left out')],
+  });
+});
+
 it('refuses unsupported fields by name', async () => {
   const tune = (more: object) => client.fineTuning.jobs.create({ model: 'tiny', training_file: file.id, ...more });
   const chat = (more: object) => client.chat.completions.create({ model, ...QUESTION, ...more });
@@ -134,9 +166,13 @@ it('refuses unsupported fields by name', async () => {
     training_file: () => tune({ training_file: 'file-none' }),
     model: () => tune({ model: 'gpt-4o-mini' }),
     pause: () => client.fineTuning.jobs.pause(job.id),
-    tools: () => chat({ tools: [{ type: 'function', function: { name: 'a' } }] }),
+    tool_choice: () => chat({ tools: TOOLS, tool_choice: 'required' }),
+    'tools[0]': () => chat({ tools: [{ type: 'web_search' }] }),
+    response_format: () => chat({ response_format: { type: 'json_object' } }),
+    logit_bias: () => chat({ logit_bias: { 5: 100 } }),
+    temprature: () => chat({ temprature: 0 }),
+    chat_template_kwargs: () => chat({ chat_template_kwargs: JSON.parse(`${'{"a":'.repeat(99)}1${'}'.repeat(99)}`) }),
     n: () => chat({ n: 2 }),
-    'messages[0].name': () => chat({ messages: [{ role: 'user', content: 'a', name: 'b' }] }),
     'messages[0].content': () => chat({ messages: [{ role: 'user', content: [{ type: 'image_url' }] }] }),
     purpose: () => upload({ purpose: 'batch' }),
     'expires_after[anchor]': () => upload({ expires_after: { anchor: 'created_at', seconds: 3_600 } }),
@@ -177,6 +213,7 @@ it("shows another tenant none of it, and nothing without a tenant's key", async 
     () => bob.files.content(job.result_files[0]!),
     () => bob.files.delete(file.id),
     () => bob.models.delete(model),
+    () => bob.chat.completions.create({ model: 'even', ...QUESTION }),
     () => bob.chat.completions.create({ model, ...QUESTION }),
   ])
     await expect(request()).rejects.toBeInstanceOf(OpenAI.NotFoundError);

@@ -1,4 +1,5 @@
 import type { ChatMessage, Generation, GenerationEvent } from '../../../../../src/api-schemas/inference.ts';
+import { responseOf } from '../../../../../src/data/answers/reasoning.ts';
 import { ApiError, postLines, runPath } from '../../../data/api.ts';
 
 export type Model = Generation['model'];
@@ -68,7 +69,7 @@ export class Conversation {
 
 function messagesOf(turns: readonly Turn[], model: Model, system: string, prompt: string): ChatMessage[] {
   const history = turns.slice(-MAX_HISTORY_TURNS).flatMap((turn): ChatMessage[] => {
-    const content = turn.answers.find((answer) => answer.model === model)?.text ?? '';
+    const content = responseOf(turn.answers.find((answer) => answer.model === model)?.text ?? '') ?? '';
     const question = { role: 'user', content: turn.prompt } as const;
     return content === '' ? [] : [question, { role: 'assistant', content }];
   });

@@ -1,0 +1,56 @@
+import type { Tool } from '../../data/answers/tool-calls.ts';
+import type { Message } from '../../data/chat/conversation.ts';
+import { promptRenderer } from '../../data/chat/encode-chat.ts';
+import { chatTemplate } from '../../data/chat/template.ts';
+import type { Tokenizer } from '../../data/tokenizer.ts';
+import { HelioError } from '../../util/errors.ts';
+
+export interface Chat {
+  readonly messages: readonly Message[];
+  /** The model may call these, and need not. */
+  readonly tools: readonly Tool[];
+  /** For the chat template, which ignores those that it does not read. */
+  readonly variables: Readonly<Record<string, unknown>>;
+}
+
+export interface ChatPrompt {
+  readonly ids: readonly number[];
+  /** The tools that the prompt describes. */
+  readonly tools: readonly Tool[];
+  readonly warnings: readonly string[];
+}
+
+/**
+ * Clients offer their tools to every model, and an answer without a call is valid. So tools that the template or the
+ * context cannot hold are left out, with a warning.
+ * @throws HelioError HELIO-1003 if the template rejects the messages, HELIO-1004 if there is none
+ */
+export function chatPrompt(
+  tokenizer: Tokenizer,
+  { messages, tools, variables }: Chat,
+  contextLength = Number.POSITIVE_INFINITY,
+): ChatPrompt {
+  const { takes } = chatTemplate(tokenizer.chatTemplate ?? '', tokenizer.special);
+  const chat_template_kwargs = Object.fromEntries(Object.entries(variables).filter(([name]) => takes(name)));
+  const render = promptRenderer(tokenizer);
+  const idsWith = (offered?: readonly Tool[]): readonly number[] =>
+    tokenizer.encode(
+      render(
+        { messages, tools: offered, chat_template_kwargs },
+        'this conversation',
+        'Use the roles and the order that it expects.',
+      ),
+    );
+  const withoutTools = (...warnings: string[]): ChatPrompt => ({ ids: idsWith(), tools: [], warnings });
+  if (tools.length === 0) return withoutTools();
+  try {
+    const ids = idsWith(tools);
+    if (ids.length < contextLength) return { ids, tools, warnings: [] };
+    return withoutTools(
+      `The tools were left out. With them, the input has ${ids.length} tokens, and the model's context is ${contextLength}.`,
+    );
+  } catch (error) {
+    if (!(error instanceof HelioError)) throw error;
+    return withoutTools(`The tools were left out. ${error.what}`);
+  }
+}

@@ -36,6 +36,8 @@ export const machineSchema = z.object({
   hardware: z.string().nullable(),
   /** The share of its leases that it has fulfilled; null before the first. */
   reliability: known,
+  /** A benched machine gets no jobs until `untilS`. */
+  health: z.object({ state: z.enum(['healthy', 'failing', 'benched']), reason: z.string().nullable(), untilS: known }),
   /** What it trains now. `job` and `tenant` are null for a run outside the job queue. */
   work: z.array(z.object({ job: z.string().nullable(), name: z.string(), tenant: z.string().nullable() })),
 });
@@ -46,6 +48,8 @@ export const machineChangeSchema = z.strictObject({
   state: z.enum(['approved', 'suspended']).optional(),
   name: name.optional(),
   groups: groups.optional(),
+  /** Ends a benching, after the machine was repaired. */
+  isBenched: z.literal(false).optional(),
 });
 export type MachineChange = z.output<typeof machineChangeSchema>;
 

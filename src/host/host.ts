@@ -147,9 +147,9 @@ export class RunHost implements Runs {
     const { store, community, dataRoots: shared } = this.#options;
     const market = { folder: marketFolder(runs), store, rules: marketRules, onFault };
     const say = (sentence: string): void => emit(undefined, { kind: 'notice', sentence });
-    const liveRun = (run: string): RunSource | undefined => {
+    const liveRun = (run: string): RunSource['live'] => {
       const stage = this.hosted(run)?.stage;
-      return stage?.kind === 'live' ? stage.source : undefined;
+      return stage?.kind === 'live' ? stage.source.live : undefined;
     };
     this.#community =
       community &&

@@ -70,11 +70,17 @@ it.skipIf(findChromium() === undefined)(
     await holders.getByText(`restricted to the group "${GROUP}"`).waitFor();
     await section('Approved').getByText('Trains Essays for alice').waitFor();
 
+    const fault = { what: 'Its disk is full.', isOfMachine: true };
+    await lab.client.send({ kind: 'close-lease', lease: (await lab.client.mine()).leases[0]!.id, fault });
+    await section('Approved').getByText(fault.what).waitFor();
+
     await confirm(operator, 'Require approval');
     await section('Waiting for approval').getByText('unknown', { exact: true }).waitFor();
     await confirm(operator, 'Invite', (dialog) => dialog.getByLabel('Name of the machine').fill('Library'));
     const command = await section('Invitations').locator('code').textContent();
     await expectAccessibleAtBothWidths(operator);
+    await confirm(section('Approved'), 'Retry');
+    await section('Approved').getByText('Benched until').waitFor({ state: 'hidden' });
     await confirm(section('Approved'), 'Suspend');
     await holders.getByText('Physics PC (approved, now suspended)').waitFor();
     await expectAccessibleAtBothWidths(tenant);

@@ -14,6 +14,7 @@ import { ask, show } from './ask.ts';
 
 interface MachineOptions {
   readonly name?: string;
+  readonly retry?: boolean;
   /** False with `--no-group`. */
   readonly group?: string[] | false;
 }
@@ -52,8 +53,13 @@ export function registerMachines(community: Command, { finish, context }: Pick<R
   const machines = community.command('machines').description('list, invite, approve, suspend and remove machines');
   const change =
     (state: MachineChange['state']) =>
-    async (named: string, { name, group }: MachineOptions) => {
-      const body: MachineChange = { state, name, groups: group === false ? [] : group };
+    async (named: string, { name, group, retry }: MachineOptions) => {
+      const body: MachineChange = {
+        state,
+        name,
+        groups: group === false ? [] : group,
+        ...(retry && { isBenched: false }),
+      };
       const machine = await ask<MachineView>(context(), 'PATCH', `${MACHINES}/${encodeURIComponent(named)}`, body);
       finish(show(context(), machine, [describeMachine(machine)]));
       if (state === 'suspended') await warnIfOpen(context());
@@ -83,7 +89,8 @@ export function registerMachines(community: Command, { finish, context }: Pick<R
     .description('let the machine with this ID or name train jobs; also ends a suspension')
     .action(change('approved'));
   withDetails(machines.command('set <machine>'))
-    .description("change a machine's name or groups")
+    .description("change a machine's name or groups, or end its benching")
+    .option('--retry', 'give a benched machine jobs again')
     .option('--no-group', 'take the machine out of all groups')
     .action(change(undefined));
   machines
@@ -124,7 +131,7 @@ function registerGroups(community: Command, { finish, context }: Pick<Registrar,
         .map((each) => each.name),
     }));
     const lines = members.map((each) =>
-      sanitized(`${each.name}: ${each.machines.join(', ') || 'no approved machines'}`),
+      sanitized(`${each.name}: ${each.machines.join(', ') || 'no approved machines'}`, 10_000),
     );
     finish(
       show(context(), members, lines.length > 0 ? lines : ['No groups. Add one: heliotrope community groups add NAME']),
@@ -173,13 +180,14 @@ function describeList({ providers, machines, invitations }: MachineList): readon
 }
 
 function describeMachine(machine: MachineView): string {
-  const { id, name, groups, hardware, isOnline, work } = machine;
+  const { id, name, groups, hardware, isOnline, work, health } = machine;
   const parts = [
     machineStateText(machine),
     ...(isOnline ? [] : ['not on offer']),
     ...work.map((each) => `trains ${each.name}`),
     ...(hardware === null ? [] : [hardware]),
     ...(groups.length === 0 ? [] : [`groups: ${groups.join(', ')}`]),
+    ...(health.state === 'healthy' ? [] : [`${health.state}: ${health.reason}`]),
   ];
-  return sanitized(`${id}  ${name}: ${parts.join('; ')}`);
+  return sanitized(`${id}  ${name}: ${parts.join('; ')}`, 1_000);
 }

@@ -22,6 +22,8 @@ export async function rentFor(
 ): Promise<RentalSummary> {
   const coordinator: Coordinator = {
     islands: async () => (await askCoordinator<Status>(folder, 'GET', '/v1/status')).islands,
+    revoke: (id) =>
+      askCoordinator(folder, 'POST', `/v1/invitations/${encodeURIComponent(id)}/revoke`, { islands: true }),
     receipts: receipts ?? ((skip) => askCoordinator<SignedReceipt[]>(folder, 'GET', `/v1/receipts?skip=${skip}`)),
   };
   return (await Rental.open(folder, coordinator, { ...terms, wants })).run();

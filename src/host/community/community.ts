@@ -296,7 +296,7 @@ export class Community {
       jobs,
       sweeps,
       quotes,
-      machines: new Machines(services, market, this.#options.liveRun),
+      machines: new Machines(services, market, scheduler.placer.health, this.#options.liveRun),
       accounts: new Accounts(services, market, scheduler, jobs, isFree),
     };
   }

@@ -261,6 +261,8 @@ export class JobRunner {
       startedAtS: startedAtS ?? Math.floor(Date.now() / 1000),
       ...(needsStart && { progress: progressOf(source, progress) }),
     }));
+    // A run that only awaits its last checks has no rental.
+    source.live?.revoke(job.revokedInvitations ?? []);
     const stop = async (outcome: Outcome): Promise<void> => {
       await store.update(id, (now) => (now.outcome === null ? { outcome } : undefined));
       hosted.stop();

@@ -7,6 +7,7 @@ import { isAdmitted, machineNameOf, providerModeOf } from '../../market/core/mat
 import { MACHINE_STATES, machineIdOf, type RegisteredMachine } from '../../market/core/model/machines.ts';
 import type { Lease, Market } from '../../market/core/model/state.ts';
 import { HelioError } from '../../util/errors.ts';
+import type { FleetHealth } from './fleet-health.ts';
 
 /** The running jobs, by their account on the market. */
 type WorkByAccount = ReadonlyMap<string, MachineView['work'][number]>;
@@ -14,14 +15,14 @@ type WorkByAccount = ReadonlyMap<string, MachineView['work'][number]>;
 const openLeasesOf = (market: Market, key: string): readonly Lease[] =>
   market.leases.of(key).filter(({ provider, life }) => provider === key && life.state !== 'closed');
 
-export function machineListOf(market: Market, nowS: number, work: WorkByAccount): MachineList {
+export function machineListOf(market: Market, nowS: number, work: WorkByAccount, health: FleetHealth): MachineList {
   const { providers, groups } = enrollmentOf(market);
   const rank = ({ state }: MachineView): number => MACHINE_STATES.indexOf(state);
   return {
     providers: providerModeOf(market),
     isChosen: providers !== null,
     machines: [...market.machines.entries()]
-      .map(([, machine]) => machineViewOf(market, machine, work))
+      .map(([, machine]) => machineViewOf(market, machine, work, health))
       .sort((a, b) => rank(a) - rank(b) || a.name.localeCompare(b.name, 'en', { numeric: true })),
     groups: [...groups],
     invitations: [...market.machineInvitations.entries()]
@@ -37,7 +38,12 @@ export function machineListOf(market: Market, nowS: number, work: WorkByAccount)
   };
 }
 
-function machineViewOf(market: Market, machine: RegisteredMachine, work: WorkByAccount): MachineView {
+function machineViewOf(
+  market: Market,
+  machine: RegisteredMachine,
+  work: WorkByAccount,
+  health: FleetHealth,
+): MachineView {
   const { provider: key, state, sinceS, groups, declared, seenS } = machine;
   const leaseByRun = new Map(openLeasesOf(market, key).map((lease) => [lease.run.id, lease]));
   return {
@@ -52,6 +58,7 @@ function machineViewOf(market: Market, machine: RegisteredMachine, work: WorkByA
     seenAtS: seenS,
     hardware: declared && hardwareText(declared),
     reliability: hasLeaseHistory(market, key) ? reliabilityOf(market, key) : null,
+    health: health.of(key),
     work: [...leaseByRun].map(([name, { tenant }]) => work.get(tenant) ?? { job: null, name, tenant: null }),
   };
 }

@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { PROVIDERS_NOTICES, RESTRICTION_HINT } from '../../api-schemas/machine-text.ts';
 import type {
   JobMachines,
+  MachineChange,
   MachineInvitationRequest,
   MachineInvitationView,
   MachineList,
@@ -27,6 +28,7 @@ import { nameIn } from '../../run-folder/run-identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import { Ticker } from './background.ts';
+import type { FleetHealth } from './fleet-health.ts';
 import { noSuchJobError } from './job-store.ts';
 import { findMachine, holdersOf, machineListOf } from './machine-views.ts';
 import type { Services } from './services.ts';
@@ -69,16 +71,18 @@ async function copyRevocations({ store }: Services, market: MarketHost): Promise
 }
 
 /** The run of this name, if it is live on this host. */
-export type LiveRunOf = (name: string) => Pick<RunSource, 'revoke'> | undefined;
+export type LiveRunOf = (name: string) => RunSource['live'];
 
 /** What the operator does with machines, and what tenants learn about them. The registry is in the market. */
 export class Machines {
   readonly #services: Services;
   readonly #market: MarketHost;
   readonly #liveRun: LiveRunOf;
+  readonly #health: FleetHealth;
   readonly #pruning: Ticker;
 
-  constructor(services: Services, market: MarketHost, liveRun: LiveRunOf) {
+  constructor(services: Services, market: MarketHost, health: FleetHealth, liveRun: LiveRunOf) {
+    this.#health = health;
     this.#liveRun = liveRun;
     this.#services = services;
     this.#market = market;
@@ -114,7 +118,7 @@ export class Machines {
         { job: id, name, tenant: names.get(tenant) ?? null },
       ]),
     );
-    return this.#market.look((market, nowS) => machineListOf(market, nowS, work));
+    return this.#market.look((market, nowS) => machineListOf(market, nowS, work, this.#health));
   }
 
   choose(providers: ProviderMode): Promise<void> {
@@ -122,9 +126,10 @@ export class Machines {
   }
 
   /** @param named a key, an ID or a unique name @throws HelioError HELIO-1005 if unknown, HELIO-1006 if ambiguous */
-  async change(named: string, decision: MachineDecision): Promise<MachineView> {
+  async change(named: string, decision: MachineDecision & Pick<MachineChange, 'isBenched'>): Promise<MachineView> {
     const key = await this.#market.look((market) => findMachine(market, named));
     await this.#decide((context) => decideMachine(context, key, decision));
+    if (decision.isBenched === false) this.#health.clear(key);
     return (await this.list()).machines.find((machine) => machine.key === key)!;
   }
 
@@ -183,7 +188,7 @@ export class Machines {
     await this.#market.administer(apply);
     // Runs on other hosts learn of their revocations through their rentals.
     await this.#market.look(({ holders }) => {
-      for (const [, { run, revoked }] of holders.entries()) this.#liveRun(nameIn(run))?.revoke?.(revoked);
+      for (const [, { run, revoked }] of holders.entries()) this.#liveRun(nameIn(run))?.revoke(revoked);
     });
     this.#services.wake();
     await copyRevocations(this.#services, this.#market);

@@ -145,7 +145,17 @@ export class LiveRun implements RunSource {
     this.metrics = handle.server.metrics.registry;
     const invitationOf = (island: string): string | null => islandOf(handle.server.state.islands, island)!.invitation;
     const islands = () => this.islands().map((view) => ({ ...view, invitation: invitationOf(view.island) }));
-    this.live = { prepared, store: handle.store, blobs: handle.blobs, handOver: handle.server.handOver, islands };
+    const revoke = (invitations: readonly string[]): void => {
+      for (const id of invitations) if (handle.server.state.revoked?.[id] !== true) handle.server.revoke(id, true);
+    };
+    this.live = {
+      prepared,
+      store: handle.store,
+      blobs: handle.blobs,
+      handOver: handle.server.handOver,
+      islands,
+      revoke,
+    };
     const { state } = handle.server;
     const sharedAmong = sharesSteps(this.job) ? this.job.islands : undefined;
     this.#view = emptyView(this.job.stop.steps, { runStep: runStepOf(state), phase: state.phase, sharedAmong });
@@ -240,11 +250,6 @@ export class LiveRun implements RunSource {
 
   model(checkpoint: string): ReturnType<RunSource['model']> {
     return this.#handle.checkpoints.model(checkpoint);
-  }
-
-  revoke(invitations: readonly string[]): void {
-    const { server } = this.#handle;
-    for (const id of invitations) if (server.state.revoked?.[id] !== true) server.revoke(id, true);
   }
 
   possible(): readonly RunAction[] {

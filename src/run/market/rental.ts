@@ -1,3 +1,4 @@
+import { PROVIDERS_NOTICES, RESTRICTION_HINT } from '../../api-schemas/machine-text.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import type { IslandShare } from '../../coordinator/features/energy/run-energy.ts';
 import type { Transaction } from '../../coordinator/store/database.ts';
@@ -7,6 +8,8 @@ import { energyByIsland } from '../../market/agents/lease-energy.ts';
 import type { SeenIsland } from '../../market/agents/tenant/lease-monitor.ts';
 import type { TenantOptions } from '../../market/agents/tenant/options.ts';
 import { Tenant } from '../../market/agents/tenant/tenant.ts';
+import type { ParticipantView } from '../../market/server/schema.ts';
+import { recordRevoked } from '../../run-folder/invitations-file.ts';
 import { streamMetrics } from '../../run-folder/metrics-file.ts';
 import { writeRental } from '../../run-folder/rental-file.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
@@ -29,6 +32,8 @@ export interface RentedIsland extends SeenIsland {
 export interface Coordinator {
   islands(): Promise<readonly RentedIsland[] | undefined>;
   receipts(skip: number): Promise<readonly SignedReceipt[] | undefined>;
+  /** Revokes an invitation, and disconnects its islands. */
+  revoke(invitation: string): Promise<unknown>;
   /** The database of a cluster, in which the run is stored. */
   readonly database?: Transaction['query'] | undefined;
 }
@@ -37,6 +42,7 @@ export interface Coordinator {
 export const coordinatorOf = (live: () => RunSource['live'], database: Coordinator['database']): Coordinator => ({
   islands: async () => live()?.islands(),
   receipts: async (skip) => live()?.store.receipts(null, skip),
+  revoke: async (invitation) => live()?.revoke([invitation]),
   database,
 });
 
@@ -48,13 +54,17 @@ export class Rental extends Tenant {
     const { wants, signal, say } = terms;
     const notice = verificationNotice(folder, wants);
     if (notice !== undefined && !signal.aborted) say(notice);
+    if (terms.client.about.providers === 'open' && wants.restrictTo === undefined && !signal.aborted)
+      say(`${PROVIDERS_NOTICES.open} ${RESTRICTION_HINT}`);
     const islands = (): ReturnType<Coordinator['islands']> => coordinator.islands().catch(() => undefined);
     const workload =
       wants.workload ?? (signal.aborted ? undefined : await hostedWorkloadOf(storedJobOf(folder), folder));
+    const id = runIdentity(storedJobOf(folder).name, folder);
+    const revokeBarred = revoker(folder, id, coordinator);
     return new Rental({
       ...terms,
       wants: { ...wants, workload },
-      run: { id: runIdentity(storedJobOf(folder).name, folder), host: await runPublicKeyOf(folder) },
+      run: { id, host: await runPublicKeyOf(folder) },
       invite: (count, reliability) => invitationTo(folder, count, reliability),
       isOutdated: ({ invitation }) => isOutdated(invitation, readServed(folder)),
       islands: () => islands().then((all) => all && ((lease) => islandsOfLease(all, lease))),
@@ -64,10 +74,27 @@ export class Rental extends Tenant {
       verification: verificationReader(folder, wants),
       banned: async () => bansOf(folder, await islands()),
       energy: async () => energyByIsland((await islands()) ?? readSummary(folder)?.islandDetails ?? []),
-      // The file is only for display, so a full disk must not delay payments.
-      onNews: (deployment, mine) => orUndefined(() => writeRental(folder, deployment, mine)),
+      onNews(deployment, mine) {
+        revokeBarred(mine);
+        // The file is only for display, so a full disk must not delay payments.
+        orUndefined(() => writeRental(folder, deployment, mine));
+      },
     });
   }
+}
+
+/** Revokes the invitations of machines that the operator has barred. A failure is retried with the next view. */
+function revoker(folder: string, run: string, coordinator: Coordinator): (mine: ParticipantView) => void {
+  const done = new Set<string>();
+  return ({ revoked = [] }) => {
+    const ids = revoked.flatMap((each) => (each.run === run ? each.invitations : [])).filter((id) => !done.has(id));
+    // The record covers a coordinator that is stopped now.
+    if (ids.length > 0) orUndefined(() => recordRevoked(folder, ids));
+    for (const id of ids) {
+      done.add(id);
+      coordinator.revoke(id).catch(() => done.delete(id));
+    }
+  };
 }
 
 /** The reason for each ban, by island name. */

@@ -39,8 +39,6 @@ export interface RunSource {
   possible(): readonly RunAction[];
   /** @throws HelioError if the current state does not allow the command */
   act(command: RunCommand): Promise<void>;
-  /** Revokes invitations of a live run, and disconnects the islands that joined with them. */
-  revoke?(invitations: readonly string[]): void;
   /** Creates an invitation. @returns its link */
   invite(terms: { readonly uses: number; readonly expiresS: number }): Promise<string>;
   /** Prometheus metrics of a live run, labeled by `run`. */
@@ -51,6 +49,8 @@ export interface RunSource {
     readonly store: RunStore;
     readonly blobs: BlobStore;
     readonly handOver?: HandOverControl | undefined;
+    /** Revokes invitations, and disconnects the islands that joined with them. */
+    revoke(invitations: readonly string[]): void;
     /** With the ID of the invitation that each island joined with. */
     islands(): readonly (IslandView & { readonly invitation: string | null })[];
   };

@@ -10,6 +10,7 @@ import type { CommunityServer } from './server.ts';
 
 export interface IdleMachine {
   readonly id: string;
+  readonly client: MarketClient;
   /** The run invitations of its leases. */
   readonly invitations: readonly string[];
   /** What its owner has been told. */
@@ -46,5 +47,5 @@ export async function idleMachine(
     return ended;
   });
   await vi.waitUntil(async () => (await client.mine()).offer !== null, { timeout: 60_000, interval: 100 });
-  return { id, invitations, said };
+  return { id, client, invitations, said };
 }

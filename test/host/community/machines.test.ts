@@ -1,13 +1,18 @@
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import type { TenantAccount } from '../../../src/api-schemas/community.ts';
 import type { InvitedMachine, JobMachines, MachineList } from '../../../src/api-schemas/machines.ts';
+import { rentFor } from '../../../src/cli/market/rent.ts';
 import type { CommunitySettings } from '../../../src/host/community/community.ts';
+import { RunHost } from '../../../src/host/host.ts';
 import { machineCodeIn } from '../../../src/market/agents/machine-link.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { readLink } from '../../../src/protocol/invitation.ts';
-import { OFFER } from '../../market/world.ts';
+import { OFFER, WANTS } from '../../market/world.ts';
 import { takePart } from '../../run/model-upload/scripted-island.ts';
+import { hostOptions } from '../host-options.ts';
 import { type IdleMachine, idleMachine } from './idle-machine.ts';
 import { type CommunityServer, runFile, startCommunity, TEXT } from './server.ts';
 
@@ -85,7 +90,7 @@ it("ends a machine's access to a restricted job at once, also while the job is s
   const { operator } = server;
   const alice = await server.invite('alice');
   await alice.upload('text.txt', TEXT);
-  const file = runFile(20, { market: { restrictTo: 'lab' }, outer: { innerSteps: 10, elastic: false } });
+  const file = runFile(20, { market: { restrictTo: 'lab' } });
   await expect(alice.submit({ file })).rejects.toThrow(/no such machine group.*Use one of: approved/);
   await operator.ask('POST', '/v1/operator/machine-groups', { name: 'lab' });
   const invited = async (name: string): Promise<IdleMachine> => {
@@ -122,4 +127,31 @@ it("ends a machine's access to a restricted job at once, also while the job is s
     ['second', 'removed', false],
     ['third', 'approved', true],
   ]);
+}, 900_000);
+
+it("ends a machine's access to a run on a tenant's own host when the operator requires approval", async () => {
+  const server = await start({});
+  const runs = join(server.folder, 'own-runs');
+  writeFileSync(join(server.folder, 'text.txt'), TEXT);
+  const own = await RunHost.open(hostOptions(runs, { dataRoots: [server.folder], waitsForIslands: true }));
+  onTestFinished(() => own.close());
+  await own.submit({ name: 'own', file: runFile(), from: server.folder });
+  const client = await MarketClient.open(server.url, await newIdentity());
+  const command = { kind: 'top-up', account: client.identity.publicKey, amountMicro: 1e6, reference: 'cash' };
+  await server.operator.ask('POST', '/v1/market/operator/commands', { id: 'cash', command });
+  const stop = new AbortController();
+  const said: string[] = [];
+  const renting = rentFor(join(runs, 'own'), WANTS, {
+    ...{ client, budgetMicro: 1e6, accepts: true, stands: true, signal: stop.signal },
+    say: (sentence) => said.push(sentence),
+  });
+  onTestFinished(async () => {
+    stop.abort();
+    await renting;
+  });
+  const island = await joinAs(await idleMachine(server));
+  expect(said.join()).toContain('This server is open');
+  await server.operator.ask('PATCH', '/v1/operator/enrollment', { providers: 'approved' });
+  await island.ended;
+  await island.expectNoAccess();
 }, 900_000);

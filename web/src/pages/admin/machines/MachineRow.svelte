@@ -6,6 +6,7 @@
   import GroupChoice from './GroupChoice.svelte';
 
   const { machine, groups, isOpen, changed }: { machine: MachineView; groups: readonly string[]; isOpen: boolean; changed: () => Promise<void> } = $props();
+  const { health } = $derived(machine);
   const at = $derived(`/v1/operator/machines/${machine.key}`);
   /** Only the entered fields, so that a refresh of the list does not overwrite them. */
   let edits = $state<MachineChange>({});
@@ -34,6 +35,7 @@
   <div>
     <div class="admin-buttons">
       <b>{machine.name}</b>
+      {#if health.state !== 'healthy'}<span class="admin-tag problem">{health.state === 'benched' ? `Benched until ${dateOf(health.untilS!)}` : 'Failing'}</span>{/if}
       {#each machine.groups as group (group)}<span class="admin-tag">{group}</span>{/each}
     </div>
     {#each machine.work as { job, name, tenant } (job ?? name)}
@@ -41,9 +43,13 @@
     {:else}
       <p>{machine.isOnline ? (machine.isAdmitted ? 'Online, without a job' : 'Online') : `Not on offer; last seen ${dateOf(machine.seenAtS)}`}</p>
     {/each}
+    {#if health.reason !== null}<p>{health.reason}</p>{/if}
     <p class="small muted">{facts.join(' · ')}</p>
   </div>
   <div class="admin-buttons">
+    {#if health.state === 'benched' && machine.isAdmitted}
+      <ConfirmButton name="Retry" icon="play" question="Give {machine.name} jobs again?" consequence="Do this once its owner has repaired it. If it keeps failing, it is benched again." act={() => change({ isBenched: false })} />
+    {/if}
     {#if machine.state === 'approved'}
       <ConfirmButton name="Edit" icon="edit" question="Edit {machine.name}" consequence="A machine that leaves a group loses the jobs that are restricted to it." act={() => change(edits)} children={fields} />
     {:else}

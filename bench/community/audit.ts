@@ -18,6 +18,7 @@ export interface Findings {
   readonly faults: readonly string[];
   readonly merges: number;
   readonly mergedTokens: number;
+  readonly mergedByJob: ReadonlyMap<string, number>;
   /** Merged tokens that were not paid, because a challenge was not answered. */
   readonly forfeitedTokens: number;
   readonly paidMicro: number;
@@ -47,12 +48,14 @@ export class Audit {
     const open = this.#rows<Payment>('payments').filter(({ life }) => life.state !== 'closed');
     const allLeases = [...this.#leases.values()];
     let [merges, mergedTokens, forfeitedTokens] = [0, 0, 0];
+    const mergedByJob = new Map<string, number>();
     for (const job of jobs) {
       const folder = path.join(this.#server.runsFolder, job.id);
       if (!existsSync(folder)) continue;
       const merged = await auditMerges(folder, 1);
       merges += merged.merges;
       mergedTokens += merged.mergedTokens;
+      mergedByJob.set(job.id, merged.mergedTokens);
       const leases = allLeases.filter(({ run }) => nameIn(run.id) === job.id);
       compare(`${job.name}, missing or repeated versions`, merged.wrongVersions, 0);
       compare(`${job.name}, rounds merged twice`, merged.doubledRounds, 0);
@@ -80,7 +83,7 @@ export class Audit {
       compare(`micro-credits of provider ${provider}`, balanceMicro, netMicro(leases));
       paidMicro += balanceMicro;
     }
-    return { faults, merges, mergedTokens, forfeitedTokens, paidMicro };
+    return { faults, merges, mergedTokens, mergedByJob, forfeitedTokens, paidMicro };
   }
 
   /** @throws HelioError if the hash chain is broken */

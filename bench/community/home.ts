@@ -1,9 +1,11 @@
-import { existsSync, readFileSync } from 'node:fs';
+import { appendFileSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
+import type { IslandEvent } from './activity.ts';
+import { CRASHING_SEED } from './jobs.ts';
 import { Machine, type World } from './machine.ts';
 import type { HomeNetwork, Network } from './network.ts';
-import { SERVER_URL } from './server.ts';
+import { SERVER_URL, type Server } from './server.ts';
 
 export interface HomeSetup {
   readonly name: string;
@@ -14,10 +16,12 @@ export interface HomeSetup {
   readonly opensUtcHour: number;
   readonly upBitsPerS: number;
   readonly roundTripMs: number;
+  /** Such a home asks the lowest price. */
+  readonly flaw?: 'broken' | 'unapproved';
 }
 
 /** Two homes are available in the European morning, and two in the American one. */
-export const HOMES: readonly HomeSetup[] = [
+const WORKING: readonly HomeSetup[] = [
   {
     name: 'berlin',
     town: 'Berlin',
@@ -56,43 +60,63 @@ export const HOMES: readonly HomeSetup[] = [
   },
 ];
 
+export const HOMES: readonly HomeSetup[] = [
+  ...WORKING,
+  { ...WORKING[0]!, name: 'broken', flaw: 'broken' },
+  { ...WORKING[2]!, name: 'unapproved', flaw: 'unapproved' },
+];
+
 /** A provider that is set up at its first boot. Later boots run the command of the installed service. */
 export class Home {
   readonly setup: HomeSetup;
   readonly machine: Machine;
   readonly network: HomeNetwork;
-  readonly #tokensFile: string;
+  readonly #firstLink: string;
+  readonly #activityFile: string;
+  readonly #events: IslandEvent[] = [];
+  #readBytes = 0;
   #isSetUp = false;
 
-  private constructor(setup: HomeSetup, network: HomeNetwork, world: World) {
+  private constructor(setup: HomeSetup, firstLink: string, network: HomeNetwork, world: World) {
     this.setup = setup;
     this.network = network;
-    this.#tokensFile = path.join(world.folder, `${setup.name}.tokens`);
+    this.#firstLink = firstLink;
+    this.#activityFile = path.join(world.folder, `${setup.name}.jsonl`);
+    appendFileSync(this.#activityFile, '');
     this.machine = new Machine(setup.name, network.namespace, world, {
       TZ: setup.timeZone,
-      TRAINED_TOKENS_FILE: this.#tokensFile,
-      NODE_OPTIONS: `--import ${pathToFileURL(path.join(import.meta.dirname, 'count-tokens.ts'))}`,
+      HELIOTROPE_SLEEP: 'never',
+      BENCH_ACTIVITY_FILE: this.#activityFile,
+      BENCH_CRASHING_SEED: `${CRASHING_SEED}`,
+      ...(setup.flaw === 'broken' && { BENCH_IS_BROKEN: '1' }),
+      NODE_OPTIONS: `--import ${pathToFileURL(path.join(import.meta.dirname, 'island-probe.ts'))}`,
     });
   }
 
-  static async connect(setup: HomeSetup, network: Network, world: World): Promise<Home> {
+  static async connect(setup: HomeSetup, server: Server, network: Network, world: World): Promise<Home> {
     const link = { bitsPerS: setup.upBitsPerS, roundTripMs: setup.roundTripMs, loss: 0.002 };
-    return new Home(setup, await network.addHome(setup.name, link), world);
+    const firstLink = setup.flaw === 'unapproved' ? SERVER_URL : await server.inviteMachine(setup.name);
+    return new Home(setup, firstLink, await network.addHome(setup.name, link), world);
   }
 
   /** Wakes the machine, or boots it. */
   switchOn(): void {
-    const { name, town, quietHours } = this.setup;
+    const { name, town, quietHours, flaw } = this.setup;
     const answers = ['--name', name, '--town', town, '--quiet-hours', quietHours, '--pv-peak', 'none'];
     const setUp = this.#isSetUp ? [] : [...answers, '--mode', 'always', '--yes'];
+    const [market, price] = [this.#isSetUp ? SERVER_URL : this.#firstLink, flaw === undefined ? '1' : '0.5'];
     this.#isSetUp = true;
     this.machine.wake();
-    this.machine.start(['provide', '--market', SERVER_URL, '--threads', '1', '--price', '1', ...setUp]);
+    this.machine.start(['provide', '--market', market, '--threads', '1', '--price', price, ...setUp]);
   }
 
-  /** The tokens of each step that the machine computed, merged or not. */
-  get trainedSteps(): readonly number[] {
-    if (!existsSync(this.#tokensFile)) return [];
-    return readFileSync(this.#tokensFile, 'utf8').split('\n').filter(Boolean).map(Number);
+  /** The starts of the machine's islands, and each step that they computed, merged or not. */
+  get events(): readonly IslandEvent[] {
+    const lines = readFileSync(this.#activityFile).subarray(this.#readBytes).toString().split('\n').slice(0, -1);
+    for (const line of lines) {
+      this.#events.push(JSON.parse(line) as IslandEvent);
+      this.#readBytes += Buffer.byteLength(line) + 1;
+    }
+    return this.#events;
   }
 }

@@ -1,5 +1,5 @@
 /**
- * `npm run bench community -- [--seed N]`: one server behind nginx, four homes and three tenants, as real processes of
+ * `npm run bench community -- [--seed N]`: one server behind nginx, six homes and three tenants, as real processes of
  * the installed package in isolated network namespaces. Needs root on Linux, iproute2, nftables, nginx and libfaketime.
  */
 import { spawnSync } from 'node:child_process';

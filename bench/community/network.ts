@@ -14,9 +14,11 @@ const HTTPS_PORT = 443;
 
 const ip = (command: string): string => execFileSync('ip', command.split(' '), { encoding: 'utf8' });
 
+export const processesIn = (namespace: string): string[] => ip(`netns pids ${namespace}`).split('\n').filter(Boolean);
+
 /** Sends a signal to every process in a namespace. @returns the number of processes */
 export function signalAll(namespace: string, signal: NodeJS.Signals): number {
-  const ids = ip(`netns pids ${namespace}`).split('\n').filter(Boolean);
+  const ids = processesIn(namespace);
   // A process may have exited since it was listed, so failures are expected.
   if (ids.length > 0) spawnSync('kill', ['-s', signal, ...ids], { stdio: 'ignore' });
   return ids.length;

@@ -27,7 +27,7 @@ export async function measureQueue(
   const maxJobs = lengths.at(-1)!;
   await tenant.heliotrope('login', await server.invite('tenant', maxJobs, '--max-jobs', `${maxJobs}`));
   const token = (await tenant.heliotrope('login', '--show-token')).trim();
-  const file = writeJob({ name: 'queued', islands: 1, steps: 1_000 }, tenant.folder);
+  const file = writeJob({ name: 'queued', islands: 1, totalSteps: 1_000 }, tenant.folder);
   const figures: Figure[] = [];
   for (const length of lengths) {
     const fill = [process.execPath, CLIENT, SERVER_URL, token, file, `${length}`];

@@ -22,6 +22,7 @@ export function createCertificate(folder: string): NodeJS.ProcessEnv {
 /** `heliotrope community serve` behind nginx, which is configured with the documented recipe. */
 export class Server {
   readonly machine: Machine;
+  #isStarting = false;
 
   private constructor(machine: Machine) {
     this.machine = machine;
@@ -41,6 +42,10 @@ export class Server {
     return server;
   }
 
+  get isServing(): boolean {
+    return this.machine.servicePid !== undefined && !this.#isStarting;
+  }
+
   get runsFolder(): string {
     return path.join(this.machine.folder, 'runs');
   }
@@ -49,9 +54,17 @@ export class Server {
   async serve(): Promise<void> {
     if (this.machine.servicePid !== undefined) return;
     const logged = this.machine.log.length;
+    this.#isStarting = true;
     this.machine.start(['community', 'serve', '--announce', SERVER_URL]);
-    if (!(await waitFor(() => this.machine.log.includes('--market', logged), START_TIMEOUT_MS)))
+    if (!(await waitFor(() => this.machine.log.includes('community invite', logged), START_TIMEOUT_MS)))
       throw new Error(`The server did not start:\n${this.machine.log.slice(logged)}`);
+    this.#isStarting = false;
+  }
+
+  /** @returns the link that approves a machine */
+  async inviteMachine(name: string): Promise<string> {
+    const invited = await this.machine.heliotrope('community', 'machines', 'invite', name, '--json');
+    return (JSON.parse(invited) as { readonly link: string }).link;
   }
 
   /** @returns the tenant's invitation link */

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import type { HostedJob } from '../../src/api-schemas/community.ts';
-import { type Job, writeJob } from './jobs.ts';
+import type { HostedJob, JobQuote } from '../../src/api-schemas/community.ts';
+import { type Job, NIGHT, writeJob } from './jobs.ts';
 import { Machine, type World } from './machine.ts';
 import type { Network } from './network.ts';
 import type { Server } from './server.ts';
@@ -19,13 +19,15 @@ export class Tenant {
   }
 
   static async logIn(name: string, server: Server, network: Network, world: World): Promise<Tenant> {
-    const machine = new Machine(name, (await network.addHome(name, LINK)).namespace, world);
+    const machine = new Machine(name, (await network.addHome(name, LINK)).namespace, world, { TZ: NIGHT.timeZone });
     await machine.heliotrope('login', await server.invite(name, TENANT_CREDITS));
     return new Tenant(machine);
   }
 
-  submit(job: Job): Promise<HostedJob> {
-    return this.submitFile(writeJob(job, this.machine.folder), job.name);
+  async submit(job: Job): Promise<{ readonly id: string; readonly quote: JobQuote }> {
+    const file = writeJob(job, this.machine.folder);
+    const quote = JSON.parse(await this.machine.heliotrope('runs', 'quote', file, '--yes', '--json')) as JobQuote;
+    return { id: (await this.submitFile(file, job.name)).id, quote };
   }
 
   async submitFile(file: string, name: string): Promise<HostedJob> {

@@ -1,16 +1,21 @@
 /** Simulated days of a community: tenants submit at night, and homes train in two shifts, with seeded faults. */
+import { writeFileSync } from 'node:fs';
+import { loadavg } from 'node:os';
+import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { HostedJob } from '../../src/api-schemas/community.ts';
 import { type Random, seededRandom } from '../../src/util/random.ts';
 import type { Figure } from '../common/figures.ts';
+import { jobIdOf, monotonicMs, type Sample } from './activity.ts';
 import { Audit } from './audit.ts';
 import { SharedClock } from './clock.ts';
 import { HOMES, Home } from './home.ts';
-import { planJobs } from './jobs.ts';
+import { isSound, isWithinHours, planJobs } from './jobs.ts';
 import type { World } from './machine.ts';
-import type { Network } from './network.ts';
+import { type Network, processesIn } from './network.ts';
 import { Server } from './server.ts';
 import { Tenant } from './tenant.ts';
+import { type JobOutcome, type Submission, weekFigures } from './week-figures.ts';
 
 export interface WeekPlan {
   readonly days: number;
@@ -34,8 +39,10 @@ interface Community {
   readonly homes: readonly Home[];
   readonly tenants: readonly Tenant[];
   readonly audit: Audit;
+  readonly submitted: Submission[];
+  readonly samples: Sample[];
   /** The faults so far, and the shifts that ended in the middle of their work. */
-  readonly counts: { faults: number; cutShifts: number };
+  readonly counts: { faults: number; cutShifts: number; stepsOutsideHours: number };
 }
 
 export async function runWeek(plan: WeekPlan, network: Network, base: World): Promise<readonly Figure[]> {
@@ -44,25 +51,37 @@ export async function runWeek(plan: WeekPlan, network: Network, base: World): Pr
   const clock = new SharedClock(base.folder, startMs);
   const world = { ...base, environment: { ...base.environment, ...clock.environment } };
   const server = await Server.start(network, world);
+  await server.machine.heliotrope('community', 'providers', 'approved');
   const [homes, tenants]: [Home[], Tenant[]] = [[], []];
-  for (const setup of HOMES) homes.push(await Home.connect(setup, network, world));
+  for (const setup of HOMES) homes.push(await Home.connect(setup, server, network, world));
   for (const name of TENANTS) tenants.push(await Tenant.logIn(name, server, network, world));
   const random = seededRandom(plan.seed);
-  const community = { clock, server, homes, tenants, audit: new Audit(server), counts: { faults: 0, cutShifts: 0 } };
-  const jobs = planJobs(plan.jobs, tenants.length, Math.max(1, plan.days - 1), random);
+  const counts = { faults: 0, cutShifts: 0, stepsOutsideHours: 0 };
+  const community: Community = {
+    clock,
+    server,
+    homes,
+    tenants,
+    audit: new Audit(server),
+    submitted: [],
+    samples: [],
+    counts,
+  };
+  const jobs = planJobs(plan.jobs, tenants.length, Math.max(2, plan.days - 1), random);
 
   const shifts = planShifts(plan, random);
 
   for (let day = 0; day < plan.days; day++) {
     const atHour = (hour: number): number => startMs + (24 * day + hour) * HOUR_MS;
     await skipTo(community, atHour(SUBMISSION_UTC_HOUR));
-    for (const job of jobs) if (job.night === day) await tenants[job.tenant]!.submit(job);
-    const submittedSteps = jobs.reduce((sum, job) => sum + (job.night <= day ? job.steps * job.islands : 0), 0);
-    for (const [hour, pair] of Map.groupBy(homes, ({ setup }) => setup.opensUtcHour)) {
-      const names = pair.map(({ setup }) => setup.name).join(' and ');
+    const areHomesKnown = homes.every((home) => home.setup.flaw !== undefined || stepsOf([home]) > 0);
+    for (const job of jobs.filter(({ night }) => night === day))
+      community.submitted.push({ job, areHomesKnown, ...(await tenants[job.tenant]!.submit(job)) });
+    for (const [hour, group] of Map.groupBy(homes, ({ setup }) => setup.opensUtcHour)) {
+      const names = group.map(({ setup }) => setup.name).join(', ');
       console.error(`day ${day + 1}, ${hour}:00 UTC, after ${(process.uptime() / 60).toFixed(1)} min: ${names}`);
       await skipTo(community, atHour(hour) - BOOT_LEAD_MS);
-      await runShift(community, pair, shifts.shift()!, submittedSteps);
+      await runShift(community, group, shifts.shift()!, atHour(hour));
     }
   }
   // Withheld credits are refunded after a day.
@@ -112,20 +131,47 @@ function planShifts({ days }: WeekPlan, random: Random): Shift[] {
   });
 }
 
-const stepsOf = (homes: readonly Home[]): number => homes.reduce((sum, home) => sum + home.trainedSteps.length, 0);
+/** @param jobs default: all */
+function stepsOf(homes: readonly Home[], jobs?: readonly Submission[]): number {
+  const ids = jobs && new Set(jobs.map(({ id }) => id));
+  const steps = homes.flatMap((home) => home.events.filter(({ tokens }) => tokens !== undefined));
+  return ids === undefined ? steps.length : steps.filter((step) => ids.has(jobIdOf(step)!)).length;
+}
 
-async function runShift(
-  community: Community,
-  pair: readonly Home[],
-  shift: Shift,
-  submittedSteps: number,
-): Promise<void> {
-  const { homes, server, counts } = community;
+/** Samples the homes' processes every second, from the end of their quiet hours. */
+function observe(
+  { clock, server, samples }: Community,
+  homes: readonly Home[],
+  jobs: readonly string[],
+  opensMs: number,
+): NodeJS.Timeout {
+  return setInterval(() => {
+    if (clock.nowMs < opensMs || !server.isServing) return;
+    const on = homes.filter(({ machine }) => machine.servicePid !== undefined);
+    samples.push({
+      homes: on.map(({ network }) => processesIn(network.namespace).map(Number)),
+      jobs,
+      atMs: monotonicMs(),
+    });
+  }, 1_000);
+}
+
+async function runShift(community: Community, group: readonly Home[], shift: Shift, opensMs: number): Promise<void> {
+  const { homes, server, submitted, counts } = community;
   const endMs = performance.now() + MAX_SHIFT_MS;
+  const pair = group.filter(({ setup }) => setup.flaw === undefined);
+  const closed = submitted.filter(({ job }) => !isWithinHours(job, new Date(opensMs).getUTCHours()));
+  const due = submitted.filter((each) => isSound(each.job) && !closed.includes(each));
+  const dueIds = due.map(({ id }) => id);
+  const closedSteps = stepsOf(homes, closed);
+  const submittedSteps = due.reduce((sum, { job }) => sum + job.totalSteps, closedSteps);
   const before = pair.map((home) => stepsOf([home]));
-  const lastStep = stepsOf(homes) + (shift.share ?? Number.POSITIVE_INFINITY) * (submittedSteps - stepsOf(homes));
+  const lastStep =
+    stepsOf(homes) + (shift.share ?? Number.POSITIVE_INFINITY) * Math.max(1, submittedSteps - stepsOf(homes));
+  const isDone = ({ id, endedAtS }: HostedJob): boolean => endedAtS !== null || !dueIds.includes(id);
   let isFaultDue = true;
-  for (const home of pair) home.switchOn();
+  for (const home of group) home.switchOn();
+  using sampler = observe(community, pair, dueIds, opensMs);
   for (let second = 1; performance.now() < endMs; second++) {
     await sleep(1_000);
     const victim = pair.find((home, i) => stepsOf([home]) > before[i]!);
@@ -139,8 +185,11 @@ async function runShift(
     if (!isFaultDue && stepsOf(homes) >= lastStep) break;
     // Each look starts a process, so look often only near the end.
     const isLookDue = second % (stepsOf(homes) >= submittedSteps ? 5 : 30) === 0;
-    if (isLookDue && (await jobsOf(community)).every(({ endedAtS }) => endedAtS !== null)) break;
+    if (isLookDue && (await jobsOf(community)).every(isDone)) break;
   }
+  clearInterval(sampler);
+  for (const home of group) if (!pair.includes(home)) home.machine.suspend();
+  counts.stepsOutsideHours += stepsOf(homes, closed) - closedSteps;
   if (stepsOf(homes) < submittedSteps) counts.cutShifts++;
   const endings = pair.map(({ setup }, i) => `${setup.name} ${shift.endings[i]}`).join(', ');
   console.error(`  after ${stepsOf(homes)} of ${submittedSteps} steps: ${endings}`);
@@ -176,47 +225,23 @@ const ENDINGS: Readonly<Record<string, (home: Home) => Promise<void>>> = {
   },
 };
 
-async function figuresOf(
-  plan: WeekPlan,
-  { server, homes, tenants, audit, counts }: Community,
-): Promise<readonly Figure[]> {
-  const jobs: HostedJob[] = [];
-  let finished = 0;
+async function figuresOf(plan: WeekPlan, community: Community): Promise<readonly Figure[]> {
+  const { server, homes, tenants, audit, submitted, samples, counts } = community;
+  const jobs: JobOutcome[] = [];
   for (const tenant of tenants)
-    for (const job of await tenant.jobs()) {
-      jobs.push(job);
-      if (job.state === 'succeeded' && (await tenant.download(job))) finished++;
-      else console.error(`${job.name} is ${job.state} at step ${job.step} of ${job.steps}`);
+    for (const view of await tenant.jobs()) {
+      const isDownloaded = view.state === 'succeeded' && (await tenant.download(view));
+      jobs.push({ ...submitted.find(({ id }) => id === view.id)!, view, isDownloaded });
+      if (!isDownloaded)
+        console.error(`${view.name} is ${view.state} at step ${view.step}: ${view.error?.what ?? view.status.reason}`);
     }
-  const { faults, merges, mergedTokens, forfeitedTokens, paidMicro } = await audit.findings(jobs);
-  for (const fault of faults) console.error(fault);
-  const trainedTokens = homes.flatMap((home) => home.trainedSteps).reduce((sum, tokens) => sum + tokens, 0);
-  const mergedPercent = (100 * mergedTokens) / trainedTokens;
-  const exits = [server, ...homes].reduce((sum, { machine }) => sum + machine.unexpectedExits, 0);
-  return [
-    {
-      id: 'community.finished',
-      value: (100 * finished) / plan.jobs,
-      unit: '%',
-      target: '100 %',
-      met: finished === plan.jobs && exits === 0,
-      note: `${finished} of ${plan.jobs} jobs downloaded after ${plan.days} simulated days; ${counts.faults} faults; ${counts.cutShifts} shifts ended with work left; ${exits} unexpected exits; seed ${plan.seed}`,
-    },
-    {
-      id: 'community.lost',
-      value: faults.length,
-      unit: 'faults',
-      target: '0',
-      met: faults.length === 0,
-      note: `${merges} merges, ${paidMicro / 1e6} credits paid, ${forfeitedTokens} of ${mergedTokens} tokens forfeited`,
-    },
-    {
-      id: 'community.merged',
-      value: mergedPercent,
-      unit: '%',
-      target: '≥ 95 %',
-      met: mergedPercent >= 95,
-      note: `${mergedTokens} of ${trainedTokens} trained tokens`,
-    },
-  ];
+  // For the diagnosis of a missed target.
+  writeFileSync(path.join(server.machine.folder, 'week.json'), JSON.stringify({ jobs, samples }));
+  const findings = await audit.findings(jobs.map(({ view }) => view));
+  for (const fault of findings.faults) console.error(fault);
+  return weekFigures({
+    ...{ jobs, homes, samples, findings, stepsOutsideHours: counts.stepsOutsideHours },
+    unexpectedExits: [server, ...homes].reduce((sum, { machine }) => sum + machine.unexpectedExits, 0),
+    note: `${plan.days} simulated days; ${counts.faults} faults; ${counts.cutShifts} shifts ended with work left; load average ${loadavg()[2]!.toFixed(1)}; seed ${plan.seed}`,
+  });
 }

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { canRunCommunity, community } from '../../bench/community/index.ts';
 
-// The share of merged steps depends on the machine's speed, so only the benchmark checks its target.
+// Merged steps, idle time and costs depend on the machine's speed, so only the benchmark checks their targets.
 it.runIf(canRunCommunity())(
   'tenants behind NAT submit at night, and homes finish every job through kills and restarts',
   { timeout: 60 * 60_000 },
@@ -17,6 +17,11 @@ it.runIf(canRunCommunity())(
       { id: 'community.finished', value: 100, met: true },
       { id: 'community.lost', value: 0 },
       { id: 'community.merged' },
+      { id: 'community.coverage', met: true },
+      { id: 'community.idle' },
+      { id: 'community.idle.with-start-up' },
+      { id: 'community.quote-error' },
+      { id: 'community.mishandled', value: 0 },
     ]);
   },
 );

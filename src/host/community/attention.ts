@@ -34,7 +34,9 @@ const STUCK_REASONS = [
 ];
 const LEVELS: readonly AttentionItem['level'][] = ['problem', 'attention', 'info'];
 
-export const isStuck = ({ status }: Pick<HostedJob, 'status'>): boolean => STUCK_REASONS.includes(status.reason);
+/** At night, a queued job has the reason `nobody-fits` too, but with the time at which a machine opens. */
+export const isStuck = ({ status: { reason, next } }: Pick<HostedJob, 'status'>): boolean =>
+  STUCK_REASONS.includes(reason) && (reason !== 'nobody-fits' || next?.atS == null);
 
 /** Statuses are written for the tenant. Those about an account are restated for the operator, who can change it. */
 export function forOperator(view: HostedJob, job: JobRecord, { quotas, isSuspended }: Tenant): HostedJob {
@@ -101,7 +103,7 @@ function* machineItems({ fleet: { providers, isChosen, machines } }: ServerFacts
       title: 'Enrollment is open',
       detail: OPEN_SERVER_TEXT,
       page,
-      command: 'heliotrope community machines providers approved',
+      command: 'heliotrope community providers approved',
     };
   const waiting = machines.filter(({ state, isAdmitted }) => state === 'waiting' && !isAdmitted);
   if (waiting.length > 0)
@@ -121,6 +123,15 @@ function* machineItems({ fleet: { providers, isChosen, machines } }: ServerFacts
       detail: 'Invite a computer from your lab, or from a home with power to spare.',
       page,
       command: 'heliotrope community machines invite NAME',
+    };
+  for (const { id, name, health } of machines.filter((each) => each.isAdmitted && each.health.state === 'benched'))
+    yield {
+      kind: 'benched-machine',
+      level: 'attention',
+      title: `${name} is benched`,
+      detail: health.reason ?? '',
+      page,
+      command: `heliotrope community machines set ${id} --retry`,
     };
 }
 

@@ -31,6 +31,7 @@ export const EXPECTED_SKIPS: readonly ExpectedSkip[] = [
   { file: 'test/energy/sun/pvwatts.test.ts', name: /8,760 hours/, ...NO_ENERGY_DATA },
   { file: 'test/e2e/bad-input.test.ts', name: /read-only disk|full disk|disk fills up/, ...NO_MOUNT },
   { file: 'test/host/community/interruptions.test.ts', name: /full disk/, ...NO_MOUNT },
+  { file: 'test/host/community/full-disk.test.ts', ...NO_MOUNT },
   { file: 'test/host/fault-isolation.test.ts', name: /fills its disk/, ...NO_MOUNT },
   {
     file: 'test/e2e/bad-input.test.ts',

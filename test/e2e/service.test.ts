@@ -9,7 +9,7 @@ import { ROOT, scratch, tinyRun } from './command.ts';
 
 /** Tests the systemd units, image and wrappers in deploy/ and bin/, without running systemd or Docker. */
 
-const UNITS = ['coordinator', 'island'].map((name) => `heliotrope-${name}.service`);
+const UNITS = ['coordinator', 'island', 'community'].map((name) => `heliotrope-${name}.service`);
 const unitText = (unit: string): string => readFileSync(path.join(ROOT, 'deploy', unit), 'utf8');
 const has = (command: string, ...args: readonly string[]): boolean => spawnSync(command, args).status === 0;
 /** Substitutes local paths, including the Node binary that runs the tests, which may not be in node_modules/node. */

@@ -14,7 +14,7 @@ import type { EventStreams } from './streams.ts';
 
 export function addOtherRoutes(
   app: Api,
-  { runs, whyNotReady }: ApiOptions,
+  { runs, whyNotReady, community }: ApiOptions,
   streams: EventStreams,
   runner: ModelRunner,
 ): void {
@@ -29,7 +29,9 @@ export function addOtherRoutes(
     return why === null ? c.text('ready\n', 200) : c.text(`${why}\n`, 503);
   });
   app.openapi(OTHER_ROUTES.metrics, async (c) => {
-    const { text, contentType } = await metricsText(runs, c.get('visitor'));
+    const visitor = c.get('visitor');
+    const seesServer = community !== undefined && visitor.role !== 'tenant' && visitor.run === null;
+    const { text, contentType } = await metricsText(runs, visitor, seesServer ? [await community.metrics()] : []);
     return c.body(text, 200, { 'content-type': contentType }) as never;
   });
   app.openapi(OTHER_ROUTES.events, async (c) => {
@@ -60,6 +62,7 @@ export function addOtherRoutes(
 export async function metricsText(
   runs: Runs,
   visitor: Visitor,
+  more: readonly Registry[] = [],
 ): Promise<{ readonly text: string; readonly contentType: string }> {
   const lines = (await runs.list()).filter(({ run }) => maySee(visitor, run));
   const own = new Registry();
@@ -72,7 +75,7 @@ export async function metricsText(
   for (const state of RUN_STATES) counts.set({ state }, lines.filter((line) => line.state === state).length);
   const alive = lines.filter(({ endedAtS }) => endedAtS === null);
   const registries = (await Promise.all(alive.map(({ run }) => runs.find(run)))).flatMap((run) => run?.metrics ?? []);
-  const all = await Promise.all([own, ...registries].map((registry) => registry.getMetricsAsJSON()));
+  const all = await Promise.all([own, ...more, ...registries].map((registry) => registry.getMetricsAsJSON()));
   const joined = AggregatorRegistry.aggregate(all);
   return { text: await joined.metrics(), contentType: joined.contentType };
 }

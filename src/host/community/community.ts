@@ -9,6 +9,7 @@
 import { readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import type { Registry } from 'prom-client';
 import type { CommunityInfo } from '../../api-schemas/community.ts';
 import { PROVIDERS_TEXT } from '../../api-schemas/machine-text.ts';
 import { loadOrCreateIdentity } from '../../config/identity-file.ts';
@@ -39,6 +40,7 @@ import { JobStore } from './job-store.ts';
 import { Jobs } from './jobs.ts';
 import { type LiveRunOf, Machines, prepareRegistry } from './machines.ts';
 import { OperatorPassword } from './operator-password.ts';
+import { communityMetrics } from './metrics.ts';
 import { Quotes } from './quotes.ts';
 import { dropHubCredentials } from './run-file-limits.ts';
 import { Scheduler } from './scheduler.ts';
@@ -216,6 +218,10 @@ export class Community {
   async workspaceOf(tenant: string): Promise<TenantWorkspace> {
     this.#requirePrimary();
     return this.#services.files.of(await this.tenants.get(tenant));
+  }
+
+  metrics(): Promise<Registry> {
+    return communityMetrics(this.#services, this.#primary);
   }
 
   /** @returns the name of a new snapshot of the runs folder */

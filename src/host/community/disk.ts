@@ -22,6 +22,7 @@ interface DiskOptions {
 }
 
 const POLL_MS = 2_000;
+const RECENT_MS = 300_000;
 const AFTER_TRAINING: readonly JobStage[] = ['ending', 'ended', 'deleting'];
 const MAX_REMEMBERED_JOBS = 100_000;
 
@@ -33,6 +34,7 @@ export class Disk {
   readonly #ticker: Ticker;
   /** An ended job's folder is measured once. An extension changes the key. */
   readonly #endedBytes = new Map<string, number>();
+  #recent: { readonly report: DiskReport; readonly atMs: number } | undefined;
   #state: DiskSpace['state'] = 'ok';
 
   constructor(options: DiskOptions) {
@@ -51,13 +53,13 @@ export class Disk {
 
   async maintain(): Promise<void> {
     await removeAbandonedSnapshots(this.#options.runs);
-    const space = await this.#measure();
+    const space = await this.measure();
     if (space.state !== 'full') await fillReserve(this.#options.runs, space);
   }
 
   /** @throws HelioError HELIO-3002 while the disk is full, so that new work does not use up the reserve */
   async requireSpace(): Promise<void> {
-    if ((await this.#measure()).state === 'full')
+    if ((await this.measure()).state === 'full')
       throw new HelioError('HELIO-3002', `The disk of ${this.#options.runs} is full.`, 'Free some space.');
   }
 
@@ -69,12 +71,19 @@ export class Disk {
       all.push({ id, name, displayName, uploadBytes, resultBytes: await this.resultBytesOf(id) });
     }
     return {
-      ...(await this.#measure()),
+      ...(await this.measure()),
       uploadBytes: sum(all.map(({ uploadBytes }) => uploadBytes)),
       resultBytes: sum(all.map(({ resultBytes }) => resultBytes)),
       cacheBytes: await folderBytes(path.join(folder, 'downloads'), path.join(folder, 'huggingface')),
       tenants: all.sort((a, b) => b.uploadBytes + b.resultBytes - a.uploadBytes - a.resultBytes),
     };
+  }
+
+  /** A report lists every file, which is too much work for each scrape of the metrics. */
+  async recentReport(): Promise<DiskReport> {
+    if (this.#recent === undefined || performance.now() > this.#recent.atMs + RECENT_MS)
+      this.#recent = { report: await this.report(), atMs: performance.now() };
+    return this.#recent.report;
   }
 
   /** The size of the folders of a tenant's jobs. */
@@ -122,7 +131,7 @@ export class Disk {
     return measured;
   }
 
-  async #measure(): Promise<DiskSpace> {
+  async measure(): Promise<DiskSpace> {
     const { runs, say } = this.#options;
     const space = await diskSpaceOf(runs);
     const isFull = space.state === 'full';

@@ -104,8 +104,12 @@ export async function invite(operator: Caller, name: string, terms: object = { c
 }
 
 /** A community server in this process, on a free port. */
-export async function startCommunity(settings: Partial<CommunitySettings> = {}, change: Partial<RunHostOptions> = {}) {
-  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-community-'));
+export async function startCommunity(
+  settings: Partial<CommunitySettings> = {},
+  change: Partial<RunHostOptions> = {},
+  parent = tmpdir(),
+) {
+  const folder = mkdtempSync(path.join(parent, 'heliotrope-community-'));
   const runs = path.join(folder, 'runs');
   const faults: string[] = [];
   const open = async (port: number): Promise<RunHost> => {
@@ -134,9 +138,9 @@ export async function startCommunity(settings: Partial<CommunitySettings> = {}, 
     /** Internal errors that the server has logged. */
     faults,
     invite: (name: string, terms?: object): Promise<Caller> => invite(operator, name, terms),
-    async restart(whileStopped?: () => void): Promise<void> {
+    async restart(whileStopped?: () => unknown): Promise<void> {
       await server.host.close();
-      whileStopped?.();
+      await whileStopped?.();
       server.host = await open(port);
     },
     async close(whenStopped?: () => void): Promise<void> {

@@ -14,8 +14,8 @@ import { openBlobs } from '../../run-folder/stores.ts';
 import { HelioError } from '../../util/errors.ts';
 import { Statements } from '../failover/sql-connection.ts';
 import type { SqlQuery } from '../failover/tables.ts';
+import { markRestored } from './after-restore.ts';
 import { type AddFile, type Manifest, placeOf, readManifest, readVerified, writeBackup } from './backup-folder.ts';
-import { beginLostPeriod } from './lost-periods.ts';
 
 export interface ClusterStores {
   /** A postgres:// URL. */
@@ -119,7 +119,7 @@ export async function restoreCluster(
       else await openBlobs(blobs, '', prefix!, {}).putPieces(hash, file.bytes, pieces);
     }
     await text(runTool('pg_restore', store, ['--single-transaction', '--no-owner', '--no-acl', placeOf(folder, DUMP)]));
-    await beginLostPeriod(ask, manifest.atS);
+    await markRestored(ask, manifest.atS);
   });
   return manifest;
 }

@@ -18,6 +18,7 @@ import { makeFolder, syncFolder, writeFileAtomic } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { communityFolder } from '../community/community.ts';
 import { openDatabase } from '../community/database.ts';
+import { markRestored } from './after-restore.ts';
 import {
   type AddFile,
   contentsOf,
@@ -29,7 +30,6 @@ import {
   writeBackup,
   writePrivate,
 } from './backup-folder.ts';
-import { beginLostPeriod } from './lost-periods.ts';
 import { ABANDONED_MS, SNAPSHOT_INDEX, type Snapshot, takeSnapshot } from './snapshot.ts';
 
 const STAGING = '.restoring';
@@ -150,7 +150,7 @@ export async function restoreHost(
     }
     for (const run of listRuns(staging)) relocate(path.join(staging, run), manifest.runs, runs);
     const database = await openDatabase(communityFolder(staging), undefined);
-    await beginLostPeriod(database.ask, manifest.atS).finally(() => database.close());
+    await markRestored(database.ask, manifest.atS).finally(() => database.close());
     const present = await replaceableIn(runs, mayReplace);
     const replaced = path.join(runs, `${REPLACED}${new Date().toISOString().replaceAll(':', '')}`);
     if (present.length > 0) mkdirSync(replaced, { mode: 0o700 });

@@ -25,7 +25,7 @@ import { writeFileAtomic } from '../../util/files.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
-import { endLostPeriods } from '../backup/lost-periods.ts';
+import { dropLostChallenges, LostPeriods } from '../backup/after-restore.ts';
 import { snapshotsFolder, takeSnapshot } from '../backup/snapshot.ts';
 import type { Cluster } from '../failover/cluster.ts';
 import type { HostVerification } from '../new-run/host-verification.ts';
@@ -241,6 +241,7 @@ export class Community {
     if (tenant === undefined) return;
     const { files, store } = this.#services;
     await files.of(await this.tenants.get(tenant));
+    await dropLostChallenges(store, run, path.join(this.#options.runs, run));
     recordRevoked(path.join(this.#options.runs, run), (await store.find(run))?.revokedInvitations ?? []);
   }
 
@@ -278,17 +279,17 @@ export class Community {
     const { isFree } = this.info;
     const services = this.#services;
     const pool = await setOnce(this.#database.ask, 'pool', (await newIdentity()).publicKey);
-    const isUndone = await endLostPeriods(this.#database.ask, Date.now() / 1000);
-    const market = await MarketHost.open({ ...this.#options.market, isUndone });
+    const lost = new LostPeriods();
+    const market = await MarketHost.open({ ...this.#options.market, isUndone: lost.isUndone });
     // A failover must not reopen a server on which the operator has required approval since this host started.
     const { providers, say } = this.#options;
     const isFailover = this.#election !== undefined;
-    await prepareRegistry(services, market, isFailover && providers === 'open' ? undefined : providers).catch(
-      async (error: unknown) => {
+    await prepareRegistry(services, market, isFailover && providers === 'open' ? undefined : providers)
+      .then(() => lost.load(services.ask, market))
+      .catch(async (error: unknown) => {
         await market.close();
         throw error;
-      },
-    );
+      });
     const mode = await market.look(providerModeOf);
     say(`${PROVIDERS_TEXT[mode]} ${MACHINE_COMMANDS[mode]}`);
     services.files.isPrimary = true;

@@ -123,6 +123,8 @@ export interface JobRecord extends Scheduling {
   readonly assignedAtS: number;
   /** Whether that host has yet to start or resume the run. */
   readonly needsStart: boolean;
+  /** Set from a restore until the run resumes. */
+  readonly hasLostChallenges?: boolean | undefined;
   /** Attempts to validate or start that have not ended. A job that kills the process must not do so forever. */
   readonly attempts: number;
   readonly trial?: Trial | undefined;

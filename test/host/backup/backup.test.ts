@@ -3,7 +3,10 @@ import path from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
 import type { TenantAccount } from '../../../src/api-schemas/community.ts';
+import type { TakenSnapshot } from '../../../src/api-schemas/operations.ts';
 import { readRunFile } from '../../../src/config/run-file.ts';
+import type { SignedReceipt } from '../../../src/coordinator/store/receipts.ts';
+import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../../src/coordinator/store/sqlite.ts';
 import { backUpHost, restoreHost } from '../../../src/host/backup/single-host.ts';
 import { removeAbandonedSnapshots, snapshotsFolder, takeSnapshot } from '../../../src/host/backup/snapshot.ts';
@@ -13,6 +16,7 @@ import { runWarm, scratch } from '../../e2e/command.ts';
 import { runFile, startCommunity, startProvider, TEXT } from '../community/server.ts';
 
 const NEVER = new AbortController().signal;
+const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
 const noServer = (): Promise<string> => Promise.reject(new Error('no server runs'));
 
 /** A stopped server's folder, with the given files. */
@@ -109,43 +113,47 @@ it('deletes the snapshot of a killed backup, and keeps one that is being copied'
   expect(readdirSync(at('runs/.snapshots'))).toEqual(['copying']);
 });
 
-it('ends a job that trained on after its backup, and pays each token once', async () => {
-  const [steps, roundSteps, tokensPerStep] = [1_500, 50, 32];
+it('ends a job again that had ended since its backup, and pays each token once', async () => {
+  const [steps, tokensPerStep] = [200, 32];
   const server = await startCommunity();
   const alice = await server.invite('alice', { credits: '1000' });
   await alice.upload('text.txt', TEXT);
   const provider = await startProvider(server.url, server.folder);
   onTestFinished(() => provider.stop().finally(server.close));
   const community = (...args: string[]) => runWarm(['community', ...args, '--runs', server.runs], server.folder);
-  const { id } = await alice.submit({ file: runFile(steps, { outer: { innerSteps: roundSteps } }), budget: '400' });
-  await alice.until(id, ({ step }) => step > 0);
-
-  // The job must not end before the command has started.
-  const { child } = provider.islands.at(-1)!;
-  child.kill('SIGSTOP');
-  expect(await community('backup', 'backup').finally(() => child.kill('SIGCONT'))).toMatchObject({ status: 0 });
-  const saved = await alice.job(id);
+  const { id } = await alice.submit({ file: runFile(steps), budget: '400' });
+  await expect
+    .poll(async () => (await server.host.find(id))?.now().runStep, { interval: 50, timeout: 400_000 })
+    .toBeGreaterThan(20);
+  // The job would end while a command starts.
+  const { name } = await server.operator.ask<TakenSnapshot>('POST', '/v1/operator/snapshots', {});
+  const snapshot = path.join(snapshotsFolder(server.runs), name);
+  await backUpHost(server.runs, path.join(server.folder, 'backup'), async () => snapshot, NEVER);
+  expect(await community('backup', 'later')).toMatchObject({ status: 0, stdout: expect.stringContaining('Backed up') });
   expect((await community('restore', 'backup', '--replace')).stderr).toContain('A server is running');
-  await alice.until(id, ({ step }) => step >= saved.step + 3 * roundSteps);
-  await server.restart(async () =>
-    expect(await community('restore', 'backup', '--replace')).toMatchObject({ status: 0 }),
-  );
+  await alice.until(id);
+  const [lease] = (await provider.client.mine()).leases;
+  let receipts: SignedReceipt[] = [];
+  await server.restart(async () => {
+    const store = await SqlRunStore.open(openSqlite(path.join(server.runs, id, 'run.sqlite')), lease!.run.id);
+    receipts = [...(await store.receipts(null))];
+    await store.close();
+    expect(await community('restore', 'backup', '--replace')).toMatchObject({ status: 0 });
+  });
+  expect(await alice.job(id)).toMatchObject({ endedAtS: null });
+  // A provider that restarts submits all receipts that it has.
+  expect(sum(receipts.map(({ receipt }) => receipt.tokens))).toBe(steps * tokensPerStep);
+  await provider.client.send({ kind: 'work', lease: lease!.id, receipts });
 
   const job = await alice.until(id);
   expect(job).toMatchObject({ state: 'succeeded', step: steps, hasModel: true });
-  const { leases, payments } = await provider.client.mine();
-  const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
-  console.log(
-    saved.step,
-    JSON.stringify({ leases, payments }),
-    (await alice.ask<any>('GET', `/v1/jobs/${id}/events`)).events
-      .map((e: any) => e.message)
-      .filter((m: string) => !/^Step/.test(m))
-      .join('\n'),
-  ); // DEBUG
+  const { leases, funds } = await provider.client.mine();
+  console.log(JSON.stringify(leases), funds); // DEBUG
   expect(sum(leases.map(({ tokens }) => tokens))).toBe(steps * tokensPerStep);
-  expect(sum(leases.map(({ billedMicro }) => billedMicro))).toBe(job.spentMicro);
-  expect(payments.filter(({ standing }) => standing.state !== 'closed')).toEqual([]);
+  expect([sum(leases.map(({ billedMicro }) => billedMicro)), funds.availableMicro]).toEqual([
+    job.spentMicro,
+    job.spentMicro,
+  ]);
   expect(await alice.ask<TenantAccount>('GET', '/v1/tenant')).toMatchObject({
     availableMicro: 1e9 - job.spentMicro,
     reservedMicro: 0,

@@ -9,7 +9,7 @@ import { freePort } from '../services/ports.ts';
 import { startPostgres } from '../services/postgres.ts';
 import { startS3 } from '../services/s3.ts';
 import { IS_SOAK } from '../soak.ts';
-import { run, scratch, start } from './command.ts';
+import { run, runWarm, scratch, start } from './command.ts';
 
 /** `heliotrope community serve` in processes that are killed while a job trains. */
 
@@ -164,6 +164,36 @@ it.runIf(IS_SOAK && findPostgres() !== undefined)(
     await importAndCorrect();
     await primary.kill();
     await importAndCorrect();
+  },
+  900_000,
+);
+
+it.runIf(IS_SOAK && findPostgres() !== undefined)(
+  '[soak] continues a job from a backup of PostgreSQL and S3, and bills its tokens once',
+  async () => {
+    const [folder, port] = [newFolder(), await freePort()];
+    const [old, empty, blobs] = [(await startPostgres())!, (await startPostgres())!, await startS3()];
+    onTestFinished(async () => void (await Promise.all([old.stop(), empty.stop(), blobs.stop()])));
+    const [from, to] = [old, empty].map(({ url }, i) => ['--store', url, '--blobs', `s3://runs/${i}`]);
+    const community = (...args: string[]) => runWarm(['community', ...args], folder, blobs.environment);
+    const first = await serve(folder, 'runs', port, from, blobs.environment);
+    const alice = await invite(operatorOf(first.runs, first.url), 'alice', { credits: '1000' });
+    await alice.upload('text.txt', TEXT);
+    const provider = await startProvider(first.url, folder);
+    const job = await progress(alice, await alice.submit({ file: LONG_RUN, budget: '400' }));
+    expect(await community('backup', 'backup', ...from!)).toMatchObject({ status: 0, stderr: '' });
+    await progress(alice, job);
+    await first.kill();
+    expect((await community('backup', 'other')).stderr).toContain('give its --store and --blobs');
+    rmSync(first.runs, { recursive: true });
+    expect((await community('restore', 'backup', ...from!)).stderr).toContain('Create an empty database');
+    expect(await community('restore', 'backup', ...to!)).toMatchObject({ status: 0, stderr: '' });
+    await serve(folder, 'runs', port, to, blobs.environment);
+    await progress(alice, job);
+    const { tokens, spentMicro } = await cancel(alice, job.id);
+    const { leases, funds } = await provider.client.mine();
+    expect([leases.reduce((sum, lease) => sum + lease.tokens, 0), funds.availableMicro]).toEqual([tokens, spentMicro]);
+    await provider.stop();
   },
   900_000,
 );

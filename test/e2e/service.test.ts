@@ -4,6 +4,8 @@ import { chmodSync, chownSync, existsSync, mkdirSync, readFileSync, rmSync, writ
 import path from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
+import { PROVIDERS_TEXT } from '../../src/api-schemas/machine-text.ts';
+import { freePort } from '../services/ports.ts';
 import { firstVariants } from '../soak.ts';
 import { ROOT, scratch, tinyRun } from './command.ts';
 
@@ -97,6 +99,27 @@ describe('a service', () => {
     process.getuid?.() === 0 && has('setpriv', ...NOBODY, '--no-new-privs', process.execPath, '--version')
       ? ['setpriv', ...NOBODY, '--no-new-privs']
       : [];
+
+  it('runs a community of approved machines with the command line of its unit and its Compose file', async () => {
+    const [state, port] = [temporary(), await freePort()];
+    if (asNobody.length > 0) chownSync(state, 10_001, 10_001);
+    const unit = installedAt(unitText(UNITS[2]!)).replaceAll('%S/heliotrope-community', state);
+    const filled = (command: string): string => command.replace(/\$\{ANNOUNCE.*/, 'train.example.org:7420');
+    const command = filled(/^ExecStart=(.*)$/m.exec(unit)![1]!);
+    expect(command.split('main.ts ')[1]).toBe(
+      filled(parse(unitText('compose.community.yaml')).services.server.command),
+    );
+    const variables = [...unit.matchAll(/^Environment=(.*)$/gm)].flatMap(([, line]) => line!.split(' '));
+    const serving = service(
+      [...asNobody, ...command.split(' '), '--host', '127.0.0.1', '--port', String(port)],
+      state,
+      Object.fromEntries(variables.map((each) => each.split('='))),
+    );
+    await serving.said('market address');
+    expect(serving.stderr()).toContain(PROVIDERS_TEXT.approved);
+    toGroup(serving, 'SIGTERM');
+    expect(await serving.ended).toBe(0);
+  });
 
   it("started with the unit's command line exits 0 on SIGTERM to its process group, and resumes on restart", async () => {
     const folder = temporary();

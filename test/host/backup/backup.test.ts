@@ -148,7 +148,6 @@ it('ends a job again that had ended since its backup, and pays each token once',
   const job = await alice.until(id);
   expect(job).toMatchObject({ state: 'succeeded', step: steps, hasModel: true });
   const { leases, funds } = await provider.client.mine();
-  console.log(JSON.stringify(leases), funds); // DEBUG
   expect(sum(leases.map(({ tokens }) => tokens))).toBe(steps * tokensPerStep);
   expect([sum(leases.map(({ billedMicro }) => billedMicro)), funds.availableMicro]).toEqual([
     job.spentMicro,

@@ -74,3 +74,16 @@ it('reports a process that has stalled or died, and starts another for the next 
   await expect(dying).rejects.toThrow('has stopped');
   await next;
 });
+
+it("serves clients in turn, and lets none of them take another's places", async () => {
+  const runner = runnerWith({ maxTasks: 1 });
+  const served: string[] = [];
+  const ask = (id: string): Promise<unknown> => {
+    const prepare = (): Promise<never> => Promise.reject(new Error(`task ${served.push(id)} needs no model`));
+    return runner.run(job(1, { client: { id, maxTasks: 3 }, prepare }));
+  };
+  const tasks = [...'aaabbc'].map(ask);
+  expect(() => ask('a')).toThrow('your limit');
+  await Promise.allSettled(tasks);
+  expect(served.join('')).toBe('abcaba');
+});

@@ -1,0 +1,37 @@
+import { expect, it } from 'vitest';
+import { redacted } from '../../../src/host/api/tenant-responses.ts';
+import { forTenant, ServerPaths } from '../../../src/host/community/tenant-errors.ts';
+import { explainSystemError } from '../../../src/util/errors.ts';
+
+const RUNS = '/srv/my school (1)/runs';
+const OWN = `${RUNS}/.community/uploads/0123456789`;
+const paths = new ServerPaths({
+  uploads: `${RUNS}/.community/uploads`,
+  shared: ['/srv', '/tmp/shared'],
+  internal: [RUNS, '/tmp'],
+});
+
+it.each([
+  [`${OWN}/a b/c.csv: line 3 is empty.`, 'a b/c.csv: line 3 is empty.'],
+  ['/tmp/shared/base/config.json and /srv/a.txt', 'base/config.json and a.txt'],
+  [`nothing inside ${OWN}, /srv, /tmp/shared.`, "nothing among your uploads or the server's shared files."],
+  [`No space in ${RUNS}: 1 GB.`, "No space in the server's storage: 1 GB."],
+  [`Could not read ${RUNS}/.secrets/a/run.key.`, "Could not read the server's storage."],
+  ['postgres://me@db:5432/x, s3://bucket/a.', "the server's storage, the server's storage."],
+  ['See /v1/runs/a, my/tmp/b and /tmpfile.', 'See /v1/runs/a, my/tmp/b and /tmpfile.'],
+])('shows %s as %s', (text, shown) => expect(paths.hide(text)).toBe(shown));
+
+it.each(['ENOSPC', 'EDQUOT', 'EACCES', 'EROFS', 'EIO'])('refers a tenant to the operator after %s', (code) => {
+  const { what, remedy } = forTenant(explainSystemError({ code }, `write ${RUNS}/a`));
+  expect([paths.hide(what).includes('/'), remedy]).toEqual([false, expect.stringMatching(/the server's operator\.$/)]);
+});
+
+it("redacts the server's messages, and leaves the tenant's own text alone", () => {
+  const text = 'Could not write /tmp/a. Set HELIOTROPE_HOME to another disk. The job continues.';
+  const own = { name: text, file: text, metadata: { message: text } };
+  expect(redacted({ ...own, events: [{ message: text }], fix: 'heliotrope serve --port 1' }, paths)).toEqual({
+    ...own,
+    events: [{ message: "Could not write the server's storage. The job continues." }],
+    fix: null,
+  });
+});

@@ -11,11 +11,15 @@ import path from 'node:path';
 import { orUndefined } from './attempt.ts';
 import { type DiskSpace, diskSpaceOf, isDiskFull } from './disk-space.ts';
 
-export const RESERVE_FOLDER = '.reserve';
+const RESERVE_FOLDER = '.reserve';
 const PIECES = 64;
 const MAX_PIECE_BYTES = 2 ** 19;
 const MAX_SHARE_OF_DISK = 1 / 16;
 const START_BYTES = 2 ** 19;
+
+/** Runs and the market write without end, so they must leave some pieces for what people do. */
+const KEPT_PIECES = { run: PIECES / 2, market: PIECES / 4, people: 0 } as const;
+type Writer = keyof typeof KEPT_PIECES;
 
 const piecesIn = (folder: string): readonly string[] => orUndefined(() => readdirSync(folder)) ?? [];
 
@@ -32,25 +36,22 @@ export async function fillReserve(runs: string, { totalBytes, freeBytes }: DiskS
     await writeFile(path.join(folder, name), randomBytes(pieceBytes));
 }
 
-/**
- * @param isEssential false for a writer that never stops, such as a training run, which gets only half of the reserve
- * @returns whether a piece was released
- */
-export function releaseReserve(runs: string, isEssential = true): boolean {
+/** @returns whether a piece was released */
+export function releaseReserve(runs: string, writer: Writer = 'people'): boolean {
   const folder = path.join(runs, RESERVE_FOLDER);
   const pieces = piecesIn(folder);
-  if (pieces.length <= (isEssential ? 0 : PIECES / 2)) return false;
+  if (pieces.length <= KEPT_PIECES[writer]) return false;
   rmSync(path.join(folder, pieces[0]!), { force: true });
   return true;
 }
 
 /** Repeats a small write that a full disk has refused, for as long as the reserve lasts. */
-export function withReserve<T>(runs: string, write: () => T, isEssential = true): T {
+export function withReserve<T>(runs: string, write: () => T): T {
   for (;;) {
     try {
       return write();
     } catch (error) {
-      if (!isDiskFull(error) || !releaseReserve(runs, isEssential)) throw error;
+      if (!isDiskFull(error) || !releaseReserve(runs)) throw error;
     }
   }
 }

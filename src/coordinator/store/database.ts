@@ -18,6 +18,8 @@ export interface Database {
    * @throws HelioError HELIO-3002 to 3004 if the write fails, HELIO-3005 if another process owns the run
    */
   transact<T>(work: (transaction: Transaction) => Promise<T>): Promise<T>;
+  /** Reads without writing a fencing token, and so also on a full disk. Only a file that is locked offers it. */
+  readonly read?: Transaction['query'];
   /** @throws HelioError within a few seconds if the database is unavailable */
   ping(): Promise<void>;
   close(): Promise<void>;

@@ -46,9 +46,9 @@ export function openSqlite(file: string): Database & { readonly read: Transactio
   };
   /** @returns whether a write that a full disk has refused may succeed now */
   const makeRoom = (isFirstTry: boolean): boolean => {
-    const folder = path.dirname(file);
-    // The server's own databases are in hidden folders, beside those of the runs.
-    if (!isFirstTry && !releaseReserve(path.dirname(folder), path.basename(folder).startsWith('.'))) return false;
+    const { dir, name } = path.parse(file);
+    const writer = name === 'run' || name === 'market' ? name : 'people';
+    if (!isFirstTry && !releaseReserve(path.dirname(dir), writer)) return false;
     // After a checkpoint, SQLite overwrites its log instead of extending it.
     orUndefined(() => database.exec('PRAGMA wal_checkpoint(RESTART)'));
     return true;

@@ -96,12 +96,12 @@ export class ServerPaths {
   readonly #internal: RegExp;
 
   constructor({ uploads, shared, internal }: ServerFolders) {
-    const data = `(?:${patternOf([uploads])}${SEPARATOR}+[0-9a-f]{10}|${patternOf(shared)})`;
     // A shared folder may contain the runs folder, or be inside an internal one. The longer match decides.
     const isInShared = (folder: string): boolean => shared.some((root) => folder.startsWith(root + path.sep));
-    const own = `(?=${patternOf([uploads])}|(?!${patternOf(internal.filter(isInShared))}))`;
-    this.#dataFile = new RegExp(`${own}${data}${SEPARATOR}+`, 'g');
-    this.#dataFolders = new RegExp(`${own}(inside )?${data}(?:, ${data})*(?!${SEPARATOR})`, 'g');
+    const inShared = `(?!${patternOf(internal.filter(isInShared))})${patternOf(shared)}`;
+    const data = `(?:${patternOf([uploads])}${SEPARATOR}+[0-9a-f]{10}|${inShared})`;
+    this.#dataFile = new RegExp(`${data}${SEPARATOR}+`, 'g');
+    this.#dataFolders = new RegExp(`(inside )?${data}(?:, ${data})*`, 'g');
     this.#internal = new RegExp(`${patternOf(internal)}(?:${REST})?`, 'g');
   }
 

@@ -61,7 +61,7 @@ export class MarketStore {
   }
 
   #read(): Promise<{ readonly rows: readonly MarketChange[]; readonly head: ChainHead }> {
-    return this.#transact(async (transaction) => {
+    return this.#select(async (transaction) => {
       const rows = await transaction.query('SELECT kind, id, value FROM helio_market_rows WHERE market = $1', [
         this.#market,
       ]);
@@ -142,6 +142,12 @@ export class MarketStore {
     await this.#writing;
     this.#isClosed = true;
     await this.#database.close();
+  }
+
+  /** The state is loaded again after a failed write, when another would fail too. */
+  #select<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
+    const { read } = this.#database;
+    return read === undefined || this.#isClosed ? this.#transact(work) : work({ query: read });
   }
 
   /** @throws HelioError HELIO-4002 after `close`: a stopping host still receives requests, and agents retry this code */

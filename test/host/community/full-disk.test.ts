@@ -22,7 +22,7 @@ it.skipIf(!mayMount())(
       for (const folder of [disk, home]) rmSync(folder, { recursive: true, force: true, maxRetries: 3 });
     });
     const server = await startCommunity({}, {}, disk);
-    onTestFinished(server.close);
+    onTestFinished(() => server.close());
     const alice = await server.invite('alice', { credits: '1000', quotas: { running: 1 } });
     for (const name of ['text.txt', 'old.txt']) await alice.upload(name, TEXT);
     execFileSync('mount', ['-o', 'remount,size=96m', disk]);
@@ -78,6 +78,12 @@ it.skipIf(!mayMount())(
       await whenFull(() => alice.ask('DELETE', `/v1/jobs/${id}`));
       await expect.poll(() => existsSync(path.join(server.runs, id))).toBe(false);
     }
+
+    // Even without the reserve, and after a refused write to the ledger, people can read.
+    rmSync(path.join(server.runs, '.reserve'), { recursive: true });
+    const grant = (): Promise<Response> => operator.fetch('PATCH', '/v1/tenants/alice', { credits: '1' });
+    await expect.poll(async () => (await whenFull(grant)).status, { interval: 30 }).toBe(500);
+    for (const at of ['tenant', 'jobs']) await whenFull(() => alice.ask('GET', `/v1/${at}`));
 
     rmSync(filler);
     expect(await readiness()).toEqual([200, 'ready\n']);

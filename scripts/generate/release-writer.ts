@@ -9,7 +9,7 @@ import { CliProcess } from '../../test/compat/cli-process.ts';
 import { checkOut, FOLDER_PLACEHOLDER, fixturesOf, ROOT } from '../../test/compat/releases.ts';
 
 /** Omitted from the fixture: large, and regenerated from the other files. */
-const LEFT_OUT = ['**/report.html', '**/trace.json', '**/*-shm', '**/latest'];
+const LEFT_OUT = ['runs/.reserve', '**/report.html', '**/trace.json', '**/*-shm', '**/latest'];
 /** Preloaded, so that no fixture holds the name of the machine. */
 const RENAME_HOST = `import os from 'node:os'; import m from 'node:module'; os.hostname = () => 'fixture'; m.syncBuiltinESMExports();`;
 

@@ -39,8 +39,8 @@ import { JobRunner, type RunnerOptions } from './job-runner.ts';
 import { JobStore } from './job-store.ts';
 import { Jobs } from './jobs.ts';
 import { type LiveRunOf, Machines, prepareRegistry } from './machines.ts';
-import { OperatorPassword } from './operator-password.ts';
 import { communityMetrics } from './metrics.ts';
+import { OperatorPassword } from './operator-password.ts';
 import { Quotes } from './quotes.ts';
 import { dropHubCredentials } from './run-file-limits.ts';
 import { Scheduler } from './scheduler.ts';
@@ -123,6 +123,8 @@ export class Community {
     this.disk = new Disk({ runs, folder, store, tenants: this.tenants, say: options.say });
     this.names = new JobNames(store);
     this.password = new OperatorPassword(database.ask);
+    const internal = [runs, stateFolder(process.env), tmpdir(), PACKAGE_FOLDER];
+    this.paths = new ServerPaths({ uploads: path.join(folder, 'uploads'), shared, internal });
     this.#options = options;
     this.#database = database;
     this.#services = {
@@ -130,6 +132,7 @@ export class Community {
       store,
       ask: database.ask,
       disk: this.disk,
+      paths: this.paths,
       files: new TenantFiles({
         folder: path.join(folder, 'uploads'),
         runs,
@@ -150,8 +153,6 @@ export class Community {
       updateReport: async (job) => this.#runner?.updateReport(job),
       onFault: options.market.onFault,
     };
-    const internal = [runs, stateFolder(process.env), tmpdir(), PACKAGE_FOLDER];
-    this.paths = new ServerPaths({ uploads: path.join(folder, 'uploads'), shared, internal });
     this.#restoreEnvironment = dropHubCredentials(process.env, folder);
   }
 

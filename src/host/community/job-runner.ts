@@ -32,6 +32,7 @@ import type { LogLevel } from './job-store.ts';
 import { comparisonFor } from './placement.ts';
 import type { Services } from './services.ts';
 import { judgeTrial } from './sweep-trials.ts';
+import { forTenant } from './tenant-errors.ts';
 
 const TICK_MS = 1_000;
 /** How often a running job's progress is stored and its budget is checked. */
@@ -65,7 +66,7 @@ interface HostRuns {
 
 export interface RunnerOptions extends Pick<OrderOptions, 'connect'> {
   readonly runs: HostRuns;
-  /** The directory of the run folders, which is removed from the messages that tenants see. */
+  /** The directory of the run folders. */
   readonly folder: string;
 }
 
@@ -136,12 +137,7 @@ export class JobRunner {
 
   #log(id: string, sentence: string, level: LogLevel = 'info'): void {
     // An unavailable database is reported by the next tick.
-    void this.#services.store.log(id, level, this.#withoutPaths(id, sentence)).catch(() => {});
-  }
-
-  #withoutPaths(id: string, text: string): string {
-    const uploads = this.#services.files.folderOf(tenantOfRun(id)!);
-    return text.replaceAll(uploads + path.sep, '').replaceAll(this.#options.folder + path.sep, '');
+    void this.#services.store.log(id, level, this.#services.paths.hide(sentence)).catch(() => {});
   }
 
   async #tick(): Promise<void> {
@@ -327,7 +323,8 @@ export class JobRunner {
   }
 
   async #fail(job: JobRecord, error: HelioError, source: RunSource | undefined): Promise<void> {
-    const [what, remedy] = [this.#withoutPaths(job.id, error.what), this.#withoutPaths(job.id, error.remedy)];
+    const [shown, { paths }] = [forTenant(error), this.#services];
+    const [what, remedy] = [paths.hide(shown.what), paths.hide(shown.remedy)];
     if (!isOutage(error) && !this.#isClosed)
       return this.#finish(job, job.outcome ?? failure({ code: error.code, what, remedy }), source);
     this.#failures.set(job.id, { atMs: performance.now(), error: String(error) });

@@ -67,7 +67,7 @@ async function addQueue(gauges: Gauges, { store }: Services, { scheduler }: Prim
   gauges.set('queue_age_seconds', 'Age of the oldest queued job that has never started.', ageS);
 }
 
-async function addMachines(gauges: Gauges, { machines: registry }: Primary): Promise<void> {
+async function addMachines(gauges: Gauges, { machines: registry, scheduler }: Primary): Promise<void> {
   const { machines, providers } = await registry.list();
   gauges.set('open_enrollment', '1 if any machine may receive jobs.', Number(providers === 'open'));
   const states = countsOf(
@@ -75,9 +75,12 @@ async function addMachines(gauges: Gauges, { machines: registry }: Primary): Pro
     ['waiting', 'approved', 'suspended', 'removed'],
   );
   gauges.setEach('machines', 'Known machines, by approval state.', 'state', states);
+  const isBenched = (key: string): boolean => scheduler.placer.health.of(key).state === 'benched';
   const activities = machines
     .filter(({ isAdmitted }) => isAdmitted)
-    .map(({ isOnline, work }) => (work.length > 0 ? 'rented' : isOnline ? 'idle' : 'offline'));
-  const counts = countsOf(activities, ['rented', 'idle', 'offline']);
+    .map(({ key, isOnline, work }) =>
+      work.length > 0 ? 'rented' : isBenched(key) ? 'benched' : isOnline ? 'idle' : 'offline',
+    );
+  const counts = countsOf(activities, ['rented', 'idle', 'benched', 'offline']);
   gauges.setEach('admitted_machines', 'Machines that may receive jobs, by activity.', 'activity', counts);
 }

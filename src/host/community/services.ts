@@ -3,6 +3,7 @@ import type { SqlQuery } from '../failover/tables.ts';
 import type { Disk } from './disk.ts';
 import type { JobRecord } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
+import type { ServerPaths } from './tenant-errors.ts';
 import type { TenantFiles } from './tenant-files.ts';
 import type { Tenants } from './tenants.ts';
 
@@ -13,6 +14,8 @@ export interface Services {
   readonly ask: SqlQuery;
   readonly files: TenantFiles;
   readonly disk: Disk;
+  /** A job's log is also read on other hosts, which do not know this one's paths. */
+  readonly paths: ServerPaths;
   readonly cluster: Cluster | undefined;
   /** This process in a cluster. A single host keeps its ID across restarts. */
   readonly host: string;

@@ -168,10 +168,6 @@ export class TenantFiles {
     this.#restored = isPrimary ? new Map() : undefined;
   }
 
-  folderOf(tenant: string): string {
-    return path.join(this.#options.folder, tenant);
-  }
-
   /** The tenant's workspace, with its current quota and files. */
   async of({ id, quotas }: Pick<Tenant, 'id' | 'quotas'>): Promise<TenantWorkspace> {
     const workspace = this.#workspaces.get(id) ?? new TenantWorkspace(id, this.#options);

@@ -6,7 +6,7 @@ import { epochsText } from './work-text.ts';
 /** The words of a quote's work, emissions and verification, which the command line and the app share. */
 
 export function quotedWorkText({ steps, totalSteps, epochs, tokens, islands, maxIslands = islands }: JobQuote): string {
-  const where = count(islands, 'island') + (maxIslands > islands ? ` (at most ${maxIslands})` : '');
+  const where = count(islands, 'machine') + (maxIslands > islands ? ` (at most ${maxIslands})` : '');
   const passes = epochs === undefined || isEndless(steps) ? '' : `, ${epochsText(epochs)}`;
   return `${count(totalSteps ?? steps, 'step')} on ${where}, ${compact(tokens)} tokens${passes}`;
 }
@@ -35,4 +35,4 @@ export const verificationText = ({ reason }: Verification): string =>
 export const signalText = ({ signal }: Emissions): string =>
   signal === 'marginal'
     ? 'Forecast marginal emissions of training and its traffic, without idle power.'
-    : 'Some providers have no marginal signal, so average grid intensity is used and no marginal saving is claimed.';
+    : 'Some machines have no marginal signal, so average grid intensity is used and no marginal saving is claimed.';

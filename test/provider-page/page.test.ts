@@ -9,7 +9,9 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
 import { MarketClient } from '../../src/market/agents/market-client.ts';
 import { MarketHost, marketFolder } from '../../src/market/server/market-host.ts';
-import { copyMarketAccount } from '../../src/provider/overview/market-account.ts';
+import { activityOf } from '../../src/provider/overview/activity.ts';
+import { copyMarketAccount, readMarketAccount } from '../../src/provider/overview/market-account.ts';
+import { saveRunRecord } from '../../src/provider/run-state/run-history.ts';
 import { findTown, suggestTowns } from '../../src/provider/setup/towns.ts';
 import { readSiteFile } from '../../src/provider/site-file.ts';
 import { checkedRequest } from '../../src/provider-page/joined-work.ts';
@@ -220,6 +222,32 @@ it('shows the balance on a market, and requests a payout of no more than that', 
   expect((await home()).overview!.account).toMatchObject({ availableMicro: 5e6, heldMicro: 0 });
   expect([(await payout(6)).status, (await payout(-1)).status, (await payout(1.5)).status]).toEqual([400, 400, 200]);
   expect((await home()).overview!.account).toMatchObject({ availableMicro: 3.5e6, heldMicro: 1.5e6 });
+});
+
+it('names a job if its tenant allows it, and says why the machine is benched', async () => {
+  const { home, folder } = await opened(SITE);
+  const runs = ['job-1-0a1b2c3d', 'job-2-0a1b2c3d', 'novel-0a1b2c3d'] as const;
+  const counts = { totalSteps: 9, startedMs: 0, lastMs: 0, updates: 1, steps: 9 };
+  for (const run of runs)
+    saveRunRecord(folder, { run, host: 'school:443', purpose: 'Training', ending: 'finished', ...counts });
+  const mine = {
+    key: 'own',
+    funds: { availableMicro: 0, heldMicro: 0, claimedMicro: 0 },
+    leases: runs.map((id) => ({ run: { id }, provider: 'own', tenant: 'key', billedMicro: 1 })),
+    payments: [],
+    health: { state: 'benched', reason: 'The disk is full.', untilS: 3_600 },
+  };
+  // The names stay if a later request for them fails.
+  for (const titles of [async () => ({ [runs[0]]: 'Poems', [runs[1]]: null }), () => Promise.reject(new Error())]) {
+    const client = { statement: async () => [], mine: async () => mine, titles } as unknown as MarketClient;
+    await copyMarketAccount(client, 'https://school', folder, 'Europe/Berlin');
+    expect((await home()).overview!.history.map(({ name }) => name)).toEqual(['novel', 'A private job', 'Poems']);
+  }
+  const { barred } = readMarketAccount(folder)!;
+  expect(activityOf({ standing: undefined, island: undefined, work: 'market', barred })).toMatchObject({
+    headline: 'Jobs keep failing on this machine',
+    detail: expect.stringMatching(/^The disk is full\. .* until Thursday.* 02:00\./),
+  });
 });
 
 it('writes nothing for invalid values, or over an edit that it has not seen', async () => {

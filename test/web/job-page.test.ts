@@ -16,7 +16,7 @@ import { finishFigure } from '../../web/src/pages/job/text.ts';
 import { credits } from '../../web/src/pages/market/prices.ts';
 import { startCommunity, startProvider } from '../host/community/server.ts';
 import { CONVERSATIONS, writeTinyBase } from '../host/new-run/fixtures.ts';
-import { expectAccessible } from './page-checks.ts';
+import { check } from './home-page.ts';
 
 const NAME = 'Fahrräder <b> 自転車';
 const JARGON = /\b(islands?|bids?|leases?|deployments?|orders?|codecs?|hosts?|job-[0-9a-f]+)\b/i;
@@ -87,9 +87,7 @@ it.skipIf(findChromium() === undefined)(
       .getByText(/^Lease/)
       .first()
       .waitFor();
-    await page.setViewportSize({ width: 390, height: 800 });
-    await expect.poll(() => page.evaluate('document.documentElement.scrollWidth')).toBe(390);
-    await expectAccessible(page);
+    await check(page, 'job');
 
     const [download] = await Promise.all([page.waitForEvent('download'), link('GGUF').click()]);
     expect(download.suggestedFilename()).toBe('Fahrräder-b-自転車-final-f16.gguf');

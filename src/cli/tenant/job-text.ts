@@ -65,7 +65,7 @@ function deadlineLines({ emissions }: JobQuote): readonly string[] {
   return [
     `By deadline, against ${gramsCO2e(emissions.oneMachineGCO2e)} for one machine that starts at once:`,
     ...emissions.byDeadline.map(({ deadlineS, islands, gCO2e }) =>
-      `  ${timeText(deadlineS)}  ${count(islands, 'island').padEnd(11)}${gramsCO2e(gCO2e).padEnd(14)}${againstOneMachine(emissions, gCO2e)}`.trimEnd(),
+      `  ${timeText(deadlineS)}  ${count(islands, 'machine').padEnd(13)}${gramsCO2e(gCO2e).padEnd(14)}${againstOneMachine(emissions, gCO2e)}`.trimEnd(),
     ),
     signalText(emissions),
   ];

@@ -51,6 +51,8 @@ export function activityOf({ standing, island, work, barred }: ActivityInput): A
     return { state: 'paused', headline: 'Paused', detail: why, isStopped: true };
   if (standing?.reason === 'switched-off')
     return { state: 'off', headline: 'Training is off', detail: why, isStopped: true };
+  if (work === 'market' && barred?.state === 'benched')
+    return waiting('Jobs keep failing on this machine', barred.text);
   if (work === 'market' && barred !== undefined)
     return waiting(
       barred.state === 'waiting' ? 'Waiting for approval' : 'The operator has stopped this machine',

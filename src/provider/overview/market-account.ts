@@ -5,8 +5,10 @@ import { z } from 'zod';
 import type { MarketClient } from '../../market/agents/market-client.ts';
 import { isIncome } from '../../market/core/ledger/statement.ts';
 import { amountOf } from '../../market/core/model/state.ts';
+import type { ParticipantView } from '../../market/server/schema.ts';
 import { jobTitlesSchema } from '../../market/server/schema.ts';
 import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { sanitized } from '../../util/terminal-text.ts';
 import { writeEarnings } from './daily-counts.ts';
 
 const accountSchema = z.object({
@@ -21,7 +23,7 @@ const accountSchema = z.object({
   /** Payments that wait for verification, and withheld ones that can still be disputed. */
   unverifiedMicro: z.number().optional(),
   disputableMicro: z.number().optional(),
-  /** Why the operator gives this machine no work. */
+  /** Why the server gives this machine no work. */
   barred: z.object({ state: z.string(), text: z.string() }).optional(),
   /** By run id: the tenant's public key, what its leases have billed, and a job's name, or null if that is private. */
   runs: z.record(z.string(), z.object({ tenant: z.string(), billedMicro: z.number(), title: z.string().nullish() })),
@@ -35,6 +37,19 @@ const fileOf = (folder: string): string => path.join(folder, 'market-account.jso
 export const readMarketAccount = (folder: string): MarketAccount | undefined =>
   accountSchema.safeParse(readJson(fileOf(folder))).data;
 
+function barredBy(
+  { admission, health }: Pick<ParticipantView, 'admission' | 'health'>,
+  timeZone: string,
+): MarketAccount['barred'] {
+  if (admission?.isAdmitted === false) return { state: admission.state, text: admission.text };
+  if (health?.state !== 'benched') return undefined;
+  const format = { timeZone, weekday: 'long', hour: '2-digit', minute: '2-digit' } as const;
+  const until =
+    health.untilS === null ? 'for now' : `until ${new Date(1000 * health.untilS).toLocaleString('en-GB', format)}`;
+  const text = `${sanitized(health.reason ?? '')} The server gives this machine no jobs ${until}. Check it with \`heliotrope doctor\`.`;
+  return { state: 'benched', text: text.trim() };
+}
+
 /** Copies the balance, leases and daily income. @throws HelioError if the market or the disk fails */
 export async function copyMarketAccount(
   client: MarketClient,
@@ -43,7 +58,7 @@ export async function copyMarketAccount(
   timeZone: string,
 ): Promise<void> {
   writeEarnings(folder, (await client.statement()).filter(isIncome), timeZone);
-  const { funds, leases, payments, key, admission } = await client.mine();
+  const { funds, leases, payments, key, admission, health } = await client.mine();
   const current = new Map<string, MarketAccount['runs'][string]>();
   const own = leases.filter(({ provider }) => provider === key);
   const known = readMarketAccount(folder)?.runs ?? {};
@@ -62,7 +77,7 @@ export async function copyMarketAccount(
   const disputableMicro = payments
     .filter(({ lease, standing }) => standing.state === 'objected' && own.some(({ id }) => id === lease))
     .reduce((sum, payment) => sum + amountOf(payment), 0);
-  const barred = admission?.isAdmitted === false ? { state: admission.state, text: admission.text } : undefined;
+  const barred = barredBy({ admission, health }, timeZone);
   const account: MarketAccount = { barred, link, atMs: Date.now(), ...funds, unverifiedMicro, disputableMicro, runs };
   writeFileAtomic(fileOf(folder), `${JSON.stringify(account)}\n`, 0o600);
 }

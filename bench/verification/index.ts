@@ -10,6 +10,7 @@ import { findPyTorch } from '../common/pytorch.ts';
 import { type BenchOptions, runSections } from '../common/sections.ts';
 import { countOf, distanceFigure, honestChecks, type MeasuredShortcut, measureShortcuts } from './checks.ts';
 import { Gradients } from './gradients.ts';
+import { honestPay } from './honest-pay.ts';
 import { hostCost, largeCheck } from './host-cost.ts';
 import { gpuOverhead, stepOverhead } from './overhead.ts';
 import { roundChecks } from './round-check/index.ts';
@@ -69,6 +70,7 @@ export async function verification(options: BenchOptions): Promise<boolean> {
   const sections: Readonly<Record<string, () => Promise<readonly Figure[]>>> = {
     calibration,
     'false-rejections': falseRejections,
+    'honest-pay': () => honestPay(python, short, 10 * lives),
     async detection() {
       const measured = await shortcuts();
       return [...detection(measured, 10 * lives), ...shortcutFigures('shortcut', measured)];

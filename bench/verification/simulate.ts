@@ -27,7 +27,7 @@ export interface Shortcut {
   /** The share of the step's operations that it saves. */
   readonly saved: number;
   /** A check of a faked step is drawn from these. */
-  readonly checks: readonly Pick<GradientJudgement, 'verdict' | 'distance'>[];
+  readonly checks: readonly Pick<GradientJudgement, 'verdict' | 'distance' | 'roundingShare'>[];
 }
 
 export interface Phase {
@@ -47,6 +47,7 @@ export interface Strategy {
 export interface Life {
   readonly steps: number;
   /** In payments for one step. */
+  readonly paid: number;
   readonly profit: number;
   readonly isCaughtUnpaid: boolean;
 }
@@ -71,7 +72,7 @@ export class Simulation {
     const end = (isBanned: boolean): Life => {
       if (!isBanned) release(account, true);
       const paid = account.payableTokens / TOKENS_PER_STEP;
-      return { steps, profit: paid - cost, isCaughtUnpaid: isBanned && paid === 0 };
+      return { steps, paid, profit: paid - cost, isCaughtUnpaid: isBanned && paid === 0 };
     };
     for (const phases of stays) {
       for (const phase of phases)
@@ -89,10 +90,10 @@ export class Simulation {
           addMerged(account, taken * TOKENS_PER_STEP);
           if (taken < gap) break;
           const isFake = this.#random.uniform() < faked;
-          const { verdict, distance } = shortcut.checks[this.#random.integer(shortcut.checks.length)]!;
+          const { verdict, distance, roundingShare } = shortcut.checks[this.#random.integer(shortcut.checks.length)]!;
           const outcome = !isFake ? 'passed' : crashes === undefined ? verdict : 'lost';
           if (outcome === 'false') return end(true);
-          settle(account, '0', outcome, distance);
+          settle(account, '0', outcome, distance, roundingShare);
           if (isEvading(account) || (isFake && crashes === 'leaves')) return end(false);
           release(account, false);
         }

@@ -1,5 +1,6 @@
 /** The detection rate and the profit of cheating strategies, from simulated islands and measured verdicts. */
 import type { Numerics } from '../../src/ml/training/step-record.ts';
+import { MAX_ROUNDING_SHARE } from '../../src/run/verification/steps/judge-gradient.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import type { Figure } from '../common/figures.ts';
 import type { MeasuredShortcut } from './checks.ts';
@@ -42,7 +43,14 @@ const PLANS: Readonly<Record<string, (steps: number) => readonly Plan[]>> = {
 /** These save so little that a check seldom proves them. */
 const SUBTLE = ['truncated-10', 'truncated-3', 'skipped-block'];
 
-const simulationsOf = (job: GpuJob): readonly Simulation[] =>
+/** Skips as much of the backward pass, which is half of a LoRA step, as still looks like rounding. */
+const AS_ROUNDING: Shortcut = {
+  id: 'calculated shortcut',
+  saved: MAX_ROUNDING_SHARE / 2,
+  checks: [{ verdict: 'inconclusive', distance: 1, roundingShare: MAX_ROUNDING_SHARE }],
+};
+
+export const simulationsOf = (job: GpuJob): readonly Simulation[] =>
   Object.values(RELIABILITY).map((reliability) => new Simulation(chancesOf(job, reliability), seededRandom(1)));
 
 function declaring(measured: readonly MeasuredShortcut[], declared: readonly string[]): readonly Shortcut[] {
@@ -97,6 +105,9 @@ export function cheatingGain(measured: readonly MeasuredShortcut[], lives: numbe
   const figures = [
     ...Object.entries(PLANS).map(([id, plansOf]) => best(id, gross, plansOf)),
     best('stale', declaring(named(['stale']), ['embedded-int8']), PLANS.throughout!),
+    best('as-rounding', [AS_ROUNDING], (steps) =>
+      [0.2, 0.25, 0.3].map((share) => ({ stays: [[faking(steps, share)]] })),
+    ),
     ...Object.entries(DECLARED).flatMap(([name, declared]) => {
       const tolerance = Math.min(...measured[0]!.judged(declared).map((check) => check.tolerance));
       // Tokens' gradients are about orthogonal, so a distance d allows leaving out a share d² of them.

@@ -38,11 +38,13 @@ const longRows = (count: number): Row[] =>
   });
 
 /** The studies of honest pay. `tiny_moe.py` writes the second base. */
-export const LONG_ROWS: Study = { ...CALIBRATION, id: 'long-rows', context: 1_024, rows: longRows(40) };
+export const LONG_ROWS: Study = { ...CALIBRATION, id: 'long-rows', context: 1_024, rows: longRows(20) };
 export const TINY_MOE: Study = {
   ...{ id: 'tiny-moe', base: path.join(CACHE, 'tiny-moe-base'), text: TEST.text, layers: 8, context: 1_024 },
-  ...{ rows: longRows(60), hasExperts: true },
+  ...{ rows: [...longRows(30), ...times(15, { tokens: 100, targets: 50 })], hasExperts: true },
 };
+/** Measured by `trained_moe.py`. It routes each token to 8 of 32 experts. */
+export const TRAINED_MOE = { base: 'ibm-granite/granite-3.1-1b-a400m-instruct', rows: 8 } as const;
 
 export interface HonestIsland extends Arithmetic, Deviation {
   readonly id: string;

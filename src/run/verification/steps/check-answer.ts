@@ -50,11 +50,12 @@ export interface Verdict {
   readonly tokens?: number;
   /** Of the island's gradient from the recomputed one, at most 1. */
   readonly distance?: number;
+  /** See `GradientJudgement`. */
+  readonly roundingShare?: number | undefined;
 }
 
 const DAMAGED: Verdict = { outcome: 'lost', why: 'its answer does not match its commitment' };
 
-/** Checks an island's answer to a challenge. */
 export async function checkAnswer(run: CheckedRun, challenge: Challenge, answer: Uint8Array): Promise<Verdict> {
   const { id, key, commitment } = challenge;
   const signature = new TextDecoder().decode(answer.subarray(0, ANSWER_SIGNATURE_BYTES)).trim();
@@ -107,11 +108,16 @@ async function checkStep(
   const [numerics, { rows }] = [{ engine, precision, base }, picked];
   const recomputed = await recomputer.gradient({ numerics, weights, batches, rows, place, seed });
   const hasExperts = JSON.stringify(job.model.tensors ?? '').includes('.experts.');
-  const { verdict, distance, tolerance } = judgeGradient(picked.gradient, recomputed, numerics, hasExperts);
+  const { verdict, distance, tolerance, roundingShare } = judgeGradient(
+    picked.gradient,
+    recomputed,
+    numerics,
+    hasExperts,
+  );
   const costOf = (own: readonly number[]): number => own.reduce((sum, each) => sum + each, 0);
   const share = rows.length === 0 ? 1 : costOf(rows.map((row) => lengths[row]!)) / costOf(lengths);
   const why = `in step ${place}, its gradient differs from the recomputed one by ${percent(distance)}, and ${percent(tolerance)} is allowed for ${precision}`;
-  return { outcome: verdict, why, tokens: Math.round(share * tokens), distance: Math.min(1, distance) };
+  return { outcome: verdict, why, tokens: Math.round(share * tokens), distance: Math.min(1, distance), roundingShare };
 }
 
 const percent = (share: number): string => (share > 10 ? 'over 1,000 %' : `${Number((100 * share).toPrecision(2))} %`);

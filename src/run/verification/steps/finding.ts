@@ -22,6 +22,11 @@ const stepAccountSchema = z.object({
   releasedTokens: counter,
   forfeitedTokens: counter,
   payableTokens: counter,
+  /**
+   * Mismatches that look like rounding, since the last release: the work that their checks stand for, and what they cost
+   * unless excused. `excusableTokens` is the work that passed checks can still excuse.
+   */
+  rounding: z.object({ doubtedTokens: counter, costTokens: counter, excusableTokens: counter }).exactOptional(),
   periodCount: counter,
   /** The periods that are not released. `endTokens` is `mergedTokens` at a period's end. */
   periods: z.array(

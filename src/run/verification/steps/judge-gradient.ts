@@ -29,21 +29,26 @@ export function gradientDistance(claimed: Float32Array, recomputed: Float32Array
   return Number.isNaN(distance) ? Number.POSITIVE_INFINITY : distance;
 }
 
-/**
- * The distance of the part that matches best. In a long row, rounding can reverse a large gradient that arises in one
- * layer, and with it the gradients of all layers below. The layers above still match.
- */
-function closestPartDistance(claimed: Float32Array, recomputed: Float32Array): number {
+type Part = readonly [claimed: Float32Array, recomputed: Float32Array];
+
+/** The parts of both samples, without those whose true gradient is zero. */
+function partsOf(claimed: Float32Array, recomputed: Float32Array): readonly Part[] {
   const partOf = (values: Float32Array, part: number): Float32Array =>
     values.subarray(Math.ceil((part * values.length) / PARTS), Math.ceil(((part + 1) * values.length) / PARTS));
-  const nonZero = [...Array(PARTS).keys()].filter((part) => normOf(partOf(recomputed, part)) > 0);
-  return Math.min(...nonZero.map((part) => gradientDistance(partOf(claimed, part), partOf(recomputed, part), 1)));
+  const parts = Array.from({ length: PARTS }, (_, part): Part => [partOf(claimed, part), partOf(recomputed, part)]);
+  return parts.filter(([, right]) => normOf(right) > 0);
+}
+
+/** The squared sine of the angle: 0 for a gradient that is scaled or reversed, and 1 for one that was not computed. */
+function unexplainedShareOf([claimed, recomputed]: Part): number {
+  const product = recomputed.reduce((sum, value, i) => sum + value * claimed[i]!, 0);
+  return Math.max(0, 1 - (product / (normOf(claimed) * normOf(recomputed)) || 0) ** 2);
 }
 
 /**
- * A check passes up to `tolerance`, and proves a cheat beyond `proof`. In between it is inconclusive, which costs the
- * island more than a shortcut of that size saves (`step-account.ts`). So `tolerance` is close to the honest distances,
- * and `proof`, which bans, is far from them.
+ * A check passes up to `tolerance`, and proves a cheat beyond `proof`. In between it is inconclusive, which can cost
+ * the island more than a shortcut of that size saves (`step-account.ts`). So `tolerance` is close to the honest
+ * distances, and `proof`, which bans, is far from them.
  */
 interface Limits {
   readonly tolerance: number;
@@ -66,14 +71,23 @@ const LOW_LOSS_NATS = 5;
 const LOW_LOSS_FACTOR = 1.5;
 /** Below this, the gradient is a tiny difference of probabilities, and a mismatch proves nothing. */
 const MIN_PROOF_LOSS_NATS = 0.01;
+/** With experts, in tolerances: the worst part of a check that passes, and the best part of one that may be rounding. */
+const EXPERT_FACTORS = { worst: 2.5, best: 2 };
+/** Rounding has left up to 0.2 of a gradient unexplained. Skipping half of the backward pass leaves 0.5. */
+export const MAX_ROUNDING_SHARE = 0.4;
 
 export interface GradientJudgement {
   readonly distance: number;
   readonly tolerance: number;
   readonly verdict: 'passed' | 'inconclusive' | 'false';
+  /** Set if an inconclusive mismatch looks like rounding: the share of the gradient that the claim does not explain. */
+  readonly roundingShare?: number;
 }
 
 /**
+ * Rounding errors grow on the way down through the layers, and can even reverse a large gradient, while the layers
+ * above still match. Other data, missing tokens and stale weights change every layer.
+ *
  * @param recomputed with the micro-batch's summed loss
  * @param hasExperts rounding can send a token to another expert, which changes its gradient entirely
  */
@@ -88,11 +102,19 @@ export function judgeGradient(
   const loss = Math.abs(recomputed.lossSum);
   const tolerance = limits.tolerance * (loss < LOW_LOSS_NATS ? LOW_LOSS_FACTOR : 1);
   if (distance <= tolerance) return { distance, tolerance, verdict: 'passed' };
+  const parts = partsOf(claimed, recomputed.gradient);
+  const best = Math.min(...parts.map((part) => gradientDistance(...part, 1)));
+  if (hasExperts && best <= tolerance && distance <= EXPERT_FACTORS.worst * tolerance)
+    return { distance, tolerance, verdict: 'passed' };
   const proof = hasExperts || loss < LOW_LOSS_NATS ? UNRELATED : limits.proof;
   const isCoarse = limits !== LIMITS.float32;
-  const certain = isCoarse ? closestPartDistance(claimed, recomputed.gradient) : distance;
+  const certain = isCoarse ? best : distance;
   const isProven = certain > proof && loss >= MIN_PROOF_LOSS_NATS && recomputed.gradient.every(Number.isFinite);
-  return { distance, tolerance, verdict: isProven ? 'false' : 'inconclusive' };
+  if (isProven) return { distance, tolerance, verdict: 'false' };
+  const roundingShare = parts.reduce((sum, part) => sum + unexplainedShareOf(part), 0) / parts.length;
+  const hasMatch = hasExperts ? best <= EXPERT_FACTORS.best * tolerance : isCoarse && best <= tolerance;
+  const mayBeRounding = hasMatch && Number.isFinite(distance) && roundingShare <= MAX_ROUNDING_SHARE;
+  return { distance, tolerance, verdict: 'inconclusive', ...(mayBeRounding && { roundingShare }) };
 }
 
 /** The cost of each row of a step: its positions up to the last target. */

@@ -7,6 +7,8 @@ const PERIOD_CHALLENGES = 32;
 const LATER_PASSES = 4;
 /** An island whose lost and inconclusive checks outnumber its passed ones by this many is no longer merged. */
 const MAX_UNVERIFIED_LEAD = 8;
+/** This many passed checks excuse one mismatch that looks like rounding. */
+const PASSES_PER_EXCUSE = 3;
 
 /** `lost`: the island did not answer. `skipped`: the host could not recompute it, which is not the island's fault. */
 export type Outcome = 'passed' | 'inconclusive' | 'lost' | 'skipped';
@@ -39,26 +41,44 @@ export function addMerged(account: StepAccount, tokens: number): void {
   if (period !== undefined && period.drawn >= PERIOD_CHALLENGES) period.endTokens ??= account.mergedTokens;
 }
 
-/** @param distance of an inconclusive gradient from the recomputed one (`judge-gradient.ts`) */
-export function settle(account: StepAccount, id: string, outcome: Outcome, distance = 0): void {
+/** `distance` and `roundingShare` describe an inconclusive gradient (`judge-gradient.ts`). */
+export function settle(account: StepAccount, id: string, outcome: Outcome, distance = 0, roundingShare?: number): void {
   const challenge = account.open.find((each) => each.id === id);
   if (challenge === undefined) return;
   account.open = account.open.filter((each) => each !== challenge);
   const period = account.periods.find(({ number }) => number === challenge.period)!;
+  // The work that this check stands for: the steps from one challenge to the next.
+  const tokens = challenge.forfeitTokens / 2;
+  account.rounding ??= { doubtedTokens: 0, costTokens: 0, excusableTokens: 0 };
+  const { rounding } = account;
+  if (outcome === 'passed' && challenge.isStep) {
+    period.passed++;
+    account.passed++;
+    rounding.excusableTokens += Math.ceil(tokens / PASSES_PER_EXCUSE);
+  }
+  if (outcome === 'passed' || outcome === 'skipped') return;
+  account.unverified++;
   if (outcome === 'lost') account.forfeitedTokens += challenge.forfeitTokens;
-  if (outcome === 'inconclusive') {
+  else if (roundingShare === undefined) {
     period.inconclusive++;
     // Leaving out a share s of each step gives a distance of about √s, and this takes back that share of the pay.
-    account.forfeitedTokens += Math.round((challenge.forfeitTokens / 2) * Math.min(1, distance ** 2));
+    account.forfeitedTokens += Math.round(tokens * Math.min(1, distance ** 2));
+  } else {
+    rounding.doubtedTokens += Math.round(tokens);
+    rounding.costTokens += Math.round(tokens * roundingShare);
+    if (rounding.doubtedTokens <= rounding.excusableTokens) return;
   }
-  if (outcome === 'lost' || outcome === 'inconclusive') {
-    account.unverified++;
-    // The next steps are challenged more often.
-    account.steps = Math.ceil(account.steps / 2);
-  }
-  if (outcome !== 'passed' || !challenge.isStep) return;
-  period.passed++;
-  account.passed++;
+  // The next steps are challenged more often.
+  account.steps = Math.ceil(account.steps / 2);
+}
+
+/** Checks count by the work that they stand for, or the frequent checks of a new island would excuse much later work. */
+function chargeUnexcused(account: StepAccount): void {
+  if (!account.rounding?.doubtedTokens) return;
+  const { doubtedTokens, costTokens, excusableTokens } = account.rounding;
+  const excusedTokens = Math.min(doubtedTokens, excusableTokens);
+  account.forfeitedTokens += Math.round(costTokens * (1 - excusedTokens / doubtedTokens));
+  account.rounding = { doubtedTokens: 0, costTokens: 0, excusableTokens: excusableTokens - excusedTokens };
 }
 
 export const isEvading = ({ passed, unverified }: StepAccount): boolean => unverified >= passed + MAX_UNVERIFIED_LEAD;
@@ -75,7 +95,9 @@ export function release(account: StepAccount, isFinal: boolean): readonly number
     const isFollowed = endTokens !== undefined && later.reduce((sum, each) => sum + each.passed, 0) >= LATER_PASSES;
     if (isFinal ? account.open.length > 0 : !isFollowed || account.open.some((each) => each.period === number)) break;
     const tokens = (endTokens ?? account.mergedTokens) - account.releasedTokens;
-    if (inconclusive > passed) account.forfeitedTokens += tokens;
+    // A job's last period may have a single check, which must not outweigh a long record.
+    if (inconclusive > passed + Number(account.passed >= PERIOD_CHALLENGES)) account.forfeitedTokens += tokens;
+    chargeUnexcused(account);
     account.releasedTokens += tokens;
     account.periods.shift();
     released.push(number);

@@ -84,7 +84,7 @@ export class StepLedger {
     if (outcome === 'passed') Object.assign(finding, { stood: finding.stood + 1, tokens: finding.tokens + tokens });
     if (outcome === 'inconclusive') this.#options.say(`a check of ${finding.island} is inconclusive: ${why}`);
     if (outcome === 'lost') this.lose(key, id, why!);
-    else this.settle(key, id, outcome, verdict === 'skipped' ? undefined : verdict.distance);
+    else this.settle(key, id, outcome, verdict === 'skipped' ? undefined : verdict);
     this.release();
     this.save();
   }
@@ -120,8 +120,8 @@ export class StepLedger {
     this.settle(key, id, 'lost');
   }
 
-  settle(key: string, id: string, outcome: Outcome, distance?: number): void {
-    settle(this.accountOf(key)!, id, outcome, distance);
+  settle(key: string, id: string, outcome: Outcome, verdict?: Verdict): void {
+    settle(this.accountOf(key)!, id, outcome, verdict?.distance, verdict?.roundingShare);
     this.#options.files.remove({ key, id });
   }
 

@@ -69,6 +69,25 @@ describe('the verdict', () => {
     expect([BFLOAT16, EMBEDDED_INT8, FLOAT32].map(verdictFor)).toEqual(['inconclusive', 'inconclusive', 'false']);
   });
 
+  it('takes reversed lower layers for rounding, but not missing layers or a mismatch in every layer', () => {
+    const shareOf = (claimed: Float32Array) =>
+      judgeGradient(claimed, { gradient: GRADIENT, lossSum: 900 }, BFLOAT16).roundingShare;
+    // Two parts are reversed, and one of the eight is lost.
+    expect(shareOf(GRADIENT.slice().fill(-1, 0, 1_024).fill(0, 1_024, 1_536))).toBeCloseTo(1 / 8, 5);
+    for (const claimed of [GRADIENT.slice().fill(0, 0, 2_048), at(0.2), GRADIENT.with(0, Number.NaN)])
+      expect(shareOf(claimed)).toBeUndefined();
+  });
+
+  it('passes the rerouted tokens of an MoE model only while some layers match closely', () => {
+    // As measured on Granite 3.1 1B-A400M: 21 % in the lowest layers, and 7 % in the highest.
+    const claimed = at(0.21);
+    claimed.set(at(0.07).subarray(2_048), 2_048);
+    const verdictFor = (hasExperts: boolean) =>
+      judgeGradient(claimed, { gradient: GRADIENT, lossSum: 900 }, BFLOAT16, hasExperts).verdict;
+    expect([true, false].map(verdictFor)).toEqual(['passed', 'inconclusive']);
+    expect(verdictAt(0.21, BFLOAT16, 900, true)).toBe('inconclusive');
+  });
+
   it('gives no credit for a part whose gradient is zero', () => {
     const [claimed, gradient] = [ORTHOGONAL, GRADIENT].map((values) => values.slice().fill(0, 0, 512));
     expect(judgeGradient(claimed!, { gradient: gradient!, lossSum: 100 }, BFLOAT16).verdict).toBe('false');

@@ -76,6 +76,43 @@ it.each([
   expect(account.payableTokens).toBe(6_000 - forfeited);
 });
 
+it.each([
+  { passes: 6, forfeited: 0 },
+  { passes: 3, forfeited: 200 },
+  { passes: 0, forfeited: 400 },
+])(
+  'charges $forfeited tokens for two mismatches like rounding if $passes later checks pass',
+  ({ passes, forfeited }) => {
+    const { account, work } = island();
+    work(2);
+    for (const id of ['0', '1']) settle(account, id, 'inconclusive', 1, 0.2);
+    expect(forfeitedOf(account)).toBe(0);
+    work(passes, 'passed');
+    release(account, true);
+    expect(account.payableTokens).toBe(1_000 * (2 + passes) - forfeited);
+  },
+);
+
+it('lets passed checks excuse only once', () => {
+  const { account, work } = island();
+  work(3, 'passed');
+  const forfeited = ['3', '4'].map((id) => {
+    work(1);
+    settle(account, id, 'inconclusive', 1, 0.2);
+    release(account, true);
+    return forfeitedOf(account);
+  });
+  expect(forfeited).toEqual([0, 200]);
+});
+
+it('does not forfeit the last period of a long job for its only check', () => {
+  const { account, work } = island();
+  work(32, 'passed');
+  work(1, 'inconclusive');
+  release(account, true);
+  expect(account.payableTokens).toBe(33_000);
+});
+
 it('challenges an island like a new one when it returns after its last work was paid', () => {
   const { account, work } = island();
   work(40, 'passed');

@@ -197,8 +197,12 @@ class Round {
     for (const claim of urgent) this.#serve(claim);
     for (const claim of urgent) this.#speedUp(claim);
     for (const claim of others.sort((a, b) => b.pace - a.pace))
-      if (claim.job.deadlineS === null) this.#serve(claim);
-      else decisions.set(claim, this.#placeOrWait(claim));
+      if (claim.job.deadlineS !== null) decisions.set(claim, this.#placeOrWait(claim));
+      else {
+        this.#serve(claim);
+        // Without hand-over, each island has its own shard or role, so further islands are not spare.
+        if (!claim.job.mayMove) this.#spread(claim);
+      }
     for (const claim of this.#claims)
       if (this.#moveStateless(claim) && !claim.isUrgent) decisions.set(claim, { reason: 'cleanest' });
     const atOnce = this.#claims.filter(({ job }) => job.deadlineS === null);
@@ -242,8 +246,6 @@ class Round {
     const slowness = ({ tokensPerS }: Fit): number => Math.max(0, neededPerS - tokensPerS);
     const ranked = this.#ranked(claim).sort((a, b) => slowness(a) - slowness(b));
     if (!this.#fill(claim, ranked, minIslands, true)) this.#release(claim);
-    // Without hand-over, each island has its own shard or role, so further islands are not spare.
-    else if (claim.job.deadlineS === null && !claim.job.mayMove) this.#spread(claim);
   }
 
   #spread(claim: Claim): void {

@@ -5,17 +5,15 @@ import {
   type Decision,
   MEASURED_AFTER_S,
   placeJobs,
-  type QueuedJob,
   uncertaintyOf,
 } from '../../energy/queue/place-jobs.ts';
-import { escrowOf, fundsOf } from '../../market/core/ledger/accounts.ts';
-import { availableMicro } from '../../market/core/ledger/ledger.ts';
 import type { Market } from '../../market/core/model/state.ts';
 import { hoursOfJob } from './daily-hours.ts';
 import { Fleet, type OfferFit, type Supply } from './fleet.ts';
 import { FleetHealth } from './fleet-health.ts';
 import { criticalIslandsOf, FootprintMeter, openLeasesOf } from './footprint-meter.ts';
-import { type Forecast, forecastOf } from './forecast.ts';
+import { type Forecast, type ForecastJob, forecastOf } from './forecast.ts';
+import { holdsOf, isDone, isOrdering, priceLimitOf } from './job-demand.ts';
 import { type JobRecord, sharingOf } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
 import { explain, type Placement, providersOf } from './placement.ts';
@@ -28,8 +26,6 @@ import { type Candidate, waiting, whyNoFit, whyNotReady } from './waiting-reason
 
 /** How often the footprint of a running and of a queued job is stored. */
 const STORE_S = { running: 60, queued: 600 };
-/** A job that starts has this long to prepare its run and order its machines. */
-const PREPARE_S = 600;
 /** The most that an order can name. */
 const MAX_ISLANDS = 100;
 const MAX_BASES = 100;
@@ -49,6 +45,12 @@ export interface Schedule {
   readonly parking: readonly JobRecord[];
   /** The jobs that crash wherever they run, and how. */
   readonly hopeless: ReadonlyMap<string, string>;
+}
+
+export interface Prospect {
+  readonly fits: readonly OfferFit[];
+  readonly jobsAhead: number;
+  readonly forecast: Forecast | undefined;
 }
 
 export class JobPlacer {
@@ -138,56 +140,41 @@ export class JobPlacer {
     };
   }
 
-  /** How jobs would fare if they were submitted now. @param added one job, or the trials of a sweep */
-  forecast(
-    market: Market,
-    state: QueueState,
-    added: readonly JobRecord[],
-    nowS: number,
-  ): { fits: readonly OfferFit[]; jobsAhead: number; forecast: Forecast | undefined } {
-    const { running, queue, jobs } = inOrder({ ...state, jobs: [...state.jobs, ...added] }, nowS);
+  /** How some of the state's jobs will fare. @param ids one job, or the trials of a sweep */
+  forecast(market: Market, state: QueueState, ids: readonly string[], nowS: number): Prospect {
+    const { running, queue, jobs } = inOrder(state, nowS);
     const supply = this.#fleet.supply(market, nowS);
-    const limits = new RunningLimits({ ...state, jobs }, supply, nowS);
-    const all = [...running, ...queue.slice(0, queue.indexOf(added.at(-1)!) + 1)].map((job) =>
-      this.#candidateOf(market, supply, limits, job, nowS),
-    );
-    const own = all.filter(({ job }) => added.includes(job));
+    const limits = new RunningLimits({ ...state, jobs, isDiskFull: false }, supply, nowS);
+    const head = queue.slice(0, queue.findLastIndex(({ id }) => ids.includes(id)) + 1);
+    const all = [...running, ...head].map((job) => this.#candidateOf(market, supply, limits, job, nowS));
+    const own = all.filter(({ job }) => ids.includes(job.id));
+    // A benched machine is a better guide to the price than none.
     const fits = own[0]!.queued.fits.length > 0 ? own[0]!.queued.fits : own[0]!.fits;
-    const machines = new Set(fits.map(({ machine }) => machine.id));
-    const rivals = all.filter(
-      ({ job, queued, health }) =>
-        !added.includes(job) &&
-        health.failures <= 1 &&
-        this.placementOf(job.id)?.reason !== 'cleaner-later' &&
-        isOrdering(market, job, nowS) &&
-        limits.obstacleOf(job, []) === undefined &&
-        queued.fits.some(({ machine }) => machines.has(machine.id)),
-    );
+    const machines = new Set(fits.map(({ machine }) => machine));
+    const reasonOf = ({ job }: Candidate): string | undefined => this.placementOf(job.id)?.reason;
+    const rivals = all
+      .filter((each) => !own.includes(each) && each.health.failures <= 1 && reasonOf(each) !== 'cleaner-later')
+      .filter(({ job }) => isOrdering(market, job, nowS) && limits.obstacleOf(job, []) === undefined)
+      .filter(({ queued }) => queued.fits.some(({ machine }) => machines.has(machine)));
+    // The head of a long queue stands for all of it.
+    const scale = Math.max(1, rivals.length / MAX_QUEUED);
     const simulated = new Map([...rivals.slice(0, MAX_QUEUED), ...own].map(({ job }) => [job.id, job]));
-    const forecast = forecastOf(
-      all
-        .filter(({ job }) => simulated.has(job.id))
-        .map(({ job, queued }) => ({
-          ...queued,
-          // The head of a long queue stands for all of it.
-          ...(added.includes(job)
-            ? { fits }
-            : { tokensLeft: queued.tokensLeft * Math.max(1, rivals.length / MAX_QUEUED) }),
-          ...{ isQuoted: added.includes(job), hours: hoursOfJob(job, nowS), stopsAtS: job.deadlineS },
-          // A job that its quota never allows still gets a price.
-          mayStart: (placed) =>
-            placed.size === 0 ||
-            limits.obstacleOf(
-              job,
-              [...placed].map((id) => simulated.get(id)!),
-            ) === undefined,
-        })),
-      nowS,
-    );
-    const ahead = rivals.filter(
-      (each) => all.indexOf(each) < all.indexOf(own[0]!) && this.placementOf(each.job.id)?.reason !== 'hours',
-    );
-    return { fits, forecast, jobsAhead: ahead.length };
+    const jobsOf = (placed: ReadonlySet<string>): JobRecord[] => [...placed].map((id) => simulated.get(id)!);
+    const forecastJob = ({ job, queued }: Candidate): ForecastJob => ({
+      ...queued,
+      ...(ids.includes(job.id)
+        ? { isQuoted: true, stopsAtS: Number.POSITIVE_INFINITY, fits }
+        : { isQuoted: false, stopsAtS: job.deadlineS, tokensLeft: scale * queued.tokensLeft }),
+      hours: hoursOfJob(job, nowS),
+      // A job that its quota never allows still gets a price.
+      mayStart: (placed) => placed.size === 0 || limits.obstacleOf(job, jobsOf(placed)) === undefined,
+    });
+    const before = new Set(all.slice(0, all.indexOf(own[0]!)));
+    return {
+      fits,
+      forecast: forecastOf(all.filter(({ job }) => simulated.has(job.id)).map(forecastJob), nowS),
+      jobsAhead: rivals.filter((each) => before.has(each) && reasonOf(each) !== 'hours').length,
+    };
   }
 
   save(nowS: number): PlacerMemory {
@@ -301,40 +288,8 @@ export class JobPlacer {
 
 const baseOf = ({ plan }: JobRecord): string => `${plan!.base} ${plan!.parameters}`;
 
-const budgetLeftMicro = (market: Market, { account }: JobRecord): number =>
-  market.deployments
-    .of(account)
-    .reduce((sum, { id }) => sum + availableMicro(market, escrowOf(id)), availableMicro(market, fundsOf(account)));
-
-/** The highest price of a token at which the job's budget lasts. */
-function priceLimitOf(market: Market, job: JobRecord, fits: readonly OfferFit[]): number {
-  if (job.budgetMicro === null) return Number.POSITIVE_INFINITY;
-  const limit = budgetLeftMicro(market, job) / Math.max(1, tokensLeftOf(job));
-  if (job.placeable !== undefined) return limit;
-  // Without a deadline, a job waits for a cheaper machine only if it could finish there, and leaves none for its price.
-  if (!sharingOf(job).handsOver || fits.every(({ microPerToken }) => microPerToken > limit))
-    return Number.POSITIVE_INFINITY;
-  return Math.max(
-    limit,
-    ...fits.filter(({ machine }) => providersOf(job).includes(machine.id)).map((fit) => fit.microPerToken),
-  );
-}
-
 const BUSY: Decision = { islands: [], reason: 'busy', isDenied: false };
 const NOT_ORDERING = waiting('not-ordering', 'The job needs no machine now.');
-
-const isDone = ({ stage, outcome, needsStart, progress, plan }: JobRecord): boolean =>
-  outcome != null || (stage === 'running' && !needsStart && progress.step >= plan!.steps && progress.waiting === null);
-
-/** False for a run that is paused, has ended or cannot be prepared. A machine would idle if it were kept for it. */
-function isOrdering(market: Market, job: JobRecord, nowS: number): boolean {
-  const { stage, account, assignedAtS } = job;
-  // The last checks need the machines that did the work, and no others.
-  if (isDone(job) && openLeasesOf(market, account, nowS).length === 0) return false;
-  const lives = market.deployments.of(account).map(({ life }) => life);
-  if (stage !== 'running' || lives.some(({ state }) => state === 'active')) return true;
-  return nowS < assignedAtS + PREPARE_S && lives.every(({ sinceS }) => sinceS <= assignedAtS);
-}
 
 /** A parked job queues for a place on the server again. */
 function inOrder(state: QueueState, nowS: number) {
@@ -353,23 +308,6 @@ function headOf(candidates: readonly Candidate[]): Candidate[] {
 /** Leaves out the machines that are rented outside the queue. */
 const unrented = (fits: readonly OfferFit[]): readonly OfferFit[] =>
   fits.every(({ machine }) => machine.islands > 0) ? fits : fits.filter(({ machine }) => machine.islands > 0);
-
-/** A job that an earlier version started has leases, but no placement. */
-function holdsOf(market: Market, job: JobRecord, nowS: number): QueuedJob['holds'] {
-  if (job.stage !== 'running') return [];
-  const held =
-    job.placement?.islands ??
-    openLeasesOf(market, job.account, nowS).flatMap(({ provider, beganS, islands }) =>
-      Array.from({ length: islands }, () => ({ provider, sinceS: beganS })),
-    );
-  return held
-    .map(({ provider, sinceS }) => ({
-      machine: provider,
-      sinceS,
-      isStateless: job.rolloutProviders?.includes(provider) === true,
-    }))
-    .sort((a, b) => a.sinceS - b.sinceS);
-}
 
 function placementOf({ fits, queued, health }: Candidate, decision: Decision, nowS: number): Placement {
   const islands = decision.islands

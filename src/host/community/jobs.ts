@@ -157,7 +157,8 @@ export class Jobs {
 
   async get(caller: string | null, id: string): Promise<HostedJob> {
     const job = await this.#own(caller, id);
-    return this.#view(job, await this.#services.tenants.get(job.tenant));
+    const view = await this.#view(job, await this.#services.tenants.get(job.tenant));
+    return { ...view, endsAtS: await this.#scheduler.endOf(job) };
   }
 
   async file(caller: string | null, id: string): Promise<string> {

@@ -77,7 +77,7 @@ export function explain({ islands, reason, declinedGPerKWh }: Decision, isMargin
   const rate = (gPerKWh: number): string => `${integer(gPerKWh)} gCO2e/kWh (${isMarginal ? 'marginal' : 'average'})`;
   if (islands.length === 0)
     return `The job waits: ${WHY[reason]}.${declinedGPerKWh === undefined ? '' : ` The best free machine is at ${rate(declinedGPerKWh)}.`}`;
-  if (reason === 'at-once') return `The job trains on ${count(islands.length, 'machine')}.`;
+  if (reason === 'at-once') return `The job is assigned to ${count(islands.length, 'machine')}.`;
   const mean = islands.reduce((sum, { machine }) => sum + machine.outlook.nowGPerKWh, 0) / islands.length;
   return `The job trains on ${count(islands.length, 'machine')} at ${rate(mean)}: ${WHY[reason]}.`;
 }

@@ -60,13 +60,12 @@ export class Quotes {
     const { trials = 1, parallel = 1 } = read;
     const { timeZone } = request;
     const state = await this.#scheduler.queueState();
+    const ids = Array.from({ length: trials }, (_, trial) => `quoted-${trial}`);
     const atOnce = (islands: number) => {
       const each = { ...plan, tokens: plan.tokens / trials, order: { ...plan.order, islands } };
-      const added = Array.from(
-        { length: trials },
-        (_, i) => ({ ...NEW_JOB, id: String(i), tenant: caller, plan: each, timeZone }) as JobRecord,
-      );
-      return this.#market.look((market, nowS) => this.#scheduler.placer.forecast(market, state, added, nowS));
+      const added = ids.map((id) => ({ ...NEW_JOB, id, tenant: caller, plan: each, timeZone }) as JobRecord);
+      const queued = { ...state, jobs: [...state.jobs, ...added] };
+      return this.#market.look((market, nowS) => this.#scheduler.placer.forecast(market, queued, ids, nowS));
     };
     const fewest = placeable && (await atOnce(placeable.minIslands));
     const isEnough = fewest?.forecast !== undefined && fewest.forecast.endsAtS <= deadlineS!;

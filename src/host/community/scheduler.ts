@@ -30,6 +30,11 @@ const QUEUE_TIME_SHARE = 0.05;
 const SETTLE_INTERVAL_S = 3_600;
 /** A crash loses this much of the history of rates, which is kept by the hour. */
 const REMEMBER_MS = 1_800_000;
+const PACE_S = 3_600;
+/** How long the forecast of a job's end is reused. */
+const FORECAST_MS = 30_000;
+/** The reasons of jobs that train, or wait only for other jobs. */
+const PREDICTABLE: ReadonlySet<string> = new Set(['at-once', 'overdue', 'busy', 'quota', 'memory-quota']);
 const MAX_RETRY_MS = 60_000;
 
 const nowS = (): number => Date.now() / 1000;
@@ -49,6 +54,7 @@ export class Scheduler {
   readonly #validations = new Map<string, Promise<void>>();
   /** When the validation of a job may be repeated, after an outage of the server's disk or stores. */
   readonly #retries = new Map<string, { readonly atMs: number; readonly outages: number }>();
+  readonly #ends = new Map<string, { readonly atMs: number; readonly endsAtS: number | null }>();
   #nextQueueMs = 0;
   /** When the placer's memory was last loaded or saved. */
   #rememberedMs: number | undefined;
@@ -77,6 +83,22 @@ export class Scheduler {
     const placement = this.placer.placementOf(id);
     if (placement?.islands.length !== 0) return statusOf('queued', 'busy', 'The job starts when a machine is free.');
     return statusOf('queued', placement.reason, placement.what, placement.nextS);
+  }
+
+  /** When a job will end. Its recent pace knows nothing of the queue or the night, so it serves only for the last hour. */
+  async endOf({ id, placeable, outcome, progress: { endsAtS } }: JobRecord): Promise<number | null> {
+    const placement = this.placer.placementOf(id);
+    if (placement === undefined || placeable !== undefined || outcome !== null) return endsAtS;
+    if (placement.islands.length > 0 && endsAtS !== null && endsAtS < nowS() + PACE_S) return endsAtS;
+    if (placement.nextS === null && !PREDICTABLE.has(placement.reason)) return null;
+    for (const [key, { atMs }] of this.#ends) if (performance.now() > atMs + FORECAST_MS) this.#ends.delete(key);
+    const known = this.#ends.get(id);
+    if (known !== undefined) return known.endsAtS;
+    const state = await this.queueState();
+    if (!state.jobs.some((job) => job.id === id)) return null;
+    const { forecast } = await this.#market.look((market, atS) => this.placer.forecast(market, state, [id], atS));
+    this.#ends.set(id, { atMs: performance.now(), endsAtS: forecast?.endsAtS ?? null });
+    return forecast?.endsAtS ?? null;
   }
 
   async queueState(): Promise<QueueState> {

@@ -54,7 +54,8 @@ export class VirtualServer {
   }
 
   quote(job: VirtualJob = {}): ReturnType<JobPlacer['forecast']> {
-    return this.placer.forecast(this.world.market, this.#state, [this.#recordOf('?', job)], this.world.nowS);
+    const jobs = [...this.jobs.values(), this.#recordOf('?', job)];
+    return this.placer.forecast(this.world.market, { ...this.#state, jobs }, ['?'], this.world.nowS);
   }
 
   /** Each unfinished job's machines, or why it has none. */

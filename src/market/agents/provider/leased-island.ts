@@ -138,6 +138,10 @@ export class LeasedIsland {
     return this.#started !== undefined;
   }
 
+  get hasCrashed(): boolean {
+    return this.#started === undefined && this.#lastExit !== undefined;
+  }
+
   get isCrashLooping(): boolean {
     return this.#started === undefined && this.#fruitlessStarts >= MAX_FRUITLESS_STARTS;
   }
@@ -152,6 +156,7 @@ export class LeasedIsland {
     const startedMs = performance.now();
     if (this.#started !== undefined || startedMs < this.#doneMs + REJOIN_MS || this.isHopeless) return;
     this.#starts++;
+    this.#lastExit = undefined;
     const started = this.#startIsland(this.#spec);
     this.#started = started;
     void started.trains.then(() => {

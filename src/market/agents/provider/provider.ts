@@ -88,8 +88,12 @@ export class Provider {
           await this.#withdrawIfPaused();
           // Submit receipts while the long poll is pending.
           const mine = await Promise.race([poll, wait(REPORT_INTERVAL_MS, 'later' as const)]);
-          if (mine === 'later') await this.#report([...this.#islands.values()].flat());
-          else {
+          if (mine === 'later') {
+            const islands = [...this.#islands.values()].flat();
+            await this.#report(islands);
+            // Other jobs may wait for this machine, so a crash is handled before the long poll ends.
+            if (this.#health !== undefined && islands.some(({ hasCrashed }) => hasCrashed)) poll = version = undefined;
+          } else {
             poll = undefined;
             if (mine === undefined) continue;
             if (!isTidy) this.#deleteAbandoned(mine);

@@ -1,0 +1,121 @@
+import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest';
+import type { JobEvents, JobQuote } from '../../../src/api-schemas/community.ts';
+import { TenantWorkspace } from '../../../src/host/community/tenant-files.ts';
+import { MarketClient } from '../../../src/market/agents/market-client.ts';
+import { Provider } from '../../../src/market/agents/provider/provider.ts';
+import type { OfferTerms } from '../../../src/market/core/model/terms.ts';
+import { newIdentity } from '../../../src/protocol/identity.ts';
+import { OFFER } from '../../market/world.ts';
+import { slowDownSteps } from '../../slow-steps.ts';
+import { type Caller, type CommunityServer, runFile, startCommunity, startProvider, TEXT } from './server.ts';
+
+/** The scheduler on a real server. `scheduling.test.ts` covers its rules in virtual time. */
+
+slowDownSteps();
+
+const SLOW = { timeout: 900_000 };
+let server: CommunityServer;
+let alice: Caller;
+let stopProvider: (() => Promise<void>) | undefined;
+
+beforeEach(async () => {
+  server = await startCommunity({ isFree: true, maxJobs: 1 });
+  alice = await server.invite('alice', {});
+  await alice.upload('text.txt', TEXT);
+});
+afterEach(async () => {
+  await stopProvider?.();
+  await server.close();
+  expect(server.faults).toEqual([]);
+}, SLOW.timeout);
+
+async function offer(terms: Partial<OfferTerms>): Promise<void> {
+  const client = await MarketClient.open(server.url, await newIdentity());
+  await client.send({ kind: 'offer', offer: { ...OFFER, islands: 1, ...terms } });
+}
+
+async function quoteOf(request: object): Promise<JobQuote> {
+  const quote = await alice.ask<JobQuote | { pending: string }>('POST', '/v1/quotes', request);
+  return 'pending' in quote ? quoteOf(request) : quote;
+}
+
+const logOf = async (id: string): Promise<string> =>
+  (await alice.ask<JobEvents>('GET', `/v1/jobs/${id}/events?limit=1000`)).events
+    .map(({ message }) => message)
+    .join('\n');
+
+it('validates a job again after a full disk, and schedules it by a deadline that is added later', SLOW, async () => {
+  const full = Object.assign(new Error('no space left on device'), { code: 'ENOSPC' });
+  const plan = vi.spyOn(TenantWorkspace.prototype, 'plan').mockRejectedValueOnce(full);
+  onTestFinished(() => plan.mockRestore());
+  const { id } = await alice.submit({ file: runFile(500_000) });
+  await alice.until(id, ({ state }) => state === 'queued');
+  expect(await logOf(id)).toContain('out of disk space');
+
+  const nowS = Math.floor(Date.now() / 1000);
+  await alice.ask('POST', `/v1/jobs/${id}/extend`, { deadlineS: nowS + 96 * 3_600 });
+  await expect.poll(() => logOf(id), SLOW).toContain('in the cleanest hours');
+  const gPerKWh = Array.from({ length: 48 }, (_, hour) => (hour < 12 ? 400 : 20));
+  await offer({
+    flopPerS: 2e7,
+    emissions: { signal: 'marginal', nowGPerKWh: 400, fromS: nowS - (nowS % 3_600), curtailedShare: [], gPerKWh },
+  });
+  const { status } = await alice.until(id, (job) => job.status.reason !== 'no-offers');
+  expect(status.reason).toBe('cleaner-later');
+});
+
+it("quotes all emissions by one method, and a job's hours in its tenant's time zone", SLOW, async () => {
+  await offer({ flopPerS: 2e7, gPerKWh: 41, perHourMicro: 1 });
+  await offer({ flopPerS: 2e7, gPerKWh: 400, watts: 3 * OFFER.watts });
+  const { gCO2e, emissions, notices } = await quoteOf({ file: runFile(500_000) });
+  // The rates are constant, so waiting changes nothing but the traffic.
+  const others = [emissions!.oneMachineGCO2e, ...emissions!.byDeadline.map((each) => each.gCO2e)];
+  expect(others.map((each) => each / gCO2e!)).toEqual(Array(4).fill(expect.closeTo(1, 2)));
+  expect(notices.join()).toContain("counts the machines' own power");
+
+  // Tokyo is nine hours ahead of UTC all year.
+  const hour = Math.floor(Date.now() / 3_600_000) + 5;
+  const file = runFile(20, { market: { hours: `${(hour + 9) % 24}:00-${(hour + 10) % 24}:00` } });
+  await expect(quoteOf({ file, timeZone: 'Tokio' })).rejects.toThrow(/^400 .*timeZone/);
+  const quote = await quoteOf({ file, timeZone: 'Asia/Tokyo' });
+  const { id } = await alice.submit({ file, timeZone: 'Asia/Tokyo' });
+  const { status, endsAtS } = await alice.until(id, (job) => job.status.reason === 'hours');
+  expect([quote.startsAtS, status.next?.atS, endsAtS]).toEqual([3_600 * hour, 3_600 * hour, quote.endsAtS]);
+});
+
+it("tells the tenant and the owner why a job crashes, without the owner's paths", SLOW, async () => {
+  const [stop, said] = [new AbortController(), [] as string[]];
+  const ended = new Provider({
+    ...{ name: 'home', offer: () => OFFER, rules: { noticeS: 0, validS: 120 }, folder: `${server.folder}/leases` },
+    client: await MarketClient.open(server.url, await newIdentity()),
+    startIsland: () => ({
+      trains: new Promise(() => {}),
+      ended: Promise.resolve(1),
+      lastOutput: () => 'Out of memory in /home/ann/x.py',
+      stop() {},
+    }),
+    say: (sentence) => said.push(sentence),
+    signal: stop.signal,
+  }).run();
+  stopProvider = () => {
+    stop.abort();
+    return ended;
+  };
+  const { status } = await alice.until((await alice.submit()).id, (job) => job.status.reason === 'crashing');
+  expect(status.next?.what).toContain('exiting with status 1. Out of memory in … The server tries again.');
+  expect(said.join()).toContain('keeps crashing. Out of memory in /home/ann/x.py');
+});
+
+it('gives the place of a job that has lost its machine to another, and then resumes it', SLOW, async () => {
+  const terms = { region: 'de', perHourMicro: 1 };
+  stopProvider = (await startProvider(server.url, server.folder, terms)).stop;
+  const { id } = await alice.submit({ file: runFile(500_000, { market: { region: ['de'] } }) });
+  await alice.until(id, ({ step }) => step > 0);
+  terms.region = 'fr';
+  expect((await alice.until((await alice.submit()).id)).state).toBe('succeeded');
+  const parked = await alice.job(id);
+  expect([parked.status.reason, parked.step > 0]).toEqual(['nobody-fits', true]);
+  terms.region = 'de';
+  expect((await alice.until(id, ({ step }) => step > parked.step)).endedAtS).toBeNull();
+  expect(await logOf(id)).toContain('continues from its last checkpoint');
+});

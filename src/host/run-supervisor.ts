@@ -1,4 +1,5 @@
 import type { IncomingMessage } from 'node:http';
+import path from 'node:path';
 import { allIslands } from '../coordinator/core/roster.ts';
 import type { HostPort } from '../listener/port.ts';
 import { Refused } from '../listener/refused.ts';
@@ -7,6 +8,7 @@ import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import type { ServeLine } from '../report/records.ts';
 import type { Summary } from '../report/summary.ts';
 import { countFromNow, type SharedCpu } from '../run/lifecycle/costs.ts';
+import { AlreadyFinished } from '../run/lifecycle/load-state.ts';
 import type { AwaitedRun, OpenedRun } from '../run/lifecycle/open-run.ts';
 import { type RunHandle, type StartRunOptions, startRun } from '../run/lifecycle/run-handle.ts';
 import { AwaitedModel, uploadInProgressError } from '../run/model-upload/awaited-model.ts';
@@ -15,6 +17,7 @@ import type { ExternalRun } from '../run/prepare/external/prepare-external.ts';
 import type { PreparedRun } from '../run/prepare/prepare-run.ts';
 import { runIdentity } from '../run-folder/run-identity.ts';
 import { HelioError } from '../util/errors.ts';
+import { readJson } from '../util/files.ts';
 import { LiveRun } from './live/live-run.ts';
 import { readPlacement } from './new-run/placement-file.ts';
 
@@ -139,7 +142,10 @@ export class RunSupervisor {
     } catch (error) {
       opened?.unlock();
       cpu.end();
-      this.#fail(error);
+      // The previous process finished the run while it was shutting down.
+      if (error instanceof AlreadyFinished)
+        this.#enter({ kind: 'over', summary: readJson<Summary>(path.join(opened!.folder, 'summary.json'))! });
+      else this.#fail(error);
       throw error;
     }
   }

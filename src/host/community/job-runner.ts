@@ -5,6 +5,7 @@ import type { Submission } from '../../config/submitted-run.ts';
 import { RUN_VERIFIES } from '../../coordinator/api/verification-status.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { ServeLine } from '../../report/records.ts';
+import { AlreadyFinished } from '../../run/lifecycle/load-state.ts';
 import { coordinatorOf } from '../../run/market/rental.ts';
 import { findingsIn, writeFindings } from '../../run/verification/findings-file.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
@@ -241,6 +242,7 @@ export class JobRunner {
       titleRun(this.#options.folder, job);
       this.wake();
     } catch (error) {
+      if (error instanceof AlreadyFinished) return void (await store.update(id, () => ({ needsStart: false })));
       if (!(error instanceof HelioError)) this.#services.onFault(error, `the start of ${id}`);
       await this.#fail(job, error instanceof HelioError ? error : NOT_STARTED, source);
     }

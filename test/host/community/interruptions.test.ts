@@ -10,7 +10,6 @@ import { JobStore } from '../../../src/host/community/job-store.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { StepVerifier } from '../../../src/run/verification/steps/step-verifier.ts';
 import { issuedIn } from '../../../src/run-folder/invitations-file.ts';
-import { RESERVE_FOLDER } from '../../../src/util/disk-reserve.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { mayMount } from '../../may-mount.ts';
 import { IS_SOAK } from '../../soak.ts';
@@ -48,6 +47,7 @@ const ALWAYS: readonly (readonly [Fault, Moment])[] = [
   ['a power cut', 'running, merge committed'],
   ['a power cut', 'running, verifying'],
   ['a restart', 'running, merge committed'],
+  ['a restart', 'running, finished'],
   ['a cancellation', 'running, verifying'],
   ['a cancellation on a full disk', 'running, merge committed'],
   ['a market outage', 'running, settling'],
@@ -93,7 +93,7 @@ function watchMoments(reach: (moment: string, job?: string, signal?: AbortSignal
 function copy(from: string, to: string): void {
   rmSync(to, { recursive: true, force: true });
   mkdirSync(from, { recursive: true });
-  cpSync(from, to, { recursive: true, preserveTimestamps: true, filter: (file) => !file.endsWith(RESERVE_FOLDER) });
+  cpSync(from, to, { recursive: true, preserveTimestamps: true, filter: (file) => !file.endsWith('.reserve') });
 }
 
 async function interrupt(fault: Fault, moment: Moment): Promise<void> {

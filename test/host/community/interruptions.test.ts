@@ -127,6 +127,8 @@ async function interrupt(fault: Fault, moment: Moment): Promise<void> {
   await alice.upload('text.txt', TEXT);
 
   let id = '';
+  /** Counted at the end of the run, because an island that returns after it is refused and started again. */
+  let trainingProcesses = 0;
   const seen = new Set<string>();
   const { promise: interrupted, resolve } = Promise.withResolvers<unknown>();
   const signalIsland = (signal: NodeJS.Signals): unknown => provider.islands.at(-1)?.child.kill(signal);
@@ -164,6 +166,7 @@ async function interrupt(fault: Fault, moment: Moment): Promise<void> {
     id = job;
     if (seen.has(now)) return;
     seen.add(now);
+    if (now === 'running, finished') trainingProcesses = provider.islands.length;
     if (now === 'running, merge committed') {
       if (moment === 'running, paused') signalIsland('SIGKILL');
       if (moment === 'running, interrupted') await cancel().then(() => server.host.hosted(id)!.stop());
@@ -215,7 +218,7 @@ async function interrupt(fault: Fault, moment: Moment): Promise<void> {
   });
   // One process has trained under one lease, and so has kept its rounds, its answers and its energy log.
   if (fault === 'a restart' && job.state === 'succeeded' && moment !== 'running, paused')
-    expect([mine.leases.length, provider.islands.length, sum('withheldMicro')]).toEqual([1, 1, 0]);
+    expect([mine.leases.length, trainingProcesses, sum('withheldMicro')]).toEqual([1, 1, 0]);
 }
 
 function statesAfter(fault: Fault, moment: Moment): readonly HostedJob['state'][] {

@@ -88,11 +88,6 @@ it('quotes, submits, lists, cancels and deletes a sweep, which outlasts a restar
   expect((await runs('status')).output).toMatch(/rates-2 [\s\S]*rates \(sweep-\S+\): 0 of 2 trials/);
   expect((await runs('remove', 'rates')).output).toContain('2 unfinished trials');
   expect((await runs('download', 'rates')).output).toContain('has no best trial');
-  const namesake = await alice.submit({ name: 'rates' });
-  expect((await runs('cancel', 'rates')).output).toContain(`${namesake.id} or ${page.sweeps[0]!.id}`);
-  await runs('cancel', namesake.id);
-  await alice.until(namesake.id);
-  await runs('remove', namesake.id);
 
   // The others get the budget of a cancelled trial.
   await alice.until((await alice.ask<{ id: string }>('POST', `/v1/jobs/${seeds.trials[0]!.id}/cancel`, {})).id);
@@ -106,7 +101,14 @@ it('quotes, submits, lists, cancels and deletes a sweep, which outlasts a restar
     output: expect.stringMatching(/rates-2 +0.02 +cancelled/),
   });
   await expect.poll(balance).toBe(10e6);
-  await Promise.all([client.removeSweep('seeds'), runs('remove', 'rates')]);
+  await client.removeSweep('seeds');
+
+  const namesake = await alice.submit({ name: 'rates' });
+  expect((await runs('status', 'rates')).output).toContain(`${namesake.id} or ${page.sweeps[0]!.id}`);
+  await runs('cancel', namesake.id);
+  await alice.until(namesake.id);
+  await runs('remove', namesake.id);
+  await runs('remove', 'rates');
   expect([await client.sweeps(), await client.jobs(), server.faults]).toEqual([[], [], []]);
 });
 

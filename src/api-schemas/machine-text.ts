@@ -23,9 +23,10 @@ export function machineStateText({ state, isAdmitted }: Pick<MachineView, 'state
   return isAdmitted ? 'not approved' : 'waiting for approval';
 }
 
-export function holderText({ state, wasApproved }: JobMachines['machines'][number]): string {
+export function holderText({ name, ownName, state, wasApproved }: JobMachines['machines'][number]): string {
   const then = wasApproved ? 'approved' : 'not approved at the time';
-  return state === 'suspended' || state === 'removed' ? `${then}, now ${state}` : then;
+  const now = state === 'suspended' || state === 'removed' ? `, now ${state}` : '';
+  return `${then}${now}${(ownName ?? name) === name ? '' : `; its owner calls it ${ownName}`}`;
 }
 
 export const restrictionText = (restrictTo: string): string =>

@@ -96,6 +96,8 @@ export const jobMachinesSchema = z.object({
   isComplete: z.boolean(),
   machines: z.array(
     machineSchema.pick({ id: true, name: true, state: true }).extend({
+      /** The name that its owner gave it, under which it appears in the job's log. */
+      ownName: z.string().nullable(),
       /** Whether it was approved every time that it was given the job. */
       wasApproved: z.boolean(),
       fromS: amount,

@@ -82,7 +82,7 @@ it.skipIf(findChromium() === undefined)(
     await confirm(section('Approved'), 'Retry');
     await section('Approved').getByText('Benched until').waitFor({ state: 'hidden' });
     await confirm(section('Approved'), 'Suspend');
-    await holders.getByText('Physics PC (approved, now suspended)').waitFor();
+    await holders.getByText('Physics PC (approved, now suspended; its owner calls it lab-pc)').waitFor();
     await expectAccessibleAtBothWidths(tenant);
     expect(await holders.getByRole('listitem').count()).toBe(1);
     expect(unknown.invitations).toEqual([]);

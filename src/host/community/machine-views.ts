@@ -96,6 +96,7 @@ export const holdersOf = (market: Market, account: string): JobMachines['machine
       id: machineIdOf(key),
       name: machineNameOf(market, key),
       state: market.machines.get(key)?.state ?? 'waiting',
+      ownName: market.machines.get(key)?.declared?.name ?? null,
       wasApproved: rows.every(({ wasApproved }) => wasApproved),
       fromS: Math.min(...rows.map(({ fromS }) => fromS)),
       untilS: openLeasesOf(market, key).some(({ tenant }) => tenant === account)

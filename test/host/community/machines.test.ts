@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import type { TenantAccount } from '../../../src/api-schemas/community.ts';
 import type { InvitedMachine, JobMachines, MachineList } from '../../../src/api-schemas/machines.ts';
+import type { Sweep } from '../../../src/api-schemas/sweeps.ts';
 import { rentFor } from '../../../src/cli/market/rent.ts';
 import type { CommunitySettings } from '../../../src/host/community/community.ts';
 import { RunHost } from '../../../src/host/host.ts';
@@ -10,6 +11,7 @@ import { machineCodeIn } from '../../../src/market/agents/machine-link.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { readLink } from '../../../src/protocol/invitation.ts';
+import { startWarm } from '../../e2e/command.ts';
 import { OFFER, WANTS } from '../../market/world.ts';
 import { takePart } from '../../run/model-upload/scripted-island.ts';
 import { hostOptions } from '../host-options.ts';
@@ -83,7 +85,35 @@ it('explains the wait to new and released providers, and refuses unclear names a
   await expect(operator.ask('POST', '/v1/operator/machine-groups', { name: 'Approved' })).rejects.toThrow(/reserved/);
   await approve(released.identity.publicKey);
   expect(await released.offers()).toMatchObject([{ provider: released.identity.publicKey }]);
+
+  const cli = async (...args: string[]): Promise<string> =>
+    (await startWarm(['community', ...args, '--runs', server.runs], server.folder).done).stdout;
+  await cli('groups', 'add', 'Room 1/2');
+  const approved = await cli('machines', 'approve', current.id, '--name', 'Büro', '--group', 'Room 1/2');
+  expect(approved).toMatch(/Büro: approved; .*groups: Room 1\/2/);
+  expect(await cli('machines', 'set', 'Büro', '--no-group')).toMatch(/of memory\n$/);
 });
+
+it("applies a restriction to a sweep's trials and to a job of the OpenAI API", async () => {
+  const alice = await (await start({})).invite('alice');
+  await alice.upload('text.txt', TEXT);
+  const file = runFile(20, { market: { restrictTo: 'approved' }, sweep: { parameters: { seed: [1, 2] } } });
+  for (const { id } of (await alice.ask<Sweep>('POST', '/v1/sweeps', { name: 'seeds', file, budget: '1' })).trials) {
+    await alice.until(id, ({ state }) => state === 'queued');
+    expect(await alice.ask('GET', `/v1/jobs/${id}/machines`)).toMatchObject({ restrictTo: 'approved', machines: [] });
+  }
+  const body = new FormData();
+  body.set('purpose', 'fine-tune');
+  body.set('file', new File(['{"prompt": "a", "completion": "b"}\n'], 'chats.jsonl'));
+  const headers = { authorization: `Bearer ${alice.token}` };
+  const upload = await fetch(`${alice.url}/openai/v1/files`, { method: 'POST', headers, body });
+  expect(upload.headers.get('heliotrope-notice')).toContain('This server is open');
+  const { id } = (await upload.json()) as { id: string };
+  const request = { model: './base', training_file: id, metadata: { budget: '1', restrict_to: 'attic' } };
+  await expect(alice.ask('POST', '/openai/v1/fine_tuning/jobs', request)).rejects.toThrow(
+    /attic.*no such machine group/,
+  );
+}, 900_000);
 
 it("ends a machine's access to a restricted job at once, also while the job is stopped", async () => {
   const server = await start({ providers: 'open' });

@@ -52,7 +52,13 @@ export interface QueuedJob {
   /** Whether the limits on running jobs allow this one, given the IDs of the jobs that have islands. */
   readonly mayStart?: ((placed: ReadonlySet<string>) => boolean) | undefined;
   /** The islands that the job has now. A stateless one, such as a rollout island, can be replaced without a hand-over. */
-  readonly holds: readonly { readonly machine: string; readonly sinceS: number; readonly isStateless?: boolean }[];
+  readonly holds: readonly {
+    readonly machine: string;
+    readonly sinceS: number;
+    readonly isStateless?: boolean;
+    /** Whether the island has loaded the model and trains. */
+    readonly isWorking?: boolean;
+  }[];
   /** The machines that have the job's base model. */
   readonly cached: ReadonlySet<string>;
   /** The energy to download the base model, and to move the job to a machine that has it. */
@@ -390,18 +396,19 @@ class Round {
   #fill(claim: Claim, ranked: readonly Fit[], wanted: number, mayPreempt: boolean): boolean {
     if (claim.islands.length === 0 && claim.job.mayStart?.(this.#placed) === false) return false;
     if (this.#takeFree(claim, ranked, wanted)) return true;
-    const rankOf = (user: Claim): number =>
-      hasSpare(user) ? -1 : mayPreempt ? this.#victimRank(claim, user) : Number.POSITIVE_INFINITY;
+    const rankOf = (user: Claim, fit: Fit): number =>
+      isSpareFor(claim, user, fit) ? -1 : mayPreempt ? this.#victimRank(claim, user) : Number.POSITIVE_INFINITY;
     // If possible, a job keeps its first island, which has loaded the model.
     const isKept = (user: Claim, { machine }: Fit): boolean => hasSpare(user) && user.islands[0]!.machine === machine;
     const victims = ranked
-      .flatMap((fit) => this.#usersOf(fit).map((user) => ({ fit, user, rank: rankOf(user) })))
+      .flatMap((fit) => this.#usersOf(fit).map((user) => ({ fit, user, rank: rankOf(user, fit) })))
       .filter(({ rank }) => rank < Number.POSITIVE_INFINITY)
       .sort((a, b) => a.rank - b.rank || Number(isKept(a.user, a.fit)) - Number(isKept(b.user, b.fit)));
     if (claim.islands.length + victims.length < wanted) return false;
     for (const { fit, user } of victims) {
       const held = user.islands.find(({ machine }) => machine === fit.machine);
-      if (claim.islands.length >= wanted || held === undefined || rankOf(user) === Number.POSITIVE_INFINITY) continue;
+      if (claim.islands.length >= wanted || held === undefined || rankOf(user, fit) === Number.POSITIVE_INFINITY)
+        continue;
       this.#give(user, held);
       this.#takeFree(claim, [fit], wanted);
       if (user.islands.length < user.job.minIslands) this.#release(user);
@@ -472,6 +479,15 @@ function congestedUntilS(claims: readonly Claim[], nowS: number, maxShare: numbe
 
 const hasSpare = ({ job, islands }: Claim): boolean =>
   job.deadlineS === null && job.mayMove && islands.length > job.minIslands;
+
+/** A job gives up neither its only working island, nor one on which the other job is likely to fail. */
+function isSpareFor(claim: Claim, user: Claim, fit: Fit): boolean {
+  if (!hasSpare(user) || (isSuspect(claim.job, fit) && !claim.isOverdue)) return false;
+  const working = user.islands.filter(({ machine }) =>
+    user.job.holds.some((hold) => hold.machine === machine.id && hold.isWorking),
+  );
+  return working.length !== 1 || working[0]!.machine !== fit.machine;
+}
 
 const isSuspect = ({ suspects }: QueuedJob, { machine }: Fit): boolean => suspects?.has(machine.id) === true;
 

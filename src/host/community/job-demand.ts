@@ -3,6 +3,7 @@
 import type { QueuedJob } from '../../energy/queue/place-jobs.ts';
 import { escrowOf, fundsOf } from '../../market/core/ledger/accounts.ts';
 import { availableMicro } from '../../market/core/ledger/ledger.ts';
+import { isStalled } from '../../market/core/model/health.ts';
 import type { Market } from '../../market/core/model/state.ts';
 import type { OfferFit } from './fleet.ts';
 import { openLeasesOf } from './footprint-meter.ts';
@@ -48,15 +49,18 @@ export function isOrdering(market: Market, job: JobRecord, nowS: number): boolea
 /** A job that an earlier version started has leases, but no placement. */
 export function holdsOf(market: Market, job: JobRecord, nowS: number): QueuedJob['holds'] {
   if (job.stage !== 'running') return [];
+  const leases = openLeasesOf(market, job.account, nowS);
+  const working = leases.filter((lease) => !isStalled(lease) && (lease.tokens > 0 || lease.health?.state === 'ready'));
   const held =
     job.placement?.islands ??
-    openLeasesOf(market, job.account, nowS).flatMap(({ provider, beganS, islands }) =>
+    leases.flatMap(({ provider, beganS, islands }) =>
       Array.from({ length: islands }, () => ({ provider, sinceS: beganS })),
     );
   return held
     .map(({ provider, sinceS }) => ({
       machine: provider,
       sinceS,
+      isWorking: working.some((lease) => lease.provider === provider),
       isStateless: job.rolloutProviders?.includes(provider) === true,
     }))
     .sort((a, b) => a.sinceS - b.sinceS);

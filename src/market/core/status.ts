@@ -146,7 +146,8 @@ export const bidStatus = ({ validUntilS, life }: Bid): ExplainedStatus =>
   });
 
 const STALL_CAUSES: Readonly<Partial<Record<HealthState, string>>> = {
-  'not-connected': "Its island has not connected: the provider is offline, or cannot reach the run's port (--announce)",
+  'not-connected':
+    "Its island has not connected: the provider is offline or broken, or cannot reach the run's port (--announce)",
   paused: "Its island is paused by its owner's policy",
   disconnected: 'Its island has lost its connection to the run',
   'slow-start': 'Its island is connected, but has not finished its first step in time',

@@ -154,6 +154,20 @@ describe('failures', () => {
     expect(placed(server)).toEqual(['Q', 'P']);
   });
 
+  it('take no machine from a job for one that has crashed on it', () => {
+    const server = serverWith({ P: {}, Q: {} }, { crashes: true });
+    server.run(20);
+    server.submit('b', { wants: { islands: 2 } });
+    expect([placed(server, 200), server.leasesOf('b').length]).toEqual([['crashing', 'PQ'], 2]);
+  });
+
+  it('leave a job the machine that trains it, while its other one has not started', () => {
+    const server = serverWith({ P: { memoryGB: 64 }, Q: { fault: 'stalls' } }, { wants: { islands: 2 } });
+    server.run(10);
+    server.submit('b', { wants: { memoryGB: 64 } });
+    expect(placed(server)).toEqual(['PQ', 'busy']);
+  });
+
   it('let only the first job wait for a machine that does not answer', () => {
     const server = serverWith({ P: { ...CHEAP, fault: 'silent' }, Q: {} });
     runJobs(server, 'a');

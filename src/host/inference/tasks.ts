@@ -1,7 +1,7 @@
 import type { Example, Generation, GenerationEvent } from '../../api-schemas/inference.ts';
 import type { ExportOptions } from '../../artifacts/model/export-model.ts';
-import type { ReplyPiece } from '../../data/answers/reply-stream.ts';
 import type { CalledTool } from '../../data/answers/tool-calls.ts';
+import type { ReplyPiece } from '../../data/text/reply-stream.ts';
 import type { PreparedRun } from '../../run/prepare/prepare-run.ts';
 import type { HelioError } from '../../util/errors.ts';
 import type { Chat } from './chat-prompt.ts';

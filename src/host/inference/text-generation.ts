@@ -1,5 +1,5 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { type ReplyPiece, ReplyStream } from '../../data/answers/reply-stream.ts';
+import { type ReplyPiece, ReplyStream } from '../../data/text/reply-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { openInference, withFullContext } from '../../engine-choice/open-inference.ts';
 import {

@@ -1,6 +1,6 @@
-import { type ReplyPiece, ReplyStream } from '../../data/answers/reply-stream.ts';
 import type { Message } from '../../data/chat/conversation.ts';
 import { questionOf, turnEndOf } from '../../data/chat/encode-chat.ts';
+import { type ReplyPiece, ReplyStream } from '../../data/text/reply-stream.ts';
 import { type TextStream, textStream } from '../../data/text/text-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { seededRandom } from '../../util/random.ts';

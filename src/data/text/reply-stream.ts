@@ -1,7 +1,7 @@
-import { type TextStream, textStream } from '../text/text-stream.ts';
+import { opensReasoning, promptTail } from '../answers/reasoning.ts';
+import { CALL_OPENERS, type CalledTool, isCallToken, readToolCalls, type Tool } from '../answers/tool-calls.ts';
 import type { Tokenizer } from '../tokenizer.ts';
-import { opensReasoning, promptTail } from './reasoning.ts';
-import { CALL_OPENERS, type CalledTool, isCallToken, readToolCalls, type Tool } from './tool-calls.ts';
+import { type TextStream, textStream } from './text-stream.ts';
 
 /** A `tag` is where reasoning begins or ends. The texts of all pieces together are the reply in Qwen's notation. */
 export interface ReplyPiece {

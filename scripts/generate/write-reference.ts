@@ -33,6 +33,15 @@ function optionText({ description, argChoices, defaultValue, defaultValueDescrip
   return `${description}${hasChoices ? ` (${argChoices!.join(', ')})` : ''}${fallback ? ` (default ${fallback})` : ''}`;
 }
 
+const withSubcommands = (command: Command, name: string): (readonly [Command, string])[] => [
+  [command, name],
+  ...command
+    .createHelp()
+    .visibleCommands(command)
+    .filter((sub) => sub.name() !== 'help')
+    .flatMap((sub) => withSubcommands(sub, `${name} ${sub.name()}`)),
+];
+
 function cliPage(): string {
   const program = buildProgram(() => {});
   /** The section that first lists each option. Later commands link to it. */
@@ -64,14 +73,7 @@ function cliPage(): string {
   const sections = HELP_GROUPS.flatMap(({ commands }) => Object.keys(commands)).flatMap((name) => {
     const command = program.commands.find((each) => each.name() === name);
     if (command === undefined) return [];
-    const entries = [
-      [command, name] as const,
-      ...command
-        .createHelp()
-        .visibleCommands(command)
-        .filter((sub) => sub.name() !== 'help')
-        .map((sub) => [sub, `${name} ${sub.name()}`] as const),
-    ];
+    const entries = withSubcommands(command, name);
     return [
       `## ${name}`,
       ...entries.map(([each, fullName]) => [usage(each, fullName), ...optionList(each, fullName, name)].join('\n')),

@@ -23,7 +23,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   run: 'host name local budget deadline follow upload yes',
   login: 'showToken browser',
   community: `${ADDRESS} free operator maxJobs dataRoot store blobs peerAddress log parent credits addCredits storageGb
-    maxRunning shares suspend yes`,
+    maxRunning shares suspend yes providers group uses days name retry`,
   join: 'selected simulatedHome siteClock runFolder config priority service',
   site: 'cap delta name data out threads patience state html',
   deploy: 'name gpus script island out image nodes cpus memory maxPrice namespace claim',

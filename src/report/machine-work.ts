@@ -1,5 +1,7 @@
 import type { Work } from '../api-schemas/work.ts';
-import { machineOf } from '../market/agents/island-names.ts';
+
+/** The name of the machine that runs a rented island: the inverse of `leasedIslandName`. */
+export const machineOf = (island: string): string => /^(.+)-[0-9a-f]{6}-\d+$/.exec(island)?.[1] ?? island;
 
 export type MachineWork = Pick<Work, 'steps' | 'tokens' | 'epochs'> & { readonly machine: string };
 

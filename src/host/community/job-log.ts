@@ -1,5 +1,5 @@
-import { machineOf } from '../../market/agents/island-names.ts';
 import { describeRecord } from '../../report/describe-record.ts';
+import { machineOf } from '../../report/machine-work.ts';
 import type { LiveRecord, ServeLine } from '../../report/records.ts';
 import { integer } from '../../util/format.ts';
 import type { LogLevel } from './job-store.ts';

@@ -7,6 +7,3 @@ export const leasedIslandName = (home: string, lease: string, number: number): s
   `${home}${markOf(lease)}${number}`;
 
 export const isNamedAfter = (lease: string, island: string): boolean => island.includes(markOf(lease));
-
-/** The name of the machine that runs a rented island. */
-export const machineOf = (island: string): string => /^(.+)-[0-9a-f]{6}-\d+$/.exec(island)?.[1] ?? island;

@@ -60,7 +60,7 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
     'Storage:': 'state data-cache',
   },
   'community serve': {
-    [EVERYDAY]: 'host port free operator max-jobs data-root',
+    [EVERYDAY]: 'host port providers free operator max-jobs data-root require-step-checks',
     'Network and TLS:': ADDRESS,
     'Several hosts:': 'store blobs peer-address',
     'Automation:': 'log exit-on-stdin-close',

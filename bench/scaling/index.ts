@@ -60,7 +60,8 @@ export function scaling(options: BenchOptions): Promise<boolean> {
     ),
     section('pretraining', PRETRAINING, (study) => study.ofIslands('pretraining.4', 4, 70)),
     section('published', PUBLISHED, (study) => study.ofIslands('published.4', 4, 65)),
-    section('wall-time', LONG, (study) => wallTime(study, !options.short)),
+    section('wall-time', PUBLISHED, (study) => wallTime('wall-time.2', study, !options.short)),
+    section('tiny-wall-time', LONG, (study) => wallTime('tiny-wall-time.2', study, false)),
   ];
   return runSections('scaling', sections, options);
 }

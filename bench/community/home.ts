@@ -86,6 +86,8 @@ export class Home {
     this.machine = new Machine(setup.name, network.namespace, world, {
       TZ: setup.timeZone,
       HELIOTROPE_SLEEP: 'never',
+      // All machines share one CPU, on which an island with its usual low priority would starve.
+      HELIOTROPE_PRIORITY: 'normal',
       BENCH_ACTIVITY_FILE: this.#activityFile,
       BENCH_CRASHING_SEED: `${CRASHING_SEED}`,
       ...(setup.flaw === 'broken' && { BENCH_IS_BROKEN: '1' }),

@@ -3,7 +3,7 @@
  * BENCH_ACTIVITY_FILE names, so that figures depend on no report of the server, and include work that a kill destroys.
  *
  * It also injects two faults. An island dies at the first step of a job whose seed is BENCH_CRASHING_SEED, and with
- * BENCH_IS_BROKEN, every island fails as on a full disk.
+ * BENCH_IS_BROKEN, every island fails with a write error.
  */
 import { appendFileSync } from 'node:fs';
 import { registerHooks } from 'node:module';

@@ -44,7 +44,7 @@ export const TINY_MOE: Study = {
   ...{ rows: [...longRows(30), ...times(15, { tokens: 100, targets: 50 })], hasExperts: true },
 };
 /** Measured by `trained_moe.py`. It routes each token to 8 of 32 experts. */
-export const TRAINED_MOE = { base: 'ibm-granite/granite-3.1-1b-a400m-instruct', rows: 8 } as const;
+export const TRAINED_MOE = { base: 'ibm-granite/granite-3.1-1b-a400m-instruct', rows: 5 } as const;
 
 export interface HonestIsland extends Arithmetic, Deviation {
   readonly id: string;

@@ -43,7 +43,7 @@ const REAL_PROGRAMS = {
   'akash-sdk': "Akash's SDL validator",
   'openadr-vtn': 'OpenLEADR for the OpenADR tests',
   desktops: 'mutter and Xvfb for the idle detection tests',
-  proxies: 'nginx and Caddy for the tests of the reverse proxy recipes',
+  proxies: 'nginx, Caddy and Squid for the proxy tests',
   'namespace-tools': 'nftables and libfaketime for the community test',
   wine: 'Wine and Node for the Windows tests',
   'wine-python': 'Python and PyTorch for the Windows tests',

@@ -28,6 +28,11 @@ const overriddenBy = (option: string, names: readonly string[]): Rule => ({
 const TLS = overriddenBy('tlsCert', ['tls']);
 const NO_JSON: Rule = { names: ['json'], when: () => true, why: "on this command's result" };
 const CSV = overriddenBy('csv', ['json']);
+const CREDIT_NOTE: Rule = {
+  names: ['note'],
+  when: ({ addCredits, removeCredits }) => !isSet(addCredits ?? removeCredits),
+  why: 'without --add-credits or --remove-credits',
+};
 
 const hostsOneRun = ({ argument, resume }: Call): boolean => isSet(argument ?? resume);
 const isForRent = ({ market, price, prices, notice }: Call): boolean => [market, price, prices, notice].some(isSet);
@@ -170,6 +175,8 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
   'market plan': [
     { names: ['prefer'], when: () => true, why: 'on which offers match', or: 'use `heliotrope market quote`' },
   ],
+  'community set': [CREDIT_NOTE],
+  'community set-group': [CREDIT_NOTE],
   'market resell': [overriddenBy('keep', ['premium', 'from'])],
   'ledger statement': [CSV],
   'ledger receipts': [CSV],

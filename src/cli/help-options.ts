@@ -8,6 +8,8 @@ const ADDRESS = 'announce trust-proxy allow-origin tls tls-cert tls-key';
 const REQUIREMENTS =
   'prefer min-speed min-uplink min-reliability gpu min-gpu-memory region attribute signed-by hours sdl';
 const MARKET_QUERY: Sections = { [EVERYDAY]: 'islands max-price max-carbon market', 'Island selection:': REQUIREMENTS };
+const ACCOUNT_CHANGES = 'add-credits remove-credits note group suspend no-suspend';
+const QUOTAS: Sections = { 'Quotas:': 'storage-gb results-gb memory-gb max-chats max-jobs max-running shares' };
 
 /**
  * The sections of `heliotrope COMMAND --help` for commands with many options, in the order in which they are shown.
@@ -65,6 +67,8 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
     'Several hosts:': 'store blobs peer-address',
     'Automation:': 'log exit-on-stdin-close',
   },
+  'community set': { [EVERYDAY]: `${ACCOUNT_CHANGES} display-name email`, ...QUOTAS },
+  'community set-group': { [EVERYDAY]: ACCOUNT_CHANGES, ...QUOTAS },
   'market serve': {
     [EVERYDAY]: 'host port fee',
     'Network and TLS:': ADDRESS,

@@ -20,10 +20,11 @@ const REVIEWED: Readonly<Record<string, string>> = {
   init: 'out kind target',
   train: 'resume device engine dryRun on budget gpu minGpuMemory',
   serve: `${ADDRESS} resume wait lease lan store blobs maxUp dataRoot withMarket standby config jsonl parent localIslands`,
-  run: 'host name local budget deadline follow upload yes',
+  run: 'host name local budget deadline follow upload yes shareName',
   login: 'showToken browser',
   community: `${ADDRESS} free operator maxJobs dataRoot store blobs peerAddress log parent credits addCredits storageGb
-    maxRunning shares suspend yes providers group uses days name retry`,
+    maxRunning shares suspend yes providers group uses days name retry requireStepChecks displayName email resultsGb
+    memoryGb maxChats new dryRun removeCredits remove replace`,
   join: 'selected simulatedHome siteClock runFolder config priority service',
   site: 'cap delta name data out threads patience state html',
   deploy: 'name gpus script island out image nodes cpus memory maxPrice namespace claim',
@@ -42,7 +43,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
     rent hours lora quantization context`,
   eval: 'compare data tokens task limit fewshot chat context field device',
   predict: 'data out',
-  runs: 'out withKeys host name local budget deadline follow upload yes steps format remove',
+  runs: 'out withKeys host name local budget deadline follow upload yes steps format remove shareName details',
   dashboard: 'port public',
   token: 'role name expires run island',
   market: `${ADDRESS} ${CONDITIONS} store fee silence parent market islands budget stand byHand keep all`,

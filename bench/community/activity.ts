@@ -17,7 +17,7 @@ export const jobIdOf = ({ run }: IslandEvent): string | undefined => run && name
 /** One second in which the server ran. */
 export interface Sample {
   readonly atMs: number;
-  /** For each working, approved home that was on and outside its quiet hours: its processes. */
+  /** For each working, approved home that had booted and was outside its quiet hours: its processes. */
   readonly homes: readonly (readonly number[])[];
   /** The sound jobs that were submitted, and within their hours. */
   readonly jobs: readonly string[];

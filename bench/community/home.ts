@@ -76,6 +76,7 @@ export class Home {
   readonly #events: IslandEvent[] = [];
   #readBytes = 0;
   #isSetUp = false;
+  #logLengthAtBoot = 0;
 
   private constructor(setup: HomeSetup, firstLink: string, network: HomeNetwork, world: World) {
     this.setup = setup;
@@ -108,8 +109,14 @@ export class Home {
     const setUp = this.#isSetUp ? [] : [...answers, '--mode', 'always', '--yes'];
     const [market, price] = [this.#isSetUp ? SERVER_URL : this.#firstLink, flaw === undefined ? '1' : '0.5'];
     this.#isSetUp = true;
+    if (this.machine.servicePid === undefined) this.#logLengthAtBoot = this.machine.log.length;
     this.machine.wake();
     this.machine.start(['provide', '--market', market, '--threads', '1', '--price', price, ...setUp]);
+  }
+
+  /** Whether the provider runs, and has finished the speed test with which it starts. */
+  get hasBooted(): boolean {
+    return this.machine.servicePid !== undefined && this.machine.log.includes('offered as', this.#logLengthAtBoot);
   }
 
   /** The starts of the machine's islands, and each step that they computed, merged or not. */

@@ -103,7 +103,8 @@ function mishandled({ jobs, homes, stepsOutsideHours }: WeekOutcome): Figure {
     'the unapproved machine started an island': eventsOf('unapproved').length > 0,
     'the night job trained outside its hours': stepsOutsideHours > 0,
     'the oversized job started': viewOf('oversized').startedAtS !== null,
-    'the crashing job did not end with an error': viewOf('crashing').error === null,
+    'the crashes of a job are not explained':
+      viewOf('crashing').error === null && viewOf('crashing').status.reason !== 'crashing',
     'a quote differs from the steps of its run file': jobs.some(
       ({ job, quote }) => quote.totalSteps !== job.totalSteps,
     ),

@@ -147,7 +147,7 @@ function observe(
 ): NodeJS.Timeout {
   return setInterval(() => {
     if (clock.nowMs < opensMs || !server.isServing) return;
-    const on = homes.filter(({ machine }) => machine.servicePid !== undefined);
+    const on = homes.filter(({ hasBooted }) => hasBooted);
     samples.push({
       homes: on.map(({ network }) => processesIn(network.namespace).map(Number)),
       jobs,

@@ -5,7 +5,7 @@ import type { TakenSnapshot } from '../../api-schemas/operations.ts';
 import { type Manifest, totalBytesOf } from '../../host/backup/backup-folder.ts';
 import { backUpCluster, type ClusterStores, restoreCluster } from '../../host/backup/cluster.ts';
 import { backUpHost, restoreHost } from '../../host/backup/single-host.ts';
-import { snapshotsFolder } from '../../host/backup/snapshot.ts';
+import { snapshotsFolder } from '../../host/community/snapshot.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
 import { type CommandContext, type Registrar, stopSignal } from '../common/context.ts';

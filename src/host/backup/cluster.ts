@@ -12,9 +12,9 @@ import { finished } from 'node:stream/promises';
 import { listAllBlobs, s3Options } from '../../coordinator/store/s3-blobs.ts';
 import { openBlobs } from '../../run-folder/stores.ts';
 import { HelioError } from '../../util/errors.ts';
+import { markRestored } from '../community/after-restore.ts';
 import { Statements } from '../failover/sql-connection.ts';
 import type { SqlQuery } from '../failover/tables.ts';
-import { markRestored } from './after-restore.ts';
 import { type AddFile, type Manifest, placeOf, readManifest, readVerified, writeBackup } from './backup-folder.ts';
 
 export interface ClusterStores {

@@ -16,9 +16,10 @@ import { requireDiskSpace } from '../../util/disk-space.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, syncFolder, writeFileAtomic } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
+import { markRestored } from '../community/after-restore.ts';
 import { communityFolder } from '../community/community.ts';
 import { openDatabase } from '../community/database.ts';
-import { markRestored } from './after-restore.ts';
+import { ABANDONED_MS, SNAPSHOT_INDEX, type Snapshot, takeSnapshot } from '../community/snapshot.ts';
 import {
   type AddFile,
   contentsOf,
@@ -30,7 +31,6 @@ import {
   writeBackup,
   writePrivate,
 } from './backup-folder.ts';
-import { ABANDONED_MS, SNAPSHOT_INDEX, type Snapshot, takeSnapshot } from './snapshot.ts';
 
 const STAGING = '.restoring';
 const REPLACED = '.replaced-';

@@ -5,11 +5,11 @@ import { fillReserve } from '../../util/disk-reserve.ts';
 import { type DiskSpace, diskSpaceOf, folderBytes } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
-import { removeAbandonedSnapshots } from '../backup/snapshot.ts';
 import { Ticker } from './background.ts';
 import type { JobRecord, JobStage } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
 import { needsOf, type TenantWithResults } from './resource-quotas.ts';
+import { removeAbandonedSnapshots } from './snapshot.ts';
 import type { Tenant, Tenants } from './tenants.ts';
 
 interface DiskOptions {

@@ -3,6 +3,7 @@ import { storedJobOf } from '../../config/run-file.ts';
 import type { IslandShare } from '../../coordinator/features/energy/run-energy.ts';
 import type { Transaction } from '../../coordinator/store/database.ts';
 import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
+import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { readServed } from '../../listener/addresses.ts';
 import { energyByIsland } from '../../market/agents/lease-energy.ts';
 import type { SeenIsland } from '../../market/agents/tenant/lease-monitor.ts';
@@ -17,7 +18,6 @@ import { runPublicKeyOf } from '../../run-folder/run-key.ts';
 import { storedReceipts } from '../../run-folder/stores.ts';
 import { readSummary } from '../../run-folder/summary-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
-import type { RunSource } from '../views/run-source.ts';
 import { invitationTo, islandsOfLease, isOutdated } from './invitations.ts';
 import { refutedIn, verificationNotice, verificationReader } from './verification-summary.ts';
 import { hostedWorkloadOf } from './workload.ts';
@@ -38,8 +38,14 @@ export interface Coordinator {
   readonly database?: Transaction['query'] | undefined;
 }
 
+interface LiveRun {
+  readonly store: RunStore;
+  islands(): readonly RentedIsland[];
+  revoke(invitations: readonly string[]): void;
+}
+
 /** The coordinator that a run of this process has at the time of each question. */
-export const coordinatorOf = (live: () => RunSource['live'], database: Coordinator['database']): Coordinator => ({
+export const coordinatorOf = (live: () => LiveRun | undefined, database: Coordinator['database']): Coordinator => ({
   islands: async () => live()?.islands(),
   receipts: async (skip) => live()?.store.receipts(null, skip),
   revoke: async (invitation) => live()?.revoke([invitation]),

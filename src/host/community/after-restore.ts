@@ -14,8 +14,8 @@ import { findingsIn, writeFindings } from '../../run/verification/findings-file.
 import { settle } from '../../run/verification/steps/step-account.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
-import { JobStore } from '../community/job-store.ts';
 import type { SqlQuery } from '../failover/tables.ts';
+import { JobStore } from './job-store.ts';
 
 /** A row's name ends with the start of a lost period. Its value is the end, or empty until the restored server starts. */
 const PREFIX = 'lost since ';

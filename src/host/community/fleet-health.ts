@@ -1,6 +1,6 @@
 /**
  * Tells a broken machine from a crashing job, by the leases of the last day. A failure counts against the machine if
- * the machine admits it or the job then trains elsewhere, and otherwise against the job.
+ * the machine admits it, the job then trains elsewhere, or unrelated jobs fail there too; otherwise against the job.
  */
 
 import { isStalled, type MachineHealth } from '../../market/core/model/health.ts';
@@ -10,8 +10,10 @@ import { count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import type { JobRecord } from './job-record.ts';
 
-/** A machine is benched once it has failed this many jobs in a row that other machines could train. */
+/** A machine is benched once it has failed this many jobs in a row that ${failsAll ? 'failed nowhere else' : 'other machines could train'}. */
 const MAX_FAILED_JOBS = 2;
+/** While the other machines are busy, this many jobs of this many tenants suffice. One bad sweep does not. */
+const MAX_UNTRIED = { jobs: 3, tenants: 2 };
 /** The first and the longest time for which a machine is benched, and for which a job avoids a machine that it failed on. */
 const BENCH_S = [600, 4 * 3_600] as const;
 const RETRY_S = [60, 4 * 3_600] as const;
@@ -108,7 +110,7 @@ export class FleetHealth {
     for (const [key, speed] of speeds)
       if (this.of(key).state === 'benched' && speed !== this.#offeredSpeeds.get(key)) this.clear(key);
     this.#offeredSpeeds = new Map(speeds);
-    this.#machines = new Map([...providers].map((key) => [key, this.#judge(market, key, nowS)]));
+    this.#machines = new Map([...providers].map((key) => [key, this.#judge(market, key, running, nowS)]));
     for (const { account } of running) this.#watch(market, account, nowS);
     this.#suspects = new Set([...providers].filter((key) => this.of(key).untilS !== null));
     for (const [key, { provider, isSuspect, seenS }] of this.#silent) {
@@ -156,18 +158,25 @@ export class FleetHealth {
     };
   }
 
-  #judge(market: Market, provider: string, nowS: number): MachineHealth {
+  #judge(market: Market, provider: string, running: readonly JobRecord[], nowS: number): MachineHealth {
     const failed = failuresIn(this.leasesOf(market, provider)).filter(
       (lease) => endS(lease) > (this.#clearedS.get(provider) ?? 0),
     );
     const elsewhere = ({ tenant }: Lease): readonly Lease[] =>
       market.leases.of(tenant).filter((each) => each.provider !== provider);
+    const failedOnlyHere = failed.filter((lease) => !elsewhere(lease).some(hasFailed));
+    const untried = running.filter(({ account }) => failedOnlyHere.some(({ tenant }) => tenant === account));
+    const failsAll =
+      untried.length >= MAX_UNTRIED.jobs &&
+      new Set(untried.map(({ tenant }) => tenant)).size >= MAX_UNTRIED.tenants &&
+      running.some(({ account }) => market.leases.of(account).some((lease) => isOpen(lease) && lease.tokens > 0));
     const blamed = failed.filter(
       (lease) =>
         lease.fault?.isOfMachine ||
+        (failsAll && failedOnlyHere.includes(lease)) ||
         elsewhere(lease).some((each) => each.tokens > 0 && !hasFailed(each) && endS(each) >= endS(lease)),
     );
-    const last = blamed.at(-1) ?? failed.findLast((lease) => !elsewhere(lease).some(hasFailed));
+    const last = blamed.at(-1) ?? failedOnlyHere.at(-1);
     if (last === undefined) return HEALTHY;
     const isAdmitted = last.fault?.isOfMachine === true;
     const jobs = new Set(blamed.map(({ tenant }) => tenant)).size;

@@ -154,6 +154,17 @@ describe('failures', () => {
     expect(placed(server)).toEqual(['Q', 'P']);
   });
 
+  it.each([
+    [['x', 'x', 'y'], 'benched'],
+    [['x', 'x', 'x'], 'failing'],
+  ])('judge a machine that fails the jobs of %j, while the other is busy for days, as %s', (tenants, state) => {
+    const server = serverWith({ P: { fault: 'crashes' }, Q: CHEAP }, { seconds: 3 * DAY_S });
+    server.run(10);
+    for (const [i, tenant] of tenants.entries()) server.submit('bcd'[i]!, { tenant });
+    server.run(200);
+    expect(healthOf(server, 'P').state).toBe(state);
+  });
+
   it('take no machine from a job for one that has crashed on it', () => {
     const server = serverWith({ P: {}, Q: {} }, { crashes: true });
     server.run(20);

@@ -16,8 +16,8 @@ import { IS_SOAK } from '../../soak.ts';
 import { runFile, startCommunity, startProvider, TEXT } from './server.ts';
 
 /**
- * Interrupts a job that a real island trains, in each pair of job stage and run phase that can occur. The run's log of
- * merges says what must be paid. A power cut is a copy of both machines' folders, taken at that moment.
+ * Interrupts a job that a real island trains, in each pair of job stage and run phase that can occur. The committed
+ * merges say what must be paid. A power cut is a copy of both machines' folders, taken at that moment.
  */
 
 const MOMENTS = [
@@ -66,7 +66,10 @@ const FULL_MS = 2_500;
 const PATIENT = { timeout: 300_000, interval: 100 };
 
 /** Calls `reach` at the moments that no line of output marks. The server waits for it there. */
-function watchMoments(reach: (moment: string, job?: string, signal?: AbortSignal) => Promise<void>): void {
+function watchMoments(
+  reach: (moment: string, job?: string, signal?: AbortSignal) => Promise<void>,
+  onMerge: (tokens: number) => void,
+): void {
   const [{ update }, { commitMerge }] = [JobStore.prototype, SqlRunStore.prototype];
   const [{ finish }, { send }] = [StepVerifier.prototype, MarketClient.prototype];
   onTestFinished(() => void vi.restoreAllMocks());
@@ -77,6 +80,7 @@ function watchMoments(reach: (moment: string, job?: string, signal?: AbortSignal
   });
   vi.spyOn(SqlRunStore.prototype, 'commitMerge').mockImplementation(async function (this: SqlRunStore, ...args) {
     await commitMerge.apply(this, args);
+    for (const { tokens } of args[0].what!.contributions) onMerge(tokens);
     if (args[0].version === 2) await reach('running, merge committed');
   });
   vi.spyOn(StepVerifier.prototype, 'finish').mockImplementation(async function (this: StepVerifier, signal) {
@@ -127,6 +131,7 @@ async function interrupt(fault: Fault, moment: Moment): Promise<void> {
   await alice.upload('text.txt', TEXT);
 
   let id = '';
+  let mergedTokens = 0;
   /** Counted at the end of the run, because an island that returns after it is refused and started again. */
   let trainingProcesses = 0;
   const seen = new Set<string>();
@@ -142,9 +147,12 @@ async function interrupt(fault: Fault, moment: Moment): Promise<void> {
     async 'a power cut'() {
       signalIsland('SIGSTOP');
       for (const each of [runs, leases]) copy(each, `${each}-copy`);
-      signalIsland('SIGKILL');
-      await provider.stop();
+      const copiedTokens = mergedTokens;
+      // The provider starts its island again until it has stopped.
+      const killer = setInterval(() => signalIsland('SIGKILL'), 50);
+      await provider.stop().finally(() => clearInterval(killer));
       await server.restart(() => {
+        mergedTokens = copiedTokens;
         for (const each of [runs, leases]) copy(`${each}-copy`, each);
       });
       provider = await startProvider(url, folder, {}, provider.client.identity);
@@ -178,13 +186,15 @@ async function interrupt(fault: Fault, moment: Moment): Promise<void> {
     // These checks last until they are stopped, as those of a large model seem to.
     if (signal !== undefined && !hasSmallDisk) await vi.waitUntil(() => signal.aborted, PATIENT);
   }
-  watchMoments(reach);
+  watchMoments(reach, (tokens) => {
+    mergedTokens += tokens;
+  });
 
   // The fault may cut off the response.
   await alice.submit({ file: runFile(STEPS) }).catch(() => {});
   if (moment !== 'deleting') await interrupted;
   const job: HostedJob = await alice.until(id);
-  const { mergedTokens, doubledRounds } = await auditMerges(path.join(runs, id), 1);
+  const { doubledRounds } = await auditMerges(path.join(runs, id), 1);
   expect([...issuedIn(path.join(runs, id)).values()].filter(({ uses }) => uses > 1)).toEqual([]);
   if (moment === 'deleting') {
     await alice.fetch('DELETE', `/v1/jobs/${id}`, {}).catch(() => {});

@@ -56,6 +56,8 @@ it('every command in the guide has the arguments that it requires', () => {
 it.each([
   ['22:00-06:00', '20:00', 2, 10],
   ['22:00-06:00', '23:00', 0, 7],
+  ['18:00-24:00', '10:00', 8, 14],
+  ['00:00-24:00', '10:00', 0, 14],
   ['09:00-12:00', '10:00', 0, 2],
   ['09:00-12:00', '13:00', 20, 23],
 ])('resolves the hours %s at %s', (hours, now, from, until) => {

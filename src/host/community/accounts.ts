@@ -80,7 +80,7 @@ export class Accounts {
   async ensure({ name, isNew = false, ...change }: TenantInvitation): Promise<Tenant> {
     const { tenants } = this.#services;
     // An amount that is refused must leave no account behind.
-    this.#microOf(change.credits);
+    await this.credits.requireIssuable(this.#microOf(change.credits));
     const tenant = await this.#naming.run('', async () => {
       if (!isNew && tenantNameSchema.safeParse(name).success) return tenants.ensure(name);
       const found = isNew ? undefined : await tenants.find(name);
@@ -94,9 +94,11 @@ export class Accounts {
   async change(some: readonly Tenant[], change: TenantChange): Promise<Tenant[]> {
     const { displayName, group, email, quotas, isSuspended } = change;
     const amountMicro = this.#microOf(change.credits) - this.#microOf(change.removeCredits);
+    await this.credits.requireIssuable(amountMicro * some.length);
     if (amountMicro < 0) await inTurn(some, (tenant) => this.credits.requireAvailable(tenant, -amountMicro, change));
     const changed = await inTurn(some, async (tenant) => {
-      if (amountMicro > 0) await this.credits.grant(tenant, amountMicro, change);
+      if (amountMicro > 0)
+        await this.#scheduler.byTenant.run(tenant.id, () => this.credits.grant(tenant, amountMicro, change));
       // A submission checks the balance and reserves its budget under the same lock.
       if (amountMicro < 0)
         await this.#scheduler.byTenant.run(tenant.id, () => this.credits.takeBack(tenant, -amountMicro, change));
@@ -127,6 +129,7 @@ export class Accounts {
     }));
     return this.#naming.run('', async () => {
       const rows = planImport(people, await tenants.all());
+      await this.credits.requireIssuable(rows.reduce((sum, { creditsMicro }) => sum + creditsMicro, 0));
       const notices = [...list.notices];
       if (this.#isFree && list.people.some(({ creditsMicro }) => creditsMicro !== undefined))
         notices.push('This server is free of charge, so the credits in the list are not used.');

@@ -5,7 +5,7 @@ import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { RunNow } from '../../run/views/run-source.ts';
 import type { JobPlan } from './job-record.ts';
 
-/** How long a job waits for a cheaper bid after one that it could not afford. */
+/** How long a job waits for the bids of its other machines after one that it could not afford. */
 const CHEAPER_BID_MS = 60_000;
 /** The time from one check until a run that the next one stops has ended. Short rounds merge meanwhile. */
 const STOP_S = 4;
@@ -35,6 +35,7 @@ export class BudgetGuard {
   readonly #warn: (sentence: string) => void;
   /** Since when every bid has been too expensive, and the cost of a round at the last. */
   #declined: { readonly sinceMs: number; readonly roundMicro: number } | undefined;
+  readonly #tooExpensive = new Set<string>();
   #countedMerges = 0;
   #hasWarned = false;
 
@@ -44,25 +45,34 @@ export class BudgetGuard {
     this.#warn = warn;
   }
 
-  canAfford(bid: Pick<BidView, 'price' | 'tokensPerS'>): boolean {
+  canAfford(bid: Pick<BidView, 'provider' | 'price' | 'tokensPerS'>): boolean {
     const roundMicro = rateOf(bid) * this.#tokensAhead().next;
     const sinceMs = this.#declined?.sinceMs ?? performance.now();
-    this.#declined = roundMicro <= this.leftMicro ? undefined : { sinceMs, roundMicro };
+    if (roundMicro <= this.leftMicro) this.#forgetBids();
+    else {
+      this.#declined = { sinceMs, roundMicro };
+      this.#tooExpensive.add(bid.provider);
+    }
     return this.#declined === undefined;
   }
 
-  forgetBids(): void {
+  #forgetBids(): void {
     this.#declined = undefined;
+    this.#tooExpensive.clear();
   }
 
-  /** @param settlement knows the merged work, which providers bill up to a minute later */
+  /**
+   * @param settlement knows the merged work, which providers bill up to a minute later
+   * @param assigned the machines that may bid. They idle while the job waits.
+   */
   async isExhausted(
     leftMicro: number,
     leases: readonly LeaseView[],
     settlement: Pick<Settlement, 'countReceipts' | 'unbilledTokens'> | undefined,
+    assigned: readonly string[],
   ): Promise<boolean> {
     const rates = leases.filter(({ standing }) => standing.state !== 'closed').map(rateOf);
-    if (rates.length > 0 || leftMicro > this.leftMicro) this.forgetBids();
+    if (rates.length > 0 || assigned.length === 0 || leftMicro > this.leftMicro) this.#forgetBids();
     this.leftMicro = leftMicro;
     const { merges } = this.#run.now();
     if (merges !== this.#countedMerges && (await settlement?.countReceipts())) this.#countedMerges = merges;
@@ -74,7 +84,8 @@ export class BudgetGuard {
     );
     const rate = rates.reduce((sum, each) => sum + each / rates.length, 0);
     const { sinceMs = Infinity, roundMicro = 0 } = this.#declined ?? {};
-    const nextMicro = performance.now() - sinceMs > CHEAPER_BID_MS ? roundMicro : rate * next;
+    const hasAllBids = assigned.length > 0 && assigned.every((provider) => this.#tooExpensive.has(provider));
+    const nextMicro = hasAllBids || performance.now() - sinceMs > CHEAPER_BID_MS ? roundMicro : rate * next;
     if (freeMicro <= 0) return true;
     const left = `The remaining ${formatCredits(Math.floor(freeMicro))} credits`;
     if (freeMicro < nextMicro) {

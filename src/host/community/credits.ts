@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto';
 import type { CreditEntry } from '../../api-schemas/administration.ts';
 import type { TenantChange } from '../../api-schemas/community.ts';
 import { fundsOf, OUTSIDE } from '../../market/core/ledger/accounts.ts';
-import { availableMicro, OPERATOR_TRANSFER } from '../../market/core/ledger/ledger.ts';
+import { accountOf, availableMicro } from '../../market/core/ledger/ledger.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { newIdentity } from '../../protocol/identity.ts';
@@ -13,10 +13,8 @@ import type { Services } from './services.ts';
 import { displayNameOf, type Tenant } from './tenants.ts';
 
 type Memo = Pick<TenantChange, 'note' | 'key'>;
+type Kind = 'grant' | 'correction';
 
-/** The ledger applies a reference once, and keeps it with its note. */
-const referenceOf = (kind: 'grant' | 'correction', { id }: Tenant, { key = randomUUID(), note }: Memo): string =>
-  `${kind} ${id}/${key}${note === undefined ? '' : ` ${note}`}`;
 const REFERENCE = /^[\w-]+:(grant|correction) \S+(?: (.+))?$/;
 
 /** The operator's changes to a tenant's balance. A correction is a new entry, since the ledger is never rewritten. */
@@ -29,17 +27,27 @@ export class Credits {
     this.#market = market;
   }
 
+  /** @throws HelioError HELIO-7001 if the ledger, whose total is bounded, cannot issue this many more credits */
+  async requireIssuable(totalMicro: number): Promise<void> {
+    const { balanceMicro } = await this.#market.look((market) => accountOf(market, OUTSIDE));
+    const leftMicro = Number.MAX_SAFE_INTEGER + balanceMicro;
+    if (totalMicro <= leftMicro) return;
+    throw new HelioError(
+      'HELIO-7001',
+      `Nothing was changed, because this server can issue only ${formatCredits(leftMicro)} more credits to all accounts together.`,
+      'Give each person fewer credits.',
+    );
+  }
+
   async grant(tenant: Tenant, amountMicro: number, memo: Memo): Promise<void> {
-    const reference = referenceOf('grant', tenant, memo);
+    const { reference } = await this.#entryOf('grant', tenant, amountMicro, memo);
     await this.#market.operate({ kind: 'top-up', account: tenant.account, amountMicro, reference }, randomUUID());
   }
 
   /** @throws HelioError HELIO-7003 unless the amount is available, or this correction has been made already */
   async requireAvailable(tenant: Tenant, amountMicro: number, memo: Memo): Promise<void> {
-    const { leftMicro, isDone } = await this.#market.look((market) => ({
-      leftMicro: availableMicro(market, fundsOf(tenant.account)),
-      isDone: market.transfers.get(OPERATOR_TRANSFER + referenceOf('correction', tenant, memo)) !== undefined,
-    }));
+    const { isDone } = await this.#entryOf('correction', tenant, amountMicro, memo);
+    const leftMicro = await this.#market.look((market) => availableMicro(market, fundsOf(tenant.account)));
     if (isDone || leftMicro >= amountMicro) return;
     throw new HelioError(
       'HELIO-7003',
@@ -51,8 +59,32 @@ export class Credits {
   /** Moves credits to an account whose private key nobody has. */
   async takeBack(tenant: Tenant, amountMicro: number, memo: Memo): Promise<void> {
     const to = await setOnce(this.#services.ask, 'corrections', (await newIdentity()).publicKey);
-    const reference = referenceOf('correction', tenant, memo);
+    const { reference } = await this.#entryOf('correction', tenant, amountMicro, memo);
     await this.#market.operate({ kind: 'transfer', from: tenant.account, to, amountMicro, reference }, randomUUID());
+  }
+
+  /**
+   * The ledger applies a reference once, and keeps it with its note. A repeated key keeps its first note.
+   * @throws HelioError HELIO-7002 if the key was used for another amount
+   */
+  async #entryOf(
+    kind: Kind,
+    tenant: Tenant,
+    amountMicro: number,
+    { key, note }: Memo,
+  ): Promise<{ reference: string; isDone: boolean }> {
+    const stem = `${kind} ${tenant.id}/${key ?? randomUUID()}`;
+    for (const line of key === undefined ? [] : await this.#market.statement(tenant.account, undefined)) {
+      const reference = line.transfer.slice(line.transfer.indexOf(':') + 1);
+      if (!`${reference} `.startsWith(`${stem} `)) continue;
+      if (Math.abs(line.amountMicro) === amountMicro) return { reference, isDone: true };
+      throw new HelioError(
+        'HELIO-7002',
+        `An earlier attempt of this request has changed the balance of ${displayNameOf(tenant)} by ${formatCredits(line.amountMicro)} credits.`,
+        'Check the balance. For a further change, open the form again or send a new key.',
+      );
+    }
+    return { reference: note === undefined ? stem : `${stem} ${note}`, isDone: false };
   }
 
   /** Newest first. */

@@ -37,3 +37,21 @@ export function rangeAt<Range extends Hours>(ranges: readonly Range[], atS: numb
   const [range] = ranges.filter(({ untilS }) => atS < untilS + shiftS).sort((a, b) => a.fromS - b.fromS);
   return range && { ...range, fromS: range.fromS + shiftS, untilS: range.untilS + shiftS };
 }
+
+/** Whether a job's `market.hours` miss all the announced windows of the machines that fit it. */
+export function missesAllWindows(
+  job: Timed,
+  fits: readonly { readonly windows: readonly Hours[] }[],
+  nowS: number,
+): boolean {
+  if (job.plan!.market?.hours === undefined) return false;
+  const hours = hoursOfJob(job, nowS);
+  const ahead = [0, 1, 2].map((day) => rangeAt(hours, nowS + day * DAY_S)!);
+  const overlaps = (window: Hours): boolean =>
+    ahead.some(({ fromS, untilS }) => fromS < window.untilS && window.fromS < untilS);
+  // A machine without windows is offline, and may return at any time.
+  return fits.length > 0 && fits.every(({ windows }) => windows.length > 0 && !windows.some(overlaps));
+}
+
+export const missedHoursText = (job: Timed): string =>
+  `No machine that fits the job is offered in its hours, ${hoursText(job)}. Submit it with other market.hours, or with none.`;

@@ -122,8 +122,7 @@ export class JobOrder {
     if (deployment !== undefined && amountMicro > 0)
       await client.send({ kind: 'deposit', deployment, amountMicro }).catch(() => {});
     this.#leases = mine.leases.filter(({ standing }) => standing.state !== 'closed');
-    if (this.#mover.providers.length === 0) this.#budget.forgetBids();
-    return this.#budget.isExhausted(remainingMicro(mine), mine.leases, this.#rental?.settlement);
+    return this.#budget.isExhausted(remainingMicro(mine), mine.leases, this.#rental?.settlement, this.#mover.providers);
   }
 
   async #keepOrdering(

@@ -23,7 +23,7 @@ import type { Services } from './services.ts';
 import { displayNameOf, type Tenant } from './tenants.ts';
 
 const DAY_S = 86_400;
-const DEFAULT_DEADLINE_S = 14 * DAY_S;
+export const DEFAULT_DEADLINE_S = 14 * DAY_S;
 /** How long a request waits for background work. Reverse proxies give up after 60 s by default. */
 export const RESPONSE_MS = 20_000;
 const POLL_MS = 50;

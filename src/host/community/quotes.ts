@@ -5,10 +5,10 @@ import { HEADROOMS } from '../../market/core/matching/bidding.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { gramsCO2e } from '../../util/format.ts';
 import { orTimeout } from './background.ts';
-import { hoursText } from './daily-hours.ts';
+import { hoursText, missedHoursText, missesAllWindows } from './daily-hours.ts';
 import { quoteByDeadline } from './deadline-quote.ts';
 import { type JobRecord, NO_PROGRESS } from './job-record.ts';
-import { checkedDeadline, RESPONSE_MS } from './jobs.ts';
+import { checkedDeadline, DEFAULT_DEADLINE_S, RESPONSE_MS } from './jobs.ts';
 import { type ForDeadline, forDeadline } from './placement.ts';
 import { requirementsOf } from './queue.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -81,7 +81,10 @@ export class Quotes {
     const notices = [...read.notices, ...(notice === undefined ? [] : [notice])];
     if (plan.market?.hours !== undefined)
       notices.push(`The job trains only in its hours, ${hoursText({ plan, timeZone })}.`);
-    if (forecast === undefined && fits.some(({ windows }) => windows.length > 0)) notices.push(TOO_LONG);
+    if (deadlineS === undefined && forecast !== undefined && forecast.endsAtS > nowS + DEFAULT_DEADLINE_S)
+      notices.push(AFTER_DEFAULT_DEADLINE);
+    if (missesAllWindows({ plan, timeZone }, fits, nowS)) notices.push(missedHoursText({ plan, timeZone }));
+    else if (forecast === undefined && fits.some(({ windows }) => windows.length > 0)) notices.push(TOO_LONG);
     else if (forecast === undefined)
       notices.push(
         NO_OFFER,
@@ -155,3 +158,4 @@ function roundedUp(micro: number): number {
 
 const NO_OFFER = 'No offer fits the job now, so its cost and time are unknown.';
 const TOO_LONG = 'With the current offers and queue, the job would not end within 90 days.';
+const AFTER_DEFAULT_DEADLINE = `The job would be stopped unfinished, because the default deadline is in ${DEFAULT_DEADLINE_S / 86_400} days. Give it a later deadline, or train less.`;

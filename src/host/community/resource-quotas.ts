@@ -15,6 +15,8 @@ export interface TenantWithResults extends Tenant {
 
 const ASK = "ask the server's operator for a larger quota.";
 
+export const NO_RUNNING_JOBS = `The job cannot start: your quota of running jobs is 0. To run it, ${ASK}`;
+
 /** A job that an earlier version accepted has no estimate. */
 export const needsOf = ({ plan }: JobRecord): HostNeeds => plan?.needs ?? { resultBytes: 0, memoryBytes: 0 };
 
@@ -27,7 +29,7 @@ export function whyOverQuota({ memoryBytes, resultBytes }: HostNeeds, quotas: Qu
     return `The job cannot start: it needs about ${bytes(memoryBytes)} of the server's memory, and your quota is ${bytes(quotas.memoryBytes)}. Train fewer parameters, for example with LoRA, or ${ASK}`;
   if (resultBytes > quotas.resultBytes)
     return `The job cannot start: its results need about ${bytes(resultBytes)}, and your quota is ${bytes(quotas.resultBytes)}. Choose a smaller model, or ${ASK}`;
-  return undefined;
+  return quotas.running === 0 ? NO_RUNNING_JOBS : undefined;
 }
 
 /**

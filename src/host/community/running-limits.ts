@@ -2,7 +2,7 @@ import type { ExplainedStatus } from '../../protocol/status.ts';
 import type { Supply } from './fleet.ts';
 import { type JobRecord, statusOf } from './job-record.ts';
 import { type QueueState, requirementsOf, tokensLeftOf } from './queue.ts';
-import { quotaObstacle, type TenantWithResults } from './resource-quotas.ts';
+import { NO_RUNNING_JOBS, quotaObstacle, type TenantWithResults } from './resource-quotas.ts';
 
 /** The head of the queue that is planned for. */
 export const MAX_QUEUED = 200;
@@ -56,6 +56,7 @@ export class RunningLimits {
       );
     const tenant = this.#tenants.get(job.tenant)?.tenant;
     const own = active.filter((each) => each.tenant === job.tenant);
+    if (tenant?.quotas.running === 0) return statusOf('queued', 'quota', NO_RUNNING_JOBS);
     if (tenant === undefined || tenant.isSuspended || own.length >= tenant.quotas.running)
       return statusOf('queued', 'quota', 'Your quota of running jobs is used. The job starts when one of them ends.');
     if (active.length >= this.#places)

@@ -4,7 +4,7 @@ import { screenAll, screeningSentences } from '../../market/core/matching/screen
 import type { Market } from '../../market/core/model/state.ts';
 import type { OrderRequirements } from '../../market/core/model/terms.ts';
 import { count } from '../../util/format.ts';
-import { hoursOfJob, hoursText, rangeAt } from './daily-hours.ts';
+import { hoursOfJob, hoursText, missedHoursText, missesAllWindows, rangeAt } from './daily-hours.ts';
 import type { OfferFit } from './fleet.ts';
 import type { JobHealth } from './fleet-health.ts';
 import type { JobRecord } from './job-record.ts';
@@ -39,6 +39,7 @@ export interface Candidate {
 
 /** Why a job that fits some machine could not train now even if it were the only one. */
 export function whyNotReady({ job, fits, queued, health }: Candidate, nowS: number): Placement | undefined {
+  if (missesAllWindows(job, fits, nowS)) return waiting('nobody-fits', missedHoursText(job));
   const { fromS } = rangeAt(hoursOfJob(job, nowS), nowS)!;
   if (fromS > nowS) return waiting('hours', `The job waits for its hours, ${hoursText(job)}.`, fromS);
   const openIn = (some: QueuedJob['fits']): number =>

@@ -43,9 +43,7 @@ export function acceptanceNote(bid: Pick<BidView, 'id' | 'price'>, accepts: bool
     : `; it also charges ${formatCredits(bid.price.perHourMicro)} credits per island-hour, even when idle`;
   if (!accepts) return `${hours}; to accept it: heliotrope market accept ${bid.id}`;
   if (isTaken) return '';
-  return hours === ''
-    ? `; not accepted, because the budget would last less than ${MIN_BUDGET_DURATION_S / 60} minutes`
-    : `${hours}, so it is not accepted`;
+  return hours === '' ? '; not accepted, because the budget is too low for it' : `${hours}, so it is not accepted`;
 }
 
 /** `2 × rtx4090 with 25.8 GB`. */

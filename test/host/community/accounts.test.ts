@@ -77,6 +77,26 @@ it('imports a list once, however often it is previewed, interrupted or repeated'
   });
 });
 
+it('counts a repeated change of credits once, also with an edited note', async () => {
+  await server.invite('retried');
+  for (const note of ['Prise', 'Prize', undefined]) {
+    await change('retried', { credits: '5', key: 'up', note });
+    await change('retried', { removeCredits: '1', key: 'down', note });
+  }
+  await expect(change('retried', { credits: '6', key: 'up' })).rejects.toThrow('balance of retried by 5 credits');
+  expect((await change('retried', { credits: '5', key: 'u' })).availableMicro).toBe(19e6);
+});
+
+it('changes nobody if a class would get more credits than the ledger holds', async () => {
+  const [list, credits] = ['Name\nRich A\nRich B', '5000000000'];
+  await expect(importList(list, { credits })).rejects.toThrow('Nothing was changed');
+  await importList(list, { credits: '2' });
+  await expect(
+    server.operator.ask('PATCH', '/v1/operator/people', { names: ['rich-a', 'rich-b'], credits }),
+  ).rejects.toThrow('Nothing was changed');
+  expect((await account('rich-a')).availableMicro).toBe(2e6);
+});
+
 it('takes back mistyped credits once, and never those that a job has reserved', async () => {
   const carol = await server.invite('carol', { credits: '1000' });
   await carol.upload('text.txt', TEXT);

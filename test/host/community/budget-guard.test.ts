@@ -3,7 +3,11 @@ import { BudgetGuard } from '../../../src/host/community/budget-guard.ts';
 import type { LeaseView } from '../../../src/market/server/schema.ts';
 
 /** A token costs one micro-credit at the promised speed, and at most two. The job has 10 rounds of 1,000 tokens. */
-const TERMS = { tokensPerS: 100, price: { perMTokensMicro: 2e6, perHourMicro: 0, maxPerHourMicro: 360_000 } };
+const TERMS = {
+  provider: 'home',
+  tokensPerS: 100,
+  price: { perMTokensMicro: 2e6, perHourMicro: 0, maxPerHourMicro: 360_000 },
+};
 
 /** Trains until the guard stops the job. The provider bills only the first round before the end. */
 async function train(budgetMicro: number, microPerToken = 1) {
@@ -16,7 +20,7 @@ async function train(budgetMicro: number, microPerToken = 1) {
     const tokens = 1_000 * Math.min(1, merges);
     const lease = { ...TERMS, tokens, billedMicro: microPerToken * tokens, standing: { state: 'active' } } as LeaseView;
     const settlement = { countReceipts: async () => true, unbilledTokens: () => 1_000 * merges - tokens };
-    if (await guard.isExhausted(budgetMicro - lease.billedMicro, [lease], settlement)) break;
+    if (await guard.isExhausted(budgetMicro - lease.billedMicro, [lease], settlement, ['home'])) break;
   }
   return { merges, warnings };
 }
@@ -46,3 +50,15 @@ it.each([
     expect(await train(budgetMicro, microPerToken)).toMatchObject({ merges });
   },
 );
+
+it('frees its machines as soon as a round is too expensive on each of them', async () => {
+  const now = () => ({ runStep: 0, nextMergeStep: 10, tokensPerS: 100, merges: 0 });
+  const guard = new BudgetGuard({ tokens: 10_000, steps: 100 }, { now }, () => {});
+  guard.leftMicro = 999;
+  const isExhausted = (leftMicro: number) => guard.isExhausted(leftMicro, [], undefined, ['home', 'lab']);
+  guard.canAfford(TERMS);
+  expect(await isExhausted(999)).toBe(false);
+  guard.canAfford({ ...TERMS, provider: 'lab' });
+  expect(await isExhausted(999)).toBe(true);
+  expect(await isExhausted(1_000)).toBe(false);
+});

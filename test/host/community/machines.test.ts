@@ -89,6 +89,9 @@ it('explains the wait to new and released providers, and refuses unclear names a
   const cli = async (...args: string[]): Promise<string> =>
     (await startWarm(['community', ...args, '--runs', server.runs], server.folder).done).stdout;
   await cli('groups', 'add', 'Room 1/2');
+  await expect(operator.ask('POST', '/v1/operator/machine-groups', { name: 'room 1/2' })).rejects.toThrow(
+    /already has/,
+  );
   const approved = await cli('machines', 'approve', current.id, '--name', 'Büro', '--group', 'Room 1/2');
   expect(approved).toMatch(/Büro: approved; .*groups: Room 1\/2/);
   expect(await cli('machines', 'set', 'Büro', '--no-group')).toMatch(/of memory\n$/);

@@ -83,6 +83,31 @@ it("quotes all emissions by one method, and a job's hours in its tenant's time z
   expect([quote.startsAtS, status.next?.atS, endsAtS]).toEqual([3_600 * hour, 3_600 * hour, quote.endsAtS]);
 });
 
+it('warns of hours in which no machine is offered, and of hours that do not exist', SLOW, async () => {
+  const hour = Math.floor(Date.now() / 3_600_000);
+  const day = { islands: 1, chance: 1, gPerKWh: 30, perHourMicro: 36_000 };
+  await offer({ windows: [0, 24].map((h) => ({ ...day, fromS: 3_600 * (hour + h), untilS: 3_600 * (hour + h + 6) })) });
+  const during = (hours: string) => ({ file: runFile(20, { market: { hours } }), timeZone: 'UTC' });
+  const after = (h: number) => during(`${(hour + h) % 24}:00-${((hour + h) % 24) + 1}:00`);
+  await expect(quoteOf(during('22:00-26:00'))).rejects.toThrow('market.hours 26:00 is not a time of day');
+  expect((await quoteOf(after(5))).notices.join()).not.toContain('No machine');
+  expect((await quoteOf(after(6))).notices.join()).toContain('is offered in its hours');
+  const { id } = await alice.submit(after(6));
+  await alice.until(id, ({ state, status }) => state === 'queued' && status.reason !== 'busy');
+  expect(await server.operator.ask('GET', '/v1/operator/queue')).toMatchObject([{ isStuck: true }]);
+});
+
+it('warns of the default deadline, and of a quota that lets no job run', SLOW, async () => {
+  await offer({ flopPerS: 2e7 });
+  const short = await quoteOf({ file: runFile(500_000) });
+  const file = runFile(Math.round((500_000 * 20 * 86_400) / (short.endsAtS! - short.startsAtS!)));
+  expect((await quoteOf({ file })).notices.join()).toContain('default deadline is in 14 days');
+  const later = await quoteOf({ file, deadlineS: Date.now() / 1000 + 40 * 86_400 });
+  expect([...short.notices, ...later.notices].join()).not.toContain('default deadline');
+  await server.operator.ask('PATCH', '/v1/tenants/alice', { quotas: { running: 0 } });
+  expect((await quoteOf({ file })).notices.join()).toContain('running jobs is 0');
+});
+
 it("tells the tenant and the owner why a job crashes, without the owner's paths", SLOW, async () => {
   const [stop, said] = [new AbortController(), [] as string[]];
   const ended = new Provider({

@@ -87,7 +87,9 @@ export class BidSelector {
       this.#loggedBids.add(bid.id);
       say(`bid ${bid.id} of ${bid.name}: ${describeBid(bid)}${acceptanceNote(bid, accepts, bids.includes(bid))}`);
     }
-    if (open.length > 0) this.#noteDeclined(bids.length > 0 ? [] : open, wanted);
+    // A caller with its own rule for the budget explains that rule itself.
+    const explained = open.filter((bid) => this.#options.canAfford === undefined || !isPaidByWork(bid));
+    if (open.length > 0) this.#noteDeclined(bids.length > 0 ? [] : explained, wanted);
     const chosen = this.#choose(order, withinAssignment(order, bids, leases), leases);
     if (!accepts || chosen.length === 0) return void this.#firstBidMs.delete(order.id);
     const sinceMs = this.#firstBidMs.get(order.id) ?? performance.now();

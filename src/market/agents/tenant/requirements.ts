@@ -49,15 +49,17 @@ export function withRunFileRequirements<T extends Conditions>(
 ): T & Conditions {
   const { maxPrice, ...requirements } = market ?? {};
   const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined)) as T;
+  // After the merge, an error could no longer name the run file's key.
+  if (given.hours === undefined && market?.hours !== undefined) hoursOf(market.hours, 0, 'market.hours');
   return { ...requirements, ...(maxPrice === undefined ? {} : { maxPrice: maxPrice.toFixed(6) }), ...given };
 }
 
 /** The next occurrence of a daily time range, or its remainder if it has begun. */
-export function hoursOf(text: string, nowMs: number): Hours {
+export function hoursOf(text: string, nowMs: number, option = '--hours'): Hours {
   const [from = '', until = ''] = text.split('-').map((time) => time.trim());
-  const untilMs = nextTime('--hours', until, nowMs);
-  const fromMs = nextTime('--hours', from, nowMs);
-  return { fromS: Math.floor((fromMs > untilMs ? nowMs : fromMs) / 1000), untilS: Math.floor(untilMs / 1000) };
+  const untilMs = nextTime(option, until === '24:00' ? '00:00' : until, nowMs);
+  const fromMs = nextTime(option, from, nowMs);
+  return { fromS: Math.floor((fromMs >= untilMs ? nowMs : fromMs) / 1000), untilS: Math.floor(untilMs / 1000) };
 }
 
 /** Island memory per parameter: 80 % of what `npm run bench memory` measures, so no adequate machine is excluded. */

@@ -86,6 +86,13 @@ export function requireGroups(market: Market, names: readonly string[]): void {
 
 export function addGroup({ market }: MarketContext, name: string): void {
   const before = enrollmentOf(market);
+  const twin = before.groups.find((each) => each.normalize().toLowerCase() === name.normalize().toLowerCase());
+  if (twin !== undefined && twin !== name)
+    throw new HelioError(
+      'HELIO-1006',
+      `This server already has the group "${twin}".`,
+      'Use that group, or another name.',
+    );
   const groups = [...new Set([...before.groups, name])].sort();
   if (groups.length > MAX_GROUPS)
     throw new HelioError('HELIO-1006', `This server has the maximum of ${MAX_GROUPS} groups.`, 'Remove unused groups.');

@@ -160,7 +160,8 @@ export class Connection {
       return new HelioError(
         'HELIO-4003',
         `The certificate of ${this.origin} is not trusted (${message}).`,
-        "Use the operator's whole link, including `fingerprint=…`, and check this machine's clock.",
+        networkRemedy(error) ??
+          "Use the operator's whole link, including `fingerprint=…`, and check this machine's clock.",
       );
     const what = `${this.origin} does not answer (${message || code}).`;
     const remedy = networkRemedy(error) ?? 'Check your connection, and try again.';

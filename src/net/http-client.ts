@@ -107,9 +107,22 @@ async function certificateOf(
 export const clockRemedy = (): string =>
   `This machine's clock shows ${new Date().toISOString().slice(0, 16).replace('T', ' ')} UTC. If that is wrong, set it.`;
 
+/** OpenSSL error codes for a certificate that no trusted CA has signed. */
+export const UNKNOWN_AUTHORITY: ReadonlySet<string> = new Set([
+  'DEPTH_ZERO_SELF_SIGNED_CERT',
+  'SELF_SIGNED_CERT_IN_CHAIN',
+  'UNABLE_TO_VERIFY_LEAF_SIGNATURE',
+  'UNABLE_TO_GET_ISSUER_CERT_LOCALLY',
+]);
+
+export const PRIVATE_CA_REMEDY =
+  "If the server or your proxy uses a private CA, set NODE_EXTRA_CA_CERTS to that CA's certificate file.";
+
 /** Advice for a failed connection whose cause is on this side. */
 export function networkRemedy(error: NodeJS.ErrnoException): string | undefined {
   if (error instanceof ProxyError) return error.remedy;
+  if (UNKNOWN_AUTHORITY.has(error.code ?? ''))
+    return `Use the operator's whole link, including any \`fingerprint=…\`. ${PRIVATE_CA_REMEDY}`;
   return error.code === 'CERT_NOT_YET_VALID' ? clockRemedy() : localNetworkRemedy(error);
 }
 

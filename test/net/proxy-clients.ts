@@ -76,6 +76,15 @@ export function testProxyClients(startProxy: () => Promise<number>) {
       await expect(get(other)).rejects.toMatchObject({ code: 'HELIO-4003' });
   });
 
+  it('tells tenants and providers how to trust an unknown CA', async () => {
+    useProxy(await startProxy());
+    const { origin } = new URL((await school('https')).url);
+    const advice = { remedy: expect.stringContaining('NODE_EXTRA_CA_CERTS') };
+    await expect(get(origin)).rejects.toMatchObject(advice);
+    const address = await addressOfUrl(origin, '--market');
+    await expect(requestJson(address, { method: 'GET', at: '/', remedy: '' })).rejects.toMatchObject(advice);
+  });
+
   it.each(['http', 'https'])('explains a missing login for %s', async (scheme) => {
     useProxy(await startProxy(), '');
     await expect(get((await school(scheme)).url)).rejects.toMatchObject({

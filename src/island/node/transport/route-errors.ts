@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
-import { networkRemedy } from '../../../net/http-client.ts';
+import { networkRemedy, PRIVATE_CA_REMEDY, UNKNOWN_AUTHORITY } from '../../../net/http-client.ts';
 import type { Route, RouteError } from '../../transport/route-search.ts';
 
 export const OTHER_CERTIFICATE: RouteError = {
@@ -9,21 +9,13 @@ export const OTHER_CERTIFICATE: RouteError = {
     'Ask the host whether its certificate was replaced. If so, get a new invitation link; if not, the connection is being intercepted.',
 };
 
-/** OpenSSL error codes for a certificate that no trusted CA has signed. */
-const UNKNOWN_AUTHORITY = new Set([
-  'DEPTH_ZERO_SELF_SIGNED_CERT',
-  'SELF_SIGNED_CERT_IN_CHAIN',
-  'UNABLE_TO_VERIFY_LEAF_SIGNATURE',
-  'UNABLE_TO_GET_ISSUER_CERT_LOCALLY',
-]);
-
 export function routeErrorOf(error: Error & { readonly code?: string }, { url }: Pick<Route, 'url'>): RouteError {
   const { code = '', message } = error;
   const isSecure = url.startsWith('wss:');
   if (UNKNOWN_AUTHORITY.has(code))
     return {
       why: 'its certificate is not signed by a trusted CA, and the link contains no fingerprint',
-      remedy: 'Copy the entire invitation link, in quotes: it includes the fingerprint.',
+      remedy: `Copy the entire invitation link, in quotes: it includes the fingerprint. ${PRIVATE_CA_REMEDY}`,
     };
   if (code === 'CERT_HAS_EXPIRED' || code === 'ERR_TLS_CERT_ALTNAME_INVALID')
     return { why: message, remedy: 'Ask the host to renew its certificate for the name in the link.' };

@@ -70,7 +70,10 @@ it.skipIf(findChromium() === undefined)(
     await choose('twenty');
     await check('"twenty" is not an amount');
     expect(await button('Import and create links').isDisabled()).toBe(true);
+    await choose('');
+    await shows('1 new account gets no credits');
     await choose('20,5');
+    await page.getByRole('cell', { name: '20.5', exact: true }).waitFor();
     await shows('Preview: 3 new');
     await button('Import and create links').click();
     await check('3 invitations');

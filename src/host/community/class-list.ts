@@ -116,6 +116,12 @@ function columnsOf(table: RawTable): Columns {
   return { ...others, firstName: name, lastName: part };
 }
 
+/** Names in Chinese, Japanese and Korean script begin with the family name. Katakana alone spells foreign names. */
+function fullName(first: string, last: string): string {
+  const isFamilyFirst = /^[\p{sc=Han}\p{sc=Hangul}\p{sc=Hiragana}]/u.test(last) && !/\p{sc=Latin}/u.test(first);
+  return isFamilyFirst ? `${last}${first}` : `${first} ${last}`.trim();
+}
+
 /** Without invisible marks, and without the apostrophe that kept a spreadsheet from reading a formula. */
 const textOf = (cell: Cell | undefined): string =>
   String(cell ?? '')
@@ -169,7 +175,7 @@ export async function readClassList(bytes: Uint8Array): Promise<ClassList> {
     const login = text('account').toLowerCase() || undefined;
     const isAddress = login?.includes('@') === true;
     const person = {
-      displayName: text('name') || `${text('firstName')} ${text('lastName')}`.trim() || undefined,
+      displayName: text('name') || fullName(text('firstName'), text('lastName')) || undefined,
       account: isAddress ? undefined : login,
       email: optional('email')?.toLowerCase() ?? (isAddress ? login : undefined),
       group: optional('group'),

@@ -53,6 +53,7 @@ it.each([
   ['Name,First name\nAnn Lee,Ann\nBo Kim,Bo', ['Ann Lee', 'Bo Kim']],
   ['Name,Credits\nAnn Lee,5\n\nBo Kim,', ['Ann Lee', 'Bo Kim']],
   ['Name,Credits\nAnn Lee,5\nBo Kim', ['Ann Lee', 'Bo Kim']],
+  ['First name,Last name\n芳,王\n민준,김\nさくら,佐々木\nAnn,王', ['王芳', '김민준', '佐々木さくら', 'Ann 王']],
 ])('finds every name in %j', async (text, names) => {
   expect((await read(text)).map(({ displayName }) => displayName)).toEqual(names);
 });

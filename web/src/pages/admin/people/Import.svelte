@@ -27,6 +27,7 @@
   const base64 = $derived(btoa(Array.from(file?.content ?? new TextEncoder().encode(pasted), (byte) => String.fromCharCode(byte)).join('')));
   const request = $derived({ base64, group: group.trim() || undefined, credits: amount ? amount.toFixed(6) : undefined });
   const errors = $derived(preview?.rows.filter(({ action }) => action === 'error') ?? []);
+  const unfunded = $derived(preview?.rows.filter(({ action, creditsMicro }) => action === 'create' && creditsMicro === 0).length ?? 0);
   const leave = () => router.go('/admin/people');
 
   async function send(isPreview: boolean): Promise<ClassListImport | undefined> {
@@ -96,6 +97,9 @@
         <button type="button" class="button primary" disabled={isBusy || errors.length > 0} onclick={confirm}>{isBusy ? 'Importing…' : 'Import and create links'}</button>
       </div>
       {#if errors.length > 0}<p role="alert">Correct the marked rows, and choose the list again. Nothing has been imported.</p>{/if}
+      {#if !isFree && unfunded > 0}
+        <p class="small">{unfunded === 1 ? '1 new account gets' : `${unfunded} new accounts get`} no credits, and cannot submit jobs until you add some.</p>
+      {/if}
       {#each preview.notices as notice, i (i)}<p class="small muted">{notice}</p>{/each}
       <table class="admin-table">
         <thead><tr><th scope="col">Line</th><th scope="col">Name</th><th scope="col">Account</th>{#if !isFree}<th scope="col" class="number">Credits</th>{/if}</tr></thead>

@@ -247,7 +247,11 @@ export async function serveMany(
   });
   // Start resuming before announcing the host, so that clients find its runs.
   const resumed = host.resumeAll();
-  tell('to start and watch runs in a browser:');
+  tell(
+    community === undefined
+      ? 'to start and watch runs in a browser:'
+      : "the operator's sign-in link (keep it private):",
+  );
   print(host.dashboard);
   tell(
     `hosting the runs in ${path.relative('', context.runs) || '.'}${path.sep} on ${at.host}:${host.address.listens.port}`,

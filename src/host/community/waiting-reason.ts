@@ -19,12 +19,12 @@ export const waiting = (reason: string, what: string, nextS: number | null = nul
 export function whyNoFit(market: Market, wants: OrderRequirements, nowS: number): Placement {
   const screening = screenAll(market, { ...wants, hours: { fromS: nowS, untilS: Number.MAX_SAFE_INTEGER } }, nowS);
   const held = [...market.heldOffers.entries()].length;
-  const unapproved = held === 0 ? '' : ` The operator has not admitted ${count(held, 'machine')}.`;
+  const unapproved = held === 0 ? '' : ` It cannot use ${count(held, 'machine')} without the operator's approval.`;
   if (screening.offers === 0)
-    return waiting('no-offers', `No machine is on offer now. The job starts when one is.${unapproved}`);
+    return waiting('no-offers', `No machine is on offer now. The job waits for one.${unapproved}`);
   return waiting(
     'nobody-fits',
-    `The job starts when an offer fits it. ${screeningSentences(screening, wants).join(' ')}${unapproved}`,
+    `The job waits for an offer that fits it. ${screeningSentences(screening, wants).join(' ')}${unapproved}`,
   );
 }
 

@@ -34,16 +34,17 @@ describe('a fragment clock', () => {
 
   it('finishes its round and overlap while disconnected, and then waits for as long as the outage lasts', () => {
     const overlapped = { ...strict, overlapSteps: 3 };
-    const after = (steps: number) => holding([trained(steps, received(0, 1, 10)), received(0, 1, 20)], overlapped, 0);
-    expect(holdsUntilMs(after(12), overlapped, 90_000, false)).toBeNull();
+    const clocksAfter = (steps: number) =>
+      holding([trained(steps, received(0, 1, 10)), received(0, 1, 20)], overlapped, 0);
+    expect(holdsUntilMs(clocksAfter(12), overlapped, 90_000, false)).toBeNull();
     for (const outer of [overlapped, { ...overlapped, carryOver: true }])
-      expect(holdsUntilMs(after(13), outer, 90_000, false)).toBe(Number.POSITIVE_INFINITY);
+      expect(holdsUntilMs(clocksAfter(13), outer, 90_000, false)).toBe(Number.POSITIVE_INFINITY);
   });
 
   it('stops after four rounds of work if no merge comes, as in a night without a quorum', () => {
-    const after = (steps: number) => holding([trained(steps, received(0, 1, 10))], strict, 0);
-    expect(holdsUntilMs(after(39), strict, 90_000)).toBeNull();
-    expect(holdsUntilMs(after(40), strict, 90_000)).toBe(Number.POSITIVE_INFINITY);
+    const clocksAfter = (steps: number) => holding([trained(steps, received(0, 1, 10))], strict, 0);
+    expect(holdsUntilMs(clocksAfter(39), strict, 90_000)).toBeNull();
+    expect(holdsUntilMs(clocksAfter(40), strict, 90_000)).toBe(Number.POSITIVE_INFINITY);
   });
 
   it('may run ahead of the merge by the overlap', () => {

@@ -135,15 +135,15 @@ describe('one job', () => {
       { machine: 'learner', sinceS: at(-9) },
       { machine: 'rollout', sinceS: at(-hours), isStateless: true },
     ];
-    const after = (other: Fit, hours = 1, deadline = 48): string => {
+    const placedAfter = (other: Fit, hours = 1, deadline = 48): string => {
       const rl = { minIslands: 2, maxIslands: 2, mayMove: false, holds: holds(hours), handOverWh: 300 };
       return placed(jobOf([flat('learner', 500), flat('rollout'), other], 8, deadline, rl))[0]!;
     };
-    expect(after(flat('clean', 100))).toBe('learner clean: cleanest');
-    expect([after(flat('similar', 390)), after(flat('clean', 100), 0.1)]).toEqual(
+    expect(placedAfter(flat('clean', 100))).toBe('learner clean: cleanest');
+    expect([placedAfter(flat('similar', 390)), placedAfter(flat('clean', 100), 0.1)]).toEqual(
       Array(2).fill('learner rollout: stays'),
     );
-    expect(after(flat('slow', 0, { tokensPerS: 0.5 }), 1, 5)).toBe('learner rollout: deadline');
+    expect(placedAfter(flat('slow', 0, { tokensPerS: 0.5 }), 1, 5)).toBe('learner rollout: deadline');
   });
 
   it('needs a learner and a rollout island together for reinforcement learning', () => {

@@ -39,7 +39,7 @@ const TENANT_REMEDIES: Readonly<Partial<Record<string, string>>> = {
 /** What only the operator can use. A sentence of advice that names one of these is withheld. */
 const OPERATOR_TOOLS: readonly RegExp[] = [
   /\b(?:(?:HF|HELIOTROPE|TRANSFORMERS|NODE|AWS)_[A-Z_]+|HTTPS?_PROXY|PGPASSWORD)\b/,
-  /--(?:data-root|runs|announce|store|blobs|port|max-runs|resume)\b/,
+  /--(?:data-root|runs|announce|store|blobs|port|max-runs|resume|keep-open)\b/,
   /`hf |\bheliotrope (?:serve|community|pytorch|cache|token|invite|doctor|ledger|runs (?:import|export|resume))\b/,
   /\b[Ff]ree (?:some )?(?:disk )?space\b|\bhost's log\b|\bfrom a (?:copy|backup)\b|\bmachine with more memory\b|\.secrets\//,
 ];

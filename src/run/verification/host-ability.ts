@@ -34,5 +34,5 @@ export async function whyHostCannotVerify(
   const missing = missingFrom(await installedPackages(environment));
   if (missing.length === 0) return undefined;
   const what = missing.includes('torch') ? 'PyTorch' : missing.join(' and ');
-  return `checking this model needs ${what}, which the server lacks. Its operator can run \`heliotrope pytorch install\`, or connect a trusted verifier`;
+  return `some or all checks of this model need ${what}, which the server lacks. Its operator can run \`heliotrope pytorch install\`, or connect a trusted verifier`;
 }

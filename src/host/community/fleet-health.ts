@@ -10,7 +10,7 @@ import { count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import type { JobRecord } from './job-record.ts';
 
-/** A machine is benched once it has failed this many jobs in a row that ${failsAll ? 'failed nowhere else' : 'other machines could train'}. */
+/** A machine is benched once it has failed this many jobs in a row that other machines could train. */
 const MAX_FAILED_JOBS = 2;
 /** While the other machines are busy, this many jobs of this many tenants suffice. One bad sweep does not. */
 const MAX_UNTRIED = { jobs: 3, tenants: 2 };
@@ -190,7 +190,7 @@ export class FleetHealth {
     const untilS = endS(last) + backoffS(strikes, ...BENCH_S);
     const reason = isAdmitted
       ? causeOf(last)
-      : `It failed ${jobs} jobs in a row that other machines could train. ${kindOf(last)}`;
+      : `It failed ${jobs} jobs in a row that ${failsAll ? 'failed nowhere else' : 'other machines could train'}. ${kindOf(last)}`;
     return { state: nowS < untilS ? 'benched' : 'failing', reason, untilS };
   }
 

@@ -148,8 +148,7 @@ export class JobPlacer {
     const head = queue.slice(0, queue.findLastIndex(({ id }) => ids.includes(id)) + 1);
     const all = [...running, ...head].map((job) => this.#candidateOf(market, supply, limits, job, nowS));
     const own = all.filter(({ job }) => ids.includes(job.id));
-    // A benched machine is a better guide to the price than none.
-    const fits = own[0]!.queued.fits.length > 0 ? own[0]!.queued.fits : own[0]!.fits;
+    const fits = this.#quotedFits(own[0]!);
     const machines = new Set(fits.map(({ machine }) => machine));
     const reasonOf = ({ job }: Candidate): string | undefined => this.placementOf(job.id)?.reason;
     const rivals = all
@@ -216,6 +215,14 @@ export class JobPlacer {
     if (job.placeable === undefined) return job;
     const footprint = this.#meter.end(job, nowS);
     return store.update(job.id, () => ({ footprint, placement: undefined }));
+  }
+
+  /** A machine that has been failing gets further tries, but its price is quoted only if no other can train the job. */
+  #quotedFits({ fits, queued }: Candidate): readonly OfferFit[] {
+    const healthy = queued.fits.filter(({ machine }) => this.health.of(machine.id).state === 'healthy');
+    const islands = healthy.reduce((sum, { machine, windows }) => sum + (windows.length > 0 ? machine.islands : 0), 0);
+    if (islands >= queued.minIslands) return healthy;
+    return queued.fits.length > 0 ? queued.fits : fits;
   }
 
   #observe(market: Market, running: readonly JobRecord[], nowS: number): void {

@@ -165,6 +165,15 @@ describe('failures', () => {
     expect(healthOf(server, 'P').state).toBe(state);
   });
 
+  it('keep a broken machine out of quotes, also while it is not benched', () => {
+    const server = serverWith({ P: { ...CHEAP, fault: 'crashes' }, Q: {} }, { seconds: 3 * DAY_S });
+    server.run(200);
+    expect(healthOf(server, 'P').state).toBe('failing');
+    const { fits, forecast } = server.quote();
+    expect(fits.map(({ machine }) => server.placer.health.of(machine.id).state)).toEqual(['healthy']);
+    expect(forecast!.first.machine).toBe(fits[0]!.machine);
+  });
+
   it('take no machine from a job for one that has crashed on it', () => {
     const server = serverWith({ P: {}, Q: {} }, { crashes: true });
     server.run(20);

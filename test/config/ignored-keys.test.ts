@@ -37,7 +37,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   checkpoints: 'everyMerges keep',
   sample: 'prompt chat',
   energy: 'wattsPerCore intensityGPerKWh location plan.deadline plan.objective plan.trust',
-  market: 'prefer maxPrice maxCarbon minSpeed minUplink minReliability region signedBy hours',
+  market: 'prefer maxPrice maxCarbon minSpeed minUplink minReliability region signedBy hours restrictTo',
   outer: `strategy innerSteps startSteps fragments rate optimizer momentum momentumPeriod tailAverage shareMomentumEvery
     quorum pull maxStaleness overlapSteps exactOverlap localShare carryOver oneStepDelay topology averaging proximal
     upCodec downCodec adaptiveRates elastic weightByExamples schedule`,

@@ -1,17 +1,26 @@
-import { existsSync } from 'node:fs';
+import fs from 'node:fs/promises';
+import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { DiskSpaceMonitor } from '../../../src/host/failover/disk-space.ts';
 
-it.skipIf(!existsSync('/proc/self'))(
-  'reports only a disk without free space as full, not a healthy or missing one',
-  async () => {
-    const looked = async (folder: string): Promise<boolean> => {
-      const room = new DiskSpaceMonitor(folder);
-      await room.look();
-      return room.isFull;
-    };
-    // /proc reports no free space.
-    expect(await Promise.all(['/proc', tmpdir(), '/nowhere'].map(looked))).toEqual([true, false, false]);
-  },
-);
+async function isFull(folder: string): Promise<boolean> {
+  const monitor = new DiskSpaceMonitor(folder);
+  await monitor.look();
+  return monitor.isFull;
+}
+
+it('does not report a healthy or missing disk as full, nor one without a size', async () => {
+  expect(await Promise.all([tmpdir(), '/nowhere', '/proc'].map(isFull))).toEqual([false, false, false]);
+});
+
+it('reports a disk without free blocks as full', async () => {
+  const stats = { ...(await fs.statfs(tmpdir())), bavail: 0 };
+  const statfs = vi.spyOn(fs, 'statfs').mockResolvedValue(stats);
+  syncBuiltinESMExports();
+  onTestFinished(() => {
+    statfs.mockRestore();
+    syncBuiltinESMExports();
+  });
+  expect(await isFull(tmpdir())).toBe(true);
+});

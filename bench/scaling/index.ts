@@ -8,7 +8,7 @@ import { sourceVersion } from '../sft/cache.ts';
 import type { Machine } from './simulated-run.ts';
 import { Study } from './study.ts';
 import { wallTime } from './wall-time.ts';
-import { ADAMW, LONG, LORA, PRETRAINING, PUBLISHED, type Workload } from './workloads.ts';
+import { ADAMW, LONG, LORA, PRETRAINING, PUBLISHED, TIMED, type Workload } from './workloads.ts';
 
 const LORA_TARGETS = [
   { islands: 2, percent: 90 },
@@ -60,7 +60,7 @@ export function scaling(options: BenchOptions): Promise<boolean> {
     ),
     section('pretraining', PRETRAINING, (study) => study.ofIslands('pretraining.4', 4, 70)),
     section('published', PUBLISHED, (study) => study.ofIslands('published.4', 4, 65)),
-    section('wall-time', PUBLISHED, (study) => wallTime('wall-time.2', study, !options.short)),
+    section('wall-time', TIMED, (study) => wallTime('wall-time.2', study, !options.short)),
     section('tiny-wall-time', LONG, (study) => wallTime('tiny-wall-time.2', study, false)),
   ];
   return runSections('scaling', sections, options);

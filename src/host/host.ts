@@ -15,6 +15,7 @@ import { originOf, publicAddressOf } from '../listener/public-address.ts';
 import { MarketClient } from '../market/agents/market-client.ts';
 import type { MarketRules } from '../market/core/model/state.ts';
 import { MarketHost, marketFolder } from '../market/server/market-host.ts';
+import { connectionLimits } from '../net/limits.ts';
 import { pathOf } from '../net/paths.ts';
 import { isProxied } from '../net/request-address.ts';
 import { RESULT_PATH } from '../protocol/result.ts';
@@ -30,6 +31,7 @@ import { whyUnwritable } from '../util/disk-space.ts';
 import { makeFolder } from '../util/files.ts';
 import { PACKAGE_FOLDER, VERSION } from '../util/package.ts';
 import { type HostApi, hostApi } from './api/api.ts';
+import { SHARED_ADDRESS_RATE } from './api/guard.ts';
 import { Grants } from './auth/grants.ts';
 import { tenantOfRun } from './auth/visitor.ts';
 import { Community, type CommunitySettings } from './community/community.ts';
@@ -194,6 +196,7 @@ export class RunHost implements Runs {
     const answer = getRequestListener(api.app.fetch, { overrideGlobalObjects: false });
     this.#port = await HostPort.open({
       ...this.#options,
+      limits: this.#options.community && { ...connectionLimits(), requests: SHARED_ADDRESS_RATE },
       say,
       onFault,
       front: async (request, response) => {

@@ -80,6 +80,7 @@ export interface PortOptions {
   /** Handles requests that are not for a coordinator. */
   readonly front: RequestHandler;
   readonly absent: NonNullable<ListenerOptions['absent']>;
+  readonly limits?: ListenerOptions['limits'];
   readonly ofAll?: ListenerOptions['ofAll'];
   readonly handedOn?: ListenerOptions['handedOn'];
   readonly elsewhere?: ListenerOptions['elsewhere'];
@@ -129,6 +130,7 @@ export class HostPort {
       tls,
       known: { hosts: namesOf(options), origins },
       proxies: proxies.length === 0 ? undefined : new TrustedProxies(proxies),
+      limits: options.limits,
       members: readMembers(folder),
       onMembers: membersWriter(folder, say),
       nowMs: () => performance.now(),

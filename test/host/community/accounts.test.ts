@@ -165,6 +165,11 @@ it("keeps the operator's routes from tenants, viewers and visitors", async () =>
       );
 });
 
+it('serves the 420 requests of a class behind one address in one instant', async () => {
+  vi.spyOn(performance, 'now').mockReturnValue(performance.now());
+  for (let i = 0; i < 420; i++) await expect(server.operator.ask('GET', '/v1/session')).resolves.toBeDefined();
+});
+
 it('signs the operator in with a password, and limits guesses', async () => {
   const signIn = (password: string): Promise<Response> => browse('', 'POST', '/v1/session/password', { password });
   expect((await signIn('')).status).toBe(401);

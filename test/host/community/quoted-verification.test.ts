@@ -45,7 +45,7 @@ async function connectVerifier(packages: string, run: string | null = null): Pro
 }
 
 it('quotes a job that needs PyTorch as unverified, until a verifier for all jobs has it', async () => {
-  const unverified = { isVerified: false, reason: expect.stringContaining('needs PyTorch') };
+  const unverified = { isVerified: false, reason: expect.stringContaining('need PyTorch') };
   expect(await verificationOf(PLAIN)).toMatchObject({ isVerified: true });
   expect(await verificationOf(QUANTIZED)).toMatchObject(unverified);
   await connectVerifier('');

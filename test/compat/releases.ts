@@ -66,7 +66,8 @@ export const fixturesOf = (commit: string): string => path.join(ROOT, 'test/fixt
 
 /**
  * Extracts a commit from the git history into a temporary folder, and returns that folder. It uses today's installed packages where they
- * include all of its dependencies at the same versions, and installs its own otherwise.
+ * include all of its dependencies at the same versions, and installs its own otherwise. `proxy-from-env` is a development
+ * dependency only for that reason.
  */
 export function checkOut(commit: string): string {
   const folder = path.join(tmpdir(), 'heliotrope-releases', commit);

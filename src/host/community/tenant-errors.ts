@@ -1,5 +1,5 @@
 /**
- * Errors are written for whoever runs the program. On a community server, their reader is a tenant, who must not see
+ * Errors are written for the program's operator. On a community server, their reader is a tenant, who must not see
  * the server's paths and cannot follow advice about its disk, options or environment.
  */
 

@@ -131,10 +131,20 @@ export const dataSchema = z
     'Training data: text (a path, or `paths` with options), a table, or images. Omit it with model.architecture external, where islands load their own data.',
   );
 
+const chatTemplate = z
+  .string()
+  .min(1)
+  .max(131_072)
+  .optional()
+  .describe(
+    "Chat template for conversations: Jinja text, a .jinja file, or a folder or Hub model whose template is used. Default: the tokenizer's own.",
+  );
+
 export const tokenizerSchema = z
   .union([
     z.strictObject({
       path: z.string().min(1).describe('A tokenizer.json in Hugging Face format, or its folder.'),
+      chatTemplate,
     }),
     z.strictObject({
       vocabularySize: z
@@ -145,6 +155,7 @@ export const tokenizerSchema = z
         .describe(
           'Vocabulary size of the byte-level BPE tokenizer that is trained on the corpus. Default: 1,024, or less for a short corpus.',
         ),
+      chatTemplate,
     }),
   ])
   .prefault({})

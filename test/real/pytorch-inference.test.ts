@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { textOfFiles } from '../../src/artifacts/model/evaluation-text.ts';
+import { textOfFiles } from '../../src/run/evaluation/evaluation-text.ts';
 import { withFullContext } from '../../src/engine-choice/open-inference.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { RunHost } from '../../src/host/host.ts';

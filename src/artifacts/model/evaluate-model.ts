@@ -32,13 +32,19 @@ import { isMeasurable } from '../../model-metrics/totals.ts';
 import { holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { requireRunnableModel } from '../../run/checkpoints/trained-model.ts';
+import { evaluateText, type PreferenceScores } from '../../run/evaluation/evaluate-text.ts';
+import {
+  type EvaluationText,
+  heldOutText,
+  type TextOptions,
+  targetsOfText,
+  textOfFiles,
+} from '../../run/evaluation/evaluation-text.ts';
 import { WITHHELD } from '../../run/prepare/shared-job.ts';
 import { findModel } from '../../run-folder/find-model.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { evaluateText, type PreferenceScores } from './evaluate-text.ts';
-import { type EvaluationText, heldOutText, type TextOptions, targetsOfText, textOfFiles } from './evaluation-text.ts';
 import { readPreparation, withoutTargetScaling } from './saved-preparation.ts';
 
 export interface EvalOptions extends TextOptions, DeviceOption {

@@ -1,7 +1,7 @@
 import { Option } from 'commander';
 import { compareWithLocal } from '../../artifacts/model/compare-with-local.ts';
 import { type EvalOptions, evaluateModel, type ModelEvaluation } from '../../artifacts/model/evaluate-model.ts';
-import type { PreferenceScores } from '../../artifacts/model/evaluate-text.ts';
+import type { PreferenceScores } from '../../run/evaluation/evaluate-text.ts';
 import type { TaskOptions } from '../../data/tasks/read-task.ts';
 import { type DeviceOption, INFERENCE_DEVICES } from '../../engine-choice/open-inference.ts';
 import type { TaskResult } from '../../ml/inference/score-task.ts';

@@ -365,7 +365,8 @@ export class IslandSession {
       const finite = Number.isFinite(lossSum) ? lossSum : Number.MAX_VALUE;
       const metrics = isAsked === true && trainer.siteMetrics !== undefined && (await longTask(trainer.siteMetrics()));
       const totals = metrics ? { metrics } : {};
-      this.#context.send({ kind: 'evaluated', evaluation, part, lossSum: finite, tokens, ...accuracy, ...totals });
+      const more = { ...accuracy, ...totals, ...(result.base && { base: result.base }) };
+      this.#context.send({ kind: 'evaluated', evaluation, part, lossSum: finite, tokens, ...more });
     }
     if (this.#context.state.training) this.#context.reportProgress();
   }

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { HelioError } from '../util/errors.ts';
 import { baseOfferSchema } from './base-offer.ts';
+import { baseStorageSchema } from './base-storage.ts';
 import { exchangedSchema, gatherSchema, listensSchema, MAX_CHUNKS, offerSchema, reduceSchema } from './butterfly.ts';
 import { dataOfferSchema } from './delivery.ts';
 import { energyReportSchema } from './energy.ts';
@@ -186,6 +187,8 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
     correct: counter.optional(),
     /** A federation site's totals, if `evaluate` asked for them. */
     metrics: siteMetricsSchema.optional().catch(undefined),
+    /** With LoRA: how the island holds the frozen base. */
+    base: baseStorageSchema.optional().catch(undefined),
   }),
   z.object({ kind: z.literal('saved'), checkpoint }),
   /** After a secure aggregation round: the island's new public key for the next round's masks. */

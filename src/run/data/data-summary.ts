@@ -1,4 +1,5 @@
 import type { ColumnReading } from '../../data/tables/infer-layout.ts';
+import type { Document } from '../../data/text/corpus.ts';
 import type { Preparation } from '../../data-loading/preparation.ts';
 import type { DataSizes } from '../../island/core/layout.ts';
 import type { RecordSurvey } from './record-survey.ts';
@@ -26,6 +27,8 @@ export interface DataSummary {
   readonly opening?: string;
   /** Whether `opening` is a user message of a conversation. */
   readonly isChat?: boolean;
+  /** The first records that have a prompt, to check at the run's end that the model ends its answers. */
+  readonly answeredRecords?: readonly Document[];
   /** Warnings about the data, for the user. */
   readonly notices: readonly string[];
   /** How each table column was read. Only set for a new run. */

@@ -99,6 +99,7 @@ export async function prepareText(
     targets: { ...summary.targets, ...(isEstimated && { isEstimated }) },
     records: records && (unpacked ?? records),
     ...openingOf(corpus.validation),
+    ...(records && { answeredRecords: answeredRecordsOf(corpus.validation) }),
     notices: [...notices, ...summary.notices, ...(isNew && epoch ? epochNotices(epoch) : [])],
   };
 }
@@ -172,6 +173,14 @@ function recordSummary({ batch, context }: Job, records: RecordSurvey): TextSumm
     notices: truncationNotices(records, context),
   };
 }
+
+const ANSWERED_RECORDS = 32;
+
+const answeredRecordsOf = (passages: Passages): readonly Document[] =>
+  Iterator.from(passages.documents())
+    .take(ANSWERED_RECORDS)
+    .filter(({ prompt, conversation }) => (prompt ?? conversation) !== undefined)
+    .toArray();
 
 /** The default prompt for samples, taken from validation text so that the model has not seen its continuation. */
 function openingOf(heldOut: Passages): Pick<DataSummary, 'opening' | 'isChat'> {

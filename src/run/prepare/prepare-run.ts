@@ -53,6 +53,7 @@ export interface PreparedRun {
   readonly heldOutTokens: number;
   /** Number and lengths of the text records, if the data are records. */
   readonly records?: DataSummary['records'];
+  readonly answeredRecords?: DataSummary['answeredRecords'];
   /** For a new run whose settings follow from its data: a line that names them. */
   readonly chosen?: string;
   /** Notices about defaults that the user may not expect. */
@@ -120,6 +121,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     heldOutTokens: data.heldOut,
     targets: data.targets,
     records: data.records,
+    answeredRecords: data.answeredRecords,
     readings: data.readings,
     ...(isChosen && { chosen: describeSettings(job, data) }),
     notices: [

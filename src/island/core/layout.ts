@@ -19,7 +19,7 @@ import { safeConfig } from '../../ml/models/text-config.ts';
 import { modelTypeOf, readTransformersConfig } from '../../ml/models/transformers.ts';
 import { countParameters, elementsOf, type ParameterSpec, trainable } from '../../ml/tensor/parameters.ts';
 import { type InnerOptimizer, momentName } from '../../ml/training/optimizer.ts';
-import { type Schedule, summedFactors } from '../../ml/training/schedule.ts';
+import { type Schedule, scheduleFactor, summedFactors } from '../../ml/training/schedule.ts';
 import type { TrainerOptions } from '../../ml/training/trainer.ts';
 import { cutIntoFragments, type Fragment, type TensorLayout } from '../../outer/fragments/fragments.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
@@ -139,6 +139,9 @@ function scheduleOf({ inner, stop }: Job): Schedule {
   const { schedule: shape, warmUpSteps, finalShare, decayShare, holdSteps } = inner;
   return { shape, warmUpSteps, totalSteps: stop.steps, finalShare, decayShare, holdSteps };
 }
+
+/** The learning rate of a step, counted from 1. */
+export const learningRateAt = (job: Job, step: number): number => job.inner.rate * scheduleFactor(scheduleOf(job), step);
 
 /** Sum of the learning rates of the steps in (`from`, `to`]. */
 export const learningRateSum = (job: Job, from: number, to: number): number =>

@@ -226,6 +226,11 @@ class Learner:
         self.ranks.add_up(self._gradients)
         return result, torch.linalg.vector_norm(self._gradients)
 
+    @property
+    def learning_rate(self) -> float:
+        """The scheduled value of `inner.learningRate` in the latest step."""
+        return float(self._job["inner"]["rate"]) * schedule_factor(self._job, self.steps + self.schedule_lead)
+
     def update(self, loss: float, grad_norm: float, tokens: int) -> StepResult:
         """Clip the gradients and update the model, or skip the step if they are not finite."""
         self.steps += 1

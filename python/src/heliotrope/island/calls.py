@@ -6,6 +6,7 @@ its step budget is used up. It then executes calls until it receives `Go`.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -80,6 +81,8 @@ class Work:
     loss: float = 0.0
     grad_norm: float = 0.0
     skipped_steps: int = 0
+    # NaN if it is unknown.
+    learning_rate: float = math.nan
 
 
 class Trainer(Protocol):

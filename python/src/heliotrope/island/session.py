@@ -562,8 +562,12 @@ class Session:
             self._send(message)
 
     def _report(self) -> None:
-        withheld = {"loss": 0, "gradNorm": 0, "skippedSteps": 0} if self._disclosure.is_noisy else {}
-        self._send_if_joined({"kind": "progress", **self._progress.report(self._state.place), **withheld})
+        report = self._progress.report(self._state.place)
+        if self._disclosure.is_noisy:
+            report.update(loss=0, gradNorm=0, skippedSteps=0)
+            # A loop's own schedule may follow its loss.
+            report.pop("learningRate", None)
+        self._send_if_joined({"kind": "progress", **report})
         line = self._progress.news_for_owner(self._state.place) if self._state.training else None
         if line is not None:
             self._say(line)

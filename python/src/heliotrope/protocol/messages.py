@@ -361,6 +361,7 @@ class Progress(TypedDict):
     tokens: Counter
     loss: float
     gradNorm: float
+    learningRate: NotRequired[Annotated[float, Limits(0)]]
     skippedSteps: Counter
     tokensPerS: Annotated[float, Limits(0)]
     computeS: _Seconds

@@ -10,6 +10,8 @@ import { isEmbeddedCpu, type Selection } from './selection.ts';
 const PACKAGES: Partial<Record<Capability, readonly string[]>> = {
   transformers: ['transformers', 'peft'],
   nf4: ['bitsandbytes'],
+  'any-model-type': ['transformers', 'peft'],
+  'router-loss': ['transformers', 'peft'],
 };
 
 /** Locates packages without importing them, which takes seconds. */

@@ -28,7 +28,7 @@ export const OLDEST_PROTOCOL = 7;
  * - preview: `admitted` describes a run that has a base model, so that the island can check it before the download.
  * - hand-over: the island passes its optimizer state to the next island, and loads that of the last (`hand-over.ts`).
  * - ranges (island): trains on the batches that the coordinator leases to it (`ranges.ts`).
- * - transformers, nf4, dpo, modules-to-save, attn-factor (island): has that feature (`run-file/requirements.ts`).
+ * - transformers, nf4, dpo and the other names in `run-file/requirements.ts` (island): has that feature.
  */
 export const CAPABILITIES = [
   'receipts',
@@ -57,6 +57,8 @@ export const CAPABILITIES = [
   'hand-over',
   'step-checks',
   'ranges',
+  'any-model-type',
+  'router-loss',
 ] as const;
 export type Capability = (typeof CAPABILITIES)[number];
 

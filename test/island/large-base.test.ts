@@ -84,14 +84,17 @@ describe('the market, for Qwen3-8B,', () => {
   });
 });
 
+const WITH_TRANSFORMERS = ['transformers', 'any-model-type', 'router-loss'];
+const WITHOUT_PYTORCH = ['modules-to-save', 'attn-factor'];
+
 it.each([
-  [{}, ['torch', 'transformers', 'peft', 'bitsandbytes'], ['transformers', 'nf4', 'dpo']],
+  [{}, ['torch', 'transformers', 'peft', 'bitsandbytes'], [...WITH_TRANSFORMERS, 'nf4', 'dpo']],
   [{}, ['torch', 'transformers'], ['dpo']],
   [{}, ['bitsandbytes'], []],
   [{ engine: 'embedded' }, ['torch'], []],
 ] as const)('a provider with %j and the packages %j offers %j', async (options, found, expected) => {
   const offered = await offeredCapabilities(EMBEDDED_CPU, options, { HELIOTROPE_PYTHON: 'python' }, async () => found);
-  expect(offered).toEqual([...expected, 'modules-to-save', 'attn-factor']);
+  expect(offered.toSorted()).toEqual([...expected, ...WITHOUT_PYTORCH].toSorted());
 });
 
 it('an island downloads and caches nine billion 16-bit weights', () => {

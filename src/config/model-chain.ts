@@ -5,9 +5,11 @@ import { ADAPTER_CONFIG, ADAPTER_WEIGHTS, readAdapterConfig } from '../ml/models
 import { applyAdapter } from '../ml/models/apply-adapter.ts';
 import { configReader, unusableModel } from '../ml/models/config-reader.ts';
 import { type OpenedModel, openWeights } from '../ml/models/hugging-face.ts';
-import { type ModelConfig, readModelConfig } from '../ml/models/model.ts';
+import { isLanguage, type ModelConfig, readModelConfig } from '../ml/models/model.ts';
 import { isAdapterFolder } from '../ml/models/model-folder.ts';
 import { readText } from '../ml/models/shards.ts';
+import { withVocabulary } from '../ml/models/vocabulary.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 
 /** Opens a model folder that may hold a PEFT adapter, by following `base_model_name_or_path` to the full model. */
@@ -115,6 +117,14 @@ export function openModel(folder: string, depth = 0): OpenedModel {
     base.close();
     throw error;
   }
+}
+
+/** A prepared job's base model, with the rows that the run added for new tokens. */
+export function openBase({ model }: Pick<Job, 'model'>, dataFolder: string): OpenedModel {
+  const base = openModel(placeOfModel(model.base!, dataFolder));
+  const size = model.config?.vocab_size;
+  if (!isLanguage(base.model) || typeof size !== 'number') return base;
+  return { ...base, ...withVocabulary({ model: base.model, parameters: base.parameters }, size) };
 }
 
 /** An adapter names its base by path, but a run at that path may have been trained again since. */

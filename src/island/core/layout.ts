@@ -43,12 +43,11 @@ export function modelOf(job: Job, data: DataSizes): ModelConfig {
 
 function languageModelOf({ model, context }: Job, vocabularySize: number): LanguageConfig {
   const bare = model.config === undefined ? freshModelOf(model, context, vocabularySize) : baseModelOf(model);
-  const extraTokens = needsPyTorch(bare) ? (modelTypeOf(bare).extraTokens ?? 0) : 0;
-  if (bare.vocabularySize + extraTokens < vocabularySize) {
+  if (bare.vocabularySize < rowsFor(bare, vocabularySize)) {
     throw new HelioError(
       'HELIO-1002',
       `The tokenizer has ${vocabularySize} tokens, but the base model's vocabulary has only ${bare.vocabularySize}.`,
-      'Use the tokenizer that the base model was trained with. If you added tokens, resize the model with resize_token_embeddings in transformers.',
+      'Use the tokenizer that the run started with.',
     );
   }
   if (context > positionsOf(bare)) {
@@ -64,6 +63,12 @@ function languageModelOf({ model, context }: Job, vocabularySize: number): Langu
       ? {}
       : { lora: { ...lora, targets: Array.isArray(lora.targets) ? lora.targets : loraTargetsOf(bare) } };
   return { ...withContext(bare, context), ...adapter };
+}
+
+/** The embedding rows that a tokenizer of this size needs. Some published ones end with tokens that the model lacks. */
+export function rowsFor(model: LanguageConfig, tokens: number): number {
+  const extraTokens = needsPyTorch(model) ? (modelTypeOf(model).extraTokens ?? 0) : 0;
+  return tokens <= model.vocabularySize + extraTokens ? model.vocabularySize : tokens;
 }
 
 /** The base model's configuration. Its vocabulary may be padded beyond the tokenizer's size. */
@@ -141,7 +146,8 @@ function scheduleOf({ inner, stop }: Job): Schedule {
 }
 
 /** The learning rate of a step, counted from 1. */
-export const learningRateAt = (job: Job, step: number): number => job.inner.rate * scheduleFactor(scheduleOf(job), step);
+export const learningRateAt = (job: Job, step: number): number =>
+  job.inner.rate * scheduleFactor(scheduleOf(job), step);
 
 /** Sum of the learning rates of the steps in (`from`, `to`]. */
 export const learningRateSum = (job: Job, from: number, to: number): number =>

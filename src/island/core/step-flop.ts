@@ -34,7 +34,10 @@ export function flopPerStep(training: Training): number {
   // A Newton–Schulz iteration on an n × k matrix (n ≤ k) has two products of 2n²k operations and one of 2n³.
   const iteration = trained
     .filter(({ role }) => role === 'matrix')
-    .map(({ shape }) => [Math.min(...shape), Math.max(...shape)] as const)
-    .reduce((sum, [n, k]) => sum + 4 * n * n * k + 2 * n ** 3, 0);
+    .reduce((sum, { name, shape, columnBlocks = 1 }) => {
+      const count = name.includes('.experts.') ? columnBlocks : 1;
+      const [n, k] = [shape[0]!, shape[1]! / count].sort((a, b) => a - b) as [number, number];
+      return sum + count * (4 * n * n * k + 2 * n ** 3);
+    }, 0);
   return passes + (optimizer.newtonSchulzSteps ?? 3) * iteration;
 }

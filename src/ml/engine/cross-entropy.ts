@@ -1,3 +1,4 @@
+import { BlockShifts, type ColumnShift } from './column-shift.ts';
 import { type Int8Matrix, int8HeadGradient, int8Linear } from './int8.ts';
 import { castTo } from './ir/autocast.ts';
 import { after, head, sumAll } from './ir/functions.ts';
@@ -33,6 +34,8 @@ export interface BlockOptions {
   readonly smoothing?: number;
   readonly dSum?: Value | undefined;
   readonly trained?: boolean;
+  /** Added to the logits. */
+  readonly shift?: ColumnShift | undefined;
 }
 
 /**
@@ -49,17 +52,18 @@ export function headCrossEntropySum(
   [x, weight]: readonly [Value, Value],
   targets: Value,
   weights: Value,
-  { block, smoothing = 0, dSum, trained = true }: BlockOptions,
+  { block, smoothing = 0, dSum, trained = true, shift }: BlockOptions,
 ): Value {
   const sizes = blocksOf(x.shape[0]!, block);
   const [xs, ts, ws] = [x, targets, weights].map((all) => g.many('Split', [all], { axis: 0, sizes }));
+  const shifts = new BlockShifts(g, shift, sizes);
   let sum: Value | undefined;
   let dWeight: Value | undefined;
   const dxs: Value[] = [];
   for (const [i, rows] of xs!.entries()) {
     const logits = head(g, after(g, rows, sum === undefined ? [] : [sum]), weight);
-    const part = crossEntropy(g, logits, ts![i]!, ws![i]!, smoothing);
-    let own = part.sum;
+    const part = crossEntropy(g, shifts.apply(i, logits), ts![i]!, ws![i]!, smoothing);
+    let own = shifts.keep(part.p, part.sum);
     if (dSum !== undefined) {
       // Make this node depend on the block's loss, so that the loss runs first and the logits' memory can be reused.
       const dScaled = after(g, g.one('Mul', [ws![i]!, dSum]), [own]);
@@ -71,10 +75,11 @@ export function headCrossEntropySum(
     }
     sum = sum === undefined ? own : g.one('Add', [sum, own]);
   }
-  return g.withGradient(sum!, [x, weight], (given) => {
+  const total = g.withGradient(sum!, [x, weight], (given) => {
     if (given !== dSum) throw graphError('headCrossEntropySum', 'the upstream gradient differs from options.dSum');
     return [g.one('Concat', dxs, { axis: 0 }), dWeight];
   });
+  return shifts.differentiated(total, targets, weights, smoothing, weight.shape[0]);
 }
 
 /** From this many classes on, passes over the logits take enough time and memory to avoid two of them. */
@@ -89,16 +94,18 @@ export function largeCrossEntropySum(
   [x, weight]: readonly [Value, Value],
   targets: Value,
   weights: Value,
-  { block, dSum, trained = true }: Omit<BlockOptions, 'smoothing'> & { readonly dSum: Value },
+  { block, dSum, trained = true, shift }: Omit<BlockOptions, 'smoothing'> & { readonly dSum: Value },
 ): Value {
   const sizes = blocksOf(x.shape[0]!, block);
   const [xs, ts, ws] = [x, targets, weights].map((all) => g.many('Split', [all], { axis: 0, sizes }));
+  const shifts = new BlockShifts(g, shift, sizes);
   let sum: Value | undefined;
   let dWeight: Value | undefined;
   const expected: Value[] = [];
   for (const [i, rows] of xs!.entries()) {
     const logits = head(g, after(g, rows, sum === undefined ? [] : [sum]), weight);
-    const { p, sum: own } = crossEntropy(g, logits, ts![i]!, ws![i]!, 0);
+    const { p, sum: loss } = crossEntropy(g, shifts.apply(i, logits), ts![i]!, ws![i]!, 0);
+    const own = shifts.keep(p, loss);
     // Depend on the block's loss, so that the logits are freed before the gradient of W is allocated.
     const scale = after(g, g.one('Mul', [ws![i]!, dSum]), [own]);
     if (trained) dWeight = addProduct(g, dWeight, p, g.one('Mul', [rows, scale]));
@@ -106,7 +113,7 @@ export function largeCrossEntropySum(
     const done = after(g, own, dWeight === undefined ? [expected[i]!] : [expected[i]!, dWeight]);
     sum = sum === undefined ? done : g.one('Add', [sum, done]);
   }
-  return g.withGradient(g.one('Reshape', [sum!], { shape: [] }), [x, weight], (given) => {
+  const total = g.withGradient(g.one('Reshape', [sum!], { shape: [] }), [x, weight], (given) => {
     if (given !== dSum) throw graphError('largeCrossEntropySum', 'the upstream gradient differs from options.dSum');
     const scale = g.one('Mul', [weights, dSum]);
     const apart = g.one('Sub', [g.one('Concat', expected, { axis: 0 }), g.one('Gather', [weight, targets])]);
@@ -115,6 +122,7 @@ export function largeCrossEntropySum(
     const places = g.one('Reshape', [targets], { shape: [x.shape[0]!, 1] });
     return [dx, g.one('AddRows', [dWeight, places, g.one('Mul', [x, g.one('Neg', [scale])])])];
   });
+  return shifts.differentiated(total, targets, weights);
 }
 
 /**
@@ -127,16 +135,17 @@ export function int8CrossEntropySum(
   [x, table]: readonly [Value, Int8Matrix],
   targets: Value,
   weights: Value,
-  { block, smoothing = 0, dSum, sequence }: Omit<BlockOptions, 'trained'> & { readonly sequence: number },
+  { block, smoothing = 0, dSum, sequence, shift }: Omit<BlockOptions, 'trained'> & { readonly sequence: number },
 ): Value {
   const sizes = blocksOf(x.shape[0]!, block);
   const [xs, ts, ws] = [x, targets, weights].map((all) => g.many('Split', [all], { axis: 0, sizes }));
+  const shifts = new BlockShifts(g, shift, sizes);
   let sum: Value | undefined;
   const dxs: Value[] = [];
   for (const [i, rows] of xs!.entries()) {
     const logits = int8Linear(g, after(g, rows, sum === undefined ? [] : [sum]), table);
-    const part = crossEntropy(g, logits, ts![i]!, ws![i]!, smoothing);
-    let own = part.sum;
+    const part = crossEntropy(g, shifts.apply(i, logits), ts![i]!, ws![i]!, smoothing);
+    let own = shifts.keep(part.p, part.sum);
     if (dSum !== undefined) {
       const dx = int8HeadGradient(g, table, part.p, ts![i]!, 1 - smoothing, sequence);
       dxs.push(g.one('Mul', [dx, g.one('Mul', [ws![i]!, dSum])]));
@@ -144,10 +153,11 @@ export function int8CrossEntropySum(
     }
     sum = sum === undefined ? own : g.one('Add', [sum, own]);
   }
-  return g.withGradient(g.one('Reshape', [sum!], { shape: [] }), [x], (given) => {
+  const total = g.withGradient(g.one('Reshape', [sum!], { shape: [] }), [x], (given) => {
     if (given !== dSum) throw graphError('int8CrossEntropySum', 'the upstream gradient differs from options.dSum');
     return [g.one('Concat', dxs, { axis: 0 })];
   });
+  return shifts.differentiated(total, targets, weights, smoothing, table.scales.shape[0]);
 }
 
 /** sum + aᵀ · b. A half-precision product is accumulated in float32. */

@@ -6,8 +6,9 @@ import type { Value } from '../engine/ir/ir.ts';
 import { type Feeds, fetchFloats, floatTensor, intTensor, type Runtime, type Session } from '../engine/session.ts';
 import { forwardPass, type PassMode } from '../models/forward-pass.ts';
 import { type LanguageConfig, loraOf, outputsOf, parametersOf, withContext } from '../models/model.ts';
+import { mergedTable } from '../models/token-rows.ts';
 import type { ParameterArrays } from '../tensor/parameters.ts';
-import { LazyArrays, pieceReader, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
+import { LazyArrays, pieceReader, type TensorSource } from '../tensor/tensor-source.ts';
 import { blockwiseAttention } from './blockwise-attention.ts';
 import { sequenceOf } from './inference-engine.ts';
 import { type Pass, passesOf, type Target, treeOf } from './sequence-trees.ts';
@@ -35,7 +36,8 @@ export async function logLikelihoods(
   try {
     for (const [size, passes] of Map.groupBy(passesOf(sequences), (pass) => pass.size)) {
       const { graph, table } = bodyOf(withContext(model, Math.min(size, model.contextLength)), size);
-      head ??= new Head(loaded, sourceOf(parameters, table, [model.vocabularySize, model.width]));
+      const spec = { name: table, shape: [model.vocabularySize, model.width] };
+      head ??= new Head(loaded, mergedTable(spec, model.lora?.tokenRows, parameters));
       let index = 0;
       const run = parameters instanceof LazyArrays ? runInStages : runResident;
       for await (const { hidden } of run(graph, parameters, feedsOf(sequences, passes), loaded)) {

@@ -2,6 +2,7 @@ import path from 'node:path';
 import { runInNewContext } from 'node:vm';
 import type { HelioError } from '../../util/errors.ts';
 import { configReader, unusableModel } from './config-reader.ts';
+import { MAX_MODEL_VOCABULARY } from './decoder.ts';
 import { readText } from './shards.ts';
 
 /** Reads the `adapter_config.json` of PEFT. Targets are not read, because the tensors show them. */
@@ -11,6 +12,9 @@ export const ADAPTER_WEIGHTS = 'adapter_model.safetensors';
 /** PEFT's two wrapper modules prefix every tensor name. */
 export const PEFT_PREFIX = 'base_model.model.';
 
+/** The tensor of `trainable_token_indices`, within its module. Despite its name, it holds whole rows. */
+export const TOKEN_ROWS = 'token_adapter.trainable_tokens_delta';
+
 export interface AdapterConfig {
   /** `base_model_name_or_path`, which is untrusted. */
   readonly base: string;
@@ -18,6 +22,13 @@ export interface AdapterConfig {
   /** Whether a tied head follows the adapted embedding. */
   readonly keepsTied: boolean;
   readonly isDora: boolean;
+  /** Whether `target_parameters` names the parameter. */
+  targetsParameter(name: string): boolean;
+  /**
+   * The ids of the rows in a module's {@link TOKEN_ROWS}, or undefined if the config has none for it.
+   * @throws HelioError HELIO-3001 if they are not distinct token ids
+   */
+  tokenIdsOf(module: string, isEmbedding: boolean): readonly number[] | undefined;
   /**
    * The factor on B · A.
    * @param module the full name in the model that the adapter was trained on
@@ -29,7 +40,7 @@ export interface AdapterConfig {
 /** Settings with which an adapter is more than an update of the named weight matrices. */
 const UNSUPPORTED = [
   ...['alora_invocation_tokens', 'arrow_config', 'kasa_config', 'layer_replication', 'lora_bias'],
-  ...['target_parameters', 'trainable_token_indices', 'use_bdlora', 'use_qalora'],
+  ...['use_bdlora', 'use_qalora'],
 ];
 /** Other initializations, such as PiSSA and LoftQ, also change the base weights. */
 const INITIALIZATIONS: readonly unknown[] = [true, false, 'gaussian', 'eva', 'orthogonal'];
@@ -75,6 +86,14 @@ export function readAdapterConfig(folder: string): AdapterConfig {
     revision: typeof revision === 'string' && revision !== 'main' ? revision : undefined,
     keepsTied: config.flag('ensure_weight_tying', false),
     isDora: config.flag('use_dora', false),
+    targetsParameter: (name) => [json.target_parameters].flat().some((target) => `.${name}`.endsWith(`.${target}`)),
+    tokenIdsOf(module, isEmbedding) {
+      const given = json.trainable_token_indices ?? {};
+      const byModule = Array.isArray(given) ? (isEmbedding ? [[module, given] as const] : []) : Object.entries(given);
+      const ids: unknown = byModule.find(([name]) => module.endsWith(name))?.[1];
+      if (ids === undefined || areTokenIds(ids)) return ids;
+      throw config.wrong('trainable_token_indices', 'lists of distinct token ids');
+    },
     scaleOf(module, rank) {
       if (![json.r ?? rank, ...Object.values(json.rank_pattern ?? {})].includes(rank))
         throw unusableModel(
@@ -88,6 +107,11 @@ export function readAdapterConfig(folder: string): AdapterConfig {
     },
   };
 }
+
+const areTokenIds = (ids: unknown): ids is readonly number[] =>
+  Array.isArray(ids) &&
+  new Set(ids).size === ids.length &&
+  ids.every((id) => Number.isInteger(id) && id >= 0 && id < MAX_MODEL_VOCABULARY);
 
 /** Finds the first pattern that matches the end of a module's name, from a dot on. */
 function patternFinder(patterns: readonly string[], file: string): (module: string) => string | undefined {

@@ -3,15 +3,18 @@ import path from 'node:path';
 import { writeFileAtomic } from '../../util/files.ts';
 import { type ParameterArrays, type ParameterSpec, trainable } from '../tensor/parameters.ts';
 import { openSafetensors, writeSafetensors } from '../tensor/safetensors-file.ts';
+import { selectedRows } from '../tensor/table-rows.ts';
 import { LazyArrays, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
-import { ADAPTER_CONFIG, ADAPTER_WEIGHTS, PEFT_PREFIX as PREFIX } from './adapter-config.ts';
+import { ADAPTER_CONFIG, ADAPTER_WEIGHTS, PEFT_PREFIX as PREFIX, TOKEN_ROWS } from './adapter-config.ts';
 import { unusableModel } from './config-reader.ts';
+import { expertStacksOf, expertUpdatesOf, toPeftFactors, transposer, withExpertUpdate } from './expert-lora.ts';
 import { type LoraConfig, loraName, loraTargets, moduleNameOf, moduleOf } from './lora.ts';
 import { type LowRankUpdate, rankOf, stackUpdates, withUpdate } from './low-rank.ts';
 import { withRoundedUpdate } from './merge-half.ts';
 import { isLanguage, type LanguageConfig, type ModelConfig, needsPyTorch, parametersOf } from './model.ts';
 import type { Origin } from './origin.ts';
 import { isWrapper } from './text-config.ts';
+import { mergedTable } from './token-rows.ts';
 import { HEAD, modelTypeOf, TOKEN_EMBEDDING } from './transformers.ts';
 
 /** A run's LoRA adapters, in the layout of PEFT. `apply-adapter.ts` reads adapters from any source. */
@@ -31,7 +34,7 @@ export function saveAdapter(
 ): void {
   const lora = model.lora!;
   const specs = baseSpecsOf(model);
-  const { updates, whole } = changesOf(model, parameters, origin);
+  const { updates, ofExperts, whole, tokenIds, tables } = changesOf(model, parameters, origin);
   const ranks = [...updates.values()].map((each) => each.reduce((sum, update) => sum + rankOf(update), 0));
   const rank = Math.max(lora.rank, ...ranks);
   // A module cannot be both adapted and saved. PEFT loads the new weights of an adapted one into its `base_layer`.
@@ -43,6 +46,9 @@ export function saveAdapter(
     const { a, b } = stackUpdates(each, rank, lora.alpha / lora.rank);
     tensors.set(loraName(moduleOf(name), 'A'), a).set(loraName(moduleOf(name), 'B'), b);
   }
+  for (const [name, table] of tables) tensors.set(`${moduleOf(name)}.${TOKEN_ROWS}`, selectedRows(table, tokenIds));
+  const experts = peftExperts(specs, ofExperts, lora.alpha / lora.rank);
+  for (const [name, tensor] of experts.tensors) tensors.set(name, tensor);
   const roots = rootsOf(model, origin);
   const inBase = (name: string): readonly string[] => roots.map((root) => name.replace(/^model\./, root));
   const modulesOf = (names: Iterable<string>): readonly string[] => [
@@ -64,6 +70,10 @@ export function saveAdapter(
     lora_dropout: 0,
     target_modules: isAmbiguous ? modulesOf(updates.keys()) : lora.targets.filter((name) => adapted.has(name)),
     ...(saved.length > 0 && { modules_to_save: [...new Set(saved)] }),
+    ...experts.config,
+    ...(tables.size > 0 && {
+      trainable_token_indices: Object.fromEntries([...tables.keys()].map((name) => [moduleNameOf(name), tokenIds])),
+    }),
     bias: 'none',
     // True if the base stores matrices as [in, out], like GPT-2.
     fan_in_fan_out: specs.some(({ name, layout }) => updates.has(name) && layout !== 'out-in'),
@@ -72,6 +82,33 @@ export function saveAdapter(
   writeFileAtomic(path.join(folder, ADAPTER_CONFIG), `${JSON.stringify(config, null, 2)}\n`);
   const named = [...tensors].flatMap(([name, tensor]) => inBase(name).map((each) => [PREFIX + each, tensor] as const));
   writeSafetensors(path.join(folder, ADAPTER_WEIGHTS), new Map(named));
+}
+
+/** The tensors and config keys of PEFT's `target_parameters`. */
+function peftExperts(specs: readonly ParameterSpec[], updates: Updates, scale: number) {
+  const stacks = [...expertStacksOf(specs).values()].filter(({ name }) => updates.has(name));
+  const ranks = new Map<string, number>();
+  for (const { name, projection } of stacks) {
+    const rank = updates.get(name)!.reduce((sum, { a }) => sum + a.shape[1]!, 0);
+    ranks.set(projection, Math.max(rank, ranks.get(projection) ?? 0));
+  }
+  const transposed = transposer();
+  const tensors = new Map<string, TensorSource>();
+  for (const stack of stacks) {
+    const { name, module, projection } = stack;
+    const { a, b } = toPeftFactors(stack, updates.get(name)!, { rank: ranks.get(projection)!, scale }, transposed);
+    // PEFT nests one wrapper per parameter. That of `down_proj` is the outer one.
+    const layer = projection !== 'down_proj' && updates.has(`${module}.down_proj`) ? `${module}.base_layer` : module;
+    tensors.set(loraName(layer, 'A'), a).set(loraName(layer, 'B'), b);
+  }
+  const pattern = (factor: number) =>
+    Object.fromEntries([...ranks].map(([projection, rank]) => [`experts.${projection}`, factor * rank]));
+  const config = {
+    target_parameters: Object.keys(pattern(1)),
+    rank_pattern: pattern(1),
+    alpha_pattern: pattern(scale),
+  };
+  return { tensors, config: stacks.length > 0 ? config : {} };
 }
 
 /** The config keys that name a base, given as a folder or as `OWNER/NAME[@REVISION]`. */
@@ -89,30 +126,45 @@ function rootsOf(model: LanguageConfig, { layout }: Origin): readonly string[] {
   return ['model.language_model.', ...(modelTypeOf(model).wrapperLoadsAsText === true ? ['model.'] : [])];
 }
 
-/** How the trained model differs from the model below all adapters: low-rank updates, and whole parameters. */
+type Updates = ReadonlyMap<string, readonly LowRankUpdate[]>;
+
+/**
+ * How the trained model differs from the model below all adapters: low-rank updates of linear layers and of experts,
+ * whole parameters, and the rows `tokenIds` of `tables`.
+ */
 function changesOf(model: LanguageConfig, parameters: ParameterArrays, { adapters }: Origin) {
   const specs = baseSpecsOf(model);
   const changed = specs.filter(({ name, frozen }) => frozen !== true || adapters?.changes.get(name) === 'replaced');
-  const modules = new Set(changed.map(({ name }) => moduleOf(name)));
+  const lora = model.lora!;
+  const tokenIds = [...new Set([...(adapters?.tokenIds ?? []), ...(lora.tokenRows?.ids ?? [])])].sort((a, b) => a - b);
+  const withRows = specs.filter(({ name }) => tokenIds.length > 0 && (name === HEAD || TOKEN_EMBEDDING.test(name)));
+  // PEFT would tie the rows of a head that an earlier adapter has untied.
+  const mayBeUntied = withRows.some(({ name }) => adapters?.changes.has(name));
+  const modules = new Set([...changed, ...(mayBeUntied ? withRows : [])].map(({ name }) => moduleOf(name)));
+  const stacks = expertStacksOf(specs);
+  const trainedExperts = expertUpdatesOf(specs, lora.experts, lora.alpha / lora.rank, parameters);
   const isTied = !specs.some(({ name }) => name === HEAD);
   const updates = new Map<string, readonly LowRankUpdate[]>();
+  const ofExperts = new Map<string, readonly LowRankUpdate[]>();
   const whole = new Map<string, TensorSource>();
+  const tables = new Map<string, TensorSource>();
   for (const spec of specs) {
-    const { name, shape } = spec;
-    const own = updateOf(spec, model.lora!, parameters);
+    const { name } = spec;
+    const own = trainedExperts.get(name) ?? updateOf(spec, lora, parameters);
     const earlier = adapters?.changes.get(name) ?? [];
     const isWhole = earlier === 'replaced' || modules.has(moduleOf(name));
     const all = [...(isWhole ? [] : earlier), ...(own === undefined ? [] : [own])];
-    if (all.length > 0) updates.set(name, all);
-    if (isWhole) whole.set(name, sourceOf(parameters, name, shape));
+    if (all.length > 0) (stacks.has(name) ? ofExperts : updates).set(name, all);
+    if (isWhole || withRows.includes(spec))
+      (isWhole ? whole : tables).set(name, mergedTable(spec, lora.tokenRows, parameters));
     // PEFT replaces each saved module by a copy, so a tied head needs its own.
     if (isWhole && isTied && TOKEN_EMBEDDING.test(name)) whole.set(HEAD, whole.get(name)!);
   }
-  return { updates, whole };
+  return { updates, ofExperts, whole, tokenIds, tables };
 }
 
 const baseSpecsOf = (model: LanguageConfig): readonly ParameterSpec[] =>
-  parametersOf(model).filter(({ name }) => !/\.lora_[AB]\./.test(name));
+  parametersOf(model).filter(({ name }) => !/\.lora_(A|B|tokens)\./.test(name));
 
 function updateOf(
   { name, shape, role, layout }: ParameterSpec,
@@ -188,15 +240,20 @@ function readLora(file: string): LoraConfig {
 }
 
 /**
- * Merges the adapters into the base weights, W + (alpha / rank) · B · A. Each tensor is computed when it is read.
+ * Merges the adapters, W + (alpha / rank) · B · A, and the token rows into the base. Each tensor is computed when read.
  * @param keepsHalf round each sum to the 16-bit type of its base matrix, as PEFT does; otherwise sums are float32
  */
 export function mergeAdapters(model: ModelConfig, parameters: ParameterArrays, keepsHalf = false): ParameterArrays {
   if (!isLanguage(model) || model.lora === undefined) return parameters;
   const { lora } = model;
   const add = keepsHalf ? withRoundedUpdate : withUpdate;
-  const merged = baseSpecsOf(model).map((spec) => {
-    const own = sourceOf(parameters, spec.name, spec.shape);
+  const specs = baseSpecsOf(model);
+  const stacks = expertStacksOf(specs);
+  const experts = expertUpdatesOf(specs, lora.experts, lora.alpha / lora.rank, parameters);
+  const merged = specs.map((spec) => {
+    const own = mergedTable(spec, lora.tokenRows, parameters, keepsHalf);
+    if (experts.has(spec.name))
+      return [spec.name, withExpertUpdate(own, stacks.get(spec.name)!, experts.get(spec.name)!, add)] as const;
     const update = updateOf(spec, lora, parameters);
     return [spec.name, update === undefined ? own : add(own, spec.layout === 'out-in', update)] as const;
   });

@@ -1,8 +1,10 @@
+import { type ColumnShift, shifted } from '../engine/column-shift.ts';
 import { type Int8Matrix, int8Embedding, int8Linear } from '../engine/int8.ts';
 import { attention, dropout, head, linear, linearTransposed } from '../engine/ir/functions.ts';
 import type { Builder, Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
 import { fusedLora, type LoraConfig, loraDelta, loraTargets } from './lora.ts';
+import { deltaNameOf, logitShift, withTokenDeltas } from './token-rows.ts';
 
 /** Building blocks that hide how training and token-by-token generation differ, so each model is defined once. */
 export interface ForwardPass {
@@ -16,6 +18,8 @@ export interface ForwardPass {
   embed(name: string, tokens: Value): Value;
   /** The logits of x [rows, width] for the token table `name`. */
   head(x: Value, name: string): Value;
+  /** The two terms of {@link head}: the table's logits, and what its trained token rows add. */
+  headTerms(x: Value, name: string): { readonly logits: Value; readonly shift: ColumnShift | undefined };
   /**
    * Causal attention.
    *
@@ -69,15 +73,30 @@ export function forwardPass(
       return add?.(y, name) ?? g.one('Add', [y, loraDelta(g, lora!, x, name, parameter)]);
     });
   };
+  const rows = lora?.tokenRows;
+  const deltaOf = (table: string): Value | undefined => index.get(deltaNameOf(rows, table) ?? '')?.value;
+  const headTerms: ForwardPass['headTerms'] = (x, name) => {
+    const delta = deltaOf(name);
+    return {
+      logits: int8.has(name) ? int8Linear(g, x, int8.get(name)!) : (mode.linear ?? head)(g, x, parameter(name)),
+      shift: delta && logitShift(g, rows!, delta, x),
+    };
+  };
   return {
     g,
     parameter,
     dense: (x, name) => denseEach(x, [name])[0]!,
     denseEach,
-    embed: (name, tokens) =>
-      int8.has(name) ? int8Embedding(g, int8.get(name)!, tokens) : g.one('Gather', [parameter(name), tokens]),
-    head: (x, name) =>
-      int8.has(name) ? int8Linear(g, x, int8.get(name)!) : (mode.linear ?? head)(g, x, parameter(name)),
+    embed(name, tokens) {
+      const [matrix, delta] = [int8.get(name), deltaOf(name)];
+      const found = matrix ? int8Embedding(g, matrix, tokens) : g.one('Gather', [parameter(name), tokens]);
+      return delta === undefined ? found : withTokenDeltas(g, rows!, delta, tokens, found);
+    },
+    head(x, name) {
+      const { logits, shift } = headTerms(x, name);
+      return shifted(g, logits, shift);
+    },
+    headTerms,
     attend: (q, k, v) => mode.attend(g, q, k, v),
     atPositions: (table) => mode.atPositions(g, table),
     dropout: (x) => mode.dropout(g, x),

@@ -1,6 +1,8 @@
 import { besideInt8 } from '../engine/int8.ts';
 import type { Builder, Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
+import { type ExpertLora, expertSpecs } from './expert-lora.ts';
+import { type TokenRows, tokenRowSpecs } from './token-rows.ts';
 
 /**
  * Low-rank adapters (Hu et al., arXiv 2106.09685) with PEFT's names and layout. A frozen layer computes x · W + (alpha
@@ -13,6 +15,8 @@ export interface LoraConfig {
   readonly targets: readonly string[];
   /** Names of modules whose own parameters are trained in full, like PEFT's `modules_to_save`. */
   readonly modulesToSave?: readonly string[] | undefined;
+  readonly tokenRows?: TokenRows | undefined;
+  readonly experts?: ExpertLora | undefined;
 }
 
 /** The module that owns a parameter: `model.norm` for `model.norm.weight`. */
@@ -24,7 +28,7 @@ export const moduleNameOf = (parameter: string): string => parameter.split('.').
 export const loraTargets = ({ targets }: LoraConfig, layer: string): boolean =>
   targets.includes(layer.slice(layer.lastIndexOf('.') + 1));
 
-/** The base model's parameters, frozen except for `modulesToSave`, followed by the LoRA adapters' parameters. */
+/** The base model's parameters, frozen except for `modulesToSave`, followed by the adapters and the token rows. */
 export function withLora(base: readonly ParameterSpec[], lora: LoraConfig): readonly ParameterSpec[] {
   const adapters = base.flatMap((spec): readonly ParameterSpec[] => {
     const layer = spec.name.replace(/\.weight$/, '');
@@ -39,7 +43,12 @@ export function withLora(base: readonly ParameterSpec[], lora: LoraConfig): read
     ];
   });
   const saved = new Set(lora.modulesToSave);
-  return [...base.map((spec) => (saved.has(moduleNameOf(spec.name)) ? spec : { ...spec, frozen: true })), ...adapters];
+  return [
+    ...base.map((spec) => (saved.has(moduleNameOf(spec.name)) ? spec : { ...spec, frozen: true })),
+    ...adapters,
+    ...expertSpecs(base, lora.experts),
+    ...tokenRowSpecs(base, lora.tokenRows),
+  ];
 }
 
 export const loraName = (layer: string, part: 'A' | 'B'): string => `${layer}.lora_${part}.weight`;

@@ -14,6 +14,8 @@ export interface Origin {
     /** Hub name or absolute folder of the model below all adapters. */
     readonly base: string;
     readonly changes: ReadonlyMap<string, Change>;
+    /** The tokens whose rows were replaced in the embedding or the head, beyond `changes`. */
+    readonly tokenIds: readonly number[];
   };
 }
 

@@ -1,3 +1,4 @@
+import { BlockShifts } from '../engine/column-shift.ts';
 import { rowsAtOnce } from '../engine/cross-entropy.ts';
 import { differentiate } from '../engine/differentiate.ts';
 import { Graph } from '../engine/graph.ts';
@@ -39,17 +40,18 @@ export function policyObjective(model: LanguageConfig, size: number, recompute: 
 
 /** Logits are computed in blocks of rows, and each block's gradient at once, so that they are never all in memory. */
 function scoreTargets(g: Graph, model: LanguageConfig, size: number, terms?: Value) {
-  const { x, table, isTableTrained, parameters } = hiddenStates(g, model, size);
+  const { x, table, shift, isTableTrained, parameters } = hiddenStates(g, model, size);
   const targets = g.input('targets', 'int64', [size]);
   const clip = terms === undefined ? undefined : g.input('clip', 'float32', []);
   const sizes = blocksOf(size, rowsAtOnce(model.vocabularySize));
   const blocks = (all: Value): readonly Value[] => g.many('Split', [all], { axis: 0, sizes });
   const [xs, ts, termBlocks] = [blocks(x), blocks(targets), terms === undefined ? undefined : blocks(terms)];
   const [scores, weights, expected]: [Value[], Value[], Value[]] = [[], [], []];
+  const shifts = new BlockShifts(g, shift, sizes);
   let dTable: Value | undefined;
   let previous: readonly Value[] = [];
   for (const [i, rows] of xs.entries()) {
-    const logits = head(g, after(g, rows, previous), table);
+    const logits = shifts.apply(i, head(g, after(g, rows, previous), table));
     const p = g.one('Softmax', [logits]);
     const max = (of: Value): Value => g.one('ReduceMax', [of], { axes: [1], keepDims: 1 });
     const highest = g.one('Log', [max(p)]);
@@ -59,7 +61,7 @@ function scoreTargets(g: Graph, model: LanguageConfig, size: number, terms?: Val
     previous = [scores[i]!];
     if (termBlocks === undefined) continue;
     weights.push(crossEntropyWeights(g, logProbs, termBlocks[i]!, clip!));
-    expected.push(g.one('Gemm', [p, table]));
+    expected.push(shifts.keep(p, g.one('Gemm', [p, table])));
     const weighted = g.one('Mul', [rows, weights[i]!]);
     if (isTableTrained) dTable = g.one('Gemm', [p, weighted, ...(dTable === undefined ? [] : [dTable])], { transA: 1 });
     previous = [scores[i]!, expected[i]!, ...(dTable === undefined ? [] : [dTable])];
@@ -75,7 +77,7 @@ function scoreTargets(g: Graph, model: LanguageConfig, size: number, terms?: Val
     const places = g.one('Reshape', [targets], { shape: [size, 1] });
     return [dx, g.one('AddRows', [dTable, places, g.one('Mul', [x, g.one('Neg', [weight])])])];
   });
-  return { scores: joined(scores), surrogate, parameters };
+  return { scores: joined(scores), surrogate: shifts.differentiated(surrogate, targets, weight), parameters };
 }
 
 /** The head's input for each target, divided by the temperature, and the head's table. */
@@ -97,8 +99,10 @@ function hiddenStates(g: Graph, model: LanguageConfig, size: number) {
   };
   const hidden = outputsOf({ ...pass, head: withoutHead }, model, input);
   const atTargets = g.one('Gather', [hidden, g.input('nodes', 'int64', [size])]);
+  const x = g.one('Mul', [atTargets, g.input('inverseTemperature', 'float32', [])]);
   return {
-    x: g.one('Mul', [atTargets, g.input('inverseTemperature', 'float32', [])]),
+    x,
+    shift: pass.headTerms(x, tableName).shift,
     table: pass.parameter(tableName),
     isTableTrained: trainable(specs).some(({ name }) => name === tableName),
     parameters: pass.parameter,

@@ -1,4 +1,5 @@
 import { clipExample, clipExamples } from '../engine/clip-examples.ts';
+import { type ColumnShift, shifted } from '../engine/column-shift.ts';
 import {
   crossEntropySum,
   headCrossEntropySum,
@@ -200,8 +201,8 @@ export function outputsGraph(
   names: { readonly input: string; readonly outputs: string } = { input: 'input', outputs: 'outputs' },
 ): Graph {
   const graph = new Graph();
-  const { outputs } = forward(graph, model, batchSize, {}, names.input);
-  graph.output(names.outputs, outputs);
+  const { outputs, shift } = forward(graph, model, batchSize, {}, names.input);
+  graph.output(names.outputs, shifted(graph, outputs, shift));
   return graph;
 }
 
@@ -230,7 +231,7 @@ interface LossOptions {
 function lossGraph(graph: Graph, model: ModelConfig, batchSize: number, given: LossOptions) {
   const isPacked = given.pack !== undefined;
   const options = isPacked ? { ...given, lossRows: TARGET_CHUNK } : given;
-  const { outputs, parameters, int8Head } = forward(graph, model, batchSize, options);
+  const { outputs, shift, parameters, int8Head } = forward(graph, model, batchSize, options);
   const frozen = parametersOf(model).flatMap((spec) => (spec.frozen === true ? [parameters.get(spec.name)!] : []));
   const shape = isPacked ? outputs.shape.slice(0, 1) : targetShapeOf(model, batchSize);
   const targets = graph.input('targets', isRegression(model) ? 'float32' : 'int64', shape);
@@ -249,12 +250,12 @@ function lossGraph(graph: Graph, model: ModelConfig, batchSize: number, given: L
       parameters,
       targets,
       weights,
-      lossSum: int8CrossEntropySum(graph, int8Head, targets, weights, blocks),
+      lossSum: int8CrossEntropySum(graph, int8Head, targets, weights, { ...blocks, shift }),
     };
   }
   const lossSum = isRegression(model)
     ? squaredErrorSum(graph, outputs, targets, weights)
-    : classLoss(graph, outputs, targets, weights, frozen, options);
+    : classLoss(graph, outputs, targets, weights, frozen, { ...options, shift });
   return { outputs, parameters, targets, weights, lossSum };
 }
 
@@ -265,7 +266,7 @@ function classLoss(
   targets: Value,
   weights: Value,
   frozen: readonly Value[],
-  { smoothing = 0, lossWeight, lossRows }: LossOptions,
+  { smoothing = 0, lossWeight, lossRows, shift }: LossOptions & { readonly shift: ColumnShift | undefined },
 ): Value {
   const [rows, classes] = logits.shape as readonly [number, number];
   const block = lossRows ?? rowsAtOnce(classes);
@@ -277,14 +278,16 @@ function classLoss(
     Number.isFinite(block) &&
     lossWeight !== undefined;
   if ((rows / block <= 1 && !isLarge) || last?.op !== 'Head')
-    return crossEntropySum(graph, logits, targets, weights, smoothing);
+    return crossEntropySum(graph, shifted(graph, logits, shift), targets, weights, smoothing);
   const [x, weight] = last.inputs as readonly [Value, Value];
   const cast = graph.producer(weight);
   const trained = !frozen.includes(cast?.op === 'Cast' ? cast.inputs[0]! : weight);
-  if (isLarge) return largeCrossEntropySum(graph, [x, weight], targets, weights, { block, dSum: lossWeight, trained });
-  return headCrossEntropySum(graph, [x, weight], targets, weights, { block, smoothing, dSum: lossWeight, trained });
+  const blocks = { block, trained, shift };
+  if (isLarge) return largeCrossEntropySum(graph, [x, weight], targets, weights, { ...blocks, dSum: lossWeight });
+  return headCrossEntropySum(graph, [x, weight], targets, weights, { ...blocks, smoothing, dSum: lossWeight });
 }
 
+/** A language model's logits are `outputs` plus `shift`, which the loss adds block by block. */
 function forward(graph: Graph, model: ModelConfig, batchSize: number, options: LossOptions, name = 'input') {
   const pack = options.pack && declarePack(graph, options.pack);
   const input =
@@ -294,14 +297,17 @@ function forward(graph: Graph, model: ModelConfig, batchSize: number, options: L
   const { values, int8 } = declareParameters(graph, specs, quantization, precise);
   const pass = forwardPass(graph, specs, values, loraOf(model), { ...fullSequence(sites), ...pack?.mode }, int8);
   let int8Head: readonly [x: Value, table: Int8Matrix] | undefined;
+  let shift: ColumnShift | undefined;
   const head: typeof pass.head = (all, table) => {
     const x = pack?.atTargets(all) ?? all;
     if (int8.has(table)) int8Head = [x, int8.get(table)!];
-    return pass.head(x, table);
+    const terms = pass.headTerms(x, table);
+    shift = terms.shift;
+    return terms.logits;
   };
   const outputs = outputsOf({ ...pass, head }, model, input);
   const parameters: ReadonlyMap<string, Value> = new Map(specs.map((spec, i) => [spec.name, values[i]!]));
-  return { outputs, parameters, int8Head };
+  return { outputs, shift, parameters, int8Head };
 }
 
 /** Records a model's dropout calls in order, so that a recomputed segment reuses the same masks. */

@@ -39,7 +39,13 @@ const standardKey = (key: string): string =>
 /** A typical config.json has a few kilobytes. */
 const MAX_CONFIG_CHARS = 65_536;
 
-const moduleName = z.string().regex(/^[a-z0-9_]+$/, 'must be the last component of a module name, such as q_proj');
+const moduleName = z.string().regex(/^\w+$/, 'must be the last component of a module name, such as q_proj');
+
+export const MAX_TRAINABLE_TOKENS = 8_192;
+const tokenId = z
+  .int()
+  .min(0)
+  .max(2 ** 24);
 
 const loraSchema = z.strictObject({
   rank: count(1_024).default(8).describe('Rank of each adapter matrix.'),
@@ -51,15 +57,44 @@ const loraSchema = z.strictObject({
     .union([z.literal('all-linear'), z.array(moduleName).min(1).max(32)])
     .optional()
     .describe(
-      'Name suffixes of the modules to adapt, like target_modules in PEFT. A name that matches nothing is refused. Default: all-linear, every linear layer except the head.',
+      'Name suffixes of the modules to adapt, like target_modules in PEFT. A name that matches nothing is refused. Default: all-linear, every linear layer except the head, and the experts.',
     ),
   modulesToSave: z
     .array(moduleName)
     .max(32)
     .optional()
+    .describe('Modules to train in full beside the adapters, like modules_to_save in PEFT. Tied weights stay tied.'),
+  trainableTokens: z
+    .array(z.union([z.string().min(1), tokenId]))
+    .max(MAX_TRAINABLE_TOKENS)
+    .optional()
     .describe(
-      'Modules to train in full beside the adapters, like modules_to_save in PEFT. New tokens need [embed_tokens, lm_head]. Tied weights stay tied.',
+      'Tokens, or their ids, whose rows in the embedding and the head are trained, like trainable_token_indices in PEFT. Tokens beyond the embedding are always trained. Default: new tokens, and the special tokens that the data use but the base model never learned.',
     ),
+  expertRank: z
+    .int()
+    .min(0)
+    .max(1_024)
+    .optional()
+    .describe(
+      'Mixture-of-experts models: rank of the adapter of each routed expert; 0 keeps the experts frozen. Default: rank; if targets is omitted, lowered until the run trains at most 150 million parameters.',
+    ),
+  tokenRows: z
+    .strictObject({
+      modules: z.array(z.string().max(200)).min(1).max(2),
+      ids: z
+        .array(tokenId)
+        .min(1)
+        .max(MAX_TRAINABLE_TOKENS)
+        .refine((ids) => ids.every((id, i) => i === 0 || id > ids[i - 1]!), 'must be in ascending order'),
+      scale: positive.max(10_000),
+    })
+    .optional()
+    .describe('The token rows that islands train, and the factor on their updates. Filled in automatically.'),
+  experts: z
+    .strictObject({ rank: count(1_024), targets: z.array(moduleName).min(1).max(4) })
+    .optional()
+    .describe('The stacked expert parameters that islands adapt, and their rank. Filled in automatically.'),
 });
 
 export const modelSchema = z

@@ -1,9 +1,10 @@
 import { moduleNameOf, moduleOf } from '../../ml/models/lora.ts';
 import { type LanguageConfig, loraTargetsOf, needsPyTorch, parametersOf } from '../../ml/models/model.ts';
 import { HEAD, TOKEN_EMBEDDING } from '../../ml/models/transformers.ts';
-import { trainable } from '../../ml/tensor/parameters.ts';
+import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
+import { expertTargetsOf, resolveExperts } from './expert-settings.ts';
 
 type LoraSettings = NonNullable<Job['model']['lora']>;
 
@@ -13,9 +14,10 @@ type LoraSettings = NonNullable<Job['model']['lora']>;
  * @throws HelioError HELIO-1002 if a name would have no effect
  */
 export function resolveLora(
-  { targets: given, modulesToSave = [], ...rest }: LoraSettings,
+  settings: LoraSettings,
   base: LanguageConfig,
 ): { readonly lora: LoraSettings; readonly notices: readonly string[] } {
+  const { targets: given, modulesToSave = [], experts: _experts, tokenRows: _tokenRows, ...rest } = settings;
   const specs = trainable(parametersOf(base));
   const linear = loraTargetsOf(base);
   const head = moduleNameOf(HEAD);
@@ -24,7 +26,7 @@ export function resolveLora(
   const parents = new Set(specs.map(({ name }) => moduleNameOf(moduleOf(name))));
   const leaves = specs.map(({ name }) => moduleNameOf(name)).filter((name) => !parents.has(name));
   const named = Array.isArray(given) ? given : linear.filter((name) => !modulesToSave.includes(name));
-  requireKnown('targets', named, [...linear, ...tables]);
+  requireKnown('targets', named, [...linear, ...expertTargetsOf(specs), ...tables]);
   requireKnown('modulesToSave', modulesToSave, [...leaves, head]);
   const moved = named.filter((name) => tables.includes(name));
   const targets = named.filter((name) => !tables.includes(name));
@@ -54,13 +56,18 @@ export function resolveLora(
       notices.push(`The base model ties ${head} to ${embedding}, so both are trained.`);
     if (saved.delete(head)) saved.add(embedding);
   }
-  if (!saved.has('experts') && leaves.includes('experts'))
-    notices.push('LoRA adapts linear layers only: the routed experts of this model stay frozen.');
+  const others = trainable(parametersOf({ ...base, lora: { ...rest, targets, modulesToSave: [...saved] } }));
+  const { experts, notices: ofExperts } = resolveExperts(settings, specs, linear, countParameters(others));
   // Islands know the default targets of the embedded families.
   const isDefault = given === undefined && !needsPyTorch(base) && targets.length === linear.length;
   return {
-    lora: { ...rest, ...(isDefault ? {} : { targets }), ...(saved.size > 0 && { modulesToSave: [...saved] }) },
-    notices,
+    lora: {
+      ...rest,
+      ...(isDefault ? {} : { targets }),
+      ...(saved.size > 0 && { modulesToSave: [...saved] }),
+      ...(experts && { experts }),
+    },
+    notices: [...notices, ...ofExperts],
   };
 }
 

@@ -1,6 +1,5 @@
-import { openModel } from '../../config/model-chain.ts';
+import { openBase } from '../../config/model-chain.ts';
 import { tokenizerOf } from '../../data-loading/preparation.ts';
-import { placeOfModel } from '../../hub/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { Prepared } from './preparation-thread.ts';
@@ -16,7 +15,7 @@ export async function prepareInThread(job: Job, dataFolder: string): Promise<Bui
     return {
       ...prepared,
       tokenizer: preparation.kind === 'text' ? tokenizerOf(preparation) : undefined,
-      base: base === undefined ? undefined : openModel(placeOfModel(base, dataFolder)).parameters,
+      base: base === undefined ? undefined : openBase(prepared.job, dataFolder).parameters,
     };
   } finally {
     await thread.end();

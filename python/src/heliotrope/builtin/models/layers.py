@@ -65,6 +65,35 @@ class Dense(nn.Module):
         return y + self.lora_scale * added
 
 
+class TokenRows(nn.Module):
+    """Adds `scale` · Δ[i] to row `ids[i]` of a table, like `trainable_token_indices` in PEFT."""
+
+    kind = ParameterKind("embedding")
+    ids: Tensor
+
+    def __init__(self, ids: Sequence[int], width: int, scale: float) -> None:
+        super().__init__()
+        self.scale = scale
+        self.weight = nn.Parameter(torch.zeros(len(ids), width))
+        self.register_buffer("ids", torch.tensor(ids, device="cpu"), persistent=False)
+
+    def forward(self, tokens: Tensor) -> Tensor:
+        """What the table's rows for `tokens` gain."""
+        return self.scale * ((tokens[..., None] == self.ids).to(self.weight.dtype) @ self.weight)
+
+    def shift(self, logits: Tensor, x: Tensor) -> Tensor:
+        """Add x · Δᵀ to the rows' logits, in place unless autograd needs them."""
+        added = (self.scale * F.linear(x.float(), self.weight)).to(logits.dtype)
+        return (logits.index_add if torch.is_grad_enabled() else logits.index_add_)(-1, self.ids, added)
+
+    def backpropagate(self, gradient: Tensor, x: Tensor) -> Tensor:
+        """For the logits' gradient [tokens, vocabulary], add that of Δ to `grad` and return that of x."""
+        own = self.scale * gradient[:, self.ids].float()
+        if self.weight.grad is not None:
+            self.weight.grad.addmm_(own.T, x.float())
+        return own @ self.weight
+
+
 class Embedding(nn.Module):
     """An embedding table, or the output head of a language model. `scale` multiplies looked-up rows."""
 
@@ -78,9 +107,11 @@ class Embedding(nn.Module):
         self.weight = nn.Parameter(torch.zeros(rows, width))
         # Replaces `weight` once a frozen base is loaded.
         self.frozen: FrozenMatrix | None = None
+        self.lora_tokens: TokenRows | None = None
 
     def forward(self, ids: Tensor) -> Tensor:
-        return self._lookup(ids) if self.scale == 1 else self._lookup(ids) * self.scale
+        rows = self._lookup(ids) if self.lora_tokens is None else self._lookup(ids) + self.lora_tokens(ids)
+        return rows if self.scale == 1 else rows * self.scale
 
     def _lookup(self, ids: Tensor) -> Tensor:
         if self.frozen is not None:
@@ -93,8 +124,13 @@ class Embedding(nn.Module):
     def first_rows(self, count: int) -> Tensor:
         return self.weight[:count] if self.frozen is None else self.frozen.lookup(slice(count))
 
-    def logits(self, x: Tensor) -> Tensor:
-        return self.capped(F.linear(x, self.weight) if self.frozen is None else self.frozen.linear(x))
+    def logits(self, x: Tensor, table: Tensor | None = None) -> Tensor:
+        """:param table: a copy of `weight` in the type of x"""
+        if self.frozen is None:
+            logits = F.linear(x, self.weight if table is None else table)
+        else:
+            logits = self.frozen.linear(x)
+        return self.capped(logits if self.lora_tokens is None else self.lora_tokens.shift(logits, x))
 
     def capped(self, logits: Tensor) -> Tensor:
         cap = self.logit_cap

@@ -1,0 +1,1 @@
+export function findMlflowPython(): string | undefined;

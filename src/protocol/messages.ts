@@ -88,6 +88,8 @@ const progressSchema = z.object({
   tokens: counter,
   loss: finite,
   gradNorm: finite,
+  /** The learning rate of the latest step. Absent from earlier versions. */
+  learningRate: finite.min(0).exactOptional(),
   /** Steps skipped because of a non-finite gradient. */
   skippedSteps: counter,
   tokensPerS: finite.min(0),

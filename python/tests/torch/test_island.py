@@ -148,6 +148,10 @@ def test_uploads_its_model_to_a_run_that_has_none(tmp_path: Path) -> None:
         assert said.count("finished after step 40") == 2, said
         host.until("finished: validation loss")
         require_models_equal(out, host)
+    records = map(json.loads, (host.model.parent / "metrics.jsonl").read_text().splitlines())
+    reports = [record["progress"] for record in records if record["kind"] == "progress"]
+    # The loop passes no learning rate: it is that of its optimizer.
+    assert {report["learningRate"] for report in reports if report["tokens"] > 0} == {3e-3}
 
 
 @needs_host

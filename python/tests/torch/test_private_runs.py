@@ -196,6 +196,7 @@ def test_site_level_noise_and_its_ledger_hold_through_a_crash(
     assert before == 2
     assert rounds >= 4
     assert f"after {rounds} uploads" in said[0]
+    assert "learningRate" not in (host.model.parent / "metrics.jsonl").read_text()
     # Four means of three sites, whose sums have noise of z · clip. The bounds are five standard errors.
     weights = load_file(host.model)["0.weight"]
     assert float(weights.std()) == pytest.approx(2 * 0.5 * 0.5 / 3, rel=0.036)
@@ -211,9 +212,13 @@ def test_python_and_full_islands_share_a_masked_run(tmp_path: Path, start: Start
         sites = [start(host, name, *HELIOTROPE, *full, name) for name in NAMES[1:]]
         finish(host, start(host, "north", FORKED_PYTHON, "-m", "heliotrope", "join"), *sites)
     # The shards of a whole novel are about equally large, so both kinds of island must count alike.
-    records = map(json.loads, (host.model.parent / "metrics.jsonl").read_text().splitlines())
+    records = list(map(json.loads, (host.model.parent / "metrics.jsonl").read_text().splitlines()))
     counts = [record["examples"] for record in records if record["kind"] == "examples"]
     assert counts == pytest.approx([counts[0]] * 3, rel=0.02)
+    # Both kinds also report the same learning rate.
+    reports = [(record["island"], record["progress"]) for record in records if record["kind"] == "progress"]
+    rates = {island: report["learningRate"] for island, report in reports if report["step"] == 20}
+    assert rates == pytest.approx(dict.fromkeys(NAMES, rates["north"]))
     # Masks that do not cancel leave the model unchanged.
     losses = json.loads((host.model.parent / "summary.json").read_text())["validationLoss"]
     assert losses["after"] < losses["before"] - 0.05

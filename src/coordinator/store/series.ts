@@ -277,6 +277,7 @@ function textOf(record: RunRecord): string {
 const VARYING: ReadonlySet<string> = new Set([
   'loss',
   'gradNorm',
+  'learningRate',
   'tokensPerS',
   'validationLoss',
   'contributions',

@@ -119,6 +119,8 @@ export type StagedProgress =
 export interface IslandStep extends StepResult {
   /** Whether the next step has begun. The next call must then be `step`, which returns its result. */
   readonly isNextQueued?: boolean;
+  /** The scheduled value of `inner.learningRate` in this step. */
+  readonly learningRate?: number;
   /** With DP-SGD, the ε spent so far. */
   readonly epsilon?: number;
   /** Set if the island commits to its steps. */

@@ -7,7 +7,7 @@ import type { TrainingEngine } from '../../ml/training/training-engine.ts';
 import type { RlBatch } from '../../protocol/rl.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Floats, hold, release, retain } from '../../util/floats.ts';
-import type { DataSizes } from '../core/layout.ts';
+import { type DataSizes, learningRateAt } from '../core/layout.ts';
 import type { Assignment, KeptProgress, LearnedBatch } from '../core/trainer-interface.ts';
 import { tensorsOf } from './assigned-parameters.ts';
 import { freeActivationBytes } from './embedded-engine.ts';
@@ -30,7 +30,7 @@ const KL_INTERVAL = 5;
  * It keeps the last `rl.maxStaleness` + 1 policy versions, to check each group against the one that sampled it.
  */
 export class LearnerTrainer extends LocalTrainer {
-  readonly #engine: { policy?: PolicyEngine; base?: ParameterArrays | undefined };
+  readonly #engine: { policy?: StartedPolicy; base?: ParameterArrays | undefined };
   #assignment: Pick<Assignment, 'job' | 'fragments'> | undefined;
   readonly #versions = new Map<number, Floats>();
   /** The global parameters last loaded. Their version is known when the next batch arrives. */
@@ -39,7 +39,7 @@ export class LearnerTrainer extends LocalTrainer {
   #batches = 0;
 
   constructor(platform: LearnerPlatform) {
-    const engine: { policy?: PolicyEngine; base?: ParameterArrays | undefined } = {};
+    const engine: { policy?: StartedPolicy; base?: ParameterArrays | undefined } = {};
     super({
       openData: async (assignment) => ({ sizes: platform.dataSizes(assignment), data: NO_DATA }),
       async otherEngine(request) {
@@ -95,8 +95,10 @@ export class LearnerTrainer extends LocalTrainer {
       base: needsBase ? this.#engine.base : undefined,
     };
     const learned = await learnFrom(this.#engine.policy!, batch, policies, rl);
-    if (learned.step !== null) this.#isAtNewest = false;
-    return learned;
+    if (learned.step === null) return learned;
+    this.#isAtNewest = false;
+    const learningRate = learningRateAt(job, this.#engine.policy!.trainer.steps);
+    return { ...learned, step: { ...learned.step, learningRate } };
   }
 
   override async release(): Promise<void> {

@@ -18,7 +18,7 @@ import { HelioError } from '../../util/errors.ts';
 import { type Floats, hold, isStored, loadFloats, release, type StoredFloats, zerosLike } from '../../util/floats.ts';
 import type { FragmentClock } from '../core/fragment-clock.ts';
 import type { ExchangeState } from '../core/fragment-exchange.ts';
-import { learningRateSum } from '../core/layout.ts';
+import { learningRateAt, learningRateSum } from '../core/layout.ts';
 import type { LeasePosition } from '../core/leases.ts';
 import type { Assignment, IslandTrainer, KeptProgress, StagedProgress } from '../core/trainer-interface.ts';
 import type { LoadedData } from '../data/delivered-data.ts';
@@ -92,7 +92,7 @@ export class LocalTrainer implements IslandTrainer {
   }
 
   async step(dataLead = 0, mayQueueNext = false, lease?: LeasePosition): ReturnType<IslandTrainer['step']> {
-    const { trainer, examples } = this.#ready();
+    const { trainer, examples, assignment } = this.#ready();
     let running = this.#queued;
     this.#queued = undefined;
     if (running === undefined) {
@@ -118,8 +118,11 @@ export class LocalTrainer implements IslandTrainer {
       this.#queued = undefined;
       throw error;
     });
-    const result =
-      record === undefined ? measured : { ...measured, retained: await this.#retained.retain(record, place) };
+    const result = {
+      ...measured,
+      learningRate: learningRateAt(assignment.job, place + 1 + scheduleLeadOf(lease, 1)),
+      ...(record !== undefined && { retained: await this.#retained.retain(record, place) }),
+    };
     if (this.#queued !== undefined) return { ...result, isNextQueued: true };
     return examples === undefined ? result : { ...result, epsilon: examples.epsilon };
   }

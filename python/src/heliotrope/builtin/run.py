@@ -84,6 +84,7 @@ def run_island(request: Request) -> str:
             if result.skipped:
                 island.skipped()
             else:
-                island.loss(result.loss, grad_norm=result.grad_norm)
+                rate = loop.trainer.learner.learning_rate
+                island.loss(result.loss, grad_norm=result.grad_norm, learning_rate=rate)
             island.step()
         return island.ending or "interrupted"

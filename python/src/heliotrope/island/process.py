@@ -105,6 +105,7 @@ class ExchangeProcess:
             board = self.board
             if work is not None:
                 board.count(work.tokens, self._compute_s, work.loss, work.grad_norm, work.skipped_steps)
+                board.learning_rate = work.learning_rate
             self._compute_s = 0.0
             board.cpu_s = time.process_time()
             board.peak_bytes = _platform.peak_memory_bytes()

@@ -97,11 +97,14 @@ class Progress:
         """The fields of the `progress` message."""
         board = self._board
         self._reported_s = time.monotonic()
+        rate = board.learning_rate
+        has_rate = board.tokens > 0 and 0 <= rate <= _MAX_LOSS
         return {
             "step": place + board.steps - self._seen.steps,
             "tokens": board.tokens,
             "loss": max(-_MAX_LOSS, min(_MAX_LOSS, board.loss)),
             "gradNorm": min(_MAX_LOSS, board.grad_norm),
+            **({"learningRate": rate} if has_rate else {}),
             "skippedSteps": board.skipped_steps,
             "tokensPerS": self._tokens_per_s,
             "computeS": board.compute_s,

@@ -54,7 +54,7 @@ class SharedCounters:
     Each access takes well under a microsecond.
     """
 
-    SIZE_BYTES = 80
+    SIZE_BYTES = 88
 
     def __init__(self, descriptor: SharedMemory) -> None:
         self._map = _platform.map_shared_memory(descriptor, self.SIZE_BYTES)
@@ -93,6 +93,15 @@ class SharedCounters:
     @property
     def grad_norm(self) -> float:
         return float(self._numbers[5])
+
+    @property
+    def learning_rate(self) -> float:
+        """The learning rate of the latest step; NaN if it is unknown."""
+        return float(self._numbers[10])
+
+    @learning_rate.setter
+    def learning_rate(self, rate: float) -> None:
+        self._numbers[10] = rate
 
     @property
     def skipped_steps(self) -> int:

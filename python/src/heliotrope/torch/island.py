@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+import math
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -196,7 +197,8 @@ class Island:
         self._is_in_run = parts is not None
         self._hook: Any = None
         self._loss: torch.Tensor | float = 0.0
-        self._grad_norm = 0.0
+        self._grad_norm: torch.Tensor | float = 0.0
+        self._learning_rate: torch.Tensor | float = math.nan
         self._skipped_steps = 0
         # Steps since the ranks last synchronized, and the interval until the next time.
         self._steps = 0
@@ -270,8 +272,16 @@ class Island:
         if self._parts is not None:
             self._parts.counter.tell(count)
 
-    def loss(self, value: torch.Tensor | float, *, grad_norm: float = 0.0) -> None:
+    def loss(
+        self,
+        value: torch.Tensor | float,
+        *,
+        grad_norm: torch.Tensor | float = 0.0,
+        learning_rate: float | None = None,
+    ) -> None:
         """Report the latest loss for monitoring. A tensor is read later, so this does not wait for the GPU.
+
+        Pass `learning_rate` only if `join` got no optimizer. Otherwise the first parameter group's is used.
 
         :raises HelioError: if the value is not a scalar (HELIO-1006)
         """
@@ -280,7 +290,9 @@ class Island:
                 "HELIO-1006", f"island.loss() was given {value.numel()} values.", "Pass their mean."
             )
         self._loss = value.detach() if isinstance(value, torch.Tensor) else value
-        self._grad_norm = grad_norm
+        self._grad_norm = grad_norm.detach() if isinstance(grad_norm, torch.Tensor) else grad_norm
+        if learning_rate is not None:
+            self._learning_rate = learning_rate
 
     def skipped(self) -> None:
         """Report that the last step was skipped because its gradient was not finite."""
@@ -296,6 +308,10 @@ class Island:
             return
         self._require_entered()
         parts.counter.stepped()
+        if parts.optimizers:
+            # Adafactor's is None when it chooses its own.
+            rate = parts.optimizers[0].param_groups[0].get("lr")
+            self._learning_rate = math.nan if rate is None else rate
         self._steps += 1
         if self._steps < self._sync_interval:
             return
@@ -354,7 +370,7 @@ class Island:
         assert self._parts is not None
         tokens = sum(self._parts.ranks.gathered(self._parts.counter.take()))
         skipped_steps, self._skipped_steps = self._skipped_steps, 0
-        return Work(tokens, float(self._loss), self._grad_norm, skipped_steps)
+        return Work(tokens, float(self._loss), float(self._grad_norm), skipped_steps, float(self._learning_rate))
 
     def _poll(self, work: Work | None, *, saves: bool = False, timeout_s: float | None = None) -> bool:
         """Execute the exchange process's calls on all ranks. Returns whether training can continue."""

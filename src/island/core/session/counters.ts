@@ -57,6 +57,7 @@ export class Counters {
     this.#epsilon = result.epsilon ?? this.#epsilon;
     if (result.skipped) this.#counters.skippedSteps++;
     else Object.assign(this.#counters, { loss: result.loss, gradNorm: result.gradNorm });
+    if (result.learningRate !== undefined) this.#counters.learningRate = result.learningRate;
     // A coarse clock can measure zero seconds.
     if (seconds > 0) this.#counters.tokensPerS = result.tokens / seconds;
   }

@@ -1,4 +1,4 @@
-/** Installs MLflow from PyPI into an environment of its own, for test/real/mlflow.test.ts. */
+/** Installs MLflow from PyPI into an environment of its own, for test/real/trackers.test.ts. */
 import { pythonProgram } from './own-environment.mjs';
 
 const { find, main } = pythonProgram('mlflow', ['mlflow==3.18.0']);

@@ -39,7 +39,7 @@ const isRl = (run: Run): boolean => runKindOf(run).name === 'rl';
 
 const BY_KIND: Rules = [
   {
-    names: ['checkpoints', 'energy.plan', 'market'],
+    names: ['checkpoints', 'energy.plan', 'market', 'reportTo'],
     when: isAnalytics,
     why: 'in a federated query, which trains no model',
   },
@@ -280,6 +280,7 @@ const BY_PLACE: Rules = [
     names: [
       'market',
       'tasks',
+      'reportTo',
       'checkpoints',
       'energy',
       'sample.tokens',

@@ -80,6 +80,12 @@ export async function submittedJob(submission: Submission, roots: readonly strin
       `rl.reward is a ${parsed.rl!.reward!.kind}, but a submitted run file cannot make the host run code.`,
       "Use a built-in reward: exact, numeric, regex or json. Or the host's operator runs `heliotrope serve RUN.yaml`.",
     );
+  if (parsed.reportTo?.includes('mlflow'))
+    throw new HelioError(
+      'HELIO-1007',
+      'reportTo has mlflow, but a submitted run file cannot make the host contact another server.',
+      'Use `reportTo: tensorboard`, and download the event file from /v1/runs/RUN/tensorboard.',
+    );
   const { base } = parsed.model;
   if (base !== undefined) await fetchModel(place(base), '', (folder) => permittedFiles([folder], roots, false));
   const expand = (document: unknown): unknown =>

@@ -24,7 +24,7 @@ const RUN_FILES: readonly RegExp[] = [
   /^adapter\/adapter_(config\.json|model(-\d+-of-\d+)?\.safetensors(\.index\.json)?)$/,
   /^metrics(\.[12])?\.jsonl$/,
   /^events(\.[12])?\.log$/,
-  /^receipts\.jsonl$/,
+  /^(receipts|scalars)\.jsonl$/,
   /^(README\.md|report\.html)$/,
 ];
 /** The host's secrets, which are enough to impersonate it. */

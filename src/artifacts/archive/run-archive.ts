@@ -19,7 +19,7 @@ import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import { create } from 'tar';
 import { z } from 'zod';
-import { disableCodeReward } from '../../config/imported-reward.ts';
+import { disableUntrustedSettings } from '../../config/imported-run.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { recover } from '../../coordinator/recovery.ts';
 import { FileBlobs } from '../../coordinator/store/file-blobs.ts';
@@ -246,7 +246,7 @@ export async function importRunArchive(file: string, runs: string, withKeys: boo
     const { hasKeys, others } = await unpackRun(file, unpacked, withKeys);
     const job = storedJobOf(unpacked);
     requireIdentity(unpacked, file);
-    disableCodeReward(job, path.join(unpacked, 'run.yaml'));
+    disableUntrustedSettings(job, path.join(unpacked, 'run.yaml'));
     const read = readHistory(path.join(unpacked, HISTORY));
     // Without the host's keys this is a new host, so previously admitted islands must join again.
     const history = withKeys && hasKeys ? read : withoutKeys(read);

@@ -3,14 +3,20 @@ import path from 'node:path';
 import { AggregatorRegistry, Gauge, Registry } from 'prom-client';
 import { attachmentNamed } from '../../api-schemas/download-name.ts';
 import { RUN_STATES } from '../../api-schemas/runs.ts';
+import { eventFileOf } from '../../run/trackers/trackers.ts';
+import { memoized } from '../../run/views/memoize.ts';
 import type { Runs } from '../../run/views/run-source.ts';
 import { maySee, type Visitor } from '../auth/visitor.ts';
 import type { ModelRunner } from '../inference/model-runner.ts';
 import { type Api, type ApiOptions, requestedRun } from './context.ts';
 import { download } from './downloads.ts';
+import { problem } from './problem.ts';
 import { afterPrefix } from './resumed-download.ts';
 import { OTHER_ROUTES } from './routes.ts';
 import type { EventStreams } from './streams.ts';
+
+/** An event file is encoded from the run's whole history, so repeated requests share it. */
+const EVENT_FILE_CACHE_MS = 1_000;
 
 export function addOtherRoutes(
   app: Api,
@@ -22,6 +28,16 @@ export function addOtherRoutes(
     const { folder } = await requestedRun(c, runs);
     const file = await readFile(path.join(folder, 'run.yaml'), 'utf8');
     return c.body(file, 200, { 'content-type': 'application/yaml; charset=utf-8' }) as never;
+  });
+  app.openapi(OTHER_ROUTES.tensorboard, async (c) => {
+    const source = await requestedRun(c, runs);
+    const file = await memoized(source, 'tensorboard', EVENT_FILE_CACHE_MS, () => eventFileOf(source.folder));
+    if (file === undefined)
+      return problem(c, 404, `${source.run} has logged nothing for TensorBoard.`, {
+        remedy: 'Set `reportTo: tensorboard` in the run file.',
+      }) as never;
+    const headers = { 'content-type': 'application/octet-stream', 'content-disposition': attachmentNamed(file.name) };
+    return c.body(file.bytes, 200, headers) as never;
   });
   app.openapi(OTHER_ROUTES.health, (c) => c.text('ok\n', 200));
   app.openapi(OTHER_ROUTES.ready, async (c) => {

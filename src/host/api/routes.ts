@@ -244,6 +244,16 @@ export const OTHER_ROUTES = {
       ...ERROR_RESPONSES,
     },
   }),
+  tensorboard: createRoute({
+    method: 'get',
+    path: '/v1/runs/{run}/tensorboard',
+    summary: 'The TensorBoard event file of a run with `reportTo`. Save it under a name that contains `tfevents`.',
+    request: { params: run },
+    responses: {
+      200: { description: 'The file.', content: { 'application/octet-stream': { schema: z.string() } } },
+      ...ERROR_RESPONSES,
+    },
+  }),
   download: createRoute({
     method: 'get',
     path: '/v1/runs/{run}/checkpoints/{checkpoint}/{format}',

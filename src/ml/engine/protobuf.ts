@@ -1,7 +1,7 @@
 const encoder = new TextEncoder();
 const NOT_ASCII = /[^ -~]/;
 
-/** Writes the subset of the Protocol Buffers wire format that ONNX files need. */
+/** Writes the subset of the Protocol Buffers wire format that ONNX files and TensorBoard's event files need. */
 export class ProtobufWriter {
   /** Small fields are collected as plain numbers: a typed array for each would take most of the time. */
   #bytes: number[] = [];
@@ -21,6 +21,13 @@ export class ProtobufWriter {
     const bytes = new Uint8Array(4);
     new DataView(bytes.buffer).setFloat32(0, value, true);
     return this.#varint(8 * field + 5).#append(bytes);
+  }
+
+  /** Field of wire type 1: an IEEE 754 double. */
+  double(field: number, value: number): this {
+    const bytes = new Uint8Array(8);
+    new DataView(bytes.buffer).setFloat64(0, value, true);
+    return this.#varint(8 * field + 1).#append(bytes);
   }
 
   bytes(field: number, value: Uint8Array): this {

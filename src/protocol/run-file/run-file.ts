@@ -8,6 +8,7 @@ import { modelSchema } from './model.ts';
 import { count, positive } from './numbers.ts';
 import { outerFields, outerSchemaOf, type RuleNames, resolvedPrivacy, strategy } from './outer.ts';
 import { questionSchema } from './question.ts';
+import { reportToSchema } from './report-to.ts';
 import { rlSchema } from './rl.ts';
 import { sweepSchema } from './sweep.ts';
 
@@ -168,6 +169,7 @@ const common = {
     .optional()
     .describe('Task files on which the host scores the initial and the trained language model when the run finishes.'),
   checkpoints: checkpointsSchema.prefault({}).describe('Checkpoints from which the run can resume.'),
+  reportTo: reportToSchema.optional(),
   sample: z
     .strictObject({
       prompt: z

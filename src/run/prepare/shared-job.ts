@@ -12,8 +12,8 @@ export const WITHHELD = 'withheld';
  */
 export function sharedJob(job: Job): Job {
   const { model, tokenizer } = job;
-  // Islands must not learn what the tenant is willing to pay. Tasks are host files, and released islands reject the key.
-  const { market: _, tasks: ____, provisional: _provisional, ...shared } = job;
+  // Islands must not learn what the tenant is willing to pay. Only the host uses tasks and trackers.
+  const { market: _, tasks: ____, reportTo: _reportTo, provisional: _provisional, ...shared } = job;
   const { prompt: __, chat: ___, ...sample } = job.sample;
   // Released islands reject these keys too.
   const { divergence: _divergence, totalSteps: _totalSteps, ...stop } = job.stop;

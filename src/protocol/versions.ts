@@ -57,6 +57,8 @@ export const CAPABILITIES = [
   'hand-over',
   'step-checks',
   'ranges',
+  'token-rows',
+  'expert-lora',
   'any-model-type',
   'router-loss',
 ] as const;

@@ -85,11 +85,11 @@ describe('the market, for Qwen3-8B,', () => {
 });
 
 const WITH_TRANSFORMERS = ['transformers', 'any-model-type', 'router-loss'];
-const WITHOUT_PYTORCH = ['modules-to-save', 'attn-factor'];
+const WITHOUT_PYTORCH = ['modules-to-save', 'token-rows', 'attn-factor'];
 
 it.each([
-  [{}, ['torch', 'transformers', 'peft', 'bitsandbytes'], [...WITH_TRANSFORMERS, 'nf4', 'dpo']],
-  [{}, ['torch', 'transformers'], ['dpo']],
+  [{}, ['torch', 'transformers', 'peft', 'bitsandbytes'], [...WITH_TRANSFORMERS, 'nf4', 'dpo', 'expert-lora']],
+  [{}, ['torch', 'transformers'], ['dpo', 'expert-lora']],
   [{}, ['bitsandbytes'], []],
   [{ engine: 'embedded' }, ['torch'], []],
 ] as const)('a provider with %j and the packages %j offers %j', async (options, found, expected) => {

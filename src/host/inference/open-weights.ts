@@ -1,9 +1,8 @@
 import path from 'node:path';
-import { openModel } from '../../config/model-chain.ts';
+import { openBase as openJobBase, openModel } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { FileBlobs } from '../../coordinator/store/file-blobs.ts';
 import { tokenizerOf } from '../../data-loading/preparation.ts';
-import { placeOfModel } from '../../hub/model.ts';
 import { type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { initializeParameter, type ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { readModel } from '../../run/checkpoints/run-checkpoint.ts';
@@ -46,7 +45,7 @@ const blobsIn = (scratch: string): FileBlobs => new FileBlobs(path.join(scratch,
 
 function reopen(run: RunDescription): { readonly prepared: PreparedRun; close(): void } {
   const { job, dataFolder, preparation } = run;
-  const base = job.model.base === undefined ? undefined : openModel(placeOfModel(job.model.base, dataFolder));
+  const base = job.model.base === undefined ? undefined : openJobBase(job, dataFolder);
   const tokenizer = preparation.kind === 'text' ? tokenizerOf(preparation) : undefined;
   return { prepared: { ...run, tokenizer, base: base?.parameters }, close: () => base?.close() };
 }
@@ -54,7 +53,7 @@ function reopen(run: RunDescription): { readonly prepared: PreparedRun; close():
 /** The pretrained model, or the seeded initial weights of a model that was trained from scratch. */
 function openBase(folder: string, live: RunDescription | undefined): OpenedWeights {
   const job = live?.job ?? storedJobOf(folder);
-  if (job.model.base !== undefined) return openModel(placeOfModel(job.model.base, live?.dataFolder ?? folder));
+  if (job.model.base !== undefined) return openJobBase(job, live?.dataFolder ?? folder);
   const model = live?.model ?? savedConfig(folder);
   const initial = parametersOf(model).map((spec, i) => [spec.name, initializeParameter(spec, i, job.seed)] as const);
   return { model, parameters: new Map(initial), close: () => {} };

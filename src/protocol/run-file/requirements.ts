@@ -32,10 +32,22 @@ export const REQUIREMENTS: readonly Requirement[] = [
     isUsedBy: ({ dpo }) => dpo !== undefined,
   },
   {
+    capability: 'expert-lora',
+    feature: 'LoRA on routed experts (model.lora.expertRank)',
+    needsPyTorch: true,
+    isUsedBy: ({ model }) => model.lora?.experts !== undefined,
+  },
+  {
     capability: 'modules-to-save',
     feature: 'fully trained modules beside LoRA (model.lora.modulesToSave)',
     needsPyTorch: false,
     isUsedBy: ({ model }) => model.lora?.modulesToSave !== undefined,
+  },
+  {
+    capability: 'token-rows',
+    feature: 'trained embedding rows beside LoRA (model.lora.trainableTokens)',
+    needsPyTorch: false,
+    isUsedBy: ({ model }) => model.lora?.tokenRows !== undefined,
   },
   {
     capability: 'attn-factor',

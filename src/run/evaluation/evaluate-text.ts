@@ -1,8 +1,7 @@
 /** The loss of a language model on text, and its scores on preference pairs. */
 
-import { fetchModel, openModel } from '../../config/model-chain.ts';
+import { fetchModel, openBase } from '../../config/model-chain.ts';
 import { type DeviceOption, openInference, withFullContext } from '../../engine-choice/open-inference.ts';
-import { placeOfModel } from '../../hub/model.ts';
 import type { SavedModel } from '../../ml/models/hugging-face.ts';
 import type { LanguageConfig } from '../../ml/models/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -71,7 +70,7 @@ async function dpoScores(
   if (dpo === undefined || model.base === undefined) return {};
   try {
     await fetchModel(model.base, folder);
-    const base = openModel(placeOfModel(model.base, folder));
+    const base = openBase({ model }, folder);
     const reference = await score(base, text, options).finally(base.close);
     const rewards = margins.map((margin, i) => dpo.beta * (margin - reference.margins[i]!));
     const losses = rewards.map((x) => Math.max(-x, 0) + Math.log1p(Math.exp(-Math.abs(x))));

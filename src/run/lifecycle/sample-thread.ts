@@ -1,7 +1,6 @@
 /** Generates a finished run's text samples, so that loading a large model does not block the host's other runs. */
-import { openModel } from '../../config/model-chain.ts';
+import { openBase, openModel } from '../../config/model-chain.ts';
 import { tokenizerOf } from '../../data-loading/preparation.ts';
-import { placeOfModel } from '../../hub/model.ts';
 import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
 import { type GenerateOptions, generateEach } from '../../ml/inference/generate.ts';
 import type { LanguageConfig } from '../../ml/models/model.ts';
@@ -25,7 +24,7 @@ export interface SampleRequest extends Pick<PreparedRun, 'job' | 'dataFolder'> {
 /** @returns the texts before and after training */
 async function sample(request: SampleRequest): Promise<readonly string[]> {
   const { job, dataFolder, model, preparation, trained, options, quantization } = request;
-  const base = job.model.base === undefined ? undefined : openModel(placeOfModel(job.model.base, dataFolder));
+  const base = job.model.base === undefined ? undefined : openBase(job, dataFolder);
   const saved = typeof trained === 'string' ? openModel(trained) : undefined;
   try {
     const before = initialParameters({ model, job, base: base?.parameters, fragments: [] });

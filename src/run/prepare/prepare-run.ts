@@ -27,6 +27,7 @@ import {
   withRecordDefaults,
   withRunLength,
 } from './data-defaults.ts';
+import { withTrainableTokens } from './trainable-tokens.ts';
 import { totalStepsNotices, withDataAssignment } from './work-defaults.ts';
 
 export { folderPreparation, storedReaderVersion } from './base-model.ts';
@@ -93,14 +94,16 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
   const settled = isNew ? withDataAssignment(withLength) : withLength;
   const data = withChosenBatch(summary, settled);
   const { prompt = data.opening, chat = data.isChat } = asked.sample;
-  const job = { ...withTask(settled, data.preparation), sample: { ...asked.sample, prompt, chat } };
+  const sampled = { ...withTask(settled, data.preparation), sample: { ...asked.sample, prompt, chat } };
+  const tokenizer = data.preparation.kind === 'text' ? tokenizerOf(data.preparation) : undefined;
+  const tokens = base && withTrainableTokens(sampled, dataFolder, base, tokenizer!, data, isNew);
+  const job = tokens?.job ?? sampled;
   if (read.provisional !== undefined) checkOuter(job);
   // Only now is it known whether the base and the data need the PyTorch engine.
   checkCombinations(job);
   const model = modelOf(job, data.sizes);
   const specs = parametersOf(model);
   const personal = personalOf(job, model);
-  const tokenizer = data.preparation.kind === 'text' ? tokenizerOf(data.preparation) : undefined;
   // A task file that has changed or is gone must not keep a run from resuming.
   const taskNotices =
     isNew && tokenizer !== undefined
@@ -113,7 +116,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     model,
     preparation: data.preparation,
     tokenizer,
-    base: base?.parameters,
+    base: tokens?.parameters,
     fragments: [...fragmentsOf(model, job.outer, personal), ...momentumFragmentsOf(model, job.outer, job.inner)],
     parameterCount: countParameters(specs),
     trainedCount: countParameters(trainable(specs)) - countParameters(personal),
@@ -126,6 +129,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     ...(isChosen && { chosen: describeSettings(job, data) }),
     notices: [
       ...(base?.notices ?? []),
+      ...(tokens?.notices ?? []),
       ...(isNew ? hubNotices : []),
       ...(isChosen ? lengthNotices(asked, job, data) : []),
       ...(preparation === undefined ? vocabularyNotices(job, model) : []),

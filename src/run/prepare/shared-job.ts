@@ -19,6 +19,8 @@ export function sharedJob(job: Job): Job {
   const { divergence: _divergence, totalSteps: _totalSteps, ...stop } = job.stop;
   const { keepBest: _keepBest, ...checkpoints } = job.checkpoints;
   const { elastic: _elastic, ...outer } = job.outer;
+  // Islands get what these two resolve to: `tokenRows` and `experts`.
+  const { trainableTokens: _trainableTokens, expertRank: _expertRank, ...lora } = model.lora ?? {};
   // Islands of version 0.2.0 require `labels`, which an image folder does not have.
   const paths = 'paths' in job.data ? 1 : 'images' in job.data ? 2 : namedData(job).length;
   const hidden = Array.from({ length: paths }, () => WITHHELD);
@@ -26,6 +28,7 @@ export function sharedJob(job: Job): Job {
     ...withData({ ...shared, stop, checkpoints, outer, data: withoutReaderSettings(job.data) }, hidden),
     model: {
       ...model,
+      ...(model.lora && { lora: lora as typeof model.lora }),
       ...(model.base === undefined ? {} : { base: hubNameOf(model.base) ?? (path.basename(model.base) || 'base') }),
       ...(model.weights === undefined ? {} : { weights: path.basename(model.weights) || 'weights' }),
     },

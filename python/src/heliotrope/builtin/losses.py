@@ -54,7 +54,7 @@ def chunked_cross_entropy(
     for begin in range(0, len(hidden), chunk_tokens):
         chunk = slice(begin, begin + chunk_tokens)
         x, target, weight = hidden[chunk].to(dtype), targets[chunk, None], weights[chunk, None]
-        logits = (head.capped(F.linear(x, table)) if table is not None else head.logits(x)).float()
+        logits = head.logits(x, table).float()
         cap = head.logit_cap
         # The derivative of soft-capping, 1 − tanh².
         slope = None if cap is None or gradient_scale is None else (logits / cap).square_().neg_().add_(1)
@@ -73,6 +73,8 @@ def chunked_cross_entropy(
             if slope is not None:
                 logits *= slope
             hidden_gradient[chunk] = _propagate(logits.to(dtype), x, head, table)
+            if head.lora_tokens is not None:
+                hidden_gradient[chunk] += head.lora_tokens.backpropagate(logits, x)
         # Free this chunk before the next is allocated.
         del logits, slope
     return loss, hidden_gradient

@@ -19,6 +19,8 @@ CAPABILITIES: Final = (
     "dpo",
     "modules-to-save",
     "attn-factor",
+    "token-rows",
+    "expert-lora",
 )
 """Optional features of this side. `src/protocol/versions.ts` describes them."""
 

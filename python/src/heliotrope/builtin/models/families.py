@@ -11,6 +11,7 @@ from heliotrope.builtin.models.decoder import Decoder
 from heliotrope.builtin.models.gpt2 import GPT2_HARMLESS, Gpt2, fresh_gpt2, read_gpt2
 from heliotrope.builtin.models.layers import add_lora, unfreeze
 from heliotrope.builtin.models.llama import fresh_llama, read_llama
+from heliotrope.builtin.models.lora_extras import extend_lora
 from heliotrope.builtin.models.mistral import read_mistral
 from heliotrope.builtin.models.mlp import Mlp
 from heliotrope.builtin.models.qwen2 import read_qwen2
@@ -47,6 +48,7 @@ def build_model(job: Mapping[str, Any], vocabulary: int, shape: list[int], outpu
                 else _language_model(model, job["context"], vocabulary, job["inner"]["recompute"])
             )
             unfreeze(built, (model.get("lora") or {}).get("modulesToSave", ()))
+            extend_lora(built, model.get("lora"))
             return built
 
 

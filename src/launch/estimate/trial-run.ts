@@ -144,6 +144,7 @@ async function shortened(prepared: BuiltinRun, folder: string): Promise<Job> {
     ...(await sampledData(prepared, folder)),
     name: 'rehearsal',
     tasks: undefined,
+    reportTo: undefined,
     energy: { ...job.energy, plan: undefined },
     islands: 1,
     model: base === undefined ? job.model : { ...job.model, base: placeOfModel(base, dataFolder) },

@@ -27,6 +27,7 @@ import {
 import { prepareInThread } from '../prepare/prepare-in-thread.ts';
 import { prepareQuestion } from '../prepare/prepare-question.ts';
 import { folderPreparation, type PreparedRun, prepareRun } from '../prepare/prepare-run.ts';
+import { checkTrackers } from '../trackers/trackers.ts';
 import { findingsIn } from '../verification/findings-file.ts';
 import { hasCosts } from './costs.ts';
 
@@ -77,6 +78,7 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
       ? await readRunFileAndBase(origin.file, islands)
       : { job: origin.job, folder: origin.dataFolder };
   const chosen = { ...job, islands: islands ?? job.islands };
+  checkTrackers(chosen);
   refuseToReplaceInput(path.join(origin.runs, chosen.name), chosen, dataFolder);
   checkCoordinatorMemory(chosen, dataFolder);
   const prepared = await prepare(chosen, dataFolder, origin.kind === 'job');

@@ -4,6 +4,7 @@
  */
 
 import path from 'node:path';
+import type { Totals } from '../../coordinator/api/run-totals.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import { allIslands } from '../../coordinator/core/roster.ts';
 import { runStepOf } from '../../coordinator/core/state.ts';
@@ -48,6 +49,7 @@ import { settingsOf } from '../prepare/coordinator-settings.ts';
 import { noticesOf } from '../prepare/notices.ts';
 import { frozenFile } from '../prepare/parameters.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
+import { openTrackers, type Trackers } from '../trackers/trackers.ts';
 import { startVerification } from '../verification/start-verification.ts';
 import type { Verifiers } from '../verification/trusted/verifiers.ts';
 import { CostCounter, type CostOrigin, earlierCosts, hasCosts, InitialTraffic } from './costs.ts';
@@ -122,7 +124,10 @@ export interface RunHandle {
   discard(): void;
 }
 
-type Parts = SessionResources & Omit<RunHandle, 'over' | 'stop' | 'interrupt' | 'handOver' | 'pause' | 'discard'>;
+type Parts = SessionResources &
+  Omit<RunHandle, 'over' | 'stop' | 'interrupt' | 'handOver' | 'pause' | 'discard'> & {
+    readonly trackers: Trackers | undefined;
+  };
 
 /** If another host has capacity, an unavailable store is retried only this long before the run is released. */
 const STORE_FAILOVER_MS = 60_000;
@@ -148,9 +153,10 @@ export async function startRun(
     performance.now() - leftMs < SHUTDOWN_RETRY_MS &&
     (waitedMs < STORE_FAILOVER_MS || options.isRoomElsewhere?.() !== true);
   const parts = await openParts(opened, port, since, options, isWorthIt);
+  const over = runUntilEnded(parts, left.promise, scoring.signal);
   return {
     ...parts,
-    over: runUntilEnded(parts, left.promise, scoring.signal),
+    over: parts.trackers?.closeAfter(over) ?? over,
     stop: () => {
       scoring.abort();
       parts.server.requestStop();
@@ -200,7 +206,11 @@ async function openParts(
   });
   const { state, recoveredMs, records, aggregation } = loaded;
   const nowS = (): number => Date.now() / 1000;
-  const emit = (record: LiveRecord): void => options.emit({ kind: 'record', record });
+  const trackers = await openTrackers({ job: prepared.job, folder, run, isJob: options.isJob, state, records, say });
+  const emit = (record: LiveRecord): void => {
+    trackers?.take(record);
+    options.emit({ kind: 'record', record });
+  };
   const journal = await Journal.begin({ folder, store, records, emit, say, nowS });
   const served = port.served(run, name);
   const lan =
@@ -327,14 +337,16 @@ async function openParts(
     },
     earlier,
   );
-  journal.watch(() => ({
+  const totals = (): Totals => ({
     islands: allIslands(server.state.islands),
     runStep: runStepOf(server.state),
     energy: server.energy,
     // Bytes received by the coordinator are bytes sent by islands.
     sentBytes: [...server.traffic.values()].reduce((sum, { receivedBytes }) => sum + receivedBytes, 0),
     wallS: (earlier?.wallS ?? 0) + (performance.now() - since.ms) / 1000,
-  }));
+  });
+  journal.watch(totals);
+  trackers?.watch(() => server.state, totals);
   const broken = invalidatedLinksNotice(lastServed(folder), served, prepared.job.name);
   if (broken !== undefined) say(broken);
   if (port.isAnnounced) removeLocalToken(folder);
@@ -374,6 +386,7 @@ async function openParts(
     invitation,
     resultFetchers: () => resultFetchers,
     journal,
+    trackers,
     aggregation,
     bestModel,
     restorePoints,

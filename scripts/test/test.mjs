@@ -34,10 +34,12 @@ const PROGRAMS = {
   kubernetes: 'kustomize and schemas for the manifest tests',
   actionlint: 'actionlint for the workflow test',
   'dp-accounting': "Google's dp-accounting for the privacy test",
+  tensorboard: 'TensorBoard for the event file tests',
 };
 const REAL_PROGRAMS = {
   'lm-eval': 'lm-eval for the task tests',
   'openai-frameworks': 'LangChain and LiteLLM for the OpenAI API',
+  mlflow: 'MLflow for the tracker test',
   'home-assistant': 'Home Assistant',
   'modbus-server': 'pymodbus for the Modbus tests',
   'akash-sdk': "Akash's SDL validator",

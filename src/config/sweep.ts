@@ -1,9 +1,11 @@
 /** Expands a run file with a `sweep` section into the run files of its trials. */
+
 import { stringify } from 'yaml';
 import { z } from 'zod';
 import { keyNamesOf, storedPath } from '../formats/key-names.ts';
 import { parseYaml } from '../formats/yaml-document.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
+import { hasValidationData } from '../protocol/run-file/job.ts';
 import type { RunFile } from '../protocol/run-file/run-file.ts';
 import { MAX_TRIALS, sweepSchema } from '../protocol/run-file/sweep.ts';
 import { aliasesOf } from '../util/aliases.ts';
@@ -140,6 +142,7 @@ function withValue(section: unknown, path: readonly string[], value: unknown, re
 
 function whyIncomparable(files: readonly RunFile[]): string | null {
   if (files.some(({ rl }) => rl !== undefined)) return 'reinforcement learning has no validation loss';
+  if (files.some(({ data }) => data !== undefined && !hasValidationData({ data }))) return 'validation is off';
   const [key] =
     Object.entries(LOSS_SETTINGS).find(([, of]) => new Set(files.map((file) => JSON.stringify(of(file)))).size > 1) ??
     [];

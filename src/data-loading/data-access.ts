@@ -1,3 +1,4 @@
+import { validationSources } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 
@@ -38,7 +39,7 @@ export interface LedgerAccess {
   readonly earlierEpsilon?: number;
 }
 
-/** A job's files, folders and globs. For images: a folder, or images and then labels. Empty for external models. */
+/** A job's training files, folders and globs. For images: a folder, or images and then labels. Empty for external models. */
 export function namedData({ data }: Pick<Job, 'data'>): readonly string[] {
   if ('paths' in data) return data.paths;
   if ('table' in data) return data.table;
@@ -54,6 +55,19 @@ export function withData(job: Job, files: readonly string[]): Job {
   const [images, labels] = files;
   const { labels: _, ...data } = job.data;
   return { ...job, data: { ...data, images: images!, ...(labels === undefined ? {} : { labels }) } };
+}
+
+/** {@link namedData}, followed by `data.validation`. */
+export const allNamedData = (job: Pick<Job, 'data'>): readonly string[] => [
+  ...namedData(job),
+  ...validationSources(job),
+];
+
+/** A copy of the job in which `map` has replaced each entry of {@link allNamedData}. */
+export function mapData(job: Job, map: (named: string) => string): Job {
+  const mapped = withData(job, namedData(job).map(map));
+  const validation = validationSources(job).map(map);
+  return 'paths' in mapped.data && validation.length > 0 ? { ...mapped, data: { ...mapped.data, validation } } : mapped;
 }
 
 /** A copy of the job that uses the owner's files instead of the run's. */

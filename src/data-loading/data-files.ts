@@ -1,13 +1,21 @@
 import path from 'node:path';
 import { filesOf } from '../data/text/corpus-files.ts';
+import { validationSources } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
-import { type DataAccess, namedData, withOwnData } from './data-access.ts';
+import { allNamedData, type DataAccess, namedData, withOwnData } from './data-access.ts';
 import { datasetFiles, isHubDataset } from './hub-dataset-files.ts';
 import { downloadPathOf, fetchWebFiles, isWebFile, ownDownloads, webFileOf } from './web-files.ts';
 
 /** Resolves a trusted, local job's data files, expanding globs and folders of text. Images precede their labels. */
 export const trustedFiles = (job: Pick<Job, 'data'>, folder: string): readonly string[] =>
-  namedData(job).flatMap((named) => {
+  resolved(job, namedData(job), folder);
+
+/** Like {@link trustedFiles}, for `data.validation`. */
+export const validationFiles = (job: Pick<Job, 'data'>, folder: string): readonly string[] =>
+  resolved(job, validationSources(job), folder);
+
+const resolved = (job: Pick<Job, 'data'>, entries: readonly string[], folder: string): readonly string[] =>
+  entries.flatMap((named) => {
     if (isHubDataset(named)) return datasetFiles(named, 'paths' in job.data ? job.data.field : undefined);
     if (isWebFile(named)) return [downloadPathOf(webFileOf(named), ownDownloads())];
     return 'paths' in job.data ? filesOf(named, folder) : [path.resolve(folder, named)];
@@ -18,7 +26,7 @@ export const isRemoteData = (named: string): boolean => isWebFile(named) || isHu
 
 /** Downloads the files that a job names by URL, unless they are cached. @throws HelioError HELIO-4009 on failure */
 export async function downloadJobFiles(job: Pick<Job, 'data'>, say: (sentence: string) => void): Promise<void> {
-  const files = namedData(job).filter(isWebFile).map(webFileOf);
+  const files = allNamedData(job).filter(isWebFile).map(webFileOf);
   if (files.length > 0) await fetchWebFiles(files, { folder: ownDownloads(), mostBytes: MAX_BYTES, say });
 }
 /** Effectively unlimited: a full disk reports its own error. */

@@ -19,11 +19,11 @@ import {
 import { filesOf } from '../data/text/corpus-files.ts';
 import type { TextFile } from '../data/text/text-file.ts';
 import { unpackFiles } from '../data/text/unpack.ts';
-import { heldOutShare } from '../protocol/run-file/job.ts';
+import { hasValidationData, heldOutShare, validationSources } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { stateFolder } from '../util/state-folder.ts';
-import { trustedFiles } from './data-files.ts';
+import { trustedFiles, validationFiles } from './data-files.ts';
 import { readImages } from './image-data.ts';
 import { type Preparation, splitRuleFor } from './preparation.ts';
 
@@ -35,22 +35,58 @@ export const textNotices = (
 ): readonly string[] => (options.version === 1 ? [] : readingNotices(files, fieldOf(data), options));
 
 /** The job's validation text, or all text of the `other` files. */
-export const openValidationText = async (
+export async function openValidationText(
   job: Job,
   folder: string,
   other: readonly string[] | undefined,
   options: ReadOptions = {},
-): Promise<Passages> =>
-  other === undefined
-    ? (await openJobCorpus(job, trustedFiles(job, folder), options)).validation
-    : openOwnPassages(
-        job,
-        other.flatMap((named) => filesOf(named, process.cwd())),
-        options,
-      );
+): Promise<Passages> {
+  if (other !== undefined)
+    return openOwnPassages(
+      job,
+      other.flatMap((named) => filesOf(named, process.cwd())),
+      options,
+    );
+  requireValidationData(job);
+  if (validationSources(job).length > 0) return openValidationFiles(job, validationFiles(job, folder), options);
+  return (await openJobCorpus(job, trustedFiles(job, folder), options)).validation;
+}
 
-export const openJobCorpus = async (job: Job, files: readonly string[], options: ReadOptions = {}): Promise<Corpus> =>
-  openFiles(await unpacked(job.data, files, options), heldOutShare(job), fieldOf(job.data), cached(options));
+/** For commands that score a run's validation data. @throws HelioError HELIO-1006 if it has none */
+export function requireValidationData(job: Job): void {
+  if (hasValidationData(job)) return;
+  throw new HelioError(
+    'HELIO-1006',
+    'The run has no validation data, because its data.validationFraction is 0.',
+    'Pass the data to evaluate on: --data FILE.',
+  );
+}
+
+/** @param validation the files of `data.validation`, if the caller reads the validation text */
+export async function openJobCorpus(
+  job: Job,
+  files: readonly string[],
+  options: ReadOptions = {},
+  validation: readonly string[] = [],
+): Promise<Corpus> {
+  const places = await unpacked(job.data, files, options);
+  const corpus = openFiles(places, heldOutShare(job), fieldOf(job.data), cached(options));
+  if (validation.length === 0) return corpus;
+  const passages = await openValidationFiles(job, validation, options);
+  return { ...corpus, files: [...corpus.files, ...passages.files], validation: passages };
+}
+
+/** Records are put in the order of their content, so that an evenly spaced sample of them is a random one. */
+async function openValidationFiles(job: Job, files: readonly string[], options: ReadOptions): Promise<Passages> {
+  try {
+    return await openOwnPassages(job, files, { ...options, split: 'stratified' });
+  } catch (error) {
+    if (!(error instanceof HelioError)) throw error;
+    throw new HelioError(error.code, error.what, error.remedy.replace('data.paths', 'data.validation'), {
+      cause: error,
+    });
+  }
+}
 
 /** Opens an island owner's files without a validation split. They must have the same fields as the run's data. */
 export const openOwnPassages = async (

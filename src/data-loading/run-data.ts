@@ -7,7 +7,7 @@ import type { Passages } from '../data/text/corpus.ts';
 import { checkPairing } from '../data/text/encode-pairs.ts';
 import { type TokenizedText, tokenizePassages } from '../data/text/tokenized-text.ts';
 import type { Tokenizer } from '../data/tokenizer.ts';
-import { heldOutShare } from '../protocol/run-file/job.ts';
+import { hasValidationData, heldOutShare } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { checkText, openJobCorpus, openOwnPassages, readExamples, textNotices, tokensNeeded } from './job-data.ts';
 import { type Preparation, runReadOptions, type TextPreparation, tokenizerOf } from './preparation.ts';
@@ -29,6 +29,8 @@ export interface TextOptions {
   /** Folder for the tokens of large texts. */
   readonly cache: string;
   readonly onProgress: (share: number) => void;
+  /** The files of `data.validation`. */
+  readonly validationFiles?: readonly string[];
   /** Folder and size limit for downloading public files. Undefined disables downloads. */
   readonly downloads?: Pick<DownloadOptions, 'folder' | 'mostBytes'> & Partial<Pick<DownloadOptions, 'down'>>;
 }
@@ -47,7 +49,7 @@ export async function openRunText(
   options: TextOptions,
 ): Promise<RunText> {
   const tokenizer = tokenizerOf(preparation);
-  const corpus = await openJobCorpus(job, files, runReadOptions(preparation, tokenizer));
+  const corpus = await openJobCorpus(job, files, runReadOptions(preparation, tokenizer), options.validationFiles);
   const tokensOf = tokenizing(job, preparation, tokenizer, options);
   return {
     training(shard) {
@@ -59,7 +61,7 @@ export async function openRunText(
     },
     heldOut() {
       const heldOut = tokensOf(corpus.validation, 'validation', heldOutShare(job));
-      checkText(heldOut.tokens.length, job, 'The held-out text');
+      if (hasValidationData(job)) checkText(heldOut.tokens.length, job, 'The held-out text');
       return heldOut;
     },
   };

@@ -21,6 +21,10 @@ export function targetsIn(tokens: TokenStream): number {
   return count;
 }
 
+/** The ids that occur in a short stream, as targets or not. */
+export const distinctIds = (tokens: TokenStream): ReadonlySet<number> =>
+  new Set(tokens.read(0, tokens.length).map(idOf));
+
 export const streamOf = (tokens: Uint32Array): TokenStream => ({
   length: tokens.length,
   read: (from, count) => tokens.slice(from, from + count),

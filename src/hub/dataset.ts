@@ -4,7 +4,7 @@ import { whyOff } from '../combinations/lookup.ts';
 import { shownName } from '../data/reading-report.ts';
 import { countLines } from '../data/text/text-file.ts';
 import { prepareCache, touchCached } from '../data/text/unpack.ts';
-import { namedData, withData } from '../data-loading/data-access.ts';
+import { allNamedData, mapData, namedData } from '../data-loading/data-access.ts';
 import {
   cachedDatasetFiles,
   cacheKeyOf,
@@ -16,6 +16,7 @@ import {
 import type { DownloadOptions } from '../data-loading/web-files.ts';
 import { counted } from '../formats/problems.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
+import { heldOutShare, validationSources } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 import { bytesOf, writeFileAtomic, writePiecesAtomic } from '../util/files.ts';
@@ -72,15 +73,16 @@ export async function fetchHubDatasets(
   job: Job,
   options: DatasetOptions = {},
 ): Promise<{ readonly job: Job; readonly notices: readonly string[] }> {
+  if (!allNamedData(job).some(isHubDataset)) return { job, notices: [] };
   const datasets = namedData(job).filter(isHubDataset);
-  if (datasets.length === 0) return { job, notices: [] };
   if (!('paths' in job.data))
     throw new HelioError(
       'HELIO-1001',
       'Hub data sets are read as text or conversations, not as tables or images.',
       'Download the files with `hf download --repo-type dataset`, and name those.',
     );
-  const { heldOut, packing } = job.data;
+  const { field, packing } = job.data;
+  const heldOut = heldOutShare(job);
   const { steps, tokens: maxTokens = Number.POSITIVE_INFINITY } = job.stop;
   const sequences = isEndless(steps) ? Number.POSITIVE_INFINITY : steps * job.batch * job.islands;
   const tokens = Math.min(maxTokens, sequences * job.context) / (1 - heldOut) / datasets.length;
@@ -88,13 +90,23 @@ export async function fetchHubDatasets(
     ? { bytes: Math.max(MIN_BYTES, tokens * BYTES_PER_TOKEN), rows: packing ? 0 : tokens / job.context }
     : { bytes: ENDLESS_BYTES / datasets.length, rows: 0 };
   const cannotStream = options.cannotStream ?? whyOff('streaming', job, ['streaming'])?.reason;
-  const [paths, notices]: [string[], string[]] = [[], []];
-  for (const named of job.data.paths) {
-    const fetched = isHubDataset(named) ? await fetchDataset(named, job.data, need, cannotStream, options) : undefined;
-    paths.push(fetched?.pinned ?? named);
-    notices.push(...(fetched?.notices ?? []));
+  const fetched = new Map<string, Awaited<ReturnType<typeof fetchDataset>>>();
+  for (const named of datasets)
+    fetched.set(named, await fetchDataset(named, { field, heldOut }, need, cannotStream, options));
+  for (const named of validationSources(job).filter(isHubDataset)) {
+    if (fetched.has(named))
+      throw new HelioError(
+        'HELIO-1001',
+        `data.paths and data.validation both name ${named}.`,
+        'Name another split for validation, such as ?split=validation.',
+      );
+    const sample = { bytes: MIN_BYTES, rows: 0 };
+    fetched.set(named, await fetchDataset(named, { field, heldOut }, sample, 'validation data are fixed', options));
   }
-  return { job: withData(job, paths), notices };
+  return {
+    job: mapData(job, (named) => fetched.get(named)?.pinned ?? named),
+    notices: [...fetched.values()].flatMap(({ notices }) => notices),
+  };
 }
 
 /** How much text a run needs to avoid repeating any. Without packing, each training sequence takes one row. */
@@ -120,7 +132,10 @@ async function fetchDataset(
   const mayStream = hasStreamOption || (!isSized && cannotStream === undefined);
   const cacheBytes = 1e9 * (name.cacheGB ?? DEFAULT_CACHE_GB);
   // The initial sample needs enough rows that the held-out fraction comes to at least one row.
-  const sample = { bytes: Math.min(MIN_BYTES, SAMPLE_SHARE.target * cacheBytes), rows: 1 / heldOut + 1 };
+  const sample = {
+    bytes: Math.min(MIN_BYTES, SAMPLE_SHARE.target * cacheBytes),
+    rows: heldOut > 0 ? 1 / heldOut + 1 : 1,
+  };
   const need = mayStream ? sample : wholeRun;
   const cached = cachedDatasetFiles(named, field);
   if (cached !== undefined) {

@@ -12,7 +12,7 @@ import { TEXT_READER_VERSION } from '../data/text/corpus.ts';
 import { filesOf } from '../data/text/corpus-files.ts';
 import { isBeforeV4 } from '../data/text/field-names.ts';
 import type { Tokenizer } from '../data/tokenizer.ts';
-import { trustedFiles } from '../data-loading/data-files.ts';
+import { trustedFiles, validationFiles } from '../data-loading/data-files.ts';
 import { type TextPreparation, tokenizerOf } from '../data-loading/preparation.ts';
 import { heldOutShare } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -59,7 +59,8 @@ async function readSplit({ job, dataFolder: folder, tokenizer, preparation }: Rl
     return keepsFileOrder ? prompts : inContentOrder(prompts, contentOf);
   };
   const all = await read(trustedFiles(job, folder));
-  const named = rl.heldOut === undefined ? undefined : await read(filesOf(rl.heldOut, folder));
+  const files = rl.heldOut === undefined ? validationFiles(job, folder) : filesOf(rl.heldOut, folder);
+  const named = files.length === 0 ? undefined : await read(files);
   const heldOut = named?.slice(0, rl.heldOutPrompts) ?? chooseHeldOut(all, heldOutShare(job), rl.heldOutPrompts);
   const training = withoutHeldOut(all, named ?? heldOut);
   if (training.length === 0)
@@ -75,7 +76,9 @@ async function readSplit({ job, dataFolder: folder, tokenizer, preparation }: Rl
     ...report.notices(isCustom ? 'Fields that only the reward receives' : 'Fields that are not used'),
     ...(leaked === 0
       ? []
-      : [`Left out of training, because rl.validationFile has them too: ${count(leaked, 'prompt')}.`]),
+      : [
+          `Left out of training, because ${rl.heldOut === undefined ? 'data.validation' : 'rl.validationFile'} has them too: ${count(leaked, 'prompt')}.`,
+        ]),
     ...(named !== undefined && named.length > heldOut.length
       ? [`Only ${heldOut.length} of ${named.length} held-out prompts are used (rl.validationPrompts).`]
       : []),

@@ -272,7 +272,10 @@ export function beginVerification(tx: Transition): void {
 function describeResult(tx: Transition): string {
   const { lastLoss, rl } = tx.state;
   if (rl?.last !== undefined) return `held-out reward ${rl.last.reward.toFixed(3)} at step ${rl.last.runStep}`;
-  if (!hasValidation(tx)) return 'all requested statistics are aggregated';
+  if (!hasValidation(tx))
+    return tx.settings.outer.secureAggregation?.whole === true
+      ? 'all requested statistics are aggregated'
+      : 'validation is off';
   return lastLoss === null ? 'no island has validated the model' : `validation loss ${lastLoss.toFixed(4)}`;
 }
 

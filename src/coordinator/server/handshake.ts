@@ -268,7 +268,8 @@ export class Handshake {
     const hasOwn = holdsOutOwn(job) && hello.capabilities.includes('holds-out');
     const loadsOwnData = runKindOf(job).name === 'external';
     const hasHeldOut = data !== undefined || loadsOwnData || hasOwn || hello.capabilities.includes('files');
-    peer.evaluates = hello.evaluates && hasHeldOut;
+    const isOff = runKindOf(job).name === 'built-in' && settings.evaluation.parts === 0;
+    peer.evaluates = hello.evaluates && hasHeldOut && !isOff;
     peer.masking = settings.outer.secureAggregation === undefined ? undefined : hello.masking;
     const { host, engine, threads, place } = hello;
     const through = peer.relay === undefined ? {} : { relay: peer.relay };

@@ -79,7 +79,7 @@ export function openFiles(
   const texts = files.filter(({ kind }) => kind === 'text').length;
   const wholeTexts = heldOutOfFirst(texts, share) >= 2;
   const lines = files.reduce((sum, file) => sum + file.documents, 0);
-  const wholeLines = heldOutOfFirst(lines, share) >= 1;
+  const wholeLines = share === 0 || heldOutOfFirst(lines, share) >= 1;
   let [text, line] = [0, 0];
   const parts = files.map((file): FilePart => {
     if (file.kind === 'lines') {

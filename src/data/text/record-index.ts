@@ -13,7 +13,7 @@ export interface RecordFile {
 const GROUP = { records: 4_096, bytes: 2 ** 22 };
 
 /** What a record contributes to training, without its place in the files. */
-const contentOf = (document: Document): string =>
+export const contentOf = (document: Document): string =>
   JSON.stringify(document, (key, value: unknown) =>
     key === 'source' ? undefined : typeof value === 'bigint' ? String(value) : value,
   );

@@ -6,6 +6,7 @@ import { encodeTargets } from '../../data/tables/encode-rows.ts';
 import { labelKey, labelText } from '../../data/tables/labels.ts';
 import { listed, openTable, requireColumn } from '../../data/tables/table-parts.ts';
 import type { TokenizedText } from '../../data/text/tokenized-text.ts';
+import { validationFiles } from '../../data-loading/data-files.ts';
 import { type ExampleSubset, openRunExamples, openRunText } from '../../data-loading/run-data.ts';
 import { exampleBatches, heldOutBatches, textBatches } from '../../island/node/data/island-data.ts';
 import { assignsWork } from '../../protocol/run-file/job.ts';
@@ -29,7 +30,7 @@ export interface SimulatedData {
  * @throws HelioError HELIO-1011 if the scheme does not fit the data
  */
 export async function clientData(
-  { job, preparation }: BuiltinRun,
+  { job, preparation, dataFolder }: BuiltinRun,
   files: readonly string[],
   dealing: Partitioning | undefined,
 ): Promise<SimulatedData> {
@@ -41,7 +42,11 @@ export async function clientData(
         'Remove `partition`.',
       );
     const cache = path.join(tmpdir(), 'heliotrope-simulated-tokens');
-    const text = await openRunText(job, preparation, files, { cache, onProgress: () => {} });
+    const text = await openRunText(job, preparation, files, {
+      cache,
+      onProgress: () => {},
+      validationFiles: validationFiles(job, dataFolder),
+    });
     const heldOut = heldOutBatches(job, text.heldOut(), job.evaluation.tokens);
     const shards = new Map<number, TokenizedText>();
     const dataOf = (index: number, seed: number) => {

@@ -2,11 +2,11 @@ import { z } from 'zod';
 
 const heldOut = z
   .number()
-  .gt(0)
+  .min(0)
   .max(0.5)
   .default(0.1)
   .describe(
-    'Fraction of the data held out for validation. Text is held out as whole documents, or as the end of each if there are few. Default: 0.1, or 0.2 for a table that is not private if model.architecture is omitted.',
+    'Fraction of the data held out for validation; 0 turns validation off. Text is held out as whole documents, or as the end of each if there are few. Default: 0.1, or 0.2 for a table that is not private if model.architecture is omitted. A fine-tune on much text holds out only what it validates on.',
   );
 const paths = z.union([
   z
@@ -27,6 +27,11 @@ const corpusSchema = z.strictObject({
   paths: paths.describe(
     'Text files, folders or globs, relative to the run file: .txt, .md, .jsonl (one object per line with "text", or "prompt" and "completion"), optionally compressed as .gz or .zst, or .parquet. Also accepts URLs with a hash (https://HOST/FILE#sha256=HASH) and Hugging Face data sets (hf://datasets/OWNER/NAME@REVISION?config=CONFIG&split=SPLIT).',
   ),
+  validation: paths
+    .optional()
+    .describe(
+      "Validation data, named like `paths`. Nothing is then held out of `paths`. Default: a folder's validation split, if it has one.",
+    ),
   field: z
     .string()
     .min(1)

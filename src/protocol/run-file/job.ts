@@ -12,8 +12,17 @@ export function unitOf(job: Pick<Job, 'data' | 'model'>): Unit {
   return 'paths' in job.data ? 'tokens' : 'examples';
 }
 
-/** The fraction of the data held out for validation; 0 for an external model. */
-export const heldOutShare = ({ data }: Pick<Job, 'data'>): number => ('heldOut' in data ? data.heldOut : 0);
+/** The files, folders, globs, URLs and Hub data sets of `data.validation`. */
+export const validationSources = ({ data }: Pick<Job, 'data'>): readonly string[] =>
+  ('paths' in data && data.validation) || [];
+
+/** The fraction of the data held out for validation; 0 with `data.validation`, and for an external model. */
+export const heldOutShare = ({ data }: Pick<Job, 'data'>): number =>
+  'heldOut' in data && validationSources({ data }).length === 0 ? data.heldOut : 0;
+
+/** False if `data.validationFraction: 0` turns validation off. An external model's islands bring their own data. */
+export const hasValidationData = ({ data }: Pick<Job, 'data'>): boolean =>
+  !('heldOut' in data) || data.heldOut > 0 || validationSources({ data }).length > 0;
 
 /**
  * Whether each island validates on its own held-out examples. Private data have no shared validation set. Private text

@@ -18,10 +18,11 @@ export interface MetricsRequest {
   readonly parameters: ParameterArrays;
 }
 
-/** A model's metrics on the examples of the run's validation. Undefined if its outputs are not finite. */
+/** A model's metrics on the examples of the run's validation. Undefined without any, or if outputs are not finite. */
 export async function heldOutMetrics(request: MetricsRequest): Promise<ModelMetrics | undefined> {
   const { job, preparation, files, model, parameters } = request;
   const { set, rows } = (await openRunExamples(job, preparation, files)).heldOut();
+  if (rows.length === 0) return undefined;
   const batch = job.batch / job.inner.microBatches;
   const batches = exampleEvaluationBatches(rowsOfSet(set), rows, batch, job.evaluation.tokens);
   const outputs = await predictBatches(model, parameters, batches, nodeRuntime(), 1);

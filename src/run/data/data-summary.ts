@@ -23,6 +23,8 @@ export interface DataSummary {
   readonly targets: Targets;
   /** The count and lengths of the records. Undefined for plain text, tables and images. */
   readonly records?: RecordSurvey | undefined;
+  /** The token ids in a sample of the training text. */
+  readonly tokenIds?: ReadonlySet<number>;
   /** The first words of the validation text: the default prompt for samples. */
   readonly opening?: string;
   /** Whether `opening` is a user message of a conversation. */

@@ -3,7 +3,7 @@ import type { TableLayout } from '../../data/tables/layout.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
 import { readExamples } from '../../data-loading/job-data.ts';
 import { type Preparation, splitRuleFor } from '../../data-loading/preparation.ts';
-import { holdsOutOwn } from '../../protocol/run-file/job.ts';
+import { hasValidationData, holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { DataSummary } from './data-summary.ts';
 import { encodingNotices, piecewiseFor } from './table-encoding.ts';
@@ -22,7 +22,7 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
   } = await readExamples(job, trustedFiles(job, folder), given);
   checkExamples(training, 'The training part');
   // With private data each site holds out its own examples, and the host's file may only describe the columns.
-  if (!holdsOutOwn(job)) checkExamples(validation, 'The held-out part');
+  if (!holdsOutOwn(job) && hasValidationData(job)) checkExamples(validation, 'The held-out part');
   const known = given !== undefined && given.kind !== 'text' ? given : undefined;
   // Pixels are scaled per channel. Scaled on its own, a pixel that is almost always black would get huge values.
   const groups = channels ?? set.shape.reduce((product, d) => product * d, 1);

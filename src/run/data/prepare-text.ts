@@ -5,9 +5,9 @@ import { withStopTokens } from '../../data/chat/stop-tokens.ts';
 import { type Corpus, type Document, type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
 import { readerVersionFor } from '../../data/text/reader-version.ts';
 import { type TokenizedText, tokenize } from '../../data/text/tokenized-text.ts';
-import { targetsIn } from '../../data/token-stream.ts';
+import { distinctIds, targetsIn } from '../../data/token-stream.ts';
 import { type Tokenizer, withEndOfText } from '../../data/tokenizer.ts';
-import { trustedFiles } from '../../data-loading/data-files.ts';
+import { trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
 import { cachedShareOf, streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
 import { checkText, isPacked, openJobCorpus, textNotices } from '../../data-loading/job-data.ts';
 import {
@@ -19,12 +19,14 @@ import {
   tokenizerOf,
 } from '../../data-loading/preparation.ts';
 import { filesBeside } from '../../ml/models/tokenizer-files.ts';
+import { hasValidationData } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary } from './data-summary.ts';
 import { countsEpochs, epochNotices, isCountedWhole, measureEpoch } from './epoch-size.ts';
 import { MAX_SCANNED_BYTES } from './record-sample.ts';
 import { kindOf, type RecordSurvey, surveyRecords, targetsOf, tokensOf, truncationNotices } from './record-survey.ts';
+import { overlapNotices } from './repeated-records.ts';
 
 /** Vocabulary size of a newly trained tokenizer, if the run file sets none and the text is long enough. */
 export const DEFAULT_VOCABULARY = 1024;
@@ -52,7 +54,8 @@ export async function prepareText(
     { reader: isNew ? TEXT_READER_VERSION : (existing?.reader ?? 1), ...(rule && { split: rule }) },
     loaded,
   );
-  let corpus = await openJobCorpus(job, files, options);
+  const validation = validationFiles(job, folder);
+  let corpus = await openJobCorpus(job, files, options, validation);
   const notices = isNew ? textNotices(job, corpus, options) : [];
   const made = existing ?? trainTokenizer(job, corpus.training);
   const tokenizer = loaded ?? tokenizerOf(made);
@@ -60,7 +63,7 @@ export async function prepareText(
   const reader = isNew ? readerVersionFor(corpus.files, field, options, tokenizer) : existing?.reader;
   // A conversation's content hash depends on the reader, and so do the records that are held out.
   if (isNew && reader !== TEXT_READER_VERSION && tokenizer.chatTemplate !== undefined)
-    corpus = await openJobCorpus(job, files, { ...options, version: reader! });
+    corpus = await openJobCorpus(job, files, { ...options, version: reader! }, validation);
   // The run's folder gets the same files, so that a resumed run has the same preparation.
   const beside = isNew && made.beside !== undefined ? { beside: withStopTokens(made.beside, tokenizer) } : {};
   const split = corpus.files.some(({ kind }) => kind === 'lines') ? rule : undefined;
@@ -85,7 +88,8 @@ export async function prepareText(
       : recordSummary(settled, unpacked);
   const kept = isNew ? epoch : stored;
   checkText(summary.training, settled, 'The training text');
-  checkText(summary.heldOut, settled, 'The held-out text');
+  if (hasValidationData(job)) checkText(summary.heldOut, settled, 'The held-out text');
+  const examples = hasValidationData(job) ? corpus.validation : corpus.training;
   return {
     preparation: {
       ...preparation,
@@ -98,9 +102,14 @@ export async function prepareText(
     ...summary,
     targets: { ...summary.targets, ...(isEstimated && { isEstimated }) },
     records: records && (unpacked ?? records),
-    ...openingOf(corpus.validation),
-    ...(records && { answeredRecords: answeredRecordsOf(corpus.validation) }),
-    notices: [...notices, ...summary.notices, ...(isNew && epoch ? epochNotices(epoch) : [])],
+    ...openingOf(examples),
+    ...(records && { answeredRecords: answeredRecordsOf(examples) }),
+    notices: [
+      ...notices,
+      ...(isNew && validation.length > 0 ? overlapNotices(corpus) : []),
+      ...summary.notices,
+      ...(isNew && epoch ? epochNotices(epoch) : []),
+    ],
   };
 }
 
@@ -133,7 +142,7 @@ function checkPairs(job: Job, records: RecordSurvey | undefined): void {
     throw new HelioError('HELIO-1001', 'data.packing is true, but DPO compares whole answers.', 'Remove data.packing.');
 }
 
-type TextSummary = Pick<DataSummary, 'training' | 'heldOut' | 'targets' | 'notices'>;
+type TextSummary = Pick<DataSummary, 'training' | 'heldOut' | 'targets' | 'tokenIds' | 'notices'>;
 
 /** Replaces an estimate, if the run's length depends on it. */
 type CountEpoch = () => EpochSize | undefined;
@@ -160,6 +169,7 @@ function packedSummary(
     training,
     heldOut: estimateTokens(tokenizer, corpus.validation).tokens,
     targets: { perEpoch: Math.round(training * share), perStep: job.batch * job.context * share },
+    tokenIds: distinctIds(sample.tokens),
     notices: records === undefined || records.kind === 'text' ? [] : [splits],
   };
 }
@@ -170,6 +180,7 @@ function recordSummary({ batch, context }: Job, records: RecordSurvey): TextSumm
     training: tokensOf(records.training),
     heldOut: tokensOf(records.heldOut),
     targets: { perEpoch, perStep: (batch * perEpoch) / records.count },
+    tokenIds: records.tokenIds,
     notices: truncationNotices(records, context),
   };
 }

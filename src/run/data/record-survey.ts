@@ -3,7 +3,7 @@
 import type { Corpus, Document } from '../../data/text/corpus.ts';
 import { checkPairing } from '../../data/text/encode-pairs.ts';
 import { tokenize } from '../../data/text/tokenized-text.ts';
-import { isMasked } from '../../data/token-stream.ts';
+import { distinctIds, isMasked } from '../../data/token-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
@@ -21,6 +21,8 @@ export interface RecordSurvey {
   readonly maxTokens: number;
   /** Whether every record was tokenized. If not, the numbers come from the longest records and an even sample. */
   readonly isExact: boolean;
+  /** The token ids in the tokenized training records. */
+  readonly tokenIds: ReadonlySet<number>;
   readonly training: readonly MeasuredRecord[];
   readonly heldOut: readonly MeasuredRecord[];
 }
@@ -58,8 +60,8 @@ export function surveyRecords(
   };
   const sample = sampleRecords(corpus.training, check, corpus.section).map((r) => ({ ...r, weight: r.weight / share }));
   const heldOutSample = corpus.validation === undefined ? [] : sampleRecords(corpus.validation, check);
-  const training = measure(tokenizer, sample);
-  const heldOut = measure(tokenizer, heldOutSample);
+  const { records: training, tokens } = measure(tokenizer, sample);
+  const heldOut = measure(tokenizer, heldOutSample).records;
   const all = [...training, ...heldOut];
   return {
     kind: KINDS.find((kind) => all.some((record) => record.kind === kind)) ?? 'text',
@@ -68,23 +70,25 @@ export function surveyRecords(
     meanTokens: tokensOf(training) / Math.max(1, countOf(training)),
     maxTokens: all.reduce((max, record) => Math.max(max, lengthOf(record)), 0),
     isExact: [...sample, ...heldOutSample].every(({ weight, scale }) => weight === 1 && scale === 1),
+    tokenIds: distinctIds(tokens),
     training,
     heldOut,
   };
 }
 
-function measure(tokenizer: Tokenizer, sample: readonly SampledRecord[]): readonly MeasuredRecord[] {
+function measure(tokenizer: Tokenizer, sample: readonly SampledRecord[]) {
   const sampled = new Map(sample.map((record) => [{ ...record.document }, record]));
   const origins: SampledRecord[] = [];
   const { tokens, documents } = tokenize(tokenizer, sampled.keys(), (document) => origins.push(sampled.get(document)!));
   const sequences = Array.from(documents, (start, i) =>
     sequenceOf(tokens.read(start, (documents[i + 1] ?? tokens.length) - start), origins[i]!.scale),
   );
-  return origins.flatMap(({ document, weight }, i) => {
+  const records = origins.flatMap(({ document, weight }, i): MeasuredRecord[] => {
     const kind = kindOf(document);
     const size = kind === 'pairs' ? 2 : 1;
     return i % size === 0 ? [{ kind, source: document.source, weight, sequences: sequences.slice(i, i + size) }] : [];
   });
+  return { records, tokens };
 }
 
 function sequenceOf(ids: Uint32Array, scale: number): Sequence {

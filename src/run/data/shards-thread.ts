@@ -1,7 +1,7 @@
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, rmSync, statSync, writeSync } from 'node:fs';
 import path from 'node:path';
 import type { DataPart, TrainingPart } from '../../coordinator/server/data-source.ts';
-import { trustedFiles } from '../../data-loading/data-files.ts';
+import { trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
 import { isPacked } from '../../data-loading/job-data.ts';
 import { type Preparation, tokenizerOf } from '../../data-loading/preparation.ts';
 import { openRunExamples, openRunText } from '../../data-loading/run-data.ts';
@@ -70,13 +70,18 @@ const calls = {
 async function open({ job, preparation, dataFolder, folder }: ThreadOptions) {
   const files = trustedFiles(job, dataFolder);
   const { islands, data, batch: _, ...rest } = job;
-  const seen = files.map((file) => [file, statSync(file).size, statSync(file).mtimeMs]);
+  const validation = validationFiles(job, dataFolder);
+  const seen = [...files, ...validation].map((file) => [file, statSync(file).size, statSync(file).mtimeMs]);
   const key = JSON.stringify([VERSION, islands, data, rest.context, rest.model.architecture, preparation.kind, seen]);
   const shardOf = (part: TrainingPart) => (part === 'whole' ? { index: 0, count: 1 } : { index: part, count: islands });
   if (preparation.kind === 'text') {
     const { vocabularySize } = tokenizerOf(preparation);
     const onProgress = (share: number): void => notify(callerPort(), share);
-    const text = await openRunText(job, preparation, files, { cache: path.join(folder, 'tokens'), onProgress });
+    const text = await openRunText(job, preparation, files, {
+      cache: path.join(folder, 'tokens'),
+      onProgress,
+      validationFiles: validation,
+    });
     const cut: Cutter = (part, sink) => {
       const tokens = part === 'held-out' ? text.heldOut() : text.training(shardOf(part));
       try {

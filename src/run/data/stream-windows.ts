@@ -11,6 +11,7 @@ import { type Preparation, readOptionsOf, tokenizerOf } from '../../data-loading
 import { parseDatasetName } from '../../hub/dataset-name.ts';
 import { type HubEvents, type TrainingRowGroup, trainingRowGroups } from '../../hub/dataset-rows.ts';
 import { MAX_BLOCK_TOKENS } from '../../protocol/delivery.ts';
+import { heldOutShare } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 
@@ -63,7 +64,7 @@ export class WindowReader {
   constructor(job: Job, preparation: Preparation, events: HubEvents) {
     if (preparation.kind !== 'text' || !('paths' in job.data)) throw new TypeError('only text is streamed');
     this.#job = job;
-    this.#data = job.data;
+    this.#data = { ...job.data, heldOut: heldOutShare(job) };
     this.#reader = preparation.reader;
     this.#tokenizer = tokenizerOf(preparation);
     this.#events = events;

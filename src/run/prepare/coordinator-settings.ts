@@ -6,6 +6,7 @@ import { upCodecsOf } from '../../outer/up-codecs.ts';
 import {
   assignsWork,
   handsOver,
+  hasValidationData,
   holdsOutOwn,
   sendsMetrics,
   sharesSteps,
@@ -127,6 +128,7 @@ function tokensPerBatch(kind: RunKind, job: Job): number {
 function evaluationParts(kind: RunKind, job: Job, heldOutTokens: number): number {
   switch (kind.name) {
     case 'built-in': {
+      if (!hasValidationData(job)) return 0;
       const batches = Math.floor(Math.min(job.evaluation.tokens, heldOutTokens) / tokensPerBatch(kind, job));
       return Math.max(1, Math.min(MAX_PARTS, job.islands, batches));
     }

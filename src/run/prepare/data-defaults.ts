@@ -6,7 +6,7 @@ import { explicitRunFile, resolveAgain } from '../../config/run-file.ts';
 import { cachedShareOf } from '../../data-loading/hub-dataset-files.ts';
 import type { LanguageConfig } from '../../ml/models/model.ts';
 import { ENDLESS_STEPS, isEndless } from '../../protocol/run-file/endless.ts';
-import { assignsWork, sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
+import { assignsWork, hasValidationData, sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
 import { DEFAULT_DPO_BETA, type Job, type RunFile } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
@@ -78,7 +78,7 @@ export function withRunLength(
   if (!isNew || !isFineTune(job)) return resolved;
   // Sites validate on different data from one time to the next, and ε does not cover a choice by validation loss.
   const isPrivate = job.data.private || (job.inner.differentialPrivacy ?? job.outer.differentialPrivacy) !== undefined;
-  if (isPrivate) return resolved;
+  if (isPrivate || !hasValidationData(job)) return resolved;
   const checkpoints = { keepBest: true, ...file.checkpoints };
   // These settings count or wait for validations. In a run of explicit steps, another interval would change them.
   const countsValidations = job.stop.epochs === undefined && (stop.patience ?? stop.loss) !== undefined;

@@ -2,6 +2,7 @@ import { checkCombinations, combinationNotices } from '../../config/checks/combi
 import { checkEnergyPlan } from '../../config/checks/energy-plan-checks.ts';
 import { checkOuter } from '../../config/checks/outer-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
+import { checkValidation, validationNotices } from '../../config/checks/validation-checks.ts';
 import { isProvisional } from '../../config/defaults/provisional.ts';
 import { checkJobTasks } from '../../config/job-tasks.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
@@ -79,6 +80,7 @@ export interface BuiltinRun extends PreparedRun {
 export async function prepareRun(read: Job, dataFolder: string, given?: Preparation): Promise<BuiltinRun> {
   const isNew = given === undefined;
   checkRl(read);
+  checkValidation(read);
   if (read.provisional === undefined) checkOuter(read);
   checkEnergyPlan(read);
   checkInner(read);
@@ -135,6 +137,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
       ...(preparation === undefined ? vocabularyNotices(job, model) : []),
       ...totalStepsNotices(asked, job),
       ...data.notices,
+      ...validationNotices(job),
       ...taskNotices,
       ...weightingNotices(job),
       ...combinationNotices(job),

@@ -13,7 +13,7 @@ import {
 import { exampleBatchesOf, exampleEvaluationBatches, rowsByNumber, rowsOfSet } from '../../../data/examples.ts';
 import type { TokenizedText } from '../../../data/text/tokenized-text.ts';
 import { type DataAccess, dataArePrivate } from '../../../data-loading/data-access.ts';
-import { ownFiles, trustedFiles } from '../../../data-loading/data-files.ts';
+import { ownFiles, trustedFiles, validationFiles } from '../../../data-loading/data-files.ts';
 import { streamedDatasetOf } from '../../../data-loading/hub-dataset-files.ts';
 import { isPacked } from '../../../data-loading/job-data.ts';
 import type { Preparation } from '../../../data-loading/preparation.ts';
@@ -78,7 +78,10 @@ export async function openIslandData(
           options,
           environment,
         );
-      return openRunData(own, preparation, trustedFiles(own, access.folder), shard, seed, options);
+      return openRunData(own, preparation, trustedFiles(own, access.folder), shard, seed, {
+        ...options,
+        validationFiles: validationFiles(own, access.folder),
+      });
     }
     case 'own': {
       const files = ownFiles(job, access);
@@ -194,6 +197,7 @@ export const exampleBatches = (job: Job, { set, rows }: ExampleSubset, seed: num
 
 /** Validation batches of a job's text, packed the same way as in training. */
 export function heldOutBatches(job: Job, { tokens, documents }: TokenizedText, maxTokens: number): BatchList {
+  if (tokens.length === 0) return [];
   return isPacked(job)
     ? evaluationBatches(tokens, rowsOf(job), job.context, maxTokens)
     : documentEvaluationBatches(tokens, documents, rowsOf(job), job.context, maxTokens, job.dpo !== undefined);

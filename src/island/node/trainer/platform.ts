@@ -3,7 +3,7 @@ import path from 'node:path';
 import { stringify } from 'yaml';
 import { reportTable } from '../../../data/tables/column-report.ts';
 import { columnWarnings } from '../../../data/tables/column-warnings.ts';
-import { namedData, withData, withOwnData } from '../../../data-loading/data-access.ts';
+import { mapData, withOwnData } from '../../../data-loading/data-access.ts';
 import { type Preparation, tokenizerOf } from '../../../data-loading/preparation.ts';
 import { isWebFile } from '../../../data-loading/web-files.ts';
 import { physicalMemoryBytes } from '../../../ml/engine/machine-memory.ts';
@@ -277,8 +277,5 @@ function withFiles(job: Job, access: Assignment['data']['access']): Job {
     access.kind === 'own'
       ? [withOwnData(job, access.paths), process.cwd()]
       : [{ ...job, data: access.data }, access.folder];
-  return withData(
-    named,
-    namedData(named).map((file) => (isWebFile(file) ? file : path.resolve(from, file))),
-  );
+  return mapData(named, (file) => (isWebFile(file) ? file : path.resolve(from, file)));
 }

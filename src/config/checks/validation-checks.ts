@@ -1,0 +1,34 @@
+import { hasValidationData, validationSources } from '../../protocol/run-file/job.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
+
+/** @throws HelioError HELIO-1001 if the job needs validation data and has none, or names them twice */
+export function checkValidation(job: Job): void {
+  const { data, stop, checkpoints, rl } = job;
+  if (rl?.heldOut !== undefined && validationSources(job).length > 0)
+    throw new HelioError('HELIO-1001', 'data.validation and rl.validationFile are both set.', 'Remove one of them.');
+  if (hasValidationData(job) || rl?.heldOut !== undefined) return;
+  const refuse = (what: string, remedy: string): never => {
+    throw new HelioError('HELIO-1001', `data.validationFraction is 0, but ${what}.`, remedy);
+  };
+  if (rl !== undefined)
+    refuse('reinforcement learning reports its held-out reward', 'To train on every prompt, set data.validation.');
+  if (data.private && !('paths' in data))
+    refuse(
+      'the sites of a federation hold out their own examples',
+      'Remove it. A site trains on all of its examples with `heliotrope join --no-evaluate`.',
+    );
+  const needing = Object.entries({
+    'checkpoints.keepBest': checkpoints.keepBest === true,
+    'stop.loss': stop.loss !== undefined,
+    'stop.patience': stop.patience !== undefined,
+  }).find(([, isSet]) => isSet)?.[0];
+  const others = 'paths' in data ? 'set data.validation or raise' : 'raise';
+  if (needing !== undefined)
+    refuse(`${needing} needs a validation loss`, `Remove ${needing}, or ${others} data.validationFraction.`);
+}
+
+export const validationNotices = (job: Job): readonly string[] =>
+  hasValidationData(job) || job.rl !== undefined
+    ? []
+    : ['Validation is off: the result is the last model, and neither overfitting nor divergence is detected.'];

@@ -29,6 +29,7 @@ const UNSAFE_IN_NAME = /^\.|[\p{Cc}\\:*?"<>|[\]{}]/gu;
 const PATH_KEYS: Readonly<Record<string, PathKind>> = {
   data: 'data',
   'data.paths': 'data',
+  'data.validation': 'data',
   'data.table': 'data',
   'data.images': 'images',
   'data.labels': 'data',

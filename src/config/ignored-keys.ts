@@ -2,10 +2,11 @@
  * The run-file keys that have no effect in some runs. They cause warnings, because earlier releases accepted them.
  * Conflicts are errors, in checks/. A test requires that every key of the schema is classified.
  */
+
 import { targetUpdates } from '../outer/sampling.ts';
 import { maxInnerSteps, roundsIn, sendsWhole } from '../outer/settings.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
-import { unitOf } from '../protocol/run-file/job.ts';
+import { hasValidationData, unitOf, validationSources } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { count, integer } from '../util/format.ts';
@@ -83,10 +84,16 @@ const BY_KIND: Rules = [
     }),
   ),
   {
-    names: ['evaluation', 'stop.loss', 'stop.patience', 'checkpoints.keepBest'],
+    names: ['evaluation', 'data.validation', 'stop.loss', 'stop.patience', 'checkpoints.keepBest'],
     when: ({ data, place }) => 'paths' in data && data.private && place === undefined,
     why: 'on private text, because sites hold none of it out for validation',
   },
+  {
+    names: ['data.heldOut'],
+    when: (run) => validationSources(run).length > 0,
+    why: 'because data.validation is set',
+  },
+  { names: ['evaluation'], when: (run) => !hasValidationData(run), why: 'because data.validationFraction is 0' },
   {
     names: ['market'],
     when: ({ data }) => data.private,

@@ -1,4 +1,4 @@
-import { namedData, withData } from '../data-loading/data-access.ts';
+import { mapData } from '../data-loading/data-access.ts';
 import { isHubDataset } from '../data-loading/hub-dataset-files.ts';
 import { isWebFile } from '../data-loading/web-files.ts';
 import { hubNameOf } from '../hub/model.ts';
@@ -11,11 +11,11 @@ export function movePaths(job: Job, move: (file: string) => string): Job {
   const { model } = job;
   const base = model.base === undefined ? {} : { base: moved(model.base) };
   const weights = model.weights === undefined ? {} : { weights: moved(model.weights) };
-  const data = namedData(job).map((named) => ('paths' in job.data && isHubDataset(named) ? named : moved(named)));
+  const data = mapData(job, (named) => ('paths' in job.data && isHubDataset(named) ? named : moved(named)));
   const tasks = job.tasks?.map((task) => ({ ...task, file: move(task.file) }));
   const rl = job.rl && moveRlPaths(job.rl, move);
   return {
-    ...withData(job, data),
+    ...data,
     model: { ...model, ...base, ...weights },
     ...(tasks && { tasks }),
     ...(rl && { rl }),

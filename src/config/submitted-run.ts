@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { isFolder, listImages } from '../data/images/listing.ts';
 import { Tally } from '../data/images/tally.ts';
-import { namedData } from '../data-loading/data-access.ts';
+import { allNamedData, namedData } from '../data-loading/data-access.ts';
 import { hubModelOf, hubNameOf } from '../hub/model.ts';
 import { runsCode } from '../protocol/run-file/rl.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -91,7 +91,7 @@ export async function submittedJob(submission: Submission, roots: readonly strin
   const expand = (document: unknown): unknown =>
     sharing === undefined ? document : withSharing(document as Written, sharing);
   const job = resolveRunFile(file, fileName, from ?? roots[0] ?? '/', { place, expand });
-  const texts = new Set('paths' in job.data ? job.data.paths : []);
+  const texts = new Set('paths' in job.data ? allNamedData(job) : []);
   if (job.rl?.heldOut !== undefined) texts.add(job.rl.heldOut);
   // A list shared by all tasks would be stored as YAML aliases, whose number is limited.
   const tasks = job.tasks?.map((task) => ({ ...task, dataRoots: roots.map((root) => path.resolve(root)) }));

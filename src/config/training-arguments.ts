@@ -68,7 +68,10 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
   ],
   'trl.SFTConfig': [
     { name: 'max_length', key: 'sequenceLength' },
-    { name: 'packing', key: 'data.packing' },
+    {
+      name: 'packing',
+      note: 'Records stay whole, and padding is not computed. data.packing is different: it cuts records into windows.',
+    },
     { name: 'dataset_text_field', key: 'data.field' },
     { name: 'completion_only_loss', note: 'Records with a prompt and a completion are trained on the completion.' },
     { name: 'assistant_only_loss', note: "Conversations are trained on the assistant's turns." },
@@ -126,6 +129,9 @@ export const CUSTOMARY_SETTINGS: readonly ForeignSetting[] = [
   },
   { name: 'base_model', key: 'model.base' },
   { name: 'dataset_name', key: 'data.paths', note: 'Write a Hub data set as hf://datasets/OWNER/NAME.' },
+  { name: 'eval_dataset', key: 'data.validation' },
+  { name: 'validation_file', key: 'data.validation' },
+  { name: 'val_set_size', key: 'data.validationFraction' },
   { name: 'num_hidden_layers', key: 'model.layers' },
   { name: 'num_attention_heads', key: 'model.heads' },
   { name: 'num_key_value_heads', key: 'model.keyValueHeads' },
@@ -137,6 +143,8 @@ const MAX_EXPLAINED = 5;
 
 function adviceFor(given: string, section: PropertyKey | undefined): string | undefined {
   if (section === 'outer' && foldKey(given) === 'lr') return `For ${given}, use outer.learningRate.`;
+  if (section === 'data' && given === 'validation')
+    return 'data.validation is for text. Score other rows or images with `heliotrope eval RUN --data FILE`.';
   const named = ALL_SETTINGS.filter(({ name }) => foldKey(name) === foldKey(given));
   const inSection = named.filter(({ key }) => key?.split('.')[0] === section);
   const meant = section !== undefined && inSection.length > 0 ? inSection : named;

@@ -8,7 +8,7 @@ import { isLanguage, type ModelConfig, needsPyTorch, titleOf } from '../ml/model
 import { errorText, shareText, scoreText as unitlessText } from '../model-metrics/format.ts';
 import { metricWarnings } from '../model-metrics/warnings.ts';
 import { innerStepsAt } from '../outer/settings.ts';
-import { heldOutShare } from '../protocol/run-file/job.ts';
+import { heldOutShare, validationSources } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { bytes, count, duration, gramsCO2e, integer, watthours } from '../util/format.ts';
@@ -180,7 +180,9 @@ function dataOf(job: Job): string {
 }
 
 function heldOutOf(job: Job): string {
-  const share = `${(100 * heldOutShare(job)).toFixed(0)} %`;
+  const files = validationSources(job).map((place) => markdownCode(publicPath(place)));
+  if (files.length > 0) return files.join(', ');
+  const share = `${Number((100 * heldOutShare(job)).toPrecision(2))} %`;
   const kind = runKindOf(job);
   if (kind.name !== 'rl') return share;
   const { heldOut, heldOutPrompts } = kind.rl;

@@ -25,7 +25,7 @@ import { recover } from '../../coordinator/recovery.ts';
 import { FileBlobs } from '../../coordinator/store/file-blobs.ts';
 import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
 import type { History, RunStore } from '../../coordinator/store/run-store.ts';
-import { namedData } from '../../data-loading/data-access.ts';
+import { allNamedData } from '../../data-loading/data-access.ts';
 import { isHubDataset } from '../../data-loading/hub-dataset-files.ts';
 import { hubNameOf } from '../../hub/model.ts';
 import { isGenuine } from '../../protocol/receipts.ts';
@@ -305,7 +305,7 @@ function requireIdentity(folder: string, file: string): void {
 /** The local paths that a run reads on its host. */
 const localPathsOf = (job: Job): readonly string[] =>
   [
-    ...namedData(job),
+    ...allNamedData(job),
     job.model.base,
     job.model.weights,
     job.rl?.heldOut,

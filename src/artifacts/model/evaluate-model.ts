@@ -11,6 +11,7 @@ import { findClassRoot, isFolder } from '../../data/images/listing.ts';
 import { namedData } from '../../data-loading/data-access.ts';
 import { ownFiles, trustedFiles } from '../../data-loading/data-files.ts';
 import { classesOf } from '../../data-loading/image-data.ts';
+import { requireValidationData } from '../../data-loading/job-data.ts';
 import { outputLabelsOf } from '../../data-loading/output-labels.ts';
 import type { Preparation } from '../../data-loading/preparation.ts';
 import {
@@ -104,6 +105,7 @@ export async function evaluateModel(
     if (options.data === undefined) {
       refuseRl(job!, 'The held-out loss', "The run's summary.json has its held-out reward. Or pass --task or --data.");
       requireDataHere(job!, run);
+      requireValidationData(job!);
     }
     const isHostSample = options.data === undefined && holdsOutOwn(job!);
     const data = options.data ?? 'held-out data of the run';

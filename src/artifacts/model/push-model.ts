@@ -2,7 +2,7 @@
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { storedJobOf } from '../../config/run-file.ts';
-import { namedData } from '../../data-loading/data-access.ts';
+import { allNamedData } from '../../data-loading/data-access.ts';
 import { type UploadFile, type UploadTarget, uploadToHub } from '../../hub/upload.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { readJson } from '../../util/files.ts';
@@ -93,7 +93,7 @@ function cardFor(folder: string, format: ExportFormat, repo: string, file: strin
       );
   if (!existsSync(path.join(folder, 'run.yaml'))) return card;
   const job = storedJobOf(folder);
-  for (const place of [...namedData(job), job.model.base ?? ''])
+  for (const place of [...allNamedData(job), job.model.base ?? ''])
     if (path.isAbsolute(place)) card = card.replaceAll(markdownCode(place), () => markdownCode(path.basename(place)));
   return card;
 }

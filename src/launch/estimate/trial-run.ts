@@ -3,7 +3,7 @@ import path from 'node:path';
 import { writeRunFile } from '../../config/run-file.ts';
 import type { Passages } from '../../data/text/corpus.ts';
 import type { Document } from '../../data/text/records.ts';
-import { namedData, withData } from '../../data-loading/data-access.ts';
+import { mapData } from '../../data-loading/data-access.ts';
 import { isRemoteData, trustedFiles } from '../../data-loading/data-files.ts';
 import { openJobCorpus } from '../../data-loading/job-data.ts';
 import { placeOfModel } from '../../hub/model.ts';
@@ -140,8 +140,7 @@ async function shortened(prepared: BuiltinRun, folder: string): Promise<Job> {
   if (preparation.kind === 'text' && base === undefined)
     writeFileAtomic(path.join(folder, 'tokenizer.json'), preparation.tokenizerJson);
   return {
-    ...withData(job, namedData(job).map(place)),
-    ...(await sampledData(prepared, folder)),
+    ...(await withSampledData(mapData(job, place), folder)),
     name: 'rehearsal',
     tasks: undefined,
     reportTo: undefined,
@@ -171,15 +170,16 @@ async function shortened(prepared: BuiltinRun, folder: string): Promise<Job> {
 }
 
 /** Replaces a large corpus, which islands would tokenize to disk, with its first few megabytes. */
-async function sampledData({ job, dataFolder }: BuiltinRun, folder: string): Promise<Partial<Job>> {
+async function withSampledData(job: Job, folder: string): Promise<Job> {
   // `recordOf` cannot write preference pairs.
-  if (!('paths' in job.data) || job.dpo !== undefined) return {};
-  const { training } = await openJobCorpus(job, trustedFiles(job, dataFolder));
-  if (training.bytes <= LONG_TEXT_BYTES) return {};
+  if (!('paths' in job.data) || job.dpo !== undefined) return job;
+  const { training } = await openJobCorpus(job, trustedFiles(job, folder));
+  if (training.bytes <= LONG_TEXT_BYTES) return job;
   const file = path.join(folder, 'sample.jsonl');
   writePiecesAtomic(file, linesOf(training));
   const { field: _, ...data } = job.data;
-  return { data: { ...data, paths: [file] } };
+  // The fraction of a large corpus may hold nothing of the sample.
+  return { ...job, data: { ...data, paths: [file], heldOut: data.heldOut && Math.max(data.heldOut, 0.1) } };
 }
 
 function* linesOf(passages: Passages): Generator<Uint8Array> {

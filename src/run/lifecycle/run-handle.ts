@@ -26,7 +26,7 @@ import type { HostPort } from '../../listener/port.ts';
 import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
 import type { WebFile } from '../../protocol/delivery.ts';
 import type { Identity } from '../../protocol/identity.ts';
-import { sharesSteps, unitOf } from '../../protocol/run-file/job.ts';
+import { heldOutShare, sharesSteps, unitOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { faultText, type LiveRecord, type ServeLine } from '../../report/records.ts';
@@ -400,8 +400,8 @@ async function openParts(
   };
 }
 
-/** The data's URLs, if all data files are on the web. Islands may then download them directly. */
+/** The data's URLs, if all data files are on the web. Islands may then download and split them. */
 function webFiles(job: Job): readonly WebFile[] | undefined {
   const named = namedData(job);
-  return named.every(isWebFile) ? named.map(webFileOf) : undefined;
+  return named.every(isWebFile) && heldOutShare(job) > 0 ? named.map(webFileOf) : undefined;
 }

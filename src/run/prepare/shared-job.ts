@@ -25,7 +25,10 @@ export function sharedJob(job: Job): Job {
   const paths = 'paths' in job.data ? 1 : 'images' in job.data ? 2 : namedData(job).length;
   const hidden = Array.from({ length: paths }, () => WITHHELD);
   return {
-    ...withData({ ...shared, stop, checkpoints, outer, data: withoutReaderSettings(job.data) }, hidden),
+    ...withData(
+      { ...shared, stop, checkpoints, outer, data: withoutReaderSettings(withoutValidationSettings(job.data)) },
+      hidden,
+    ),
     model: {
       ...model,
       ...(model.lora && { lora: lora as typeof model.lora }),
@@ -38,6 +41,15 @@ export function sharedJob(job: Job): Job {
     ...(job.rl && { rl: { ...job.rl, reward: undefined, heldOut: undefined, answerField: undefined } }),
     tokenizer: 'path' in tokenizer ? { path: path.basename(tokenizer.path) || 'tokenizer.json' } : tokenizer,
   };
+}
+
+/** Released islands reject `validation` and a fraction of 0. In such a run, no island splits the data by this job. */
+function withoutValidationSettings(data: Job['data']): Job['data'] {
+  if (!('heldOut' in data)) return data;
+  const heldOut = data.heldOut || Number.EPSILON;
+  if (!('paths' in data)) return { ...data, heldOut };
+  const { validation: _, ...rest } = data;
+  return { ...rest, heldOut };
 }
 
 /** Islands read tables and images through the run's preparation, and must not learn the names of ignored columns. */

@@ -48,7 +48,9 @@ export async function flagship(options: BenchOptions): Promise<boolean> {
   };
 
   const handOver = async ({ short }: BenchOptions) => {
-    const { data } = await conversations(python, short ? SHORT : FULL);
+    // The run holds out its own validation split, which leaves whole batches.
+    const size = short ? { ...SHORT, train: 17 } : { ...FULL, train: 53 };
+    const data = (await conversations(python, size)).files.train;
     const runFile = short ? SHORT_RUN : RUN;
     // One-time costs, such as downloading and hashing the base on the host, must burden neither run.
     await run('warm-up', { ...SHORT_RUN, ...UNSAMPLED, stop: { steps: 1 }, evaluation: { tokens: 1 } }, data, 'alone');

@@ -21,8 +21,7 @@ torch.set_num_threads(1)
 transformers.set_seed(1)
 datasets.disable_progress_bars()
 tokenizer = transformers.AutoTokenizer.from_pretrained(settings["base"])
-records = read_labelled(settings["data"], tokenizer)
-validation = [records[i] for i in settings["heldOut"]]
+records, validation = (read_labelled(settings[split], tokenizer) for split in ("train", "validation"))
 curve, losses = [], []
 
 
@@ -51,9 +50,7 @@ with tempfile.TemporaryDirectory() as checkpoints:
             settings["base"], dtype=settings["precision"]
         ),
         processing_class=tokenizer,
-        train_dataset=datasets.Dataset.from_list(
-            [r for i, r in enumerate(records) if i not in settings["heldOut"]]
-        ),
+        train_dataset=datasets.Dataset.from_list(records),
         eval_dataset=datasets.Dataset.from_list(validation),
         peft_config=peft.LoraConfig(
             r=settings["rank"],

@@ -88,7 +88,7 @@ settings, folder = json.loads(sys.argv[1]), Path(sys.argv[2])
 source = conversations(transformers.AutoTokenizer.from_pretrained(settings["base"]))
 source = (each for each in source if each[1] <= settings["maxTokens"])
 lengths = {}
-for split in ("train", "test"):
+for split in ("train", "validation", "test"):
     records, lengths[split] = zip(*itertools.islice(source, settings[split]), strict=True)
     (folder / f"{split}.jsonl").write_text(
         "".join(json.dumps({"messages": each}) + "\n" for each in records), "utf-8"

@@ -34,16 +34,18 @@ export function figure(name: string, value: number, unit: string, note = ''): Fi
   return { id: `sft.${name}`, value, unit, target: null, met: null, note };
 }
 
-export function lossGap(ours: Scores, trl: Scores): Figure {
-  const ratio = meanLoss(ours) / meanLoss(trl);
+/** How far the loss of `scores` lies above that of `reference`, on the same conversations. */
+export function lossChange(name: string, scores: Scores, reference: Scores): Figure {
+  const ratio = meanLoss(scores) / meanLoss(reference);
   // The standard error of a ratio estimator, paired by conversation.
-  const squares = ours.losses.map((loss, i) => (loss - ratio * trl.losses[i]!) ** 2);
-  const error = Math.sqrt((sum(squares) * squares.length) / (squares.length - 1)) / sum(trl.losses);
-  return {
-    ...figure('loss-gap', 100 * (ratio - 1), '%', `± ${(100 * error).toFixed(1)} over test conversations; one seed`),
-    target: `≤ ${100 * MAX_LOSS_GAP}`,
-    met: ratio - 1 <= MAX_LOSS_GAP,
-  };
+  const squares = scores.losses.map((loss, i) => (loss - ratio * reference.losses[i]!) ** 2);
+  const error = Math.sqrt((sum(squares) * squares.length) / (squares.length - 1)) / sum(reference.losses);
+  return figure(name, 100 * (ratio - 1), '%', `± ${(100 * error).toFixed(1)} over conversations; one seed`);
+}
+
+export function lossGap(ours: Scores, trl: Scores): Figure {
+  const gap = lossChange('loss-gap', ours, trl);
+  return { ...gap, target: `≤ ${100 * MAX_LOSS_GAP}`, met: gap.value <= 100 * MAX_LOSS_GAP };
 }
 
 /**

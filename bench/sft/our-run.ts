@@ -1,19 +1,24 @@
 import { execFileSync } from 'node:child_process';
-import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { storedJobOf } from '../../src/config/run-file.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { descendantsCpuS } from './cpu-time.ts';
+import { BASE, type Files } from './material.ts';
 import { heliotrope } from './programs.ts';
 import type { Training, Validation } from './report.ts';
 
 const POLL_MS = 250;
 
-/** Runs `heliotrope train` on a two-line run file, and exports the result to `folder`/adapter. */
-export async function trainWithDefaults(base: string, data: string, folder: string): Promise<Training> {
-  writeFileSync(path.join(folder, 'sft.yaml'), `model: { base: ${base}, lora: {} }\ndata: ${JSON.stringify(data)}\n`);
+/**
+ * Runs `heliotrope train`, and exports the model that it delivers to `folder`/model.
+ * @param changes the keys of the run file beside the base and the data
+ */
+export async function trainAndExport(files: Files, changes: object, folder: string): Promise<Training> {
+  const data = { paths: files.train, validation: files.validation };
+  writeFileSync(path.join(folder, 'sft.yaml'), JSON.stringify({ model: BASE, data, ...changes }));
   const run = path.join(folder, 'runs/sft');
   // The package ships the dashboard. A source checkout would build it during the timed run.
   execFileSync(process.execPath, [path.join(PACKAGE_FOLDER, 'scripts/build/build-web.mjs')]);
@@ -29,8 +34,9 @@ export async function trainWithDefaults(base: string, data: string, folder: stri
   );
   poll();
   const cpuS = descendantsCpuS() - startS;
-  await heliotrope(folder, 'export', run, '--format', 'peft', '--out', 'adapter');
+  await heliotrope(folder, 'export', run, '--out', 'model');
   const { optimizer, rate } = storedJobOf(run).inner;
+  for (const large of ['home', 'runs/sft/model']) rmSync(path.join(folder, large), { recursive: true, force: true });
   return { curve, cpuS, trained: summary.trainedParameters, note: `${optimizer} at ${rate}` };
 }
 

@@ -30,7 +30,7 @@ function collecting({ job = JOB as Job, entries = [] as Entry[], roundEnd = unde
       take({ kind: 'merge', fragment: 0, version: to, runStep, contributions, missing: [] });
     },
     curve: (name: string) =>
-      keptScalars(entries).flatMap(({ step, values }) => (name in values ? [[step, values[name]]] : [])),
+      keptScalars(entries).flatMap(({ step, values }) => (Object.hasOwn(values, name) ? [[step, values[name]]] : [])),
   };
 }
 

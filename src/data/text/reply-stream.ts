@@ -32,11 +32,15 @@ export class ReplyStream {
   #hasAnswer = false;
   #calls: readonly CalledTool[] = [];
 
-  /** @param tools those in the prompt. Without any, a call is ordinary text. */
-  constructor(tokenizer: Tokenizer, prompt: readonly number[], tools: readonly Tool[] = []) {
+  /**
+   * @param tools those in the prompt. Without any, a call is ordinary text.
+   * @param isChat false if the text continues a prompt that the reader sees, whose markers are then not repeated
+   */
+  constructor(tokenizer: Tokenizer, prompt: readonly number[], tools: readonly Tool[] = [], isChat = true) {
     this.#tokenizer = tokenizer;
     this.#text = textStream(tokenizer, prompt);
     this.#tools = tools;
+    if (!isChat) return;
     if (opensReasoning(tokenizer, prompt)) this.#beginReasoning();
     else if (promptTail(tokenizer, prompt).endsWith('<|start|>assistant')) this.#state = 'header';
   }

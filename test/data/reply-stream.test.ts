@@ -106,7 +106,7 @@ describe('with markers that arrive letter by letter', () => {
   ])('keeps %s as text', (answer) => expect(reply(answer)).toEqual({ reasoning: '', answer, calls: [] }));
 });
 
-it("tags gpt-oss's reasoning in plain text", async () => {
+it.each([true, false])("tags gpt-oss's reasoning in plain text, with chat %s", async (chat) => {
   const tokenizer = markerTokenizer(simpleTemplate());
   const reply = '<|channel|>analysis<|message|>Add them.<|end|><|start|>assistant<|channel|>final<|message|>4';
   const engine = {
@@ -114,7 +114,7 @@ it("tags gpt-oss's reasoning in plain text", async () => {
       yield* tokenizer.encode(reply);
     },
   };
-  const options = { prompt: '2 + 2?', chat: true, tokens: 99, temperature: 0, seed: 1, threads: 1 };
+  const options = { prompt: '2 + 2?', chat, tokens: 99, temperature: 0, seed: 1, threads: 1 };
   expect((await Array.fromAsync(generateText(engine, tokenizer, options))).join('')).toBe('<think>Add them.</think>4');
 });
 

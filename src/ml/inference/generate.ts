@@ -1,7 +1,7 @@
 import type { Message } from '../../data/chat/conversation.ts';
 import { questionOf, turnEndOf } from '../../data/chat/encode-chat.ts';
 import { type ReplyPiece, ReplyStream } from '../../data/text/reply-stream.ts';
-import { type TextStream, textStream } from '../../data/text/text-stream.ts';
+import type { TextStream } from '../../data/text/text-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { seededRandom } from '../../util/random.ts';
 import { Graph } from '../engine/graph.ts';
@@ -282,8 +282,8 @@ export class Generator {
 
 /**
  * Streams the continuation of a prompt as text, stopping early at an end-of-text or end-of-turn token. Each piece holds
- * whole characters, and the pieces concatenate to the decoding of all tokens. In a chat, reasoning of any notation is
- * enclosed in `<think>` tags.
+ * whole characters, and the pieces concatenate to the decoding of all tokens. Reasoning of any notation is enclosed in
+ * `<think>` tags.
  * @param onToken called for each generated token, except the one that ends the text
  */
 export async function* generateText(
@@ -293,7 +293,7 @@ export async function* generateText(
   onToken?: () => void,
 ): AsyncGenerator<string> {
   const prompt = promptIds(tokenizer, options);
-  const stream = options.chat === true ? replyText(tokenizer, prompt) : textStream(tokenizer, prompt);
+  const stream = replyText(tokenizer, prompt, options.chat === true);
   for await (const id of generateIds(generator, tokenizer, prompt, options)) {
     onToken?.();
     const text = stream.push(id);
@@ -303,8 +303,8 @@ export async function* generateText(
   if (rest !== '') yield rest;
 }
 
-function replyText(tokenizer: Tokenizer, prompt: readonly number[]): TextStream {
-  const reply = new ReplyStream(tokenizer, prompt);
+function replyText(tokenizer: Tokenizer, prompt: readonly number[], isChat: boolean): TextStream {
+  const reply = new ReplyStream(tokenizer, prompt, [], isChat);
   const joined = (pieces: readonly ReplyPiece[]): string => pieces.map(({ text }) => text).join('');
   return { push: (id) => joined(reply.push(id)), end: () => joined(reply.end()) };
 }

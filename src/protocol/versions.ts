@@ -22,6 +22,7 @@ export const OLDEST_PROTOCOL = 7;
  * - text (island): has version 2 of the text reader (`reader` in the preparation).
  * - text-4 (island): has version 4 of the text reader.
  * - content-split (island): splits the run's files by the rule `split` in the preparation.
+ * - grouped-split (island): knows the split rule `grouped`, and the data order of `epoch.paddedTokens`.
  * - piecewise (island): applies `piecewise` in the preparation to the tables that it reads.
  * - stream: the island can train on streamed text (`streamIndexSchema` in `delivery.ts`).
  * - rl: the island can be a learner or a rollout island in reinforcement learning (`rl.ts`).
@@ -61,6 +62,7 @@ export const CAPABILITIES = [
   'expert-lora',
   'any-model-type',
   'router-loss',
+  'grouped-split',
 ] as const;
 export type Capability = (typeof CAPABILITIES)[number];
 

@@ -13,7 +13,16 @@ import pytest
 torch = pytest.importorskip("torch", reason="PyTorch is not installed", exc_type=ImportError)
 from heliotrope import _platform  # noqa: E402
 from heliotrope.builtin import devices  # noqa: E402
-from heliotrope.builtin.plan import Activations, Plan, Workload, choose_plan, common_plan  # noqa: E402
+from heliotrope.builtin.footprint import memory_remedy  # noqa: E402
+from heliotrope.builtin.plan import (  # noqa: E402
+    Activations,
+    Plan,
+    Workload,
+    back_off,
+    choose_plan,
+    common_plan,
+    smallest_plan,
+)
 from heliotrope.errors import HelioError  # noqa: E402
 from tests.builtin.reference_runs import RUNS  # noqa: E402
 
@@ -88,16 +97,70 @@ def test_a_small_run_on_a_cpu_follows_the_run_file_on_any_machine(monkeypatch: p
         (24, 4, 0, False),
         (8, 1, 0, False),
         (6, 1, 9, False),
-        (4, 1, 11, True),
+        # The smallest plan needs 0.1 GB beside 3.6 GB.
+        (4, 1, 23, False),
+        (3.7, 1, 13, True),
         (2, 1, 24, True),
     ],
 )
 def test_gives_up_speed_only_as_memory_requires(
-    free_gb: int, rows: int, checkpointed: int, quantized: bool, monkeypatch: pytest.MonkeyPatch
+    free_gb: float, rows: int, checkpointed: int, quantized: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fake_gpu(monkeypatch, major=8)
-    plan = choose_plan(job_of(), LARGE, CUDA, free_gb * GB)
+    plan = choose_plan(job_of(), LARGE, CUDA, int(free_gb * GB))
     assert plan == Plan("bfloat16", rows, checkpointed, quantized=quantized)
+
+
+# Like `LARGE`, with rows of 8,192 tokens and a base that can be streamed or held in NF4.
+LONG = replace(
+    LARGE,
+    activations=Activations(24, GB // 2, GB // 10, row_tokens=8192),
+    four_bit_base_bytes=GB,
+    layer_weights=(GB // 16,) * 24,
+)
+
+
+def test_short_records_skip_the_checkpoints_of_the_longest(monkeypatch: pytest.MonkeyPatch) -> None:
+    fake_gpu(monkeypatch, major=8)
+    plan, activations = choose_plan(job_of(), LONG, CUDA, 7 * GB), LONG.activations
+    assert (plan.checkpointed_layers, plan.offloaded) == (24, True)
+    # 70 % of 3.4 GB hold 25 blocks of 1,559 tokens.
+    assert activations.pass_tokens(plan) == 1559
+    plans = [activations.for_tokens(plan, tokens) for tokens in (1559, 4096, 8192)]
+    assert [(each.checkpointed_layers, each.offloaded) for each in plans] == [
+        (0, False),
+        (20, False),
+        (24, True),
+    ]
+
+
+def test_backing_off_ends_at_the_plan_that_preflight_checks(monkeypatch: pytest.MonkeyPatch) -> None:
+    fake_gpu(monkeypatch, major=8)
+    plans = [choose_plan(job_of(), LONG, CUDA, 80 * GB)]
+    while (smaller := back_off(plans[-1], LONG, CUDA, [None, 8, 4])) is not None:
+        plans.append(smaller)
+    assert plans[-1] == smallest_plan(job_of(), LONG, CUDA)
+    bases = list(dict.fromkeys((plan.bits, plan.streamed_layers) for plan in plans))
+    assert bases == [(None, 0), (8, 0), (4, 0), (4, 8), (4, 14), (4, 20), (4, 24)]
+
+
+def test_offloads_only_what_the_host_can_hold() -> None:
+    assert not replace(LONG, offload_bytes=2 * GB).can_offload(CUDA)
+    assert replace(LONG, offload_bytes=3 * GB).can_offload(CUDA)
+
+
+@pytest.mark.parametrize(
+    ("model", "remedies"),
+    [
+        ({}, "use model.lora or "),
+        ({"lora": {}}, ""),
+        ({"lora": {}, "quantization": "nf4"}, ""),
+        ({"lora": {}, "quantization": "int8"}, "set model.quantization to nf4 or "),
+    ],
+)
+def test_recommends_nothing_that_is_in_use(model: dict[str, Any], remedies: str) -> None:
+    remedy = memory_remedy(job_of(architecture="base", config={}, **model))
+    assert remedy == f"The run's host can shorten sequenceLength or {remedies}choose a smaller model."
 
 
 def test_a_cpu_keeps_the_memory_that_quantizing_a_large_base_saves() -> None:

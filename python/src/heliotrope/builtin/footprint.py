@@ -4,19 +4,34 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import torch
 from torch import nn
 
 from heliotrope import _platform
+from heliotrope.builtin import devices
+from heliotrope.builtin.losses import chunk_logits
+from heliotrope.builtin.models.attention import chunk_scores, chunked_modules
 from heliotrope.builtin.models.cnn import Cnn
+from heliotrope.builtin.models.experts import FrozenExperts, holds_experts
+from heliotrope.builtin.models.frozen import block_weights
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.layers import Dense, kinds_of
 from heliotrope.builtin.models.nf4 import has_nf4
 from heliotrope.builtin.plan import Activations, Workload
-from heliotrope.builtin.weights import frozen_bytes
+from heliotrope.builtin.weights import frozen_bytes, streamable_weights
 from heliotrope.errors import HelioError
+
+# Share of the host's memory that offloaded checkpoints may ask for. Pinned sizes round up to a power of two.
+_OFFLOAD_SHARE = 0.4
+# Of a block's float32 activations: what remains in half precision, and its gradients in transit. Routing to
+# experts makes more temporary copies.
+_HALF_SHARE, _GRADIENT_SHARE, _ROUTED_GRADIENT_SHARE = 0.55, 0.17, 0.52
+# At the peak of one chunk, with the copies in other types and the gradients.
+_BYTES_PER_LOGIT, _BYTES_PER_SCORE = 8, 16
 
 
 def has_records(job: Mapping[str, Any]) -> bool:
@@ -29,25 +44,37 @@ def workload_of(
     job: Mapping[str, Any],
     example: tuple[int, ...],
     base: Path | None,
+    device: torch.device,
     *,
     ranks: int,
-    fused_attention: bool = True,
+    alone: bool = False,
 ) -> Workload:
+    """:param alone: assume that no other program uses the host's memory"""
     # DPO's reference model shares the frozen weights, and has its own 16-bit copy of the trained ones.
     trained = sum(
         p.numel() for name, p in model.named_parameters() if p.requires_grad and ".lora_" not in name
     )
     reference_bytes = 2 * trained if "dpo" in job else 0
+    activations = activations_of(model, job, example, fused_attention=devices.has_fused_attention(device))
+    if device.type != "cpu" and isinstance(model, LanguageModel):
+        activations = _on_gpu(activations, model, job, device)
+    stored_bytes, half_bytes = (frozen_bytes(model, file, quantized=False) for file in (base, None))
+    host = _platform.host_memory()
+    host_bytes = host.limit_bytes if alone else host.available_bytes
     return Workload(
         is_text=not example,
         ranks=ranks,
         parameters=sum(p.numel() for p in model.parameters()),
         state_bytes=state_bytes(model, job) + reference_bytes,
-        base_bytes=frozen_bytes(model, None if reference_bytes else base, quantized=False),
+        base_bytes=half_bytes if reference_bytes else stored_bytes,
         quantized_base_bytes=frozen_bytes(model, base, quantized=True),
-        activations=activations_of(model, job, example, fused_attention=fused_attention),
+        activations=activations,
         four_bit_base_bytes=frozen_bytes(model, base, quantized=True, four_bit=True) if has_nf4() else 0,
         compiles=isinstance(model, LanguageModel) and model.compiles and not has_records(job),
+        layer_weights=streamable_weights(model),
+        stored_weight_bytes=4 if not reference_bytes and stored_bytes > 1.5 * half_bytes else 2,
+        # An Apple GPU shares the host's memory, and the passes of RL do not offload.
+        offload_bytes=0 if device.type == "mps" or "rl" in job else _OFFLOAD_SHARE * host_bytes / ranks,
     )
 
 
@@ -75,13 +102,17 @@ def activations_of(
         masks = 2 * width if job["inner"]["dropout"] > 0 else 0
         # The attention weights, and while a block computes, the scores and their gradient.
         scores = 0 if fused_attention else model.fused_heads * job["context"]
+        if chunked_modules(model):
+            # `saved_per_token` counts three copies of the scores, which chunks do not keep.
+            scores = -3 * getattr(model.settings, "num_attention_heads", 0) * job["context"]
         # Logits, their log-softmax and its gradient. Chunks of logits do not grow with the micro-batch.
         logits = 0 if model.chunks_logits else 3 * model.head.rows
         return Activations(
             layers=model.layer_count,
-            layer_bytes=row_bytes * (model.saved_per_token + masks + scores),
+            layer_bytes=row_bytes * (model.saved_per_token - _unsaved_floats(model, job) + masks + scores),
             input_bytes=row_bytes * width,
-            other_bytes=row_bytes * (4 * width + logits + 2 * scores),
+            other_bytes=row_bytes * (4 * width + logits + 2 * max(0, scores)),
+            row_tokens=job["context"],
         )
     floats = math.prod(example) + sum(3 * each.outputs for each in model.modules() if isinstance(each, Dense))
     if isinstance(model, Cnn):
@@ -93,7 +124,84 @@ def activations_of(
     return Activations(layers=0, layer_bytes=4 * floats)
 
 
-def require_host_memory(needed_bytes: int) -> None:
+def _expert_stacks(model: nn.Module) -> list[torch.Size]:
+    """The shapes of one layer's stacked experts, before or after they are loaded."""
+    for path, module in model.named_modules():
+        shapes = [
+            p.shape for name, p in module.named_parameters(path, recurse=False) if holds_experts(name, p)
+        ]
+        for each in module.children():
+            if isinstance(each, FrozenExperts):
+                shapes.append(each.matrices[0].source.shape)
+        if shapes:
+            return shapes
+    return []
+
+
+def _unsaved_floats(model: LanguageModel, job: Mapping[str, Any]) -> int:
+    """`saved_per_token` counts the inputs of experts, which only their own gradients need."""
+    lora, stacks = job["model"].get("lora"), _expert_stacks(model)
+    if lora is None or lora.get("experts") or not stacks:
+        return 0
+    active = getattr(model.settings, "num_experts_per_tok", None) or 1
+    # The model's width, which each projection reads or writes, and the expert's own.
+    width = model.head.width
+    inner = min(math.prod(shape[1:]) // width for shape in stacks)
+    return int(1.5 * active * (width + inner))
+
+
+def _on_gpu(
+    plain: Activations, model: LanguageModel, job: Mapping[str, Any], device: torch.device
+) -> Activations:
+    """Add what a CPU's fixed reserve covers, and what half precision saves. The factors follow traces."""
+    context = job["context"]
+    tokens = context * (2 if "dpo" in job else 1)
+    settings = getattr(model, "settings", None)
+    is_eager = getattr(settings, "_attn_implementation", None) == "eager"
+    window = getattr(settings, "sliding_window", None) or math.inf
+    # `transformers` builds a mask for each kind of layer. Fused attention needs one only for a window, and
+    # then saves it in each layer.
+    pairs = tokens * context if is_eager or window <= context else 0
+    layer_bytes = plain.layer_bytes + (0 if is_eager else 4 * pairs)
+    # Dequantizing needs the values and their scaled copy.
+    matrices = [math.prod(p.shape[-2:]) for p in model.parameters() if p.ndim > 1]
+    block_bytes = 2 * min(block_weights(device), max(matrices))
+    logits = min(chunk_logits(device), tokens * job["batch"] * model.head.rows)
+    loss_bytes = block_bytes + _BYTES_PER_LOGIT * logits * (2 if "rl" in job or model.head.logit_cap else 1)
+    if chunked_modules(model):
+        scores = getattr(settings, "num_attention_heads", 0) * context * tokens * job["batch"]
+        block_bytes = max(block_bytes, _BYTES_PER_SCORE * min(chunk_scores(device), scores))
+    # Autocast keeps a 16-bit copy of each trained weight.
+    cast_bytes = 2 * sum(p.numel() for p in model.parameters() if p.requires_grad)
+    gradient_share = _ROUTED_GRADIENT_SHARE if _expert_stacks(model) else _GRADIENT_SHARE
+    # An RL learner computes in float32. Unfused attention keeps its scores in float32.
+    keeps_float32 = "rl" in job or not devices.has_fused_attention(device)
+    return replace(
+        plain,
+        layer_bytes=layer_bytes,
+        half_layer_bytes=0 if keeps_float32 else int(_HALF_SHARE * layer_bytes),
+        other_bytes=plain.other_bytes
+        + (8 if is_eager else 3) * pairs
+        + int(gradient_share * plain.layer_bytes),
+        block_work_bytes=block_bytes + cast_bytes,
+        loss_work_bytes=loss_bytes + cast_bytes,
+    )
+
+
+def memory_remedy(job: Mapping[str, Any]) -> str:
+    """What the host can change to save memory, without what is already in use."""
+    model = job["model"]
+    is_text = model["architecture"] not in ("mlp", "cnn")
+    remedies = ["shorten sequenceLength"] if is_text else []
+    if "config" in model and "lora" not in model:
+        remedies.append("use model.lora")
+    # Without the key, a GPU has already tried NF4.
+    if "lora" in model and model.get("quantization") in ("none", "int8") and "rl" not in job:
+        remedies.append("set model.quantization to nf4")
+    return f"The run's host can {' or '.join([*remedies, 'choose a smaller model'])}."
+
+
+def require_host_memory(job: Mapping[str, Any], needed_bytes: int) -> None:
     """Linux kills a process that overcommits memory, so refuse what can never fit.
 
     :raises HelioError: HELIO-2003
@@ -104,5 +212,5 @@ def require_host_memory(needed_bytes: int) -> None:
             "HELIO-2003",
             f"Training would run out of memory: the weights and optimizer state need "
             f"{needed_bytes / 1e9:.1f} GB, and this process can use {limit_bytes / 1e9:.1f} GB.",
-            "Use a machine with more memory. The run's host can use model.lora or a smaller model.",
+            f"Use a machine with more memory. {memory_remedy(job)}",
         )

@@ -17,7 +17,7 @@ from typing import Any, Protocol
 
 import torch
 import torch.distributed as dist
-from torch import Tensor
+from torch import Tensor, nn
 from torch.optim import AdamW
 
 from heliotrope import _platform, _toolchain
@@ -25,17 +25,27 @@ from heliotrope._interruption import StepInterruptedError
 from heliotrope.builtin import devices
 from heliotrope.builtin.data.batches import Batch
 from heliotrope.builtin.dropout import DropoutMasks
-from heliotrope.builtin.footprint import has_records, require_host_memory, workload_of
+from heliotrope.builtin.footprint import has_records, memory_remedy, require_host_memory, workload_of
+from heliotrope.builtin.models.attention import bound_attention
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.layers import kinds_of
+from heliotrope.builtin.models.routing import sort_routed_tokens
 from heliotrope.builtin.optimizers import build_optimizers, state_keys
 from heliotrope.builtin.passes import Passes
-from heliotrope.builtin.plan import Plan, back_off, choose_plan, common_plan, muon_dtype
+from heliotrope.builtin.plan import (
+    Plan,
+    back_off,
+    choose_plan,
+    common_plan,
+    formats_of,
+    muon_dtype,
+    smaller_base,
+)
 from heliotrope.builtin.preference import PreferencePasses, load_reference
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.builtin.schedule import schedule_factor
-from heliotrope.builtin.weights import materialize
+from heliotrope.builtin.weights import Holding, allocate, load_matrices
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation
 
@@ -121,29 +131,36 @@ class Learner:
         self._is_text = not data.example
         with torch.device("meta"):
             self.model = build_model(job, data.vocabulary, list(data.example), data.outputs)
-        is_fused = devices.has_fused_attention(device)
-        workload = workload_of(
-            self.model, job, data.example, base, ranks=self.ranks.count, fused_attention=is_fused
-        )
-        self._layers = workload.activations.layers
+        workload = workload_of(self.model, job, data.example, base, device, ranks=self.ranks.count)
         free_bytes = devices.free_bytes(device) if memory_bytes is None else memory_bytes
-        own = choose_plan(job, workload, device, free_bytes, exact=exact, compile=compile)
-        self._streams_base = (
+        own = choose_plan(
+            job,
+            workload,
+            device,
+            free_bytes,
+            exact=exact,
+            compile=False if verifies else compile,
+            precision="float32" if verifies else None,
+        )
+        self._streams_rows = (
             verifies and device.type == "cpu" and workload.base_bytes > _MAX_VERIFIER_BASE_BYTES
         )
-        if verifies:
-            own = replace(own, precision="float32", compiled=False)
-        if self._streams_base:
-            own = replace(own, micro_rows=1, checkpointed_layers=self._layers)
+        self._formats = formats_of(job, workload, device, exact=exact)
+        if self._streams_rows:
+            layers = workload.activations.layers
+            own = replace(own, micro_rows=1, checkpointed_layers=layers, streamed_layers=0, spare_bytes=0)
             workload = replace(workload, base_bytes=0, quantized_base_bytes=0, four_bit_base_bytes=0)
         if own.compiled and device.type != "cpu" and (missing := _toolchain.missing_for_triton()):
             report(f"training without torch.compile, which needs {missing}")
             own = replace(own, compiled=False)
         self.plan = common_plan(self.ranks.gather(own))
-        self._resident_bytes = workload.resident_bytes(
-            quantized=self.plan.quantized, four_bit=self.plan.four_bit
-        )
+        self._workload, self._base = workload, base
+        # The models that share the frozen matrices, and how those are held now.
+        self._models: list[nn.Module] = [self.model]
+        self._holding: Holding | None = None
         self.ranks.together(lambda: self._allocate(base))
+        # A rank may have had to shrink its base.
+        self.plan = common_plan(self.ranks.gather(self.plan))
 
         # Position in the learning rate schedule and the data, including skipped steps.
         self.steps = 0
@@ -296,22 +313,12 @@ class Learner:
         """Allocate everything that outlives a step, so that a model that is too large fails now."""
         device, outer = self._device, self._job["outer"]
         if device.type == "cpu":
-            require_host_memory(self._resident_bytes)
+            require_host_memory(self._job, self._workload.resident_bytes(self.plan))
             if self.plan.recompute:
                 # Memory matters more than speed here, and heap fragmentation would undo the saving.
                 _platform.return_freed_memory()
         with self._explaining_memory():
-            materialize(
-                self.model,
-                device,
-                base,
-                quantized=self.plan.quantized,
-                four_bit=self.plan.four_bit,
-                streamed=self._streams_base,
-            )
-            if device.type == "cpu" and self.plan.four_bit:
-                # Dequantized blocks would fragment the heap. This follows the load, which it would slow.
-                _platform.return_freed_memory()
+            allocate(self.model, device, base)
             self._passes = self._new_passes(base)
             # The exchanged parameters, by manifest name. The run's values are loaded into them later.
             self.parameters = {name: p for name, p in self.model.named_parameters() if p.requires_grad}
@@ -334,14 +341,50 @@ class Learner:
             self.anchors = zeros() if outer["proximal"] else {}
             # SCAFFOLD adds these to the clipped gradients (Karimireddy et al., arXiv 1910.06378).
             self.corrections = zeros() if outer["strategy"] == "scaffold" else {}
+        for model in self._models:
+            bound_attention(model)
+            sort_routed_tokens(model)
+        while not self._holds_base(self.plan):
+            if (smaller := smaller_base(self.plan, self._workload, self._formats)) is None:
+                raise self._out_of_memory()
+            self.plan = smaller
+
+    def _holds_base(self, plan: Plan) -> bool:
+        """Load the frozen matrices as `plan` holds them, if they are not yet. False if they do not fit."""
+        holding = Holding(plan.bits, plan.streamed_layers, self._streams_rows)
+        if holding == self._holding or self._base is None:
+            return True
+        if self._holding is not None and not self._base.exists():
+            # The cache has evicted the file since.
+            return False
+        self._holding = None
+        try:
+            load_matrices(self._models, self._device, self._base, holding, self._report)
+            self._holding = holding
+        except (RuntimeError, MemoryError) as error:
+            if not devices.is_out_of_memory(error):
+                raise
+        if self._holding is None:
+            self._release_memory()
+        elif self._device.type == "cpu" and plan.four_bit:
+            # Dequantized blocks would fragment the heap. This follows the load, which it would slow.
+            _platform.return_freed_memory()
+        return self._holding is not None
+
+    def _release_memory(self) -> None:
+        """After an error, whose traceback held tensors."""
+        gc.collect()
+        devices.release_cache(self._device)
 
     def _new_passes(self, base: Path | None) -> Passes:
-        job, model, device = self._job, self.model, self._device
+        job, model, device, activations = self._job, self.model, self._device, self._workload.activations
         if "dpo" not in job:
-            return Passes(model, device, self.ranks, job["inner"]["labelSmoothing"], records=has_records(job))
+            smoothing = job["inner"]["labelSmoothing"]
+            return Passes(model, device, self.ranks, smoothing, activations, records=has_records(job))
         assert isinstance(model, LanguageModel)
         reference = load_reference(job, model, device, base)
-        return PreferencePasses(model, reference, device, self.ranks, job["dpo"]["beta"])
+        self._models.append(reference)
+        return PreferencePasses(model, reference, device, self.ranks, job["dpo"]["beta"], activations)
 
     def _new_moments(self) -> Iterator[tuple[str, Tensor]]:
         names = {parameter: name for name, parameter in self.parameters.items()}
@@ -359,7 +402,7 @@ class Learner:
     def sum_over_ranks(self, work: Callable[[Plan], Tensor], shape: tuple[int, ...]) -> Tensor:
         """Run `work` on each rank and add the results. If one rank has to change the plan, all adopt it."""
         result, plan = self._with_back_off(work)
-        has_changed = plan != self.plan
+        has_changed = plan is not self.plan
         if self.ranks.count > 1:
             # The flag travels with the result, so that an ordinary step needs no further collective.
             shared = torch.full((math.prod(shape) + 1,), float(has_changed), device=self._device)
@@ -373,6 +416,9 @@ class Learner:
             before, self.plan = self.plan, common_plan(plans)
             if replace(self.plan, compiled=before.compiled) != before:
                 self._report(f"ran out of memory; continuing with {self.plan.describe()}")
+            if self.ranks.count > 1 and self.plan.bits != before.bits:
+                # The ranks used different formats, and a verifier repeats a step in one.
+                return self.sum_over_ranks(work, shape)
         assert result is not None
         return result
 
@@ -380,11 +426,14 @@ class Learner:
         """The result of `work` and the plan that produced it, or None twice if no plan fits in memory."""
         plan: Plan | None = self.plan
         while plan is not None:
+            if not self._holds_base(plan):
+                plan = smaller_base(plan, self._workload, self._formats)
+                continue
             try:
                 return work(plan), plan
             except Exception as error:
                 if devices.is_out_of_memory(error):
-                    plan = back_off(plan, self._layers, on_cpu=self._device.type == "cpu")
+                    plan = back_off(plan, self._workload, self._device, self._formats)
                 elif plan.compiled:
                     # An error that the compiler did not cause is raised again by the next attempt.
                     reason = (str(error).strip() or type(error).__name__).splitlines()[0][:200]
@@ -392,9 +441,7 @@ class Learner:
                     plan = replace(plan, compiled=False)
                 else:
                     raise
-            # The traceback held the activations until here.
-            gc.collect()
-            devices.release_cache(self._device)
+            self._release_memory()
         return None, None
 
     @contextmanager
@@ -410,9 +457,8 @@ class Learner:
         return HelioError(
             "HELIO-2003",
             f"Training ran out of memory on {devices.device_name(self._device)}. The weights and optimizer "
-            f"state alone need {self._resident_bytes / 1e9:.2f} GB.",
-            "Close other programs, or use another device. The run's host can shorten the context or use "
-            "model.lora.",
+            f"state alone need {self._workload.resident_bytes(self.plan) / 1e9:.2f} GB.",
+            f"Close other programs, or use another device. {memory_remedy(self._job)}",
         )
 
     @torch.no_grad()

@@ -14,7 +14,7 @@ from heliotrope.builtin.data.batches import Batch, Numbers
 from heliotrope.builtin.dropout import DropoutMasks
 from heliotrope.builtin.losses import chunked_cross_entropy, loss_of
 from heliotrope.builtin.models.language_model import LanguageModel
-from heliotrope.builtin.plan import Plan
+from heliotrope.builtin.plan import Activations, Plan
 from heliotrope.builtin.ranks import Ranks
 
 # Rows are shortened in multiples of this many tokens, so that the allocator sees few distinct sizes.
@@ -30,10 +30,17 @@ class Passes:
     """
 
     def __init__(
-        self, model: nn.Module, device: torch.device, ranks: Ranks, smoothing: float, *, records: bool = False
+        self,
+        model: nn.Module,
+        device: torch.device,
+        ranks: Ranks,
+        smoothing: float,
+        activations: Activations,
+        *,
+        records: bool = False,
     ) -> None:
         self._model, self._device, self._ranks, self._smoothing = model, device, ranks, smoothing
-        self._records = records
+        self._activations, self._records = activations, records
         self._chunked = (
             model if isinstance(model, LanguageModel) and (records or model.chunks_logits) else None
         )
@@ -53,18 +60,18 @@ class Passes:
         half = devices.HALF_TYPES.get(plan.precision)
         autocast = torch.autocast(self._device.type, half, enabled=half is not None)
         loss_sum = torch.zeros((), device=self._device)
-        with devices.tf32(plan.precision == "tf32"), self._offloading(plan):
+        with devices.tf32(plan.precision == "tf32"):
             for rows in self._micro_batches(batch, plan):
                 dropout = masks.of(step, rows, self._device)
                 if self._chunked is None:
                     inputs, targets, weights = self._tensors(batch, rows)
-                    with autocast:
+                    with autocast, self._offloading(plan):
                         loss = loss_of(forward(inputs, dropout), targets, weights, self._smoothing)
                     torch.autograd.backward(loss * loss_weight)
                 elif batch.weights[rows].any():
                     # A compiled block would be compiled again for each length.
                     inputs, positions, targets, weights = self._targets(batch, rows, trim=not plan.compiled)
-                    with autocast:
+                    with autocast, self._planned(plan, inputs.numel()):
                         hidden = self._chunked.hidden(inputs, dropout and dropout.shortened(inputs.shape[1]))
                     hidden = hidden.flatten(0, 1).index_select(0, positions)
                     loss, gradient = chunked_cross_entropy(
@@ -116,8 +123,16 @@ class Passes:
             return self._compiled_model  # type: ignore[return-value]
         return self._model
 
+    def _planned(self, plan: Plan, tokens: int) -> AbstractContextManager[None]:
+        """Prepare the forward pass of a micro-batch, which may be shorter than the plan allows."""
+        own = self._activations.for_tokens(plan, tokens)
+        self._prepare(own)
+        return self._offloading(own)
+
     def _offloading(self, plan: Plan) -> AbstractContextManager[None]:
-        return torch.autograd.graph.save_on_cpu() if plan.offloaded else nullcontext()
+        # A copy to pinned memory does not make the host wait for the GPU.
+        is_pinned = self._device.type == "cuda"
+        return torch.autograd.graph.save_on_cpu(pin_memory=is_pinned) if plan.offloaded else nullcontext()
 
     def _micro_batches(self, batch: Batch, plan: Plan) -> list[slice] | list[Numbers]:
         """Each of n ranks takes every n-th row."""
@@ -128,9 +143,9 @@ class Passes:
         return [slice(at, at + span, ranks.count) for at in range(ranks.index, len(batch.inputs), span)]
 
     def _by_length(self, batch: Batch, plan: Plan) -> list[Numbers]:
-        """Groups records of similar length, up to the tokens of `plan.micro_rows` full rows."""
+        """Groups records of similar length, up to the tokens that suit the plan."""
         lengths = _lengths_of(batch.weights)
-        max_tokens = plan.micro_rows * batch.weights.shape[1]
+        max_tokens = self._activations.pass_tokens(plan)
         max_padding = _CPU_PADDING_TOKENS if self._device.type == "cpu" else _GPU_PADDING_TOKENS
         groups: list[list[int]] = []
         longest = 0

@@ -1,19 +1,22 @@
-"""Chooses an island's precision, base quantization, micro-batch size and activation checkpointing.
+"""Chooses an island's precision, how it holds the base, its micro-batch size and activation checkpointing.
 
-The last two change only memory and speed: a step's gradient is the same, up to rounding.
+Only precision and quantization change a step's gradient by more than rounding. `npm run bench gpu-trace`
+compares the planned memory with a trace of the step.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from bisect import bisect
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import torch
 
 from heliotrope.builtin import devices
 from heliotrope.builtin.devices import Precision
+from heliotrope.builtin.models.nf4 import NF4_BYTES_PER_WEIGHT
 
 # Smaller models gain little from bfloat16 on a CPU or from compilation. On a CPU they stay reproducible.
 _LARGE_MODEL_PARAMETERS = 50_000_000
@@ -31,6 +34,10 @@ _CPU_RESERVE_BYTES = 2**28
 _MIN_BUDGET_BYTES = 2**27
 # Larger micro-batches do not make a CPU faster, and take memory from the owner's programs.
 _CPU_MICRO_BATCH_BYTES = 2**29
+# Below this many tokens, a pass spends more on launching operators and dequantizing than checkpointing costs.
+_MIN_PASS_TOKENS = 512
+# From about this many tokens, a streamed layer computes for longer than its copy takes.
+_STREAMED_PASS_TOKENS = 4096
 
 
 @dataclass(frozen=True)
@@ -46,6 +53,18 @@ class Plan:
     four_bit: bool = False
     # Whether the inputs of checkpointed blocks wait in the host's memory instead of the GPU's.
     offloaded: bool = False
+    # Blocks, from the first, whose frozen matrices stay in a file and are copied ahead of their use.
+    streamed_layers: int = 0
+    # Activation memory that a micro-batch of shorter rows may fill, with fewer checkpoints.
+    spare_bytes: int = field(default=0, compare=False)
+
+    @property
+    def bits(self) -> int | None:
+        """Per frozen weight; None for the stored precision."""
+        return (4 if self.four_bit else 8) if self.quantized else None
+
+    def with_bits(self, bits: int | None) -> Plan:
+        return replace(self, quantized=bits is not None, four_bit=bits == 4)
 
     @property
     def recompute(self) -> bool:
@@ -56,6 +75,7 @@ class Plan:
         parts = [
             "TF32" if self.precision == "tf32" else self.precision,
             *(["nf4 base" if self.four_bit else "int8 base"] if self.quantized else []),
+            *([f"{_count(self.streamed_layers, 'layer')} streamed"] if self.streamed_layers else []),
             f"micro-batches of {_count(self.micro_rows, 'row')}",
         ]
         if self.recompute:
@@ -67,21 +87,60 @@ class Plan:
 
 @dataclass(frozen=True)
 class Activations:
-    """Bytes that one row of a batch keeps for the backward pass, in float32. Half precision needs less."""
+    """Bytes that one row of a batch keeps for the backward pass."""
 
     # Number of blocks that can be checkpointed.
     layers: int
+    # Of one block, in float32.
     layer_bytes: int
     # A checkpointed block keeps only its input.
     input_bytes: int = 0
     other_bytes: int = 0
+    # Of one block, in half precision; 0 if that is not known to be less.
+    half_layer_bytes: int = 0
+    # Tokens in a full row.
+    row_tokens: int = 1
+    # Whatever the rows: temporaries while a block computes, and while the loss does, in half precision.
+    block_work_bytes: int = 0
+    loss_work_bytes: int = 0
 
-    def bytes_of(self, plan: Plan) -> int:
-        # The backward pass holds one more block: the recomputed one, or the gradients of a kept one.
-        kept = self.layers - plan.checkpointed_layers + 1
+    def bytes_of(self, plan: Plan, rows: float | None = None) -> int:
+        """The peak of one micro-batch.
+
+        :param rows: its tokens, in full rows; by default `plan.micro_rows`
+        """
+        rows = plan.micro_rows if rows is None else rows
+        is_half = plan.precision in devices.HALF_TYPES
+        layer_bytes = (is_half and self.half_layer_bytes) or self.layer_bytes
+        kept = self.layers - plan.checkpointed_layers
         inputs = 0 if plan.offloaded else plan.checkpointed_layers
-        row_bytes = kept * self.layer_bytes + inputs * self.input_bytes + self.other_bytes
-        return plan.micro_rows * row_bytes
+        held_bytes = rows * (kept * layer_bytes + inputs * self.input_bytes + self.other_bytes)
+        # The backward pass holds one more block: the recomputed one, or the gradients of a kept one.
+        block_bytes = rows * layer_bytes + self.block_work_bytes * (1 if is_half else 2)
+        return int(held_bytes + max(block_bytes, self.loss_work_bytes))
+
+    def max_rows(self, plan: Plan, budget_bytes: int, *, step: float = 1) -> float:
+        """The largest multiple of `step`, up to `plan.micro_rows`, that fits; at least `step`."""
+        multiples = range(1, int(plan.micro_rows / step) + 1)
+        return step * max(1, bisect(multiples, budget_bytes, key=lambda n: self.bytes_of(plan, n * step)))
+
+    def pass_tokens(self, plan: Plan) -> int:
+        """The tokens that a micro-batch of short records should hold. Checkpointing is avoided first."""
+        max_tokens = plan.micro_rows * self.row_tokens
+        if not plan.recompute or plan.streamed_layers or not plan.spare_bytes:
+            return max_tokens
+        plain = replace(plan, checkpointed_layers=0, offloaded=False)
+        rows = self.max_rows(plain, plan.spare_bytes, step=1 / self.row_tokens)
+        return min(max_tokens, max(_MIN_PASS_TOKENS, int(rows * self.row_tokens)))
+
+    def for_tokens(self, plan: Plan, tokens: int) -> Plan:
+        """The plan of one micro-batch: no more checkpointing and offloading than its own tokens need."""
+        rows = tokens / self.row_tokens
+        for layers in range(plan.checkpointed_layers + 1) if rows < plan.micro_rows else ():
+            lighter = replace(plan, checkpointed_layers=layers, offloaded=False)
+            if self.bytes_of(lighter, rows) <= plan.spare_bytes:
+                return lighter
+        return plan
 
 
 @dataclass(frozen=True)
@@ -102,11 +161,31 @@ class Workload:
     four_bit_base_bytes: int = 0
     # False for a model that cannot be compiled, and for records, whose every length would be compiled.
     compiles: bool = True
+    # For each block, the frozen weights that can be streamed.
+    layer_weights: tuple[int, ...] = ()
+    # Bytes of a weight in the base's file.
+    stored_weight_bytes: int = 2
+    # Host memory that a GPU's offloaded checkpoints may take.
+    offload_bytes: float = math.inf
 
-    def resident_bytes(self, *, quantized: bool, four_bit: bool = False) -> int:
-        if four_bit:
-            return self.state_bytes + self.four_bit_base_bytes
-        return self.state_bytes + (self.quantized_base_bytes if quantized else self.base_bytes)
+    def resident_bytes(self, plan: Plan) -> int:
+        """Device memory that outlives a step."""
+        base_bytes, weight_bytes = {
+            None: (self.base_bytes, self.stored_weight_bytes),
+            8: (self.quantized_base_bytes, 1),
+            4: (self.four_bit_base_bytes, NF4_BYTES_PER_WEIGHT),
+        }[plan.bits]
+        streamed = self.layer_weights[: plan.streamed_layers]
+        # Two of the streamed layers are on the device.
+        saved = sum(streamed) - min(2, len(streamed)) * max(streamed, default=0)
+        return self.state_bytes + base_bytes - int(saved * weight_bytes)
+
+    def peak_bytes(self, plan: Plan) -> int:
+        return self.resident_bytes(plan) + self.activations.bytes_of(plan)
+
+    def can_offload(self, device: torch.device) -> bool:
+        own = self.activations
+        return device.type != "cpu" and 0 < own.layers * own.input_bytes <= self.offload_bytes
 
 
 def choose_plan(
@@ -117,45 +196,73 @@ def choose_plan(
     *,
     exact: bool = False,
     compile: bool | None = None,
+    precision: Precision | None = None,
 ) -> Plan:
-    """The fastest plan that is expected to fit in `free_bytes`, of which nothing is allocated yet."""
-    on_cpu, inner = device.type == "cpu", job["inner"]
-    four_bit = _needs_four_bits(job, workload, free_bytes, may_choose=not (exact or on_cpu))
-    quantized = four_bit or (not exact and _quantizes(job, workload, free_bytes, on_cpu=on_cpu))
-    if compile is None and not workload.compiles:
-        compile = False
+    """The fastest plan that is expected to fit in `free_bytes`, of which nothing is allocated yet.
+
+    The base takes the first format whose smallest plan fits. If none does, its first layers are streamed.
+    """
+    on_cpu, inner, activations = device.type == "cpu", job["inner"], workload.activations
+    rows = math.ceil(job["batch"] / workload.ranks)
+    plan = Plan(
+        precision=precision or (inner["precision"] if exact else _precision(job, workload, device)),
+        # The run's micro-batches suit its smallest island. A GPU is faster with larger ones.
+        micro_rows=min(rows, job["batch"] // inner["microBatches"]) if on_cpu else rows,
+        checkpointed_layers=activations.layers if inner["recompute"] else 0,
+    )
+    free_bytes -= _CPU_RESERVE_BYTES if on_cpu else 0
+
+    def budget_of(plan: Plan) -> int:
+        return int(_FREE_SHARE * (free_bytes - workload.resident_bytes(plan)))
+
+    smallest = _smallest(plan, workload, device)
+    for bits in formats_of(job, workload, device, exact=exact):
+        plan, smallest = plan.with_bits(bits), smallest.with_bits(bits)
+        if activations.bytes_of(smallest) <= budget_of(smallest):
+            break
+    if workload.peak_bytes(smallest) > free_bytes and _can_stream(workload):
+        wanted_rows = min(plan.micro_rows, math.ceil(_STREAMED_PASS_TOKENS / activations.row_tokens))
+        plan = replace(plan, micro_rows=wanted_rows, checkpointed_layers=activations.layers)
+        plan = replace(plan, streamed_layers=len(workload.layer_weights))
+        plan = replace(plan, micro_rows=int(activations.max_rows(plan, budget_of(plan))))
+        for layers in range(3, len(workload.layer_weights) + 1):
+            plan = replace(plan, streamed_layers=layers)
+            if activations.bytes_of(plan) <= budget_of(plan):
+                break
     if compile is None:
         pays = workload.parameters >= _LARGE_MODEL_PARAMETERS and job["stop"]["steps"] >= _COMPILED_RUN_STEPS
         # The compiler may save a dequantized matrix for the backward pass.
-        compile = pays and workload.is_text and not (exact or quantized) and devices.has_gpu_compiler(device)
-    rows = math.ceil(job["batch"] / workload.ranks)
-    largest = Plan(
-        precision=inner["precision"] if exact else _precision(job, workload, device),
-        # The run's micro-batches suit its smallest island. A GPU is faster with larger ones.
-        micro_rows=min(rows, job["batch"] // inner["microBatches"]) if on_cpu else rows,
-        checkpointed_layers=workload.activations.layers if inner["recompute"] else 0,
-        compiled=compile,
-        quantized=quantized,
-        four_bit=four_bit,
-    )
-    fixed_bytes = workload.resident_bytes(quantized=quantized, four_bit=four_bit)
-    fixed_bytes += _CPU_RESERVE_BYTES if on_cpu else 0
-    budget_bytes = int(_FREE_SHARE * (free_bytes - fixed_bytes))
+        is_possible = workload.compiles and workload.is_text and not (exact or plan.quantized)
+        compile = pays and is_possible and devices.has_gpu_compiler(device)
+    budget_bytes = budget_of(plan)
     saves_memory = "quantization" in job["model"] or workload.parameters >= _HUGE_BASE_PARAMETERS
-    if on_cpu and quantized and saves_memory:
+    if on_cpu and plan.quantized and saves_memory:
         # Activations would otherwise take back the memory that quantization saves.
         budget_bytes = min(budget_bytes, _CPU_MICRO_BATCH_BYTES)
-    return fit(largest, workload.activations, max(_MIN_BUDGET_BYTES, budget_bytes), on_cpu=on_cpu)
-
-
-def min_bytes(job: Mapping[str, Any], workload: Workload, device: torch.device) -> int:
-    """A lower bound on the device memory of the smallest plan."""
-    # An RL learner computes exactly, so only the run file can quantize its base.
-    plan = choose_plan(job, workload, device, 0, exact="rl" in job, compile=False)
-    activation_bytes = workload.activations.bytes_of(plan) // (
-        2 if plan.precision in devices.HALF_TYPES else 1
+    budget_bytes = max(_MIN_BUDGET_BYTES, budget_bytes)
+    return replace(
+        _fit(plan, workload, device, budget_bytes),
+        compiled=compile and not plan.streamed_layers,
+        spare_bytes=0 if inner["recompute"] else budget_bytes,
     )
-    return workload.resident_bytes(quantized=plan.quantized, four_bit=plan.four_bit) + activation_bytes
+
+
+def smallest_plan(job: Mapping[str, Any], workload: Workload, device: torch.device) -> Plan:
+    """The last plan that an island tries."""
+    # An RL learner computes exactly, so only the run file can quantize its base.
+    return _smallest(
+        choose_plan(job, workload, device, 0, exact="rl" in job, compile=False), workload, device
+    )
+
+
+def _smallest(plan: Plan, workload: Workload, device: torch.device) -> Plan:
+    layers = workload.activations.layers
+    return replace(plan, micro_rows=1, checkpointed_layers=layers, offloaded=workload.can_offload(device))
+
+
+def _can_stream(workload: Workload) -> bool:
+    """A small base stays in memory, so that a small run does not depend on the machine's load."""
+    return len(workload.layer_weights) > 2 and workload.quantized_base_bytes >= _QUANTIZED_BASE_PARAMETERS
 
 
 def _precision(job: Mapping[str, Any], workload: Workload, device: torch.device) -> Precision:
@@ -178,44 +285,38 @@ def _precision(job: Mapping[str, Any], workload: Workload, device: torch.device)
     return "tf32" if devices.has_tf32(device) else "float32"
 
 
-def _quantizes(job: Mapping[str, Any], workload: Workload, free_bytes: int, *, on_cpu: bool) -> bool:
-    """Follow `model.quantization`. Without it, a GPU quantizes only a base that would hardly fit."""
-    if workload.quantized_base_bytes == 0:
-        return False
-    if "quantization" in job["model"]:
-        return bool(job["model"]["quantization"] == "int8")
+def formats_of(
+    job: Mapping[str, Any], workload: Workload, device: torch.device, *, exact: bool
+) -> Sequence[int | None]:
+    """The bits per frozen weight that this island may use, best first. None is the stored precision."""
+    named = job["model"].get("quantization")
+    if named == "nf4":
+        return [4]
+    if exact or named == "none" or workload.quantized_base_bytes == 0:
+        return [None]
+    if named == "int8":
+        return [8]
     if workload.quantized_base_bytes < _QUANTIZED_BASE_PARAMETERS:
-        return False
-    return on_cpu or workload.resident_bytes(quantized=False) > _FREE_SHARE * free_bytes
+        return [None]
+    if device.type == "cpu":
+        return [8]
+    return [None, 8, 4] if workload.four_bit_base_bytes > 0 else [None, 8]
 
 
-def _needs_four_bits(
-    job: Mapping[str, Any], workload: Workload, free_bytes: int, *, may_choose: bool
-) -> bool:
-    """Follow `model.quantization`. Without it, NF4 is for a base that would hardly fit even in int8."""
-    if "quantization" in job["model"]:
-        return bool(job["model"]["quantization"] == "nf4")
-    is_possible = (
-        workload.four_bit_base_bytes > 0 and workload.quantized_base_bytes >= _QUANTIZED_BASE_PARAMETERS
-    )
-    return may_choose and is_possible and workload.resident_bytes(quantized=True) > _FREE_SHARE * free_bytes
-
-
-def fit(plan: Plan, activations: Activations, budget_bytes: int, *, on_cpu: bool) -> Plan:
+def _fit(plan: Plan, workload: Workload, device: torch.device, budget_bytes: int) -> Plan:
     """Shrink `plan` until its activations fit, or as far as possible.
 
     Micro-batches shrink first, which adds no arithmetic. Then as few layers as needed are checkpointed.
     Last, a GPU offloads their inputs.
     """
-    rows_budget_bytes = min(budget_bytes, _CPU_MICRO_BATCH_BYTES) if on_cpu else budget_bytes
-    max_rows = max(1, rows_budget_bytes // activations.bytes_of(replace(plan, micro_rows=1)))
+    activations = workload.activations
+    rows_budget_bytes = min(budget_bytes, _CPU_MICRO_BATCH_BYTES) if device.type == "cpu" else budget_bytes
+    max_rows = activations.max_rows(plan, rows_budget_bytes)
     # Equal micro-batches: 8 rows with room for 5 become 4 + 4.
     plan = replace(plan, micro_rows=math.ceil(plan.micro_rows / math.ceil(plan.micro_rows / max_rows)))
     while activations.bytes_of(plan) > budget_bytes and plan.checkpointed_layers < activations.layers:
         plan = replace(plan, checkpointed_layers=plan.checkpointed_layers + 1)
-    return replace(
-        plan, offloaded=not on_cpu and plan.recompute and activations.bytes_of(plan) > budget_bytes
-    )
+    return replace(plan, offloaded=workload.can_offload(device) and activations.bytes_of(plan) > budget_bytes)
 
 
 def muon_dtype(plan: Plan, device: torch.device) -> torch.dtype:
@@ -223,15 +324,36 @@ def muon_dtype(plan: Plan, device: torch.device) -> torch.dtype:
     return torch.float32 if device.type == "cpu" else devices.HALF_TYPES.get(plan.precision, torch.float32)
 
 
-def back_off(plan: Plan, layers: int, *, on_cpu: bool = True) -> Plan | None:
+def back_off(
+    plan: Plan, workload: Workload, device: torch.device, formats: Sequence[int | None]
+) -> Plan | None:
     """The plan to try after `plan` ran out of memory; None if there is no smaller one."""
+    activations, layers = workload.activations, workload.activations.layers
     if plan.micro_rows > 1:
-        return replace(plan, micro_rows=math.ceil(plan.micro_rows / 2))
-    if plan.checkpointed_layers < layers:
-        return replace(
-            plan, checkpointed_layers=min(layers, plan.checkpointed_layers + math.ceil(layers / 2))
-        )
-    return None if on_cpu or plan.offloaded else replace(plan, offloaded=True)
+        smaller = replace(plan, micro_rows=math.ceil(plan.micro_rows / 2))
+    elif plan.checkpointed_layers < layers:
+        checkpointed = min(layers, plan.checkpointed_layers + math.ceil(layers / 2))
+        smaller = replace(plan, checkpointed_layers=checkpointed)
+    elif workload.can_offload(device) and not plan.offloaded:
+        smaller = replace(plan, offloaded=True)
+    elif plan.spare_bytes > activations.bytes_of(plan):
+        smaller = plan
+    else:
+        last = replace(plan, spare_bytes=0) if plan.spare_bytes and plan.recompute else None
+        return smaller_base(plan, workload, formats) or last
+    # The micro-batch that failed may have been a short one that filled the spare memory.
+    return replace(smaller, spare_bytes=min(plan.spare_bytes, activations.bytes_of(smaller)))
+
+
+def smaller_base(plan: Plan, workload: Workload, formats: Sequence[int | None]) -> Plan | None:
+    """`plan` with the next of `formats`, or else with more streamed layers; None if neither is left."""
+    # The compiler may save a dequantized or streamed matrix for the backward pass.
+    plan, layers = replace(plan, compiled=False), len(workload.layer_weights)
+    if later := [bits for bits in formats if bits is not None and bits < (plan.bits or 16)]:
+        return plan.with_bits(later[0])
+    if not _can_stream(workload) or plan.streamed_layers == layers:
+        return None
+    return replace(plan, streamed_layers=min(layers, max(2, plan.streamed_layers) + math.ceil(layers / 4)))
 
 
 def common_plan(plans: list[Plan]) -> Plan:
@@ -245,6 +367,8 @@ def common_plan(plans: list[Plan]) -> Plan:
         quantized=any(plan.quantized for plan in plans),
         four_bit=any(plan.four_bit for plan in plans),
         offloaded=any(plan.offloaded for plan in plans),
+        streamed_layers=max(plan.streamed_layers for plan in plans),
+        spare_bytes=min(plan.spare_bytes for plan in plans),
     )
 
 

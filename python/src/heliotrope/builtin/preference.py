@@ -22,7 +22,7 @@ from heliotrope.builtin.losses import chunked_cross_entropy
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.passes import Passes
-from heliotrope.builtin.plan import Plan
+from heliotrope.builtin.plan import Activations, Plan
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.builtin.weights import materialize
 
@@ -42,9 +42,15 @@ class PreferencePasses(Passes):
     """Passes over batches whose rows 2i and 2i + 1 are a chosen and a rejected record, one pair at a time."""
 
     def __init__(
-        self, model: LanguageModel, reference: LanguageModel, device: torch.device, ranks: Ranks, beta: float
+        self,
+        model: LanguageModel,
+        reference: LanguageModel,
+        device: torch.device,
+        ranks: Ranks,
+        beta: float,
+        activations: Activations,
     ) -> None:
-        super().__init__(model, device, ranks, smoothing=0)
+        super().__init__(model, device, ranks, 0, activations)
         self._policy, self._reference, self._beta = model, reference, beta
 
     def count(self, batch: Batch) -> int:
@@ -54,12 +60,13 @@ class PreferencePasses(Passes):
     def accumulate(
         self, batch: Batch, plan: Plan, masks: DropoutMasks, step: int, loss_weight: float
     ) -> Tensor:
-        self._prepare(plan)
         dtype = devices.HALF_TYPES.get(plan.precision, torch.float32)
         loss_sum = torch.zeros((), device=self._device)
-        with devices.tf32(plan.precision == "tf32"), self._offloading(plan):
+        with devices.tf32(plan.precision == "tf32"):
             for pair in self._pairs(batch):
-                margin, states = self._margin(pair, dtype)
+                # A row of the plan is a pair.
+                with self._planned(plan, max(inputs.numel() for inputs, *_ in pair)):
+                    margin, states = self._margin(pair, dtype)
                 loss_sum -= F.logsigmoid(margin)
                 # The loss's derivative by the chosen record's cross-entropy. The rejected one's is opposite.
                 slope = self._beta * torch.sigmoid(-margin)

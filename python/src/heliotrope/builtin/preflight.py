@@ -8,11 +8,14 @@ from typing import Any
 import torch
 
 from heliotrope.builtin import devices
-from heliotrope.builtin.footprint import workload_of
+from heliotrope.builtin.footprint import memory_remedy, workload_of
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.nf4 import nf4_library
-from heliotrope.builtin.plan import min_bytes
+from heliotrope.builtin.plan import smallest_plan
 from heliotrope.errors import HelioError
+
+# Assumed: a GPU's driver context, its display, and the allocator's fragmentation. As in `model-cost.ts`.
+GPU_RESERVE_BYTES = 2**30
 
 
 def check_job(job: Mapping[str, Any], device: torch.device, memory_bytes: int | None = None) -> None:
@@ -28,17 +31,16 @@ def check_job(job: Mapping[str, Any], device: torch.device, memory_bytes: int | 
         nf4_library()
     with torch.device("meta"):
         built = build_model(job, 0, [], 0)
-    workload = workload_of(built, job, (), None, ranks=1, fused_attention=devices.has_fused_attention(device))
-    needed_bytes = min_bytes(job, workload, device)
+    workload = workload_of(built, job, (), None, device, ranks=1, alone=True)
+    needed_bytes = workload.peak_bytes(smallest_plan(job, workload, device))
+    # Apple's recommended working set already leaves the system its share.
+    needed_bytes += 0 if device.type in ("cpu", "mps") else GPU_RESERVE_BYTES
     available_bytes = devices.total_bytes(device) if memory_bytes is None else memory_bytes
     if needed_bytes <= available_bytes:
         return
-    remedies = ["shorten the context"]
-    if model.get("quantization") != "nf4":
-        remedies.append("set model.quantization to nf4" if "lora" in model else "use model.lora")
     raise HelioError(
         "HELIO-2003",
         f"Training this model needs at least {needed_bytes / 1e9:.1f} GB of memory, and "
         f"{devices.device_name(device)} has {available_bytes / 1e9:.1f} GB.",
-        f"Use a device with more memory. The run's host can {' or '.join(remedies)}.",
+        f"Use a device with more memory. {memory_remedy(job)}",
     )

@@ -15,6 +15,7 @@ from heliotrope.builtin.models.base_config import BaseConfig
 from heliotrope.builtin.models.kv_cache import KvCache
 from heliotrope.builtin.models.language_model import Blocks, LanguageModel
 from heliotrope.builtin.models.layers import Dense, Dropout, Embedding, RmsNorm, attend, drop
+from heliotrope.builtin.models.projections import project
 from heliotrope.builtin.models.rope import Rope, read_rope, rotate
 
 
@@ -118,10 +119,11 @@ class _Attention(nn.Module):
 
     def forward(self, x: Tensor, cos: Tensor, sin: Tensor, cache: KvCache | None) -> Tensor:
         q, k, v = (
-            dense(x).unflatten(2, (-1, self.head_width)) for dense in (self.q_proj, self.k_proj, self.v_proj)
+            each.view(*x.shape[:2], -1, self.head_width)
+            for each in project(x, self.q_proj, self.k_proj, self.v_proj)
         )
-        rotated = rotate(self.q_norm(q), cos, sin), rotate(self.k_norm(k), cos, sin)
-        return self.o_proj((attend if cache is None else cache.attend)(*rotated, v))  # type: ignore[no-any-return]
+        rotated = rotate(self.q_norm(q), cos, sin, v.dtype), rotate(self.k_norm(k), cos, sin, v.dtype)
+        return project((attend if cache is None else cache.attend)(*rotated, v), self.o_proj)[0]
 
 
 class _Mlp(nn.Module):
@@ -133,7 +135,8 @@ class _Mlp(nn.Module):
         self.down_proj = Dense(hidden, width, bias=bias)
 
     def forward(self, x: Tensor) -> Tensor:
-        return self.down_proj(F.silu(self.gate_proj(x)) * self.up_proj(x))  # type: ignore[no-any-return]
+        gate, up = project(x, self.gate_proj, self.up_proj)
+        return project(F.silu(gate) * up, self.down_proj)[0]
 
 
 def read_decoder(

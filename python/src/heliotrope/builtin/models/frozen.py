@@ -17,6 +17,10 @@ _CPU_BLOCK_WEIGHTS, _GPU_BLOCK_WEIGHTS = 2**21, 2**26
 _INT8_MAX = 127
 
 
+def block_weights(device: torch.device) -> int:
+    return _CPU_BLOCK_WEIGHTS if device.type == "cpu" else _GPU_BLOCK_WEIGHTS
+
+
 def quantize(rows: Tensor) -> tuple[Tensor, Tensor]:
     """Symmetric int8 values [rows, columns] and a float32 scale per row [rows, 1]."""
     rows = rows.float()
@@ -33,6 +37,8 @@ class FrozenMatrix(nn.Module):
 
     values: Tensor
     scales: Tensor | None
+    # Where `weights.py` read it, and can read it again in another format.
+    source: Any
 
     def __init__(self, values: Tensor, scales: Tensor | None = None) -> None:
         super().__init__()
@@ -60,19 +66,23 @@ class FrozenMatrix(nn.Module):
             y[..., block] = F.linear(x, self.lookup(block, x.dtype))
         return y if bias is None else y.add_(bias)
 
-    def backpropagate(self, gradient: Tensor) -> Tensor:
-        """gradient · W: the gradient of `linear`'s input."""
+    def backpropagate(self, gradient: Tensor, onto: Tensor | None = None) -> Tensor:
+        """gradient · W: the gradient of `linear`'s input.
+
+        :param onto: [rows, inputs], to which the result is added in place
+        """
         first, *others = self._blocks(gradient.dtype)
+        if onto is not None and not others:
+            return onto.addmm_(gradient, self.lookup(first, gradient.dtype))
         total = gradient[..., first] @ self.lookup(first, gradient.dtype)
         for block in others:
             # Sum in float32, as a single product would.
             total = total.float().add_(gradient[..., block] @ self.lookup(block, gradient.dtype))
-        return total.to(gradient.dtype)
+        return total.to(gradient.dtype) if onto is None else onto.add_(total)
 
     def _blocks(self, dtype: torch.dtype) -> list[slice]:
         outputs, inputs = len(self.values), self.inputs
-        weights = _CPU_BLOCK_WEIGHTS if self.values.is_cpu else _GPU_BLOCK_WEIGHTS
-        rows = outputs if self.values.dtype == dtype else max(1, weights // inputs)
+        rows = outputs if self.values.dtype == dtype else max(1, block_weights(self.values.device) // inputs)
         return [slice(begin, begin + rows) for begin in range(0, outputs, rows)]
 
 

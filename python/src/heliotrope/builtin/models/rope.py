@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
 import torch
@@ -29,10 +30,37 @@ class Rope:
         return cos, sin
 
 
-def rotate(x: Tensor, cos: Tensor, sin: Tensor) -> Tensor:
-    """Rotate each pair (xᵢ, x_{i + w/2}) by its position's angle. x is [batch, sequence, heads, width]."""
+def rotate(x: Tensor, cos: Tensor, sin: Tensor, dtype: torch.dtype) -> Tensor:
+    """Rotate each pair (xᵢ, x_{i + w/2}) by its position's angle. x is [batch, sequence, heads, width].
+
+    :param dtype: of the result; the arithmetic is in float32
+    """
+    if not torch.compiler.is_compiling():
+        return _Rotation.apply(x, cos, sin, dtype)  # type: ignore[no-any-return]
     a, b = x.chunk(2, dim=-1)
-    return torch.cat((a * cos - b * sin, b * cos + a * sin), dim=-1)
+    return torch.cat((a * cos - b * sin, b * cos + a * sin), dim=-1).to(dtype)
+
+
+class _Rotation(torch.autograd.Function):
+    """Writes each half once, in its final type. The gradient is the rotation by the opposite angle."""
+
+    @staticmethod
+    def forward(ctx: Any, x: Tensor, cos: Tensor, sin: Tensor, dtype: torch.dtype) -> Tensor:
+        ctx.tables, ctx.dtype = (cos, sin), x.dtype
+        return _rotated(x, cos, sin, dtype, 1)
+
+    @staticmethod
+    def backward(ctx: Any, gradient: Tensor) -> tuple[Tensor, None, None, None]:
+        cos, sin = ctx.tables
+        return _rotated(gradient, cos, sin, ctx.dtype, -1), None, None, None
+
+
+def _rotated(x: Tensor, cos: Tensor, sin: Tensor, dtype: torch.dtype, sign: int) -> Tensor:
+    y = torch.empty(x.shape, dtype=dtype, device=x.device)
+    (a, b), (first, second) = x.chunk(2, dim=-1), y.chunk(2, dim=-1)
+    torch.addcmul(a * cos, b, sin, value=-sign, out=first)
+    torch.addcmul(b * cos, a, sin, value=sign, out=second)
+    return y
 
 
 def plain_rope(theta: float, head_width: int) -> Rope:

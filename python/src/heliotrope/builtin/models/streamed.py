@@ -1,29 +1,216 @@
-"""A frozen matrix that stays on disk, so that a model of any size runs layer by layer in little memory."""
+"""Frozen matrices that stay in a file, so that a base of any size runs layer by layer in little memory.
+
+The operating system's file cache keeps as much of the file in RAM as other programs and a cgroup's limit
+allow. The copies to a GPU have not run on real hardware.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import math
+import threading
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import Any
 
 import torch
 from torch import Tensor
 
 from heliotrope.builtin.models.frozen import FrozenMatrix
+from heliotrope.builtin.models.nf4 import Nf4Matrix
+from heliotrope.errors import HelioError, explain_os_error
+
+# Of each tensor in a window's buffer, as GPU kernels expect.
+_ALIGNMENT_BYTES = 256
+
+
+class TensorFile:
+    """An open, buffered file of tensors that several threads may use."""
+
+    def __init__(self, file: Any) -> None:
+        self._file, self._lock = file, threading.Lock()
+
+    def read_into(self, tensor: Tensor, offset: int) -> bool:
+        """Fill a contiguous tensor in RAM. Returns False if the file ends first."""
+        with self._lock:
+            self._file.seek(offset)
+            return bool(self._file.readinto(_bytes_of(tensor)) == tensor.nbytes)
+
+    def write(self, tensor: Tensor, offset: int) -> None:
+        with self._lock:
+            self._file.seek(offset)
+            self._file.write(_bytes_of(tensor.cpu().contiguous()))
+            self._file.flush()
+
+
+def _bytes_of(tensor: Tensor) -> memoryview:
+    return tensor.view(-1).view(torch.uint8).numpy().data
+
+
+@dataclass(frozen=True)
+class Extent:
+    """Where a two-dimensional tensor is stored."""
+
+    file: TensorFile
+    offset: int
+    shape: tuple[int, int]
+    dtype: torch.dtype
+
+    @property
+    def size_bytes(self) -> int:
+        return math.prod(self.shape) * self.dtype.itemsize
+
+    def offset_of(self, row: int) -> int:
+        return self.offset + row * self.shape[1] * self.dtype.itemsize
+
+    def read_into(self, rows: Tensor, first: int = 0) -> Tensor:
+        try:
+            if self.file.read_into(rows, self.offset_of(first)):
+                return rows
+        except OSError as error:
+            raise explain_os_error(error, "read the base weights") from error
+        raise HelioError(
+            "HELIO-3002",
+            "The file of the base weights was truncated during training.",
+            "Restart the island, which then checks the file again.",
+        )
+
+
+@dataclass(frozen=True)
+class StoredMatrix:
+    """The values of a frozen matrix in a file, followed by its scales if it is quantized."""
+
+    parts: Sequence[Extent]
+    inputs: int
+
+    def read(self, begin: int, end: int) -> FrozenMatrix:
+        """A range of rows, in RAM."""
+        rows = [
+            part.read_into(torch.empty((end - begin, part.shape[1]), dtype=part.dtype), begin)
+            for part in self.parts
+        ]
+        return matrix_of(rows, self.inputs)
+
+
+def matrix_of(parts: Sequence[Tensor], inputs: int) -> FrozenMatrix:
+    """:param parts: the values and any scales. Unsigned bytes hold NF4."""
+    return Nf4Matrix(parts[0], parts[1], inputs) if parts[0].dtype == torch.uint8 else FrozenMatrix(*parts)
 
 
 class StreamedMatrix(FrozenMatrix):
-    """Reads and quantizes its rows at each use. Rows are quantized independently, so the values are the same.
+    """Gets its rows at each use. Rows are quantized independently, so the values are a resident matrix's.
 
-    :param load: returns the rows from `begin` to `end`, as they would be held in memory
+    :param load: returns the rows from `begin` to `end` on `device`, valid until another matrix is used
     """
 
-    def __init__(self, outputs: int, inputs: int, load: Callable[[int, int], FrozenMatrix]) -> None:
+    def __init__(
+        self, outputs: int, inputs: int, device: torch.device, load: Callable[[int, int], FrozenMatrix]
+    ) -> None:
         # An integer type makes the products run in blocks of rows.
-        super().__init__(torch.empty((outputs, 0), dtype=torch.int8))
+        super().__init__(torch.empty((outputs, 0), dtype=torch.int8, device=device))
         self.inputs, self._load = inputs, load
 
     def lookup(self, rows: Tensor | slice, dtype: torch.dtype = torch.float32) -> Tensor:
         if isinstance(rows, slice):
             begin, end, _ = rows.indices(len(self.values))
-            return self._load(begin, end).lookup(slice(None), dtype)
+            values = self._load(begin, end).lookup(slice(None), dtype)
+            # Autograd must not save a view of a buffer that the next layer overwrites.
+            return values.clone() if torch.is_grad_enabled() else values
         distinct, places = torch.unique(rows, return_inverse=True)
         return torch.cat([self.lookup(slice(row, row + 1), dtype) for row in distinct.tolist()])[places]
+
+
+class LayerWindow:
+    """Holds two layers on the device: the one that computes, and the next one, which a thread copies.
+
+    A checkpointed layer is recomputed and differentiated in one visit, so a micro-batch reads it twice.
+
+    :param layers: the matrices of each layer, in the order of the forward pass
+    """
+
+    def __init__(self, layers: Sequence[Sequence[StoredMatrix]], device: torch.device) -> None:
+        self._layers, self._device = layers, device
+        self._offsets = [_layout(layer) for layer in layers]
+        size_bytes = max(end for _, end in self._offsets)
+        # Neighbors never share a buffer: layer n uses buffer n mod 2.
+        self._buffers = [torch.empty(size_bytes, dtype=torch.uint8, device=device) for _ in layers[:2]]
+        self._stream: Any = _copy_stream(device)
+        # Only a pinned source is copied while the GPU computes. Other GPUs get their copy at first use.
+        self._staging = (
+            self._buffers
+            if device.type == "cpu"
+            else [_host_buffer(size_bytes, pinned=self._stream is not None) for _ in self._buffers]
+        )
+        self._thread = ThreadPoolExecutor(1, "base-prefetch")
+        # For each buffer: its layer, and the copy if no one has waited for it yet.
+        self._held: list[int | None] = [None, None]
+        self._copies: list[Future[None] | None] = [None, None]
+        self._current = -1
+
+    def rows(self, layer: int, index: int, begin: int, end: int) -> FrozenMatrix:
+        """A range of rows of a layer's matrix, valid until another layer is used."""
+        if layer != self._current:
+            self._enter(layer)
+        parts = self._views(self._buffers[layer % 2], layer, index)
+        return matrix_of([part[begin:end] for part in parts], self._layers[layer][index].inputs)
+
+    def _enter(self, layer: int) -> None:
+        is_forward = layer == 0 or self._current < layer < len(self._layers) - 1
+        slot, self._current = layer % 2, -1
+        self._request(layer)
+        if (copy := self._copies[slot]) is not None:
+            # A copy that fails is repeated at the next use.
+            self._held[slot] = self._copies[slot] = None
+            copy.result()
+            if self._stream is None and self._staging is not self._buffers:
+                self._buffers[slot].copy_(self._staging[slot])
+            self._held[slot] = layer
+        self._current = layer
+        if len(self._layers) > 1:
+            self._request(layer + 1 if is_forward else layer - 1)
+
+    def _request(self, layer: int) -> None:
+        slot = layer % 2
+        if self._held[slot] == layer:
+            return
+        # The GPU may not yet have run the operators that read the buffer's previous layer.
+        released = None if self._stream is None else torch.cuda.current_stream(self._device).record_event()
+        self._held[slot], self._copies[slot] = layer, self._thread.submit(self._copy, layer, released)
+
+    def _copy(self, layer: int, released: Any) -> None:
+        staging = self._staging[layer % 2]
+        for index, matrix in enumerate(self._layers[layer]):
+            for part, view in zip(matrix.parts, self._views(staging, layer, index), strict=True):
+                part.read_into(view)
+        if self._stream is not None:
+            self._stream.wait_event(released)
+            with torch.cuda.stream(self._stream):
+                self._buffers[layer % 2].copy_(staging, non_blocking=True)
+            self._stream.synchronize()
+
+    def _views(self, buffer: Tensor, layer: int, index: int) -> list[Tensor]:
+        offsets = self._offsets[layer][0][index]
+        return [
+            buffer[offset : offset + part.size_bytes].view(part.dtype).view(part.shape)
+            for part, offset in zip(self._layers[layer][index].parts, offsets, strict=True)
+        ]
+
+
+def _layout(matrices: Sequence[StoredMatrix]) -> tuple[list[list[int]], int]:
+    """The offset of each part of each matrix in a buffer, and the buffer's size."""
+    offsets: list[list[int]] = []
+    end = 0
+    for matrix in matrices:
+        offsets.append([])
+        for part in matrix.parts:
+            offsets[-1].append(end)
+            end += part.size_bytes + -part.size_bytes % _ALIGNMENT_BYTES
+    return offsets, end
+
+
+def _copy_stream(device: torch.device) -> object:
+    return torch.cuda.Stream(device) if device.type == "cuda" else None  # type: ignore[no-untyped-call]
+
+
+def _host_buffer(size_bytes: int, *, pinned: bool) -> Tensor:
+    return torch.empty(size_bytes, dtype=torch.uint8, pin_memory=pinned)

@@ -1,0 +1,93 @@
+"""Keeps the attention scores of `transformers` models, which grow with the square of the length, bounded.
+
+A model that cannot use PyTorch's fused attention, such as gpt-oss, runs the library's own eager function on
+chunks of queries, each of them checkpointed (Rabe and Staats, arXiv 2112.05682). Both replacements below
+compute the same values as the functions that they wrap.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch.utils.checkpoint import checkpoint
+
+_CPU_CHUNK_SCORES, _GPU_CHUNK_SCORES = 2**24, 2**26
+_EAGER = "eager_attention_forward"
+
+
+def chunk_scores(device: torch.device) -> int:
+    return _CPU_CHUNK_SCORES if device.type == "cpu" else _GPU_CHUNK_SCORES
+
+
+def chunked_modules(model: nn.Module) -> list[nn.Module]:
+    """The attention modules whose eager function `bound_attention` replaces."""
+    return [
+        module
+        for module in model.modules()
+        if getattr(getattr(module, "config", None), "_attn_implementation", None) == "eager"
+        and _EAGER in _names_in(type(module).forward)
+    ]
+
+
+def _names_in(function: Any) -> tuple[str, ...]:
+    while hasattr(function, "__wrapped__"):
+        function = function.__wrapped__
+    return function.__code__.co_names  # type: ignore[no-any-return]
+
+
+def bound_attention(model: nn.Module) -> None:
+    for module in chunked_modules(model):
+        source = sys.modules[type(module).__module__]
+        eager = getattr(source, _EAGER, None)
+        if eager is not None and not isinstance(eager, partial):
+            setattr(source, _EAGER, partial(_attend_in_chunks, eager))
+        vars(module)["chunks_queries"] = True
+    sdpa: Any = sys.modules.get("transformers.integrations.sdpa_attention")
+    if hasattr(sdpa, "use_gqa_in_sdpa") and not isinstance(sdpa.use_gqa_in_sdpa, partial):
+        sdpa.use_gqa_in_sdpa = partial(_groups_queries, sdpa.use_gqa_in_sdpa)
+
+
+def _groups_queries(original: Callable[..., bool], mask: Tensor | None, key: Tensor, *more: Any) -> bool:
+    """On CUDA, grouped queries need FlashAttention, or PyTorch falls back to storing all scores.
+
+    Validation is in float32, and float16 is for GPUs that lack FlashAttention. Repeated keys avoid both.
+    """
+    dtype = torch.get_autocast_dtype("cuda") if torch.is_autocast_enabled("cuda") else key.dtype
+    return (not key.is_cuda or dtype == torch.bfloat16) and original(mask, key, *more)
+
+
+def _attend_in_chunks(
+    eager: Callable[..., Any],
+    module: nn.Module,
+    query: Tensor,
+    key: Tensor,
+    value: Tensor,
+    *args: Any,
+    **kwargs: Any,
+) -> Any:
+    """`query` is [batch, heads, length, head width]. The mask, [batch, 1, length, length], is in `args`."""
+    batch, heads, length, _ = query.shape
+    size = max(1, chunk_scores(query.device) // (batch * heads * length))
+    mask, *others = args or (None,)
+    # Another tensor with a value per position, such as a position bias, would have to be cut too.
+    is_plain = not any(isinstance(each, Tensor) and each.ndim > 2 for each in (*others, *kwargs.values()))
+    is_square = isinstance(mask, Tensor) and mask.shape[-2:] == (length, length)
+    if not (hasattr(module, "chunks_queries") and is_plain and is_square):
+        return eager(module, query, key, value, *args, **kwargs)
+
+    def attend(queries: Tensor, key: Tensor, value: Tensor, begin: int) -> Tensor:
+        # A causal mask hides all later keys.
+        end = begin + queries.shape[2]
+        own = key[:, :, :end], value[:, :, :end], mask[..., begin:end, :end]
+        return eager(module, queries, *own, *others, **kwargs)[0]  # type: ignore[no-any-return]
+
+    run: Callable[..., Tensor] = attend
+    if torch.is_grad_enabled():
+        run = partial(checkpoint, attend, use_reentrant=False, preserve_rng_state=False)
+    chunks = torch.split(query, size, dim=2)
+    return torch.cat([run(each, key, value, size * i) for i, each in enumerate(chunks)], dim=1), None

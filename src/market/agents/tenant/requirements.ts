@@ -86,11 +86,12 @@ function memoryOf(job: Job, parameters: number): { memoryGB: number } & Pick<Ord
   const model = modelOf(job, { kind: 'text', vocabularySize: 0 }) as LanguageConfig;
   // Unless the run names a format, a CPU holds the base in int8, and a GPU in as little as nf4. RL learners do neither.
   const isRl = runKindOf(job).name === 'rl';
-  const sizeGB = (smallest: 'int8' | 'nf4'): number =>
-    gigabytes(trainingBytes(model, quantization ?? (isRl ? 'none' : smallest), job.dpo === undefined ? 1 : 2));
+  const rows = job.dpo === undefined ? 1 : 2;
+  const sizeGB = (onCpu: boolean): number =>
+    gigabytes(trainingBytes(model, quantization ?? (isRl ? 'none' : onCpu ? 'int8' : 'nf4'), rows, onCpu));
   return {
-    memoryGB: lora === undefined ? memoryGB : sizeGB('int8'),
-    acceleratorMemory: [{ accelerator: ANY_ACCELERATOR, minGB: sizeGB('nf4') }],
+    memoryGB: lora === undefined ? memoryGB : sizeGB(true),
+    acceleratorMemory: [{ accelerator: ANY_ACCELERATOR, minGB: sizeGB(false) }],
   };
 }
 

@@ -1,0 +1,61 @@
+/** The real learner on a fake GPU. The reference is the memory of the tensors that PyTorch allocates there. */
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { fits, quotedBytes, type Trace, Tracer } from '../../bench/gpu-trace/tracer.ts';
+import { PYTHON } from './python.ts';
+
+function expectPlanned(trace: Trace): void {
+  expect(fits(trace)).toBe(true);
+  expect(trace.plannedBytes / trace.peakBytes).toBeGreaterThanOrEqual(1);
+  expect(trace.plannedBytes / trace.peakBytes).toBeLessThanOrEqual(1.2);
+}
+
+describe.skipIf(PYTHON === undefined)('on a traced GPU', { timeout: 600_000 }, () => {
+  let tracer: Tracer;
+  beforeAll(() => {
+    tracer = new Tracer(PYTHON!);
+  });
+  afterAll(() => tracer.close());
+
+  it('Qwen3-8B fits an 8 GB card as quoted, and the host waits once per step', async () => {
+    const trace = await tracer.trace({ model: 'qwen3-8b', cardGiB: 8, context: 2_048 });
+    expectPlanned(trace);
+    expect(trace).toMatchObject({ bits: 4, streamedLayers: 0, syncs: 1 });
+    expect(quotedBytes(trace)).toBeGreaterThan(trace.peakBytes + 2 ** 30);
+    expect(quotedBytes(trace)).toBeLessThan(8 * 2 ** 30);
+  });
+
+  it('a base that is larger than the card is streamed, and short traces predict the whole one', async () => {
+    const which = { model: 'qwen3-32b', cardGiB: 5.5, context: 2_048, layers: 7 };
+    const [short, whole] = [await tracer.trace(which), await tracer.trace({ ...which, whole: true })];
+    expectPlanned(whole);
+    expect(whole.streamedLayers).toBeGreaterThan(0);
+    expect(short.peakBytes / whole.peakBytes).toBeCloseTo(1, 2);
+  });
+
+  it('the learner quantizes its base when another program takes memory', async () => {
+    const trace = await tracer.trace({
+      model: 'qwen3-8b',
+      cardGiB: 8,
+      context: 512,
+      layers: 2,
+      whole: true,
+      takenGiB: 4,
+    });
+    expect(fits(trace)).toBe(true);
+    expect(trace.bits).toBe(8);
+  });
+
+  it('gpt-oss keeps no attention scores, and reads its routing once per pass', async () => {
+    const trace = await tracer.trace({ model: 'gpt-oss-20b', cardGiB: 7, context: 2_048, layers: 1, whole: true });
+    expect(fits(trace)).toBe(true);
+    expect(trace.plannedBytes).toBeGreaterThan(trace.peakBytes);
+    expect(quotedBytes(trace)).toBeGreaterThan(trace.peakBytes);
+    expect(trace.syncs).toBeLessThanOrEqual(4);
+  });
+
+  it('preflight refuses a length that no plan fits', async () => {
+    const { refusal } = await tracer.trace({ model: 'llama-3.3-70b', cardGiB: 8, context: 16_384 });
+    expect(refusal).toMatch(/needs at least \d+\.\d GB/);
+    expect(refusal).not.toMatch(/lora|nf4/);
+  });
+});

@@ -9,7 +9,6 @@ import { baseModelOf, jobModelOf } from '../../src/island/core/layout.ts';
 import { mergeAdapters, saveAdapter } from '../../src/ml/models/adapter.ts';
 import { saveWeights, withoutLora } from '../../src/ml/models/hugging-face.ts';
 import { type LanguageConfig, parametersOf } from '../../src/ml/models/model.ts';
-import { MODEL_TYPES } from '../../src/ml/models/model-types.ts';
 import { originOf } from '../../src/ml/models/origin.ts';
 import { autoClassOf } from '../../src/ml/models/text-config.ts';
 import { initializeParameters, type ParameterSpec, trainable } from '../../src/ml/tensor/parameters.ts';
@@ -17,10 +16,18 @@ import { writeSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { inStoredPrecision, joinArrays, type LazyArrays, sourceOf } from '../../src/ml/tensor/tensor-source.ts';
 import { modelSchema } from '../../src/protocol/run-file/model.ts';
 import { resolveLora } from '../../src/run/prepare/lora-settings.ts';
+import { FIRST_MODEL_TYPES } from '../../src/util/first-model-types.ts';
 import { PYTHON } from '../pytorch/python.ts';
 
+/** The multimodal model around a text model. test/model-types/ has the library's other types. */
+const WRAPPERS: ReadonlyMap<string, string> = new Map([
+  ...['gemma3', 'gemma4', 'gemma4_unified', 'qwen3_5', 'qwen3_5_moe'].map((name) => [`${name}_text`, name] as const),
+  ['ministral3', 'mistral3'],
+  ['mistral', 'mistral3'],
+]);
 const CASES = [
-  ...[...MODEL_TYPES].flatMap(([name, { wrapper }]) => (wrapper === undefined ? [name] : [name, `${name}-wrapped`])),
+  ...FIRST_MODEL_TYPES.keys(),
+  ...[...WRAPPERS.keys()].map((name) => `${name}-wrapped`),
   ...['tied', 'gpt2', 'fp8-tensors', 'fp8-blocks', 'mxfp4'],
   ...[
     ...['all-linear', 'patterns', 'regex', 'untying', 'head-only', 'kept-tied', 'embedding-lora', 'resized'],
@@ -63,14 +70,14 @@ function convert(folder: string): readonly string[] {
 describe.skipIf(PYTHON === undefined)('bases and exports, against transformers and PEFT', () => {
   let root: string;
   const notices = new Map<string, readonly string[]>();
-  const reference = (step: string) =>
-    promisify(execFile)(PYTHON!, [path.join(import.meta.dirname, 'model_types_reference.py'), step, root], {
+  const reference = (step: string, ...rest: string[]) =>
+    promisify(execFile)(PYTHON!, [path.join(import.meta.dirname, 'model_types_reference.py'), step, root, ...rest], {
       env: { ...process.env, PYTHONPATH: path.resolve(import.meta.dirname, '../../python/src') },
     });
 
   beforeAll(async () => {
     root = mkdtempSync(path.join(tmpdir(), 'heliotrope-model-types-'));
-    await reference('make');
+    await reference('make', JSON.stringify([...FIRST_MODEL_TYPES.keys()].map((name) => [name, WRAPPERS.get(name)])));
     expect(readdirSync(root).sort()).toEqual(CASES.toSorted());
     for (const name of CASES) notices.set(name, convert(path.join(root, name)));
     await reference('check');

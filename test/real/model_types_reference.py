@@ -1,6 +1,6 @@
 """Makes tiny checkpoints and adapters with transformers and PEFT, then checks what model-types.test.ts made of them.
 
-Usage: model_types_reference.py make|check FOLDER
+Usage: model_types_reference.py make FOLDER [[TYPE, WRAPPER], …] | check FOLDER
 """
 
 import json
@@ -18,7 +18,6 @@ from transformers import AutoConfig, AutoModelForCausalLM, AutoModelForImageText
 from transformers.integrations.finegrained_fp8 import Fp8Dequantize
 from transformers.integrations.mxfp4 import convert_moe_packed_tensors
 
-TABLE = json.loads((Path(__file__).parents[2] / "python/src/heliotrope/builtin/models/model_types.json").read_text())
 ROOT = Path(sys.argv[2])
 IDS = torch.arange(3, 43, 2)[None]
 
@@ -94,22 +93,19 @@ def load(name):
 
 
 def make_types():
-    for name, row in TABLE.items():
+    for name, wrapper in json.loads(sys.argv[3]):
         default = AutoConfig.for_model(name)
-        stated = (row["positions"], row["heads"], row.get("tied", False))
-        assert stated == (default.max_position_embeddings, default.num_attention_heads, default.tie_word_embeddings)
         sizes = {**tiny(default), **SPECIAL.get(name, {})}
         keep(name, randomized(AutoModelForCausalLM.from_config(AutoConfig.for_model(name, **sizes))))
-        if "wrapper" not in row:
+        if wrapper is None:
             continue
-        outer = AutoConfig.for_model(row["wrapper"])
-        assert outer.tie_word_embeddings == row.get("wrapperTied", row.get("tied", False))
+        outer = AutoConfig.for_model(wrapper)
         vision = outer.vision_config or outer.sub_configs["vision_config"]()
         text = {**sizes, "model_type": name}
         # The tie flag is set only in the outer config, or not at all.
         tied = {"ministral3": False, "qwen3_5_text": True}.get(name, outer.tie_word_embeddings)
         config = AutoConfig.for_model(
-            row["wrapper"], text_config=dict(text), vision_config=tiny(vision), tie_word_embeddings=tied
+            wrapper, text_config=dict(text), vision_config=tiny(vision), tie_word_embeddings=tied
         )
         keep(f"{name}-wrapped", randomized(AutoModelForImageTextToText.from_config(config)))
         if name != "qwen3_5_text":

@@ -6,7 +6,6 @@ import json
 import os
 import subprocess
 import sys
-from types import SimpleNamespace
 
 import pytest
 
@@ -14,12 +13,9 @@ transformers = pytest.importorskip("transformers", reason="transformers is not i
 import torch
 from torch.func import functional_call
 
-from heliotrope.builtin import devices
-from heliotrope.builtin.footprint import activations_of, workload_of
-from heliotrope.builtin.models.families import build_model
+from heliotrope.builtin.footprint import activations_of
 from heliotrope.builtin.models.nf4 import nf4_library, quantize_nf4
-from heliotrope.builtin.models.safe_config import model_types, safe_config
-from heliotrope.builtin.plan import choose_plan
+from heliotrope.builtin.models.safe_config import safe_config
 from heliotrope.builtin.preflight import check_job
 from heliotrope.engine.decoding import GroupedBatch
 from heliotrope.errors import HelioError
@@ -29,6 +25,13 @@ from tests.soak import IS_SOAK, in_soak
 
 # Shared key-value layers, fused projections, experts, linear attention, convolutions and other tensor names.
 DISTINCT_TYPES = ["gemma4_text", "phi3", "gpt_oss", "qwen3_5_moe_text", "lfm2", "gpt_neox"]
+# With these, all of src/util/first-model-types.ts. test/model-types/ has the library's other types.
+SIMILAR_TYPES = [
+    *("gemma", "gemma2", "gemma3_text", "gemma4_unified_text", "granite", "llama", "ministral3", "mistral"),
+    *("olmo2", "olmo3", "qwen2", "qwen3", "qwen3_5_text", "qwen3_moe", "smollm3"),
+]
+# Phi-2 has a head with a bias.
+MODEL_TYPES = [*DISTINCT_TYPES, "phi", *SIMILAR_TYPES]
 
 
 def merged(model, trained):
@@ -61,7 +64,7 @@ def assert_trains_like(learner, model):
     assert_same_gradient(learner, torch.autograd.grad(loss, list(trained.values())))
 
 
-@pytest.mark.parametrize("model_type", model_types())
+@pytest.mark.parametrize("model_type", MODEL_TYPES)
 def test_all_weights(model_type, tmp_path):
     model = tiny_model(model_type)
     learner = learner_of(job_of(model), model, tmp_path)
@@ -69,7 +72,7 @@ def test_all_weights(model_type, tmp_path):
     assert_trains_like(learner, model)
 
 
-@pytest.mark.parametrize("model_type", model_types() if IS_SOAK else DISTINCT_TYPES)
+@pytest.mark.parametrize("model_type", MODEL_TYPES if IS_SOAK else DISTINCT_TYPES)
 def test_lora_with_activation_checkpointing(model_type, tmp_path):
     model = tiny_model(model_type)
     job = job_of(model, lora=all_linear(model))
@@ -79,7 +82,7 @@ def test_lora_with_activation_checkpointing(model_type, tmp_path):
     assert_trains_like(learner, model)
 
 
-@pytest.mark.parametrize("model_type", model_types())
+@pytest.mark.parametrize("model_type", MODEL_TYPES)
 def test_cached_decoding_while_rows_come_and_go(model_type, tmp_path):
     model = tiny_model(model_type)
     ours = learner_of(job_of(model), model, tmp_path).model
@@ -167,30 +170,6 @@ def test_the_activation_estimate_is_within_a_factor_of_two(model_type, tmp_path)
     assert 1 < activations_of(learner.model, job, ()).bytes_of(learner.plan) / sum(saved.values()) < 2
 
 
-def test_plans_qwen3_8b_onto_an_8_gb_card(monkeypatch):
-    monkeypatch.setattr(devices, "_properties", lambda _: SimpleNamespace(major=8, name="RTX 4060"))
-    cuda, free_bytes = torch.device("cuda"), 75 * 10**8
-    with torch.device("meta"):
-        sizes = {"num_hidden_layers": 36, "intermediate_size": 12288, "num_key_value_heads": 8}
-        model = transformers.Qwen3ForCausalLM(transformers.Qwen3Config(**sizes))
-        job = job_of(model, lora=all_linear(model) | {"rank": 8}) | {"context": 2048}
-        workload = workload_of(build_model(job, 0, [], 0), job, (), None, ranks=1)
-    # From the model card.
-    assert round(model.num_parameters() / 1e9, 1) == 8.2
-    plan = choose_plan(job, workload, cuda, free_bytes)
-    assert plan.four_bit
-    assert (
-        workload.resident_bytes(quantized=True, four_bit=True) + workload.activations.bytes_of(plan)
-        < free_bytes
-    )
-    assert not choose_plan(job, workload, cuda, 16 * 10**9).four_bit
-    check_job(job, cuda, free_bytes)
-    job["model"]["quantization"] = "int8"
-    with pytest.raises(HelioError, match=r"needs at least 9\.\d GB") as raised:
-        check_job(job, cuda, free_bytes)
-    assert "nf4" in raised.value.remedy
-
-
 def test_names_tensors_that_do_not_fit_the_config():
     job = job_of(tiny_model("olmo2"))
     tensors = job["model"]["tensors"]
@@ -200,10 +179,15 @@ def test_names_tensors_that_do_not_fit_the_config():
         check_job(job, CPU)
 
 
-@pytest.mark.parametrize("model_type", ["bert", "timm_wrapper", None, ["llama"]])
-def test_refuses_unlisted_model_types(model_type):
-    with pytest.raises(HelioError, match="does not support"):
+@pytest.mark.parametrize("model_type", ["t5", "timm_wrapper", None, ["llama"]])
+def test_refuses_types_that_are_not_causal(model_type):
+    with pytest.raises(HelioError, match="not build as a causal language model"):
         safe_config({"model_type": model_type})
+
+
+def test_refuses_a_config_that_selects_other_models():
+    with pytest.raises(HelioError, match="select other models"):
+        safe_config({"model_type": "fuyu", "text_config": {"model_type": "timm_wrapper"}})
 
 
 # Builds each job of stdin, and prints the modules that the last one imported. Any use of a socket is fatal.

@@ -1,4 +1,4 @@
-"""Tiny random `transformers` models of every listed type, and learners that start from them."""
+"""Tiny random `transformers` models, and learners that start from them."""
 
 import copy
 import json
@@ -49,14 +49,18 @@ def tensors_of(model):
     return {name: each for name, each in model.state_dict().items() if not (is_tied and "lm_head" in name)}
 
 
-def job_of(model, **settings):
+def job_with(model):
+    """:param model: the job's `model`"""
     job = copy.deepcopy(RUNS["llama, adamw, wsd"]["job"])
     job["inner"] |= {"dropout": 0, "labelSmoothing": 0, "clipNorm": 1e9, "microBatches": 1}
+    return job | {"model": model, "batch": 4, "context": CONTEXT, "data": {"packing": False}}
+
+
+def job_of(model, **settings):
     shapes = {name: list(tensor.shape) for name, tensor in tensors_of(model).items()}
     # As JavaScript serializes it: 30.0 becomes 30.
     config = json.loads(re.sub(r"\.0\b", "", model.config.to_json_string()))
-    job["model"] = {"architecture": "base", "config": config, "tensors": shapes, **settings}
-    return job | {"batch": 4, "context": CONTEXT, "data": {"packing": False}}
+    return job_with({"architecture": "base", "config": config, "tensors": shapes, **settings})
 
 
 def all_linear(model):

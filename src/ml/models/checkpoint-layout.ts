@@ -1,13 +1,20 @@
-import type { ParameterArrays } from '../tensor/parameters.ts';
+import { elementsOf, type ParameterArrays } from '../tensor/parameters.ts';
 import { FLOAT_TYPES } from '../tensor/safetensors.ts';
 import { inStoredPrecision, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
-import { concatenated, haveEqualValues, partOf } from '../tensor/tensor-views.ts';
-import { type ConfigReader, objectReader, unusableModel } from './config-reader.ts';
-import { dequantized } from './dequantize.ts';
+import { concatenated, haveEqualValues, sliceOf } from '../tensor/tensor-views.ts';
+import { type ConfigReader, objectReader, unusableModel, withTaggedFloats } from './config-reader.ts';
 import { readText } from './shards.ts';
+import { patternOf, type StoredParts, storedPartsOf } from './stored-names.ts';
 import { blockOf, compactShapes, describeTensors } from './tensor-shapes.ts';
 import { isWrapper, type JsonObject, UNSAFE_KEY } from './text-config.ts';
-import { HEAD, modelTypeOf, readTransformersConfig, type TransformersConfig, transformers } from './transformers.ts';
+import {
+  embeddingOf,
+  HEAD,
+  modelTypeOf,
+  readTransformersConfig,
+  type TransformersConfig,
+  transformers,
+} from './transformers.ts';
 
 /** Translates between the tensors of a published checkpoint and the `state_dict()` of its text model. */
 
@@ -17,7 +24,7 @@ type Tensors = ReadonlyMap<string, TensorSource>;
 export interface CheckpointLayout {
   /** The whole config.json, from {@link parseKeepingFloats}. */
   readonly config: JsonObject;
-  /** Where each parameter is stored: under one name, or as consecutive parts with `partShape`. */
+  /** Where each parameter is stored: under one name, or as consecutive parts with `partShapes`. */
   readonly places: ReadonlyMap<string, Place>;
   /** Tensors outside the text model, such as a vision tower. */
   readonly others: Tensors;
@@ -25,7 +32,7 @@ export interface CheckpointLayout {
 
 interface Place {
   readonly names: readonly string[];
-  readonly partShape?: readonly number[];
+  readonly partShapes?: readonly (readonly number[])[];
 }
 
 export interface TextModel {
@@ -35,11 +42,10 @@ export interface TextModel {
   readonly notices: readonly string[];
 }
 
-/** Captures the text model's prefix, which differs between model types and versions of `transformers`. */
-const EMBEDDING = /^((?:model\.|language_model\.|gpt_neox\.)*)embed_(?:tokens|in)\.weight$/;
+/** The components before a text model's own names, which differ between wrappers and versions of `transformers`. */
+const PREFIXES = ['model', 'language_model'];
 /** Multi-token prediction layers, a vision tower beside the text model, and buffers that are now computed. */
-const UNUSED = /(^|\.)(mtp|visual)\.|(attention\.(masked_)?bias|rotary_emb\.inv_freq)$/;
-const EXPERT = /^(.*\.experts)\.\d+\.(gate|up|down)_proj\.weight$/;
+const UNUSED = /(^|\.)(mtp|visual)\.|\.((attention|attn)\.(masked_)?bias|rotary_emb\.inv_freq)$/;
 
 /** Whether a tensor is a key or value weight of a layer that reuses those of an earlier layer, as in Gemma 4. */
 export function isSharedKeyValue({ textConfig, layers }: TransformersConfig, name: string): boolean {
@@ -49,92 +55,103 @@ export function isSharedKeyValue({ textConfig, layers }: TransformersConfig, nam
 
 /**
  * @param described the model as its config alone describes it
+ * @param stored the checkpoint's tensors, dequantized
  * @throws HelioError HELIO-3001 if tensors are missing, have an unsupported type or contradict the config
  */
 export function readTextModel(
   folder: string,
   config: ConfigReader,
   described: TransformersConfig,
-  files: Tensors,
+  stored: Tensors,
 ): TextModel {
-  const quantization = config.value('quantization_config') ? config.inside('quantization_config') : undefined;
-  const blockSize = quantization?.value('weight_block_size') ? quantization.sizes('weight_block_size') : undefined;
-  const stored = quantization === undefined ? files : dequantized(files, blockSize, folder);
-  const embedding = [...stored.keys()].find((name) => EMBEDDING.test(name));
-  if (embedding === undefined) throw unusableModel(folder, 'the token embedding is missing from the weights');
-  const places = placesOf(stored, embedding, described);
-  const head = stored.get(places.get(HEAD)!.names[0]!);
-  // `transformers` does not tie a stored head that differs from the embedding either.
-  const tied = described.tied && (head === undefined || haveEqualValues(head, stored.get(embedding)!));
-  const wanted = [...places].filter(([name]) => !(tied && name === HEAD));
-  const sources = new Map(wanted.map(([name, place]) => [name, sourceAt(place, name, stored, folder)]));
+  const parts = partsOf(stored, described, folder);
+  const [embedding, head] = [embeddingOf(modelTypeOf(described)), HEAD].map((name) => parts.get(name)!.names[0]!);
+  const tied = described.tied && !hasOwnHead(stored.get(head!), stored.get(embedding!)!);
+  const wanted = [...parts].filter(([name]) => !(tied && name === HEAD));
+  const sources = new Map(wanted.map(([name, each]) => [name, sourceAt(each, name, stored, folder)]));
+  const places = new Map([...parts].map(([name, each]) => [name, placeOf(each, stored)]));
   const used = new Set([...places.values()].flatMap(({ names }) => names));
   const others = new Map([...stored].filter(([name]) => !used.has(name)));
   const text = objectReader({ ...described.textConfig, tie_word_embeddings: tied }, config.file);
   const shapes = compactShapes([...sources].map(([name, { shape }]) => [name, shape] as const));
   const notices: string[] = [];
-  if (quantization !== undefined)
-    notices.push(
-      `The model's ${String(quantization.value('quant_method'))} weights are dequantized to bfloat16, and activation scales are dropped. Exports are not quantized.`,
-    );
   if (others.size > 0)
     notices.push(`The text model does not use ${describeTensors([...others.keys()])}. Exports keep them unchanged.`);
   const model = { ...described, ...readTransformersConfig(text, shapes) };
   return { model, sources, layout: { config: parseKeepingFloats(readText(config.file)), places, others }, notices };
 }
 
-/** The head always gets a place, because an adapter may untie it. */
-function placesOf(stored: Tensors, embedding: string, described: TransformersConfig): ReadonlyMap<string, Place> {
-  const prefix = EMBEDDING.exec(embedding)![1]!;
-  const { storedHead = 'lm_head', root = 'model' } = modelTypeOf(described);
-  const names = [...stored.keys()];
-  const head =
-    names.find((name) => /^(model\.|language_model\.)*lm_head\.weight$/.test(name)) ??
-    `${prefix.startsWith('language_model.') ? 'language_model.' : ''}${storedHead}.weight`;
-  const inside = names.filter((name) => name !== head && name.startsWith(prefix) && !UNUSED.test(name));
-  const layers = described.layers || new Set(inside.map(blockOf).filter((block) => block >= 0)).size;
-  const groups = Map.groupBy(
-    inside.filter((name) => !isSharedKeyValue({ ...described, layers }, name)),
-    (name) => name.replace(EXPERT, (_, experts, part) => `${experts}.${part === 'down' ? 'down' : 'gate_up'}_proj`),
+/** Even if config.json says tied, `transformers` uses a stored head that differs from the embedding. */
+export const hasOwnHead = (head: TensorSource | undefined, embedding: TensorSource): boolean =>
+  head !== undefined && (head.stored !== undefined || !haveEqualValues(head, embedding));
+
+/** The stored tensors of each parameter. The head is always listed, because an adapter may untie it. */
+function partsOf(stored: Tensors, described: TransformersConfig, folder: string): ReadonlyMap<string, StoredParts> {
+  const type = modelTypeOf(described);
+  const { head = 'lm_head', storedHead = head, ignored = [] } = type;
+  const [root, ...path] = embeddingOf(type).split('.');
+  const loaded = storedPartsOf(type, stored.keys());
+  const isPrefix = (text: string): boolean => text.split('.').every((part) => [...PREFIXES, root, ''].includes(part));
+  const find = (end: string): string | undefined =>
+    [...loaded.keys()].find((name) => `.${name}`.endsWith(`.${end}`) && isPrefix(name.slice(0, -end.length)));
+  const prefix = find(path.join('.'))?.slice(0, -path.join('.').length);
+  if (prefix === undefined) throw unusableModel(folder, 'the token embedding is missing from the weights');
+  const [weight, bias] = [find(`${head}.weight`), find(`${head}.bias`)];
+  const inside = [...loaded.keys()].filter(
+    (name) =>
+      name.startsWith(prefix) &&
+      ![weight, bias].includes(name) &&
+      !UNUSED.test(name) &&
+      !ignored.some((pattern) => patternOf(pattern).test(name)),
   );
-  const places = new Map<string, Place>([[HEAD, { names: [head] }]]);
-  for (const [name, members] of groups) {
-    const experts = EXPERT.exec(members[0]!)?.[1];
-    const parts = expertParts(name);
-    const inOrder = Array.from({ length: Math.ceil(members.length / parts.length) }, (_, expert) =>
-      parts.map((part) => `${experts}.${expert}.${part}.weight`),
-    );
-    places.set(
-      `${root}.${name.slice(prefix.length)}`,
-      experts === undefined ? { names: members } : { names: inOrder.flat(), partShape: stored.get(members[0]!)!.shape },
-    );
-  }
-  return places;
+  const layers = described.layers || new Set(inside.map(blockOf).filter((block) => block >= 0)).size;
+  // DeepSeek-V3 and GLM-4.5 store their multi-token prediction layers after the last block.
+  const end = Number(described.textConfig.num_nextn_predict_layers) > 0 ? layers : Number.POSITIVE_INFINITY;
+  const newHead = `${prefix.startsWith('language_model.') ? 'language_model.' : ''}${storedHead}.weight`;
+  return new Map([
+    [HEAD, weight === undefined ? { names: [newHead], isFused: false } : loaded.get(weight)!],
+    ...(bias === undefined ? [] : [['lm_head.bias', loaded.get(bias)!] as const]),
+    ...inside
+      .filter((name) => blockOf(name) < end && !isSharedKeyValue({ ...described, layers }, name))
+      .map((name) => [`${root}.${name.slice(prefix.length)}`, loaded.get(name)!] as const),
+  ]);
 }
 
-/** The matrices of one expert that a fused parameter stacks. */
-const expertParts = (fused: string): readonly string[] =>
-  fused.endsWith('gate_up_proj') ? ['gate_proj', 'up_proj'] : ['down_proj'];
+function placeOf({ names: given, isFused }: StoredParts, stored: Tensors): Place {
+  const names = given as readonly string[];
+  const isReshaped = isFused || stored.get(names[0]!)?.shape.length === 0;
+  return isReshaped ? { names, partShapes: names.map((name) => stored.get(name)!.shape) } : { names };
+}
 
-function sourceAt({ names, partShape }: Place, parameter: string, stored: Tensors, folder: string): TensorSource {
-  const parts = names.map((name) => {
-    const part = stored.get(name);
-    if (part === undefined) throw unusableModel(folder, `${name} is missing`);
+/** A scalar becomes a vector of one element. */
+function sourceAt(
+  { names, isFused, stacked }: StoredParts,
+  parameter: string,
+  stored: Tensors,
+  folder: string,
+): TensorSource {
+  const parts = names.map((name, i) => {
+    const part = stored.get(name ?? '');
+    if (part === undefined) throw unusableModel(folder, `${name ?? `part ${i + 1} of ${parameter}`} is missing`);
     if (part.stored !== undefined)
       throw unusableModel(
         folder,
         `${name} is of type ${part.stored.type}, but only ${FLOAT_TYPES.join(', ')} are supported`,
       );
-    if (partShape !== undefined && (part.shape.length !== 2 || part.shape.join() !== partShape.join()))
-      throw unusableModel(
-        folder,
-        `${name} is [${part.shape.join(', ')}], and other experts are [${partShape.join(', ')}]`,
-      );
     return part;
   });
-  if (partShape === undefined) return parts[0]!;
-  const stacked = expertParts(parameter).length;
-  return concatenated(parts, [parts.length / stacked, stacked * partShape[0]!, partShape[1]!]);
+  const { shape } = parts[0]!;
+  if (!isFused) return shape.length === 0 ? { ...parts[0]!, shape: [1] } : parts[0]!;
+  // Experts have one shape. Other parts may differ in their number of rows.
+  const compared = stacked === undefined ? 1 : 0;
+  const odd = parts.findIndex((part) => part.shape.slice(compared).join() !== shape.slice(compared).join());
+  if (odd >= 0)
+    throw unusableModel(
+      folder,
+      `${names[odd]} is [${parts[odd]!.shape.join(', ')}], but ${names[0]} is [${shape.join(', ')}]`,
+    );
+  const rows = parts.reduce((sum, part) => sum + (part.shape[0] ?? 1), 0);
+  return concatenated(parts, [...(stacked === undefined ? [rows] : [stacked, rows / stacked]), ...shape.slice(1)]);
 }
 
 /** The whole checkpoint with new text weights. Unchanged tensors keep their stored precision. */
@@ -145,8 +162,14 @@ export function storedTensors(
 ): Tensors {
   const own = transformers.parameters(model).flatMap(({ name, shape }) => {
     const source = sourceOf(parameters, name, shape);
-    const { names, partShape } = places.get(name)!;
-    return names.map((each, i) => [each, partShape === undefined ? source : partOf(source, i, partShape)] as const);
+    const { names, partShapes } = places.get(name)!;
+    if (partShapes === undefined) return [[names[0]!, source] as const];
+    let end = 0;
+    return partShapes.map((part, i) => {
+      const begin = end;
+      end += elementsOf({ shape: part });
+      return [names[i]!, sliceOf(source, begin, part)] as const;
+    });
   });
   return new Map([...own, ...others].map(([name, source]) => [name, inStoredPrecision(source)]));
 }
@@ -154,7 +177,7 @@ export function storedTensors(
 /** Keeps `30.0` as written. JavaScript would save it as `30`, and `transformers` rejects an integer in a float field. */
 function parseKeepingFloats(text: string): JsonObject {
   const { rawJSON } = JSON as unknown as { rawJSON(source: string): object };
-  return JSON.parse(text, (_, value: unknown, context?: { readonly source: string }) =>
+  return JSON.parse(withTaggedFloats(text), (_, value: unknown, context?: { readonly source: string }) =>
     Number.isInteger(value) && /[.e]/i.test(context!.source) ? rawJSON(context!.source) : value,
   );
 }

@@ -41,11 +41,17 @@ export class UnsupportedSetting extends HelioError {
 
 const MAX_SIZE = 2 ** 31;
 
+/** Python writes `Infinity`, as in Mamba-2's `time_step_limit`. This gives it the JSON form of `transformers` 5. */
+export const withTaggedFloats = (json: string): string =>
+  json.replace(/"(?:[^"\\]|\\.)*"|(-?Infinity|NaN)/g, (text, special?: string) =>
+    special === undefined ? text : `{"__float__": "${special}"}`,
+  );
+
 /** @throws HelioError HELIO-3001 */
 export function configReader(json: string, file: string): ConfigReader {
   let config: Readonly<Record<string, unknown>>;
   try {
-    config = JSON.parse(json) as Readonly<Record<string, unknown>>;
+    config = JSON.parse(withTaggedFloats(json)) as Readonly<Record<string, unknown>>;
   } catch {
     throw unusableModel(file, 'it is not JSON');
   }
@@ -131,7 +137,7 @@ const unknownKey = (file: string, key: string, value: unknown): HelioError =>
 export const unusableModel = (
   file: string,
   detail: string,
-  remedy = 'Name the folder of a finished run, or of a Hugging Face model from a family that docs/guides/models.md lists.',
+  remedy = 'Name the folder of a finished run, or of a Hugging Face causal language model: see docs/guides/models.md.',
 ): HelioError => new HelioError('HELIO-3001', `${file} cannot be loaded as a model: ${detail}.`, remedy);
 
 /** Keys of a base model's config.json that are regenerated or dropped when the model is saved. */

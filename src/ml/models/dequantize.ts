@@ -1,10 +1,14 @@
-import { bfloat16ToFloat32, float32ToBfloat16 } from '../tensor/half.ts';
+import { bfloat16ToFloat32, float16ToFloat32, float32ToBfloat16, float32ToFloat16 } from '../tensor/half.ts';
 import { elementsOf } from '../tensor/parameters.ts';
 import type { TensorSource } from '../tensor/tensor-source.ts';
 import { byRows, concatenated } from '../tensor/tensor-views.ts';
-import { unusableModel } from './config-reader.ts';
+import { fromBitsandbytes, QUANT_STATE } from './bitsandbytes.ts';
+import { type ConfigReader, unusableModel } from './config-reader.ts';
 
-/** Reads FP8 and MXFP4 checkpoints as bfloat16, as `transformers` dequantizes them. Any range can be read on its own. */
+/**
+ * Reads FP8, MXFP4 and bitsandbytes 4-bit checkpoints as `transformers` dequantizes them. Any range can be read on its
+ * own.
+ */
 
 type Tensors = ReadonlyMap<string, TensorSource>;
 
@@ -25,20 +29,49 @@ function codeValues(exponentBits: number, mantissaBits: number): Float32Array {
 }
 
 /**
+ * The checkpoint's quantization method, if it has one. This needs no weights, so it runs before their download.
+ *
+ * @throws HelioError HELIO-3001 if that method cannot be read
+ */
+export function quantizationOf(config: ConfigReader): 'fp8' | 'mxfp4' | 'bitsandbytes' | undefined {
+  // MLX writes `quantization`.
+  const key = ['quantization_config', 'quantization'].find((each) => (config.value(each) ?? null) !== null);
+  if (key === undefined) return undefined;
+  const { quant_method: method, load_in_4bit: has4Bits, load_in_8bit: has8Bits } = config.inside(key).json;
+  if (method === 'fp8' || method === 'mxfp4') return method;
+  if ((method ?? 'bitsandbytes') === 'bitsandbytes' && has4Bits === true) return 'bitsandbytes';
+  const named = has8Bits === true ? '8-bit bitsandbytes' : String(method ?? 'an unnamed method');
+  throw unusableModel(
+    config.file,
+    `its ${key} is for ${named}, but only fp8, mxfp4 and 4-bit bitsandbytes weights can be dequantized`,
+    'Name the unquantized model. To train it in less memory, set model.quantization to nf4 or int8.',
+  );
+}
+
+export function dequantizationNotices(config: ConfigReader): readonly string[] {
+  const method = quantizationOf(config);
+  if (method === undefined) return [];
+  const how = method === 'bitsandbytes' ? '' : ' to bfloat16, and activation scales are dropped';
+  return [`The model's ${method} weights are dequantized${how}. Exports are not quantized.`];
+}
+
+/**
  * Replaces each quantized tensor and its scales by one float tensor. Activation scales are dropped.
  *
- * @param blockSize `weight_block_size` of an FP8 config, if it has one
  * @throws HelioError HELIO-3001 if scales are missing or do not fit
  */
-export function dequantized(tensors: Tensors, blockSize: readonly number[] | undefined, folder: string): Tensors {
+export function dequantized(tensors: Tensors, config: ConfigReader, folder: string): Tensors {
+  if (quantizationOf(config) === undefined) return tensors;
+  const settings = config.inside('quantization_config');
+  const blockSize = settings.value('weight_block_size') ? settings.sizes('weight_block_size') : undefined;
   const result = new Map(tensors);
   const take = (name: string): TensorSource => {
     if (!result.delete(name)) throw unusableModel(folder, `${name} is missing`);
     return tensors.get(name)!;
   };
-  const put = (name: string, tensor: TensorSource | undefined): void => {
+  const put = (name: string, tensor: TensorSource | undefined, dtype = 'bfloat16'): void => {
     if (tensor === undefined) throw unusableModel(folder, `the scales of ${name} have an unsupported shape or type`);
-    result.set(name, asBfloat16(tensor));
+    result.set(name, roundedTo(dtype, tensor));
   };
   for (const [name, tensor] of tensors) {
     if (/[._](activation|input)_scale$/.test(name)) result.delete(name);
@@ -46,6 +79,10 @@ export function dequantized(tensors: Tensors, blockSize: readonly number[] | und
     else if (tensor.stored?.type === 'U8' && name.endsWith('_blocks')) {
       const stem = name.slice(0, -'_blocks'.length);
       put(stem, fromMxfp4(take(name), take(`${stem}_scales`)));
+    } else if (QUANT_STATE.test(name)) {
+      const stem = name.replace(QUANT_STATE, '');
+      const found = fromBitsandbytes(take(name), (suffix) => take(stem + suffix));
+      put(stem, found?.source, found?.dtype);
     }
   }
   return result;
@@ -96,13 +133,19 @@ function fromMxfp4(codes: TensorSource, scales: TensorSource): TensorSource | un
   );
 }
 
-function asBfloat16(source: TensorSource): TensorSource {
-  const rounded = (begin: number, end: number): Uint16Array => float32ToBfloat16(source.read(begin, end));
+/** @param dtype PyTorch's name of a type */
+function roundedTo(dtype: string, source: TensorSource): TensorSource {
+  if (dtype !== 'bfloat16' && dtype !== 'float16') return source;
+  const [type, narrow, widen] =
+    dtype === 'bfloat16'
+      ? (['BF16', float32ToBfloat16, bfloat16ToFloat32] as const)
+      : (['F16', float32ToFloat16, float16ToFloat32] as const);
+  const rounded = (begin: number, end: number) => narrow(source.read(begin, end));
   return {
     shape: source.shape,
-    read: (begin, end) => bfloat16ToFloat32(rounded(begin, end)),
+    read: (begin, end) => widen(rounded(begin, end)),
     half: {
-      type: 'BF16',
+      type,
       byteLength: 2 * elementsOf(source),
       read: (begin, end) =>
         new Uint8Array(rounded(Math.floor(begin / 2), Math.ceil(end / 2)).buffer, begin % 2, end - begin),

@@ -5,9 +5,9 @@ import { countParameters, elementsOf, type ParameterArrays, type ParameterSpec }
 import { FLOAT_TYPES, type Safetensors } from '../tensor/safetensors.ts';
 import { openSafetensors } from '../tensor/safetensors-file.ts';
 import { inStoredPrecision, LazyArrays, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
-import { haveEqualValues } from '../tensor/tensor-views.ts';
-import { readTextModel, storedConfig, storedTensors } from './checkpoint-layout.ts';
+import { hasOwnHead, readTextModel, storedConfig, storedTensors } from './checkpoint-layout.ts';
 import { type ConfigReader, configReader, unusableModel } from './config-reader.ts';
+import { dequantizationNotices, dequantized } from './dequantize.ts';
 import {
   huggingFaceConfigOf,
   isLanguage,
@@ -138,20 +138,20 @@ export function openWeights(folder: string): OpenedModel {
   };
   try {
     for (const file of weightFiles(folder)) opened.push(openSafetensors(file));
-    const stored = new Map(opened.flatMap((file) => [...file.tensors]));
-    const ignored = ignoredSettings(folder, config, model);
+    const stored = dequantized(new Map(opened.flatMap((file) => [...file.tensors])), config, folder);
+    const ignored = [...ignoredSettings(folder, config, model), ...dequantizationNotices(config)];
     if (needsPyTorch(model)) {
       const { model: text, sources, layout, notices } = readTextModel(folder, config, model, stored);
       const parameters = new OpenedArrays(sources, { layout, companions: readCompanions(folder) });
       return { model: text, parameters, notices: [...ignored, ...notices], close };
     }
-    const sources = collect(folder, parametersOf(model), opened);
-    return {
-      model,
-      parameters: new LazyArrays(sources),
-      notices: [...ignored, ...ignoredHead(stored, sources)],
-      close,
-    };
+    const sources = collect(folder, parametersOf(model), stored);
+    const [embedding] = sources.values();
+    if (!isLanguage(model) || sources.has(HEAD) || !hasOwnHead(stored.get(HEAD), embedding!))
+      return { model, parameters: new LazyArrays(sources), notices: ignored, close };
+    const untied = { ...model, tied: false };
+    const parameters = new LazyArrays(collect(folder, parametersOf(untied), stored));
+    return { model: untied, parameters, notices: [...ignored, OWN_HEAD], close };
   } catch (error) {
     close();
     throw error;
@@ -190,49 +190,30 @@ function ignoredSettings(folder: string, config: ConfigReader, model: ModelConfi
   return notices;
 }
 
-function ignoredHead(
-  stored: ReadonlyMap<string, TensorSource>,
-  used: ReadonlyMap<string, TensorSource>,
-): readonly string[] {
-  const head = stored.get(HEAD);
-  const [embedding] = used.values();
-  if (head === undefined || used.has(HEAD) || (head.stored === undefined && haveEqualValues(head, embedding!)))
-    return [];
-  return [
-    `${HEAD} differs from the embedding, but is not used. To use it, set tie_word_embeddings to false in the model's config.json.`,
-  ];
-}
+const OWN_HEAD = `The model's config.json ties ${HEAD} to the embedding, but their stored values differ. Both are used, as in transformers.`;
 
 /** Stored tensors to ignore: buffers in old checkpoints, and the copy of a tied embedding. */
 const IGNORED_TENSORS = /(^|\.)(attn\.(masked_)?bias|rotary_emb\.inv_freq)$|^lm_head\.weight$/;
 
-function collect(
-  folder: string,
-  specs: readonly ParameterSpec[],
-  files: readonly Safetensors[],
-): ReadonlyMap<string, TensorSource> {
-  const holders = new Map(files.flatMap((file) => [...file.shapes.keys()].map((name) => [name, file] as const)));
+function collect(folder: string, specs: readonly ParameterSpec[], tensors: Tensors): Tensors {
   // Older checkpoints omit the model prefix, such as `transformer.`.
   const [prefix] = specs[0]!.name.split('.');
-  const plain = specs.every(({ name }) => holders.has(name)) ? '' : `${prefix}.`;
+  const plain = specs.every(({ name }) => tensors.has(name)) ? '' : `${prefix}.`;
   const stored = (name: string): string =>
-    !holders.has(name) && name.startsWith(plain) ? name.slice(plain.length) : name;
+    !tensors.has(name) && name.startsWith(plain) ? name.slice(plain.length) : name;
   const wrong: string[] = [];
   const parameters = new Map<string, TensorSource>();
   for (const { name, shape } of specs) {
-    const holder = holders.get(stored(name));
-    const found = holder?.shapes.get(stored(name));
-    if (holder === undefined || found === undefined) wrong.push(`${name} is missing`);
-    else if (found.join() !== shape.join())
-      wrong.push(`${name} is [${found.join(', ')}], and config.json says [${shape.join(', ')}]`);
-    else if (!FLOAT_TYPES.includes(holder.types.get(stored(name))!))
-      wrong.push(
-        `${name} is of type ${holder.types.get(stored(name))}, but only ${FLOAT_TYPES.join(', ')} are supported`,
-      );
-    else parameters.set(name, holder.tensors.get(stored(name))!);
+    const found = tensors.get(stored(name));
+    if (found === undefined) wrong.push(`${name} is missing`);
+    else if (found.shape.join() !== shape.join())
+      wrong.push(`${name} is [${found.shape.join(', ')}], and config.json says [${shape.join(', ')}]`);
+    else if (found.stored !== undefined)
+      wrong.push(`${name} is of type ${found.stored.type}, but only ${FLOAT_TYPES.join(', ')} are supported`);
+    else parameters.set(name, found);
   }
   const expected = new Set(specs.map(({ name }) => stored(name)));
-  for (const name of holders.keys())
+  for (const name of tensors.keys())
     if (!expected.has(name) && !IGNORED_TENSORS.test(name)) wrong.push(`${name} is unexpected`);
   if (wrong.length > 0) throw unusableModel(folder, summary(wrong));
   return parameters;

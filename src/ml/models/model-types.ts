@@ -1,31 +1,74 @@
-import table from '../../../python/src/heliotrope/builtin/models/model_types.json' with { type: 'json' };
+import library from './transformers-types.json' with { type: 'json' };
 
-/** What a host without Python must know about a `transformers` model type. Islands read the same table. */
+/**
+ * What a host without Python must know about the model types of the pinned `transformers`.
+ * `scripts/generate/transformers_types.py` reads all of it from that library. Islands ask the library itself.
+ */
 export interface ModelType {
-  readonly title: string;
   /** Defaults of `max_position_embeddings`, `num_attention_heads` and `tie_word_embeddings`, which configs may omit. */
-  readonly positions: number;
-  readonly heads: number;
+  readonly positions?: number;
+  readonly heads?: number;
   readonly tied?: boolean;
-  /** `model_type` of the multimodal model that contains this text model. */
-  readonly wrapper?: string;
-  /** The wrapper's default of `tie_word_embeddings`, if it differs from the text model's. */
-  readonly wrapperTied?: boolean;
-  /** The class that loads the wrapper, if `AutoModelForCausalLM` does not. */
-  readonly wrapperClass?: string;
-  /** Whether `AutoModelForCausalLM` loads only the text model from the wrapper's checkpoint. */
+  /** The type's own names for standard keys, such as `n_embd` for `hidden_size`. */
+  readonly keys?: Readonly<Record<string, string>>;
+  /** Whether `AutoModelForCausalLM` loads only the text model from a wrapper's checkpoint. */
   readonly wrapperLoadsAsText?: boolean;
-  /** The module that holds everything but the head. Default: `model`. */
-  readonly root?: string;
-  /** Tokens that the published tokenizer has beyond the embedding, such as an image placeholder in a text-only model. */
-  readonly extraTokens?: number;
+  /** The token embedding. Its first component holds everything but the head. Default: `model.embed_tokens.weight`. */
+  readonly embedding?: string;
+  /** The name of `lm_head` in the library's model, and in checkpoints, if it differs. */
+  readonly head?: string;
+  readonly storedHead?: string;
+  /** Last name components of embedding tables besides `embed_tokens`. */
+  readonly tables?: readonly string[];
+  /** Modules that have a weight matrix that LoRA cannot adapt: no plain linear layers, or of no use in PEFT. */
+  readonly notLinear?: readonly string[];
+  /** Whether linear layers are stored as [inputs, outputs]. */
+  readonly inputsFirst?: boolean;
+  /** Whether experts are stored that way without the mark by which PEFT would know. */
+  readonly peftFlipsExperts?: boolean;
   /** Last name components of persistent buffers, which are stored but never trained. */
   readonly buffers?: readonly string[];
-  /** Modules that have a weight matrix but are no `nn.Linear`, so that LoRA cannot adapt them. */
-  readonly notLinear?: readonly string[];
-  /** The name of `lm_head` in checkpoints, if it differs. */
-  readonly storedHead?: string;
+  /** Regular expressions for stored tensors that the library does not load. */
+  readonly ignored?: readonly string[];
+  /** Replacements that are applied in order to each stored name, before `fusions`. */
+  readonly renamings?: readonly (readonly [pattern: string, replacement: string])[];
+  readonly fusions?: readonly Fusion[];
+  /** A conversion that the library applies on loading, and that this side lacks. */
+  readonly unreadable?: string;
+  /** Tokens that the published tokenizer has beyond the embedding. */
+  readonly extraTokens?: number;
 }
 
-/** The model types that the PyTorch engine builds with `transformers`, by the text model's `model_type`. */
-export const MODEL_TYPES: ReadonlyMap<string, ModelType> = new Map(Object.entries(table));
+/** Stored tensors that the library joins along their first dimension. */
+export interface Fusion {
+  /** Regular expressions, in the order of the rows. A group captures the index of an expert or shard. */
+  readonly parts: readonly string[];
+  /** Replaces the matched text. */
+  readonly name: string;
+  /** Whether the index becomes a new first dimension. */
+  readonly stacks: boolean;
+}
+
+/** A multimodal model that contains a text model. */
+export interface Wrapper {
+  /** The text model's `model_type`, unless `text_config` names another. */
+  readonly text?: string;
+  /** The default of the wrapper's own `tie_word_embeddings`. */
+  readonly tied?: boolean;
+  /** The class that loads the wrapper, if `AutoModelForCausalLM` does not. */
+  readonly autoClass?: string;
+}
+
+export const TRANSFORMERS_VERSION: string = library.version;
+
+/** The library's decoder-only types, by the text model's `model_type`. */
+export const MODEL_TYPES: ReadonlyMap<string, ModelType> = new Map([
+  ...Object.entries(library.types as unknown as Readonly<Record<string, ModelType>>),
+  // Its tokenizer has an image placeholder even for text-only models.
+  ['gemma3_text', { ...library.types.gemma3_text, extraTokens: 1 }],
+]);
+
+export const WRAPPERS: ReadonlyMap<string, Wrapper> = new Map(Object.entries(library.wrappers));
+
+/** Encoders and encoder-decoders, of which the library can also build a causal variant. */
+export const ENCODER_TYPES: ReadonlySet<string> = new Set(library.encoders);

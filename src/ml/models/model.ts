@@ -1,6 +1,7 @@
 import type { Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
 import { type ConfigReader, objectReader, UnsupportedSetting } from './config-reader.ts';
+import { quantizationOf } from './dequantize.ts';
 import { FAMILIES } from './families.ts';
 import { type ExampleFamily, type GgufLayout, type LanguageFamily, positionsOf } from './family.ts';
 import type { ForwardPass } from './forward-pass.ts';
@@ -8,7 +9,13 @@ import { type LoraConfig, moduleNameOf, withLora } from './lora.ts';
 import { MODEL_TYPES } from './model-types.ts';
 import { compactShapes } from './tensor-shapes.ts';
 import { requireCausalModel } from './text-config.ts';
-import { modelTypeOf, readTransformersConfig, type TransformersConfig, transformers } from './transformers.ts';
+import {
+  modelTypeOf,
+  readTransformersConfig,
+  type TransformersConfig,
+  transformers,
+  typeTitleOf,
+} from './transformers.ts';
 
 /** The functions of this file dispatch to a config's family in `families.ts`, or to `transformers.ts`. */
 
@@ -32,7 +39,7 @@ export const isLanguage = (config: ModelConfig): config is LanguageConfig => fam
 
 /** Display name, as in "a Llama language model". */
 export const titleOf = (config: ModelConfig): string =>
-  needsPyTorch(config) ? `${modelTypeOf(config).title} ${transformers.title}` : familyOf(config).title;
+  needsPyTorch(config) ? `${typeTitleOf(config)} ${transformers.title}` : familyOf(config).title;
 
 export const loraOf = (config: ModelConfig): LoraConfig | undefined => (isLanguage(config) ? config.lora : undefined);
 
@@ -113,6 +120,13 @@ export function huggingFaceConfigOf(config: ModelConfig, special?: TokenIds): Re
   return { ...own, ...special, ...config.notes };
 }
 
+/** Such weights are dequantized as they are read, so either engine can use them. */
+function withoutBitsandbytes(config: ConfigReader): ConfigReader {
+  if (quantizationOf(config) !== 'bitsandbytes') return config;
+  const { quantization_config: _, ...rest } = config.json;
+  return objectReader(rest, config.file);
+}
+
 /**
  * Reads a config as an embedded family if that engine supports all its settings, and otherwise as a `transformers`
  * model, whose tensors `openWeights` adds.
@@ -125,7 +139,7 @@ export function readModelConfig(config: ConfigReader): ModelConfig {
   if (family?.kind !== 'examples') requireCausalModel(config);
   if (family === undefined) return readTransformersConfig(config);
   try {
-    return family.readConfig(config);
+    return family.readConfig(withoutBitsandbytes(config));
   } catch (error) {
     if (!(error instanceof UnsupportedSetting && MODEL_TYPES.has(config.modelType))) throw error;
     return { ...readTransformersConfig(config), unsupported: error.setting };

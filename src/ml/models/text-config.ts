@@ -1,5 +1,6 @@
 import { type ConfigReader, unusableModel } from './config-reader.ts';
-import { MODEL_TYPES } from './model-types.ts';
+import { quantizationOf } from './dequantize.ts';
+import { ENCODER_TYPES, MODEL_TYPES, type ModelType, TRANSFORMERS_VERSION, WRAPPERS } from './model-types.ts';
 
 /** Extracts from a `config.json` the config from which islands build the text model. */
 
@@ -7,23 +8,24 @@ export type JsonObject = Readonly<Record<string, unknown>>;
 
 /** Keys with which `transformers` would import code, fetch a kernel or open another file. */
 export const UNSAFE_KEY =
-  /^_|_implementation|^(auto_map|custom_pipelines|custom_generate|trust_remote_code|quantization_config|kernel_config|transformers_weights|configuration_files|gguf_file)$|(^|_)kernels$|name_or_path$/;
+  /^_(?!_float__$)|_implementation|^(auto_map|custom_pipelines|custom_generate|trust_remote_code|quantization_config|kernel_config|transformers_weights|configuration_files|gguf_file)$|(^|_)kernels$|name_or_path$/;
 
 /** A copy without unsafe keys, at any depth. */
 export const safeConfig = (config: JsonObject): JsonObject =>
   JSON.parse(JSON.stringify(config, (key, value: unknown) => (UNSAFE_KEY.test(key) ? undefined : value)));
 
 /** Whether a config is that of a supported multimodal model. */
-export const isWrapper = ({ model_type: type }: JsonObject): boolean =>
-  type !== undefined && [...MODEL_TYPES.values()].some(({ wrapper }) => wrapper === type);
+export const isWrapper = ({ model_type: type }: JsonObject): boolean => WRAPPERS.has(String(type));
 
 /** The `transformers` class that loads a checkpoint with this config. */
 export const autoClassOf = ({ model_type: type }: JsonObject): string =>
-  [...MODEL_TYPES.values()].find(({ wrapper }) => wrapper === type)?.wrapperClass ?? 'AutoModelForCausalLM';
+  WRAPPERS.get(String(type))?.autoClass ?? 'AutoModelForCausalLM';
 
 const OWN_LOOP = 'Train it in your own PyTorch loop, with model.architecture external: see docs/guides/pytorch.md.';
 const OTHER_HEAD = /For(\w+Classification|MaskedLM|QuestionAnswering|MultipleChoice)$|RewardModel$/;
 const ENCODER = /bert|electra|mpnet|^m?t5$|bart/;
+
+const isEncoder = (type: string): boolean => ENCODER_TYPES.has(type) || (!MODEL_TYPES.has(type) && ENCODER.test(type));
 
 /** @throws HelioError HELIO-3001 for encoders and classifiers */
 export function requireCausalModel({ file, json, modelType }: ConfigReader): void {
@@ -38,48 +40,41 @@ export function requireCausalModel({ file, json, modelType }: ConfigReader): voi
         ? `${flag} is ${JSON.stringify(json[flag])}`
         : json.is_causal === false
           ? 'is_causal is false'
-          : ENCODER.test(modelType) && `model_type is "${modelType}"`;
+          : isEncoder(modelType) && `model_type is "${modelType}"`;
   if (evidence !== false)
     throw unusableModel(
       file,
-      `${evidence}, but a base must be a causal language model, not an encoder or classifier`,
+      `${evidence}, but a base must be a causal language model, not an encoder, encoder-decoder or classifier`,
       OWN_LOOP,
     );
 }
 
 /** The safe config of the text model, with an explicit `tie_word_embeddings`. @throws HelioError HELIO-3001 */
 export function textConfigOf(config: ConfigReader): JsonObject {
-  requireReadableWeights(config);
-  const isWrapped = isWrapper(config.json);
-  const text = isWrapped ? config.inside('text_config') : config;
-  const usual = [...MODEL_TYPES].findLast(([, { wrapper }]) => wrapper === config.modelType)?.[0];
-  const name = text.value('model_type') ?? usual;
-  const type = MODEL_TYPES.get(String(name));
-  if (type === undefined)
-    throw unusableModel(
-      text.file,
-      `model_type is ${JSON.stringify(name) ?? 'missing'}, but must be one of ${['gpt2', ...MODEL_TYPES.keys()].sort().join(', ')}`,
-      OWN_LOOP,
-    );
+  quantizationOf(config);
+  const wrapper = WRAPPERS.get(config.modelType);
+  const text = wrapper === undefined ? config : config.inside('text_config');
+  const name = text.value('model_type') ?? wrapper?.text;
   requireCausalModel(text);
+  const type = readableType(name, text.file, config.json.auto_map !== undefined);
   // LFM2 checkpoints use the older key `tie_embedding`.
   const tiedText = text.flag('tie_embedding', text.flag('tie_word_embeddings', type.tied ?? false));
-  const tied = tiedText || (isWrapped && config.flag('tie_word_embeddings', type.wrapperTied ?? false));
+  const tied = tiedText || (wrapper !== undefined && config.flag('tie_word_embeddings', wrapper.tied ?? false));
   const { tie_embedding: _, ...rest } = text.json;
   const ids = Object.entries(config.json).filter(([key]) => /^[be]os_token_id$/.test(key));
   return safeConfig({ ...Object.fromEntries(ids), ...rest, model_type: name, tie_word_embeddings: tied });
 }
 
-/** Runs before the weights are downloaded. `dequantize.ts` reads the two accepted formats. */
-function requireReadableWeights(config: ConfigReader): void {
-  // MLX writes `quantization`.
-  const key = ['quantization_config', 'quantization'].find((each) => (config.value(each) ?? null) !== null);
-  if (key === undefined) return;
-  const method = config.inside(key).value('quant_method');
-  if (method === 'fp8' || method === 'mxfp4') return;
-  throw unusableModel(
-    config.file,
-    `its ${key} is for ${String(method ?? 'an unnamed method')}, but only fp8 and mxfp4 weights can be dequantized`,
-    'Name the unquantized model. To train it in less memory, set model.quantization to nf4 or int8.',
-  );
+/** Runs before the weights are downloaded. */
+function readableType(name: unknown, file: string, namesCode: boolean): ModelType {
+  const type = MODEL_TYPES.get(String(name));
+  if (type !== undefined && type.unreadable === undefined) return type;
+  const reason =
+    type !== undefined
+      ? `whose checkpoints need a conversion that Heliotrope lacks (${type.unreadable})`
+      : namesCode
+        ? 'which needs the custom code that auto_map names, and such code is never run'
+        : `which is not a causal language model of transformers ${TRANSFORMERS_VERSION}`;
+  const detail = name === undefined ? 'model_type is missing' : `model_type is ${JSON.stringify(name)}, ${reason}`;
+  throw unusableModel(file, detail, OWN_LOOP);
 }

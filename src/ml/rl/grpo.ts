@@ -63,7 +63,7 @@ export async function grpoGradient(
   settings: LossSettings,
 ): Promise<GrpoGradient> {
   const tokens = sum(groups.flatMap(({ completions }) => completions.map((completion) => completion.tokens.length)));
-  const perToken = { ...settings, klWeight: settings.klWeight / tokens };
+  const perToken = { ...settings, klWeight: settings.klWeight / tokens, tokenWeight: 1 / tokens };
   const trained = groups.filter((group) => hasGradient(group, settings.klWeight));
   const sequences = trained.flatMap((group) => sequencesOf(group, tokens));
   const { scores, gradNorm } = await engine.backward(sequences, perToken);

@@ -23,6 +23,8 @@ export interface LossSettings {
   readonly clip: number;
   /** β, divided by the number of tokens in the batch. */
   readonly klWeight: number;
+  /** 1 divided by the number of tokens in the batch. It weights the load-balancing loss of a mixture of experts. */
+  readonly tokenWeight?: number;
 }
 
 /** For each token of a completion: its log-probability, and that of the most likely token in its place. */

@@ -16,8 +16,11 @@ export class PyTorchPolicy implements PolicyEngine {
     return scoresOf(sequences, new Float32Array(payload.buffer));
   }
 
-  async backward(sequences: readonly WeightedSequence[], { temperature, clip, klWeight }: LossSettings) {
-    const header = { op: 'policy_gradient', lengths: lengthsOf(sequences), temperature, clip, klWeight };
+  async backward(
+    sequences: readonly WeightedSequence[],
+    { temperature, clip, klWeight, tokenWeight = 0 }: LossSettings,
+  ) {
+    const header = { op: 'policy_gradient', lengths: lengthsOf(sequences), temperature, clip, klWeight, tokenWeight };
     const terms = sequences.flatMap(({ advantages, old, reference }) =>
       advantages.flatMap((advantage, i) => [advantage, old[i]!, reference[i]!]),
     );

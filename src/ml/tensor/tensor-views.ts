@@ -4,37 +4,39 @@ import type { TensorSource } from './tensor-source.ts';
 
 /** Joins, splits and compares tensors without loading them. Views of 16-bit tensors keep their raw bytes. */
 
-/** Parts of equal size, one after the other. */
+/** The elements of the parts, one part after the other. */
 export function concatenated(parts: readonly TensorSource[], shape: readonly number[]): TensorSource {
-  const size = elementsOf(parts[0]!);
+  const sizes = parts.map(elementsOf);
   const read = (begin: number, end: number): Float32Array =>
-    gather(new Float32Array(end - begin), begin, size, (i, from, to) => parts[i]!.read(from, to));
+    gather(new Float32Array(end - begin), begin, sizes, (i, from, to) => parts[i]!.read(from, to));
   const type = parts[0]!.half?.type;
   if (type === undefined || parts.some(({ half }) => half?.type !== type)) return { shape, read };
+  const bytes = sizes.map((size) => 2 * size);
   const readBytes = (begin: number, end: number): Uint8Array =>
-    gather(new Uint8Array(end - begin), begin, 2 * size, (i, from, to) => parts[i]!.half!.read(from, to));
-  return { shape, read, half: { type, byteLength: 2 * size * parts.length, read: readBytes } };
+    gather(new Uint8Array(end - begin), begin, bytes, (i, from, to) => parts[i]!.half!.read(from, to));
+  return { shape, read, half: { type, byteLength: bytes.reduce((sum, size) => sum + size), read: readBytes } };
 }
 
 function gather<T extends Float32Array | Uint8Array>(
   into: T,
   begin: number,
-  partSize: number,
+  sizes: readonly number[],
   read: (part: number, from: number, to: number) => ArrayLike<number>,
 ): T {
-  for (let filled = 0; filled < into.length; ) {
-    const from = (begin + filled) % partSize;
-    const count = Math.min(partSize - from, into.length - filled);
-    into.set(read(Math.floor((begin + filled) / partSize), from, from + count), filled);
-    filled += count;
+  for (let part = 0, start = -begin; start < into.length; start += sizes[part++]!) {
+    const [from, to] = [Math.max(0, -start), Math.min(sizes[part]!, into.length - start)];
+    if (from < to) into.set(read(part, from, to), start + from);
   }
   return into;
 }
 
 /** The inverse of {@link concatenated}: part `index` of a tensor whose parts have `shape`. */
-export function partOf(whole: TensorSource, index: number, shape: readonly number[]): TensorSource {
+export const partOf = (whole: TensorSource, index: number, shape: readonly number[]): TensorSource =>
+  sliceOf(whole, index * elementsOf({ shape }), shape);
+
+/** The consecutive elements from `offset` on, as a tensor of `shape`. */
+export function sliceOf(whole: TensorSource, offset: number, shape: readonly number[]): TensorSource {
   const size = elementsOf({ shape });
-  const offset = index * size;
   const { half } = whole;
   return {
     shape,

@@ -55,8 +55,7 @@ describe.each(Object.keys(NOTED))('every key of the config of a %s', (family) =>
 
   it('keeps the model off the embedded engine if it is unknown', () => {
     const unknown = () => read({ ...config, attention_sinks: true });
-    if (family === 'gpt2') expect(unknown).toThrow(/attention_sinks is true, but this key is not supported/);
-    else expect(unknown()).toMatchObject({ architecture: 'transformers', unsupported: 'attention_sinks true' });
+    expect(unknown()).toMatchObject({ architecture: 'transformers', unsupported: 'attention_sinks true' });
     expect(read({ ...config, attention_sinks: null, _name_or_path: '/elsewhere' }).architecture).toBe(family);
   });
 });

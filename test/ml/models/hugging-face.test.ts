@@ -152,17 +152,10 @@ describe('an invalid model folder', () => {
       'bert',
       /model_type is "bert", but a base must be a causal language model/,
     ],
-    ['another activation', 'activation_function', 'relu', /activation_function is "relu", but must be "gelu_new"/],
     ['a negative size', 'n_layer', -3, /n_layer is -3, but must be a whole number from 1 to 1024/],
     ['a missing untied head', 'tie_word_embeddings', false, /lm_head\.weight is missing/],
     ['too many layers', 'n_layer', 2e9, /n_layer is 2000000000, but must be a whole number from 1 to 1024/],
-    [
-      'quantized weights',
-      'quantization_config',
-      { bits: 4 },
-      /quantization_config is \{"bits":4\}, but this key is not supported/,
-    ],
-    ['an unknown key', 'attention_sinks', true, /attention_sinks is true, .*Remove attention_sinks from the file/],
+    ['quantized weights', 'quantization_config', { bits: 4 }, /quantization_config is for an unnamed method/],
     ['cross-attention', 'add_cross_attention', true, /add_cross_attention is true/],
   ])('rejects %s', (_, key, value, message) => {
     expect(withConfig(key, value)).toThrow(message);

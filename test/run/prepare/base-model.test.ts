@@ -81,7 +81,11 @@ describe('the config of a base', () => {
   it.each([
     [{ model_type: 'modernbert' }, /encoder.*pytorch\.md/s],
     [{ architectures: ['LlamaForSequenceClassification'] }, /classifier.*pytorch\.md/s],
-    [{ model_type: 'constructor' }, /must be one of gemma/],
+    [{ model_type: 'pegasus' }, /"pegasus".*encoder-decoder/],
+    [{ model_type: 'constructor' }, /"constructor", which is not a causal language model of transformers 5/],
+    [{ model_type: 'chatglm', auto_map: {} }, /"chatglm", which needs the custom code/],
+    [{ model_type: 'sarvam_moe' }, /"sarvam_moe".*conversion/],
+    [{ quantization_config: { quant_method: 'bitsandbytes', load_in_8bit: true } }, /8-bit bitsandbytes/],
     [{ quantization_config: { quant_method: 'awq' } }, /awq.*unquantized/s],
     [{ model_type: 'granite', tie_word_embeddings: false }, /lm_head.weight is missing/],
     [{ model_type: 'granite', num_hidden_layers: 9 }, /num_hidden_layers is 9.*as in the weights/],
@@ -100,7 +104,15 @@ describe('the config of a base', () => {
     const tied = (type: string) =>
       prepared({ base: baseWith({ model_type: type, tie_word_embeddings: true }, 'llama-untied-mha') });
     expect((await tied('granite')).job.model.config!.tie_word_embeddings).toBe(false);
-    expect((await tied('llama')).notices.join()).toContain('lm_head.weight differs');
+    const { job, parameters, notices } = await tied('llama');
+    expect([job.model.config!.tie_word_embeddings, parameters.has('lm_head.weight')]).toEqual([false, true]);
+    expect(notices.join()).toContain('stored values differ');
+  });
+
+  it('keeps the head tied in a run that began so', async () => {
+    const job = jobOf({ base: baseWith({ tie_word_embeddings: true }, 'llama-untied-mha') });
+    const started = { ...job, model: { ...job.model, config: { tie_word_embeddings: true } } };
+    expect((await prepareBase(started, root, false))!.model).toMatchObject({ tied: true });
   });
 });
 

@@ -21,6 +21,8 @@ CAPABILITIES: Final = (
     "attn-factor",
     "token-rows",
     "expert-lora",
+    "any-model-type",
+    "router-loss",
 )
 """Optional features of this side. `src/protocol/versions.ts` describes them."""
 

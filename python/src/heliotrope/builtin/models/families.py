@@ -17,6 +17,7 @@ from heliotrope.builtin.models.mlp import Mlp
 from heliotrope.builtin.models.qwen2 import read_qwen2
 from heliotrope.builtin.models.qwen3 import read_qwen3
 from heliotrope.builtin.models.transformers_model import TransformersModel
+from heliotrope.builtin.models.type_check import checked_model
 from heliotrope.errors import HelioError
 
 # Llama-style families, by `model_type` in config.json.
@@ -43,7 +44,7 @@ def build_model(job: Mapping[str, Any], vocabulary: int, shape: list[int], outpu
         case _:
             # The host lists the tensors of a base that only `transformers` implements.
             built = (
-                TransformersModel(model, job["context"])
+                checked_model(model, job["context"])
                 if "tensors" in model
                 else _language_model(model, job["context"], vocabulary, job["inner"]["recompute"])
             )

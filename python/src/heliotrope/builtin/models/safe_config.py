@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
-import json
 import re
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any
 
 from heliotrope.builtin.models.libraries import load_library, summary_of
@@ -19,43 +17,62 @@ _SELECTS_CODE = re.compile(
     r"|^transformers|^base_model_|^architectures$|^fusion_config$"
 )
 # The island decides these.
-_RUNTIME_OPTION = re.compile(r"^output_|^return_dict|^(torch_)?dtype$|^gradient_checkpointing$")
-# Settings of an architecture are numbers and plain words. A repository, path or module needs more.
-_PLAIN_WORD = re.compile(r"[\w-]*")
+_RUNTIME_OPTION = re.compile(
+    r"^output_(attentions|hidden_states|scores|past)$|^return_dict|^(torch_)?dtype$|^gradient_checkpointing$"
+)
+# Settings of an architecture are numbers, plain words and layer patterns such as M-M*. A repository, path or
+# module needs more.
+_PLAIN_WORD = re.compile(r"[\w*-]*")
+# How `transformers` writes the floats that JSON lacks.
+_SPECIAL_FLOATS = [{"__float__": name} for name in ("Infinity", "-Infinity", "NaN")]
 # The first version with the tensor names and cache interface that hosts and islands rely on.
 _MIN_VERSION = (5, 27)
-
-
-def model_types() -> list[str]:
-    """The text model types of the table that hosts use too."""
-    return list(json.loads(Path(__file__).with_name("model_types.json").read_text(encoding="utf-8")))
 
 
 def safe_config(values: Mapping[str, Any]) -> Any:
     """The `PretrainedConfig` of a text model.
 
-    :raises HelioError: HELIO-4006 for an unlisted model type, an invalid config or an old `transformers`
+    :raises HelioError: HELIO-4006 for an unknown model type, an invalid config or an old `transformers`
     """
-    model_type = values.get("model_type")
-    if model_type not in model_types():
-        raise HelioError(
-            "HELIO-4006",
-            f"The base model has the type {str(model_type)[:80]}, which this island does not support.",
-            "Install the version of Heliotrope that the host has.",
-        )
+    model_type = str(values.get("model_type"))[:80]
     transformers = load_library("transformers", f"{model_type} models")
+    upgrade = "Run `heliotrope pytorch install`. For your own Python: `pip install --upgrade transformers`."
     if tuple(int(part) for part in transformers.__version__.split(".")[:2]) < _MIN_VERSION:
         raise HelioError(
             "HELIO-4006",
             f"{model_type} models need transformers {'.'.join(map(str, _MIN_VERSION))} or later, and this "
             f"Python has {transformers.__version__}.",
-            "Run `heliotrope pytorch install`. For your own Python: `pip install --upgrade transformers`.",
+            upgrade,
         )
+    if model_type not in causal_types():
+        raise HelioError(
+            "HELIO-4006",
+            f"The base model has the type {model_type}, which transformers {transformers.__version__} does "
+            "not build as a causal language model.",
+            f"Install the version of Heliotrope that the host has. {upgrade}",
+        )
+    kind = transformers.CONFIG_MAPPING[model_type]
+    # The `model_type` of such a part selects any class of the library, and some of those download a model.
+    if transformers.AutoConfig in kind.sub_configs.values():
+        raise cannot_build(model_type, ValueError("its config can select other models as parts"))
     try:
-        settings = _with_floats(_settings_of(values), transformers.CONFIG_MAPPING[model_type])
-        return transformers.AutoConfig.for_model(**settings)
+        return kind(**_with_floats(_settings_of(values), kind))
     except Exception as error:
         raise cannot_build(model_type, error) from error
+
+
+def causal_types() -> Mapping[str, str]:
+    """The class of each model type that `AutoModelForCausalLM` builds."""
+    auto = load_library("transformers.models.auto.modeling_auto", "this base model")
+    names: Mapping[str, str] = auto.MODEL_FOR_CAUSAL_LM_MAPPING_NAMES
+    return names
+
+
+def size_of(config: Any, key: str) -> int:
+    """An integer setting, or 0 if the model type lacks it. Of one that varies by layer, the default."""
+    name = config.attribute_map.get(key, key)
+    value = vars(config)[name] if name in vars(config) else getattr(config, name, None)
+    return value if type(value) is int else 0
 
 
 def cannot_build(model_type: str, error: Exception) -> HelioError:
@@ -70,9 +87,15 @@ def _with_floats(settings: dict[str, Any], kind: Any) -> dict[str, Any]:
     """JavaScript writes 30.0 as 30, which `transformers` refuses where it expects a float."""
     types = {field.name: re.findall(r"\w+", str(field.type)) for field in dataclasses.fields(kind)}
     floats = {name for name, words in types.items() if "float" in words and "int" not in words}
-    return {
-        key: float(each) if key in floats and type(each) is int else each for key, each in settings.items()
-    }
+
+    def restored(key: str, value: Any) -> Any:
+        if key in kind.sub_configs and isinstance(value, dict):
+            return _with_floats(value, kind.sub_configs[key])
+        if isinstance(value, list):
+            return [restored(key, each) for each in value]
+        return float(value) if key in floats and type(value) is int else value
+
+    return {key: restored(key, value) for key, value in settings.items()}
 
 
 def _settings_of(value: Any) -> Any:
@@ -80,6 +103,8 @@ def _settings_of(value: Any) -> Any:
         return [_settings_of(each) for each in value]
     if not isinstance(value, Mapping):
         return value
+    if value in _SPECIAL_FLOATS:
+        return float(value["__float__"])
     return {
         key: _settings_of(each)
         for key, each in value.items()

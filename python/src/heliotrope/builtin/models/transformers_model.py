@@ -1,13 +1,14 @@
-"""A causal language model whose architecture comes from `transformers`, and its adapters from PEFT.
+"""A causal language model whose architecture comes from `transformers`.
 
-Linear layers and embeddings are replaced with those of `layers.py`, which compute the same but can hold a
-frozen weight in its stored precision, int8 or NF4. Parameter names are those of the model's `state_dict`.
+The library's own forward pass runs up to the output layer, with the layers of `replaced_layers.py`. Parameter
+names are those of the model's `state_dict`, except that the output layer is always `lm_head`. Nothing here is
+specific to a model type: `type_check.py` finds out whether the result is right.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
@@ -16,15 +17,17 @@ from torch import Tensor, nn
 from torch.utils.checkpoint import checkpoint
 
 from heliotrope.builtin.models.language_model import LanguageModel
-from heliotrope.builtin.models.layers import Dense, Dropout, Embedding, drop
+from heliotrope.builtin.models.layers import Dropout, Embedding, add_lora, drop
 from heliotrope.builtin.models.libraries import load_library
-from heliotrope.builtin.models.safe_config import cannot_build, safe_config
+from heliotrope.builtin.models.replaced_layers import BiasedHead, replace_layers
+from heliotrope.builtin.models.router_loss import RouterLoss
+from heliotrope.builtin.models.safe_config import cannot_build, safe_config, size_of
 from heliotrope.errors import HelioError
 
-# The modules that PEFT puts around a layer and its adapter.
-_PEFT_WRAPPER = re.compile(r"\.base_layer$|(?<=\.lora_[AB])\.default$")
 # In `model.tensors`, `layers.{0,1}.weight` stands for a tensor in each of two layers.
 _LAYERS = re.compile(r"\{([\d,]+)\}")
+# Logits that are far below and far above any soft cap.
+_SMALL_LOGIT, _LARGE_LOGIT = 2.0**-16, 2.0**40
 
 
 class TransformersModel(LanguageModel):
@@ -35,43 +38,53 @@ class TransformersModel(LanguageModel):
     """
 
     compiles = False
+    # False if the library's cache gives wrong results. Decoding then repeats the whole sequence.
+    caches = True
 
     def __init__(self, model: Mapping[str, Any], context: int) -> None:
         super().__init__()
-        values, lora = model["config"], model.get("lora")
-        built = _build(values)
-        _require_tensors(built, model["tensors"])
-        # Not named `config`: PEFT would then redirect the targets of some model types to their experts.
-        self.settings = built.config
-        self._prefix: str = built.base_model_prefix
-        self.add_module(self._prefix, built.base_model)
-        embedding, head = built.get_input_embeddings(), built.get_output_embeddings()
-        if head.bias is not None:
-            raise cannot_build(values["model_type"], ValueError("its output layer has a bias"))
-        self.saved_per_token = max(_saved_floats(layer, built.config, context) for layer in self._layers)
+        self._probe = _HeadProbe()
+        try:
+            config = safe_config(model["config"])
+            with torch.device("meta"):
+                built = library_model(config)
+                initialize_buffers(built)
+                self._take_layers(built)
+            self.router_loss = RouterLoss.of(built)
+        except HelioError:
+            raise
+        except Exception as error:
+            raise cannot_build(model["config"]["model_type"], error) from error
+        if "tensors" in model:
+            _require_tensors(self, model["tensors"])
+        self.settings = config = built.config
+        config.output_router_logits = False
+        # A bound method is not registered as a submodule.
+        self._run: Callable[..., Any] = built.eval().forward
+        # The first pass measures both. Until then, only memory estimates read the cap.
+        self._logit_scale: float | None = None
+        self.head.logit_cap = getattr(config, "final_logit_softcapping", None)
+        self._layers = _layers_of(self)
+        self.saved_per_token = max(_saved_floats(layer, config, context) for layer in self._layers)
         self.fused_heads = (
-            0 if built.config._attn_implementation == "eager" else built.config.num_attention_heads
+            0 if config._attn_implementation == "eager" else size_of(config, "num_attention_heads")
         )
-        with torch.device("meta"):
-            self.lm_head = None if head.weight is embedding.weight else Embedding(*head.weight.shape)
-            if lora is not None:
-                self._add_adapters(lora)
-            _replace_layers(self)
-        self.head.logit_cap = _declared(built.config, "final_logit_softcapping")
-        self._logit_divisor: float = _declared(built.config, "logits_scaling") or 1
         # Layers differ inside, so dropout applies to all that a layer adds to the residual stream.
-        self.dropout_widths = [self.head.width] * self.layer_count
+        self.dropout_widths = [size_of(config, "hidden_size") or self.head.width] * self.layer_count
         self._dropout: Dropout | None = None
         self._checkpointed = 0
         for number, layer in enumerate(self._layers):
             layer.forward = partial(self._run_layer, number, layer.forward)
+        if (lora := model.get("lora")) is not None:
+            with torch.device("meta"):
+                add_lora(self, lora["targets"], lora["rank"], lora["alpha"])
         # Turns off the dropout of config.json, as in the other families.
         self.eval()
 
     @property
     def head(self) -> Embedding:
-        head: Embedding = self.lm_head or self._body.get_input_embeddings()
-        return head
+        head: Any = self.lm_head or self.get_submodule(self._embedding_path)
+        return head  # type: ignore[no-any-return]
 
     @property
     def layer_count(self) -> int:
@@ -82,70 +95,104 @@ class TransformersModel(LanguageModel):
 
     def hidden(self, tokens: Tensor, dropout: Dropout | None = None, cache: Any = None) -> Tensor:
         """As in `LanguageModel`, but `cache` comes from `new_cache`."""
-        self._dropout = dropout
-        x: Tensor = self._body(input_ids=tokens, cache=cache, use_cache=cache is not None).last_hidden_state
-        return x if self._logit_divisor == 1 else x / self._logit_divisor
+        self._dropout, length = dropout, tokens.shape[1]
+        router = self.router_loss if torch.is_grad_enabled() else None
+        options: dict[str, Any] = {"output_router_logits": True} if router else {}
+        if cache is not None and self.caches:
+            outputs = self._run(input_ids=tokens, cache=cache.state, use_cache=True)
+            cache.state = outputs.cache
+        else:
+            if cache is not None:
+                tokens = cache.state = tokens if cache.state is None else torch.cat([cache.state, tokens], 1)
+            outputs = self._run(input_ids=tokens, use_cache=False, **options)
+        if router:
+            router.record(outputs.router_logits, tokens)
+        if self._logit_scale is None:
+            self._logit_scale, self.head.logit_cap = _scale_and_cap(outputs.logits)
+        x = self._probe.inputs.pop()[:, -length:]
+        return x if self._logit_scale == 1 else x * self._logit_scale
 
-    def new_cache(self) -> Any:
-        """An empty `transformers` cache, for sequences of equal length."""
-        return load_library("transformers", "generation").DynamicCache(config=self.settings)
+    def new_cache(self) -> Cache:
+        return Cache()
 
-    def named_modules(self, *args: Any, **kwargs: Any) -> Iterator[tuple[str, nn.Module]]:
-        """Leaves PEFT's wrappers out of the names, and thereby out of `named_parameters`."""
-        for name, module in super().named_modules(*args, **kwargs):
-            yield _PEFT_WRAPPER.sub("", name), module
+    def _take_layers(self, built: Any) -> None:
+        """Adopt everything below the output layer, and put the probe in that layer's place."""
+        paths = {module: path for path, module in built.named_modules()}
+        embedding, head = built.get_input_embeddings(), built.get_output_embeddings()
+        if type(head) is not nn.Linear:
+            raise ValueError("its output layer is not a linear layer")
+        self._embedding_path: str = paths[embedding]
+        root = self._embedding_path.partition(".")[0]
+        built.set_submodule(paths[head], self._probe)
+        if outside := [name for name, _ in built.named_parameters() if not name.startswith(f"{root}.")]:
+            raise ValueError(f"{outside[0]} lies between its decoder and its output layer")
+        self.add_module(root, built.get_submodule(root))
+        replace_layers(self)
+        self.lm_head: Embedding | None = None
+        if head.weight is not embedding.weight:
+            self.lm_head = (Embedding if head.bias is None else BiasedHead)(*head.weight.shape)
+        elif head.bias is not None or not isinstance(self.head, Embedding):
+            raise ValueError("its output layer shares only a part of the embedding layer")
 
-    @property
-    def _body(self) -> Any:
-        return getattr(self, self._prefix)
+    def _run_layer(self, number: int, forward: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        first = args[0] if args else kwargs.pop("hidden_states")
 
-    @property
-    def _layers(self) -> Sequence[nn.Module]:
-        layers: Sequence[nn.Module] = self._body.layers
-        return layers
-
-    def _add_adapters(self, lora: Mapping[str, Any]) -> None:
-        peft = load_library("peft", "LoRA on this base model")
-        root = nn.ModuleDict({self._prefix: self._body})
-        names = [
-            re.escape(name)
-            for name, module in root.named_modules()
-            if isinstance(module, nn.Linear) and name.rpartition(".")[2] in lora["targets"]
-        ]
-        self.requires_grad_(False)
-        if names:
-            config = peft.LoraConfig(r=lora["rank"], lora_alpha=lora["alpha"], target_modules="|".join(names))
-            peft.inject_adapter_in_model(config, root)
-
-    def _run_layer(
-        self, number: int, forward: Callable[..., Tensor], x: Tensor, *args: Any, **kwargs: Any
-    ) -> Tensor:
-        def run(x: Tensor, dropout: Dropout | None) -> Tensor:
-            y = forward(x, *args, **kwargs)
-            return y if dropout is None else x + drop(y - x, dropout, number)
+        def run(x: Tensor, dropout: Dropout | None) -> Any:
+            result = forward(x, *args[1:], **kwargs)
+            if dropout is None:
+                return result
+            y = result if isinstance(result, Tensor) else result[0]
+            y = x + drop(y - x, dropout, number)
+            return y if isinstance(result, Tensor) else (y, *result[1:])
 
         if torch.is_grad_enabled() and number < self._checkpointed:
-            y: Tensor = checkpoint(run, x, self._dropout, use_reentrant=False, preserve_rng_state=False)
-            return y
-        return run(x, self._dropout)
+            return checkpoint(run, first, self._dropout, use_reentrant=False, preserve_rng_state=False)
+        return run(first, self._dropout)
 
 
-def _build(values: Mapping[str, Any]) -> Any:
-    """The model with meta parameters, and with its computed buffers on the CPU."""
-    config = safe_config(values)
+class Cache:
+    """What decoding keeps of sequences of equal length: the library's cache, or else their tokens."""
+
+    state: Any = None
+
+    def reorder_cache(self, rows: Tensor) -> None:
+        if isinstance(self.state, Tensor):
+            self.state = self.state[rows]
+        else:
+            self.state.reorder_cache(rows)
+
+
+class _HeadProbe(nn.Module):
+    """Receives the output layer's input. Its two logits show what the model does after that layer."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.inputs: list[Tensor] = []
+        # Some models convert the input to the type of `weight`.
+        self.weight = torch.empty(0, device="cpu")
+        logits = torch.tensor([[[_SMALL_LOGIT, _LARGE_LOGIT]]], device="cpu")
+        self.register_buffer("logits", logits, persistent=False)
+
+    def forward(self, x: Tensor) -> Any:
+        self.inputs = [x]
+        return self.get_buffer("logits").clone()
+
+
+def _scale_and_cap(probed: Tensor) -> tuple[float, float | None]:
+    """The constants of cap · tanh(scale · logit / cap), or of scale · logit."""
+    small, large = probed.flatten().tolist()
+    if large / _LARGE_LOGIT > 0.5 * small / _SMALL_LOGIT:
+        return large / _LARGE_LOGIT, None
+    return float(f"{small / _SMALL_LOGIT:.6g}"), large
+
+
+def library_model(config: Any) -> Any:
+    """The unchanged float32 model, on the default device."""
     auto = load_library("transformers", "this base model").AutoModelForCausalLM
-    try:
-        with torch.device("meta"):
-            # The eager experts read one matrix at a time, which `FrozenExperts` relies on.
-            built = auto.from_config(
-                config, dtype=torch.float32, experts_implementation="eager", trust_remote_code=False
-            )
-        with torch.device("cpu"):
-            for module in built.modules():
-                _initialize_buffers(built, module)
-    except Exception as error:
-        raise cannot_build(values["model_type"], error) from error
-    return built
+    # The eager experts read one matrix at a time, which `FrozenExperts` relies on.
+    return auto.from_config(
+        config, dtype=torch.float32, experts_implementation="eager", trust_remote_code=False
+    )
 
 
 def _require_tensors(built: nn.Module, patterns: Mapping[str, list[int]]) -> None:
@@ -174,8 +221,14 @@ def _require_tensors(built: nn.Module, patterns: Mapping[str, list[int]]) -> Non
         )
 
 
-def _initialize_buffers(built: Any, module: nn.Module) -> None:
-    """Compute buffers as `from_pretrained` does. Those in a checkpoint become frozen parameters."""
+def initialize_buffers(module: nn.Module, model: Any = None) -> None:
+    """Compute buffers on the CPU as `from_pretrained` does. Those in a checkpoint become frozen parameters.
+
+    :param model: the innermost `PreTrainedModel` around `module`
+    """
+    model = module if hasattr(module, "_init_weights") else model
+    for child in module.children():
+        initialize_buffers(child, model)
     buffers = dict(module.named_buffers(recurse=False))
     for name, buffer in buffers.items():
         if name in module._non_persistent_buffers_set:
@@ -183,36 +236,32 @@ def _initialize_buffers(built: Any, module: nn.Module) -> None:
         else:
             delattr(module, name)
             setattr(module, name, nn.Parameter(buffer, requires_grad=False))
-    if buffers:
-        built._init_weights(module)
+    # A model may fill the buffers of its layers.
+    if buffers or (module is model and any(True for _ in module.buffers())):
+        with torch.device("cpu"):
+            model._init_weights(module)
+    # Hosts send a scalar as a vector of one element.
+    for name, scalar in list(module.named_parameters(recurse=False)):
+        if scalar.ndim == 0:
+            setattr(module, name, nn.Parameter(scalar[None], scalar.requires_grad))
 
 
-def _replace_layers(parent: nn.Module) -> None:
-    for name, old in list(parent.named_children()):
-        new: nn.Module
-        if type(old) is nn.Linear:
-            new = Dense(old.in_features, old.out_features, bias=old.bias is not None)
-        elif isinstance(old, nn.Embedding):
-            new = Embedding(old.num_embeddings, old.embedding_dim, float(getattr(old, "embed_scale", 1)))
-        else:
-            _replace_layers(old)
-            continue
-        setattr(parent, name, new.requires_grad_(old.weight.requires_grad))
-
-
-def _declared(config: Any, key: str) -> Any:
-    """A setting's value. `transformers` keeps but ignores keys that a model type does not declare."""
-    return getattr(config, key) if hasattr(type(config), key) else None
+def _layers_of(model: nn.Module) -> list[nn.Module]:
+    """The blocks: the members of the outermost list with the most parameters."""
+    lists = [module for module in model.modules() if isinstance(module, nn.ModuleList)]
+    return list(max(lists, key=lambda blocks: len(list(blocks.parameters()))))
 
 
 def _saved_floats(layer: nn.Module, config: Any, context: int) -> int:
     """About the floats per token that a layer keeps for the backward pass."""
-    active = getattr(config, "num_experts_per_tok", None) or getattr(config, "top_k_experts", None) or 1
+    active = size_of(config, "num_experts_per_tok") or size_of(config, "top_k_experts") or 1
     products = sum(
         sum(p.shape[-2:]) * (active if p.ndim == 3 else 1) for p in layer.parameters() if p.ndim > 1
     )
     # Norms and activation functions keep about half as much as the products' inputs and outputs. The chunks
-    # of linear attention keep more.
-    factor = 3 if hasattr(layer, "linear_attn") else 1.5
-    scores = 3 * config.num_attention_heads * context if config._attn_implementation == "eager" else 0
+    # of linear attention and of state-space layers keep more.
+    factor = 3 if any(name.endswith("A_log") for name, _ in layer.named_parameters()) else 1.5
+    scores = (
+        3 * size_of(config, "num_attention_heads") * context if config._attn_implementation == "eager" else 0
+    )
     return int(factor * products) + scores

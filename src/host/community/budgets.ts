@@ -92,11 +92,18 @@ export class Budgets {
     return this.#market.look(({ payments }) => payments.of(account).some(({ life }) => life.state !== 'closed'));
   }
 
-  /** Refunds the rest of the budget, or pays late bills within it. A debt beyond it waits for an extension. */
+  /**
+   * Refunds the rest of the budget, or pays late bills within it. A debt beyond it waits for an extension. Withheld pay
+   * stays reserved, also if it was billed after the escrow had closed, because its provider may win the dispute.
+   */
   async settle(unsettled: JobRecord): Promise<JobRecord> {
     const job = await this.complete(unsettled);
-    const { fundsMicro, owedMicro } = await this.#balance(job);
-    const amountMicro = Math.min(owedMicro - fundsMicro, unfundedMicro(job), await this.available(job.payer));
+    const { fundsMicro, owedMicro, uncoveredMicro } = await this.#balance(job);
+    const amountMicro = Math.min(
+      owedMicro + uncoveredMicro - fundsMicro,
+      unfundedMicro(job),
+      await this.available(job.payer),
+    );
     const settled = await this.complete(await this.#jobs.update(job.id, () => transferOf(job, amountMicro)));
     const { spentMicro } = await this.withSpending(settled);
     return this.#jobs.update(job.id, () => ({ spentMicro }));
@@ -106,13 +113,15 @@ export class Budgets {
     return this.#market.look((market) => {
       const debt = accountOf(market, debtOf(account));
       const contested = market.payments.of(account).filter(isContested);
+      const uncoveredMicro = contested.reduce((sum, { owedMicro }) => sum + owedMicro, 0);
       return {
         fundsMicro: availableMicro(market, fundsOf(account)),
         escrowMicro: market.deployments
           .of(account)
           .reduce((sum, { id }) => sum + availableMicro(market, escrowOf(id)), 0),
         withheldMicro: contested.reduce((sum, { coveredMicro }) => sum + coveredMicro, 0),
-        owedMicro: contested.reduce((left, { owedMicro }) => left - owedMicro, debt.heldMicro - debt.balanceMicro),
+        uncoveredMicro,
+        owedMicro: debt.heldMicro - debt.balanceMicro - uncoveredMicro,
       };
     });
   }

@@ -81,7 +81,8 @@ async function restore(folder: string, options: RestoreOptions, context: Command
     stores === undefined
       ? 'Start the server at its earlier address.'
       : 'Start the hosts with empty runs folders, at their earlier paths and address.',
-    'Later changes are undone: repeat any removal of a machine, person or token, and record any payout again.',
+    'Every machine needs your approval again, on the Machines page or with `heliotrope community machines approve`.',
+    'Other later changes are undone: repeat any removal of a person or token, and record any payout again.',
     'If you removed any, first start with --host 127.0.0.1 and without a reverse proxy, so that they get no data.',
   ]);
 }

@@ -5,9 +5,12 @@
  * - Those islands can no longer answer open challenges, which must not cost them pay.
  * - Providers hold validly signed receipts for merges that the job now trains again, which would bill it twice. Their
  *   receipts from the lost period are ignored. Merges in the backup are settled from the run's own receipts.
+ *
+ * The backup also lacks later removals of machines and invitations, so every machine needs approval again.
  */
 
 import { closeDeployment } from '../../market/core/handlers/closing.ts';
+import { withdrawApprovals } from '../../market/core/handlers/enrollment.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
 import { findingsIn, writeFindings } from '../../run/verification/findings-file.ts';
@@ -45,7 +48,7 @@ export class LostPeriods {
   readonly isUndone = ({ run, atS }: Pick<Receipt, 'run' | 'atS'>): boolean =>
     this.#periods.some(({ fromS, untilS }) => fromS <= atS && atS <= untilS) && tenantOfRun(nameIn(run)) !== undefined;
 
-  /** Called before the market takes requests. At the first start after a restore, closes the jobs' leases. */
+  /** Called before the market takes requests. At the first start after a restore, closes the jobs' leases, and withdraws approvals. */
   async load(ask: SqlQuery, market: MarketHost): Promise<void> {
     const rows = await ask(`SELECT name, value FROM helio_community WHERE ${ROWS}`);
     const { nowS } = market;
@@ -58,6 +61,7 @@ export class LostPeriods {
     await market.administer((context) => {
       for (const deployment of jobs.flatMap(({ account }) => context.market.deployments.of(account)))
         if (deployment.life.state !== 'closed') closeDeployment(context, deployment, 'closed-by-tenant');
+      withdrawApprovals(context);
     });
     await ask(`UPDATE helio_community SET value = $1 WHERE ${ROWS} AND value = ''`, [String(nowS)]);
   }

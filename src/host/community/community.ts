@@ -285,8 +285,9 @@ export class Community {
     // A failover must not reopen a server on which the operator has required approval since this host started.
     const { providers, say } = this.#options;
     const isFailover = this.#election !== undefined;
-    await prepareRegistry(services, market, isFailover && providers === 'open' ? undefined : providers)
-      .then(() => lost.load(services.ask, market))
+    await lost
+      .load(services.ask, market)
+      .then(() => prepareRegistry(services, market, isFailover && providers === 'open' ? undefined : providers))
       .catch(async (error: unknown) => {
         await market.close();
         throw error;

@@ -71,6 +71,18 @@ export function decideMachine(context: MarketContext, provider: string, decision
   enforce(context, provider);
 }
 
+/** Makes every approved machine wait for approval again, with its name and groups, and revokes all invitations. */
+export function withdrawApprovals(context: MarketContext): void {
+  const { market, nowS } = context;
+  for (const [id] of [...market.machineInvitations.entries()]) market.machineInvitations.delete(id);
+  for (const [provider, machine] of [...market.machines.entries()]) {
+    if (machine.state !== 'approved') continue;
+    market.machines.set(provider, { ...machine, state: 'waiting', sinceS: nowS });
+    recordEvent(context, 'machine-changed', provider);
+    enforce(context, provider);
+  }
+}
+
 /** @throws HelioError HELIO-1006 for an unknown group */
 export function requireGroups(market: Market, names: readonly string[]): void {
   const { groups } = enrollmentOf(market);

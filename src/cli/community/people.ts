@@ -54,7 +54,7 @@ const withQuotas = (command: Command): Command =>
     .option('--max-running <n>', 'jobs that run at the same time; a new tenant has 4', whole(0, 1_000))
     .option('--shares <n>', 'weight in the order of the queue; a new tenant has 1', positive);
 
-type ImportOptions = AccountOptions & { readonly dryRun?: boolean };
+type ImportOptions = AccountOptions & { readonly dryRun?: boolean; readonly yes?: boolean };
 
 const withProfile = (command: Command): Command =>
   command
@@ -87,6 +87,7 @@ export function addPeopleCommands(
     .option('--credits <credits>', 'for each new tenant whose row has none', credits)
     .option('--group <name>', 'for each row that has none')
     .option('--dry-run', 'show what would change')
+    .option('--yes', 'do not ask for confirmation')
     .action(async (file: string, options: ImportOptions) => finish(await importList(file, options, context())));
   community
     .command('invite-group <group>')
@@ -213,11 +214,21 @@ async function importList(file: string, options: ImportOptions, context: Command
   const lines = [...preview.rows.map(describeRow), ...preview.notices, importSummary(preview.rows)].map((line) =>
     sanitized(line, 1_000),
   );
+  const hasErrors = preview.rows.some(({ action }) => action === 'error');
   if (options.dryRun === true) {
     show(context, preview, lines);
-    return preview.rows.some(({ action }) => action === 'error') ? 1 : 0;
+    return hasErrors ? 1 : 0;
   }
-  if (!context.json) tell(lines.join('\n'));
+  const confirm = confirmation(options.yes, false);
+  if (!context.json || (confirm !== undefined && options.yes !== true)) tell(lines.join('\n'));
+  // A script may add people. A row that changes an account, or may be a namesake's, needs a decision.
+  const isPlain = preview.rows.every(({ action, note }) => action === 'create' || note === null);
+  if (!hasErrors && !(await (confirm?.('Import this list?') ?? isPlain)))
+    throw new HelioError(
+      'HELIO-1006',
+      'Nobody was imported.',
+      'Check the rows that match existing accounts with --dry-run. To confirm, add --yes.',
+    );
   const imported = await send(false);
   return showLinks(context, imported, imported.invitations);
 }

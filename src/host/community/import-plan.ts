@@ -19,6 +19,9 @@ export const listingOf = ({ displayName, group }: Pick<ListedPerson, 'displayNam
 const differ = (a: string | undefined, b: string | undefined): boolean =>
   a !== undefined && b !== undefined && nameKey(a) !== nameKey(b);
 const areDistinct = (a: Person, b: Person): boolean => differ(a.email, b.email) || differ(a.group, b.group);
+/** Whether more than a name says that two people are the same. */
+const agree = (a: Person, b: Person): boolean =>
+  (['email', 'group'] as const).some((key) => a[key] !== undefined && b[key] !== undefined && !differ(a[key], b[key]));
 const labelOf = ({ displayName, account, email }: ListedPerson): string => displayName ?? account ?? email ?? '';
 
 export function planImport(people: readonly ListedPerson[], tenants: readonly Known[]): ImportedRow[] {
@@ -61,6 +64,11 @@ export function planImport(people: readonly ListedPerson[], tenants: readonly Kn
       return refuse(
         `${tenant.displayName} has this email address. In an Account column, write ${tenant.name} for the same person, or a new account name.`,
       );
+    const isByName = tenant !== undefined && account === undefined && !agree(tenant, person);
+    if (isByName && tenant.listedAs !== listingOf(person))
+      return refuse(
+        `The account ${tenant.name} has the same name, and may be another person's. In an Account column, write ${tenant.name} for the same person, or a new account name.`,
+      );
     const name = tenant?.name ?? account ?? accountNameFor(person.displayName ?? email!.split('@')[0]!, taken);
     const twin = sameName
       .get(nameKey(row.displayName))!
@@ -70,7 +78,7 @@ export function planImport(people: readonly ListedPerson[], tenants: readonly Kn
       return refuse(`Line ${earlier} has the same name, account or email address. Delete one row, or ${DISTINGUISH}.`);
     claims.set(name, line).set(email ?? name, line);
     taken.add(name);
-    if (tenant !== undefined) return updateOf(person, tenant);
+    if (tenant !== undefined) return updateOf(person, tenant, isByName && group === undefined);
     return {
       ...row,
       action: 'create',
@@ -89,7 +97,8 @@ function doubtAbout(displayName: string, [namesake]: readonly Known[]): string |
   return `Someone${place} has the same name. If it is the same person, write ${namesake.name} in an Account column.`;
 }
 
-function updateOf(person: ListedPerson, tenant: Known): ImportedRow {
+/** @param isByName whether only an earlier list with the same name, and without a group, connects the two */
+function updateOf(person: ListedPerson, tenant: Known, isByName: boolean): ImportedRow {
   const before = { displayName: displayNameOf(tenant), group: tenant.group ?? null, email: tenant.email ?? null };
   // An unchanged row does not undo the operator's edits.
   const listed = tenant.listedAs === listingOf(person) ? undefined : person;
@@ -113,5 +122,6 @@ function updateOf(person: ListedPerson, tenant: Known): ImportedRow {
     changes.push(
       `This account has moved from ${person.group}. For another person, write a new name in an Account column.`,
     );
+  if (isByName) changes.push('Only the name was compared. For another person, give the list a group.');
   return { line: person.line, action, name: tenant.name, ...after, creditsMicro, note: changes.join(' ') || null };
 }

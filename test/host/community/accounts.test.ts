@@ -145,6 +145,9 @@ it('manages a class from the command line', async () => {
   expect(await run('import', 'class.csv', '--group', 'Year 9', '--credits', '30')).toContain(
     `Renée Roy,renee-roy,Year 9,,${server.url}/#open=`,
   );
+  writeFileSync(path.join(server.folder, 'class.csv'), 'Name,Account\nRenée King,renee-roy\n');
+  const unconfirmed = await startWarm(['community', 'import', 'class.csv', '--runs', server.runs], server.folder).done;
+  expect(unconfirmed).toMatchObject({ status: 2, stderr: expect.stringContaining('add --yes') });
   expect(await run('set-group', 'year 9', '--remove-credits', '27')).toMatch(
     /^renee-roy \(Renée Roy, Year 9\): 3 credits.*\n$/,
   );

@@ -95,6 +95,10 @@ it("gives neither a namesake nor a sibling someone else's account", async () => 
   expect(await first('Name,Email\nAnn Lee,other@example.org')).toMatch(/^create ann-lee-2/);
   expect(await first('Name,Email\nBen Lee,lee@example.org')).toMatch(/^error Ann Lee has this email address/);
   expect(await first('Name,Class,Email\nAnn Lee,8A,LEE@example.org')).toBe('update ann-lee The group was 7A.');
+  for (const known of [ann, { name: 'ann-lee', displayName: 'Ann Lee' } as typeof ann])
+    expect(await first('Name\nAnn Lee', [known])).toMatch(/^error The account ann-lee has the same name/);
+  expect(await first('Name,Class\nAnn Lee,8B', [{ ...ann, group: undefined! }])).toMatch(/^error .* same name/);
+  expect(await first('Name,Account\nAnn Lee,ann-lee')).toBe('keep ann-lee');
   expect(await first('Name\nAnn Lee', [ann, { ...ann, name: 'ann-2', group: '8B' }])).toMatch(/^error .* both fit/);
 });
 

@@ -64,6 +64,8 @@ describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('a community 
     const { id, name, availableMicro, quotas, usage } = expected.account;
     const { account } = await json(['login'], { home: 'tenant' });
     expect(account).toMatchObject({ id, name, availableMicro, quotas, usage: { storageBytes: usage.storageBytes } });
+    // The release had no such quotas, and ran a full fine-tune of an 8 B model, which needs 96 GB, on a large server.
+    expect(Math.min(account.quotas.memoryBytes, account.quotas.resultBytes)).toBeGreaterThan(1e13);
 
     const { status: _, ...ended } = stored('ended');
     expect(await tenant.job(ended.id)).toMatchObject(ended);

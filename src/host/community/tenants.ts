@@ -67,10 +67,12 @@ const MAX_CREDENTIALS = 100;
 const nowS = (): number => Math.floor(Date.now() / 1000);
 const sha256 = (secret: string): string => createHash('sha256').update(secret).digest('hex');
 
-/** A quota that is newer than the stored tenant has its default. */
+/** The largest values of the quotas that version 0.4.0 did not have. Its tenants can run what they ran before. */
+const UNLIMITED = { resultBytes: 1e15, memoryBytes: 1e15, chatRequests: 1_000 } satisfies Partial<Quotas>;
+
 function tenantIn(row: Row | undefined): Tenant | undefined {
   const stored: Tenant | undefined = row && JSON.parse(String(row.data));
-  return stored && { ...stored, quotas: { ...DEFAULT_QUOTAS, ...stored.quotas } };
+  return stored && { ...stored, quotas: { ...UNLIMITED, ...stored.quotas } };
 }
 
 /** Tenant accounts and their credentials. Only the SHA-256 of a secret is stored: 192 random bits need no slow hash. */

@@ -114,7 +114,7 @@ const submittersOnly: MiddlewareHandler<ApiEnvironment> = async (c, next) => {
 export function addNewRunRoutes(app: Api, options: ApiOptions): void {
   const workspace = (c: Context<ApiEnvironment>): Promise<Workspace> => workspaceOf(c, options);
   for (const path of new Set(Object.values(ROUTES).map((route) => route.path))) app.use(path, submittersOnly);
-  app.openapi(ROUTES.data, async (c) => c.json(await (await workspace(c)).data.list(), 200));
+  app.openapi(ROUTES.data, async (c) => c.json(await (await workspace(c)).list(), 200));
   app.openapi(ROUTES.upload, async (c) => {
     const { data } = await workspace(c);
     expectUpload(c, options);

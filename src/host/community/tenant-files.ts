@@ -13,7 +13,7 @@ import type { Cluster } from '../failover/cluster.ts';
 import { DataFolders, UPLOAD_LIMITS } from '../new-run/data-folders.ts';
 import type { HostNeeds } from '../new-run/host-needs.ts';
 import type { HostVerification } from '../new-run/host-verification.ts';
-import type { Draft, DraftRequest, Preview } from '../new-run/schema.ts';
+import type { DataList, Draft, DraftRequest, Preview } from '../new-run/schema.ts';
 import { Workspace } from '../new-run/workspace.ts';
 import { FileMirror } from './file-mirror.ts';
 import type { JobPlan, JobRecord } from './job-record.ts';
@@ -34,6 +34,9 @@ interface FilesOptions {
   readonly verification?: HostVerification | undefined;
   readonly cluster: Cluster | undefined;
 }
+
+/** How a tenant names the folder of its uploads, at which the paths of its run files start. */
+const UPLOADS = '.';
 
 const isWithin = (inner: string, outer: string): boolean => `${inner}${path.sep}`.startsWith(outer + path.sep);
 
@@ -59,8 +62,19 @@ export class TenantWorkspace extends Workspace {
       new FileMirror(cluster.ask, openBlobs(cluster.options.blobs, '', `uploads-${tenant}`, {}), tenant, own);
   }
 
-  override draft(request: DraftRequest, signal: AbortSignal): Promise<Draft> {
-    return super.draft({ ...request, isJob: true }, signal);
+  override async list(): Promise<DataList> {
+    const { entries, uploads } = await super.list();
+    return {
+      entries: entries.map((entry) => (entry.folder === uploads?.folder ? { ...entry, folder: UPLOADS } : entry)),
+      uploads: uploads && { ...uploads, folder: UPLOADS },
+    };
+  }
+
+  override async draft(request: DraftRequest, signal: AbortSignal): Promise<Draft> {
+    const data = { ...request.data, folder: path.resolve(this.folder, request.data.folder) };
+    const base = request.base?.startsWith(`${UPLOADS}/`) ? path.resolve(this.folder, request.base) : request.base;
+    const draft = await super.draft({ ...request, data, base, isJob: true }, signal);
+    return { ...draft, from: this.storedFrom(draft.from) || UPLOADS };
   }
 
   override async preview(submission: Submission, signal: AbortSignal): Promise<Preview> {

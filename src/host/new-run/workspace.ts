@@ -24,7 +24,7 @@ import { type HostVerification, withHostVerification } from './host-verification
 import { requireBuiltin } from './preview.ts';
 import { Reader } from './reader.ts';
 import type { ReaderCalls } from './reader-thread.ts';
-import type { Account, Draft, EstimateLine, Preview } from './schema.ts';
+import type { Account, DataList, Draft, EstimateLine, Preview } from './schema.ts';
 
 /** A trial run of a model that is too large for this machine could otherwise run for hours. */
 const ESTIMATE_TIMEOUT_MS = 1_800_000;
@@ -57,6 +57,10 @@ export class Workspace {
     this.#runs = runs;
     this.data = data;
     this.market = market;
+  }
+
+  list(): Promise<DataList> {
+    return this.data.list();
   }
 
   draft(request: DraftOptions, signal: AbortSignal): Promise<Draft> {

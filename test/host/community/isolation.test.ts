@@ -34,7 +34,12 @@ beforeAll(async () => {
   [alice, bob] = [await server.invite('alice'), await server.invite('bob')];
   await alice.upload(SECRET_FILE, `${SECRET_TEXT} ${TEXT}`);
   await bob.upload('text.txt', TEXT);
-  aliceFolder = (await alice.ask<DataList>('GET', '/v1/files')).uploads!.folder;
+  aliceFolder = path.join(
+    server.runs,
+    '.community',
+    'uploads',
+    (await alice.ask<{ id: string }>('GET', '/v1/tenant')).id,
+  );
   const provider = await startProvider(server.url, server.folder);
   const file = runFile(20, { data: SECRET_FILE });
   do quote = await alice.ask('POST', '/v1/quotes', { file });
@@ -268,4 +273,17 @@ it('trains longer under the same ID, also after a restart, and then deletes the 
   expect(existsSync(aliceFolder)).toBe(false);
   expect((await alice.fetch('GET', '/v1/tenant')).status).toBe(401);
   expect(server.faults).toEqual([]);
+}, 900_000);
+
+it("lists and drafts a tenant's uploads without the server's paths", async () => {
+  const list = await bob.ask<DataList>('GET', '/v1/files');
+  const { folder, name } = list.entries.find(
+    (entry) => entry.folder === list.uploads!.folder && entry.name === 'text.txt',
+  )!;
+  const draft = await bob.ask<{ file: string; from: string }>('POST', '/v1/drafts', {
+    name: 'run',
+    data: { folder, name },
+  });
+  const preview = await bob.ask('POST', '/v1/previews', { name: 'run', file: draft.file, from: draft.from });
+  expect(JSON.stringify([list, draft, preview])).not.toContain(path.basename(server.folder));
 }, 900_000);

@@ -1,5 +1,4 @@
 <script lang="ts">
-  import { untrack } from 'svelte';
   import { PROVIDERS_NOTICES } from '../../../../src/api-schemas/machine-text.ts';
   import { DATA_NOTICE } from '../../../../src/api-schemas/upload-parts.ts';
   import type { DataEntry } from '../../../../src/host/new-run/schema.ts';
@@ -15,7 +14,9 @@
   /** Uploads data, or picks data that are already on the host. */
   const { form }: { form: NewRunForm } = $props();
   const uploads = $derived(form.stored.data?.uploads ?? null);
-  let unfinished = $state.raw(untrack(() => (uploads === null ? [] : loadUnfinished(uploads.folder))));
+  /** Tenants may share a browser, and all call their folder the same. */
+  const owner = $derived(form.isTenant ? form.tenant.data?.id : uploads?.folder);
+  let unfinished = $derived(owner === undefined ? [] : loadUnfinished(owner));
   const isUnfinished = ({ folder, name }: DataEntry): boolean => folder === uploads?.folder && unfinished.some(([other]) => other === name);
   const entries = $derived((form.stored.data?.entries ?? []).filter((entry) => entry.kind !== 'model' && !isUnfinished(entry)));
   let progress = $state<UploadStatus & { label: string; totalBytes: number }>();
@@ -52,7 +53,7 @@
 
   function setUnfinished(name: string, signature?: string) {
     unfinished = [...unfinished.filter(([other]) => other !== name), ...(signature === undefined ? [] : [[name, signature] as const])];
-    saveUnfinished(uploads!.folder, unfinished);
+    if (owner !== undefined) saveUnfinished(owner, unfinished);
   }
 
   async function upload(chosen: readonly ChosenFile[]) {

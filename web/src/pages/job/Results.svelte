@@ -8,7 +8,7 @@
   import StepChart from '../../charts/StepChart.svelte';
   import { queryOf, runPath } from '../../data/api.ts';
   import { poll, Resource } from '../../data/resource.svelte.ts';
-  import TaskScores from '../run/TaskScores.svelte';
+  import Scores from '../run/Scores.svelte';
   import BeforeAfter from './BeforeAfter.svelte';
 
   /** What a started job has learned: its curve, and its scores before and after. */
@@ -35,7 +35,7 @@
   const chart = $derived(isRl ? rl.data && rewardChart(rl.data) : curve.data && quality.data && lossChart(curve.data, quality.data.validations));
 </script>
 
-<div class="results">
+<div class="main-and-side">
   <div>
     {#if chart && chart.x.length > 1}
       <StepChart title="{isRl ? 'Reward' : 'Loss'} vs. steps" height={280} showsZero={isRl} {...chart} />
@@ -47,20 +47,4 @@
   </div>
   {#if quality.data?.scores.length}<BeforeAfter quality={quality.data} {isFinal} savedStep={job.work?.savedStep} />{/if}
 </div>
-{#if run.data?.tasks?.length}<TaskScores scores={run.data.tasks} />{/if}
-{#if run.data?.metrics !== undefined}
-  {#await import('../run/ModelMetrics.svelte') then { default: ModelMetrics }}<ModelMetrics metrics={run.data.metrics} notice={undefined} />{/await}
-{/if}
-
-<style>
-  .results {
-    display: grid;
-    grid-template-columns: minmax(0, 1.7fr) minmax(0, 1fr);
-    gap: var(--s6);
-  }
-  @media (max-width: 56rem) {
-    .results {
-      grid-template-columns: minmax(0, 1fr);
-    }
-  }
-</style>
+{#if run.data !== undefined}<Scores run={run.data} />{/if}

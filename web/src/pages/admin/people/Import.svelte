@@ -10,7 +10,7 @@
   import Icon from '../../../design/Icon.svelte';
   import NumberInput from '../../../design/NumberInput.svelte';
   import Links from './Links.svelte';
-  import { askPeople } from './people.ts';
+  import { aboutText, askPeople } from './people.ts';
 
   /** Imports a class list from a file or from pasted cells. Only the request that the preview shows can be sent. */
   const TYPING_PAUSE_MS = 300;
@@ -109,7 +109,7 @@
               <td class="muted">{row.line}</td>
               <td>
                 {row.displayName}
-                <p class="small muted">{[row.group, row.name, row.email].filter(Boolean).join(' · ')}</p>
+                <p class="small muted">{aboutText(row)}</p>
                 {#if row.note !== null}<p class="small">{row.note}</p>{/if}
               </td>
               <td><span class="admin-tag" class:problem={row.action === 'error'} class:good={row.action === 'create'}>{ACTION_LABELS[row.action]}</span></td>

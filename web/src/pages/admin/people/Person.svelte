@@ -15,7 +15,7 @@
   import JobRow from '../JobRow.svelte';
   import Actions from './Actions.svelte';
   import Links from './Links.svelte';
-  import { nameOf, QUOTAS, statusOf } from './people.ts';
+  import { aboutText, nameOf, QUOTAS, statusOf } from './people.ts';
 
   /** One account: its credits, quotas and jobs. */
   const { name }: { name: string } = $props();
@@ -52,7 +52,7 @@
     </div>
     <p class="about muted">
       <span class="admin-tag" class:problem={person.isSuspended} class:good={statusOf(person) === 'Active'}>{statusOf(person)}</span>
-      {[person.group, person.name, person.email, person.lastSeenAtS && `last seen ${dateOf(person.lastSeenAtS)}`].filter(Boolean).join(' · ')}
+      {aboutText(person, person.lastSeenAtS ? `last seen ${dateOf(person.lastSeenAtS)}` : undefined)}
     </p>
   </div>
   <Actions people={[person]} changed={refresh} removed={() => router.go('/admin/people')} invited={(created) => (links = created)} />

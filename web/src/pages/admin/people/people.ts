@@ -18,6 +18,12 @@ export const statusOf = ({ isSuspended, access = 'none' }: TenantAccount): strin
 
 export const nameOf = ({ displayName, name }: TenantAccount): string => displayName ?? name;
 
+/** What tells a person from a namesake, followed by any further facts. */
+export const aboutText = (
+  { group, name, email }: { readonly group?: string | null; readonly name: string; readonly email?: string | null },
+  ...more: readonly (string | undefined)[]
+): string => [group, name, email, ...more].filter(Boolean).join(' · ');
+
 export const peopleText = (total: number): string => (total === 1 ? '1 person' : `${total} people`);
 
 /** For searching: "zoe o'neil" finds Zoë O’Neil. */

@@ -1,7 +1,15 @@
 /** The figures of a simulated week, from the homes' own records, the tenants' views and the audit. */
 import type { HostedJob, JobQuote } from '../../src/api-schemas/community.ts';
 import { type Figure, median } from '../common/figures.ts';
-import { type IslandEvent, idleShare, jobIdOf, type Sample } from './activity.ts';
+import {
+  IDLE_CAUSES,
+  type IdleCause,
+  type IslandEvent,
+  idleShare,
+  idleShares,
+  jobIdOf,
+  type Sample,
+} from './activity.ts';
 import type { Findings } from './audit.ts';
 import type { Home } from './home.ts';
 import { isSound, type Job } from './jobs.ts';
@@ -41,7 +49,8 @@ export function weekFigures(week: WeekOutcome): readonly Figure[] {
   const events = week.homes.flatMap((home) => home.events);
   const { faults, merges, mergedTokens, forfeitedTokens, paidMicro } = week.findings;
   const mergedPercent = (100 * mergedTokens) / tokensOf(events);
-  const idlePercent = 100 * idleShare(week.samples, events, finished, GRACE_MS);
+  const idle = idleShares(week.samples, events, finished, GRACE_MS);
+  const idlePercent = 100 * idle.total;
   const steps = events.filter(({ tokens }) => tokens !== undefined);
   return [
     {
@@ -62,6 +71,11 @@ export function weekFigures(week: WeekOutcome): readonly Figure[] {
       ...{ id: 'community.idle', value: idlePercent, unit: '%', target: '≤ 5 %', met: idlePercent <= 5 },
       note: `of ${week.samples.flatMap(({ homes }) => homes).length} machine-seconds`,
     },
+    ...Object.entries(IDLE_CAUSES).map(([cause, note]) => ({
+      id: `community.idle.${cause}`,
+      value: 100 * (idle.byCause.get(cause as IdleCause) ?? 0),
+      ...{ unit: '%', target: null, met: null, note: `the part of the idle time ${note}` },
+    })),
     {
       id: 'community.idle.with-start-up',
       value: 100 * idleShare(week.samples, steps, finished, 2_000),

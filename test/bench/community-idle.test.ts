@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { type IslandEvent, idleShare } from '../../bench/community/activity.ts';
+import { type IslandEvent, idleShare, idleShares } from '../../bench/community/activity.ts';
 
 const seconds = (from: number, until: number): number[] => Array.from({ length: until - from }, (_, i) => from + i);
 const steps = (pid: number, run: string, from: number, until: number): IslandEvent[] =>
@@ -14,4 +14,16 @@ it.each([
 ])('counts $idleS idle seconds if $what', ({ jobs, second, idleS }) => {
   const samples = seconds(0, 10).map((each) => ({ atMs: 1_000 * each, homes: [[1], [2]], jobs }));
   expect(idleShare(samples, [...steps(1, 'a', 0, 10), ...second], new Set(['a', 'b']), 2_000)).toBe(idleS / 20);
+});
+
+it('attributes idle time to what the machine did last', () => {
+  // The provider is process 1. Its island for job a lives from second 2 to 4, and that for job b from second 8.
+  const islandsAt = (second: number): number[] => (second >= 8 ? [3] : second >= 2 && second < 5 ? [2] : []);
+  const samples = seconds(0, 10).map((each) => ({
+    atMs: 1_000 * each,
+    homes: [[1, ...islandsAt(each)]],
+    jobs: ['a', 'b'],
+  }));
+  const { byCause } = idleShares(samples, [...steps(2, 'a', 2, 5), ...steps(3, 'b', 8, 10)], new Set(['a']), 2_000);
+  expect(Object.fromEntries(byCause)).toEqual({ start: 0.2, finished: 0.3 });
 });

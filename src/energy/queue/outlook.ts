@@ -19,6 +19,12 @@ export interface Outlook {
 export const outlookHour = (hour: number): number =>
   hour < OUTLOOK_HOURS ? hour : OUTLOOK_HOURS - DAY_HOURS + (hour % DAY_HOURS);
 
+/** The expected rate in an hour of an outlook. */
+export function meanRate({ nowGPerKWh, gPerKWh }: Outlook, hour: number): number {
+  if (hour === 0) return nowGPerKWh;
+  return gPerKWh.subarray(hour * SCENARIOS, (hour + 1) * SCENARIOS).reduce((a, b) => a + b) / SCENARIOS;
+}
+
 /** What a provider knows. The series are hourly, from the start of the current hour. */
 export interface GridSignal {
   readonly nowGPerKWh: number;

@@ -9,6 +9,7 @@ import { backoffS } from '../../util/backoff.ts';
 import { count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import type { JobRecord } from './job-record.ts';
+import type { Benching } from './placer-memory.ts';
 
 /** A machine is benched once it has failed this many jobs in a row that other machines could train. */
 const MAX_FAILED_JOBS = 2;
@@ -26,6 +27,9 @@ const SILENT_S = 900;
 /** A job fails after this many crashes without progress, once it has tried every machine that fits it, or five. */
 const [MAX_CRASHES, MAX_TRIED] = [3, 5];
 
+/** A machine that was benched, and has had no job for this long, starts with a clean record. */
+const FORGET_S = 15 * 86_400;
+
 const HEALTHY: MachineHealth = { state: 'healthy', reason: null, untilS: null };
 
 const isOpen = ({ life }: Lease): boolean => life.state !== 'closed';
@@ -37,11 +41,13 @@ const hasFailed = (lease: Lease): boolean =>
   hasCrashed(lease) ||
   (lease.life.state === 'closed' && lease.life.end !== 'access-revoked' && lease.tokens === 0 && isStuck(lease));
 
+/** When one of the leases was last known to work. */
+const workedS = (leases: readonly Lease[]): number =>
+  Math.max(...leases.filter(({ tokens }) => tokens > 0).map((each) => (hasFailed(each) ? each.beganS : endS(each))));
+
 /** The failed leases since the last one that worked, oldest first. */
 function failuresIn(leases: readonly Lease[]): readonly Lease[] {
-  const sinceS = Math.max(
-    ...leases.filter(({ tokens }) => tokens > 0).map((each) => (hasFailed(each) ? each.beganS : endS(each))),
-  );
+  const sinceS = workedS(leases);
   return leases.filter((lease) => hasFailed(lease) && endS(lease) > sinceS).sort((a, b) => endS(a) - endS(b));
 }
 
@@ -75,6 +81,8 @@ interface Silence {
 export class FleetHealth {
   /** Only the leases of the server's own jobs count, since any other tenant could report a rival's island as stalled. */
   readonly accounts = new Set<string>();
+  /** The last benching of each machine that has not trained since. It outlasts the market's record of the leases. */
+  readonly benchings = new Map<string, Benching>();
   #machines = new Map<string, MachineHealth>();
   /** By machine: failures up to this time no longer bench it. */
   readonly #clearedS = new Map<string, number>();
@@ -90,6 +98,7 @@ export class FleetHealth {
 
   /** Ends a benching, after the machine was repaired. */
   clear(provider: string): void {
+    this.benchings.delete(provider);
     if (this.#machines.delete(provider)) this.#clearedS.set(provider, this.#observedS);
   }
 
@@ -100,9 +109,12 @@ export class FleetHealth {
   observe(market: Market, running: readonly JobRecord[], nowS: number): void {
     for (const account of this.accounts) if (market.leases.of(account).length === 0) this.accounts.delete(account);
     for (const { account } of running) this.accounts.add(account);
-    const providers = new Set(
-      [...this.accounts].flatMap((account) => market.leases.of(account).map(({ provider }) => provider)),
-    );
+    for (const [key, { failedS }] of this.benchings)
+      if (nowS - failedS > FORGET_S || workedS(this.leasesOf(market, key)) >= failedS) this.benchings.delete(key);
+    const providers = new Set([
+      ...this.benchings.keys(),
+      ...[...this.accounts].flatMap((account) => market.leases.of(account).map(({ provider }) => provider)),
+    ]);
     // Each process measures its speed anew, so another speed means that the owner has restarted the provider.
     const speeds = [...providers].map(
       (key) => [key, market.offers.get(key)?.terms.flopPerS ?? this.#offeredSpeeds.get(key) ?? 0] as const,
@@ -133,7 +145,10 @@ export class FleetHealth {
       if (retryS > nowS) avoided.set(provider, retryS);
       // The job's agent accepts no further bid of a provider whose work failed verification.
       if (own.some(({ rejected }) => rejected !== undefined)) avoided.set(provider, Number.POSITIVE_INFINITY);
-      if (own.some((lease) => isOpen(lease) && !isStalled(lease))) suspects.delete(provider);
+      // A machine that was benched stays suspect until it trains, so that no sound machine idles while it fails again.
+      const isTrusted = (lease: Lease): boolean =>
+        this.benchings.has(provider) ? lease.health?.state === 'ready' : !isStalled(lease);
+      if (own.some((lease) => isOpen(lease) && isTrusted(lease))) suspects.delete(provider);
       else if (failed.length > 0) suspects.add(provider);
     }
     const failed = failuresIn(leases).filter(
@@ -177,6 +192,14 @@ export class FleetHealth {
         elsewhere(lease).some((each) => each.tokens > 0 && !hasFailed(each) && endS(each) >= endS(lease)),
     );
     const last = blamed.at(-1) ?? failedOnlyHere.at(-1);
+    const before = this.benchings.get(provider);
+    if (before !== undefined) {
+      // Further failures count at once. Waiting for their jobs to train elsewhere would feed it the whole queue.
+      const again = failed.findLast((lease) => blamed.includes(lease) || failedOnlyHere.includes(lease));
+      if (again === undefined || endS(again) <= before.failedS) return this.#bench(provider, before, nowS);
+      const reason = again.fault?.isOfMachine === true ? causeOf(again) : `It failed again. ${kindOf(again)}`;
+      return this.#bench(provider, { reason, strikes: before.strikes + 1, failedS: endS(again) }, nowS);
+    }
     if (last === undefined) return HEALTHY;
     const isAdmitted = last.fault?.isOfMachine === true;
     const jobs = new Set(blamed.map(({ tenant }) => tenant)).size;
@@ -187,11 +210,16 @@ export class FleetHealth {
         reason: `Its last job failed, which may be the job's fault. ${kindOf(last)}`,
         untilS: null,
       };
-    const untilS = endS(last) + backoffS(strikes, ...BENCH_S);
     const reason = isAdmitted
       ? causeOf(last)
       : `It failed ${jobs} jobs in a row that ${failsAll ? 'failed nowhere else' : 'other machines could train'}. ${kindOf(last)}`;
-    return { state: nowS < untilS ? 'benched' : 'failing', reason, untilS };
+    return this.#bench(provider, { reason, strikes, failedS: endS(failed.at(-1)!) }, nowS);
+  }
+
+  #bench(provider: string, benching: Benching, nowS: number): MachineHealth {
+    this.benchings.set(provider, benching);
+    const untilS = benching.failedS + backoffS(benching.strikes, ...BENCH_S);
+    return { state: nowS < untilS ? 'benched' : 'failing', reason: benching.reason, untilS };
   }
 
   /** Times the machines that a job's order names, and that do not work for it although they could. */

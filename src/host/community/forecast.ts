@@ -1,11 +1,10 @@
-import { type Estimate, meanRate } from '../../energy/queue/estimate.ts';
-import { HOUR_S, outlookHour } from '../../energy/queue/outlook.ts';
-import { placeJobs, type QueuedJob } from '../../energy/queue/place-jobs.ts';
+import { HOUR_S, meanRate, OUTLOOK_HOURS, outlookHour, SCENARIOS } from '../../energy/queue/outlook.ts';
+import { placeJobs, type QueuedJob, uncertaintyOf } from '../../energy/queue/place-jobs.ts';
 import type { Hours } from '../../market/core/model/terms.ts';
 import { rangeAt } from './daily-hours.ts';
 import type { OfferFit } from './fleet.ts';
 
-/** Predicts when jobs train and what they cost, by running `placeJobs` ahead in time. No job waits for clean hours. Pure. */
+/** Predicts when jobs train and what they cost, by running `placeJobs` ahead in time, on the mean emission rates. Pure. */
 
 const HORIZON_S = 90 * 86_400;
 /** Windows are followed to this share of the time ahead, which bounds the number of steps. */
@@ -19,38 +18,78 @@ export interface ForecastJob extends QueuedJob {
   readonly isQuoted: boolean;
 }
 
-export interface Forecast extends Estimate {
+export interface Forecast {
+  readonly startsAtS: number;
+  readonly endsAtS: number;
+  /** The most islands at one time. */
+  readonly islands: number;
+  readonly costMicro: number;
+  readonly energyWh: number;
+  readonly gCO2e: number;
   /** The machine on which the job starts. */
   readonly first: OfferFit;
   /** The emissions at the intensity of the machines' own power, as a run's report counts them. */
   readonly attributionalG: number;
 }
 
-/** @returns the total of the quoted jobs; undefined unless they end within 90 days */
-export function forecastOf(queue: readonly ForecastJob[], nowS: number): Forecast | undefined {
+/** A machine as the scheduler sees it in a later hour, if the rates turn out as their mean. */
+function laterViewsOf(fit: OfferFit): (hour: number) => OfferFit {
+  const { machine, chances } = fit;
+  const hours = Array.from({ length: 2 * OUTLOOK_HOURS }, (_, hour) => outlookHour(hour));
+  const rates = new Float64Array(hours.length * SCENARIOS);
+  for (const [at, hour] of hours.entries())
+    rates.fill(meanRate(machine.outlook, hour), at * SCENARIOS, (at + 1) * SCENARIOS);
+  const open = chances && Float64Array.from(hours, (hour) => chances[hour]!);
+  return (hour) => {
+    const gPerKWh = rates.subarray(hour * SCENARIOS, (hour + OUTLOOK_HOURS) * SCENARIOS);
+    const outlook = { ...machine.outlook, nowGPerKWh: gPerKWh[0]!, gPerKWh };
+    return { ...fit, machine: { ...machine, outlook }, chances: open?.subarray(hour, hour + OUTLOOK_HOURS) };
+  };
+}
+
+/**
+ * @param queue if a job has a deadline, all jobs must share their `fits`
+ * @param span when the jobs may train
+ * @param load as for `placeJobs`
+ * @returns the total of the quoted jobs; undefined unless they end within the span
+ */
+export function forecastOf(
+  queue: readonly ForecastJob[],
+  nowS: number,
+  span: Hours = { fromS: nowS, untilS: nowS + HORIZON_S },
+  load = 0,
+): Forecast | undefined {
+  const views = queue.find(({ deadlineS }) => deadlineS !== null)?.fits.map(laterViewsOf);
+  const hourOf = (atS: number): number => outlookHour(Math.floor(atS / HOUR_S) - Math.floor(nowS / HOUR_S));
+  const outlooks = new Map(
+    queue.flatMap(({ fits }) => (views ? fits : [])).map(({ machine }) => [machine.id, machine.outlook]),
+  );
   const total = { islands: 0, costMicro: 0, energyWh: 0, gCO2e: 0, attributionalG: 0 };
   let start: Pick<Forecast, 'startsAtS' | 'first'> | undefined;
-  let jobs = queue.map((job) => ({ ...job, deadlineS: null, deniedSinceS: null }));
-  for (let atS = nowS; atS < nowS + HORIZON_S; ) {
-    let untilS = nowS + HORIZON_S;
+  let jobs = queue.map((job) => ({ ...job, deniedSinceS: null, trainedS: 0 }));
+  for (let atS = span.fromS; atS < span.untilS; ) {
+    const minUntilS = atS + RESOLUTION * (atS - nowS);
+    // A job with a deadline decides again whenever the rates change.
+    const nextHourS = HOUR_S * (Math.floor(minUntilS / HOUR_S) + 1);
+    let untilS = views === undefined ? span.untilS : Math.min(span.untilS, nextHourS);
     /** The range that is open now. The step ends when that changes. */
     const current = <Range extends Hours>(ranges: readonly Range[]): Range | undefined => {
       const range = rangeAt(ranges, atS);
       if (range === undefined) return undefined;
-      untilS = Math.min(
-        untilS,
-        Math.max(range.fromS > atS ? range.fromS : range.untilS, atS + RESOLUTION * (atS - nowS)),
-      );
+      untilS = Math.min(untilS, Math.max(range.fromS > atS ? range.fromS : range.untilS, minUntilS));
       return range.fromS > atS ? undefined : range;
     };
-    const opened = (fit: OfferFit): OfferFit[] => {
-      const window = current(fit.windows);
-      return window ? [{ ...fit, isOpen: true, microPerToken: window.microPerToken, windows: [window] }] : [];
+    const opened = (known: OfferFit, i: number): OfferFit[] => {
+      const [fit, window] = [views?.[i]?.(hourOf(atS)) ?? known, current(known.windows)];
+      if (window) return [{ ...fit, isOpen: true, microPerToken: window.microPerToken, windows: [window] }];
+      // A job with a deadline may wait for a closed machine.
+      return views === undefined ? [] : [{ ...fit, isOpen: false }];
     };
     const open = new Map([...new Set(jobs.map(({ fits }) => fits))].map((fits) => [fits, fits.flatMap(opened)]));
     const decisions = placeJobs(
       jobs.map((job) => ({ ...job, fits: current(job.hours) ? open.get(job.fits)! : [] })),
       atS,
+      load,
     );
     const islandsOf = ({ id }: QueuedJob) => decisions.get(id)!.islands as readonly OfferFit[];
     const speedOf = (job: QueuedJob): number =>
@@ -68,17 +107,24 @@ export function forecastOf(queue: readonly ForecastJob[], nowS: number): Forecas
         const wh = (seconds * fit.machine.watts) / HOUR_S;
         total.costMicro += seconds * fit.tokensPerS * fit.microPerToken;
         total.energyWh += wh;
-        total.gCO2e += (wh * meanRate(fit, outlookHour(hour - Math.floor(nowS / HOUR_S)))) / 1000;
+        total.gCO2e +=
+          (wh * meanRate(outlooks.get(fit.machine.id) ?? fit.machine.outlook, hourOf(hour * HOUR_S))) / 1000;
         total.attributionalG += (wh * gPerKWh) / 1000;
       }
     }
     jobs = jobs
       .filter((job) => endOf(job) > untilS)
-      .map((job) => ({
-        ...job,
-        tokensLeft: job.tokensLeft - (untilS - atS) * speedOf(job),
-        holds: islandsOf(job).map(({ machine }) => ({ machine: machine.id, sinceS: atS })),
-      }));
+      .map((job) => {
+        const trainedS = job.trainedS + (speedOf(job) > 0 ? untilS - atS : 0);
+        const sinceOf = (id: string): number => job.holds.find(({ machine }) => machine === id)?.sinceS ?? atS;
+        return {
+          ...job,
+          trainedS,
+          uncertainty: Math.min(job.uncertainty, uncertaintyOf(trainedS)),
+          tokensLeft: job.tokensLeft - (untilS - atS) * speedOf(job),
+          holds: islandsOf(job).map(({ machine: { id } }) => ({ machine: id, sinceS: sinceOf(id) })),
+        };
+      });
     if (!jobs.some(({ isQuoted }) => isQuoted))
       return (
         start && {

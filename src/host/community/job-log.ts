@@ -3,6 +3,7 @@ import { machineOf } from '../../report/machine-work.ts';
 import type { LiveRecord, ServeLine } from '../../report/records.ts';
 import { integer } from '../../util/format.ts';
 import type { LogLevel } from './job-store.ts';
+import { type MachineNames, renamedIsland } from './machine-names.ts';
 
 export interface LogEntry {
   readonly level: LogLevel;
@@ -14,6 +15,7 @@ type IslandRecord = Extract<LiveRecord, { readonly kind: 'island' }>;
 interface RunMemory {
   readonly statuses: Map<string, IslandRecord['status']>;
   isEnding: boolean;
+  names?: MachineNames | undefined;
 }
 
 /** More than a host runs at a time. A run that fails or moves to another host sends no last line. */
@@ -24,10 +26,11 @@ const ENDING_PHASES: ReadonlySet<string> = new Set(['concluding', 'finished', 'i
 export class JobLog {
   readonly #runs = new Map<string, RunMemory>();
 
-  entriesOf(run: string, line: ServeLine): readonly LogEntry[] {
+  entriesOf(run: string, line: ServeLine, names?: MachineNames): readonly LogEntry[] {
     if (line.kind === 'serving' || line.kind === 'result') this.#runs.delete(run);
     if (line.kind !== 'notice' && line.kind !== 'record') return [];
-    const memory = this.#runs.get(run) ?? { statuses: new Map(), isEnding: false };
+    const memory: RunMemory = this.#runs.get(run) ?? { statuses: new Map(), isEnding: false };
+    memory.names = names ?? memory.names;
     this.#runs.set(run, memory);
     if (this.#runs.size > MAX_RUNS) this.#runs.delete(this.#runs.keys().next().value!);
     return line.kind === 'notice'
@@ -36,8 +39,10 @@ export class JobLog {
   }
 }
 
-const withMachineNames = (text: string, { statuses }: RunMemory): string =>
-  text.replace(/[\w.-]*\w/g, (word) => (statuses.has(word) ? machineOf(word) : word));
+const nameOf = (island: string, { names }: RunMemory): string => machineOf(renamedIsland(island, names));
+
+const withMachineNames = (text: string, memory: RunMemory): string =>
+  text.replace(/[\w.-]*\w/g, (word) => (memory.statuses.has(word) ? nameOf(word, memory) : word));
 
 function entriesOfRecord(record: LiveRecord, memory: RunMemory): readonly LogEntry[] {
   const withDetail = (level: LogLevel, text?: string): readonly LogEntry[] => [
@@ -51,13 +56,15 @@ function entriesOfRecord(record: LiveRecord, memory: RunMemory): readonly LogEnt
     case 'island': {
       const before = memory.statuses.get(record.island);
       memory.statuses.set(record.island, record.status);
-      return before === record.status || memory.isEnding ? [] : withDetail('info', changeText(record, before));
+      return before === record.status || memory.isEnding
+        ? []
+        : withDetail('info', changeText(nameOf(record.island, memory), record, before));
     }
     case 'offence':
       return withDetail(
         'warn',
         record.banned
-          ? `The machine ${machineOf(record.island)} sent invalid work, and is excluded from the job.`
+          ? `The machine ${nameOf(record.island, memory)} sent invalid work, and is excluded from the job.`
           : undefined,
       );
     case 'rollback':
@@ -76,8 +83,12 @@ function entriesOfRecord(record: LiveRecord, memory: RunMemory): readonly LogEnt
   }
 }
 
-function changeText({ island, status }: IslandRecord, before: IslandRecord['status'] | undefined): string | undefined {
-  const machine = `The machine ${machineOf(island)}`;
+function changeText(
+  name: string,
+  { status }: IslandRecord,
+  before: IslandRecord['status'] | undefined,
+): string | undefined {
+  const machine = `The machine ${name}`;
   switch (status) {
     case 'joining':
       return before === undefined ? `${machine} is loading the model.` : undefined;

@@ -2,7 +2,6 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { RUN_VERIFIES } from '../../coordinator/api/verification-status.ts';
 import type { MarketClient } from '../../market/agents/market-client.ts';
 import { wantsFor } from '../../market/agents/tenant/requirements.ts';
-import { closeDeployments } from '../../market/agents/tenant/settlement.ts';
 import type { BidView, LeaseView, ParticipantView } from '../../market/server/schema.ts';
 import { type Identity, identityFromPem } from '../../protocol/identity.ts';
 import { islandsOfLease } from '../../run/market/invitations.ts';
@@ -12,6 +11,7 @@ import { HelioError } from '../../util/errors.ts';
 import { BudgetGuard } from './budget-guard.ts';
 import { type HandOverRun, JobMover } from './job-mover.ts';
 import type { JobRecord } from './job-record.ts';
+import { type MachineNames, withNamesOf } from './machine-names.ts';
 import { providersOf } from './placement.ts';
 
 const RETRY_MS = 5_000;
@@ -22,6 +22,7 @@ export interface OrderOptions {
   readonly say: (sentence: string) => void;
   /** Like `say`, for what the tenant should act on. */
   readonly warn: (sentence: string) => void;
+  readonly onNames: (names: MachineNames) => void;
 }
 
 const activeIn = ({ deployments }: ParticipantView) => deployments.find(({ standing }) => standing.state === 'active');
@@ -51,29 +52,12 @@ function handOverOf(source: RunSource): HandOverRun | undefined {
 }
 
 /**
- * Ends a job's leases and pays for their work. It can be repeated, and needs no order of this process.
- * @param folder undefined if the run's records are lost. The market then pays what providers have proved, after its hold.
- * @param isFinal whether the job ends, so that no further check follows
- */
-export async function settleJob(
-  { keyPem, plan }: JobRecord,
-  folder: string | undefined,
-  isFinal: boolean,
-  { connect, coordinator, say }: OrderOptions,
-): Promise<void> {
-  const client = await connect(await identityFromPem(keyPem));
-  if (folder === undefined || (await client.mine()).leases.length === 0) return closeDeployments(client);
-  const noOrder = { budgetMicro: 0, accepts: false, stands: false, signal: AbortSignal.abort() };
-  const rental = await Rental.open(folder, coordinator, { ...noOrder, client, wants: plan!.order, say });
-  await rental.settlement.settle(isFinal);
-}
-
-/**
  * Keeps an order on the market while a job runs. It resumes the deployment of an earlier process, and replaces one that
  * the market has closed. Either way it can spend only what is left in the job's account.
  */
 export class JobOrder {
   readonly ended: Promise<void>;
+  machineNames: MachineNames;
   readonly #stop = new AbortController();
   #client: MarketClient | undefined;
   readonly #source: RunSource;
@@ -86,6 +70,7 @@ export class JobOrder {
   constructor(job: JobRecord, source: RunSource, options: OrderOptions, onError: (error: unknown) => void) {
     this.#budget = new BudgetGuard(job.plan!, source, options.warn);
     this.#source = source;
+    this.machineNames = job.machineNames ?? {};
     this.#mover = new JobMover(providersOf(job), handOverOf(source), this.#stop.signal);
     this.ended = this.#keepOrdering(job, source, options).catch(onError);
   }
@@ -110,6 +95,15 @@ export class JobOrder {
     return this.ended;
   }
 
+  /** Frees the machines of a run that has finished, while its model is still being saved. `settleJob` pays them. */
+  async release(): Promise<void> {
+    await this.detach();
+    await this.#rental?.settlement.release().catch((error: unknown) => {
+      // The run's store may be closing. `settleJob` releases them too.
+      if (!(error instanceof HelioError)) throw error;
+    });
+  }
+
   /**
    * Moves added credits into escrow.
    * @returns whether the job must stop: its budget pays for no further round. False while the market is unreachable.
@@ -128,11 +122,16 @@ export class JobOrder {
   async #keepOrdering(
     { keyPem, plan }: JobRecord,
     source: RunSource,
-    { coordinator, connect, say }: OrderOptions,
+    { coordinator, connect, say, onNames }: OrderOptions,
   ): Promise<void> {
     const { signal } = this.#stop;
     const identity = await identityFromPem(keyPem);
     let lastError = '';
+    const onNews = (_: string, { leases }: ParticipantView): void => {
+      const before = this.machineNames;
+      this.machineNames = withNamesOf(leases, before);
+      if (this.machineNames !== before) onNames(this.machineNames);
+    };
     while (!signal.aborted) {
       try {
         this.#client ??= await connect(identity);
@@ -150,7 +149,7 @@ export class JobOrder {
           ...assigned,
         };
         const canAfford = (bid: BidView): boolean => this.#budget.canAfford(bid);
-        const terms = { client, wants, budgetMicro, canAfford, prefer: job.market?.prefer, say, signal };
+        const terms = { client, wants, budgetMicro, canAfford, prefer: job.market?.prefer, say, signal, onNews };
         // The last checks need only the islands that did the work.
         const needsIslands = activeIn(mine) !== undefined || source.now().standing.reason !== RUN_VERIFIES;
         if (budgetMicro > 0 && needsIslands && !signal.aborted) {

@@ -9,6 +9,7 @@ import {
 } from '../../energy/queue/place-jobs.ts';
 import type { Market } from '../../market/core/model/state.ts';
 import { hoursOfJob } from './daily-hours.ts';
+import { LEAD_S, placedSoon } from './early-start.ts';
 import { Fleet, type OfferFit, type Supply } from './fleet.ts';
 import { FleetHealth } from './fleet-health.ts';
 import { criticalIslandsOf, FootprintMeter, openLeasesOf } from './footprint-meter.ts';
@@ -39,7 +40,7 @@ const networkWh = (bytes: number): number => networkEnergy(bytes, SUSTAINABLE_WE
 export interface Schedule {
   /** Every job's machines, or why it has none. */
   readonly placements: ReadonlyMap<string, Placement>;
-  /** The queued and parked jobs that have got machines. */
+  /** The queued and parked jobs that have got machines, and the queued ones that are about to. */
   readonly starting: readonly JobRecord[];
   /** The running jobs that cannot train now, and whose places on the server others need. */
   readonly parking: readonly JobRecord[];
@@ -50,7 +51,10 @@ export interface Schedule {
 export interface Prospect {
   readonly fits: readonly OfferFit[];
   readonly jobsAhead: number;
+  /** If the jobs do not wait for cleaner hours. */
   readonly forecast: Forecast | undefined;
+  /** If they are scheduled by emissions, from when the jobs ahead let them start. Undefined unless they end in time. */
+  by(deadlineS: number): Forecast | undefined;
 }
 
 export class JobPlacer {
@@ -59,6 +63,8 @@ export class JobPlacer {
   readonly #meter = new FootprintMeter();
   #placements: Schedule['placements'] = new Map();
   #deniedSinceS = new Map<string, number>();
+  /** Until when a job that has started early keeps its place without a machine. */
+  readonly #earlyUntilS = new Map<string, number>();
   /** The providers that have loaded each base model, for the `MAX_BASES` latest. */
   readonly #bases = new Map<string, Set<string>>();
 
@@ -96,11 +102,12 @@ export class JobPlacer {
         ? undefined
         : limits.obstacleOf(job, [...others, ...[...placed].flatMap((id) => queued.get(id) ?? [])]);
     // A job that keeps failing tries again only on machines that no other job wants.
-    const planned = headOf(ready.filter(({ job }) => limitOf(job, []) === undefined)).sort(
-      (a, b) => Number(a.health.failures > 1) - Number(b.health.failures > 1),
-    );
+    const plannedOf = (some: readonly Candidate[]): Candidate[] =>
+      headOf(some.filter(({ job }) => limitOf(job, []) === undefined)).sort(
+        (a, b) => Number(a.health.failures > 1) - Number(b.health.failures > 1),
+      );
     const decisions = placeJobs(
-      planned.map(({ job, queued }) => ({
+      plannedOf(ready).map(({ job, queued }) => ({
         ...queued,
         fits: unrented(queued.fits),
         mayStart: (placed) => limitOf(job, placed) === undefined,
@@ -113,11 +120,22 @@ export class JobPlacer {
     const starting = queue.filter(({ id }) => decisions.get(id)?.islands.length);
     const started = starting.map(({ id }) => id);
     // A job that waits for a clean machine keeps its place, which its deadline needs.
-    const stuck = running.filter(({ id, placeable }) =>
+    const isStuck = ({ id, placeable }: JobRecord): boolean =>
       placements.has(id)
         ? placements.get(id) !== NOT_ORDERING
-        : placeable === undefined && decisions.get(id)!.islands.length === 0,
+        : placeable === undefined && decisions.get(id)!.islands.length === 0;
+    for (const [id, untilS] of this.#earlyUntilS) if (untilS <= nowS) this.#earlyUntilS.delete(id);
+    const used = Map.groupBy(
+      [...decisions.values()].flatMap(({ islands }) => islands),
+      ({ machine }) => machine,
     );
+    const isFree = ({ isOpen, machine }: OfferFit): boolean =>
+      isOpen && (used.get(machine)?.length ?? 0) < machine.islands;
+    // A job that has started early gives its place only to one that has a machine now.
+    const keepsEarly = !ready.some(
+      ({ job, queued }) => job.stage === 'queued' && !starting.includes(job) && queued.fits.some(isFree),
+    );
+    const stuck = running.filter((job) => isStuck(job) && !(keepsEarly && this.#earlyUntilS.has(job.id)));
     const unstuck = running.filter((job) => !stuck.includes(job));
     let needsPlace = false;
     for (const each of ready) {
@@ -129,8 +147,23 @@ export class JobPlacer {
       );
     }
     this.#placements = placements;
+    // A parked job never starts early: it would take the place again that it has given up.
+    const mayStartEarly = (job: JobRecord): boolean => job.isParked !== true && !starting.includes(job);
+    const soon = queue.some(mayStartEarly)
+      ? placedSoon(
+          plannedOf(candidates.filter(({ job }) => isOrdering(market, job, nowS))),
+          (job, placed) =>
+            starting.includes(job) ||
+            job.stage === 'running' ||
+            (mayStartEarly(job) && limitOf(job, new Set([...started, ...placed])) === undefined),
+          nowS,
+          this.#fleet.load.share,
+        )
+      : new Set();
+    const early = queue.filter((job) => soon.has(job.id) && mayStartEarly(job));
+    for (const { id } of early) this.#earlyUntilS.set(id, nowS + 2 * LEAD_S);
     return {
-      ...{ placements, starting },
+      ...{ placements, starting: [...starting, ...early] },
       parking: needsPlace ? stuck.filter(({ account }) => openLeasesOf(market, account, nowS).length === 0) : [],
       hopeless: new Map(
         candidates.flatMap(({ job, health }) =>
@@ -164,26 +197,45 @@ export class JobPlacer {
       ...(ids.includes(job.id)
         ? { isQuoted: true, stopsAtS: Number.POSITIVE_INFINITY, fits }
         : { isQuoted: false, stopsAtS: job.deadlineS, tokensLeft: scale * queued.tokensLeft }),
+      deadlineS: null,
       hours: hoursOfJob(job, nowS),
       // A job that its quota never allows still gets a price.
       mayStart: (placed) => placed.size === 0 || limits.obstacleOf(job, jobsOf(placed)) === undefined,
     });
     const before = new Set(all.slice(0, all.indexOf(own[0]!)));
+    const forecast = forecastOf(all.filter(({ job }) => simulated.has(job.id)).map(forecastJob), nowS);
+    const scheduled = own.flatMap((each) => {
+      const { placeable } = each.job.plan!;
+      if (typeof placeable !== 'object') return [];
+      const { queued } = this.#candidateOf(market, supply, limits, { ...each.job, placeable }, nowS);
+      return [{ ...forecastJob({ ...each, queued }), tokensLeft: each.queued.tokensLeft }];
+    });
+    const { share } = this.#fleet.load;
     return {
       fits,
-      forecast: forecastOf(all.filter(({ job }) => simulated.has(job.id)).map(forecastJob), nowS),
+      forecast,
+      by(deadlineS) {
+        const due = scheduled.map((job) => ({ ...job, deadlineS, finishByS: deadlineS }));
+        return forecast && forecastOf(due, nowS, { fromS: forecast.startsAtS, untilS: deadlineS }, share);
+      },
       jobsAhead: rivals.filter((each) => before.has(each) && reasonOf(each) !== 'hours').length,
     };
   }
 
   save(nowS: number): PlacerMemory {
     const bases = [...this.#bases].map(([base, providers]): [string, string[]] => [base, [...providers]]);
-    return { ...this.#fleet.save(nowS), bases, accounts: [...this.health.accounts] };
+    return {
+      ...this.#fleet.save(nowS),
+      bases,
+      accounts: [...this.health.accounts],
+      benchings: [...this.health.benchings],
+    };
   }
 
   restore(memory: PlacerMemory): void {
     this.#fleet.restore(memory);
     for (const account of memory.accounts) this.health.accounts.add(account);
+    for (const [provider, benching] of memory.benchings) this.health.benchings.set(provider, benching);
     for (const [base, providers] of memory.bases) this.#bases.set(base, new Set(providers));
   }
 

@@ -11,6 +11,7 @@ import { HelioError } from '../../util/errors.ts';
 import { jobPrefixOf } from '../auth/visitor.ts';
 import type { HostNeeds } from '../new-run/host-needs.ts';
 import type { Placeable } from '../new-run/placeable.ts';
+import { type MachineNames, renamedIsland } from './machine-names.ts';
 import { comparisonFor, type Scheduling } from './placement.ts';
 import { forTenant } from './tenant-errors.ts';
 
@@ -128,6 +129,7 @@ export interface JobRecord extends Scheduling {
   /** Attempts to validate or start that have not ended. A job that kills the process must not do so forever. */
   readonly attempts: number;
   readonly trial?: Trial | undefined;
+  readonly machineNames?: MachineNames;
   /** The run invitations of machines that may no longer read the job's data. */
   readonly revokedInvitations?: readonly string[] | undefined;
 }
@@ -209,9 +211,12 @@ export const statusOf = (state: string, reason: string, what: string, atS: numbe
 export function viewOf(job: JobRecord, tenant: string, queued: () => ExplainedStatus): HostedJob {
   const { id, name, startedAtS, endedAtS, deadlineS, budgetMicro, spentMicro, plan, outcome, metadata } = job;
   const { waiting: _, ...progress } = job.progress;
+  const { work } = progress;
+  const islands = work?.islands.map((each) => ({ ...each, island: renamedIsland(each.island, job.machineNames) }));
   const status = job.stage === 'queued' ? queued() : stageStatus(job);
   return {
     ...progress,
+    ...(work && { work: { ...work, islands: islands! } }),
     tokens: progress.work?.tokens ?? progress.tokens,
     id,
     name,

@@ -1,34 +1,23 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
-import type { Submission } from '../../config/submitted-run.ts';
 import { RUN_VERIFIES } from '../../coordinator/api/verification-status.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { ServeLine } from '../../report/records.ts';
 import { AlreadyFinished } from '../../run/lifecycle/load-state.ts';
 import { coordinatorOf } from '../../run/market/rental.ts';
-import { findingsIn, writeFindings } from '../../run/verification/findings-file.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
 import { writeReport } from '../../run/views/write-report.ts';
 import { writeComparison } from '../../run-folder/comparison-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writeFileAtomic } from '../../util/files.ts';
 import { integer } from '../../util/format.ts';
 import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
 import { Ticker } from './background.ts';
 import { JobLog } from './job-log.ts';
 import { titleRun } from './job-names.ts';
-import { JobOrder, type OrderOptions, settleJob } from './job-order.ts';
-import {
-  failure,
-  isOutage,
-  type JobRecord,
-  MAX_ATTEMPTS,
-  type Outcome,
-  type Progress,
-  sharingOf,
-} from './job-record.ts';
+import { JobOrder, type OrderOptions } from './job-order.ts';
+import { failure, isOutage, type JobRecord, MAX_ATTEMPTS, type Outcome } from './job-record.ts';
+import { type HostedRun, type HostRuns, progressOf, resumeRun, submitRun } from './job-run.ts';
+import { settleJob } from './job-settlement.ts';
 import type { LogLevel } from './job-store.ts';
 import { comparisonFor } from './placement.ts';
 import type { Services } from './services.ts';
@@ -41,29 +30,6 @@ const REPORT_MS = 2_000;
 const OUTAGE_RETRY_MS = 30_000;
 /** A job that is ending still holds its machines and credits. */
 const ENDING_RETRY_MS = 2_000;
-
-/** What the runner uses of the host's `RunSupervisor` and `RunRegistry`. */
-interface HostedRun {
-  readonly stage:
-    | { readonly kind: 'preparing' | 'awaiting' | 'paused' | 'over' }
-    | { readonly kind: 'live'; readonly source: RunSource }
-    | { readonly kind: 'failed'; readonly error: HelioError };
-  stop(): void;
-  pause(): Promise<void>;
-  broke(error: unknown): void;
-}
-interface HostRuns {
-  hosted(run: string): HostedRun | undefined;
-  find(run: string): Promise<RunSource | undefined>;
-  submit(
-    submission: Submission,
-    check: (job: Job) => Promise<Job>,
-    place: undefined,
-    dataRoots: readonly string[],
-  ): Promise<unknown>;
-  resume(run: string): Promise<void>;
-  remove(run: string): Promise<void>;
-}
 
 export interface RunnerOptions extends Pick<OrderOptions, 'connect'> {
   readonly runs: HostRuns;
@@ -78,6 +44,8 @@ export class JobRunner {
   readonly #ticker: Ticker;
   /** Jobs advance independently, since preparing a large one takes minutes. */
   readonly #busy = new Map<string, Promise<void>>();
+  /** Busy jobs for which something has changed since their step began. */
+  readonly #stale = new Set<string>();
   readonly #orders = new Map<string, JobOrder>();
   readonly #reportedMs = new Map<string, number>();
   readonly #failures = new Map<string, { readonly atMs: number; readonly error: string }>();
@@ -103,7 +71,9 @@ export class JobRunner {
   /** Takes a line of a run's output, for the log of its job. */
   log(run: string, line: ServeLine): void {
     if (tenantOfRun(run) === undefined || this.#isClosed) return;
-    for (const { level, text } of this.#jobLog.entriesOf(run, line)) this.#log(run, text, level);
+    if (line.kind === 'record' && line.record.kind === 'phase') this.wake();
+    for (const { level, text } of this.#jobLog.entriesOf(run, line, this.#orders.get(run)?.machineNames))
+      this.#log(run, text, level);
     if (line.kind !== 'record' || line.record.kind !== 'evaluation' || !Number.isFinite(line.record.loss)) return;
     const { runStep: step, loss: validationLoss } = line.record;
     const message = `Step ${integer(step)}: validation loss ${validationLoss.toFixed(4)}.`;
@@ -152,9 +122,10 @@ export class JobRunner {
       const last = this.#failures.get(id);
       const isEnding = outcome !== null || runs.hosted(id)?.stage.kind === 'over';
       const retryAtMs = last === undefined ? 0 : last.atMs + (isEnding ? ENDING_RETRY_MS : OUTAGE_RETRY_MS);
+      if (this.#busy.has(id)) this.#stale.add(id);
       if (this.#busy.has(id) || this.#isClosed || performance.now() < retryAtMs) continue;
       this.#failures.delete(id);
-      const step = this.#advance(id).catch((error: unknown) => {
+      const step = this.#catchUp(id).catch((error: unknown) => {
         this.#failures.set(id, { atMs: performance.now(), error: String(error) });
         if (String(error) !== last?.error) onFault(error, id);
       });
@@ -163,6 +134,14 @@ export class JobRunner {
         step.finally(() => this.#busy.delete(id)),
       );
     }
+  }
+
+  async #catchUp(id: string): Promise<void> {
+    do {
+      this.#stale.delete(id);
+      await this.#advance(id);
+    } while (this.#stale.has(id) && !this.#failures.has(id) && !this.#isClosed);
+    this.#stale.delete(id);
   }
 
   async #advance(id: string): Promise<void> {
@@ -209,10 +188,9 @@ export class JobRunner {
   }
 
   async #start({ id }: JobRecord, source: RunSource | undefined): Promise<void> {
-    const { store, tenants, files } = this.#services;
+    const { store } = this.#services;
     const { runs } = this.#options;
     const job = await store.update(id, ({ attempts }) => ({ attempts: attempts + 1 }));
-    const { steps, isLengthened } = job.plan!;
     try {
       if (job.attempts > MAX_ATTEMPTS)
         throw new HelioError(
@@ -221,26 +199,11 @@ export class JobRunner {
           'Submit a smaller job.',
         );
       this.#log(id, job.startedAtS === null ? 'The job starts.' : 'The job continues from its last checkpoint.');
-      if (job.startedAtS === null) {
-        // An earlier attempt may have left a partial run.
-        await runs.remove(id);
-        const workspace = await files.of(await tenants.get(job.tenant));
-        await runs.submit(
-          {
-            ...workspace.submissionOf(await store.fileOf(id), job.from),
-            sharing: sharingOf(job),
-          },
-          async (read) => ({ ...read, name: id, ...(isLengthened && { stop: stopAfter(read, steps) }) }),
-          undefined,
-          workspace.data.roots,
-        );
-      } else {
-        if (source === undefined) throw REMOVED;
-        if (isLengthened) lengthen(source.folder, steps);
-        await runs.resume(id);
-      }
+      if (job.startedAtS === null) await submitRun(job, runs, this.#services);
+      else if (source === undefined) throw REMOVED;
+      else await resumeRun(job, runs, source);
       titleRun(this.#options.folder, job);
-      this.wake();
+      this.#stale.add(id);
     } catch (error) {
       if (error instanceof AlreadyFinished) return void (await store.update(id, () => ({ needsStart: false })));
       if (!(error instanceof HelioError)) this.#services.onFault(error, `the start of ${id}`);
@@ -273,7 +236,10 @@ export class JobRunner {
       : job.outcome !== null || isLate(job);
     if (isStopping) return stop(DEADLINE);
     if (job.isParked === true && !isTrained) return hosted.pause();
-    if (!this.#orders.has(id) && !this.#isClosed && state !== 'finished') {
+    if (state === 'finished') {
+      await this.#orders.get(id)?.release();
+      await this.#detach(id);
+    } else if (!this.#orders.has(id) && !this.#isClosed) {
       const onError = (error: unknown): void => {
         onFault(error, `the order of ${id}`);
         hosted.broke(error);
@@ -281,7 +247,7 @@ export class JobRunner {
       this.#orders.set(id, new JobOrder(job, source, this.#orderOptions(id), onError));
     }
     const order = this.#orders.get(id);
-    if (standing.reason !== RUN_VERIFIES && state !== 'finished')
+    if (standing.reason !== RUN_VERIFIES)
       order?.follow(job).catch((error: unknown) => onFault(error, `the move of ${id}`));
     if (performance.now() < (this.#reportedMs.get(id) ?? 0) + REPORT_MS) return;
     this.#reportedMs.set(id, performance.now());
@@ -302,6 +268,8 @@ export class JobRunner {
       // The agent suggests commands that need the order's key, which the tenant does not have.
       say: (sentence) => this.#log(id, sentence.replace(/ Try: heliotrope .*/, ''), 'detail'),
       warn: (sentence) => this.#log(id, sentence),
+      // The next lease stores the names again.
+      onNames: (machineNames) => void this.#services.store.update(id, () => ({ machineNames })).catch(() => {}),
     };
   }
 
@@ -363,38 +331,7 @@ export class JobRunner {
   }
 }
 
-/** Makes `steps` the run's only stop rule, since another that was met would end it again at once. */
-const stopAfter = ({ stop, islands }: Job, steps: number): Job['stop'] => ({
-  steps,
-  ...((stop.totalSteps ?? stop.epochs) !== undefined && { totalSteps: steps * islands }),
-});
-
-function lengthen(folder: string, steps: number): void {
-  const job = storedJobOf(folder);
-  // No island that joined with the earlier length is still rented, so verification can continue with the new one.
-  writeFindings(folder, { ...findingsIn(folder), basis: '' });
-  writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile({ ...job, stop: stopAfter(job, steps) }));
-}
-
 const isLate = ({ deadlineS }: JobRecord): boolean => deadlineS <= Date.now() / 1000;
-
-function progressOf(source: RunSource, before: Progress): Progress {
-  const { state, standing, runStep, trainedStep, tokens, validationLoss, energy, endsAtS, islands, work } =
-    source.now();
-  const isWorking = islands.training > 0 || state === 'concluding';
-  return {
-    step: runStep,
-    trainedStep,
-    tokens,
-    work: work ?? before.work,
-    validationLoss: validationLoss ?? before.validationLoss,
-    energyWh: energy?.totalWh ?? before.energyWh,
-    gCO2e: energy?.attributionalG ?? before.gCO2e,
-    endsAtS,
-    hasModel: false,
-    waiting: isWorking ? null : standing,
-  };
-}
 
 const SUCCEEDED: Outcome = { state: 'succeeded', reason: 'finished' };
 const INCOMPLETE: Outcome = { state: 'stopped', reason: 'incomplete' };

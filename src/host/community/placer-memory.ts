@@ -15,6 +15,10 @@ const sampleSchema = z.object({
 });
 export type SpeedSample = z.output<typeof sampleSchema>;
 
+/** Why a machine was benched, how often it had been before, and when it last failed. */
+const benchingSchema = z.object({ reason: z.string(), strikes: z.number(), failedS: z.number() });
+export type Benching = z.output<typeof benchingSchema>;
+
 const memorySchema = z.object({
   savedS: z.number(),
   /** The recent share of the islands in use. */
@@ -30,11 +34,12 @@ const memorySchema = z.object({
   ),
   /** The accounts of the jobs whose leases the market still lists. */
   accounts: z.array(z.string()).default([]),
+  benchings: z.array(z.tuple([z.string(), benchingSchema])).default([]),
   /** The providers that have each base model. */
   bases: z.array(z.tuple([z.string(), z.array(z.string())])),
 });
 export type PlacerMemory = z.output<typeof memorySchema>;
-export type SavedFleet = Omit<PlacerMemory, 'bases' | 'accounts'>;
+export type SavedFleet = Omit<PlacerMemory, 'bases' | 'accounts' | 'benchings'>;
 
 const NAME = 'scheduler';
 

@@ -55,27 +55,24 @@ export class Quotes {
     const read = await this.#read(caller, request);
     if (read === undefined) return undefined;
     const { plan } = read;
-    const { placeable, notice }: ForDeadline = deadlineS === undefined ? {} : forDeadline(plan.placeable!);
+    const { notice }: ForDeadline = deadlineS === undefined ? {} : forDeadline(plan.placeable!);
     const limits = typeof plan.placeable === 'object' ? plan.placeable : undefined;
     const { trials = 1, parallel = 1 } = read;
     const { timeZone } = request;
     const state = await this.#scheduler.queueState();
     const ids = Array.from({ length: trials }, (_, trial) => `quoted-${trial}`);
-    const atOnce = (islands: number) => {
-      const each = { ...plan, tokens: plan.tokens / trials, order: { ...plan.order, islands } };
-      const added = ids.map((id) => ({ ...NEW_JOB, id, tenant: caller, plan: each, timeZone }) as JobRecord);
-      const queued = { ...state, jobs: [...state.jobs, ...added] };
-      return this.#market.look((market, nowS) => this.#scheduler.placer.forecast(market, queued, ids, nowS));
+    const trial = {
+      ...plan,
+      tokens: plan.tokens / trials,
+      order: { ...plan.order, islands: plan.order.islands / parallel },
     };
-    const fewest = placeable && (await atOnce(placeable.minIslands));
-    const isEnough = fewest?.forecast !== undefined && fewest.forecast.endsAtS <= deadlineS!;
-    const { fits, jobsAhead, forecast: soonest } = isEnough ? fewest : await atOnce(plan.order.islands / parallel);
+    const added = ids.map((id) => ({ ...NEW_JOB, id, tenant: caller, plan: trial, timeZone }) as JobRecord);
+    const queued = { ...state, jobs: [...state.jobs, ...added] };
     const { nowS } = this.#market;
-    const fromS = Math.max(nowS, soonest?.startsAtS ?? nowS);
-    const waiting =
-      limits &&
-      quoteByDeadline(fits, { tokens: plan.tokens, placeable: limits, parallel, fromS, soonest }, deadlineS, nowS);
-    const forecast = waiting?.estimate ?? soonest;
+    const prospect = await this.#market.look((market) => this.#scheduler.placer.forecast(market, queued, ids, nowS));
+    const { fits, jobsAhead, forecast: soonest } = prospect;
+    const waiting = limits && quoteByDeadline(prospect, plan.tokens, limits, deadlineS, nowS);
+    const forecast = waiting?.forecast ?? soonest;
     const islands = forecast?.islands ?? plan.order.islands;
     const costMicro = this.#isFree ? 0 : (forecast?.costMicro ?? null);
     const notices = [...read.notices, ...(notice === undefined ? [] : [notice])];

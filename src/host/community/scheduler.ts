@@ -27,14 +27,16 @@ import { passOnBudget } from './sweep-trials.ts';
 const TICK_MS = 1_000;
 /** The queue is read at most this share of the time, however long it is. */
 const QUEUE_TIME_SHARE = 0.05;
+/** Unused time is saved up for this long, so that the decisions around a change of jobs do not wait. */
+const QUEUE_BURST_MS = 30_000;
 const SETTLE_INTERVAL_S = 3_600;
 /** A crash loses this much of the history of rates, which is kept by the hour. */
 const REMEMBER_MS = 1_800_000;
 const PACE_S = 3_600;
 /** How long the forecast of a job's end is reused. */
 const FORECAST_MS = 30_000;
-/** The reasons of jobs that train, or wait only for other jobs. */
-const PREDICTABLE: ReadonlySet<string> = new Set(['at-once', 'overdue', 'busy', 'quota', 'memory-quota']);
+/** The reasons of jobs that wait only for other jobs. */
+const PREDICTABLE: ReadonlySet<string> = new Set(['busy', 'quota', 'memory-quota']);
 const MAX_RETRY_MS = 60_000;
 
 const nowS = (): number => Date.now() / 1000;
@@ -55,7 +57,7 @@ export class Scheduler {
   /** When the validation of a job may be repeated, after an outage of the server's disk or stores. */
   readonly #retries = new Map<string, { readonly atMs: number; readonly outages: number }>();
   readonly #ends = new Map<string, { readonly atMs: number; readonly endsAtS: number | null }>();
-  #nextQueueMs = 0;
+  #nextQueueMs = -QUEUE_BURST_MS;
   /** When the placer's memory was last loaded or saved. */
   #rememberedMs: number | undefined;
 
@@ -63,6 +65,7 @@ export class Scheduler {
     this.#services = services;
     this.#market = market;
     market.healthOf = (provider) => this.placer.health.of(provider);
+    market.onSupply = () => performance.now() >= this.#nextQueueMs && this.wake();
     this.budgets = new Budgets(market, services.store);
     this.#ticker = new Ticker(
       TICK_MS,
@@ -86,17 +89,18 @@ export class Scheduler {
   }
 
   /** When a job will end. Its recent pace knows nothing of the queue or the night, so it serves only for the last hour. */
-  async endOf({ id, placeable, outcome, progress: { endsAtS } }: JobRecord): Promise<number | null> {
+  async endOf({ id, placeable, deadlineS, outcome, progress: { endsAtS } }: JobRecord): Promise<number | null> {
     const placement = this.placer.placementOf(id);
-    if (placement === undefined || placeable !== undefined || outcome !== null) return endsAtS;
+    if (placement === undefined || outcome !== null) return endsAtS;
     if (placement.islands.length > 0 && endsAtS !== null && endsAtS < nowS() + PACE_S) return endsAtS;
-    if (placement.nextS === null && !PREDICTABLE.has(placement.reason)) return null;
+    if (placement.islands.length === 0 && placement.nextS === null && !PREDICTABLE.has(placement.reason)) return null;
     for (const [key, { atMs }] of this.#ends) if (performance.now() > atMs + FORECAST_MS) this.#ends.delete(key);
     const known = this.#ends.get(id);
     if (known !== undefined) return known.endsAtS;
     const state = await this.queueState();
     if (!state.jobs.some((job) => job.id === id)) return null;
-    const { forecast } = await this.#market.look((market, atS) => this.placer.forecast(market, state, [id], atS));
+    const prospect = await this.#market.look((market, atS) => this.placer.forecast(market, state, [id], atS));
+    const forecast = (placeable && prospect.by(deadlineS)) ?? prospect.forecast;
     this.#ends.set(id, { atMs: performance.now(), endsAtS: forecast?.endsAtS ?? null });
     return forecast?.endsAtS ?? null;
   }
@@ -141,11 +145,7 @@ export class Scheduler {
     const errors: unknown[] = [];
     // An error of one job must not keep the others from advancing.
     for (const job of jobs) await this.#advance(job).catch((error: unknown) => errors.push(error));
-    if (performance.now() >= this.#nextQueueMs) {
-      const beganMs = performance.now();
-      await this.#startJobs();
-      this.#nextQueueMs = beganMs + Math.min(10 * TICK_MS, (performance.now() - beganMs) / QUEUE_TIME_SHARE);
-    }
+    if (performance.now() >= this.#nextQueueMs) await this.#startJobs();
     if (errors.length > 0) throw errors[0];
   }
 
@@ -276,6 +276,7 @@ export class Scheduler {
 
   async #startJobs(): Promise<void> {
     const { store, wake } = this.#services;
+    const beganMs = performance.now();
     const state = await this.queueState();
     const jobs = await Promise.all(state.jobs.map((job) => this.#updated(job).catch(() => job)));
     const running = jobs.filter(hasPlace);
@@ -283,6 +284,9 @@ export class Scheduler {
     const { starting, parking, hopeless } = await this.#market.look((market, atS) =>
       this.placer.place(market, { ...state, jobs }, atS),
     );
+    const costMs = (performance.now() - beganMs) / QUEUE_TIME_SHARE;
+    const fromMs = Math.max(this.#nextQueueMs, beganMs - QUEUE_BURST_MS);
+    this.#nextQueueMs = Math.min(fromMs + costMs, beganMs + 10 * TICK_MS);
     if (await this.placer.store(store, jobs, starting)) wake();
     for (const { id } of parking) await store.update(id, () => ({ isParked: true }));
     for (const [id, what] of hopeless)

@@ -17,7 +17,7 @@ import { administer, type CommandRequest, type CommandResult, executeCommand, ti
 import { admissionOf, hasRegistry, providerModeOf } from '../core/matching/trust.ts';
 import { MESSAGE_LIFETIME_S, type Message, readMessage, type VerifiedCommand } from '../core/message.ts';
 import { type Command, type CommandOf, islandText, OPERATOR_COMMANDS } from '../core/model/commands.ts';
-import type { GenuineReceipt } from '../core/model/state.ts';
+import type { GenuineReceipt, MarketChange } from '../core/model/state.ts';
 import { DEFAULT_MARKET_RULES, type Market, type MarketRules, newMarket, restore } from '../core/model/state.ts';
 import type { OfferTerms } from '../core/model/terms.ts';
 import { Watchers } from './long-polls.ts';
@@ -55,6 +55,8 @@ const MAX_RECORDS = 1_000;
 export class MarketHost {
   /** Set by the scheduler of a community server. */
   healthOf: ((provider: string) => ParticipantView['health']) | undefined;
+  /** Called when a machine may have become free: a lease has closed, or an offer has changed. */
+  onSupply: (() => void) | undefined;
   readonly #identity: Identity;
   readonly #store: MarketStore;
   readonly #options: MarketHostOptions;
@@ -180,6 +182,9 @@ export class MarketHost {
       throw error;
     }
     this.#watchers.changed(done.changes);
+    const isSupply = ({ table, id }: MarketChange): boolean =>
+      table === 'offers' || (table === 'leases' && market.leases.get(id)?.life.state === 'closed');
+    if (done.changes.some(isSupply)) this.onSupply?.();
     return done;
   }
 

@@ -229,6 +229,8 @@ const lease = z.object({
   withheldMicro: micro.optional(),
   /** As last reported by the tenant; absent before the first report. */
   verification: verificationSchema.optional(),
+  /** The name that a community server's operator has approved for the provider's machine. */
+  machineName: z.string().optional(),
   /** Set if the tenant has rejected the lease's work, after a failed check or a ban. */
   isRejected: z.boolean().optional(),
   /** Energy use and emissions as reported by the tenant; null before the first report. */

@@ -128,6 +128,7 @@ const leaseOf = (market: Market, lease: Lease, nowS: number): LeaseView => ({
   deployment: lease.deployment,
   tenant: lease.tenant,
   provider: lease.provider,
+  machineName: market.machines.get(lease.provider)?.name ?? undefined,
   run: lease.run,
   invitation: lease.invitation,
   islands: lease.islands,

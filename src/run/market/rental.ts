@@ -82,6 +82,7 @@ export class Rental extends Tenant {
       energy: async () => energyByIsland((await islands()) ?? readSummary(folder)?.islandDetails ?? []),
       onNews(deployment, mine) {
         revokeBarred(mine);
+        terms.onNews?.(deployment, mine);
         // The file is only for display, so a full disk must not delay payments.
         orUndefined(() => writeRental(folder, deployment, mine));
       },

@@ -8,6 +8,7 @@ import type { HostedJob, TenantAccount } from '../../../src/api-schemas/communit
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { JobStore } from '../../../src/host/community/job-store.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
+import { Settlement } from '../../../src/market/agents/tenant/settlement.ts';
 import { StepVerifier } from '../../../src/run/verification/steps/step-verifier.ts';
 import { issuedIn } from '../../../src/run-folder/invitations-file.ts';
 import { HelioError } from '../../../src/util/errors.ts';
@@ -34,6 +35,7 @@ const MOMENTS = [
   'running, finished',
   'running, interrupted',
   'running, failed',
+  'running, releasing',
   'running, settling',
   'ending',
   'ended',
@@ -89,8 +91,16 @@ function watchMoments(
   });
   vi.spyOn(MarketClient.prototype, 'send').mockImplementation(async function (this: MarketClient, command) {
     const id = await send.call(this, command);
-    if (command.kind === 'close-deployment') await reach('running, settling');
+    if (command.kind === 'close-deployment') await reach('running, releasing');
     return id;
+  });
+  const { submitMissingReceipts } = Settlement.prototype;
+  vi.spyOn(Settlement.prototype, 'submitMissingReceipts').mockImplementation(async function (
+    this: Settlement,
+    ...args
+  ) {
+    await reach('running, settling');
+    return submitMissingReceipts.apply(this, args);
   });
 }
 

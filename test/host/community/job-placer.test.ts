@@ -52,7 +52,14 @@ function serverWith(offers: Readonly<Record<string, OfferTerms>>, running = DEFA
       return islands.map(({ provider }) => provider[0]).join('') || (stage === 'queued' ? reason : 'waits');
     });
   };
-  return { world, placer, decide };
+  const prospectOf = (job: JobRecord) =>
+    placer.forecast(
+      world.market,
+      { jobs: [{ ...job, plan: { ...job.plan!, placeable: PLACEABLE } }], tenants, room: 8 },
+      [job.id],
+      world.nowS,
+    );
+  return { world, placer, decide, prospectOf };
 }
 const runningOn = (name: string) =>
   ({
@@ -61,6 +68,24 @@ const runningOn = (name: string) =>
     assignedAtS: BEGIN_S,
     placement: { islands: [{ provider: keyOf(name), sinceS: BEGIN_S - HOUR_S }] },
   }) as unknown as Partial<JobRecord>;
+
+describe('the forecast for a deadline', () => {
+  const kWh = (hours: number): number => (hours * OFFER.watts) / 1000;
+
+  it('waits for the clean hours, as the scheduler does', () => {
+    const { forecast, by } = serverWith({ P: offerOf(400, 20) }).prospectOf(jobOf('a'));
+    expect(forecast).toMatchObject({ startsAtS: BEGIN_S, gCO2e: expect.closeTo(kWh(6) * 400 + kWh(4) * 20) });
+    expect(by(BEGIN_S + 96 * HOUR_S)).toMatchObject({
+      ...{ startsAtS: BEGIN_S + 6 * HOUR_S, endsAtS: expect.closeTo(BEGIN_S + 16 * HOUR_S), islands: 1 },
+      ...{ gCO2e: expect.closeTo(kWh(10) * 20), costMicro: forecast!.costMicro },
+    });
+  });
+
+  it('takes a second machine only for a deadline that one would miss, and promises none that both miss', () => {
+    const { by } = serverWith({ P: offerOf(400), Q: offerOf(400) }).prospectOf(jobOf('a'));
+    expect([24, 8, 4].map((hours) => by(BEGIN_S + hours * HOUR_S)?.islands)).toEqual([1, 2, undefined]);
+  });
+});
 
 describe('the queue', () => {
   it('lets a job without a deadline use the machine while another waits for cleaner hours', () => {

@@ -4,6 +4,7 @@ import { JobPlacer } from '../../../src/host/community/job-placer.ts';
 import type { JobPlan } from '../../../src/host/community/job-record.ts';
 import { DEFAULT_QUOTAS } from '../../../src/host/community/tenants.ts';
 import { freeIslandsOf } from '../../../src/market/core/matching/capacity.ts';
+import { reliabilityOf } from '../../../src/market/core/matching/reputation.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { BEGIN_S, bidTerms, keyOf, OFFER, World } from '../../market/world.ts';
 import { seeds } from '../../soak.ts';
@@ -82,6 +83,30 @@ describe('admission', () => {
     expect(placed(server, 10)).toEqual(['PQ']);
     server.submit('b', { tenant: 'y', seconds: 20 });
     expect([placed(server), placed(server, 20)]).toEqual([['P', 'Q'], ['PQ']]);
+  });
+
+  it('starts the next job, and only that one, in the minute before its machine is free', () => {
+    const server = serverWith({ P: {} }, { seconds: 300 }, {}, {});
+    const stages = (): string[] => [...server.jobs.values()].map(({ stage }) => stage);
+    expect([placed(server, 230), stages()]).toEqual([
+      ['P', 'busy', 'busy'],
+      ['running', 'queued', 'queued'],
+    ]);
+    expect([placed(server, 20), stages()]).toEqual([
+      ['P', 'busy', 'busy'],
+      ['running', 'running', 'queued'],
+    ]);
+    expect(placed(server, 50)).toEqual(['P', 'busy']);
+  });
+
+  it("starts a job in the minute before its machine's window, and keeps its place from the jobs behind it", () => {
+    const server = serverWith({ P: { windows: [windowOf(1, 3)] } }, {}, {});
+    server.maxJobs = 1;
+    server.run(HOUR_S - 70);
+    expect(server.jobs.get('a')!.stage).toBe('queued');
+    server.run(60);
+    expect([server.jobs.get('a'), server.leasesOf('P')]).toMatchObject([{ stage: 'running', isParked: false }, []]);
+    expect(placed(server, 10)).toEqual(['P', 'busy']);
   });
 
   it('leaves a job that version 0.4.0 started on the machine that it has rented', () => {
@@ -163,6 +188,36 @@ describe('failures', () => {
     for (const [i, tenant] of tenants.entries()) server.submit('bcd'[i]!, { tenant });
     server.run(200);
     expect(healthOf(server, 'P').state).toBe(state);
+  });
+
+  it('cost a benched machine one further try, also after the market has forgotten its leases', () => {
+    const server = serverWith({ P: { ...CHEAP, fault: 'crashes' }, Q: {} });
+    runJobs(server, 'ab');
+    server.world.pass(2 * DAY_S, true);
+    const memory = server.placer.save(server.world.nowS);
+    server.placer = new JobPlacer();
+    server.placer.restore(memory);
+    expect(server.leasesOf('P')).toEqual([]);
+    for (const id of 'cdef') server.submit(id, { seconds: 3_000 });
+    server.run(500);
+    expect([server.leasesOf('P').length, healthOf(server, 'P').state]).toEqual([1, 'benched']);
+    server.machines.P!.fault = undefined;
+    server.run(1_000);
+    expect(healthOf(server, 'P').state).toBe('healthy');
+  });
+
+  it("lower a machine's reliability only if the job trains on another", () => {
+    const reliability = (server: VirtualServer) =>
+      [...'PQ'].map((name) => reliabilityOf(server.world.market, keyOf(name)));
+    const [crashing, broken] = [
+      serverWith({ P: {}, Q: {} }, { crashes: true }),
+      serverWith({ P: { ...CHEAP, fault: 'crashes' }, Q: {} }),
+    ];
+    crashing.run(200);
+    runJobs(broken, 'a');
+    // A new machine counts as having kept two of three leases.
+    expect([crashing.outcomes.size, reliability(crashing)]).toEqual([1, [2 / 3, 2 / 3]]);
+    expect(reliability(broken)).toEqual([2 / 4, 3 / 4]);
   });
 
   it('keep a broken machine out of quotes, also while it is not benched', () => {

@@ -111,8 +111,9 @@ export class VirtualServer {
       else {
         const tokens = Math.round((seconds * TOKENS_PER_S) / slowdown);
         const step = this.jobs.get(id)!.progress.step + tokens;
+        const endsAtS = world.nowS + (slowdown * (this.jobs.get(id)!.plan!.steps - step)) / TOKENS_PER_S;
         world.work(name, lease, tokens);
-        this.#change(id, { progress: { ...NO_PROGRESS, step, tokens: step } });
+        this.#change(id, { progress: { ...NO_PROGRESS, step, tokens: step, endsAtS } });
       }
     }
     for (const { id, progress, plan } of this.jobs.values())

@@ -60,8 +60,10 @@ it('validates a job again after a full disk, and schedules it by a deadline that
     flopPerS: 2e7,
     emissions: { signal: 'marginal', nowGPerKWh: 400, fromS: nowS - (nowS % 3_600), curtailedShare: [], gPerKWh },
   });
-  const { status } = await alice.until(id, (job) => job.status.reason !== 'no-offers');
+  const { status, endsAtS } = await alice.until(id, (job) => job.status.reason !== 'no-offers');
   expect(status.reason).toBe('cleaner-later');
+  expect(endsAtS).toBeGreaterThan(nowS + 11 * 3_600);
+  expect(endsAtS).toBeLessThan(nowS + 96 * 3_600);
 });
 
 it("quotes all emissions by one method, and a job's hours in its tenant's time zone", SLOW, async () => {

@@ -151,8 +151,8 @@ export class LeasedIsland {
     return this.#lastExit;
   }
 
-  /** Starts the island unless it is running. */
-  run(): void {
+  /** Starts the island unless it is running. @param onExit is called when that process has ended */
+  run(onExit?: () => void): void {
     const startedMs = performance.now();
     if (this.#started !== undefined || startedMs < this.#doneMs + REJOIN_MS || this.isHopeless) return;
     this.#starts++;
@@ -174,6 +174,7 @@ export class LeasedIsland {
       if (this.#working === started && performance.now() - startedMs >= STEADY_MS)
         this.#starts = this.#fruitlessStarts = 0;
       this.#started = this.#working = undefined;
+      onExit?.();
     });
   }
 

@@ -61,6 +61,8 @@ export class Provider {
   #health: MachineHealth | undefined;
   /** When the provider's notice period to its tenants ends; set once the agent is asked to stop. */
   #leavesAtS = 0;
+  /** Aborted when an island exits. Its last receipts, or its restart, must not wait for the next report. */
+  #exit = new AbortController();
 
   constructor(options: ProviderOptions) {
     this.#options = options;
@@ -87,8 +89,9 @@ export class Provider {
           poll ??= signal.aborted ? client.mine(version) : client.news(version, signal);
           await this.#withdrawIfPaused();
           // Submit receipts while the long poll is pending.
-          const mine = await Promise.race([poll, wait(REPORT_INTERVAL_MS, 'later' as const)]);
+          const mine = await Promise.race([poll, this.#reportDue()]);
           if (mine === 'later') {
+            this.#exit = new AbortController();
             const islands = [...this.#islands.values()].flat();
             await this.#report(islands);
             // Other jobs may wait for this machine, so a crash is handled before the long poll ends.
@@ -120,6 +123,11 @@ export class Provider {
       signal.removeEventListener('abort', noteLeaving);
       await Promise.all([...this.#islands.values()].flat().map((island) => island.stop()));
     }
+  }
+
+  async #reportDue(): Promise<'later'> {
+    await wait(REPORT_INTERVAL_MS, undefined, { signal: this.#exit.signal }).catch(() => {});
+    return 'later';
   }
 
   /** Whether the machine has a lease or an open bid, and so must stay reachable. */
@@ -240,7 +248,7 @@ export class Provider {
   async #followLease(lease: LeaseView): Promise<boolean> {
     const { say, client } = this.#options;
     const { id, standing, islands, run, beganS } = lease;
-    const known = this.#islands.get(id);
+    let known = this.#islands.get(id);
     const isOver = standing.state === 'closed';
     if (known === undefined) {
       // A lease that ended while this agent was down may have unsubmitted receipts.
@@ -248,12 +256,13 @@ export class Provider {
       if (!isOver)
         say(`lease ${id}: ${islands === 1 ? 'an island starts' : `${islands} islands start`} for the run ${run.id}`);
       this.#bidder.noteLease(lease);
-      this.#islands.set(id, this.#newIslands(lease));
-      return true;
+      known = this.#newIslands(lease);
+      this.#islands.set(id, known);
     }
     const fault = standing.state === 'active' ? this.#faultOf(known) : undefined;
     // Islands stop, keeping their state, while the tenant has no credits.
-    if (standing.state === 'active' && fault === undefined) for (const island of known) island.run();
+    if (standing.state === 'active' && fault === undefined)
+      for (const island of known) island.run(() => this.#exit.abort());
     else if (isOver && PAID_ENDINGS.has(standing.reason))
       await Promise.all(known.map((island) => island.finish(this.#options.signal)));
     else await Promise.all(known.map((island) => island.stop()));

@@ -1,4 +1,3 @@
-import { setTimeout as wait } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { MAX_RECEIPTS, type SignedReceipt } from '../../../coordinator/store/receipts.ts';
 import type { Receipt } from '../../../protocol/receipts.ts';
@@ -15,9 +14,10 @@ import { hasLostResults, VerificationReporter } from './verification-reporter.ts
 
 /** The time that a provider has for submitting the last receipts of a closed lease itself, with its idle time. */
 const OWN_RECEIPTS_S = 120;
-/** The same at the end of a run. A provider submits every two seconds once its island has exited. */
+/** The same at the end of a run. A provider submits at most two seconds after its island has exited. */
 const LAST_RECEIPTS_MS = 6_000;
-const POLL_MS = 500;
+/** The time for a further submission. A provider that has lost a receipt in a crash never completes them. */
+const NEXT_RECEIPTS_MS = 2_000;
 
 /** A tenant's count of merged tokens per island. It uses the same rules as the market's `work` command. */
 export class MergedTokens {
@@ -106,18 +106,41 @@ export class Settlement {
    * @throws HelioError if the records cannot be read, or the market fails
    */
   async settle(waivesChecks = false): Promise<void> {
-    const { client, run } = this.#options;
-    await this.#readReceipts();
-    await this.reject(await this.leases());
-    const isAwaited = (lease: LeaseView): boolean =>
-      lease.standing.state !== 'closed' && (!this.isSettled(lease) || this.awaitsKey(lease));
-    const untilMs = performance.now() + LAST_RECEIPTS_MS;
-    while (performance.now() < untilMs && (await this.leases()).some(isAwaited)) await wait(POLL_MS);
-    await closeDeployments(client, run.id);
+    await this.release();
     // The run may go on without this order, and have merged meanwhile.
     await this.#readReceipts();
     await this.submitMissingReceipts(undefined, waivesChecks);
     await this.reportEnergy(await this.leases());
+  }
+
+  /** The first part of {@link settle}: ends the leases, once their providers have submitted their last receipts. */
+  async release(): Promise<void> {
+    const { client, run } = this.#options;
+    await this.#readReceipts();
+    await this.reject(await this.leases());
+    await this.#awaitLastReceipts();
+    await closeDeployments(client, run.id);
+  }
+
+  async #awaitLastReceipts(): Promise<void> {
+    const { client } = this.#options;
+    const isAwaited = (lease: LeaseView): boolean =>
+      lease.standing.state !== 'closed' && (!this.isSettled(lease) || this.awaitsKey(lease));
+    const timeout = new AbortController();
+    let timer = setTimeout(() => timeout.abort(), LAST_RECEIPTS_MS).unref();
+    let mine: ParticipantView | undefined = await client.mine();
+    const known = new Map(mine.leases.map(({ id, tokens }) => [id, tokens]));
+    while (mine !== undefined && !timeout.signal.aborted) {
+      const awaited = (await this.leases(mine)).filter(isAwaited);
+      if (awaited.length === 0) break;
+      if (awaited.every(({ id, tokens }) => tokens > (known.get(id) ?? 0))) {
+        for (const { id, tokens } of awaited) known.set(id, tokens);
+        clearTimeout(timer);
+        timer = setTimeout(() => timeout.abort(), NEXT_RECEIPTS_MS).unref();
+      }
+      mine = await client.news(mine.version, timeout.signal);
+    }
+    clearTimeout(timer);
   }
 
   /** Pays what is due while the run goes on. */

@@ -49,6 +49,24 @@ const isBroken = (context: MarketContext, { deployment, provider, life, noticeS 
   (life.state === 'active' || end === 'false-work') &&
   (end !== 'never-joined' || context.market.leases.of(deployment).some(({ paidUntilS }) => paidUntilS !== null));
 
+/** The provider gave up because its island kept crashing, which the run may have caused. */
+const hasCrashed = ({ life, fault }: Lease): boolean =>
+  life.state === 'closed' && life.end === 'closed-by-provider' && fault?.isOfMachine === false;
+
+/**
+ * A crash counts against a provider only once another has trained the run without one.
+ * @returns the leases that count now because `ended` has closed
+ */
+function provenCrashes({ market }: MarketContext, ended: Lease): readonly Lease[] {
+  const all = market.leases.of(ended.deployment).filter(({ life }) => life.state === 'closed');
+  const isProven = (crash: Lease, among: readonly Lease[]): boolean =>
+    among.some(({ provider, tokens, fault }) => provider !== crash.provider && tokens > 0 && fault === undefined);
+  const earlier = all.filter(({ id }) => id !== ended.id);
+  return all.filter(
+    (each) => hasCrashed(each) && isProven(each, all) && (each.id === ended.id || !isProven(each, earlier)),
+  );
+}
+
 export function closeLease(context: MarketContext, { id }: Lease, end: LeaseEnd): void {
   const { market, nowS } = context;
   // Reload the lease: closing another one may have overdrawn the escrow.
@@ -60,8 +78,11 @@ export function closeLease(context: MarketContext, { id }: Lease, end: LeaseEnd)
   const workedS = lease.paidUntilS === null ? 0 : nowS - lease.beganS;
   // Downloads and pauses are not billed, so they do not count as slow training either.
   const trainingS = Math.max(Math.min(1, workedS), workedS * lease.islands - (lease.idleS ?? 0));
+  const ended = market.leases.get(id)!;
+  for (const { provider } of provenCrashes(context, ended)) updateReputation(context, provider, { broken: 1 });
+  const outcome = isBroken(context, before, end) ? { broken: 1 } : lease.tokens > 0 ? { kept: 1 } : {};
   updateReputation(context, lease.provider, {
-    ...(isBroken(context, before, end) ? { broken: 1 } : lease.tokens > 0 ? { kept: 1 } : {}),
+    ...(!hasCrashed(ended) && outcome),
     tokens: lease.tokens,
     promisedTokens: lease.tokens > 0 ? trainingS * lease.tokensPerS : 0,
   });

@@ -99,7 +99,9 @@ describe.skipIf(MLFLOW === undefined || TENSORBOARD === undefined)('real tracker
     const scalars = keptScalars(await readHistory(path.dirname(stored)));
     const tags = { loss: 'train/loss', grad_norm: 'train/grad_norm', eval_loss: 'eval/loss' };
     for (const [name, tag] of Object.entries(tags)) {
-      const curve = scalars.flatMap(({ step, values }) => (Object.hasOwn(values, name) ? [[step, values[name]!] as const] : []));
+      const curve = scalars.flatMap(({ step, values }) =>
+        Object.hasOwn(values, name) ? [[step, values[name]!] as const] : [],
+      );
       expect(curve.at(-1)![0]).toBe(steps);
       expect(await mlflowCurve(runs[0]!, name)).toEqual(curve);
       await expect.poll(() => boardCurve('live', tag), WAIT).toEqual(curve.map(([x, y]) => [x, Math.fround(y)]));

@@ -370,7 +370,9 @@ class Island:
         assert self._parts is not None
         tokens = sum(self._parts.ranks.gathered(self._parts.counter.take()))
         skipped_steps, self._skipped_steps = self._skipped_steps, 0
-        return Work(tokens, float(self._loss), float(self._grad_norm), skipped_steps, float(self._learning_rate))
+        return Work(
+            tokens, float(self._loss), float(self._grad_norm), skipped_steps, float(self._learning_rate)
+        )
 
     def _poll(self, work: Work | None, *, saves: bool = False, timeout_s: float | None = None) -> bool:
         """Execute the exchange process's calls on all ranks. Returns whether training can continue."""

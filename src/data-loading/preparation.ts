@@ -45,6 +45,8 @@ export interface EpochSize {
   readonly bytes: number;
   readonly unit: 'tokens' | 'records';
   readonly count: number;
+  /** Set if islands that read the files tokenize records on demand (`data/text/record-rows.ts`). */
+  readonly paddedTokens?: number;
 }
 
 export type TextPreparation = Preparation & { readonly kind: 'text' };

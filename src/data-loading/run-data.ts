@@ -1,15 +1,25 @@
 import { createHash } from 'node:crypto';
 import { statSync } from 'node:fs';
 import path from 'node:path';
+import type { BatchSource } from '../data/batches.ts';
 import { applyScaling, applyTargetScaling, checkExamples, type ExampleSet, shardOfRows } from '../data/examples.ts';
 import { encodePiecewise } from '../data/tables/piecewise.ts';
 import type { Passages } from '../data/text/corpus.ts';
 import { checkPairing } from '../data/text/encode-pairs.ts';
+import { onDemandBatches, padded } from '../data/text/record-rows.ts';
 import { type TokenizedText, tokenizePassages } from '../data/text/tokenized-text.ts';
 import type { Tokenizer } from '../data/tokenizer.ts';
 import { hasValidationData, heldOutShare } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
-import { checkText, openJobCorpus, openOwnPassages, readExamples, textNotices, tokensNeeded } from './job-data.ts';
+import {
+  checkText,
+  isPacked,
+  openJobCorpus,
+  openOwnPassages,
+  readExamples,
+  textNotices,
+  tokensNeeded,
+} from './job-data.ts';
 import { type Preparation, runReadOptions, type TextPreparation, tokenizerOf } from './preparation.ts';
 import type { DownloadOptions } from './web-files.ts';
 
@@ -39,6 +49,8 @@ export interface RunText {
   /** Falls back to the whole training text if the shard is too small, as with fewer lines than islands. */
   training(shard: Shard): TokenizedText;
   heldOut(): TokenizedText;
+  /** Present for a large corpus: the batches of all its training records, without tokenizing them first. */
+  readonly onDemand?: (batch: number, seed: number) => BatchSource;
 }
 
 /** @throws HelioError HELIO-1003 when the text is too short */
@@ -51,13 +63,20 @@ export async function openRunText(
   const tokenizer = tokenizerOf(preparation);
   const corpus = await openJobCorpus(job, files, runReadOptions(preparation, tokenizer), options.validationFiles);
   const tokensOf = tokenizing(job, preparation, tokenizer, options);
+  const { count = 0, paddedTokens } = preparation.epoch ?? {};
+  const size = paddedTokens === undefined || isPacked(job) ? undefined : { count, paddedTokens };
+  const [{ context }, arePairs] = [job, job.dpo !== undefined];
   return {
+    ...(size && {
+      onDemand: (batch, seed) =>
+        onDemandBatches(tokenizer, corpus.records!(), size, { batch, context, arePairs }, seed),
+    }),
     training(shard) {
       const own = tokensOf(corpus.shard(shard.index, shard.count), 'training', [heldOutShare(job), shard]);
       const tokens =
         own.tokens.length < tokensNeeded(job) ? tokensOf(corpus.training, 'whole', heldOutShare(job)) : own;
       checkText(tokens.tokens.length, job, 'The training text');
-      return tokens;
+      return size !== undefined && shard.count === 1 ? padded(tokens, size, arePairs) : tokens;
     },
     heldOut() {
       const heldOut = tokensOf(corpus.validation, 'validation', heldOutShare(job));

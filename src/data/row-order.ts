@@ -3,17 +3,18 @@
  * neither the validation split nor any shard. **The hash and the rules must never change**: a run derives its split
  * again whenever it resumes, and every island derives the same one.
  */
-import { type ExampleSet, isHeldOut, splitExamples } from './examples.ts';
+import { type ExampleSet, heldOutOfFirst, isHeldOut, splitExamples } from './examples.ts';
 import { repeatedRowNotices } from './repeated-rows.ts';
 
 /**
  * How a run chooses its validation rows. Runs without a rule hold out evenly spaced positions ({@link splitExamples}).
  *
  * - stratified: an exact share of the rows, and of each class.
+ * - grouped: a share of the records, with all copies of a record on one side.
  * - independent: each row by its own hash. DP-SGD needs this: if one added row moved others between the splits,
  *   neighboring data sets would have training sets that differ in many rows.
  */
-export type SplitRule = 'stratified' | 'independent';
+export type SplitRule = 'stratified' | 'grouped' | 'independent';
 
 export interface SplitRequest {
   /** The fraction of the rows to hold out. */
@@ -117,6 +118,12 @@ export function splitByContent(
     const held = share > 0 ? Math.min(Math.max(1, below), count - 1) : 0;
     return { training: rows.subarray(held), validation: rows.subarray(0, held) };
   }
+  if (rule === 'grouped') {
+    const held = heldOutKeys(contentKeys, share);
+    const rows = indexes(count).sort((a, b) => keys[a]! - keys[b]!);
+    const part = (isHeld: boolean): Uint32Array => rows.filter((row) => held.has(contentKeys[row]!) === isHeld);
+    return { training: part(false), validation: part(true) };
+  }
   const classes = Int32Array.from(keys, (_, row) => classOf(row));
   const rows = indexes(count).sort((a, b) => classes[a]! - classes[b]! || keys[a]! - keys[b]!);
   const part = (held: boolean): Uint32Array =>
@@ -125,6 +132,21 @@ export function splitByContent(
       classes,
     );
   return { training: part(false), validation: part(true) };
+}
+
+/** The lowest keys whose copies fit into the share. If none fits, the key with the fewest copies. */
+function heldOutKeys(keys: Float64Array, share: number): ReadonlySet<number> {
+  const copies = new Map<number, number>();
+  for (const key of keys.toSorted()) copies.set(key, (copies.get(key) ?? 0) + 1);
+  const held = new Set<number>();
+  let room = heldOutOfFirst(keys.length, share);
+  for (const [key, count] of copies) {
+    if (count > room) continue;
+    held.add(key);
+    room -= count;
+  }
+  if (held.size > 0 || share === 0 || copies.size < 2) return held;
+  return new Set([[...copies].reduce((a, b) => (b[1] < a[1] ? b : a))[0]]);
 }
 
 /** Spreads each class evenly over the sequence. @param rows grouped by class */

@@ -18,7 +18,8 @@ export const UNKNOWN_RUN_LENGTH: RunLength = { steps: 1, fromStep: 0, unit: 'tok
 /** Shows a run's progress as a live table, or as plain lines for pipes, CI, `NO_COLOR` and dumb terminals. */
 export class ProgressDisplay {
   readonly #out: NodeJS.WriteStream;
-  readonly #unit: Unit;
+  /** Islands count only the tokens that the loss covers, which leaves out prompts. */
+  readonly #unit: string;
   readonly #panel: ProgressPanel | undefined;
   readonly #live: boolean;
   readonly #colors: ReturnType<typeof pc.createColors>;
@@ -36,7 +37,7 @@ export class ProgressDisplay {
   ) {
     this.#panel = panel;
     this.#out = out;
-    this.#unit = unit;
+    this.#unit = unit === 'tokens' ? 'target tokens' : unit;
     const colorful = !environment.NO_COLOR && (out.isTTY === true || Boolean(environment.FORCE_COLOR));
     this.#live = out.isTTY === true && !environment.NO_COLOR && environment.TERM !== 'dumb' && !environment.CI;
     this.#colors = pc.createColors(colorful);

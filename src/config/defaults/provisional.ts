@@ -8,14 +8,14 @@ import { isMapping } from './table-defaults.ts';
 
 type Mapping = Readonly<Record<string, unknown>>;
 
-/** The top-level keys whose defaults may change. So may `data.packing`. */
+/** The top-level keys whose defaults may change. So may `data.packing` and `data.heldOut`. */
 const PROVISIONAL_KEYS = ['islands', 'context', 'stop', 'inner', 'outer', 'evaluation', 'checkpoints'] as const;
 
 /** @param written the run file's document, before the schema added defaults */
 export function markProvisional(job: Job, written: unknown): Job {
   const settings = {
     ...Object.fromEntries(PROVISIONAL_KEYS.map((key) => [key, job[key]])),
-    ...('packing' in job.data && { data: { packing: job.data.packing } }),
+    ...('packing' in job.data && { data: { packing: job.data.packing, heldOut: job.data.heldOut } }),
   };
   // Any other mapping counts as one setting, because even an empty one has a meaning: `secureAggregation: {}`.
   const sections = new Set<unknown>([...Object.values(settings), job.outer.differentialPrivacy].filter(isMapping));

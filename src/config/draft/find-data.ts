@@ -1,7 +1,9 @@
 /** Searches a folder for training data, and groups the files into data sets that one run can read. */
 import { type Dirent, existsSync, readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import { isSplitName } from '../../data/images/listing.ts';
+import { type FolderSplit, splitsOfFolder } from '../../data/text/folder-splits.ts';
 import { editDistance } from '../../formats/yaml-document.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type FileContent, inspectFile } from './inspect-file.ts';
@@ -42,6 +44,8 @@ export interface DataSet {
   /** Absolute paths. For images: a folder, or the IDX files of the images and of their labels. */
   readonly files: readonly string[];
   readonly bytes: number;
+  /** For text: the files of its validation split. */
+  readonly validation?: readonly string[];
   /** The field of JSON Lines or Parquet that is read, where it is not the default. */
   readonly field?: string | undefined;
   /** For text: whether the records are prompts with answers, such as instructions or preference pairs. */
@@ -113,7 +117,7 @@ export async function findData(
     else if (content.kind === 'unusable') skipped.push({ file, reason: content.reason });
     else files.push({ file, bytes: statSync(file).size, content });
   }
-  const sets = [...groupFiles(withoutTestSplits(files, place, skipped)), ...pairImages(files, skipped)];
+  const sets = [...setsOf(files, place, skipped), ...pairImages(files, skipped)];
   if (images !== undefined)
     sets.push({ kind: 'images', files: [images.folder], bytes: images.bytes, shape: [images.files.length] });
   return { sets: sets.sort((a, b) => b.bytes - a.bytes), skipped };
@@ -138,32 +142,34 @@ function* listFiles(folder: string, runs: string, skipped: SkippedFile[]): Gener
 const isDataFolder = (entry: Dirent, folder: string): boolean =>
   entry.isDirectory() && !FOLDER_MARKERS.some((name) => existsSync(path.join(folder, name)));
 
-const TRAINING_SPLIT = /(?<![a-z])train(ing)?(?![a-z])/i;
-const TEST_SPLIT = /(?<![a-z])(test(ing)?|val|valid|validation|dev|eval|holdout)(?![a-z])/i;
+/** The split of each file among the other data of its kind. */
+function splitsOf(files: readonly DataFile[], place: string): ReadonlyMap<DataFile, FolderSplit> {
+  const grouped = files.filter(({ content }) => content.kind !== 'images' && content.kind !== 'labels');
+  return new Map(
+    [...Map.groupBy(grouped, ({ content }) => content.kind).values()].flatMap((group) =>
+      splitsOfFolder(group.map(({ file }) => path.relative(place, file))).map(
+        (split, i) => [group[i]!, split] as const,
+      ),
+    ),
+  );
+}
 
-/** Leaves out `test.csv` or `val/a.txt` beside other data of the same kind, so that no model trains on it. */
-function withoutTestSplits(files: readonly DataFile[], place: string, skipped: SkippedFile[]): readonly DataFile[] {
-  const isNamed = (split: RegExp, { file }: DataFile): boolean => split.test(path.relative(place, file));
-  const kindsOf = (some: readonly DataFile[]) => new Set(some.map(({ content }) => content.kind));
-  const withTrainingSplit = kindsOf(files.filter((each) => isNamed(TRAINING_SPLIT, each)));
-  const withOtherData = kindsOf(files.filter((each) => !isNamed(TEST_SPLIT, each)));
-  return files.filter((each) => {
-    const { kind } = each.content;
-    const isGrouped = kind !== 'images' && kind !== 'labels';
-    // Without a training split, a name such as `test-results.csv` may be the data itself.
-    const endsWithSplit = path
-      .relative(place, each.file)
-      .split(path.sep)
-      .some((name) => TEST_SPLIT.test(name.split('.')[0]!.split(/[-_ ]/).at(-1)!));
-    const hasSibling = withTrainingSplit.has(kind) || (endsWithSplit && withOtherData.has(kind));
-    const isTest = isNamed(TEST_SPLIT, each) && !isNamed(TRAINING_SPLIT, each) && hasSibling;
-    if (!isGrouped || !isTest) return true;
-    skipped.push({
-      file: each.file,
-      reason: 'is a test or validation split: use it with `heliotrope eval RUN --data`',
-    });
-    return false;
+/** Groups the training files. Text gets its validation split, and other splits are left for `eval`. */
+function setsOf(files: readonly DataFile[], place: string, skipped: SkippedFile[]): readonly DataSet[] {
+  const splits = splitsOf(files, place);
+  const others = new Set(files.filter((each) => (splits.get(each) ?? 'training') !== 'training'));
+  const sets = groupFiles(files.filter((each) => !others.has(each))).map((set): DataSet => {
+    const { content } = files.find(({ file }) => file === set.files[0])!;
+    const own = [...others].filter(
+      (each) => splits.get(each) === 'validation' && isDeepStrictEqual(each.content, content),
+    );
+    if (set.kind === 'table' || own.length === 0) return set;
+    for (const each of own) others.delete(each);
+    return { ...set, validation: own.map(({ file }) => file) };
   });
+  for (const { file } of others)
+    skipped.push({ file, reason: 'is a test or validation split: use it with `heliotrope eval RUN --data`' });
+  return sets;
 }
 
 const bytesOf = (files: readonly DataFile[]): number => files.reduce((sum, { bytes }) => sum + bytes, 0);

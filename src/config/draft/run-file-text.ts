@@ -94,11 +94,13 @@ function textPaths(files: readonly string[], folder: string): readonly string[] 
   });
 }
 
-const corpusLines = ({ files, field }: DataSet, folder: string): readonly string[] => [
+const corpusLines = ({ files, field, validation }: DataSet, folder: string): readonly string[] => [
   'data:',
   ...pathList('paths', textPaths(files, folder)),
   ...(field === undefined ? [] : [`  field: ${quoted(field)} # the field of each record that is read`]),
-  '  validationFraction: 0.1 # the share that is used for validation, not for training',
+  ...(validation === undefined
+    ? ['  # validationFraction: 0.1 # the share that is used for validation, not for training']
+    : pathList('validation', textPaths(validation, folder))),
 ];
 
 const fieldNotes = ({ field }: DataSet): readonly string[] =>

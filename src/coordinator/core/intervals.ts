@@ -43,6 +43,7 @@ export function isValidationDue(tx: Transition): boolean {
   const { evaluation, measured, keepsBest, steps } = tx.settings;
   const { schedule } = tx.state;
   if (measured?.validationShare === undefined) return isMultiple(tx, evaluation.everyMerges);
+  if (schedule !== undefined && hasEndedEpoch(tx, schedule.validation)) return true;
   if (schedule?.plan === undefined) return isMultiple(tx, defaultInterval(tx, evaluation.everyMerges));
   const { validation, plan } = schedule;
   const runMs = isEndless(steps) ? tx.trainedMs : plan.rounds * plan.roundMs;
@@ -52,6 +53,17 @@ export function isValidationDue(tx: Transition): boolean {
   );
   const lacksCandidate = keepsBest === true && runStepOf(tx.state) - validation.runStep >= steps / MIN_CANDIDATES;
   return hasPassed(tx, validation, evaluation.everyMerges, lacksCandidate ? 0 : intervalMs);
+}
+
+/** Of many short epochs, not all are validated. */
+const MAX_EPOCH_VALIDATIONS = 100;
+
+function hasEndedEpoch({ settings: { evaluation, steps }, state }: Transition, last: Occurrence): boolean {
+  if (evaluation.epochSteps === undefined || isEndless(steps)) return false;
+  const length = Math.max(evaluation.epochSteps, steps / MAX_EPOCH_VALIDATIONS);
+  // A merge less than half a step before the end of an epoch counts as its end.
+  const epochAt = (step: number): number => Math.floor((step + 0.5) / length);
+  return epochAt(runStepOf(state)) > epochAt(last.runStep);
 }
 
 export function isCheckpointDue(tx: Transition): boolean {

@@ -43,6 +43,8 @@ export interface RunSettings {
   readonly evaluation: {
     readonly everyMerges: number;
     readonly parts: number;
+    /** Run steps in an epoch. If set, no time limit postpones a validation beyond the end of one. */
+    readonly epochSteps?: number;
     /** Whether each island validates on its own private data, which other islands cannot cross-check. */
     readonly own?: boolean;
     /** Set if the final validation asks the sites for their metrics. */

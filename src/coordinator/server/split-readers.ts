@@ -4,7 +4,7 @@ import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /**
- * Keeps islands without the capability `content-split` from splitting the run's files by position: they would train on
+ * Keeps islands without the capability for the run's rule from splitting its files in another way: they would train on
  * the host's validation rows. Their own files, which no other island reads, they may split in any way.
  */
 
@@ -14,11 +14,12 @@ interface Run {
   readonly preparation: string;
 }
 
-const lacksRule = ({ job, preparation }: Run, capabilities: readonly string[]): boolean =>
-  !capabilities.includes('content-split') &&
-  runKindOf(job).name !== 'rl' &&
-  preparation.includes('"split"') &&
-  (JSON.parse(preparation) as { readonly split?: string }).split !== undefined;
+function lacksRule({ job, preparation }: Run, capabilities: readonly string[]): boolean {
+  if (capabilities.includes('grouped-split') || runKindOf(job).name === 'rl' || !preparation.includes('"split"'))
+    return false;
+  const { split } = JSON.parse(preparation) as { readonly split?: string };
+  return split === 'grouped' || (split !== undefined && !capabilities.includes('content-split'));
+}
 
 /** @throws HelioError HELIO-4006 if an older island would read the run's files from a shared disk */
 export function requireSplitRule(run: Run, capabilities: readonly string[]): void {

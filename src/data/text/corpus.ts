@@ -53,6 +53,16 @@ export interface Corpus {
   shard(index: number, count: number): Passages;
   /** Like `shard`, but contiguous in a corpus that is too large to index, so that it is read without the rest. */
   section(index: number, count: number): Passages;
+  /** Present if the records are ordered by content. The first call parses all of them. */
+  readonly records?: () => IndexedRecords;
+}
+
+/** The training records of a corpus, by their place in `training`. */
+export interface IndexedRecords {
+  readonly count: number;
+  /** The number of training and held-out records that repeat an earlier one. */
+  readonly copies: number;
+  documents(first: number, count: number): Iterable<Document>;
 }
 
 /**
@@ -100,13 +110,13 @@ export function openFiles(
   const validation = passagesOf(parts, true, 0, Number.MAX_SAFE_INTEGER);
   const inFileOrder = { files, training, validation, shard: section, section };
   if (options.split === undefined || lines === 0) return inFileOrder;
-  if (isIndexable(files, options)) return inContentOrder(parts, share, options.split);
+  if (options.split === 'grouped' || isIndexable(files, options)) return inContentOrder(parts, share, options.split);
   return { ...inFileOrder, shard: (index, count) => dealtShard(parts, index, count) };
 }
 
 /** Ordering records parses all of them whenever a corpus is opened, and reads them by random access. */
 const MAX_INDEXED_BYTES = 2 ** 28;
-const MAX_INDEXED_RECORDS = 2 ** 22;
+export const MAX_INDEXED_RECORDS = 2 ** 22;
 
 const isRecords = ({ file }: Pick<FilePart, 'file'>): boolean => file.kind === 'lines';
 
@@ -123,18 +133,23 @@ function inContentOrder(parts: readonly FilePart[], share: number, rule: SplitRu
   const records = parts.filter(isRecords);
   const recordBytes = records.reduce((sum, { file }) => sum + file.bytes, 0);
   let opened: { readonly index: RecordIndex; readonly split: Split } | undefined;
-  function* documents(held: boolean, shard: number, shards: number): Generator<Document> {
+  function open() {
     if (opened === undefined) {
       const report = new ReadingReport();
-      const index = new RecordIndex(records.map((part) => ({ file: part.file, read: lineReader(part, report) })));
+      const readers = records.map((part) => ({ file: part.file, read: lineReader(part, report) }));
+      const index = new RecordIndex(readers, rule === 'grouped');
       opened = { index, split: splitByContent(index.keys, { share, rule }) };
     }
-    const { training, validation } = opened.split;
+    return opened;
+  }
+  function* documents(held: boolean, shard: number, shards: number): Generator<Document> {
+    const { index, split } = open();
+    const { training, validation } = split;
     if (share === 0 || validation.length > 0)
-      return yield* opened.index.documents(held ? validation : shardOfRows(training, shard, shards));
+      return yield* index.documents(held ? validation : shardOfRows(training, shard, shards));
     const heldOut = { kind: 'lines', first: 0, of: training.length, share, whole: false } as const;
     let place = Math.floor((training.length * shard) / shards);
-    for (const document of opened.index.documents(shardOfRows(training, shard, shards)))
+    for (const document of index.documents(shardOfRows(training, shard, shards)))
       yield* endOrRest(document, heldOut, place++, held);
   }
   const passages = (ofTexts: Passages, held: boolean, shard = 0, shards = 1): Passages => ({
@@ -148,7 +163,15 @@ function inContentOrder(parts: readonly FilePart[], share: number, rule: SplitRu
   const shard = (index: number, count: number): Passages =>
     passages(sectionOf(texts, index, count), false, index, count);
   const validation = passages(passagesOf(texts, true, 0, Number.MAX_SAFE_INTEGER), true);
-  return { files, training: shard(0, 1), validation, shard, section: shard };
+  const indexed = (): IndexedRecords => {
+    const { index, split } = open();
+    return {
+      count: split.training.length,
+      copies: index.keys.length - new Set(index.keys).size,
+      documents: (first, count) => index.documents(split.training.subarray(first, first + count)),
+    };
+  };
+  return { files, training: shard(0, 1), validation, shard, section: shard, records: indexed };
 }
 
 /** Part `index` of `count` of the training text, contiguous in the files. */
@@ -187,8 +210,9 @@ export function openWhole(places: readonly (string | TextFile)[], field?: string
   const parts = places.map((place) => wholePart(inspect(place, field, options), field, options));
   requireText(parts);
   const files = parts.map(({ file }) => file);
-  if (options.split !== undefined && isIndexable(files, options))
-    return inContentOrder(parts, 0, options.split).training;
+  // Nothing is held out, so these files are ordered as by islands that lack the rule `grouped`.
+  const rule = options.split === 'grouped' ? 'stratified' : options.split;
+  if (rule !== undefined && isIndexable(files, options)) return inContentOrder(parts, 0, rule).training;
   return passagesOf(parts, false, 0, Number.MAX_SAFE_INTEGER);
 }
 

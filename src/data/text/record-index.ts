@@ -1,4 +1,5 @@
 /** Random access to the records of JSON Lines files, so that they can be read in an order other than the files'. */
+import { hash } from 'node:crypto';
 import { RowHashes } from '../row-order.ts';
 import type { Document } from './document.ts';
 import { readPieces, readRanges, type TextFile } from './text-file.ts';
@@ -13,10 +14,14 @@ export interface RecordFile {
 const GROUP = { records: 4_096, bytes: 2 ** 22 };
 
 /** What a record contributes to training, without its place in the files. */
-export const contentOf = (document: Document): string =>
+const contentOf = (document: Document): string =>
   JSON.stringify(document, (key, value: unknown) =>
     key === 'source' ? undefined : typeof value === 'bigint' ? String(value) : value,
   );
+
+/** A native digest of the content. A conversation's text only repeats its messages. */
+export const digestOf = (document: Document): string =>
+  hash('sha1', contentOf(document.conversation === undefined ? document : { ...document, text: '' }), 'base64');
 
 /** Takes 24 bytes of memory for each record, and holds none of their text. */
 export class RecordIndex {
@@ -26,8 +31,8 @@ export class RecordIndex {
   /** For each record: its file, its line number, and the offsets of its first byte and after its last. */
   readonly #places: Uint32Array;
 
-  /** Parses all records once. Each file must be smaller than 4 GiB. */
-  constructor(files: readonly RecordFile[]) {
+  /** Parses all records once. Each file must be smaller than 4 GiB. `isDigested` gives other keys, faster. */
+  constructor(files: readonly RecordFile[], isDigested = false) {
     const lines = files.reduce((sum, { file }) => sum + file.documents, 0);
     const hashes = new RowHashes(lines);
     this.#files = files;
@@ -43,7 +48,7 @@ export class RecordIndex {
           const document = read(line, ++number);
           if (document !== undefined) {
             this.#places.set([index, number, begin, end], 4 * count);
-            hashes.addText(count++, contentOf(document));
+            hashes.addText(count++, isDigested ? digestOf(document) : contentOf(document));
           }
           begin = end + 1;
         }

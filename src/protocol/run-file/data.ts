@@ -1,10 +1,12 @@
 import { z } from 'zod';
 
+export const DEFAULT_VALIDATION_FRACTION = 0.1;
+
 const heldOut = z
   .number()
   .min(0)
   .max(0.5)
-  .default(0.1)
+  .default(DEFAULT_VALIDATION_FRACTION)
   .describe(
     'Fraction of the data held out for validation; 0 turns validation off. Text is held out as whole documents, or as the end of each if there are few. Default: 0.1, or 0.2 for a table that is not private if model.architecture is omitted. A fine-tune on much text holds out only what it validates on.',
   );

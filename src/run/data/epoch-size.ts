@@ -1,7 +1,8 @@
 /** Counts the training text of a run whose length is in epochs. With too low an estimate, it would skip records. */
 import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
 import { isProvisional } from '../../config/defaults/provisional.ts';
-import type { Corpus } from '../../data/text/corpus.ts';
+import { type Corpus, MAX_INDEXED_RECORDS } from '../../data/text/corpus.ts';
+import { rowCounter } from '../../data/text/record-rows.ts';
 import { countRecords, countTokens } from '../../data/text/tokenized-text.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
@@ -42,6 +43,41 @@ export function measureEpoch(
   // A section ends at a whole record, so equal counts may all be one too low.
   return { bytes, unit, count: Math.ceil(parts * (mean + 1 + STANDARD_ERRORS * Math.sqrt(variance / SECTIONS))) };
 }
+
+/** Tokenizing more records than this delays the first step by over ten seconds. */
+const MIN_ON_DEMAND_BYTES = 2 ** 24;
+/** The record index holds offsets in 32 bits. */
+const MAX_ON_DEMAND_BYTES = 2 ** 32 - 1;
+
+/** Whether a new run's records are too many to tokenize first, and few enough to index. */
+export function isLargeFineTune(job: Job, { training: { files } }: Corpus): boolean {
+  const sum = (key: 'bytes' | 'documents'): number => files.reduce((total, file) => total + file[key], 0);
+  if (!isFineTune(job) || job.data.private || files.some(({ kind }) => kind === 'text')) return false;
+  const bytes = sum('bytes');
+  return bytes > MIN_ON_DEMAND_BYTES && bytes <= MAX_ON_DEMAND_BYTES && sum('documents') <= MAX_INDEXED_RECORDS;
+}
+
+/** Counts the rows of all training records, without tokenizing them. */
+export function countRows(tokenizer: Tokenizer, { training }: Corpus): EpochSize {
+  const rowsIn = rowCounter(tokenizer);
+  let count = 0;
+  for (const record of training.documents()) count += rowsIn(record);
+  return { bytes: training.bytes, unit: 'records', count };
+}
+
+/** Far above the error of the survey's estimate. The padding is never downloaded. */
+const PADDING_FACTOR = 1.5;
+
+export const onDemandSize = (
+  { training }: Corpus,
+  { count }: { readonly count: number },
+  tokens: number,
+): EpochSize => ({
+  bytes: training.bytes,
+  unit: 'records',
+  count,
+  paddedTokens: Math.ceil(PADDING_FACTOR * tokens),
+});
 
 export const isCountedWhole = ({ bytes }: EpochSize): boolean => bytes <= MAX_COUNTED_BYTES;
 

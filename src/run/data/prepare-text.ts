@@ -2,6 +2,7 @@ import { readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { trainBpe } from '../../data/bpe-training.ts';
 import { withStopTokens } from '../../data/chat/stop-tokens.ts';
+import type { SplitRule } from '../../data/row-order.ts';
 import { type Corpus, type Document, type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
 import { readerVersionFor } from '../../data/text/reader-version.ts';
 import { type TokenizedText, tokenize } from '../../data/text/tokenized-text.ts';
@@ -19,14 +20,24 @@ import {
   tokenizerOf,
 } from '../../data-loading/preparation.ts';
 import { filesBeside } from '../../ml/models/tokenizer-files.ts';
-import { hasValidationData } from '../../protocol/run-file/job.ts';
+import { hasValidationData, heldOutShare } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
+import { bytes as bytesText } from '../../util/format.ts';
 import type { DataSummary } from './data-summary.ts';
-import { countsEpochs, epochNotices, isCountedWhole, measureEpoch } from './epoch-size.ts';
+import {
+  countRows,
+  countsEpochs,
+  epochNotices,
+  isCountedWhole,
+  isLargeFineTune,
+  measureEpoch,
+  onDemandSize,
+} from './epoch-size.ts';
 import { MAX_SCANNED_BYTES } from './record-sample.ts';
 import { kindOf, type RecordSurvey, surveyRecords, targetsOf, tokensOf, truncationNotices } from './record-survey.ts';
-import { overlapNotices } from './repeated-records.ts';
+import { copyNotices, overlapNotices } from './repeated-records.ts';
+import { withValidationFraction } from './validation-size.ts';
 
 /** Vocabulary size of a newly trained tokenizer, if the run file sets none and the text is long enough. */
 export const DEFAULT_VOCABULARY = 1024;
@@ -36,57 +47,82 @@ const TOKENIZER_BYTES = 64 * 2 ** 20;
 const SAMPLE_BYTES = 2 ** 20;
 
 /** Completes a job with the defaults that depend on its records. `records` is undefined for plain text. */
-export type SettleJob = (records: RecordSurvey | undefined) => Job;
+export type SettleJob = (records: RecordSurvey | undefined, job: Job) => Job;
 
 export async function prepareText(
-  job: Job,
+  asked: Job,
   folder: string,
   given: Preparation | undefined,
   isNew: boolean,
-  settle: SettleJob = () => job,
+  settle: SettleJob = (_, job) => job,
 ): Promise<DataSummary> {
-  const files = trustedFiles(job, folder);
-  const existing = given?.kind === 'text' ? given : namedTokenizer(job, folder);
+  const files = trustedFiles(asked, folder);
+  const existing = given?.kind === 'text' ? given : namedTokenizer(asked, folder);
   const loaded = existing && tokenizerOf(existing);
   // A stream holds out rows by their position in its row groups (`hub/dataset-rows.ts`), and shuffles the others.
-  const rule = isNew ? (streamedDatasetOf(job) === undefined ? splitRuleFor(job) : undefined) : existing?.split;
+  const usual = isNew ? (streamedDatasetOf(asked) === undefined ? splitRuleFor(asked) : undefined) : existing?.split;
   const options = runReadOptions(
-    { reader: isNew ? TEXT_READER_VERSION : (existing?.reader ?? 1), ...(rule && { split: rule }) },
+    { reader: isNew ? TEXT_READER_VERSION : (existing?.reader ?? 1), ...(usual && { split: usual }) },
     loaded,
   );
-  const validation = validationFiles(job, folder);
-  let corpus = await openJobCorpus(job, files, options, validation);
-  const notices = isNew ? textNotices(job, corpus, options) : [];
-  const made = existing ?? trainTokenizer(job, corpus.training);
+  const validation = validationFiles(asked, folder);
+  const bytes = files.reduce((sum, file) => sum + statSync(file).size, 0);
+  const announce = (stage: string): unknown =>
+    bytes > ANNOUNCED_BYTES && process.stderr.write(`${stage} ${bytesText(bytes)} of training data\n`);
+  announce('reading');
+  let corpus = await openJobCorpus(asked, files, options, validation);
+  const notices = isNew ? textNotices(asked, corpus, options) : [];
+  const made = existing ?? trainTokenizer(asked, corpus.training);
   const tokenizer = loaded ?? tokenizerOf(made);
-  const field = 'paths' in job.data ? job.data.field : undefined;
-  const reader = isNew ? readerVersionFor(corpus.files, field, options, tokenizer) : existing?.reader;
+  const field = 'paths' in asked.data ? asked.data.field : undefined;
+  const job = isNew ? withValidationFraction(asked, corpus.files, tokenizer, options) : asked;
+  const isLarge = isNew
+    ? usual === 'stratified' && isLargeFineTune(job, corpus)
+    : existing?.epoch?.paddedTokens !== undefined;
+  const reader = !isNew
+    ? existing?.reader
+    : isLarge
+      ? TEXT_READER_VERSION
+      : readerVersionFor(corpus.files, field, options, tokenizer);
+  const reopen = (split: SplitRule | undefined): Promise<Corpus> =>
+    openJobCorpus(job, files, { ...options, version: reader ?? 1, split }, validation);
+  announce('splitting');
   // A conversation's content hash depends on the reader, and so do the records that are held out.
-  if (isNew && reader !== TEXT_READER_VERSION && tokenizer.chatTemplate !== undefined)
-    corpus = await openJobCorpus(job, files, { ...options, version: reader! }, validation);
+  const hasOtherHashes = reader !== TEXT_READER_VERSION && tokenizer.chatTemplate !== undefined;
+  if (isNew && !isLarge && (job !== asked || hasOtherHashes)) corpus = await reopen(usual);
+  // Without copies, the older rule is as good, and islands of earlier releases know it.
+  const hasCopies = (): boolean => heldOutShare(job) > 0 && (corpus.records?.().copies ?? 0) > 0;
+  const rule = isNew && usual === 'stratified' && (isLarge || hasCopies()) ? 'grouped' : usual;
+  if (rule !== usual) corpus = await reopen(rule);
   // The run's folder gets the same files, so that a resumed run has the same preparation.
   const beside = isNew && made.beside !== undefined ? { beside: withStopTokens(made.beside, tokenizer) } : {};
   const split = corpus.files.some(({ kind }) => kind === 'lines') ? rule : undefined;
   const { reader: _, split: _ofBase, epoch: _ofBaseData, ...preparation } = { ...made, ...beside };
   const survey = (): RecordSurvey => surveyRecords(tokenizer, corpus, cachedShareOf(job));
+  announce('measuring');
   const records = hasRecords(job, corpus) ? survey() : undefined;
-  const settled = settle(records);
+  const settled = settle(records, job);
   checkPairs(settled, records);
   const stored = isNew ? undefined : existing?.epoch;
   const unit = isPacked(settled) ? 'tokens' : 'records';
   let epoch = stored?.unit === unit && stored.bytes === corpus.training.bytes ? stored : undefined;
   let isEstimated = cachedShareOf(job) < 1;
   const count: CountEpoch = () => {
+    if (isLarge && unit === 'records') {
+      epoch ??= countRows(tokenizer, corpus);
+      return epoch;
+    }
     epoch ??= countsEpochs(settled) ? measureEpoch(tokenizer, corpus, unit) : undefined;
     isEstimated ||= epoch === undefined || !isCountedWhole(epoch);
     return epoch;
   };
-  const unpacked = isPacked(settled) ? undefined : withExactCount(records ?? survey(), corpus, count);
+  const unpacked = isPacked(settled) ? undefined : withExactCount(records ?? survey(), corpus, count, isLarge);
   const summary =
     unpacked === undefined
       ? packedSummary(settled, tokenizer, corpus, records, count)
       : recordSummary(settled, unpacked);
-  const kept = isNew ? epoch : stored;
+  const isOnDemand = isNew && isLarge && unpacked !== undefined;
+  const kept = isOnDemand ? onDemandSize(corpus, unpacked, summary.training) : isNew ? epoch : stored;
   checkText(summary.training, settled, 'The training text');
   if (hasValidationData(job)) checkText(summary.heldOut, settled, 'The held-out text');
   const examples = hasValidationData(job) ? corpus.validation : corpus.training;
@@ -107,11 +143,14 @@ export async function prepareText(
     notices: [
       ...notices,
       ...(isNew && validation.length > 0 ? overlapNotices(corpus) : []),
+      ...(isNew && !job.data.private ? copyNotices(corpus, rule, heldOutShare(job)) : []),
       ...summary.notices,
-      ...(isNew && epoch ? epochNotices(epoch) : []),
+      ...(isNew && epoch && !(isLarge && unit === 'records') ? epochNotices(epoch) : []),
     ],
   };
 }
+
+const ANNOUNCED_BYTES = 2 ** 24;
 
 /** Records that are read to tell a pretraining corpus, which needs no survey, from prompts and answers. */
 const PROBED_RECORDS = 10_000;
@@ -148,8 +187,14 @@ type TextSummary = Pick<DataSummary, 'training' | 'heldOut' | 'targets' | 'token
 type CountEpoch = () => EpochSize | undefined;
 
 /** A survey counts the lines that it scans, but a conversation may give several records. */
-function withExactCount(records: RecordSurvey, { training }: Corpus, count: CountEpoch): RecordSurvey {
-  const isCounted = records.isExact || (records.kind !== 'conversations' && training.bytes <= MAX_SCANNED_BYTES);
+function withExactCount(
+  records: RecordSurvey,
+  { training }: Corpus,
+  count: CountEpoch,
+  isLarge: boolean,
+): RecordSurvey {
+  const isCounted =
+    !isLarge && (records.isExact || (records.kind !== 'conversations' && training.bytes <= MAX_SCANNED_BYTES));
   const epoch = isCounted ? undefined : count();
   return { ...records, count: epoch?.count ?? records.count };
 }

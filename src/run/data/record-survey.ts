@@ -160,16 +160,6 @@ export function keepsWhole({ training }: RecordSurvey, limit: number): boolean {
   return lostTokens(texts, Math.min(limit, USUAL_MAX_CONTEXT)) <= MAX_LOST_TEXT_SHARE * tokensOf(training);
 }
 
-/** Fewer records give a validation loss that is too noisy to choose the best model. */
-const MIN_VALIDATED_RECORDS = 32;
-const MAX_EVALUATION_TOKENS = 100_000_000;
-
-/** The `evaluation.tokens` that validates on about `tokens` real tokens: the key counts each record as `context`. */
-export function evaluationTokensFor(survey: RecordSurvey, context: number, tokens: number): number {
-  const records = Math.max(MIN_VALIDATED_RECORDS, Math.ceil(tokens / Math.min(context, survey.meanTokens)));
-  return Math.min(MAX_EVALUATION_TOKENS, context * records);
-}
-
 /**
  * Reports the records and tokens that are lost when each record is truncated to `context`.
  *

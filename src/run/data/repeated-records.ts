@@ -1,16 +1,24 @@
 /** Reports text that occurs in both the training and the validation data, where validation rewards memorizing it. */
-import { keysOfTexts } from '../../data/row-order.ts';
-import type { Corpus, Document } from '../../data/text/corpus.ts';
-import { contentOf } from '../../data/text/record-index.ts';
+import type { SplitRule } from '../../data/row-order.ts';
+import type { Corpus } from '../../data/text/corpus.ts';
+import { digestOf } from '../../data/text/record-index.ts';
 import { count, integer } from '../../util/format.ts';
 
-const keyOf = (document: Document): number => keysOfTexts(1, () => contentOf(document))[0]!;
+export function copyNotices({ records }: Corpus, rule: SplitRule | undefined, share: number): readonly string[] {
+  const copies = records?.().copies ?? 0;
+  if (copies === 0) return [];
+  const effect =
+    rule === 'independent' && share > 0
+      ? 'With differential privacy, each is held out on its own, so the validation loss may be too low.'
+      : `Each copy is trained on${share > 0 ? ', unless all copies of the record are held out' : ''}.`;
+  return [`Copies of other records: ${integer(copies)}. ${effect}`];
+}
 
 /** For a run with `data.validation`. */
 export function overlapNotices({ training, validation }: Corpus): readonly string[] {
-  const held = Array.from(validation.documents(), (document) => ({ key: keyOf(document), source: document.source }));
+  const held = Array.from(validation.documents(), (document) => ({ key: digestOf(document), source: document.source }));
   const unseen = new Set(held.map(({ key }) => key));
-  for (const document of training.documents()) unseen.delete(keyOf(document));
+  for (const document of training.documents()) unseen.delete(digestOf(document));
   const seen = held.filter(({ key }) => !unseen.has(key));
   if (seen.length === 0) return [];
   return [

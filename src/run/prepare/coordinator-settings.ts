@@ -1,5 +1,5 @@
 import { whyOff } from '../../combinations/lookup.ts';
-import { elasticFineTuneOf } from '../../config/defaults/fine-tune-defaults.ts';
+import { elasticFineTuneOf, isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
 import type { RunSettings } from '../../coordinator/core/state.ts';
 import { isLanguage, isRegression } from '../../ml/models/model.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
@@ -14,7 +14,7 @@ import {
 } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { type RunKind, runKindOf } from '../../protocol/run-file/run-kind.ts';
-import type { PreparedRun } from './prepare-run.ts';
+import type { BuiltinRun, PreparedRun } from './prepare-run.ts';
 
 const BRIEF_GATHER_S = 300;
 
@@ -27,7 +27,16 @@ interface Timeouts {
 }
 
 export function settingsOf(
-  { job, model, heldOutTokens, records, fragments, parameterCount, trainedCount }: PreparedRun,
+  {
+    job,
+    model,
+    heldOutTokens,
+    records,
+    fragments,
+    parameterCount,
+    trainedCount,
+    targets,
+  }: PreparedRun & Partial<Pick<BuiltinRun, 'targets'>>,
   { gatherS, leaseS, waitsForIslands, rentsIslands, briefGatherS = BRIEF_GATHER_S }: Timeouts,
 ): RunSettings {
   const kind = runKindOf(job);
@@ -49,6 +58,9 @@ export function settingsOf(
       everyMerges: job.evaluation.everyMerges,
       parts: evaluationParts(kind, job, heldOut),
       own: holdsOutOwn(job),
+      ...(targets &&
+        isFineTune(job) &&
+        !job.data.private && { epochSteps: targets.perEpoch / (targets.perStep * job.islands) }),
       ...(model !== null && !isLanguage(model) && sendsMetrics(job)
         ? { metrics: { task: isRegression(model) ? 'regression' : 'classification', width: model.outputs } }
         : {}),

@@ -11,7 +11,8 @@ import { DEFAULT_DPO_BETA, type Job, type RunFile } from '../../protocol/run-fil
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
 import type { DataSummary } from '../data/data-summary.ts';
-import { contextFor, evaluationTokensFor, keepsWhole, type RecordSurvey } from '../data/record-survey.ts';
+import { contextFor, keepsWhole, type RecordSurvey } from '../data/record-survey.ts';
+import { evaluationTokensFor } from '../data/validation-size.ts';
 
 type Base = Pick<LanguageConfig, 'contextLength' | 'width'>;
 type Amounts = Pick<DataSummary, 'targets' | 'training' | 'heldOut'>;
@@ -36,14 +37,17 @@ export function withRecordDefaults(job: Job, records: RecordSurvey | undefined, 
   const packing = isProvisional(job, 'data', 'packing') ? !keepsWhole(records, limit) : job.data.packing;
   const fitting = Math.max(contextFor(records, limit), job.data.private ? Math.min(limit, MIN_PRIVATE_CONTEXT) : 0);
   const context = isProvisional(job, 'context') && !packing ? fitting : job.context;
-  const { tokens } = job.evaluation;
-  const countsRecords = isProvisional(job, 'evaluation', 'tokens') && !packing;
+  // The file of a stored run has nothing provisional, and its tokens are already converted.
+  const isConverted = packing || job.provisional === undefined;
   return {
     ...job,
     ...(records.kind === 'pairs' && { dpo: job.dpo ?? { beta: DEFAULT_DPO_BETA } }),
     data: { ...job.data, packing },
     context,
-    evaluation: { ...job.evaluation, tokens: countsRecords ? evaluationTokensFor(records, context, tokens) : tokens },
+    evaluation: {
+      ...job.evaluation,
+      tokens: isConverted ? job.evaluation.tokens : evaluationTokensFor(job, records, context),
+    },
   };
 }
 

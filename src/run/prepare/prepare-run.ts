@@ -18,8 +18,10 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { weightingNotices } from '../../report/weighting-text.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary, Targets } from '../data/data-summary.ts';
+import { withFolderSplits } from '../data/folder-data.ts';
 import { prepareData } from '../data/prepare-data.ts';
 import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
+import { validationSizeNotices } from '../data/validation-size.ts';
 import { prepareBase } from './base-model.ts';
 import {
   describeSettings,
@@ -85,11 +87,12 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
   checkEnergyPlan(read);
   checkInner(read);
   const base = await prepareBase(read, dataFolder, isNew);
-  const { job: asked, notices: hubNotices } = await fetchData(base?.job ?? read);
+  const split = isNew ? withFolderSplits(base?.job ?? read, dataFolder) : { job: base?.job ?? read, notices: [] };
+  const { job: asked, notices: hubNotices } = await fetchData(split.job);
   const preparation = given ?? base?.preparation;
   let sized = asked;
-  const summary = await prepareData(asked, dataFolder, preparation, isNew, (records) => {
-    if (isNew) sized = withRecordDefaults(asked, records, base?.model);
+  const summary = await prepareData(asked, dataFolder, preparation, isNew, (records, fitted) => {
+    if (isNew) sized = withRecordDefaults(fitted, records, base?.model);
     return sized;
   });
   const withLength = withRunLength(sized, summary, base?.model, isNew);
@@ -132,7 +135,9 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     notices: [
       ...(base?.notices ?? []),
       ...(tokens?.notices ?? []),
+      ...split.notices,
       ...(isNew ? hubNotices : []),
+      ...(isChosen ? validationSizeNotices(job, data.records) : []),
       ...(isChosen ? lengthNotices(asked, job, data) : []),
       ...(preparation === undefined ? vocabularyNotices(job, model) : []),
       ...totalStepsNotices(asked, job),

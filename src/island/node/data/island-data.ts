@@ -39,7 +39,7 @@ interface TrainingData {
   readonly batches: BatchSource;
   /** Random access to the same examples. Undefined for packed text. */
   readonly examples?: ExampleReader;
-  /** For packed text: the number of sequences in one epoch. */
+  /** Without `examples`: the number of sequences in one epoch. */
   readonly sequences?: number;
 }
 
@@ -135,12 +135,12 @@ export async function openRunData(
 ): Promise<IslandData> {
   if (preparation.kind === 'text') {
     const text = await openRunText(job, preparation, files, options);
+    const heldOut = heldOutBatches(job, text.heldOut(), job.evaluation.tokens);
+    if (text.onDemand !== undefined && shard.count === 1)
+      return { batches: text.onDemand(rowsOf(job), seed), sequences: preparation.epoch!.count, heldOut };
     const training = text.training(shard);
     if (say !== undefined) reportTruncation(job, training, say);
-    return {
-      ...textBatches(job, training, seed),
-      heldOut: heldOutBatches(job, text.heldOut(), job.evaluation.tokens),
-    };
+    return { ...textBatches(job, training, seed), heldOut };
   }
   const examples = await openRunExamples(job, preparation, files);
   for (const notice of examples.notices ?? []) say?.(notice);

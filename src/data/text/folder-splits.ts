@@ -1,0 +1,26 @@
+/** Recognizes the validation and test splits among the files of a folder, by the names that `datasets` knows. */
+import path from 'node:path';
+
+const TRAINING = /(?<![a-z])train(ing)?(?![a-z])/i;
+const VALIDATION = /(?<![a-z])(val|valid|validation|dev)(?![a-z])/i;
+const TEST = /(?<![a-z])(test(ing)?|eval|evaluation|holdout)(?![a-z])/i;
+const SHARD_NUMBER = /([-_ ]\d+(-of-\d+.*)?)$/;
+
+export type FolderSplit = 'training' | 'validation' | 'test';
+
+/** @param names paths relative to the folder. If none is left for training, all are training data. */
+export function splitsOfFolder(names: readonly string[]): readonly FolderSplit[] {
+  const hasTrainingSplit = names.some((name) => TRAINING.test(name));
+  const splits = names.map((name): FolderSplit => {
+    // The file's own name decides before its folders do.
+    for (const part of name.split(path.sep).reverse()) {
+      if (TRAINING.test(part)) return 'training';
+      // Without a training split, a name such as `test-results.csv` may be the data itself.
+      const words = hasTrainingSplit ? part : part.split('.')[0]!.replace(SHARD_NUMBER, '').split(/[-_ ]/).at(-1)!;
+      if (TEST.test(words)) return 'test';
+      if (VALIDATION.test(words)) return 'validation';
+    }
+    return 'training';
+  });
+  return splits.includes('training') ? splits : names.map(() => 'training');
+}

@@ -3,7 +3,6 @@ import pc from 'picocolors';
 import { entriesOf } from '../../coordinator/core/persistent-map.ts';
 import { emptyView, fold, islandThroughput, remainingS, stepsDone, type View } from '../../host/live/progress.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
-import type { Unit } from '../../protocol/run-file/job.ts';
 import { describeRecord } from '../../report/describe-record.ts';
 import type { LiveRecord, ServeLine } from '../../report/records.ts';
 import { withCommandPrefix } from '../../util/command-prefix.ts';

@@ -52,9 +52,11 @@ export function withValidationFraction(
  */
 export function evaluationTokensFor(job: Job, { heldOutCount, meanTokens }: RecordSurvey, context: number): number {
   const fitting = Math.ceil(job.evaluation.tokens / Math.min(context, meanTokens));
-  const maxRecords = !isProvisional(job, 'evaluation', 'tokens')
-    ? fitting
-    : validationSources(job).length > 0 || job.inner.differentialPrivacy !== undefined
+  // A value that was converted before stays, if it covers all validation records.
+  if (!isProvisional(job, 'evaluation', 'tokens'))
+    return Math.min(MAX_EVALUATION_TOKENS, Math.max(job.evaluation.tokens, context * Math.min(fitting, heldOutCount)));
+  const maxRecords =
+    validationSources(job).length > 0 || job.inner.differentialPrivacy !== undefined
       ? Math.max(fitting, MAX_CHOSEN_RECORDS)
       : Math.max(fitting, heldOutCount);
   return Math.min(MAX_EVALUATION_TOKENS, context * maxRecords);

@@ -19,5 +19,5 @@ it.each([
   onTestFinished(() => rmSync(folder, { recursive: true }));
   const { sets, skipped } = await findData(folder, path.join(folder, 'runs'));
   expect(sets[0].files.map((file) => path.basename(file, '.jsonl'))).toEqual(expected);
-  expect(skipped).toHaveLength(names.length - expected.length);
+  expect([...skipped, ...(sets[0].validation ?? [])]).toHaveLength(names.length - expected.length);
 });

@@ -62,6 +62,7 @@ export interface IndexedRecords {
   readonly count: number;
   /** The number of training and held-out records that repeat an earlier one. */
   readonly copies: number;
+  readonly distinct: number;
   documents(first: number, count: number): Iterable<Document>;
 }
 
@@ -165,9 +166,11 @@ function inContentOrder(parts: readonly FilePart[], share: number, rule: SplitRu
   const validation = passages(passagesOf(texts, true, 0, Number.MAX_SAFE_INTEGER), true);
   const indexed = (): IndexedRecords => {
     const { index, split } = open();
+    const distinct = new Set(index.keys).size;
     return {
       count: split.training.length,
-      copies: index.keys.length - new Set(index.keys).size,
+      copies: index.keys.length - distinct,
+      distinct,
       documents: (first, count) => index.documents(split.training.subarray(first, first + count)),
     };
   };

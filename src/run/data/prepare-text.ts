@@ -36,7 +36,7 @@ import {
 } from './epoch-size.ts';
 import { MAX_SCANNED_BYTES } from './record-sample.ts';
 import { kindOf, type RecordSurvey, surveyRecords, targetsOf, tokensOf, truncationNotices } from './record-survey.ts';
-import { copyNotices, overlapNotices } from './repeated-records.ts';
+import { copyNotices, needsGrouping, overlapNotices } from './repeated-records.ts';
 import { withValidationFraction } from './validation-size.ts';
 
 /** Vocabulary size of a newly trained tokenizer, if the run file sets none and the text is long enough. */
@@ -91,8 +91,10 @@ export async function prepareText(
   const hasOtherHashes = reader !== TEXT_READER_VERSION && tokenizer.chatTemplate !== undefined;
   if (isNew && !isLarge && (job !== asked || hasOtherHashes)) corpus = await reopen(usual);
   // Without copies, the older rule is as good, and islands of earlier releases know it.
-  const hasCopies = (): boolean => heldOutShare(job) > 0 && (corpus.records?.().copies ?? 0) > 0;
-  const rule = isNew && usual === 'stratified' && (isLarge || hasCopies()) ? 'grouped' : usual;
+  const rule =
+    isNew && usual === 'stratified' && (isLarge || (heldOutShare(job) > 0 && needsGrouping(corpus)))
+      ? 'grouped'
+      : usual;
   if (rule !== usual) corpus = await reopen(rule);
   // The run's folder gets the same files, so that a resumed run has the same preparation.
   const beside = isNew && made.beside !== undefined ? { beside: withStopTokens(made.beside, tokenizer) } : {};

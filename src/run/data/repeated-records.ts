@@ -4,12 +4,20 @@ import type { Corpus } from '../../data/text/corpus.ts';
 import { digestOf } from '../../data/text/record-index.ts';
 import { count, integer } from '../../util/format.ts';
 
+/** With fewer different records, the copies of one are too much to hold out. */
+const MIN_DISTINCT_RECORDS = 5;
+
+export function needsGrouping({ records }: Corpus): boolean {
+  const { copies = 0, distinct = 0 } = records?.() ?? {};
+  return copies > 0 && distinct >= MIN_DISTINCT_RECORDS;
+}
+
 export function copyNotices({ records }: Corpus, rule: SplitRule | undefined, share: number): readonly string[] {
   const copies = records?.().copies ?? 0;
   if (copies === 0) return [];
   const effect =
-    rule === 'independent' && share > 0
-      ? 'With differential privacy, each is held out on its own, so the validation loss may be too low.'
+    rule !== 'grouped' && share > 0
+      ? `With ${rule === 'independent' ? 'DP-SGD' : 'so few different records'}, copies may be on both sides of the split, and the validation loss too low.`
       : `Each copy is trained on${share > 0 ? ', unless all copies of the record are held out' : ''}.`;
   return [`Copies of other records: ${integer(copies)}. ${effect}`];
 }

@@ -35,7 +35,8 @@ def install() -> Any:
         ctypes.CDLL(str(library), ctypes.RTLD_GLOBAL)
 
     import torch
-    from torch._subclasses.fake_tensor import FakeTensorMode
+    from torch._subclasses.fake_tensor import FakeTensor, FakeTensorMode
+    from torch.utils.checkpoint import DefaultDeviceType
 
     from heliotrope.builtin import devices, weights
     from heliotrope.builtin.models import streamed
@@ -45,12 +46,16 @@ def install() -> Any:
     nf4_library()
     # With another backend registered, nothing takes CUDA for the current accelerator.
     torch.utils.backend_registration._setup_privateuseone_for_python_backend("unused")
+    DefaultDeviceType.set_device_type("cpu")
     torch.autograd.set_multithreading_enabled(False)
     FakeTensorMode.avoid_device_init = True
     torch.cuda.amp.common.amp_definitely_not_available = lambda: False
     torch.cuda.is_bf16_supported = lambda *_, **__: True
     torch.optim.Optimizer._accelerator_graph_capture_health_check = lambda _: None
-    torch.nn.functional.scaled_dot_product_attention = _attention
+    on_cpu = torch.nn.functional.scaled_dot_product_attention
+    torch.nn.functional.scaled_dot_product_attention = lambda q, *args, **kwargs: (
+        _attention if q.is_cuda else on_cpu
+    )(q, *args, **kwargs)
     torch.nn.Module.to = _moved(torch.nn.Module.to)
     devices._properties = lambda _: SimpleNamespace(major=8, name="the traced GPU")
     devices.release_cache = lambda _: None
@@ -65,7 +70,9 @@ def install() -> Any:
     torch.cuda.stream = contextlib.nullcontext
     streamed._host_buffer = lambda size_bytes, pinned: torch.empty(size_bytes, dtype=torch.uint8)
     streamed.ThreadPoolExecutor = lambda *_: SimpleNamespace(submit=_at_once)
-    streamed.TensorFile.read_into = streamed.TensorFile.write = lambda *_: True
+    read_into, streamed.TensorFile.write = streamed.TensorFile.read_into, lambda *_: None
+    # A model type is checked on a tiny copy with real values.
+    streamed.TensorFile.read_into = lambda file, to, at: isinstance(to, FakeTensor) or read_into(file, to, at)
     weights._PIECE_WEIGHTS, weights._DISK_RESERVE_BYTES = 2**40, -(2**50)
     return FakeTensorMode(allow_non_fake_inputs=True)
 
@@ -95,13 +102,13 @@ def _attention(q, k, v, attn_mask=None, dropout_p=0.0, is_causal=False, scale=No
     import torch
 
     aten = torch.ops.aten
-    if q.is_cuda and torch.is_autocast_enabled("cuda"):
+    if torch.is_autocast_enabled("cuda"):
         q, k, v = (each.to(torch.get_autocast_dtype("cuda")) for each in (q, k, v))
     if attn_mask is not None and attn_mask.dtype == torch.bool:
         attn_mask = torch.where(attn_mask, q.new_zeros(()), q.new_full((), -torch.inf))
-    if q.is_cuda and attn_mask is None and q.dtype != torch.float32 and q.shape[-1] <= 256:
+    if attn_mask is None and q.dtype != torch.float32 and q.shape[-1] <= 256:
         return aten._scaled_dot_product_flash_attention(q, k, v, dropout_p, is_causal, scale=scale)[0]
-    if q.is_cuda and q.shape[1] == k.shape[1]:
+    if q.shape[1] == k.shape[1]:
         bias = None if attn_mask is None else attn_mask.to(q.dtype).expand(*q.shape[:3], -1)
         efficient = aten._scaled_dot_product_efficient_attention
         return efficient(q, k, v, bias, True, dropout_p, is_causal, scale=scale)[0]

@@ -97,19 +97,34 @@ export function modelChain(folder: string, depth = 0): readonly string[] {
  * @throws HelioError HELIO-3001, HELIO-4009
  */
 export async function fetchModel(named: string, folder: string, guard?: PathGuard): Promise<void> {
+  let adapter: string | undefined;
   for (let [name, depth] = [named, 0]; ; depth++) {
-    await fetchHubModel(name);
-    const place = placeOfModel(name, folder);
-    if (!isAdapterFolder(place)) return;
-    name = baseOf(place, depth, guard);
+    await fetchHubModel(name).catch((error: unknown) => Promise.reject(asBaseOf(adapter, error)));
+    adapter = placeOfModel(name, folder);
+    if (!isAdapterFolder(adapter)) return;
+    name = baseOf(adapter, depth, guard);
   }
+}
+
+/** The user did not name an adapter's base, so the remedy says which file does. */
+function asBaseOf(adapter: string | undefined, error: unknown): unknown {
+  const isUnusable = error instanceof HelioError && error.code === 'HELIO-3001';
+  if (adapter === undefined || !isUnusable || error.remedy.includes('base_model_name_or_path')) return error;
+  const copy = isDownloadedModel(adapter) ? ', in a copy of that folder' : '';
+  const where = `To change the adapter's base, set base_model_name_or_path in ${path.join(adapter, ADAPTER_CONFIG)}${copy}.`;
+  return new HelioError(error.code, error.what, `${error.remedy} ${where}`, { cause: error });
 }
 
 /** Like `openWeights`, but an adapter is merged into its base, which {@link fetchModel} must have downloaded. */
 export function openModel(folder: string, depth = 0): OpenedModel {
   if (!isAdapterFolder(folder)) return openWeights(folder);
   const name = baseOf(path.resolve(folder), depth);
-  const base = openModel(placeOfModel(name, ''), depth + 1);
+  let base: OpenedModel;
+  try {
+    base = openModel(placeOfModel(name, ''), depth + 1);
+  } catch (error) {
+    throw asBaseOf(folder, error);
+  }
   try {
     const notices = [...(base.notices ?? []), ...changedBaseNotices(folder, placeOfModel(name, ''))];
     return applyAdapter(folder, { ...base, notices }, nameOfModel(name));
@@ -144,6 +159,11 @@ export function tokenizerFolderOf(folder: string): string {
 
 /** Reads only config.json, so a `transformers` model has no tensors. @throws HelioError HELIO-3001 */
 export function readFolderConfig(folder: string): ModelConfig {
-  const file = path.join(modelChain(folder).at(-1)!, 'config.json');
-  return readModelConfig(configReader(readText(file), file));
+  const chain = modelChain(folder);
+  const file = path.join(chain.at(-1)!, 'config.json');
+  try {
+    return readModelConfig(configReader(readText(file), file));
+  } catch (error) {
+    throw asBaseOf(chain.at(-2), error);
+  }
 }

@@ -8,6 +8,7 @@ import { LazyArrays, sourceOf, type TensorSource } from '../tensor/tensor-source
 import { ADAPTER_CONFIG, ADAPTER_WEIGHTS, PEFT_PREFIX as PREFIX, TOKEN_ROWS } from './adapter-config.ts';
 import { unusableModel } from './config-reader.ts';
 import { expertStacksOf, expertUpdatesOf, toPeftFactors, transposer, withExpertUpdate } from './expert-lora.ts';
+import { peftViewOf } from './flipped-experts.ts';
 import { type LoraConfig, loraName, loraTargets, moduleNameOf, moduleOf } from './lora.ts';
 import { type LowRankUpdate, rankOf, stackUpdates, withUpdate } from './low-rank.ts';
 import { withRoundedUpdate } from './merge-half.ts';
@@ -15,7 +16,7 @@ import { isLanguage, type LanguageConfig, type ModelConfig, needsPyTorch, parame
 import type { Origin } from './origin.ts';
 import { isWrapper } from './text-config.ts';
 import { mergedTable } from './token-rows.ts';
-import { HEAD, modelTypeOf, TOKEN_EMBEDDING } from './transformers.ts';
+import { HEAD, libraryName, modelTypeOf, TOKEN_EMBEDDING } from './transformers.ts';
 
 /** A run's LoRA adapters, in the layout of PEFT. `apply-adapter.ts` reads adapters from any source. */
 
@@ -47,10 +48,11 @@ export function saveAdapter(
     tensors.set(loraName(moduleOf(name), 'A'), a).set(loraName(moduleOf(name), 'B'), b);
   }
   for (const [name, table] of tables) tensors.set(`${moduleOf(name)}.${TOKEN_ROWS}`, selectedRows(table, tokenIds));
-  const experts = peftExperts(specs, ofExperts, lora.alpha / lora.rank);
+  const experts = peftExperts(model, ofExperts, lora.alpha / lora.rank);
   for (const [name, tensor] of experts.tensors) tensors.set(name, tensor);
   const roots = rootsOf(model, origin);
-  const inBase = (name: string): readonly string[] => roots.map((root) => name.replace(/^model\./, root));
+  const inLibrary = (name: string): string => (needsPyTorch(model) ? libraryName(model, name) : name);
+  const inBase = (name: string): readonly string[] => roots.map((root) => inLibrary(name).replace(/^model\./, root));
   const modulesOf = (names: Iterable<string>): readonly string[] => [
     ...new Set([...names].flatMap(inBase).map(moduleOf)),
   ];
@@ -72,7 +74,9 @@ export function saveAdapter(
     ...(saved.length > 0 && { modules_to_save: [...new Set(saved)] }),
     ...experts.config,
     ...(tables.size > 0 && {
-      trainable_token_indices: Object.fromEntries([...tables.keys()].map((name) => [moduleNameOf(name), tokenIds])),
+      trainable_token_indices: Object.fromEntries(
+        [...tables.keys()].map((name) => [moduleNameOf(inLibrary(name)), tokenIds]),
+      ),
     }),
     bias: 'none',
     // True if the base stores matrices as [in, out], like GPT-2.
@@ -85,8 +89,8 @@ export function saveAdapter(
 }
 
 /** The tensors and config keys of PEFT's `target_parameters`. */
-function peftExperts(specs: readonly ParameterSpec[], updates: Updates, scale: number) {
-  const stacks = [...expertStacksOf(specs).values()].filter(({ name }) => updates.has(name));
+function peftExperts(model: LanguageConfig, updates: Updates, scale: number) {
+  const stacks = [...expertStacksOf(baseSpecsOf(model)).values()].filter(({ name }) => updates.has(name));
   const ranks = new Map<string, number>();
   for (const { name, projection } of stacks) {
     const rank = updates.get(name)!.reduce((sum, { a }) => sum + a.shape[1]!, 0);
@@ -96,7 +100,9 @@ function peftExperts(specs: readonly ParameterSpec[], updates: Updates, scale: n
   const tensors = new Map<string, TensorSource>();
   for (const stack of stacks) {
     const { name, module, projection } = stack;
-    const { a, b } = toPeftFactors(stack, updates.get(name)!, { rank: ranks.get(projection)!, scale }, transposed);
+    const view = peftViewOf(model, stack);
+    const own = updates.get(name)!.map(view.convert);
+    const { a, b } = toPeftFactors(view.stack, own, { rank: ranks.get(projection)!, scale }, transposed);
     // PEFT nests one wrapper per parameter. That of `down_proj` is the outer one.
     const layer = projection !== 'down_proj' && updates.has(`${module}.down_proj`) ? `${module}.base_layer` : module;
     tensors.set(loraName(layer, 'A'), a).set(loraName(layer, 'B'), b);

@@ -16,12 +16,13 @@ import {
 import { isSharedKeyValue } from './checkpoint-layout.ts';
 import { unusableModel } from './config-reader.ts';
 import { type ExpertStack, expertStacksOf, fromPeftFactors, transposer, withExpertUpdate } from './expert-lora.ts';
+import { peftViewOf } from './flipped-experts.ts';
 import type { OpenedModel } from './hugging-face.ts';
 import { type LowRankUpdate, withRowNorms, withUpdate } from './low-rank.ts';
 import { isLanguage, type LanguageConfig, needsPyTorch, parametersOf } from './model.ts';
 import { type Change, OpenedArrays, originOf } from './origin.ts';
 import { describeTensors } from './tensor-shapes.ts';
-import { HEAD, TOKEN_EMBEDDING } from './transformers.ts';
+import { HEAD, parameterName, TOKEN_EMBEDDING } from './transformers.ts';
 import { resized } from './vocabulary.ts';
 
 /** Merges a PEFT adapter into an opened model, lazily. The result computes what `PeftModel` does. */
@@ -71,7 +72,7 @@ export function applyAdapter(folder: string, base: OpenedModel, baseName: string
     for (const [name, patch] of patches) {
       if (Object.keys(patch).every((key) => key === 'module' || key === 'rows')) continue;
       const { source, update } = stacks.has(name)
-        ? patchedExperts(sources.get(name)!, stacks.get(name)!, patch, config, folder, transposed)
+        ? patchedExperts(model, sources.get(name)!, stacks.get(name)!, patch, config, folder, transposed)
         : patched(sources.get(name)!, specs.get(name)!, patch, config, folder);
       const earlier = changes.get(name) ?? [];
       sources.set(name, source);
@@ -136,9 +137,10 @@ function patchesOf(
     const ofRows = key.endsWith(TOKEN_ROWS) ? 'rows' : 'whole';
     const [, module = stored.replace(/\.\w+$/, ''), part = ofRows] = LORA_TENSOR.exec(stored) ?? [];
     const own = part === 'whole' ? stored : `${module}.${parameterIn(module, key, config)}`;
-    const name = own
+    const plain = own
       .replace(/^(language_model\.lm_head|embed_out)\./, 'lm_head.')
       .replace(/^(model\.language_model|language_model\.model)\./, 'model.');
+    const name = specs.has(plain) || !needsPyTorch(model) ? plain : parameterName(model, plain);
     if (specs.has(name) && tensor.stored === undefined)
       patches.set(name, { ...patches.get(name), module, [part]: tensor });
     else if (
@@ -197,6 +199,7 @@ function patched(
 
 /** @param transposed see `fromPeftFactors` */
 function patchedExperts(
+  model: LanguageConfig,
   before: TensorSource,
   stack: ExpertStack,
   { module, A: a, B: b, whole }: Patch,
@@ -206,14 +209,15 @@ function patchedExperts(
 ): { readonly source: TensorSource; readonly update?: LowRankUpdate } {
   const start = whole === undefined ? before : shaped(stack.name, whole, before.shape, folder);
   if (a === undefined && b === undefined) return { source: start };
-  const { experts, inputs, outputs, projection } = stack;
+  const view = peftViewOf(model, stack);
+  const { experts, inputs, outputs, projection } = view.stack;
   const rank = Math.ceil((a?.shape[0] || 1) / experts);
   const stored = {
     a: shaped(`lora_A of ${stack.name}`, a, [experts * rank, inputs], folder),
     b: shaped(`lora_B of ${stack.name}`, b, [outputs, rank * experts], folder),
     scale: config.scaleOf(`${module}.${projection}`, rank),
   };
-  const update = fromPeftFactors(stack, stored, transposed);
+  const update = view.convert(fromPeftFactors(view.stack, stored, transposed));
   return { source: withExpertUpdate(start, stack, update, withUpdate), ...(whole === undefined && { update }) };
 }
 

@@ -40,7 +40,7 @@ export async function prepareBase(job: Job, dataFolder: string, isNew: boolean):
   const folder = placeOfModel(base, dataFolder);
   const opened = openModel(folder);
   try {
-    const model = modelForContext(matchingModel(job, opened.model), job.context);
+    const model = modelForContext(asStarted(matchingModel(job, opened.model), job, isNew), job.context);
     if (isNew) checkTokenizer(job);
     const { lora, notices } = isNew && given !== undefined ? resolveLora(given, model) : { lora: given, notices: [] };
     return {
@@ -58,6 +58,12 @@ export async function prepareBase(job: Job, dataFolder: string, isNew: boolean):
     throw error;
   }
 }
+
+/** Version 0.4.0 ignored a stored head if config.json said tied. A run that began so continues without that head. */
+const asStarted = (model: LanguageConfig, job: Job, isNew: boolean): LanguageConfig =>
+  !isNew && !needsPyTorch(model) && job.model.config?.tie_word_embeddings === true && model.tied === false
+    ? { ...model, tied: true }
+    : model;
 
 const engineNotices = (model: LanguageConfig): readonly string[] =>
   needsPyTorch(model) && model.unsupported !== undefined

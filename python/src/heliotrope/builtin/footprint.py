@@ -21,6 +21,7 @@ from heliotrope.builtin.models.frozen import block_weights
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.layers import Dense, kinds_of
 from heliotrope.builtin.models.nf4 import has_nf4
+from heliotrope.builtin.models.safe_config import size_of
 from heliotrope.builtin.plan import Activations, Workload
 from heliotrope.builtin.weights import frozen_bytes, streamable_weights
 from heliotrope.errors import HelioError
@@ -104,7 +105,7 @@ def activations_of(
         scores = 0 if fused_attention else model.fused_heads * job["context"]
         if chunked_modules(model):
             # `saved_per_token` counts three copies of the scores, which chunks do not keep.
-            scores = -3 * getattr(model.settings, "num_attention_heads", 0) * job["context"]
+            scores = -3 * size_of(model.settings, "num_attention_heads") * job["context"]
         # Logits, their log-softmax and its gradient. Chunks of logits do not grow with the micro-batch.
         logits = 0 if model.chunks_logits else 3 * model.head.rows
         return Activations(
@@ -158,7 +159,7 @@ def _on_gpu(
     tokens = context * (2 if "dpo" in job else 1)
     settings = getattr(model, "settings", None)
     is_eager = getattr(settings, "_attn_implementation", None) == "eager"
-    window = getattr(settings, "sliding_window", None) or math.inf
+    window = (settings and size_of(settings, "sliding_window")) or math.inf
     # `transformers` builds a mask for each kind of layer. Fused attention needs one only for a window, and
     # then saves it in each layer.
     pairs = tokens * context if is_eager or window <= context else 0
@@ -169,7 +170,7 @@ def _on_gpu(
     logits = min(chunk_logits(device), tokens * job["batch"] * model.head.rows)
     loss_bytes = block_bytes + _BYTES_PER_LOGIT * logits * (2 if "rl" in job or model.head.logit_cap else 1)
     if chunked_modules(model):
-        scores = getattr(settings, "num_attention_heads", 0) * context * tokens * job["batch"]
+        scores = size_of(settings, "num_attention_heads") * context * tokens * job["batch"]
         block_bytes = max(block_bytes, _BYTES_PER_SCORE * min(chunk_scores(device), scores))
     # Autocast keeps a 16-bit copy of each trained weight.
     cast_bytes = 2 * sum(p.numel() for p in model.parameters() if p.requires_grad)

@@ -75,6 +75,8 @@ def chunked_cross_entropy(
             hidden_gradient[chunk] = _propagate(logits.to(dtype), x, head, table)
             if head.lora_tokens is not None:
                 hidden_gradient[chunk] += head.lora_tokens.backpropagate(logits, x)
+            if (bias := getattr(head, "bias", None)) is not None and bias.grad is not None:
+                bias.grad += logits.sum(0)
         # Free this chunk before the next is allocated.
         del logits, slope
     return loss, hidden_gradient

@@ -14,6 +14,7 @@ from heliotrope.builtin.data.batches import Batch, Numbers
 from heliotrope.builtin.dropout import DropoutMasks
 from heliotrope.builtin.losses import chunked_cross_entropy, loss_of
 from heliotrope.builtin.models.language_model import LanguageModel
+from heliotrope.builtin.models.router_loss import with_batch_router_loss
 from heliotrope.builtin.plan import Activations, Plan
 from heliotrope.builtin.ranks import Ranks
 
@@ -67,13 +68,15 @@ class Passes:
                     inputs, targets, weights = self._tensors(batch, rows)
                     with autocast, self._offloading(plan):
                         loss = loss_of(forward(inputs, dropout), targets, weights, self._smoothing)
-                    torch.autograd.backward(loss * loss_weight)
+                    balanced = with_batch_router_loss(self._model, loss, batch.weights[rows], loss_weight)
+                    torch.autograd.backward(balanced * loss_weight)
                 elif batch.weights[rows].any():
                     # A compiled block would be compiled again for each length.
                     inputs, positions, targets, weights = self._targets(batch, rows, trim=not plan.compiled)
                     with autocast, self._planned(plan, inputs.numel()):
                         hidden = self._chunked.hidden(inputs, dropout and dropout.shortened(inputs.shape[1]))
                     hidden = hidden.flatten(0, 1).index_select(0, positions)
+                    hidden = with_batch_router_loss(self._model, hidden, batch.weights[rows], loss_weight)
                     loss, gradient = chunked_cross_entropy(
                         hidden,
                         self._chunked.head,

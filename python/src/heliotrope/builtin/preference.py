@@ -21,6 +21,7 @@ from heliotrope.builtin.dropout import DropoutMasks
 from heliotrope.builtin.losses import chunked_cross_entropy
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.language_model import LanguageModel
+from heliotrope.builtin.models.router_loss import with_router_loss
 from heliotrope.builtin.passes import Passes
 from heliotrope.builtin.plan import Activations, Plan
 from heliotrope.builtin.ranks import Ranks
@@ -66,7 +67,7 @@ class PreferencePasses(Passes):
             for pair in self._pairs(batch):
                 # A row of the plan is a pair.
                 with self._planned(plan, max(inputs.numel() for inputs, *_ in pair)):
-                    margin, states = self._margin(pair, dtype)
+                    margin, states = self._margin(pair, dtype, loss_weight)
                 loss_sum -= F.logsigmoid(margin)
                 # The loss's derivative by the chosen record's cross-entropy. The rejected one's is opposite.
                 slope = self._beta * torch.sigmoid(-margin)
@@ -97,16 +98,23 @@ class PreferencePasses(Passes):
         for pair in range(self._ranks.index, self.count(batch), self._ranks.count):
             yield [self._targets(batch, np.array([row]), trim=True) for row in (2 * pair, 2 * pair + 1)]
 
-    def _margin(self, pair: list[list[Tensor]], dtype: torch.dtype) -> tuple[Tensor, list[Tensor]]:
+    def _margin(
+        self, pair: list[list[Tensor]], dtype: torch.dtype, loss_weight: float = 0
+    ) -> tuple[Tensor, list[Tensor]]:
         """β · margin, and the policy's hidden states at the targets of both records."""
         with torch.no_grad():
             before = [self._score(self._reference, record, dtype)[0] for record in pair]
-        losses, states = zip(*(self._score(self._policy, record, dtype) for record in pair), strict=True)
+        scores = (self._score(self._policy, record, dtype, loss_weight / 2) for record in pair)
+        losses, states = zip(*scores, strict=True)
         return self._beta * ((before[0] - losses[0]) - (before[1] - losses[1])), list(states)
 
-    def _score(self, model: LanguageModel, record: list[Tensor], dtype: torch.dtype) -> tuple[Tensor, Tensor]:
+    def _score(
+        self, model: LanguageModel, record: list[Tensor], dtype: torch.dtype, router_weight: float = 0
+    ) -> tuple[Tensor, Tensor]:
         """A record's summed cross-entropy, and the hidden states at its targets."""
         inputs, positions, targets, weights = record
         with torch.autocast(self._device.type, dtype, enabled=dtype != torch.float32):
             hidden = model.hidden(inputs)[0].index_select(0, positions)
+        if router_weight:
+            hidden = with_router_loss(model, hidden, [positions[-1] + 1], [router_weight])
         return chunked_cross_entropy(hidden, model.head, targets, weights, dtype=dtype)[0], hidden

@@ -19,6 +19,7 @@ from heliotrope.builtin import devices
 from heliotrope.builtin.learner import Learner
 from heliotrope.builtin.losses import chunk_logits
 from heliotrope.builtin.models.language_model import LanguageModel
+from heliotrope.builtin.models.router_loss import with_router_loss
 from heliotrope.builtin.plan import Plan
 from heliotrope.engine.channel import Header
 
@@ -71,7 +72,10 @@ class _PolicyBatch:
                     if trains:
                         torch.autograd.backward(self._loss(log_probs, self._terms[indices[chunk]]))
                 if trains:
-                    torch.autograd.backward(hidden, leaf.grad)
+                    lengths = [sum(self._lengths[row]) - 1 for row in rows]
+                    weights = [self._request.get("tokenWeight", 0) * self._lengths[row][1] for row in rows]
+                    balanced = with_router_loss(self._model, hidden, lengths, weights)
+                    torch.autograd.backward(balanced, leaf.grad)
         return scores.flatten()
 
     def _micro_batches(self, size: int) -> Iterator[list[int]]:

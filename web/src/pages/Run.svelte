@@ -19,7 +19,7 @@
   import RentedIslands from './run/RentedIslands.svelte';
   import Sites from './run/Sites.svelte';
   import RunFile from './run/RunFile.svelte';
-  import TaskScores from './run/TaskScores.svelte';
+  import Scores from './run/Scores.svelte';
   import Traffic from './run/Traffic.svelte';
   import TryIt from './run/try/TryIt.svelte';
   import Verification from './run/Verification.svelte';
@@ -85,17 +85,14 @@
   <Head {run} formats={model?.formats ?? []} canTry={model?.input != null} changed={() => page.refresh()} />
   {#if rental.data && awaitsLease}<RentedIslands rental={rental.data} />{/if}
   <Figures {figures} />
-  {#if run.metrics !== undefined || run.metricsNotice !== undefined}
-    {#await import('./run/ModelMetrics.svelte') then { default: ModelMetrics }}<ModelMetrics metrics={run.metrics} notice={run.metricsNotice} />{/await}
-  {/if}
-  {#if run.tasks?.length}<TaskScores scores={run.tasks} />{/if}
+  <Scores {run} />
   {#if model?.input}<TryIt run={run.run} startedAtS={run.startedAtS} input={model.input} trained={model.trained} />{/if}
 
   {#if run.heldOutReward !== undefined}
     {#await import('./run/rl/RlPanel.svelte') then { default: RlPanel }}<RlPanel run={name} {page} />{/await}
   {:else if curve.data !== undefined && (hasLoss || isSimulated)}
     {#if hasLoss}<LossChart curve={curve.data} {run} />{/if}
-    <div class="two wide">
+    <div class="main-and-side wide">
       <Throughput curve={curve.data} />
       <Traffic {run} />
     </div>
@@ -119,16 +116,3 @@
   {#if checkpoints.data !== undefined && (checkpoints.data.length > 0 || !isSimulated)}<Checkpoints run={run.run} checkpoints={checkpoints.data} />{/if}
   <RunFile run={run.run} model={run.parameters === 0 ? run.model : `${run.model}, ${compact(run.parameters)} parameters`} strategy={run.strategy} />
 {/if}
-
-<style>
-  .two {
-    display: grid;
-    grid-template-columns: minmax(0, 1.6fr) minmax(0, 1fr);
-    gap: var(--s6);
-  }
-  @media (max-width: 56rem) {
-    .two {
-      grid-template-columns: minmax(0, 1fr);
-    }
-  }
-</style>

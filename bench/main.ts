@@ -13,6 +13,7 @@ import { sampling } from './engine/sampling.ts';
 import { hospital } from './federated/hospital.ts';
 import { federated } from './federated/index.ts';
 import { flagship } from './flagship/index.ts';
+import { gpuTrace } from './gpu-trace/index.ts';
 import { island } from './island/index.ts';
 import { large } from './large/index.ts';
 import { market } from './market/index.ts';
@@ -62,6 +63,7 @@ const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolea
   federated,
   finetune,
   flagship,
+  'gpu-trace': gpuTrace,
   hospital,
   island,
   large,
@@ -90,7 +92,7 @@ NAME is one of ${Object.keys(benches).join(', ')}.
 
 Options:
   --only PART    Run only this part; may be repeated. PART is a model for engine and memory, a split seed for
-                 hospital, a table for tables, a section for community, quality, energy, island, link, network, coordinator, torch, rl, scaling, utilization, verification and market, and
+                 hospital, a table for tables, a section for community, gpu-trace, quality, energy, island, link, network, coordinator, torch, rl, scaling, utilization, verification and market, and
                  one of frameworks, iid, shards, skew, stragglers, clients or epsilon for federated.
   --profile      engine: print the time per operator.
   --data FOLDER  energy: use the real traces in this folder.

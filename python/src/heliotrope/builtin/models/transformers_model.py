@@ -135,10 +135,11 @@ class TransformersModel(LanguageModel):
             raise ValueError("its output layer shares only a part of the embedding layer")
 
     def _run_layer(self, number: int, forward: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        first = args[0] if args else kwargs.pop("hidden_states")
+        # `run` must not refer to the input, or an offloaded checkpoint would stay on the GPU too.
+        first, *others = args or (kwargs.pop("hidden_states"),)
 
         def run(x: Tensor, dropout: Dropout | None) -> Any:
-            result = forward(x, *args[1:], **kwargs)
+            result = forward(x, *others, **kwargs)
             if dropout is None:
                 return result
             y = result if isinstance(result, Tensor) else result[0]

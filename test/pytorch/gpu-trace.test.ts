@@ -53,6 +53,12 @@ describe.skipIf(PYTHON === undefined)('on a traced GPU', { timeout: 600_000 }, (
     expect(trace.syncs).toBeLessThanOrEqual(4);
   });
 
+  it('Gemma 3 4B fits a 12 GB card at 16,384 tokens, with its checkpoints offloaded', async () => {
+    const trace = await tracer.trace({ model: 'gemma-3-4b', cardGiB: 12, context: 16_384 });
+    expectPlanned(trace);
+    expect(trace.plan).toContain('offloading');
+  });
+
   it('preflight refuses a length that no plan fits', async () => {
     const { refusal } = await tracer.trace({ model: 'llama-3.3-70b', cardGiB: 8, context: 16_384 });
     expect(refusal).toMatch(/needs at least \d+\.\d GB/);

@@ -89,7 +89,11 @@ const evaluationSchema = z.strictObject({
     ' A fine-tune validates about once per epoch, and more often on large data sets.',
   ),
   maxTimeShare: maxTimeShare('validation', DEFAULT_TIME_SHARES.evaluation),
-  tokens: count(100_000_000).default(32_768).describe('Number of held-out tokens or examples per validation.'),
+  tokens: count(100_000_000)
+    .default(32_768)
+    .describe(
+      'Number of held-out tokens or examples per validation. A fine-tune on whole records validates by default on all that it holds out.',
+    ),
 });
 
 const checkpointsSchema = z.strictObject({

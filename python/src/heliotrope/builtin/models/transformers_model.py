@@ -51,6 +51,8 @@ class TransformersModel(LanguageModel):
                 initialize_buffers(built)
                 self._take_layers(built)
             self.router_loss = RouterLoss.of(built)
+            built.config.output_router_logits = False
+            self._logit_scale, self.head.logit_cap = _scale_and_cap(built.eval())
         except HelioError:
             raise
         except Exception as error:
@@ -58,12 +60,8 @@ class TransformersModel(LanguageModel):
         if "tensors" in model:
             _require_tensors(self, model["tensors"])
         self.settings = config = built.config
-        config.output_router_logits = False
         # A bound method is not registered as a submodule.
-        self._run: Callable[..., Any] = built.eval().forward
-        # The first pass measures both. Until then, only memory estimates read the cap.
-        self._logit_scale: float | None = None
-        self.head.logit_cap = getattr(config, "final_logit_softcapping", None)
+        self._run: Callable[..., Any] = built.forward
         self._layers = _layers_of(self)
         self.saved_per_token = max(_saved_floats(layer, config, context) for layer in self._layers)
         self.fused_heads = (
@@ -107,8 +105,6 @@ class TransformersModel(LanguageModel):
             outputs = self._run(input_ids=tokens, use_cache=False, **options)
         if router:
             router.record(outputs.router_logits, tokens)
-        if self._logit_scale is None:
-            self._logit_scale, self.head.logit_cap = _scale_and_cap(outputs.logits)
         x = self._probe.inputs.pop()[:, -length:]
         return x if self._logit_scale == 1 else x * self._logit_scale
 
@@ -179,9 +175,29 @@ class _HeadProbe(nn.Module):
         return self.get_buffer("logits").clone()
 
 
-def _scale_and_cap(probed: Tensor) -> tuple[float, float | None]:
-    """The constants of cap · tanh(scale · logit / cap), or of scale · logit."""
-    small, large = probed.flatten().tolist()
+class _NoOutputs:
+    """Stands for a decoder's outputs: one hidden state, and nothing else."""
+
+    def __init__(self, *_args: Any, **_kwargs: Any) -> None:
+        self.last_hidden_state = torch.zeros(1, 1, 1)
+
+    def __getitem__(self, _index: int) -> Tensor:
+        return self.last_hidden_state
+
+    def __getattr__(self, _name: str) -> None:
+        return None
+
+
+def _scale_and_cap(built: Any) -> tuple[float, float | None]:
+    """The constants of cap · tanh(scale · logit / cap), or of scale · logit. The decoder is not run."""
+    decoders = [each for each in built.modules() if each is not built and hasattr(each, "_init_weights")]
+    for decoder in decoders:
+        vars(decoder)["forward"] = _NoOutputs
+    with torch.device("cpu"):
+        outputs = built(input_ids=torch.tensor([[3]]), use_cache=False)
+    for decoder in decoders:
+        del vars(decoder)["forward"]
+    small, large = outputs.logits.flatten().tolist()
     if large / _LARGE_LOGIT > 0.5 * small / _SMALL_LOGIT:
         return large / _LARGE_LOGIT, None
     return float(f"{small / _SMALL_LOGIT:.6g}"), large

@@ -9,7 +9,7 @@ import { startDatasetHub } from '../hub/dataset-hub.ts';
 import { forkedPython, PYTHON } from './python.ts';
 
 it.skipIf(PYTHON === undefined)(
-  'verifies a transformers model on a 4-bit base in bfloat16, with streamed data and micro-batches',
+  'verifies a transformers model with token rows on a 4-bit base in bfloat16, with streamed data and micro-batches',
   async () => {
     const [folder, hub] = [scratch(), await startDatasetHub()];
     onTestFinished(() => {
@@ -24,7 +24,7 @@ it.skipIf(PYTHON === undefined)(
     await writeTransformersBase(folder);
     const file = path.join(folder, 'gemma.yaml');
     const runFile = {
-      model: { base: './gemma', lora: { rank: 4 }, quantization: 'nf4' },
+      model: { base: './gemma', lora: { rank: 4, trainableTokens: [32, 101] }, quantization: 'nf4' },
       data: 'hf://datasets/answers/a?rowGroups=3&shuffleTokens=1024',
       ...{ islands: 1, batch: 4, context: 16, stop: { steps: 24 }, evaluation: { tokens: 128 } },
       inner: { precision: 'bfloat16', microBatches: 2 },

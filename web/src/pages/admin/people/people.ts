@@ -20,7 +20,7 @@ export const nameOf = ({ displayName, name }: TenantAccount): string => displayN
 
 /** What tells a person from a namesake, followed by any further facts. */
 export const aboutText = (
-  { group, name, email }: { readonly group?: string | null; readonly name: string; readonly email?: string | null },
+  { group, name, email }: Partial<Record<'group' | 'name' | 'email', string | null | undefined>>,
   ...more: readonly (string | undefined)[]
 ): string => [group, name, email, ...more].filter(Boolean).join(' · ');
 

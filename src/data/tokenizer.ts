@@ -1,7 +1,7 @@
 import { HelioError } from '../util/errors.ts';
 import { END_OF_TEXT } from './bpe-training.ts';
 import { BYTE_TOKEN, decoderOf, hasByteFallback } from './tokenizer/decoders.ts';
-import { encoderOf } from './tokenizer/encoder.ts';
+import { type Anchor, type Anchored, encoderOf } from './tokenizer/encoder.ts';
 import {
   chatTemplateOf,
   configOf,
@@ -72,6 +72,8 @@ export interface Tokenizer {
   readonly chatTemplate: string | undefined;
   /** @param place 'goes on' if the text continues earlier text, so that no prefix space is added */
   encode(text: string, place?: 'begins' | 'goes on'): readonly number[];
+  /** Like `encode`, with the places at which the text can be split without changing its tokens. */
+  encodeAnchored?(text: string): Anchored;
   /** Skips special tokens. */
   decode(ids: readonly number[]): string;
   tokenOf(id: number): string | undefined;
@@ -139,6 +141,10 @@ function tokenizerOf(json: string, { beside = {}, endOfText: given }: TokenizerO
     special,
     chatTemplate: chatTemplateOf(beside),
     encode: (text, place = 'begins') => encoder.encode(text, place === 'goes on'),
+    encodeAnchored: (text) => {
+      const anchors: Anchor[] = [];
+      return { ids: encoder.encode(text, false, anchors), anchors };
+    },
     decode: (list) =>
       decoder(list.flatMap((id) => (specialIds.has(id) || spelled[id] === undefined ? [] : [spelled[id]]))),
     tokenOf: (id) => tokens[id],
@@ -147,6 +153,10 @@ function tokenizerOf(json: string, { beside = {}, endOfText: given }: TokenizerO
     isByte: (id) => bytes && BYTE_TOKEN.test(tokens[id] ?? ''),
   };
 }
+
+/** The added tokens of tokenizer.json and tokenizer_config.json. @throws TypeError */
+export const addedTokensOf = (json: string, beside: FilesBeside): readonly AddedToken[] =>
+  withDeclared(parseTokenizerJson(json), beside).added_tokens ?? [];
 
 /** `added_tokens_decoder` in tokenizer_config.json can add tokens to tokenizer.json, or override them. */
 function withDeclared(json: TokenizerJson, beside: FilesBeside): TokenizerJson {

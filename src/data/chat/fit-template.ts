@@ -19,6 +19,7 @@ const FORMS = [
 type Form = (typeof FORMS)[number];
 
 const MAX_CACHED_SHAPES = 10_000;
+const MARKERS = /(?=(7305\d{6}5037))/g;
 
 /** The template would leave out a part of the conversation. */
 export class OmissionError extends Error {}
@@ -91,8 +92,8 @@ function requireAllRendered(template: ChatTemplate, conversation: Conversation, 
   // Some templates show a turn in full only while it is the last. Those turns become documents of their own.
   const ends = template.marks ? [] : messages.flatMap((message, i) => (isTrained(message) ? [i + 1] : []));
   for (const count of [messages.length, ...ends]) {
-    const text = render(count);
-    missing = missing.filter(({ marker }) => !text.includes(marker));
+    const found = new Set(Array.from(render(count).matchAll(MARKERS), (match) => match[1]));
+    missing = missing.filter(({ marker }) => !found.has(marker));
     if (missing.length === 0) return;
   }
   throw new OmissionError(`it leaves out ${missing[0]!.what}`);

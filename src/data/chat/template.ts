@@ -44,6 +44,9 @@ const MARKING = `{% macro heliotrope_marks() %}${BEGIN}{{ caller() }}${END}{% en
 const PYTHON_STRING = `{% macro heliotrope_string(value) %}{% if value is boolean %}{{ 'True' if value else 'False' }}\
 {% elif value is none %}None{% else %}{{ value | string }}{% endif %}{% endmacro %}\n`;
 
+/** Tells Jinja text from the name of a file or model. */
+export const isTemplateText = (text: string): boolean => /\{[{%]/.test(text);
+
 /**
  * Compiles a Jinja chat template with @huggingface/jinja.
  *
@@ -92,7 +95,7 @@ function parse(source: string): Template {
     throw new HelioError(
       'HELIO-1004',
       `The tokenizer's chat_template cannot be read: ${error instanceof Error ? error.message : String(error)}.`,
-      'Correct chat_template.jinja, or chat_template in tokenizer_config.json.',
+      'Correct chat_template.jinja or chat_template in tokenizer_config.json, or set tokenizer.chatTemplate in the run file.',
       { cause: error },
     );
   }
@@ -115,12 +118,22 @@ function fixedDate(format: string): string {
 
 const script = new Script('work()');
 let context: Context | undefined;
+let isTimed = false;
 
-/** A vm script's timeout also interrupts the functions that the script calls. */
+/**
+ * A vm script's timeout also interrupts the functions that the script calls. Each timeout starts a thread, so nested
+ * calls share the outer one.
+ */
 export function withTimeout<T>(work: () => T): T {
+  if (isTimed) return work();
   context ??= createContext({});
   context.work = work;
-  return script.runInContext(context, { timeout: RENDER_TIMEOUT_MS }) as T;
+  isTimed = true;
+  try {
+    return script.runInContext(context, { timeout: RENDER_TIMEOUT_MS }) as T;
+  } finally {
+    isTimed = false;
+  }
 }
 
 function unmarked(text: string): Rendered {

@@ -9,7 +9,21 @@ import { wordPiece } from './word-piece.ts';
 /** An added token, or the text between two of them. */
 export type Section =
   | { readonly kind: 'text'; readonly text: string; readonly begin: number }
-  | { readonly kind: 'token'; readonly id: number };
+  | { readonly kind: 'token'; readonly id: number; readonly begin: number; readonly end: number };
+
+/** An added token. The text before it and the text from it on have the same tokens apart as they have together. */
+export interface Anchor {
+  /** Offsets in the text. */
+  readonly begin: number;
+  readonly end: number;
+  /** The position among the tokens. */
+  readonly index: number;
+}
+
+export interface Anchored {
+  readonly ids: readonly number[];
+  readonly anchors: readonly Anchor[];
+}
 
 const IS_WORD = new RegExp(`^[${WORD}]$`, 'u');
 const IS_SPACE = new RegExp(`^${SPACE}$`, 'u');
@@ -36,7 +50,7 @@ export function splitterOf(tokens: readonly AddedToken[]): (text: string) => rea
       if (lstrip === true) while (begin > from && IS_SPACE.test(text[begin - 1]!)) begin--;
       if (rstrip === true) while (end < text.length && IS_SPACE.test(text[end]!)) end++;
       if (begin > from) sections.push({ kind: 'text', text: text.slice(from, begin), begin: from });
-      sections.push({ kind: 'token', id });
+      sections.push({ kind: 'token', id, begin: index, end: index + content.length });
       from = end;
     }
     if (from === 0 && sections.length === 0) return whole(text);
@@ -59,8 +73,11 @@ const whole = (text: string): readonly Section[] => (text === '' ? [] : [{ kind:
  * the model on each word. The steps and ids are those of Hugging Face's `tokenizers`.
  */
 export interface Encoder {
-  /** @param continues whether the text continues earlier text, so that no prefix space is added */
-  encode(text: string, continues: boolean): number[];
+  /**
+   * @param continues whether the text continues earlier text, so that no prefix space is added
+   * @param anchors receives the text's anchors
+   */
+  encode(text: string, continues: boolean, anchors?: Anchor[]): number[];
   /** The string by which an added token is matched and decoded: normalized if the token has `normalized`. */
   spelling(token: AddedToken): string;
 }
@@ -88,16 +105,20 @@ export function encoderOf(json: TokenizerJson): Encoder {
   const after = splitterOf(added.filter(isNormalized).map((token) => ({ ...token, content: spelling(token) })));
   return {
     spelling,
-    encode: (text, continues) => {
+    encode: (text, continues, anchors) => {
       const ids: number[] = [];
       for (const outer of before(text.toWellFormed())) {
         if (outer.kind === 'token') {
+          anchors?.push({ begin: outer.begin, end: outer.end, index: ids.length });
           ids.push(outer.id);
           continue;
         }
         const goesOn = continues && outer.begin === 0;
         for (const inner of after((goesOn ? normalizeOn : normalize)(outer.text))) {
           if (inner.kind === 'token') {
+            // A normalizer changes offsets, and may treat the start of a text differently.
+            if (!json.normalizer)
+              anchors?.push({ begin: outer.begin + inner.begin, end: outer.begin + inner.end, index: ids.length });
             ids.push(inner.id);
             continue;
           }

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { parse, stringify } from 'yaml';
 import { withImageShorthand } from '../config/defaults/image-shorthand.ts';
 import { isMapping } from '../config/defaults/table-defaults.ts';
-import { movePaths } from '../config/job-paths.ts';
+import { movePaths, portableTokenizer } from '../config/job-paths.ts';
 import { storedKeyIn } from '../config/key-names.ts';
 import { resolveRunFile, writeRunFile } from '../config/run-file.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -17,8 +17,7 @@ import type { RunConfig } from './types.ts';
 /** The text of a run file for `job`, with paths that are valid from any folder. */
 function portableRunFile(job: Job, folder: string): string {
   const absolute = (file: string): string => path.resolve(folder, file);
-  const tokenizer = 'path' in job.tokenizer ? { path: absolute(job.tokenizer.path) } : job.tokenizer;
-  return writeRunFile({ ...movePaths(job, absolute), tokenizer });
+  return writeRunFile({ ...movePaths(job, absolute), tokenizer: portableTokenizer(job, folder) });
 }
 
 export async function loadRunConfig(file: string): Promise<RunConfig> {

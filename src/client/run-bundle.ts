@@ -11,16 +11,19 @@ import { withImageShorthand } from '../config/defaults/image-shorthand.ts';
 import { parseRunFile } from '../config/run-file.ts';
 import { readSource } from '../config/source-file.ts';
 import { readSweep } from '../config/sweep.ts';
+import { hubTemplateOf } from '../config/template-source.ts';
+import { isTemplateText } from '../data/chat/template.ts';
 import { isFolder, listImages } from '../data/images/listing.ts';
 import { Tally } from '../data/images/tally.ts';
 import { loadTask } from '../data/tasks/read-task.ts';
 import { filesOf, GLOB } from '../data/text/corpus-files.ts';
+import { BESIDE } from '../data/tokenizer/special-tokens.ts';
 import { isModelCompanionFile, isModelFile } from '../run-folder/model-files.ts';
 import { HelioError } from '../util/errors.ts';
 import { portablePath } from '../util/platform/files.ts';
 import { type LocalFile, type RunBundle, sha256Of } from './transfers.ts';
 
-type PathKind = 'data' | 'images' | 'model' | 'tokenizer' | 'task';
+type PathKind = 'data' | 'images' | 'model' | 'tokenizer' | 'template' | 'task';
 
 /** Characters that the server refuses in a file name, or reads as a glob. */
 const UNSAFE_IN_NAME = /^\.|[\p{Cc}\\:*?"<>|[\]{}]/gu;
@@ -37,6 +40,7 @@ const PATH_KEYS: Readonly<Record<string, PathKind>> = {
   'model.base': 'model',
   'model.weights': 'model',
   'tokenizer.path': 'tokenizer',
+  'tokenizer.chatTemplate': 'template',
   'rl.validationFile': 'data',
   'rl.heldOut': 'data',
   tasks: 'task',
@@ -77,6 +81,7 @@ export async function bundleRun(run: string | object): Promise<RunBundle> {
     }
     const kind = Object.hasOwn(PATH_KEYS, key) ? PATH_KEYS[key] : undefined;
     if (typeof value !== 'string' || kind === undefined || /^[a-z][a-z0-9]+:\/\//i.test(value)) return value;
+    if (kind === 'template' && isTemplateText(value)) return value;
     const found = await localFilesOf(value, kind, folder);
     if (found.length === 0) {
       if (/^\.\.?[\\/]/.test(value) || existsSync(path.resolve(folder, value)))
@@ -85,7 +90,7 @@ export async function bundleRun(run: string | object): Promise<RunBundle> {
           `${key} is ${value}, where there is no file to upload.`,
           "Correct the path. Relative paths start at the run file's folder.",
         );
-      if (kind !== 'model')
+      if (kind !== 'model' && !(kind === 'template' && hubTemplateOf(value) !== undefined))
         notices.push(`${value} is not on this machine, so the server looks for it in its own files.`);
       return value;
     }
@@ -115,6 +120,10 @@ async function localFilesOf(named: string, kind: PathKind, folder: string): Prom
       return file;
     });
     return [...read];
+  }
+  if (kind === 'tokenizer' && !isFolder(place)) {
+    const beside = [...BESIDE, 'chat_template.json'].map((name) => path.join(path.dirname(place), name));
+    return [...new Set([place, ...beside.filter((file) => existsSync(file))])];
   }
   if (!isFolder(place)) return [place];
   if (kind === 'images') return listImages(place, new Tally());

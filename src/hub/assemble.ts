@@ -59,6 +59,18 @@ export async function assemble(source: ModelSource, folder: string, isExternal: 
   return reused + (await gather(source, adapter === undefined ? weightsOf(source, folder) : [adapter], folder));
 }
 
+const TOKENIZER_FILE = /^(?:tokenizer|tokenizer_config|special_tokens_map|chat_template)\.(?:json|jinja)$/;
+
+/** Like {@link assemble}, but only for the tokenizer and its chat template. */
+export function assembleTokenizer(source: ModelSource, folder: string): Promise<number> {
+  makeFolder(folder);
+  return gather(
+    source,
+    source.files.filter((file) => TOKENIZER_FILE.test(file.path)),
+    folder,
+  );
+}
+
 /** Shards are named in many ways, so the index decides which files are weights. */
 function weightsOf({ name, files }: ModelSource, folder: string): readonly RepoFile[] {
   const available = new Map(files.filter((file) => WEIGHTS.test(file.path)).map((file) => [file.path, file]));

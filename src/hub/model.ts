@@ -6,7 +6,7 @@ import { isLocked, lockFile } from '../util/file-lock.ts';
 import { makeFolder, readJson, writeFileAtomic } from '../util/files.ts';
 import { renamePath } from '../util/platform/files.ts';
 import { hubDownloadsFolder } from '../util/state-folder.ts';
-import { assemble, type ModelSource } from './assemble.ts';
+import { assemble, assembleTokenizer, type ModelSource } from './assemble.ts';
 import { HubClient, HubUnavailable, unusableModel } from './client.ts';
 import { HubCache, isOffline } from './local-cache.ts';
 import { type HubModel, hubModelOf, hubNameOf, parseHubName } from './names.ts';
@@ -61,14 +61,37 @@ export interface HubOptions extends Partial<Pick<DownloadOptions, 'say' | 'ca'>>
  */
 export async function fetchHubModel(model: string, options: HubOptions = {}): Promise<void> {
   const named = hubNameOf(model);
-  const place = placeOfModel(model, '');
-  if (named === undefined || existsSync(place)) return;
+  if (named === undefined) return;
+  const { isExternal = false } = options;
+  await fetchOnce(named, placeOfModel(model, ''), options, (source, folder) => assemble(source, folder, isExternal));
+}
+
+/**
+ * Downloads only the tokenizer and chat template of a Hub model, unless they are cached. Throws like
+ * {@link fetchHubModel}.
+ *
+ * @param model an `hf://` name
+ * @returns their folder
+ */
+export async function fetchHubTokenizer(model: string, options: HubOptions = {}): Promise<string> {
+  const whole = placeOfModel(model, '');
+  if (existsSync(whole)) return whole;
+  const place = `${whole}#tokenizer`;
+  await fetchOnce(hubNameOf(model)!, place, options, assembleTokenizer);
+  return place;
+}
+
+/** Collects the wanted files of a model in a folder. @returns how many were taken from local copies */
+type Collect = (source: ModelSource, folder: string) => Promise<number>;
+
+async function fetchOnce(named: string, place: string, options: HubOptions, collect: Collect): Promise<void> {
+  if (existsSync(place)) return;
   const say = options.say ?? ((sentence) => process.stderr.write(`${sentence}\n`));
   // Lock, because two processes that write the same file would corrupt each other's download.
   makeFolder(path.dirname(place));
   const unlock = await acquireDownloadLock(place, () => say(`another process is fetching ${named}; waiting for it`));
   try {
-    if (!existsSync(place)) await fetchInto(place, parseHubName(named), { ...options, say });
+    if (!existsSync(place)) await fetchInto(place, parseHubName(named), { ...options, say, collect });
   } finally {
     unlock();
   }
@@ -87,10 +110,10 @@ async function acquireDownloadLock(place: string, onWait: () => void): Promise<(
 }
 const POLL_MS = 500;
 
-type FetchOptions = HubOptions & Pick<DownloadOptions, 'say'>;
+type FetchOptions = HubOptions & Pick<DownloadOptions, 'say'> & { readonly collect: Collect };
 
 async function fetchInto(place: string, model: HubModel, options: FetchOptions): Promise<void> {
-  const { environment = process.env, isExternal = false, say } = options;
+  const { environment = process.env, say, collect } = options;
   const cache = new HubCache(model, environment);
   const part = `${place}.part`;
   try {
@@ -107,7 +130,7 @@ async function fetchInto(place: string, model: HubModel, options: FetchOptions):
       localCopies: (file) => cache.candidates(file),
       download: (file, to, isRight) => client.download(file, to, isRight),
     };
-    const reused = await assemble(source, part, isExternal);
+    const reused = await collect(source, part);
     if (reused > 0) say(`reused ${reused} of the files of ${model.name} from ${cache.folder}`);
     recordHashes(place, source);
     renamePath(part, place);
@@ -135,7 +158,7 @@ async function copyFromCache(place: string, model: HubModel, cache: HubCache, op
   const staging = `${place}.cached`;
   rmSync(staging, { recursive: true, force: true });
   try {
-    await assemble(source, staging, isExternal);
+    await options.collect(source, staging);
     recordHashes(place, source);
     renamePath(staging, place);
     return true;

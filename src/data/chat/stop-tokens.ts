@@ -10,7 +10,7 @@ export function chatStopIds(tokenizer: Tokenizer): readonly number[] {
 }
 
 /** The end-of-turn token; undefined if the chat template is missing or unusable, so the model can still be exported. */
-function usableTurnEnd(tokenizer: Tokenizer): number | undefined {
+export function usableTurnEnd(tokenizer: Tokenizer): number | undefined {
   if (tokenizer.chatTemplate === undefined) return undefined;
   try {
     return turnEndOf(tokenizer);

@@ -1,7 +1,7 @@
 /** The worker thread that reads submitted data, so that the host's coordinators never wait for it. */
 
 import path from 'node:path';
-import { movePaths } from '../../config/job-paths.ts';
+import { movePaths, moveTokenizerPaths } from '../../config/job-paths.ts';
 import { writeRunFile } from '../../config/run-file.ts';
 import { type Submission, submittedJob } from '../../config/submitted-run.ts';
 import { nameOfModel } from '../../hub/model.ts';
@@ -37,8 +37,9 @@ const calls = {
     const { base, placeable, sharing, needs, ...preview } = await withShortPaths(roots, async () => {
       const planned = await planJob(submission, roots);
       const job = planned.written;
-      movePaths(job, (file) => paths[paths.push(file) - 1]!);
-      if ('path' in job.tokenizer) paths.push(job.tokenizer.path);
+      const collect = (file: string): string => paths[paths.push(file) - 1]!;
+      movePaths(job, collect);
+      moveTokenizerPaths(job, collect);
       return {
         ...planned.preview,
         base: job.model.base,

@@ -137,8 +137,10 @@ async function shortened(prepared: BuiltinRun, folder: string): Promise<Job> {
   const innerSteps = Math.min(job.outer.innerSteps, pace === 'quick' ? Math.max(minSteps, QUICK_STEPS) : minSteps);
   const place = (named: string): string => (isRemoteData(named) ? named : path.resolve(dataFolder, named));
   const { base } = job.model;
-  if (preparation.kind === 'text' && base === undefined)
-    writeFileAtomic(path.join(folder, 'tokenizer.json'), preparation.tokenizerJson);
+  const hasOwnTokenizer = preparation.kind === 'text' && (base === undefined || Object.keys(job.tokenizer).length > 0);
+  if (hasOwnTokenizer)
+    for (const [name, text] of Object.entries({ ...preparation.beside, 'tokenizer.json': preparation.tokenizerJson }))
+      writeFileAtomic(path.join(folder, name), text);
   return {
     ...(await withSampledData(mapData(job, place), folder)),
     name: 'rehearsal',
@@ -147,7 +149,7 @@ async function shortened(prepared: BuiltinRun, folder: string): Promise<Job> {
     energy: { ...job.energy, plan: undefined },
     islands: 1,
     model: base === undefined ? job.model : { ...job.model, base: placeOfModel(base, dataFolder) },
-    tokenizer: preparation.kind === 'text' && base === undefined ? { path: 'tokenizer.json' } : job.tokenizer,
+    tokenizer: hasOwnTokenizer ? { path: 'tokenizer.json' } : job.tokenizer,
     outer: {
       ...job.outer,
       // The trial times rounds of a known length.

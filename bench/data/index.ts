@@ -3,13 +3,21 @@ import { openDocuments } from '../../deprecated/open-corpus.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
 import { tokenize } from '../../src/data/text/tokenized-text.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
-import { type Figure, median, publish } from '../common/figures.ts';
-import type { BenchOptions } from '../common/sections.ts';
+import { type Figure, median } from '../common/figures.ts';
+import { type BenchOptions, runSections, type Section } from '../common/sections.ts';
+import { chatFigures } from './chats.ts';
 import { tableFigures } from './table-reading.ts';
 
-/** Throughput of tokenizer training and encoding on six novels, and of table parsing. */
-export async function data({ short, json }: BenchOptions): Promise<boolean> {
-  const startedAt = new Date();
+const SECTIONS: readonly Section[] = [
+  { id: 'text', figures: textFigures },
+  { id: 'tables', figures: ({ short }) => tableFigures(short) },
+  { id: 'chats', figures: chatFigures },
+];
+
+export const data = (options: BenchOptions): Promise<boolean> => runSections('data', SECTIONS, options);
+
+/** Throughput of tokenizer training and encoding on six novels. */
+async function textFigures({ short }: BenchOptions): Promise<readonly Figure[]> {
   const folder = path.resolve(import.meta.dirname, '../../data/austen');
   const documents = [...openDocuments(['*.txt'], folder).documents()];
   const texts = documents.map((d) => d.text);
@@ -48,7 +56,5 @@ export async function data({ short, json }: BenchOptions): Promise<boolean> {
       },
     );
   }
-  figures.push(...(await tableFigures(short)));
-  publish('data', startedAt, figures, json);
-  return true;
+  return figures;
 }

@@ -1,14 +1,11 @@
 /** Reads a job's data with the readers that train on them, and describes the first examples. */
 
 import { openTable } from '../../data/tables/table-parts.ts';
-import type { Document } from '../../data/text/records.ts';
 import { tokenize } from '../../data/text/tokenized-text.ts';
-import { idOf, isMasked, MASKED } from '../../data/token-stream.ts';
-import type { Tokenizer } from '../../data/tokenizer.ts';
+import { MASKED } from '../../data/token-stream.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
 import { classesOf, type ImagePreparation, imageFormatOf } from '../../data-loading/image-data.ts';
-import { isPacked, openJobCorpus, readExamples } from '../../data-loading/job-data.ts';
-import { readOptionsOf } from '../../data-loading/preparation.ts';
+import { readExamples } from '../../data-loading/job-data.ts';
 import { wantsFor } from '../../market/agents/tenant/requirements.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
@@ -18,14 +15,13 @@ import { keyWarnings } from '../../run/prepare/key-warnings.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
 import { verificationPackagesOf } from '../../run/verification/host-ability.ts';
 import { whyUnverifiable } from '../../run/verification/verifiable.ts';
+import { describeTokens, firstDocuments } from '../../run/views/record-preview.ts';
 import { plannedStepsOf } from '../../run/views/work.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { Preview, PreviewDocument, Sample } from './schema.ts';
+import type { Preview, Sample } from './schema.ts';
 
 const DOCUMENTS = 5;
 const MAX_TOKENS = { conversations: 1_024, text: 256 } as const;
-/** Plain text is cut to this length before it is tokenized, far beyond the tokens that are shown. */
-const MAX_TEXT_CHARS = 50_000;
 const EXAMPLE_CELLS = 3;
 const MAX_CELL_CHARS = 60;
 const MAX_IMAGES = 60;
@@ -85,7 +81,8 @@ async function promptSample(run: BuiltinRun): Promise<Sample | undefined> {
   return { kind: 'conversations', documents };
 }
 
-async function sampleOf({ job, preparation, tokenizer, readings = [] }: BuiltinRun): Promise<Sample> {
+async function sampleOf(run: BuiltinRun): Promise<Sample> {
+  const { job, preparation, tokenizer, readings = [] } = run;
   const files = trustedFiles(job, '/');
   if (preparation.kind === 'images') return imageSample(job, files, preparation);
   if (preparation.kind === 'table') {
@@ -95,44 +92,15 @@ async function sampleOf({ job, preparation, tokenizer, readings = [] }: BuiltinR
       (part!.column(name) ?? []).slice(0, EXAMPLE_CELLS).map((cell) => String(cell ?? '').slice(0, MAX_CELL_CHARS));
     return { kind: 'table', columns: readings.map((column) => ({ ...column, examples: examplesOf(column.name) })) };
   }
-  const { training } = await openJobCorpus(job, files, readOptionsOf(preparation.reader, tokenizer));
-  const first: Document[] = [];
-  for (const document of training.documents()) if (first.push(document) === DOCUMENTS) break;
+  const first = await firstDocuments(run, DOCUMENTS);
   const kind = first.some(({ conversation }) => conversation !== undefined) ? 'conversations' : 'text';
-  const { tokens, documents: starts } = tokenize(
-    tokenizer!,
-    first.map((each) =>
-      each.conversation === undefined ? { ...each, text: each.text.slice(0, MAX_TEXT_CHARS) } : each,
-    ),
-  );
+  const { tokens, documents: starts } = tokenize(tokenizer!, first);
   const documents = Array.from(starts.subarray(0, DOCUMENTS), (start, i) => {
     const length = (starts[i + 1] ?? tokens.length) - start;
     const shown = tokens.read(start, Math.min(length, MAX_TOKENS[kind]));
     return { tokens: describeTokens(tokenizer!, shown, job), hasMore: length > shown.length };
   });
   return { kind, documents };
-}
-
-/** Decodes one token at a time. Tokens that each hold part of a character are joined. */
-function describeTokens(tokenizer: Tokenizer, tokens: Uint32Array, job: Job): PreviewDocument['tokens'] {
-  const described: PreviewDocument['tokens'] = [];
-  // A decoder drops the space before its first token, so each token is decoded after its predecessor.
-  let [before, pending]: [number[], number[]] = [[], []];
-  for (const [i, token] of tokens.entries()) {
-    const id = idOf(token);
-    // A document with a row of its own has `context + 1` tokens, and nothing predicts the first.
-    const isInputOnly = isMasked(token) || (i === 0 && !isPacked(job));
-    const role = i > job.context && !isPacked(job) ? 'truncated' : isInputOnly ? 'masked' : 'trained';
-    const isSpecial = tokenizer.isSpecial(id);
-    if (!isSpecial) pending.push(id);
-    const text = isSpecial
-      ? tokenizer.tokenOf(id)!
-      : tokenizer.decode([...before, ...pending]).slice(tokenizer.decode(before).length);
-    if (!isSpecial && text.endsWith('\ufffd') && pending.length < 4) continue;
-    described.push({ text, role, isSpecial });
-    [before, pending] = [pending, []];
-  }
-  return described;
 }
 
 async function imageSample(job: Job, files: readonly string[], preparation: ImagePreparation): Promise<Sample> {

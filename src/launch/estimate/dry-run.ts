@@ -19,6 +19,7 @@ import { keyWarnings, runFileText } from '../../run/prepare/key-warnings.ts';
 import { frozenFile } from '../../run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
 import { plannedInnerSteps } from '../../run/prepare/work-defaults.ts';
+import { previewRecord, type RecordPreview } from '../../run/views/record-preview.ts';
 import { readRunFileAndBase } from '../../run-folder/find-model.ts';
 import { bytes, integer } from '../../util/format.ts';
 import { runTrial, type TrialOptions } from './trial-run.ts';
@@ -32,6 +33,8 @@ export interface Plan {
   readonly vocabularySize: number | null;
   /** For a table: how each column was parsed. */
   readonly columns?: readonly ColumnReading[] | undefined;
+  /** For text: the first training record, with its loss mask. */
+  readonly record?: RecordPreview | undefined;
   /** The steps of all islands together. */
   readonly totalSteps: number;
   /** The resolved `outer` section, with the keys of a stored `run.yaml`. */
@@ -145,6 +148,7 @@ export async function planRun(
     trainedParameters: trainedCount,
     vocabularySize: isLanguage(model) ? model.vocabularySize : null,
     columns: prepared.readings,
+    record: await previewRecord(prepared),
     totalSteps,
     outer: job.outer,
     innerSteps: merging.innerSteps,

@@ -51,6 +51,13 @@ const tryUpgrade = (found: ManagedPytorch, options: ObtainOptions): Promise<Mana
     return found;
   });
 
+/** The size of the preferred build, and of the largest one that may be installed instead. `--yes` accepts both. */
+export function downloadSize(builds: readonly Build[]): string {
+  const sizes = builds.map(({ downloadBytes }) => downloadBytes);
+  const maxBytes = Math.max(...sizes);
+  return `about ${bytes(sizes[0]!)}${maxBytes > sizes[0]! ? `, or up to ${bytes(maxBytes)} if its index is unreachable` : ''}`;
+}
+
 /** States the size of the download, asks, and installs. */
 export async function installWithConsent(
   builds: readonly Build[],
@@ -58,13 +65,10 @@ export async function installWithConsent(
 ): Promise<Obtained<ManagedPytorch>> {
   const [preferred] = builds;
   if (preferred === undefined) return { kind: 'unavailable', reason: 'PyTorch has no build for this system.' };
-  const maxBytes = Math.max(...builds.map(({ downloadBytes }) => downloadBytes));
-  const fallback =
-    maxBytes > preferred.downloadBytes ? `, or up to ${bytes(maxBytes)} if its index is unreachable` : '';
   if (options.confirm === undefined)
     return {
       kind: 'unavailable',
-      reason: `${describeBuild(preferred)} is not installed, and there is no terminal to confirm its download (about ${bytes(preferred.downloadBytes)}${fallback}). Pass --yes, or run \`heliotrope pytorch install\`.`,
+      reason: `${describeBuild(preferred)} is not installed, and there is no terminal to confirm its download (${downloadSize(builds)}). Pass --yes, or run \`heliotrope pytorch install\`.`,
     };
   const plan = await planInstall(builds, options);
   await requireSpace(plan.build, options.environment);

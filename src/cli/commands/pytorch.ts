@@ -12,7 +12,7 @@ import {
   serves,
 } from '../../accelerator/install/environment.ts';
 import { isCurrent, isUpgradable, removePytorch } from '../../accelerator/install/install.ts';
-import { installWithConsent, upgradeWithConsent } from '../../accelerator/install/obtain.ts';
+import { downloadSize, installWithConsent, upgradeWithConsent } from '../../accelerator/install/obtain.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
 import { withJson } from '../common/arguments.ts';
@@ -88,7 +88,7 @@ async function install(mode: 'install' | 'repair', options: InstallOptions, cont
     if (confirm === undefined)
       throw new HelioError(
         'HELIO-1006',
-        `There is no terminal to confirm the download of about ${bytes(choice.builds[0]!.downloadBytes)}.`,
+        `There is no terminal to confirm the download of ${downloadSize(choice.builds)}.`,
         'Pass --yes.',
       );
     const obtained = await installWithConsent(choice.builds, { environment, say: tell, confirm, signal });
@@ -140,9 +140,7 @@ async function status({ environment, json }: CommandContext): Promise<number> {
   }
   const isServed = pytorch !== undefined && (pytorch.source === 'own' || serves(pytorch.installed, builds));
   if (recommended !== undefined && !isServed)
-    print(
-      `\n\`heliotrope pytorch install\` downloads ${describeBuild(recommended)}, about ${bytes(recommended.downloadBytes)}.`,
-    );
+    print(`\n\`heliotrope pytorch install\` downloads ${describeBuild(recommended)}, ${downloadSize(builds)}.`);
   return exitStatus;
 }
 

@@ -5,6 +5,9 @@ import { count, known } from './fields.ts';
 
 export const DOWNLOAD_FORMATS = ['hf', 'gguf', 'gguf-q8_0', 'onnx', 'peft'] as const;
 export type DownloadFormat = (typeof DOWNLOAD_FORMATS)[number];
+/** What accompanies a single file: the Modelfile of a GGUF download, and the tokenizer of an ONNX download. */
+export const COMPANION_FORMATS = ['modelfile', 'tokenizer'] as const;
+export type CompanionFormat = (typeof COMPANION_FORMATS)[number];
 
 const MAX_TEXT_CHARS = 16_000;
 export const MAX_MESSAGES = 100;

@@ -1,10 +1,11 @@
 /** Uploads and downloads that continue where an earlier attempt, or an earlier process, has stopped. */
 import { createHash } from 'node:crypto';
 import { createReadStream, existsSync } from 'node:fs';
-import { mkdir, mkdtemp, open, rename, rm, stat } from 'node:fs/promises';
+import { mkdir, mkdtemp, open, readFile, rename, rm, stat } from 'node:fs/promises';
 import path from 'node:path';
 import type { DownloadFormat } from '../api-schemas/inference.ts';
 import { sendInParts, type UploadProgress } from '../api-schemas/upload-parts.ts';
+import { instructionsOf, writeModelfile } from '../run-folder/modelfile-path.ts';
 import { HelioError } from '../util/errors.ts';
 import { type Connection, RequestError } from './connection.ts';
 import type { DownloadOptions, TransferOptions } from './types.ts';
@@ -91,8 +92,44 @@ export async function downloadModel(
   const out = path.resolve(named ?? label.replace(/^\.|[^\p{L}\p{M}\p{N}._-]/gu, '-') + SUFFIXES[format]);
   if (existsSync(out)) throw new HelioError('HELIO-1006', `${out} already exists.`, 'Choose another path with --out.');
   await mkdir(path.dirname(out), { recursive: true });
+  const at = `/v1/runs/${encodeURIComponent(run)}/checkpoints/final`;
+  await fetchTo(connection, `${at}/${format}`, out, { onProgress, signal });
+  try {
+    if (format === 'gguf' || format === 'gguf-q8_0') await fetchModelfile(connection, at, out, { signal });
+    const tokenizer = `${out.replace(/\.onnx$/i, '')}-tokenizer`;
+    // A model that came as a folder has its tokenizer inside.
+    if (format === 'onnx' && (await stat(out)).isFile() && !existsSync(tokenizer))
+      await fetchTo(connection, `${at}/tokenizer`, tokenizer, { signal });
+  } catch (error) {
+    // A table model has no tokenizer, and an older server offers neither.
+    if (!(error instanceof HelioError) || !UNAVAILABLE.includes(error.code)) throw error;
+  }
+  return out;
+}
+
+const UNAVAILABLE: readonly string[] = ['HELIO-1005', 'HELIO-1006'];
+
+/** The server's Modelfile names the file as the server does, so it is written again for `gguf`. */
+async function fetchModelfile(
+  connection: Connection,
+  at: string,
+  gguf: string,
+  options: TransferOptions,
+): Promise<void> {
+  const received = `${gguf}.received`;
+  await fetchTo(connection, `${at}/modelfile`, received, options);
+  writeModelfile(gguf, instructionsOf(await readFile(received, 'utf8')));
+  await rm(received);
+}
+
+/** Downloads a file, or unpacks an archive. An interrupted download resumes. */
+async function fetchTo(
+  connection: Connection,
+  at: string,
+  out: string,
+  { onProgress, signal }: TransferOptions,
+): Promise<void> {
   const partial = `${out}.part`;
-  const at = `/v1/runs/${encodeURIComponent(run)}/checkpoints/final/${format}`;
   const request = { method: 'GET', at, idleTimeoutMs: DOWNLOAD_IDLE_MS, signal } as const;
   const isArchive = await connection.retrying(request, async (onReceived) => {
     const { size = 0 } = existsSync(partial) ? await stat(partial) : {};
@@ -115,7 +152,6 @@ export async function downloadModel(
     return response.headers['content-type'] === 'application/x-tar';
   });
   await (isArchive ? unpack(partial, out) : rename(partial, out));
-  return out;
 }
 
 /** Unpacks the plain files of an archive with one top-level folder, completely or not at all, and deletes it. */

@@ -53,7 +53,7 @@ export interface LogOptions {
 }
 
 export interface DownloadOptions extends TransferOptions {
-  /** `hf` (default) and `peft` are folders. `gguf`, `gguf-q8_0` and `onnx` are files. */
+  /** `hf` (default) and `peft` are folders. `gguf`, `gguf-q8_0` and `onnx` are files, with a Modelfile or a tokenizer folder beside them. */
   readonly format?: DownloadFormat | undefined;
   /** The path to create. Default: named after the job. */
   readonly out?: string | undefined;

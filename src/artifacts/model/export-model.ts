@@ -2,9 +2,11 @@ import { copyFileSync, existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { changedBaseNotices, openModel } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
+import { TOKENIZER_FILES } from '../../data/tokenizer/special-tokens.ts';
 import { hubNameOf, placeOfModel } from '../../hub/model.ts';
 import { encodeGguf, type GgufType } from '../../ml/gguf/gguf.ts';
 import { ggufDifferences } from '../../ml/gguf/gguf-tokenizer.ts';
+import { modelfileOf } from '../../ml/gguf/modelfile.ts';
 import { baseReference } from '../../ml/models/adapter.ts';
 import { ADAPTER_CONFIG, ADAPTER_WEIGHTS } from '../../ml/models/adapter-config.ts';
 import { configReader } from '../../ml/models/config-reader.ts';
@@ -13,7 +15,7 @@ import { isLanguage, needsPyTorch, parametersOf } from '../../ml/models/model.ts
 import { isAdapterFolder } from '../../ml/models/model-folder.ts';
 import { saveOnnx } from '../../ml/models/onnx-file.ts';
 import { readText, savedWeightBytes, totalBytes } from '../../ml/models/shards.ts';
-import { saveTokenizer, tokenIdsOf } from '../../ml/models/tokenizer-files.ts';
+import { saveTokenizer, tokenIdsOf, writeTokenizerFiles } from '../../ml/models/tokenizer-files.ts';
 import { countParameters } from '../../ml/tensor/parameters.ts';
 import { openSafetensors, writeSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { outputsGraph } from '../../ml/training/training-graph.ts';
@@ -26,10 +28,12 @@ import {
   withTrainedContext,
 } from '../../run/checkpoints/trained-model.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
+import { writeModelfile } from '../../run-folder/modelfile-path.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { requireDiskSpace } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic, writePiecesAtomic } from '../../util/files.ts';
+import { exportedTokenizer, withChatUse, writeTokenizerBeside } from './export-tokenizer.ts';
 
 export type ExportFormat = 'transformers' | 'onnx' | 'gguf' | 'peft';
 
@@ -60,7 +64,8 @@ function copyExternalAdapter(folder: string, out: string | undefined): string {
     );
   const place = path.resolve(out ?? path.join(folder, 'adapter'));
   makeFolder(place);
-  for (const name of files) copyFileSync(path.join(folder, name), path.join(place, name));
+  const tokenizer = TOKENIZER_FILES.filter((name) => existsSync(path.join(folder, name)));
+  for (const name of [...files, ...tokenizer]) copyFileSync(path.join(folder, name), path.join(place, name));
   return place;
 }
 
@@ -73,7 +78,7 @@ export function writeModel(
 ): string {
   switch (format) {
     case 'onnx':
-      return writeOnnx(findRun(runs, run), out);
+      return writeOnnx(findRun(runs, run), out, notify);
     case 'transformers':
       return withOpened(runs, run, (trained) => writeTransformers(trained, out, notify));
     case 'gguf':
@@ -93,7 +98,7 @@ function withOpened(runs: string, run: string, work: (trained: TrainedLanguageMo
   }
 }
 
-function writeOnnx(folder: string, out: string | undefined): string {
+function writeOnnx(folder: string, out: string | undefined, notify: (notice: string) => void): string {
   requireWeights(folder);
   requireOwnModel(folder);
   const opened = openModel(folder);
@@ -109,6 +114,7 @@ function writeOnnx(folder: string, out: string | undefined): string {
     requireDiskSpace('the export', 4 * countParameters(parametersOf(model)), file, OTHER_DISK);
     const names = isLanguage(model) ? ONNX_NAMES : undefined;
     saveOnnx(file, outputsGraph(model, 1, names), path.basename(folder), opened.parameters);
+    if (isLanguage(model)) writeTokenizerBeside(file, folder, notify);
     return file;
   } finally {
     opened.close();
@@ -148,17 +154,20 @@ function writeGguf(
 ): string {
   const { folder, model, parameters } = trained;
   const name = path.basename(folder);
+  const tokenizer = withChatUse(trained);
   const file = path.resolve(out ?? path.join(folder, `${name}-${type}.gguf`));
   requireDiskSpace('the export', MIN_GGUF_BYTES[type] * countParameters(parametersOf(model)), file, OTHER_DISK);
   try {
-    writePiecesAtomic(file, encodeGguf(model, parameters, trained, name, type));
+    writePiecesAtomic(file, encodeGguf(model, parameters, tokenizer, name, type));
   } catch (error) {
     if (!(error instanceof HelioError) || error.code !== 'HELIO-1006') throw error;
     const convert = `${conversionCommand(path.resolve(folder, 'transformers'), type)} --outfile "${file}"`;
     const commands = `To use llama.cpp's converter, run \`heliotrope export "${folder}"\`, then in a clone of llama.cpp: \`${convert}\`.`;
     throw new HelioError(error.code, error.what, needsPyTorch(model) ? commands : `${error.remedy} ${commands}`);
   }
-  for (const difference of ggufDifferences(trained)) notify(difference);
+  const { instructions, notices } = modelfileOf(tokenizer);
+  writeModelfile(file, instructions);
+  for (const notice of [...ggufDifferences(trained), ...notices]) notify(notice);
   return file;
 }
 
@@ -191,6 +200,7 @@ function writePeft(folder: string, out: string | undefined, notify: (notice: str
     if (target !== path.resolve(adapter)) writeSafetensors(path.join(target, ADAPTER_WEIGHTS), tensors);
     const config = { ...json, ...reference, target_modules: targets };
     writeFileAtomic(path.join(target, ADAPTER_CONFIG), `${JSON.stringify(config, null, 2)}\n`);
+    writeTokenizerFiles(target, exportedTokenizer(folder));
   } finally {
     close();
   }

@@ -1,13 +1,16 @@
 /** Publishes an exported model and its card on the Hugging Face Hub. */
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { storedJobOf } from '../../config/run-file.ts';
+import { TOKENIZER_FILES } from '../../data/tokenizer/special-tokens.ts';
 import { allNamedData } from '../../data-loading/data-access.ts';
 import { type UploadFile, type UploadTarget, uploadToHub } from '../../hub/upload.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
+import { modelfilePath } from '../../run-folder/modelfile-path.ts';
 import { readJson } from '../../util/files.ts';
 import { markdownCode } from '../../util/markdown.ts';
 import type { ExportFormat } from './export-model.ts';
+import { exportedTokenizer } from './export-tokenizer.ts';
 
 export interface Push {
   /** The run's folder. */
@@ -26,10 +29,13 @@ const FULL_WEIGHTS = /^model(-\d+-of-\d+)?\.safetensors(\.index\.json)?$/;
 export function pushModel(target: UploadTarget, { folder, format, out, isPublic, say }: Push): Promise<string> {
   const card = cardFor(folder, format, target.repo, path.basename(out));
   const files = exportedFiles(folder, format, out).map((each) => withoutLocalBase(each, say));
+  // An earlier upload's chat_template.jinja would take precedence over a template in tokenizer_config.json.
+  const hasTokenizer = files.some(({ name }) => name === 'tokenizer.json');
   return uploadToHub(target, {
     files: [...files, ...(card === undefined ? [] : [{ name: 'README.md', text: card }])],
     title: `Upload ${path.basename(folder)} (${format})`,
-    supersedes: (name) => format === 'transformers' && FULL_WEIGHTS.test(name),
+    supersedes: (name) =>
+      (format === 'transformers' && FULL_WEIGHTS.test(name)) || (hasTokenizer && name === 'chat_template.jinja'),
     isPublic,
     say,
   });
@@ -37,13 +43,18 @@ export function pushModel(target: UploadTarget, { folder, format, out, isPublic,
 
 /** Lists model files only: `--out` may name a folder that holds anything else. */
 function exportedFiles(folder: string, format: ExportFormat, out: string): readonly UploadFile[] {
-  const inFolder = (name: string): boolean => isModelFile(name) && (format !== 'peft' || name.startsWith('adapter_'));
-  const files = statSync(out).isDirectory()
-    ? readdirSync(out).flatMap((name) => (inFolder(name) ? [path.join(out, name)] : []))
-    : [out, ...(format === 'onnx' ? [`${out}.data`, ...onnxCompanions(folder)] : [])].filter((file) =>
-        existsSync(file),
-      );
-  return files.map((file) => ({ name: path.basename(file), file }));
+  const existing = (files: readonly string[]): readonly UploadFile[] =>
+    files.filter((file) => existsSync(file)).map((file) => ({ name: path.basename(file), file }));
+  if (format === 'gguf') return [...existing([out]), { name: 'Modelfile', file: modelfilePath(out) }];
+  // An ONNX graph takes encoded inputs, so its user needs the tokenizer or the table and image preprocessing.
+  if (format === 'onnx')
+    return [
+      ...existing([out, `${out}.data`, path.join(folder, 'preparation.json')]),
+      ...Object.entries(exportedTokenizer(folder)).map(([name, text]) => ({ name, text })),
+    ];
+  const isWanted = (name: string): boolean =>
+    isModelFile(name) && (format !== 'peft' || name.startsWith('adapter_') || TOKENIZER_FILES.includes(name));
+  return existing(readdirSync(out).flatMap((name) => (isWanted(name) ? [path.join(out, name)] : [])));
 }
 
 /** An adapter of a local base names it by an absolute path, which is private and of no use on another machine. */
@@ -56,10 +67,6 @@ function withoutLocalBase(upload: UploadFile, say: Push['say']): UploadFile {
   say(`the base model ${base} is not uploaded; the adapter's users need a copy, which its config calls "${name}"`);
   return { name: upload.name, text: `${JSON.stringify({ ...config, base_model_name_or_path: name }, null, 2)}\n` };
 }
-
-/** An ONNX graph takes encoded inputs, so its user needs the tokenizer or the table and image preprocessing. */
-const onnxCompanions = (folder: string): readonly string[] =>
-  ['tokenizer.json', 'preparation.json'].map((name) => path.join(folder, name));
 
 const USAGE: Readonly<Record<Exclude<ExportFormat, 'transformers'>, (repo: string, file: string) => string>> = {
   peft: (repo) =>

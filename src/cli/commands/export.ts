@@ -8,6 +8,7 @@ import { GGUF_TYPES } from '../../ml/gguf/gguf.ts';
 import { autoClassOf, type JsonObject } from '../../ml/models/text-config.ts';
 import { isExternalRun, whyPartial } from '../../run/checkpoints/trained-model.ts';
 import { findModel } from '../../run-folder/find-model.ts';
+import { modelfilePath } from '../../run-folder/modelfile-path.ts';
 import { HelioError } from '../../util/errors.ts';
 import { readJson } from '../../util/files.ts';
 import { EXPORT_FORMATS } from '../common/choices.ts';
@@ -72,7 +73,7 @@ const USE: Readonly<Record<ExportFormat, (out: string) => string>> = {
   transformers: (out) =>
     `${autoClassOf(readJson<JsonObject>(path.join(out, 'config.json')) ?? {})}.from_pretrained(${JSON.stringify(out)})`,
   onnx: (out) => `onnxruntime.InferenceSession(${JSON.stringify(out)})`,
-  gguf: (out) => `llama-cli -m ${out}`,
+  gguf: (out) => `llama-cli -m ${out}, or ollama create NAME -f ${modelfilePath(out)}`,
   peft: (out) => `PeftModel.from_pretrained(base, ${JSON.stringify(out)})`,
 };
 

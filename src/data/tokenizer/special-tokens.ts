@@ -10,6 +10,8 @@ export const BESIDE = [
   'generation_config.json',
 ] as const;
 
+export const TOKENIZER_FILES: readonly string[] = ['tokenizer.json', ...BESIDE];
+
 const ROLES = ['bos', 'eos', 'unk', 'pad', 'sep', 'cls', 'mask'] as const;
 export type Role = (typeof ROLES)[number];
 

@@ -4,11 +4,15 @@ import path from 'node:path';
 import { Readable } from 'node:stream';
 import { create } from 'tar';
 import { downloadStem } from '../../api-schemas/download-name.ts';
-import type { DownloadFormat } from '../../api-schemas/inference.ts';
+import type { CompanionFormat, DownloadFormat } from '../../api-schemas/inference.ts';
+import { withChatUse } from '../../artifacts/model/export-tokenizer.ts';
+import { TOKENIZER_FILES } from '../../data/tokenizer/special-tokens.ts';
 import { encodeGguf } from '../../ml/gguf/gguf.ts';
+import { modelfileOf } from '../../ml/gguf/modelfile.ts';
 import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
+import { modelfileText } from '../../run-folder/modelfile-path.ts';
 import { readTitle } from '../../run-folder/title-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { diskSpaceOf } from '../../util/disk-space.ts';
@@ -45,7 +49,7 @@ const BINARY = 'application/octet-stream';
 export async function download(
   source: RunSource,
   checkpoint: string,
-  format: DownloadFormat,
+  format: DownloadFormat | CompanionFormat,
   converter?: Converter,
 ): Promise<Download> {
   const tenant = tenantOfRun(source.run);
@@ -53,7 +57,10 @@ export async function download(
   const open = openByTenant.get(tenant) ?? 0;
   if (open >= MAX_CONCURRENT_DOWNLOADS)
     throw new HelioError('HELIO-3006', `Too many model downloads are in progress (${open}).`, 'Try again in a minute.');
-  const isOffered = checkpoint === 'final' && converter !== undefined && formatsOf(source).includes(format);
+  const isOffered =
+    format === 'modelfile' || format === 'tokenizer'
+      ? formatsOf(source).includes('gguf')
+      : checkpoint === 'final' && converter !== undefined && formatsOf(source).includes(format);
   if (format !== 'hf' && format !== 'gguf' && !isOffered)
     throw new HelioError(
       'HELIO-1005',
@@ -73,17 +80,26 @@ export async function download(
     stream: toStream(pieces, done),
   });
   try {
-    if (format === 'hf') return sent(`${name}.tar`, TAR, folderAsTar(folder, name, isDownloadable));
+    const archive = (stem: string, files: readonly string[]): Download =>
+      sent(`${stem}.tar`, TAR, asTar(folder, stem, files));
+    const tokenizer = filesIn(folder, (file) => TOKENIZER_FILES.includes(file));
+    if (format === 'hf') return archive(name, filesIn(folder, isDownloadable));
+    if (format === 'tokenizer') return archive(`${name}-tokenizer`, tokenizer);
     if (format === 'peft')
-      return sent(`${name}-adapter.tar`, TAR, folderAsTar(adapterFolder(folder)!, `${name}-adapter`, isAdapterFile));
-    if (format === 'gguf') {
+      return archive(`${name}-adapter`, [...filesIn(adapterFolder(folder)!, isAdapterFile), ...tokenizer]);
+    if (format === 'gguf' || format === 'modelfile') {
       const trained = openLanguageModel(folder, folder);
       cleanups.unshift(trained.close);
+      const files = withChatUse(trained);
+      if (format === 'modelfile') {
+        const text = modelfileText(`${name}-f16.gguf`, modelfileOf(files).instructions);
+        return sent(`${name}.Modelfile`, BINARY, yielding([Buffer.from(text)]));
+      }
       // Called here, so that an unsupported tokenizer gives an error response and not a broken file.
       return sent(
         `${name}-f16.gguf`,
         BINARY,
-        yielding(encodeGguf(trained.model, trained.parameters, trained, name, 'f16')),
+        yielding(encodeGguf(trained.model, trained.parameters, files, name, 'f16')),
       );
     }
     const isFull = (await diskSpaceOf(source.folder)).state === 'full';
@@ -100,13 +116,17 @@ export async function download(
     });
     if (signal.aborted) throw new HelioError('HELIO-3006', 'The download was canceled.', 'Request it again.');
     // A large ONNX model has its weights in a second file.
-    return readdirSync(scratch).length === 1
-      ? sent(file, BINARY, createReadStream(out))
-      : sent(
+    return existsSync(`${out}.data`)
+      ? sent(
           `${name}-onnx.tar`,
           TAR,
-          folderAsTar(scratch, name, () => true),
-        );
+          asTar(
+            scratch,
+            name,
+            filesIn(scratch, () => true),
+          ),
+        )
+      : sent(file, BINARY, createReadStream(out));
   } catch (error) {
     done();
     throw error;
@@ -129,8 +149,16 @@ function scratchBeside(runFolder: string): string {
 
 const isAdapterFile = (file: string): boolean => file.startsWith('adapter_');
 
-function folderAsTar(folder: string, name: string, isWanted: (file: string) => boolean): AsyncIterable<Uint8Array> {
-  return Readable.from(create({ cwd: folder, prefix: name, portable: true }, readdirSync(folder).filter(isWanted)));
+const filesIn = (folder: string, isWanted: (file: string) => boolean): readonly string[] =>
+  readdirSync(folder).flatMap((file) => (isWanted(file) ? [path.join(folder, file)] : []));
+
+/** An archive with one folder `name`, which has the files from `cwd` and its subfolders side by side. */
+function asTar(cwd: string, name: string, files: readonly string[]): AsyncIterable<Uint8Array> {
+  const onWriteEntry = (entry: { path: string }): void => {
+    entry.path = path.basename(entry.path);
+  };
+  const entries = files.map((file) => path.relative(cwd, file));
+  return Readable.from(create({ cwd, prefix: name, portable: true, onWriteEntry }, entries));
 }
 
 async function* yielding(pieces: Iterable<Uint8Array>): AsyncGenerator<Uint8Array> {

@@ -1,3 +1,4 @@
+import { questionOf } from '../../data/chat/encode-chat.ts';
 import { chatStopIds } from '../../data/chat/stop-tokens.ts';
 import { precompiled } from '../../data/tokenizer/precompiled.ts';
 import { templateOf } from '../../data/tokenizer/template.ts';
@@ -9,6 +10,7 @@ import {
   vocabularyOf,
 } from '../../data/tokenizer/tokenizer-json.ts';
 import { WORDS } from '../../data/tokenizer/unicode.ts';
+import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { GgufValue } from '../models/family.ts';
 import type { FolderTokenizer } from '../models/tokenizer-files.ts';
@@ -67,6 +69,21 @@ function collapsesSpaces(steps: readonly TokenizerComponent[]): boolean {
 /** GGUF token types. `control` marks special tokens, and `unused` marks padding rows of the embedding. */
 const KIND = { normal: 1, unknown: 2, control: 3, userDefined: 4, unused: 5, byte: 6 } as const;
 
+export interface GgufTokenizerFiles extends FolderTokenizer {
+  /** Whether the model was trained on conversations; undefined if that is unknown. */
+  readonly isChat?: boolean;
+}
+
+/**
+ * The tokens that llama.cpp and Ollama are told to add to every prompt. Training adds none to a conversation, so a
+ * chat model gets only a begin-of-text token that its template writes: both programs then add it just once.
+ */
+export function addedAroundPrompt({ tokenizer, tokenizerJson, isChat }: GgufTokenizerFiles) {
+  const around = templateOf(parseTokenizerJson(tokenizerJson).post_processor);
+  const question = isChat === true ? orUndefined(() => questionOf(tokenizer, '?')) : undefined;
+  return question === undefined ? around : { before: around.before.filter((id) => id === question[0]), after: [] };
+}
+
 type Entry = readonly [key: string, value: GgufValue];
 
 /**
@@ -75,7 +92,8 @@ type Entry = readonly [key: string, value: GgufValue];
  * @param rows number of rows in the model's embedding
  * @throws HelioError HELIO-1004 if llama.cpp would tokenize differently
  */
-export function ggufTokenizer({ tokenizer, tokenizerJson }: FolderTokenizer, rows: number): readonly Entry[] {
+export function ggufTokenizer(files: GgufTokenizerFiles, rows: number): readonly Entry[] {
+  const { tokenizer, tokenizerJson } = files;
   const json = parseTokenizerJson(tokenizerJson);
   const { model, added_tokens: added } = json;
   const rule = ruleOf(json);
@@ -95,6 +113,7 @@ export function ggufTokenizer({ tokenizer, tokenizerJson }: FolderTokenizer, row
   const begin = template.before[0] ?? (special.bos === undefined ? endOfTextId : idOf(special.bos)) ?? endOfTextId;
   // llama.cpp ends generation at `eos`, `eot` and `eom`.
   const [, turnEnd, otherEnd] = chatStopIds(tokenizer);
+  const { before, after } = addedAroundPrompt(files);
   const ids: readonly (readonly [string, number | undefined])[] = [
     ['bos', begin],
     ['eos', endOfTextId],
@@ -110,8 +129,8 @@ export function ggufTokenizer({ tokenizer, tokenizerJson }: FolderTokenizer, row
     ...ids.flatMap(([role, id]): readonly Entry[] =>
       id === undefined ? [] : [[`tokenizer.ggml.${role}_token_id`, { kind: 'uint32', value: id }]],
     ),
-    ['tokenizer.ggml.add_bos_token', { kind: 'bool', value: template.before.length > 0 }],
-    ['tokenizer.ggml.add_eos_token', { kind: 'bool', value: template.after.length > 0 }],
+    ['tokenizer.ggml.add_bos_token', { kind: 'bool', value: before.length > 0 }],
+    ['tokenizer.ggml.add_eos_token', { kind: 'bool', value: after.length > 0 }],
     ...(chatTemplate === undefined
       ? []
       : [['tokenizer.chat_template', { kind: 'string', value: chatTemplate }] as const]),

@@ -1,9 +1,8 @@
 import { type GgufLayout, type GgufValue, positionsOf, uint32 } from '../models/family.ts';
 import { ggufLayoutOf, type LanguageConfig, parametersOf } from '../models/model.ts';
-import type { FolderTokenizer } from '../models/tokenizer-files.ts';
 import { float32ToFloat16 } from '../tensor/half.ts';
 import { elementsOf, type ParameterArrays } from '../tensor/parameters.ts';
-import { ggufTokenizer } from './gguf-tokenizer.ts';
+import { type GgufTokenizerFiles, ggufTokenizer } from './gguf-tokenizer.ts';
 
 /** GGUF files, version 3, as llama.cpp reads them (ggml/docs/gguf.md of that project). */
 
@@ -38,7 +37,7 @@ interface GgufTensor {
 export function encodeGguf(
   model: LanguageConfig,
   parameters: ParameterArrays,
-  tokenizer: FolderTokenizer,
+  tokenizer: GgufTokenizerFiles,
   name: string,
   type: GgufType,
 ): Iterable<Uint8Array> {

@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs';
+import { existsSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { withStopTokens } from '../../data/chat/stop-tokens.ts';
 import { BESIDE, type FilesBeside } from '../../data/tokenizer/special-tokens.ts';
@@ -52,8 +52,14 @@ export function saveTokenizer(
     ...beside,
     'tokenizer.json': tokenizerJson,
   };
-  for (const [name, text] of Object.entries(withStopTokens(all, tokenizer)))
-    writeFileAtomic(path.join(folder, name), text);
+  writeTokenizerFiles(folder, withStopTokens(all, tokenizer));
+}
+
+/** Also deletes the other files of an earlier tokenizer, whose chat_template.jinja would take precedence. */
+export function writeTokenizerFiles(folder: string, files: FilesBeside): void {
+  for (const [name, text] of Object.entries(files)) writeFileAtomic(path.join(folder, name), text);
+  if (files['tokenizer.json'] === undefined) return;
+  for (const name of BESIDE) if (files[name] === undefined) rmSync(path.join(folder, name), { force: true });
 }
 
 /** BOS and EOS ids for `config.json`. */

@@ -38,9 +38,10 @@
     <summary>Run the GGUF file on your machine</summary>
     <p>With llama.cpp:</p>
     <Command text="llama-cli -m {gguf}" />
-    <p>With Ollama, save the line <code>FROM ./{gguf}</code> as <code>Modelfile</code> beside the download. Then:</p>
-    <Command text="ollama create {inOllama}" />
+    <p>With Ollama, save the <a href={runPath(run, 'checkpoints', 'final', 'modelfile')} download>Modelfile</a> beside the download. Then:</p>
+    <Command text="ollama create {inOllama} -f {stem}-final.Modelfile" />
     <Command text="ollama run {inOllama}" />
+    <p>The ONNX file needs the <a href={runPath(run, 'checkpoints', 'final', 'tokenizer')} download>tokenizer</a>.</p>
   </details>
 {/if}
 

@@ -1,3 +1,6 @@
+import { hash } from 'node:crypto';
+import { statSync } from 'node:fs';
+import path from 'node:path';
 import { HelioError } from '../../util/errors.ts';
 import { heldOutOfFirst, isHeldOut, shardOfRows } from '../examples.ts';
 import { permutation } from '../permutation.ts';
@@ -10,6 +13,7 @@ import { COMMENTS_SKIPPED, type Document, documentOf, type RecordOptions } from 
 import { documentOfV1 } from './records-v1.ts';
 import { notText } from './table-corpus.ts';
 import { countLines, cutAt, lineStart, readPieces, sizeOf, type TextFile } from './text-file.ts';
+import { prepareCache } from './unpack.ts';
 
 export type { Document } from './records.ts';
 
@@ -127,6 +131,19 @@ function isIndexable(files: readonly CorpusFile[], { maxIndexedBytes = MAX_INDEX
   return sum('bytes') <= maxIndexedBytes && sum('documents') <= MAX_INDEXED_RECORDS;
 }
 
+const MIN_CACHED_BYTES = 2 ** 24;
+
+/** Where the host leaves the index of many records for the islands on its machine. */
+function indexCacheOf(parts: readonly FilePart[]): string | undefined {
+  const { field, options } = parts[0]!;
+  if (options.folder === undefined || parts.reduce((sum, { file }) => sum + file.bytes, 0) < MIN_CACHED_BYTES)
+    return undefined;
+  const files = parts.map(({ file: { file, bytes } }) => [file, bytes, statSync(file).mtimeMs]);
+  const key = JSON.stringify([files, field, options.version, options.hasChatTemplate, options.addedTokens]);
+  prepareCache(options.folder);
+  return path.join(options.folder, `${hash('sha256', key)}.index`);
+}
+
 /** The text files as they are, followed by the records of all files in the order of their content's hash. */
 function inContentOrder(parts: readonly FilePart[], share: number, rule: SplitRule): Corpus {
   const files = parts.map(({ file }) => file);
@@ -138,7 +155,11 @@ function inContentOrder(parts: readonly FilePart[], share: number, rule: SplitRu
     if (opened === undefined) {
       const report = new ReadingReport();
       const readers = records.map((part) => ({ file: part.file, read: lineReader(part, report) }));
-      const index = new RecordIndex(readers, rule === 'grouped');
+      const index = new RecordIndex(
+        readers,
+        rule === 'grouped',
+        rule === 'grouped' ? indexCacheOf(records) : undefined,
+      );
       opened = { index, split: splitByContent(index.keys, { share, rule }) };
     }
     return opened;

@@ -1,5 +1,7 @@
 /** Random access to the records of JSON Lines files, so that they can be read in an order other than the files'. */
 import { hash } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { bytesOf, writeFileAtomic } from '../../util/files.ts';
 import { RowHashes } from '../row-order.ts';
 import type { Document } from './document.ts';
 import { readPieces, readRanges, type TextFile } from './text-file.ts';
@@ -23,6 +25,8 @@ const contentOf = (document: Document): string =>
 export const digestOf = (document: Document): string =>
   hash('sha1', contentOf(document.conversation === undefined ? document : { ...document, text: '' }), 'base64');
 
+const RECORD_BYTES = 24;
+
 /** Takes 24 bytes of memory for each record, and holds none of their text. */
 export class RecordIndex {
   /** The hash of each record's content. */
@@ -31,11 +35,22 @@ export class RecordIndex {
   /** For each record: its file, its line number, and the offsets of its first byte and after its last. */
   readonly #places: Uint32Array;
 
-  /** Parses all records once. Each file must be smaller than 4 GiB. `isDigested` gives other keys, faster. */
-  constructor(files: readonly RecordFile[], isDigested = false) {
+  /**
+   * Parses all records once. Each file must be smaller than 4 GiB.
+   *
+   * @param isDigested gives other keys, faster
+   * @param cache a file that keeps the index for other processes; its name must identify the records
+   */
+  constructor(files: readonly RecordFile[], isDigested = false, cache?: string) {
+    this.#files = files;
+    if (cache !== undefined && bytesOf(cache) > 0) {
+      const { buffer } = new Uint8Array(readFileSync(cache));
+      this.keys = new Float64Array(buffer, 0, buffer.byteLength / RECORD_BYTES);
+      this.#places = new Uint32Array(buffer, this.keys.byteLength);
+      return;
+    }
     const lines = files.reduce((sum, { file }) => sum + file.documents, 0);
     const hashes = new RowHashes(lines);
-    this.#files = files;
     this.#places = new Uint32Array(4 * lines);
     let count = 0;
     for (const [index, { file, read }] of files.entries()) {
@@ -55,6 +70,12 @@ export class RecordIndex {
       }
     }
     this.keys = hashes.keys().subarray(0, count);
+    if (cache === undefined) return;
+    const arrays = [this.keys, this.#places.subarray(0, 4 * count)];
+    writeFileAtomic(
+      cache,
+      Buffer.concat(arrays.map(({ buffer, byteLength }) => new Uint8Array(buffer, 0, byteLength))),
+    );
   }
 
   *documents(records: Uint32Array): Generator<Document> {

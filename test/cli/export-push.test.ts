@@ -136,7 +136,7 @@ it('announces the whole size of a file above 4 GiB', async () => {
 
 it('describes a GGUF upload as one', async () => {
   await push({ format: 'gguf', public: true, push: 'https://huggingface.co/ada/tiny/', out: `${scratch}/tiny.gguf` });
-  expect([hub.visibility, ...hub.files.keys()]).toEqual(['public', 'tiny.gguf', 'README.md']);
+  expect([hub.visibility, ...hub.files.keys()]).toEqual(['public', 'tiny.gguf', 'Modelfile', 'README.md']);
   expect(String(hub.files.get('README.md'))).toMatch(/^library_name: gguf$.*llama-cli -hf ada\/tiny/ms);
 });
 

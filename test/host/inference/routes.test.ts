@@ -249,7 +249,13 @@ it('downloads the final model in each format, as `export` writes it', async () =
   expect(readdirSync(path.join(out, 'chat-final-adapter'))).toEqual([
     'adapter_config.json',
     'adapter_model.safetensors',
+    'chat_template.jinja',
+    'generation_config.json',
+    'special_tokens_map.json',
+    'tokenizer.json',
+    'tokenizer_config.json',
   ]);
+  expect(String(await bytesOf('modelfile'))).toMatch(/^FROM \.\/chat-final-f16\.gguf$.*^TEMPLATE .*^PARAMETER stop /ms);
   for (const at of ['text/checkpoints/final/peft', 'table/checkpoints/final/gguf-q8_0', 'chat/checkpoints/000001/onnx'])
     expect((await ask(`/v1/runs/${at}`)).status, at).toBe(404);
 });

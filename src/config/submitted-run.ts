@@ -6,10 +6,11 @@ import { hubModelOf, hubNameOf } from '../hub/model.ts';
 import { runsCode } from '../protocol/run-file/rl.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
-import { movePaths } from './job-paths.ts';
+import { movePaths, moveTokenizerPaths } from './job-paths.ts';
 import { fetchModel } from './model-chain.ts';
 import { permittedFiles } from './permitted-files.ts';
 import { parseRunFile, resolveRunFile } from './run-file.ts';
+import { hubTemplateOf } from './template-source.ts';
 
 export interface Submission {
   /** The file's YAML text. */
@@ -62,12 +63,12 @@ export async function submittedJob(submission: Submission, roots: readonly strin
     return path.resolve(found!.folder, wanted);
   };
   // Resolving the file reads the base model, so check its path first. A name outside the roots may be a Hub model.
-  const place = (model: string): string => {
+  const place = (model: string, onHub = hubModelOf): string => {
     if (hubNameOf(model) !== undefined) return model;
     try {
       return find(model, false);
     } catch (error) {
-      const hubModel = hubModelOf(model);
+      const hubModel = onHub(model);
       if (hubModel === undefined) throw error;
       return hubModel;
     }
@@ -99,5 +100,6 @@ export async function submittedJob(submission: Submission, roots: readonly strin
   // A symbolic link inside a folder of images may lead anywhere.
   for (const folder of 'images' in moved.data ? namedData(moved).filter(isFolder) : [])
     listImages(folder, new Tally(), (link) => permittedFiles([link], roots, false));
-  return 'path' in job.tokenizer ? { ...moved, tokenizer: { path: find(job.tokenizer.path, false) } } : moved;
+  const placeTemplate = (named: string): string => place(named, hubTemplateOf);
+  return { ...moved, tokenizer: moveTokenizerPaths(job, (named) => find(named, false), placeTemplate) };
 }

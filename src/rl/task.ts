@@ -110,6 +110,17 @@ function promptEncoder(job: Job, tokenizer: Tokenizer): (prompt: Prompt) => read
   };
 }
 
+function trainTokenizer({ tokenizer }: Job, prompts: readonly Prompt[]): TextPreparation {
+  const size = ('path' in tokenizer ? undefined : tokenizer.vocabularySize) ?? NEW_VOCABULARY;
+  return { kind: 'text', tokenizerJson: `${JSON.stringify(trainBpe(prompts.map(textOf), size, 'fewer'))}\n` };
+}
+
+/** Trains a tokenizer on a new run's training prompts. */
+export async function promptTokenizer(job: Job, dataFolder: string): Promise<TextPreparation> {
+  const { training } = await readSplit({ job, dataFolder, tokenizer: undefined, preparation: undefined });
+  return trainTokenizer(job, training);
+}
+
 /**
  * Checks the prompts and the reward before the run starts. It runs none of the operator's code.
  *
@@ -120,11 +131,7 @@ export async function preparePrompts(job: Job, folder: string, existing: TextPre
   const loaded = existing && tokenizerOf(existing);
   const run = { job, dataFolder: folder, tokenizer: loaded, preparation: isNew ? undefined : existing };
   const { training, heldOut, notices } = await readSplit(run);
-  const size = ('path' in job.tokenizer ? undefined : job.tokenizer.vocabularySize) ?? NEW_VOCABULARY;
-  const made: TextPreparation = existing ?? {
-    kind: 'text',
-    tokenizerJson: `${JSON.stringify(trainBpe(training.map(textOf), size, 'fewer'))}\n`,
-  };
+  const made = existing ?? trainTokenizer(job, training);
   const tokenizer = loaded ?? tokenizerOf(made);
   const beside = isNew && made.beside !== undefined ? { beside: withStopTokens(made.beside, tokenizer) } : {};
   const encode = promptEncoder(job, tokenizer);

@@ -16,7 +16,7 @@ import {
   eventsSchema,
   timelineSchema,
 } from '../../api-schemas/history.ts';
-import { DOWNLOAD_FORMATS } from '../../api-schemas/inference.ts';
+import { COMPANION_FORMATS, DOWNLOAD_FORMATS } from '../../api-schemas/inference.ts';
 import {
   ISLAND_SORTS,
   islandDetailSchema,
@@ -259,7 +259,10 @@ export const OTHER_ROUTES = {
     path: '/v1/runs/{run}/checkpoints/{checkpoint}/{format}',
     summary: 'Downloads a model. hf and peft are tar archives. gguf-q8_0, onnx and peft need the checkpoint `final`.',
     request: {
-      params: run.extend({ checkpoint: z.string().regex(/^[A-Za-z0-9._-]{1,64}$/), format: z.enum(DOWNLOAD_FORMATS) }),
+      params: run.extend({
+        checkpoint: z.string().regex(/^[A-Za-z0-9._-]{1,64}$/),
+        format: z.enum([...DOWNLOAD_FORMATS, ...COMPANION_FORMATS]),
+      }),
       query: z.object({
         offset: intParam(Number.MAX_SAFE_INTEGER, 0).describe('Resumes here, and says so in `x-resumed-at`.'),
         sha256: z

@@ -1,12 +1,13 @@
+import { namedTokenizer, withRunTemplate } from '../../config/run-tokenizer.ts';
 import { downloadJobFiles } from '../../data-loading/data-files.ts';
 import type { Preparation } from '../../data-loading/preparation.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
-import { preparePrompts } from '../../rl/task.ts';
+import { preparePrompts, promptTokenizer } from '../../rl/task.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary } from './data-summary.ts';
 import { prepareExamples } from './prepare-examples.ts';
-import { namedTokenizer, prepareText, type SettleJob } from './prepare-text.ts';
+import { prepareText, type SettleJob } from './prepare-text.ts';
 
 /**
  * Opens a job's data, and trains or loads the tokenizer, or computes the feature scaling.
@@ -34,8 +35,15 @@ export async function prepareData(
     );
   }
   await downloadJobFiles(job, (sentence) => process.stderr.write(`${sentence}\n`));
-  if (runKindOf(job).name === 'rl')
-    return preparePrompts(job, folder, given?.kind === 'text' ? given : namedTokenizer(job, folder), isNew);
+  if (runKindOf(job).name === 'rl') {
+    if (given?.kind === 'text') return preparePrompts(job, folder, given, isNew);
+    const named = namedTokenizer(job, folder);
+    if (job.tokenizer.chatTemplate === undefined) return preparePrompts(job, folder, named, isNew);
+    const plain = named ?? (await promptTokenizer(job, folder));
+    const { preparation, notices } = await withRunTemplate(job, folder, plain);
+    const summary = await preparePrompts(job, folder, preparation, isNew);
+    return { ...summary, notices: [...notices, ...summary.notices] };
+  }
   if ('paths' in data) return prepareText(job, folder, given, isNew, settle);
   if (job.model.architecture === 'cnn' && 'table' in data)
     throw new HelioError('HELIO-1001', 'model.architecture cnn does not fit a table.', 'Choose mlp.');

@@ -1,5 +1,5 @@
-import { readFileSync, statSync } from 'node:fs';
-import path from 'node:path';
+import { statSync } from 'node:fs';
+import { namedTokenizer, withRunTemplate } from '../../config/run-tokenizer.ts';
 import { trainBpe } from '../../data/bpe-training.ts';
 import { withStopTokens } from '../../data/chat/stop-tokens.ts';
 import type { SplitRule } from '../../data/row-order.ts';
@@ -7,7 +7,7 @@ import { type Corpus, type Document, type Passages, TEXT_READER_VERSION } from '
 import { readerVersionFor } from '../../data/text/reader-version.ts';
 import { type TokenizedText, tokenize } from '../../data/text/tokenized-text.ts';
 import { distinctIds, targetsIn } from '../../data/token-stream.ts';
-import { type Tokenizer, withEndOfText } from '../../data/tokenizer.ts';
+import type { Tokenizer } from '../../data/tokenizer.ts';
 import { trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
 import { cachedShareOf, streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
 import { checkText, isPacked, openJobCorpus, textNotices } from '../../data-loading/job-data.ts';
@@ -19,7 +19,6 @@ import {
   type TextPreparation,
   tokenizerOf,
 } from '../../data-loading/preparation.ts';
-import { filesBeside } from '../../ml/models/tokenizer-files.ts';
 import { hasValidationData, heldOutShare } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -38,6 +37,8 @@ import { MAX_SCANNED_BYTES } from './record-sample.ts';
 import { kindOf, type RecordSurvey, surveyRecords, targetsOf, tokensOf, truncationNotices } from './record-survey.ts';
 import { copyNotices, needsGrouping, overlapNotices } from './repeated-records.ts';
 import { withValidationFraction } from './validation-size.ts';
+
+export { namedTokenizer };
 
 /** Vocabulary size of a newly trained tokenizer, if the run file sets none and the text is long enough. */
 export const DEFAULT_VOCABULARY = 1024;
@@ -73,6 +74,12 @@ export async function prepareText(
   let corpus = await openJobCorpus(asked, files, options, validation);
   const notices = isNew ? textNotices(asked, corpus, options) : [];
   const made = existing ?? trainTokenizer(asked, corpus.training);
+  if (given === undefined && asked.tokenizer.chatTemplate !== undefined) {
+    // The template changes how records are read, so the data are opened again.
+    const templated = await withRunTemplate(asked, folder, made);
+    const summary = await prepareText(asked, folder, templated.preparation, isNew, settle);
+    return { ...summary, notices: [...templated.notices, ...summary.notices] };
+  }
   const tokenizer = loaded ?? tokenizerOf(made);
   const field = 'paths' in asked.data ? asked.data.field : undefined;
   const job = isNew ? withValidationFraction(asked, corpus.files, tokenizer, options) : asked;
@@ -283,26 +290,6 @@ function trainTokenizer({ tokenizer }: Job, training: Passages): TextPreparation
     vocabularySize === undefined ? 'fewer' : 'refuse',
   );
   return { kind: 'text', tokenizerJson: `${JSON.stringify(trained)}\n` };
-}
-
-export function namedTokenizer(job: Job, folder: string): TextPreparation | undefined {
-  if (!('path' in job.tokenizer)) return undefined;
-  const named = path.resolve(folder, job.tokenizer.path);
-  const isFolder = statSync(named, { throwIfNoEntry: false })?.isDirectory() === true;
-  const file = isFolder ? path.join(named, 'tokenizer.json') : named;
-  let text: string;
-  try {
-    text = readFileSync(file, 'utf8');
-  } catch (error) {
-    throw new HelioError(
-      'HELIO-1004',
-      `The tokenizer ${file} cannot be read (${(error as NodeJS.ErrnoException).code}).`,
-      'Correct tokenizer.path; it is relative to the run file.',
-      { cause: error },
-    );
-  }
-  const { 'generation_config.json': _, ...beside } = filesBeside(file);
-  return { kind: 'text', tokenizerJson: withEndOfText(text, job.tokenizer.path, beside), beside };
 }
 
 /** An even sample of about {@link TOKENIZER_BYTES}. */

@@ -2,7 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
-import { movePaths } from '../../config/job-paths.ts';
+import { movePaths, storedTokenizer } from '../../config/job-paths.ts';
 import { readRunFile, writeRunFile } from '../../config/run-file.ts';
 import type { Preparation } from '../../data-loading/preparation.ts';
 import { fetchHubModel, placeOfModel } from '../../hub/model.ts';
@@ -94,8 +94,7 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
   const moved = (file: string): string => portablePath(path.relative(folder, placeOf(file)));
   try {
     const kept = movePaths(prepared?.job ?? chosen, moved);
-    const tokenizer = 'path' in kept.tokenizer ? { path: 'tokenizer.json' } : kept.tokenizer;
-    writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile({ ...kept, tokenizer }));
+    writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile({ ...kept, tokenizer: storedTokenizer(kept) }));
     if (prepared !== undefined) savePreparation(folder, prepared);
   } catch (error) {
     made.unlock();

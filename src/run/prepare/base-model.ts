@@ -1,6 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { fetchModel, modelChain, openModel, tokenizerFolderOf } from '../../config/model-chain.ts';
+import { baseTokenizer } from '../../config/run-tokenizer.ts';
 import type { Preparation, TextPreparation } from '../../data-loading/preparation.ts';
 import { placeOfModel } from '../../hub/model.ts';
 import { jobModelOf } from '../../island/core/layout.ts';
@@ -41,7 +42,8 @@ export async function prepareBase(job: Job, dataFolder: string, isNew: boolean):
   const opened = openModel(folder);
   try {
     const model = modelForContext(asStarted(matchingModel(job, opened.model), job, isNew), job.context);
-    if (isNew) checkTokenizer(job);
+    const own = basePreparation(folder);
+    const text = isNew ? await baseTokenizer(job, dataFolder, own) : { preparation: own, notices: [] };
     const { lora, notices } = isNew && given !== undefined ? resolveLora(given, model) : { lora: given, notices: [] };
     return {
       job: {
@@ -50,8 +52,8 @@ export async function prepareBase(job: Job, dataFolder: string, isNew: boolean):
       },
       model,
       parameters: opened.parameters,
-      preparation: basePreparation(folder),
-      notices: isNew ? [...engineNotices(model), ...(opened.notices ?? []), ...notices] : [],
+      preparation: text.preparation,
+      notices: isNew ? [...engineNotices(model), ...(opened.notices ?? []), ...text.notices, ...notices] : [],
     };
   } catch (error) {
     opened.close();
@@ -73,15 +75,15 @@ const engineNotices = (model: LanguageConfig): readonly string[] =>
     : [];
 
 /** An adapter's tokenizer comes without the generation settings, which list the stop tokens. */
-function basePreparation(folder: string): Preparation {
+function basePreparation(folder: string): TextPreparation {
   const preparation = folderPreparation(tokenizerFolderOf(folder));
   const name = 'generation_config.json';
   const file = path.join(modelChain(folder).at(-1)!, name);
-  if (preparation.kind !== 'text' || preparation.beside?.[name] !== undefined || !existsSync(file)) return preparation;
+  if (preparation.beside?.[name] !== undefined || !existsSync(file)) return preparation;
   return { ...preparation, beside: { ...preparation.beside, [name]: readFileSync(file, 'utf8') } };
 }
 
-export function folderPreparation(folder: string): Preparation {
+export function folderPreparation(folder: string): TextPreparation {
   const { tokenizer, tokenizerJson, beside } = loadFolderTokenizer(folder);
   return { kind: 'text', tokenizerJson, beside, endOfText: tokenizer.endOfText, ...storedReaderVersion(folder) };
 }
@@ -124,17 +126,6 @@ function matchingModel(job: Job, base: ModelConfig): LanguageConfig {
   for (const [key, wanted] of Object.entries(specified))
     if (wanted !== undefined && wanted !== own[key]) throw contradictsBase(job, key, own[key]);
   return base;
-}
-
-/** @throws HelioError HELIO-1002 if the job configures a tokenizer although the base model has its own */
-function checkTokenizer({ model, tokenizer }: Job): void {
-  const [key] = Object.keys(tokenizer);
-  if (key === undefined) return;
-  throw new HelioError(
-    'HELIO-1002',
-    `tokenizer.${key} is set, but the base model ${model.base} has its own tokenizer, which its weights depend on.`,
-    'Remove the tokenizer section.',
-  );
 }
 
 const contradictsBase = ({ model }: Job, key: string, own: unknown): HelioError =>

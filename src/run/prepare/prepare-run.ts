@@ -169,7 +169,7 @@ function withTask(job: Job, preparation: Preparation): Job {
 function vocabularyNotices({ tokenizer }: Job, model: ModelConfig): readonly string[] {
   if (!isLanguage(model) || 'path' in tokenizer || tokenizer.vocabularySize !== undefined) return [];
   const { vocabularySize } = model;
-  return vocabularySize === DEFAULT_VOCABULARY
+  return vocabularySize >= DEFAULT_VOCABULARY
     ? []
     : [`The text supports a vocabulary of ${vocabularySize} tokens, fewer than the usual ${DEFAULT_VOCABULARY}.`];
 }

@@ -11,7 +11,9 @@ export const WITHHELD = 'withheld';
  * The base model, weights and tokenizer are transferred, so only their names remain.
  */
 export function sharedJob(job: Job): Job {
-  const { model, tokenizer } = job;
+  const { model } = job;
+  // Islands get the template with the tokenizer's files, and released islands reject the key.
+  const { chatTemplate: _chatTemplate, ...tokenizer } = job.tokenizer;
   // Islands must not learn what the tenant is willing to pay. Only the host uses tasks and trackers.
   const { market: _, tasks: ____, reportTo: _reportTo, provisional: _provisional, ...shared } = job;
   const { prompt: __, chat: ___, ...sample } = job.sample;

@@ -93,17 +93,16 @@ describe('the target tokens per step, used for time estimates', () => {
   });
 });
 
-it('rejects tokenizer settings when the base model has its own', async () => {
+it('rejects a vocabulary size when the base model has its own', async () => {
   const base = scratch();
   cpSync(path.resolve(import.meta.dirname, '../../fixtures/transformers-llama'), base, { recursive: true });
   await expect(prepare(scratch(), NOVEL, { model: { base } })).rejects.toThrow(
     /it has no tokenizer\.json.*Save the tokenizer beside the weights/,
   );
   cpSync(path.resolve(import.meta.dirname, '../../fixtures/tokenizers/qwen'), base, { recursive: true });
-  for (const tokenizer of [{ vocabularySize: 300 }, { path: 'other.json' }])
-    await expect(prepare(scratch(), NOVEL, { model: { base }, tokenizer })).rejects.toThrow(
-      /tokenizer\.\w+ is set, but the base model .* has its own tokenizer.*Remove the tokenizer section/,
-    );
+  await expect(prepare(scratch(), NOVEL, { model: { base }, tokenizer: { vocabularySize: 300 } })).rejects.toThrow(
+    /tokenizer\.vocabularySize is set, but the base model .* has its own tokenizer.*Remove tokenizer\.vocabularySize/,
+  );
 });
 
 describe('the prompt of the report', () => {

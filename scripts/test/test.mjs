@@ -40,6 +40,7 @@ const REAL_PROGRAMS = {
   'lm-eval': 'lm-eval for the task tests',
   'openai-frameworks': 'LangChain and LiteLLM for the OpenAI API',
   mlflow: 'MLflow for the tracker test',
+  ollama: 'Ollama for the Modelfile test',
   'home-assistant': 'Home Assistant',
   'modbus-server': 'pymodbus for the Modbus tests',
   'akash-sdk': "Akash's SDL validator",

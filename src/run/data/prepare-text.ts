@@ -241,11 +241,11 @@ function recordSummary({ batch, context }: Job, records: RecordSurvey): TextSumm
 
 const ANSWERED_RECORDS = 32;
 
-const answeredRecordsOf = (passages: Passages): readonly Document[] =>
-  Iterator.from(passages.documents())
-    .take(ANSWERED_RECORDS)
-    .filter(({ prompt, conversation }) => (prompt ?? conversation) !== undefined)
-    .toArray();
+function answeredRecordsOf(passages: Passages): readonly Document[] {
+  const first: Document[] = [];
+  for (const document of passages.documents()) if (first.push(document) >= ANSWERED_RECORDS) break;
+  return first.filter(({ prompt, conversation }) => (prompt ?? conversation) !== undefined);
+}
 
 /** The default prompt for samples, taken from validation text so that the model has not seen its continuation. */
 function openingOf(heldOut: Passages): Pick<DataSummary, 'opening' | 'isChat'> {

@@ -3,7 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Conversation } from '../../src/data/chat/conversation.ts';
-import { chatEncoder } from '../../src/data/chat/encode-chat.ts';
+import { withEncodedChats } from '../../src/data/chat/encode-chat.ts';
 import { idOf } from '../../src/data/token-stream.ts';
 import { fetchHubTokenizer } from '../../src/hub/model.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
@@ -41,9 +41,10 @@ function conversations(exchanges: number, each: number): readonly Conversation[]
 
 /** Each round loads the tokenizer again, so that its word cache starts empty. */
 function ours(folder: string, chats: readonly Conversation[]): Timed {
-  const encode = chatEncoder(loadFolderTokenizer(folder).tokenizer);
+  const { tokenizer } = loadFolderTokenizer(folder);
+  const records = chats.map((conversation) => ({ conversation, source: 'bench' }));
   const before = process.cpuUsage();
-  const ids = chats.map((chat) => encode(chat, 'bench')[0]!);
+  const ids = Array.from(withEncodedChats(tokenizer, records), ([, encoded]) => encoded![0]!);
   const { user, system } = process.cpuUsage(before);
   const all = ids.flat();
   return { cpuS: (user + system) / 1e6, tokens: all.length, idSum: all.reduce((sum, id) => sum + idOf(id), 0) };
@@ -53,7 +54,7 @@ export async function chatFigures({ short }: BenchOptions): Promise<readonly Fig
   const python = findPyTorch();
   if (python === undefined) throw new Error('The chats section needs transformers: run `npm run pytorch`.');
   const folder = await fetchHubTokenizer(`hf://${MODEL}`);
-  const [exchanges, rounds] = short ? [1_000, 1] : [2_000, 3];
+  const [exchanges, rounds] = [10_000, short ? 1 : 3];
   const sets = Object.values(SHAPES).map((each) => conversations(exchanges, each));
   const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-bench-chats-'));
   const results: (readonly (readonly [Timed, Timed])[])[] = [];

@@ -1,10 +1,11 @@
+import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { isMasked, MASKED } from '../token-stream.ts';
 import type { Tokenizer } from '../tokenizer.ts';
 import { ASSISTANT, type Conversation, isTrained, type Message } from './conversation.ts';
 import { OmissionError, templateFitter } from './fit-template.ts';
 import { maskedTokens } from './loss-mask.ts';
-import { type ChatTemplate, chatTemplate, type Rendered } from './template.ts';
+import { type ChatTemplate, chatTemplate, type Rendered, withTimeout } from './template.ts';
 import { documentsOf } from './turns.ts';
 
 /** Tokenizes a conversation into one or more documents. All tokens but the assistant's are `MASKED`. */
@@ -23,13 +24,54 @@ export type EncodeChat = (conversation: Conversation, source: string) => readonl
  */
 export function chatEncoder(tokenizer: Tokenizer): EncodeChat {
   const render = chatRenderer(tokenizer);
-  return (conversation, source) => {
-    const { documents, marks } = render(conversation, source);
-    const encoded = maskedTokens(tokenizer, documents, marks);
-    if (encoded.every((ids) => ids.every((id) => id >= MASKED)))
-      throw refused(source, 'the rendered text has no assistant tokens');
-    return encoded;
-  };
+  return (conversation, source) => encodeRendered(tokenizer, render(conversation, source), source);
+}
+
+type Encoded = ReturnType<EncodeChat>;
+
+function encodeRendered(
+  tokenizer: Tokenizer,
+  { documents, marks }: { readonly documents: readonly Rendered[]; readonly marks: boolean },
+  source: string,
+): Encoded {
+  const encoded = maskedTokens(tokenizer, documents, marks);
+  if (encoded.every((ids) => ids.every((id) => id >= MASKED)))
+    throw refused(source, 'the rendered text has no assistant tokens');
+  return encoded;
+}
+
+/** Messages that are rendered under one timeout. Starting a timeout costs as much as encoding a short conversation. */
+const BATCH_MESSAGES = 128;
+
+interface ChatRecord {
+  readonly source: string;
+  readonly conversation?: Conversation | undefined;
+  readonly rejected?: unknown;
+}
+
+/** Each record with the result of {@link chatEncoder}, unless it is plain text or a preference pair. Reads ahead. */
+export function* withEncodedChats<T extends ChatRecord>(
+  tokenizer: Tokenizer,
+  records: Iterable<T>,
+): Generator<readonly [T, Encoded | undefined]> {
+  const render = chatRenderer(tokenizer);
+  const renderOne = ({ conversation, source }: T) => render(conversation!, source);
+  let [batch, messages]: [T[], number] = [[], 0];
+  function* flush(): Generator<readonly [T, Encoded]> {
+    // After an error or a timeout, rendering one at a time finds the record that is at fault.
+    const rendered = batch.length > 1 ? orUndefined(() => withTimeout(() => batch.map(renderOne))) : undefined;
+    for (const [i, record] of batch.entries())
+      yield [record, encodeRendered(tokenizer, rendered?.[i] ?? renderOne(record), record.source)];
+    [batch, messages] = [[], 0];
+  }
+  for (const record of records) {
+    const size = record.rejected === undefined ? record.conversation?.messages.length : undefined;
+    if (batch.length > 0 && (size === undefined || messages + size > BATCH_MESSAGES)) yield* flush();
+    messages += size ?? 0;
+    if (size === undefined) yield [record, undefined];
+    else batch.push(record);
+  }
+  yield* flush();
 }
 
 /** Counts the documents that {@link chatEncoder} makes of a conversation, without tokenizing them. */

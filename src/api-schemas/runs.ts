@@ -77,6 +77,8 @@ export const runSchema = runLineSchema.extend({
   metrics: modelMetricsSchema.optional(),
   /** Why a finished federation has no `metrics`, and where to find them. */
   metricsNotice: z.string().optional(),
+  /** For an ended run: how the saved model was merged, how its loss was measured, and whether its answers end. */
+  modelNotices: z.array(z.string()).optional(),
   /** Present only in reinforcement learning; null before the first validation. */
   heldOutReward: known.optional(),
   /** Scores on the run file's `tasks`, once the run has finished. */

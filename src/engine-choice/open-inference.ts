@@ -34,6 +34,8 @@ export interface InferenceOptions extends DeviceOption {
    * to save time and memory, and reads all weights at once.
    */
   readonly purpose: 'scores' | 'text';
+  /** Whether PyTorch may round weights that do not fit in memory. Default: true. */
+  readonly mayQuantize?: boolean | undefined;
   /** Default: all cores. */
   readonly threads?: number;
   /** How the embedded engine holds the weights for `text`. Called only if that engine is chosen. Default: float32. */
@@ -104,7 +106,8 @@ export async function openInference(
     return engine;
   }
   const isExact = purpose === 'scores';
-  const engine = await PyTorchInference.create(choice, { model, parameters, threads, isExact, onLoading });
+  const storages = options.mayQuantize === false && { storages: ['stored'] as const };
+  const engine = await PyTorchInference.create(choice, { model, parameters, threads, isExact, onLoading, ...storages });
   const { deviceName, storage } = engine.placement;
   const isOnCpu = deviceName === 'the CPU';
   if (isOnCpu && choice.device !== 'cpu')

@@ -19,6 +19,7 @@ import { energyAccountingLines } from './energy-text.ts';
 import { workByMachine } from './machine-work.ts';
 import { divergenceLines, headlineOf, overfittingNotice, qualityOf } from './model-quality.ts';
 import { rlResultOf } from './rl-text.ts';
+import { savedModelNotices } from './saved-model-text.ts';
 import type { Summary } from './summary.ts';
 import { scoreText, taskSetupText } from './task-text.ts';
 
@@ -102,8 +103,10 @@ function metricRows({ metrics }: Summary): string {
   return rows.map(([name, value]) => `| ${markdownText(name!)} | | ${markdownText(value!)} |\n`).join('');
 }
 
-const warningItems = ({ metrics }: Summary): string =>
-  (metrics === undefined ? [] : metricWarnings(metrics)).map((warning) => `- ${markdownText(warning)}\n`).join('');
+const warningItems = (s: Summary): string =>
+  [...savedModelNotices(s), ...(s.metrics === undefined ? [] : metricWarnings(s.metrics))]
+    .map((warning) => `- ${markdownText(warning)}\n`)
+    .join('');
 
 const taskRow = (score: TaskScore): string =>
   `| ${markdownText(`${score.task}, ${score.metric}`)} ± standard error (${taskSetupText(score)}) | ${scoreText(score.before)} | ${scoreText(score.after)} |\n`;

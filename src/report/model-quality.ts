@@ -108,7 +108,8 @@ export function overfittingNotice({
   diverged,
   best,
 }: Pick<Summary, 'lowestLoss' | 'validationLoss' | 'diverged' | 'best'>): string | null {
-  const { before, after } = validationLoss;
+  // The run's other losses are the islands', so only theirs can be compared.
+  const { before, after } = validationLoss.onIslands ?? validationLoss;
   if (best !== undefined && after !== null) return bestModelNotice(best, before, after);
   if (diverged !== undefined || lowestLoss == null || after === null || after <= OVERFIT_RATIO * lowestLoss.loss)
     return null;

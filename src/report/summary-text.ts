@@ -13,6 +13,7 @@ import { energyAccountingLines } from './energy-text.ts';
 import { divergenceLines, headlineOf, overfittingNotice, qualityOf, rollbackLines } from './model-quality.ts';
 import { answerLines } from './question-text.ts';
 import { rlResultOf } from './rl-text.ts';
+import { ENDLESS_WARNING, mergeText } from './saved-model-text.ts';
 import { siteLines } from './site-text.ts';
 import type { Summary } from './summary.ts';
 import { scoreText, taskSetupText } from './task-text.ts';
@@ -72,6 +73,8 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     ),
     ...(risen === null ? [] : [fact('', risen)]),
     ...(second === null || rl !== undefined ? [] : [fact(second.name, change(second.before, second.after))]),
+    ...(s.adapterMerge === undefined ? [] : [fact('saved model', mergeText(s.adapterMerge))]),
+    ...(s.lossNotice === undefined ? [] : [fact('note', sanitized(s.lossNotice, MAX_QUOTED_CHARS))]),
     ...(s.metrics === undefined ? [] : metricFacts(s.metrics)).map(([label, text]) => fact(label, text)),
     ...(s.metricsNotice === undefined ? [] : [fact('warning', sanitized(s.metricsNotice))]),
     ...(s.tasks ?? []).map((score, i) =>
@@ -122,6 +125,8 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     ...(s.samples === null
       ? []
       : ['', fact('before', quote(s.samples.before)), fact('after', green(quote(s.samples.after)))]),
+    ...when(s.samples?.ending === 'cut', fact('', dim('The sample is cut at sample.tokens.'))),
+    ...when(s.samples?.ending === 'endless', fact('warning', yellow(ENDLESS_WARNING))),
     '',
     fact(hasModel ? 'model, report' : 'folder', `${folder}${path.sep}`),
     ...(statSync(report, { throwIfNoEntry: false })?.isFile() === true ? [fact('open the report', report)] : []),

@@ -58,7 +58,13 @@ export interface Summary {
     readonly before: number | null;
     readonly after: number | null;
     readonly limited?: LimitedLoss;
+    /** The islands' own figures, if the host replaced one by measuring the saved model or the unquantized base. */
+    readonly onIslands?: { readonly before: number | null; readonly after: number | null };
   };
+  /** Set if a figure is not that of the base, or of the saved files: how it was measured instead. */
+  readonly lossNotice?: string;
+  /** Set if the adapter was trained on a quantized base. */
+  readonly adapterMerge?: AdapterMerge;
   /** Set when the run's data stayed at its sites. */
   readonly privateData?: true;
   /** Mean loss of the islands' latest batches, or null if none was reported. Absent in earlier versions. */
@@ -124,11 +130,24 @@ export interface Summary {
   readonly coordinatorMemoryBytes?: number;
   /** For a run in simulated homes, each home's energy by source and its cost. */
   readonly homes?: readonly HomeTotals[];
-  readonly samples: { readonly before: string; readonly after: string } | null;
+  readonly samples: { readonly before: string; readonly after: string; readonly ending?: SampleEnding } | null;
   /** The answer of a federated query. */
   readonly answer?: Answer;
   readonly islandDetails: readonly IslandDetail[];
 }
+
+/** The two ways to merge an adapter that was trained on a quantized base. A loss is null if it was not measured. */
+export interface AdapterMerge {
+  /** `rotated-int8` is the embedded engine's int8. */
+  readonly quantization: 'int8' | 'rotated-int8' | 'nf4';
+  /** The base of the saved model. */
+  readonly into: 'original' | 'dequantized';
+  readonly originalLoss: number | null;
+  readonly dequantizedLoss: number | null;
+}
+
+/** A trained model's sample ended by itself, was cut at `sample.tokens`, or comes from a model that does not stop. */
+export type SampleEnding = 'ended' | 'cut' | 'endless';
 
 export interface IslandDetail {
   readonly island: string;

@@ -27,7 +27,17 @@ const summarySchema = z.object({
   tokens: z.int(),
   work: workSchema.optional().catch(undefined),
   wallS: amount,
-  validationLoss: z.object({ after: known }),
+  validationLoss: z.object({ before: known.optional(), after: known }),
+  lossNotice: z.string().optional().catch(undefined),
+  adapterMerge: z
+    .object({
+      quantization: z.enum(['int8', 'rotated-int8', 'nf4']),
+      into: z.enum(['original', 'dequantized']),
+      originalLoss: known,
+      dequantizedLoss: known,
+    })
+    .optional()
+    .catch(undefined),
   trainingLoss: known.optional(),
   accuracy: z.object({ after: known }).nullish(),
   metrics: modelMetricsSchema.optional().catch(undefined),
@@ -37,7 +47,7 @@ const summarySchema = z.object({
   bytesPerIslandInitial: amount.optional(),
   bytesPerIslandDataParallel: amount,
   energy: runEnergySchema.optional().catch(undefined),
-  samples: z.object({ before: z.string(), after: z.string() }).nullish(),
+  samples: z.object({ before: z.string(), after: z.string(), ending: z.string().optional() }).nullish(),
   islandDetails: z.array(
     z.object({
       island: z.string(),

@@ -37,6 +37,12 @@ it.each([
   const expected = (await sampleBoth(prepared, after))!;
   expect(expected.after).not.toBe(expected.before);
   const options = { ...job.sample, prompt: job.sample.prompt ?? '', seed: job.seed, threads: 1 };
-  const settings = { model: prepared.model as LanguageConfig, options, quantization: 'none' } as const;
-  expect(await sampleInThread(prepared, after, runs, settings)).toEqual([expected.before, expected.after]);
+  const settings = {
+    model: prepared.model as LanguageConfig,
+    options,
+    quantization: 'none',
+    mergedInto: { format: 'none' },
+    records: prepared.answeredRecords ?? [],
+  } as const;
+  expect(await sampleInThread(prepared, after, runs, settings)).toEqual(expected);
 });

@@ -1,3 +1,4 @@
+import type { BaseStorage } from '../../protocol/base-storage.ts';
 import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 
 /** The state of a validation in progress, as plain JSON. The logic is in `evaluation.ts`. */
@@ -49,6 +50,7 @@ export interface PartAnswer {
   readonly correct: number | null;
   /** A federation site's totals, in the final validation. */
   readonly metrics?: SiteMetrics;
+  readonly base?: BaseStorage;
 }
 
 /** Present if unconfirmed outliers were clamped, so that the validation loss is not the plain weighted mean. */

@@ -1,3 +1,4 @@
+import type { BaseStorage } from '../../protocol/base-storage.ts';
 import { hasOverflowed, judgeValidation, ranksModels, saveCandidate } from './divergence.ts';
 import {
   acceptedAnswer,
@@ -276,13 +277,13 @@ export function answerEvaluation(tx: Transition, event: Event & { readonly kind:
   const { evaluation } = tx.state;
   const part = evaluation?.parts[event.part];
   if (evaluation === null || part === undefined || evaluation.id !== event.evaluation) return;
-  const { island, lossSum, tokens, correct = null } = event;
+  const { island, lossSum, tokens, correct = null, base } = event;
   const request = part.asked.find((asked) => asked.island === island);
   const wasAsked = request !== undefined || part.passed.includes(island);
   if (!wasAsked || part.answers.some((answer) => answer.island === island)) return;
   const asked = part.asked.filter((other) => other !== request);
   const metrics = metricsShape(tx, evaluation) && event.metrics;
-  const answer = { island, lossSum, tokens, correct, ...(metrics && { metrics }) };
+  const answer = { island, lossSum, tokens, correct, ...(metrics && { metrics }), ...(base && { base }) };
   if (isPlausible(answer)) {
     if (request !== undefined) recordDuration(tx, request, answer);
     const changed = { ...part, asked, answers: [...part.answers, answer] };
@@ -337,9 +338,19 @@ function conclude(tx: Transition): void {
     tokens,
     ...(accuracy === null ? {} : { accuracy }),
     ...(limited === undefined ? {} : { limited }),
+    ...basesOf(parts),
     ...(sites.length === 0 ? {} : { sites }),
   });
   judgeValidation(tx, evaluation, { loss, accuracy });
+}
+
+/** Further formats would add nothing: two already mean that no single model was validated. */
+const MAX_BASES = 4;
+
+function basesOf(parts: readonly EvaluationPart[]): { readonly bases?: readonly BaseStorage[] } {
+  const bases = parts.map(acceptedAnswer).flatMap(({ tokens, base }) => (tokens === 0 ? [] : [base]));
+  if (!bases.every((base) => base !== undefined)) return {};
+  return { bases: [...new Map(bases.map((base) => [JSON.stringify(base), base])).values()].slice(0, MAX_BASES) };
 }
 
 const lowestAfter = (lowest: RunState['lowest'], loss: number): NonNullable<RunState['lowest']> =>

@@ -1,5 +1,6 @@
 import type { Agreement } from '../../outer/agreement.ts';
 import type { OuterRates } from '../../outer/strategies.ts';
+import type { BaseStorage } from '../../protocol/base-storage.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
 import type { CoordinatorMessage, Progress } from '../../protocol/messages.ts';
 import type { Contributor, MaskingKey, Sum } from '../../protocol/secure-sum.ts';
@@ -120,6 +121,7 @@ export type Event =
       readonly tokens: number;
       readonly correct?: number | undefined;
       readonly metrics?: SiteMetrics | undefined;
+      readonly base?: BaseStorage | undefined;
     }
   | { readonly kind: 'saved'; readonly island: string; readonly checkpoint: string }
   /** The island has rotated the key from which its secure aggregation masks derive. */
@@ -272,6 +274,8 @@ export type RunRecord =
       /** For classifiers only. */
       readonly accuracy?: number;
       readonly limited?: LimitedLoss;
+      /** With LoRA: the distinct ways in which the evaluators held the base. Absent if one of them did not say. */
+      readonly bases?: readonly BaseStorage[];
       /** Each federation site's result on its own data. Visible to the host only. */
       readonly sites?: readonly MeasuredSite[];
     }

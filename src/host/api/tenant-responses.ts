@@ -20,6 +20,7 @@ const MESSAGES: ReadonlySet<string> = new Set([
   'warnings',
   'warning',
   'metricsNotice',
+  'modelNotices',
   'detail',
   'why',
   'reason',

@@ -3,10 +3,11 @@ import { openBase as openJobBase, openModel } from '../../config/model-chain.ts'
 import { storedJobOf } from '../../config/run-file.ts';
 import { FileBlobs } from '../../coordinator/store/file-blobs.ts';
 import { tokenizerOf } from '../../data-loading/preparation.ts';
+import { withDequantizedBase } from '../../ml/models/dequantized-base.ts';
 import { type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { initializeParameter, type ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { readModel } from '../../run/checkpoints/run-checkpoint.ts';
-import { writeCheckpointModel } from '../../run/checkpoints/save-model.ts';
+import { defaultBaseOf, writeCheckpointModel } from '../../run/checkpoints/save-model.ts';
 import { withTrained } from '../../run/prepare/parameters.ts';
 import type { PreparedRun } from '../../run/prepare/prepare-run.ts';
 import { BLOBS, type RunDescription, type Weights } from './tasks.ts';
@@ -26,7 +27,12 @@ export async function openRunWeights(weights: Weights, scratch: string): Promise
   const { prepared, close } = reopen(weights.run);
   try {
     const trained = await readModel(blobsIn(scratch), weights.blobs, prepared.fragments);
-    return { model: prepared.model!, parameters: withTrained(prepared, trained), close };
+    const parameters = withDequantizedBase(
+      prepared.model!,
+      withTrained(prepared, trained),
+      defaultBaseOf(prepared.job),
+    );
+    return { model: prepared.model!, parameters, close };
   } catch (error) {
     close();
     throw error;

@@ -363,7 +363,10 @@ export async function generate(
   return text!;
 }
 
-/** Like {@link generate}, for several versions of a model's trained parameters. A frozen base is loaded once. */
+/**
+ * Like {@link generate}, for several versions of a model's trained parameters. A frozen base is loaded once.
+ * @param write generates the text of one version
+ */
 export async function generateEach(
   runtime: Runtime,
   model: LanguageConfig,
@@ -371,6 +374,7 @@ export async function generateEach(
   tokenizer: Tokenizer,
   options: GenerateOptions,
   quantization: Quantization = 'none',
+  write = (generator: Generator, _version: ParameterArrays) => promptAndText(generator, tokenizer, options),
 ): Promise<readonly string[]> {
   const texts: string[] = [];
   let generator: Generator | undefined;
@@ -380,7 +384,7 @@ export async function generateEach(
       await generator?.release();
       generator = await Generator.create(runtime, model, parameters, options.threads, quantization);
     }
-    texts.push(await promptAndText(generator, tokenizer, options));
+    texts.push(await write(generator, parameters));
   }
   await generator?.release();
   return texts;

@@ -10,6 +10,12 @@ import { sourceOf } from '../tensor/tensor-source.ts';
 
 export type Quantization = 'int8' | 'none';
 
+/** How an engine holds a frozen base. `protocol/base-storage.ts` documents the fields. */
+export interface BaseStorage {
+  readonly format: 'none' | 'int8' | 'rotated-int8' | 'nf4';
+  readonly unquantized?: readonly string[] | undefined;
+}
+
 /** Frozen matrices and token tables. Vectors and position tables are small, and stay in float32. */
 export const isQuantized = ({ frozen, role, byPosition }: ParameterSpec, quantization: Quantization): boolean =>
   quantization === 'int8' && frozen === true && (role === 'matrix' || (role === 'embedding' && byPosition !== true));

@@ -252,13 +252,15 @@ export class PyTorchTrainer implements TrainingEngine {
       return this.#with(differing, async () => {
         let [lossSum, tokens] = [0, 0];
         let correct: number | undefined;
+        let base: Evaluation['base'] | null;
         for await (const batch of batches) {
           const { header, payload } = await this.#withBatches({ op: 'evaluate' }, [batch]);
           lossSum += new Float64Array(payload.buffer)[0]!;
           tokens += batch.pairs ?? batch.count;
           if (typeof header.correct === 'number') correct = (correct ?? 0) + header.correct;
+          base = header.base as typeof base;
         }
-        return correct === undefined ? { lossSum, tokens } : { lossSum, tokens, correct };
+        return { lossSum, tokens, ...(correct !== undefined && { correct }), ...(base && { base }) };
       });
     });
   }

@@ -2,7 +2,7 @@
 import type { FloatType } from '../engine/ir/ir.ts';
 import type { Runtime } from '../engine/session.ts';
 import type { ModelConfig } from '../models/model.ts';
-import type { Quantization } from '../models/quantization.ts';
+import type { BaseStorage, Quantization } from '../models/quantization.ts';
 import type { ParameterArrays } from '../tensor/parameters.ts';
 import type { InnerOptimizer } from './optimizer.ts';
 import type { Objective } from './passes.ts';
@@ -74,6 +74,8 @@ export interface Evaluation {
   readonly tokens: number;
   /** Number of correct predictions, for a classifier. */
   readonly correct?: number;
+  /** Set if the model has a frozen base. */
+  readonly base?: BaseStorage;
 }
 
 /** Local state kept when global parameters arrive: a fraction α of the local ones, or the change since `from`. */

@@ -9,7 +9,7 @@
 import type { Batch } from '../../data/batches.ts';
 import type { Floats } from '../../util/floats.ts';
 import { type Feeds, fetchFloats, floatsOf, scalarTensor } from '../engine/session.ts';
-import { isLanguage, parametersOf } from '../models/model.ts';
+import { isLanguage, loraOf, parametersOf } from '../models/model.ts';
 import { isQuantized, quantizedFeeds } from '../models/quantization.ts';
 import { countParameters, type ParameterArrays, type ParameterSpec, trainable } from '../tensor/parameters.ts';
 import { sourcesOf } from '../tensor/tensor-source.ts';
@@ -283,7 +283,10 @@ export class Trainer {
           correct += (await fetchFloats(results.correct))[0]!;
         }
       }
-      return classifier ? { lossSum, tokens, correct } : { lossSum, tokens };
+      if (classifier) return { lossSum, tokens, correct };
+      const { model, quantization } = this.#options;
+      const format = quantization === 'int8' ? 'rotated-int8' : 'none';
+      return { lossSum, tokens, ...(loraOf(model) && { base: { format } }) };
     });
   }
 

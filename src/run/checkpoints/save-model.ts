@@ -2,15 +2,18 @@ import path from 'node:path';
 import { writeRunFile } from '../../config/run-file.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import { hubNameOf, placeOfModel } from '../../hub/model.ts';
-import { mergeAdapters, saveAdapter } from '../../ml/models/adapter.ts';
+import { saveAdapter } from '../../ml/models/adapter.ts';
+import { mergedParameters } from '../../ml/models/dequantized-base.ts';
 import { keepsHalf, savedTensors, savingWeights, withoutLora } from '../../ml/models/hugging-face.ts';
 import { inOriginalUnits } from '../../ml/models/mlp.ts';
-import { isLanguage, loraOf, type ModelConfig, parametersOf } from '../../ml/models/model.ts';
+import { isLanguage, loraOf, parametersOf } from '../../ml/models/model.ts';
 import { originOf } from '../../ml/models/origin.ts';
+import type { BaseStorage } from '../../ml/models/quantization.ts';
 import { savedWeightBytes, totalBytes } from '../../ml/models/shards.ts';
 import { saveTokenizer, tokenIdsOf } from '../../ml/models/tokenizer-files.ts';
 import { type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
 import { inMemory, joinArrays, LazyArrays } from '../../ml/tensor/tensor-source.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { requireDiskSpace } from '../../util/disk-space.ts';
 import { type Writing, writeFileAtomic, writeNow } from '../../util/files.ts';
 import { bytes as bytesText } from '../../util/format.ts';
@@ -49,13 +52,20 @@ export function resultBytes(prepared: PreparedRun): number {
   // Nothing is read. Trained tensors stand in as float32 sources of the right shape.
   const trained = trainable(parametersOf(model)).map(({ name, shape }) => [name, inMemory(shape, NO_VALUES)] as const);
   const parameters = joinArrays(initialParameters(prepared), new LazyArrays(new Map(trained)));
-  const whole = { origin: originOf(prepared.base), model: withoutLora(model), parameters: merged(model, parameters) };
+  const merged = mergedParameters(model, parameters, defaultBaseOf(prepared.job));
+  const whole = { origin: originOf(prepared.base), model: withoutLora(model), parameters: merged };
   return totalBytes(savedTensors(whole)) + (loraOf(model) === undefined ? 0 : 4 * trainedCount);
 }
 const NO_VALUES = new Float32Array(0);
 
-const merged = (model: ModelConfig, parameters: ParameterArrays): ParameterArrays =>
-  mergeAdapters(model, parameters, keepsHalf(model));
+export const ORIGINAL_BASE: BaseStorage = { format: 'none' };
+
+/**
+ * The base into which an adapter is merged if no validation chooses one. Supervised training soon compensates for the
+ * errors of NF4, and its adapter is then worse on the original base.
+ */
+export const defaultBaseOf = ({ model, dpo, rl }: Job): BaseStorage =>
+  model.quantization === 'nf4' && (dpo ?? rl) === undefined ? { format: 'nf4' } : ORIGINAL_BASE;
 
 /**
  * Saves the trained model in the Hugging Face layout, with adapters merged and regression outputs in the target's
@@ -65,12 +75,13 @@ export function saveTrained(folder: string, prepared: PreparedRun, parameters: P
   writeNow(savingTrained(folder, prepared, parameters));
 }
 
-/** The steps of {@link saveTrained}. */
+/** The steps of {@link saveTrained}. @param mergeInto the form of the base into which the adapters are merged */
 export function* savingTrained(
   folder: string,
   prepared: PreparedRun,
   parameters: ParameterArrays,
   say: (sentence: string) => void = () => {},
+  mergeInto: BaseStorage = defaultBaseOf(prepared.job),
 ): Writing {
   const { model, tokenizer, job, preparation } = prepared;
   if (model === null) return saveExternal(folder, prepared, parameters);
@@ -89,7 +100,7 @@ export function* savingTrained(
     parameters:
       preparation.kind === 'table' && preparation.targetScaling !== undefined && model.architecture === 'mlp'
         ? inOriginalUnits(model, parameters, preparation.targetScaling)
-        : merged(model, parameters),
+        : mergedParameters(model, parameters, mergeInto),
   };
   yield* savingWeights(folder, whole, tokenizer === undefined ? undefined : tokenIdsOf(tokenizer));
 }

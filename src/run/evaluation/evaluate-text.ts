@@ -1,7 +1,7 @@
 /** The loss of a language model on text, and its scores on preference pairs. */
 
 import { fetchModel, openBase } from '../../config/model-chain.ts';
-import { type DeviceOption, openInference, withFullContext } from '../../engine-choice/open-inference.ts';
+import { type InferenceOptions, openInference, withFullContext } from '../../engine-choice/open-inference.ts';
 import type { SavedModel } from '../../ml/models/hugging-face.ts';
 import type { LanguageConfig } from '../../ml/models/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -25,7 +25,7 @@ export interface TextScores {
   readonly preferences?: PreferenceScores;
 }
 
-export interface ScoringOptions extends DeviceOption {
+export interface ScoringOptions extends Pick<InferenceOptions, 'device' | 'mayQuantize'> {
   readonly notify: (notice: string) => void;
   /** Receives the share of a model's sequences that is done. */
   readonly onProgress: (share: number) => void;

@@ -13,6 +13,7 @@ import { modelCard } from '../../report/model-card.ts';
 import { answerCsv } from '../../report/question-text.ts';
 import type { Summary } from '../../report/summary.ts';
 import { withRlResult } from '../../rl/summary.ts';
+import { writeAdapterNote } from '../../run-folder/adapter-note.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { readValidation } from '../../run-folder/metrics-file.ts';
 import { readTitle } from '../../run-folder/title-file.ts';
@@ -29,6 +30,7 @@ import type { CostCounter } from './costs.ts';
 import { withDivergence } from './diverged-summary.ts';
 import { finalMetrics } from './final-metrics.ts';
 import type { OpenedRun } from './open-run.ts';
+import { chooseSavedModel } from './saved-model.ts';
 import { sampleBoth, summarize } from './summarize.ts';
 
 /** From this size on, the outputs take long enough to be announced. */
@@ -37,7 +39,7 @@ const SLOW_OUTPUT_PARAMETERS = 50e6;
 /**
  * Writes a run's outputs: the model, summary, model card and report.
  * @param closeStore called after the slow outputs, since open pages read the store until then and the report needs it
- * @param signal cancels task scoring
+ * @param signal cancels the host's validation and task scoring
  */
 export async function conclude(
   { prepared, folder }: OpenedRun,
@@ -61,12 +63,15 @@ export async function conclude(
     return answered;
   }
   if (prepared.parameterCount >= SLOW_OUTPUT_PARAMETERS) say('saving the model and writing the report');
+  const saved = await chooseSavedModel({ prepared, folder }, server.state, kept, ending, say, signal);
   // The host's other runs continue meanwhile.
-  await writeInBackground(savingTrained(folder, prepared, parameters, say));
+  await writeInBackground(savingTrained(folder, prepared, parameters, say, saved.base));
   // The model is saved. Later outputs are optional: only a failure to write summary.json still fails the run.
   const samples =
     ending.status === 'finished'
-      ? await tryOptionalOutput('the text samples', say, () => sampleBoth(prepared, parameters, say, folder))
+      ? await tryOptionalOutput('the text samples', say, () =>
+          sampleBoth(prepared, parameters, say, folder, saved.base),
+        )
       : null;
   const validation = await tryOptionalOutput('the lowest validation loss', say, () => readValidation(folder));
   const simulation = simulationOf({ folder });
@@ -83,7 +88,7 @@ export async function conclude(
   const outcome = withDivergence(withRlResult(totals, prepared.job, server.state), prepared.job, server.state, kept);
   const title = readTitle(folder);
   const summary: Summary = {
-    ...(prepared.job.checkpoints.keepBest === true ? withBestModel(outcome, kept) : outcome),
+    ...saved.describe(prepared.job.checkpoints.keepBest === true ? withBestModel(outcome, kept) : outcome),
     ...metrics,
     ...(title === undefined ? {} : { title }),
     ...(tasks === undefined ? {} : { tasks }),
@@ -91,6 +96,8 @@ export async function conclude(
   };
   await closeStore();
   writeFileAtomic(path.join(folder, 'summary.json'), `${JSON.stringify(summary, null, 2)}\n`);
+  if (prepared.job.model.lora !== undefined)
+    await tryOptionalOutput("the adapter's note", say, () => writeAdapterNote(folder, path.join(folder, 'adapter')));
   const autoClass = autoClassOf(originOf(prepared.base).layout?.config ?? {});
   await tryOptionalOutput('the model card', say, () =>
     writeFileAtomic(path.join(folder, 'README.md'), modelCard(prepared.job, prepared.model, summary, autoClass)),

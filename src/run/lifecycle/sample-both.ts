@@ -3,17 +3,21 @@ import { pyTorchFor, requireEngineFor, withFullContext } from '../../engine-choi
 import { quantizationOf } from '../../island/core/layout.ts';
 import { spareMemoryBytes } from '../../ml/engine/machine-memory.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
-import { nodeRuntime } from '../../ml/engine/node-runtime.ts';
-import { generateEach, promptAndText, weightBytes } from '../../ml/inference/generate.ts';
+import { promptAndText, weightBytes } from '../../ml/inference/generate.ts';
+import { withDequantizedBase } from '../../ml/models/dequantized-base.ts';
 import { isLanguage, loraOf, parametersOf } from '../../ml/models/model.ts';
+import type { BaseStorage } from '../../ml/models/quantization.ts';
 import { PyTorchInference } from '../../ml/pytorch/pytorch-inference.ts';
 import { type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
 import type { Summary } from '../../report/summary.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
 import { ThreadClient } from '../../util/threads.ts';
+import { ORIGINAL_BASE } from '../checkpoints/save-model.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
+import { embeddedSamples, type SampleSettings, type Samples } from './embedded-samples.ts';
+import { sampleWithEnding } from './sample-ending.ts';
 import type { SampleRequest } from './sample-thread.ts';
 
 /** Share of the spare memory that the weights may take. The rest is for loading them, and for activations. */
@@ -27,6 +31,7 @@ const MIN_THREAD_PARAMETERS = 20e6;
  * Continuations of the same prompt by the untrained and the trained model. Null if the model generates no text,
  * or is large.
  * @param saved the folder that holds the trained model, if it has been written
+ * @param mergedInto the base of the saved model
  * @throws HelioError HELIO-2003 if the model needs PyTorch and the host has none, or the host lacks the memory
  */
 export async function sampleBoth(
@@ -34,8 +39,9 @@ export async function sampleBoth(
   after: ParameterArrays,
   say: (sentence: string) => void = () => {},
   saved: string | undefined = undefined,
+  mergedInto: BaseStorage = ORIGINAL_BASE,
 ): Promise<Summary['samples']> {
-  const { tokenizer, job } = prepared;
+  const { tokenizer, job, answeredRecords: records = [] } = prepared;
   if (prepared.model === null || !isLanguage(prepared.model) || tokenizer === undefined) return null;
   if (prepared.parameterCount > MAX_PARAMETERS) {
     say(`the host does not load a model of this size for text samples; try it with \`heliotrope sample ${job.name}\``);
@@ -59,20 +65,22 @@ export async function sampleBoth(
         `Sampling needs about ${bytes(neededBytes)} of memory, and this host has ${bytes(spareBytes)} to spare.`,
         `Run \`heliotrope sample ${job.name}\` on a machine with more memory.`,
       );
-    const texts =
-      saved !== undefined && prepared.parameterCount >= MIN_THREAD_PARAMETERS
-        ? await sampleInThread(prepared, after, saved, { model, options, quantization })
-        : await generateEach(nodeRuntime(), model, [before, after], tokenizer, options, quantization);
-    return { before: texts[0]!, after: texts[1]! };
+    const settings = { model, options, quantization, mergedInto, records };
+    return saved !== undefined && prepared.parameterCount >= MIN_THREAD_PARAMETERS
+      ? sampleInThread(prepared, after, saved, settings)
+      : embeddedSamples(tokenizer, before, after, settings);
   }
   let engine: PyTorchInference | undefined;
-  const sample = async (parameters: ParameterArrays): Promise<string> => {
+  const load = async (parameters: ParameterArrays): Promise<PyTorchInference> => {
     const settings = { model, parameters, threads: availableParallelism(), isExact: false };
     engine = await PyTorchInference.create(choice, settings, engine);
-    return promptAndText(engine, tokenizer, options);
+    return engine;
   };
   try {
-    return { before: await sample(before), after: await sample(after) };
+    const initial = await promptAndText(await load(before), tokenizer, options);
+    const trained = await load(withDequantizedBase(model, after, mergedInto));
+    const { text, ending } = await sampleWithEnding(trained, tokenizer, options, records);
+    return { before: initial, after: text, ...(ending && { ending }) };
   } finally {
     await engine?.release();
   }
@@ -82,12 +90,12 @@ export async function sampleInThread(
   { job, dataFolder, preparation }: PreparedRun,
   after: ParameterArrays,
   saved: string,
-  settings: Pick<SampleRequest, 'model' | 'options' | 'quantization'>,
-): Promise<readonly string[]> {
+  settings: SampleSettings,
+): Promise<Samples> {
   if (preparation.kind !== 'text') throw new TypeError('only a language model generates text');
   const adapters = () => new Map(trainable(parametersOf(settings.model)).map(({ name }) => [name, after.get(name)!]));
   const trained = loraOf(settings.model) === undefined ? saved : adapters();
   const thread = new ThreadClient(new URL('./sample-thread', import.meta.url), 'sampling');
   const request: SampleRequest = { ...settings, job, dataFolder, preparation, trained };
-  return thread.call<readonly string[]>('sample', [request]).finally(() => thread.end());
+  return thread.call<Samples>('sample', [request]).finally(() => thread.end());
 }

@@ -14,6 +14,7 @@ import { NO_PROGRESS } from '../../protocol/messages.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts';
+import { savedModelNotices } from '../../report/saved-model-text.ts';
 import { resumeCommand } from '../../run-folder/resume-command.ts';
 import { isHosted } from '../../run-folder/run-lock.ts';
 import { type EndedSummary, readSummary } from '../../run-folder/summary-file.ts';
@@ -174,6 +175,7 @@ function concluded(
   use: string | null,
 ): RunNow {
   const { status, reason, islands } = summary;
+  const modelNotices = savedModelNotices(summary);
   return {
     state: status,
     standing: {
@@ -193,6 +195,7 @@ function concluded(
     ...(summary.best && { bestStep: summary.best.step }),
     islands: { training: 0, away: 0, joining: 0, gone: islands },
     validationLoss: summary.validationLoss.after,
+    ...(modelNotices.length > 0 && { modelNotices: [...modelNotices] }),
     trainingLoss: summary.trainingLoss ?? null,
     ...(summary.tasks === undefined ? {} : { tasks: summary.tasks }),
     accuracy: summary.accuracy?.after ?? null,

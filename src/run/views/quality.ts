@@ -13,7 +13,8 @@ interface Validation {
 /** What training has changed, for a live or ended run. */
 export async function runQualityOf(source: RunSource): Promise<RunQuality> {
   // The summary of a resumed run describes its earlier model.
-  const sample = (source.live === undefined ? readSummary(source.folder)?.samples : null) ?? null;
+  const summary = source.live === undefined ? readSummary(source.folder) : undefined;
+  const sample = summary?.samples == null ? null : { before: summary.samples.before, after: summary.samples.after };
   const rl = await rlViewOf(source);
   if (rl !== null) {
     const { step, reward } = rl.heldOut;
@@ -23,7 +24,7 @@ export async function runQualityOf(source: RunSource): Promise<RunQuality> {
   const validations = await validationsOf(source);
   const first = validations.find(({ step }) => step === 0);
   const now = validations.some(({ step }) => step > 0) ? source.now() : undefined;
-  const [before, after] = [first?.loss ?? null, now?.validationLoss ?? null];
+  const [before, after] = [summary?.validationLoss.before ?? first?.loss ?? null, now?.validationLoss ?? null];
   const perplexity = (loss: number | null): number | null =>
     loss === null || !hasPerplexityIn(source.job) ? null : Math.exp(loss);
   const scores: RunQuality['scores'] = [

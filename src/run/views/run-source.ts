@@ -71,6 +71,7 @@ export type RunNow = Pick<
   | 'accuracy'
   | 'metrics'
   | 'metricsNotice'
+  | 'modelNotices'
   | 'tasks'
   | 'tokens'
   | 'work'

@@ -85,6 +85,7 @@
   <Head {run} formats={model?.formats ?? []} canTry={model?.input != null} changed={() => page.refresh()} />
   {#if rental.data && awaitsLease}<RentedIslands rental={rental.data} />{/if}
   <Figures {figures} />
+  {#each run.modelNotices ?? [] as notice (notice)}<p class="muted">{notice.replaceAll('`', '')}</p>{/each}
   <Scores {run} />
   {#if model?.input}<TryIt run={run.run} startedAtS={run.startedAtS} input={model.input} trained={model.trained} />{/if}
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import ssl
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from torch import Tensor
 from torch.distributed import ProcessGroup
 
 from heliotrope.assignment import Assignment
+from heliotrope.builtin.base_storage import base_storage
 from heliotrope.builtin.data.batches import Batch, island_seed
 from heliotrope.builtin.data.island_data import IslandData
 from heliotrope.builtin.data.tokenizer import tokenizer_json, vocabulary_size
@@ -129,7 +131,8 @@ class BuiltinTrainer:
     def evaluate(self, part: int, of: int) -> Evaluation:
         """Evaluate in float32 on the held-out batches whose index modulo `of` is `part`."""
         numbers = range(part, self._held_out_count, of)
-        return self.learner.evaluate(self._batch("held_out", number) for number in numbers)
+        result = self.learner.evaluate(self._batch("held_out", number) for number in numbers)
+        return replace(result, base=base_storage(self.learner))
 
     def anchor(self, taken: Mapping[str, Tensor]) -> None:
         """See `Learner.anchor`."""

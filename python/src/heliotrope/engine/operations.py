@@ -14,6 +14,7 @@ from torch import Tensor
 
 from heliotrope._interruption import StepInterruptedError, check_in_backward
 from heliotrope.builtin import devices
+from heliotrope.builtin.base_storage import base_storage
 from heliotrope.builtin.data.batches import Batch
 from heliotrope.builtin.learner import DataShape, Learner
 from heliotrope.engine import policy
@@ -126,7 +127,8 @@ class Engine:
 
     def _on_evaluate(self, request: Header, payload: bytearray) -> Reply:
         result = self._learner.evaluate([_batch_of(request["batch"], payload)])
-        return {"correct": result.correct}, struct.pack("d", result.loss_sum)
+        header = {"correct": result.correct, "base": base_storage(self._learner)}
+        return header, struct.pack("d", result.loss_sum)
 
     def _on_counters(self, request: Header, _payload: bytearray) -> Reply:
         if "set" in request:

@@ -68,6 +68,8 @@ class Evaluation:
     tokens: int
     # Classifiers only: number of correct predictions.
     correct: int | None = None
+    # With a frozen base: how it is held, as in the `evaluated` message.
+    base: Mapping[str, Any] | None = None
 
 
 @dataclass(frozen=True, slots=True)

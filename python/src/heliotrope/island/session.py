@@ -537,6 +537,7 @@ class Session:
                     "lossSum": loss_sum,
                     "tokens": measured.tokens,
                     **right,
+                    **({} if measured.base is None else {"base": measured.base}),
                 }
             )
         self._progress.evaluated(time.monotonic() - started_s)

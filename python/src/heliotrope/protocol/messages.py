@@ -381,6 +381,13 @@ class Due(TypedDict):
     slackMs: Annotated[float, Limits(0, 1e9)]
 
 
+class BaseStorage(TypedDict):
+    """How the island holds the frozen base of a LoRA run."""
+
+    format: Literal["none", "int8", "rotated-int8", "nf4"]
+    unquantized: NotRequired[list[str]]
+
+
 class Evaluated(TypedDict):
     """Evaluation result. For a classifier, `correct` counts the correct predictions."""
 
@@ -390,6 +397,7 @@ class Evaluated(TypedDict):
     lossSum: Annotated[float, Limits(0)]
     tokens: Counter
     correct: NotRequired[Counter]
+    base: NotRequired[BaseStorage]
 
 
 class Saved(TypedDict):

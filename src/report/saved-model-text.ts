@@ -1,0 +1,40 @@
+/** Sentences about the saved model: into which base its adapter was merged, and whether its answers end. */
+
+import type { AdapterMerge, Summary } from './summary.ts';
+
+export const BASE_NAMES = { none: 'unquantized', int8: 'int8', 'rotated-int8': 'int8', nf4: 'NF4' } as const;
+
+const lossText = (loss: number | null): string => (loss === null ? 'not measured' : `loss ${loss.toFixed(4)}`);
+
+export function mergeText({ quantization, into, originalLoss, dequantizedLoss }: AdapterMerge): string {
+  const original = `the original base (${lossText(originalLoss)})`;
+  const dequantized = `the dequantized ${BASE_NAMES[quantization]} base that it was trained on (${lossText(dequantizedLoss)})`;
+  const [saved, other] = into === 'original' ? [original, dequantized] : [dequantized, original];
+  return `The adapter is merged into ${saved}, and not into ${other}.`;
+}
+
+/** How to load the PEFT adapter, so that it gives the saved model. */
+export function adapterBaseText({ quantization, into, originalLoss, dequantizedLoss }: AdapterMerge): string {
+  const name = BASE_NAMES[quantization];
+  if (into === 'original')
+    return `The adapter suits the unquantized base (${lossText(originalLoss)}), although it was trained on an ${name} base (${lossText(dequantizedLoss)}).`;
+  const loading =
+    quantization === 'nf4'
+      ? 'Load the base with BitsAndBytesConfig(load_in_4bit=True, bnb_4bit_quant_type="nf4"). Its loss differs slightly, because bitsandbytes does not round the embedding and the head to int8.'
+      : 'PEFT has no such base: load_in_8bit rounds differently.';
+  return `The adapter suits the ${name} base that it was trained on (${lossText(dequantizedLoss)}), rather than the unquantized base (${lossText(originalLoss)}). ${loading} The merged model is exactly the one that the run reports.`;
+}
+
+export const ENDLESS_WARNING =
+  "The model does not end its answers: the sample ran on to sample.tokens. Train for longer, check that the chat template ends each answer with a stop token, or train that token's embedding with model.lora.modulesToSave.";
+
+/** What a reader must know beside the headline loss. */
+export const savedModelNotices = (s: {
+  readonly adapterMerge?: Summary['adapterMerge'] | undefined;
+  readonly lossNotice?: string | undefined;
+  readonly samples?: { readonly ending?: string | undefined } | null | undefined;
+}): readonly string[] => [
+  ...(s.adapterMerge === undefined ? [] : [mergeText(s.adapterMerge)]),
+  ...(s.lossNotice === undefined ? [] : [s.lossNotice]),
+  ...(s.samples?.ending === 'endless' ? [ENDLESS_WARNING] : []),
+];

@@ -27,6 +27,7 @@ import {
   type TrainedLanguageModel,
   withTrainedContext,
 } from '../../run/checkpoints/trained-model.ts';
+import { writeAdapterNote } from '../../run-folder/adapter-note.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { writeModelfile } from '../../run-folder/modelfile-path.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
@@ -204,5 +205,7 @@ function writePeft(folder: string, out: string | undefined, notify: (notice: str
   } finally {
     close();
   }
+  const note = writeAdapterNote(folder, target);
+  if (note !== undefined) notify(note);
   return target;
 }

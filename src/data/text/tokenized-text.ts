@@ -13,7 +13,7 @@ import path from 'node:path';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
-import { chatCounter, chatEncoder } from '../chat/encode-chat.ts';
+import { chatCounter, withEncodedChats } from '../chat/encode-chat.ts';
 import { bytesPerTokenOf, decodeTokens, encodeTokens, MASKED, streamOf, type TokenStream } from '../token-stream.ts';
 import type { Tokenizer } from '../tokenizer.ts';
 import type { Document, Passages } from './corpus.ts';
@@ -277,12 +277,10 @@ function eachBlock(
     }
     open!.rest = rest;
   };
-  const encodeChat = chatEncoder(tokenizer);
   const encodePair = pairEncoder(tokenizer);
-  for (const document of documents) {
-    const { source, text, prompt, conversation, continues, rejected } = document;
-    const records =
-      rejected !== undefined ? encodePair(document, rejected) : conversation && encodeChat(conversation, source);
+  for (const [document, chat] of withEncodedChats(tokenizer, documents)) {
+    const { text, prompt, continues, rejected } = document;
+    const records = rejected === undefined ? chat : encodePair(document, rejected);
     if (records !== undefined) {
       for (const ids of records) {
         starts.push(done + used);

@@ -2,7 +2,6 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
-import { textOfFiles } from '../../src/run/evaluation/evaluation-text.ts';
 import { withFullContext } from '../../src/engine-choice/open-inference.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { RunHost } from '../../src/host/host.ts';
@@ -12,6 +11,7 @@ import { type Placement, PyTorchInference } from '../../src/ml/pytorch/pytorch-i
 import { joinArrays } from '../../src/ml/tensor/tensor-source.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { loadLanguageModel } from '../../src/run/checkpoints/trained-model.ts';
+import { textOfFiles } from '../../src/run/evaluation/evaluation-text.ts';
 import { run, scratch, start } from '../e2e/command.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { eventsIn, textOf } from '../host/inference/models.ts';

@@ -1,13 +1,13 @@
 import { Option } from 'commander';
 import { compareWithLocal } from '../../artifacts/model/compare-with-local.ts';
 import { type EvalOptions, evaluateModel, type ModelEvaluation } from '../../artifacts/model/evaluate-model.ts';
-import type { PreferenceScores } from '../../run/evaluation/evaluate-text.ts';
 import type { TaskOptions } from '../../data/tasks/read-task.ts';
 import { type DeviceOption, INFERENCE_DEVICES } from '../../engine-choice/open-inference.ts';
 import type { TaskResult } from '../../ml/inference/score-task.ts';
 import { comparisonLines } from '../../model-metrics/comparison.ts';
 import { metricLines } from '../../model-metrics/text.ts';
 import { scoreText, taskSetupText } from '../../report/task-text.ts';
+import type { PreferenceScores } from '../../run/evaluation/evaluate-text.ts';
 import { evaluateTasks } from '../../run/tasks/evaluate-tasks.ts';
 import { findModel } from '../../run-folder/find-model.ts';
 import { HelioError } from '../../util/errors.ts';

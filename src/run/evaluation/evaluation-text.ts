@@ -11,11 +11,11 @@ import { checkText, isPacked, openValidationText, textNotices } from '../../data
 import { readOptionsOf, runReadOptions } from '../../data-loading/preparation.ts';
 import { heldOutBatches } from '../../island/node/data/island-data.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { storedReaderVersion } from '../prepare/prepare-run.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 import { stateFolder } from '../../util/state-folder.ts';
+import { storedReaderVersion } from '../prepare/prepare-run.ts';
 
 /** One sequence, or the chosen and the rejected one of a preference pair. Each has a target. */
 export type Item = readonly Uint32Array[];

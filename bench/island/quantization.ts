@@ -35,8 +35,10 @@ export async function compareQuantizations(text: string, python: string, short: 
       const add = (name: string, value: number, unit: string, note: string) =>
         figures.push({ id: `island.quantization.${quantization}.${name}`, value, unit, target: null, met: null, note });
       if (peaks.island > 0) add('memory', peaks.island / 1e9, 'GB', "peak of the island's Node and Python processes");
-      add('base-loss', result.validationLoss.before!, 'nats/token', base);
-      add('loss', result.validationLoss.after!, 'nats/token', `after ${steps} steps of ${CONTEXT} tokens`);
+      // The summary's own losses are those of the unquantized base and of the saved merge.
+      const { before, after } = result.validationLoss.onIslands ?? result.validationLoss;
+      add('base-loss', before!, 'nats/token', base);
+      add('loss', after!, 'nats/token', `after ${steps} steps of ${CONTEXT} tokens`);
     }
     return figures;
   } finally {

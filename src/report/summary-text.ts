@@ -28,6 +28,8 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
   // A run of `heliotrope simulate` counts tokens but has no loss and no model.
   const hasModel = s.simulated === undefined;
   const { unit, second } = hasModel ? qualityOf(s) : { unit: 'tokens', second: null };
+  // Only records with prompts have an ending, and their prompts are not counted.
+  const counted = s.samples?.ending !== undefined && unit === 'tokens' ? 'target tokens' : unit;
   const headline = headlineOf(s);
   const rl = s.rl && rlResultOf(s.rl, s.steps);
   const risen = overfittingNotice(s);
@@ -56,7 +58,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     ...(s.work?.isShort === true ? [yellow(shortfallText(s.work))] : []),
     bold(sanitized(`${s.name}: ${s.status}`)) +
       dim(
-        ` · ${count(s.islands, 'island')} · ${compact(s.parameters)} parameters · ${integer(s.steps)} steps · ${compact(s.work?.tokens ?? s.tokens)} ${unit} · ${duration(s.wallS)}`,
+        ` · ${count(s.islands, 'island')} · ${compact(s.parameters)} parameters · ${integer(s.steps)} steps · ${compact(s.work?.tokens ?? s.tokens)} ${counted} · ${duration(s.wallS)}`,
       ),
     ...(simulation === undefined ? [] : [simulationNotice(simulation)]),
     ...[...rollbackLines(s), ...divergenceLines(s)].map((line) => sanitized(line, MAX_QUOTED_CHARS)),
@@ -72,7 +74,9 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       ),
     ),
     ...(risen === null ? [] : [fact('', risen)]),
-    ...(second === null || rl !== undefined ? [] : [fact(second.name, change(second.before, second.after))]),
+    ...(second === null || rl !== undefined || headline.name === 'training loss'
+      ? []
+      : [fact(second.name, change(second.before, second.after))]),
     ...(s.adapterMerge === undefined ? [] : [fact('saved model', mergeText(s.adapterMerge))]),
     ...(s.lossNotice === undefined ? [] : [fact('note', sanitized(s.lossNotice, MAX_QUOTED_CHARS))]),
     ...(s.metrics === undefined ? [] : metricFacts(s.metrics)).map(([label, text]) => fact(label, text)),

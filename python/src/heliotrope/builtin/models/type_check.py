@@ -106,7 +106,7 @@ def _adapted_copy(reference: Any, model_type: str) -> TransformersModel:
         ours = TransformersModel({"config": config, "lora": {"targets": targets, "rank": 2, "alpha": 2}}, 0)
     head = reference.get_output_embeddings().named_parameters("lm_head")
     tensors = {
-        name: torch.atleast_1d(each).clone() for name, each in [*reference.state_dict().items(), *head]
+        name: each.reshape(each.shape or 1).clone() for name, each in [*reference.state_dict().items(), *head]
     }
     base = _InMemory(load_library("safetensors.torch", "this base model").save(tensors))
     materialize(ours, torch.device("cpu"), base, quantized=False)

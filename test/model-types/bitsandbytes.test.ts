@@ -38,11 +38,17 @@ describe.skipIf(PYTHON === undefined)('a 4-bit checkpoint of bitsandbytes', () =
       expect(expected.tensors.size).toBeGreaterThan(5);
       for (const name of expected.tensors.keys()) {
         const values = expected.read(name);
-        expect(
-          Buffer.from(opened.parameters.get(name)!.slice().buffer).equals(Buffer.from(values.slice().buffer)),
-          name,
-        ).toBe(true);
-        expect(opened.parameters.sources.get(name)!.read(61, 127)).toEqual(values.subarray(61, 127));
+        const end = Math.min(127, values.length);
+        // By difference, because the library's kernel and its stored table disagree on the sign of FP4's zero.
+        const errorOf = (got: Float32Array, begin: number): number =>
+          got.reduce((max, value, i) => Math.max(max, Math.abs(value - values[begin + i]!)), 0);
+        const [whole, part] = [opened.parameters.get(name)!, opened.parameters.sources.get(name)!.read(61, end)];
+        expect([whole.length, part.length, errorOf(whole, 0), errorOf(part, 61)], name).toEqual([
+          values.length,
+          end - 61,
+          0,
+          0,
+        ]);
       }
       saveWeights(path.join(folder, 'saved'), opened);
       expect(readFileSync(path.join(folder, 'saved/config.json'), 'utf8')).not.toContain('quantization');

@@ -199,7 +199,7 @@ function pythonModules(root: string): readonly Group[] {
       ...captures(text, /^([A-Za-z]\w*)(?:: [^=\n]+)? = /gm),
       ...captures(text, /^__all__ = \[([^\]]*)\]/gm).flatMap((list) => captures(list, /"(\w+)"/g)),
       ...captures(text, /add_argument\(\s*"(--[\w-]+)"/g),
-      ...(PYTHON_ENTRY_POINTS.includes(name) ? captures(text, /^ {4}def ([A-Za-z]\w*)\(self/gm) : []),
+      ...(PYTHON_ENTRY_POINTS.includes(name) ? captures(text, /^ {4}def ([A-Za-z]\w*)\(\s*self/gm) : []),
     ];
     const oldNames = Object.entries(renames.names[name] ?? {}).flatMap(([old, now]) =>
       names.includes(now) ? [old] : [],

@@ -202,7 +202,7 @@ def memory_remedy(job: Mapping[str, Any]) -> str:
     return f"The run's host can {' or '.join([*remedies, 'choose a smaller model'])}."
 
 
-def require_host_memory(job: Mapping[str, Any], needed_bytes: int) -> None:
+def require_host_memory(needed_bytes: int, job: Mapping[str, Any] | None = None) -> None:
     """Linux kills a process that overcommits memory, so refuse what can never fit.
 
     :raises HelioError: HELIO-2003
@@ -213,5 +213,5 @@ def require_host_memory(job: Mapping[str, Any], needed_bytes: int) -> None:
             "HELIO-2003",
             f"Training would run out of memory: the weights and optimizer state need "
             f"{needed_bytes / 1e9:.1f} GB, and this process can use {limit_bytes / 1e9:.1f} GB.",
-            f"Use a machine with more memory. {memory_remedy(job)}",
+            "Use a machine with more memory." + ("" if job is None else f" {memory_remedy(job)}"),
         )

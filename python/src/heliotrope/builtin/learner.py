@@ -35,11 +35,11 @@ from heliotrope.builtin.optimizers import build_optimizers, state_keys
 from heliotrope.builtin.passes import Passes
 from heliotrope.builtin.plan import (
     Plan,
-    back_off,
     choose_plan,
     common_plan,
     formats_of,
     muon_dtype,
+    plan_after_oom,
     smaller_base,
 )
 from heliotrope.builtin.preference import PreferencePasses, load_reference
@@ -313,7 +313,7 @@ class Learner:
         """Allocate everything that outlives a step, so that a model that is too large fails now."""
         device, outer = self._device, self._job["outer"]
         if device.type == "cpu":
-            require_host_memory(self._job, self._workload.resident_bytes(self.plan))
+            require_host_memory(self._workload.resident_bytes(self.plan), self._job)
             if self.plan.recompute:
                 # Memory matters more than speed here, and heap fragmentation would undo the saving.
                 _platform.return_freed_memory()
@@ -433,7 +433,7 @@ class Learner:
                 return work(plan), plan
             except Exception as error:
                 if devices.is_out_of_memory(error):
-                    plan = back_off(plan, self._workload, self._device, self._formats)
+                    plan = plan_after_oom(plan, self._workload, self._device, self._formats)
                 elif plan.compiled:
                     # An error that the compiler did not cause is raised again by the next attempt.
                     reason = (str(error).strip() or type(error).__name__).splitlines()[0][:200]

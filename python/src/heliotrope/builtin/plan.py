@@ -168,8 +168,11 @@ class Workload:
     # Host memory that a GPU's offloaded checkpoints may take.
     offload_bytes: float = math.inf
 
-    def resident_bytes(self, plan: Plan) -> int:
-        """Device memory that outlives a step."""
+    def resident_bytes(
+        self, plan: Plan | None = None, *, quantized: bool = False, four_bit: bool = False
+    ) -> int:
+        """Device memory that outlives a step. Without a plan, no layer is streamed."""
+        plan = plan or Plan("float32", 1, 0, quantized=quantized, four_bit=four_bit)
         base_bytes, weight_bytes = {
             None: (self.base_bytes, self.stored_weight_bytes),
             8: (self.quantized_base_bytes, 1),
@@ -303,20 +306,27 @@ def formats_of(
     return [None, 8, 4] if workload.four_bit_base_bytes > 0 else [None, 8]
 
 
-def _fit(plan: Plan, workload: Workload, device: torch.device, budget_bytes: int) -> Plan:
+def fit(plan: Plan, activations: Activations, budget_bytes: int, *, on_cpu: bool) -> Plan:
     """Shrink `plan` until its activations fit, or as far as possible.
 
     Micro-batches shrink first, which adds no arithmetic. Then as few layers as needed are checkpointed.
     Last, a GPU offloads their inputs.
     """
-    activations = workload.activations
-    rows_budget_bytes = min(budget_bytes, _CPU_MICRO_BATCH_BYTES) if device.type == "cpu" else budget_bytes
+    rows_budget_bytes = min(budget_bytes, _CPU_MICRO_BATCH_BYTES) if on_cpu else budget_bytes
     max_rows = activations.max_rows(plan, rows_budget_bytes)
     # Equal micro-batches: 8 rows with room for 5 become 4 + 4.
     plan = replace(plan, micro_rows=math.ceil(plan.micro_rows / math.ceil(plan.micro_rows / max_rows)))
     while activations.bytes_of(plan) > budget_bytes and plan.checkpointed_layers < activations.layers:
         plan = replace(plan, checkpointed_layers=plan.checkpointed_layers + 1)
-    return replace(plan, offloaded=workload.can_offload(device) and activations.bytes_of(plan) > budget_bytes)
+    return replace(
+        plan, offloaded=not on_cpu and plan.recompute and activations.bytes_of(plan) > budget_bytes
+    )
+
+
+def _fit(plan: Plan, workload: Workload, device: torch.device, budget_bytes: int) -> Plan:
+    """As `fit`, but offloads only what the host's memory can hold."""
+    plan = fit(plan, workload.activations, budget_bytes, on_cpu=device.type == "cpu")
+    return replace(plan, offloaded=plan.offloaded and workload.can_offload(device))
 
 
 def muon_dtype(plan: Plan, device: torch.device) -> torch.dtype:
@@ -324,21 +334,25 @@ def muon_dtype(plan: Plan, device: torch.device) -> torch.dtype:
     return torch.float32 if device.type == "cpu" else devices.HALF_TYPES.get(plan.precision, torch.float32)
 
 
-def back_off(
+def back_off(plan: Plan, layers: int, *, on_cpu: bool = True) -> Plan | None:
+    """The next plan that keeps fewer activations; None if there is none."""
+    if plan.micro_rows > 1:
+        return replace(plan, micro_rows=math.ceil(plan.micro_rows / 2))
+    if plan.checkpointed_layers < layers:
+        checkpointed = min(layers, plan.checkpointed_layers + math.ceil(layers / 2))
+        return replace(plan, checkpointed_layers=checkpointed)
+    return None if on_cpu or plan.offloaded else replace(plan, offloaded=True)
+
+
+def plan_after_oom(
     plan: Plan, workload: Workload, device: torch.device, formats: Sequence[int | None]
 ) -> Plan | None:
     """The plan to try after `plan` ran out of memory; None if there is no smaller one."""
-    activations, layers = workload.activations, workload.activations.layers
-    if plan.micro_rows > 1:
-        smaller = replace(plan, micro_rows=math.ceil(plan.micro_rows / 2))
-    elif plan.checkpointed_layers < layers:
-        checkpointed = min(layers, plan.checkpointed_layers + math.ceil(layers / 2))
-        smaller = replace(plan, checkpointed_layers=checkpointed)
-    elif workload.can_offload(device) and not plan.offloaded:
-        smaller = replace(plan, offloaded=True)
-    elif plan.spare_bytes > activations.bytes_of(plan):
+    activations = workload.activations
+    smaller = back_off(plan, activations.layers, on_cpu=not workload.can_offload(device))
+    if smaller is None and plan.spare_bytes > activations.bytes_of(plan):
         smaller = plan
-    else:
+    if smaller is None:
         last = replace(plan, spare_bytes=0) if plan.spare_bytes and plan.recompute else None
         return smaller_base(plan, workload, formats) or last
     # The micro-batch that failed may have been a short one that filled the spare memory.

@@ -30,11 +30,12 @@ class Rope:
         return cos, sin
 
 
-def rotate(x: Tensor, cos: Tensor, sin: Tensor, dtype: torch.dtype) -> Tensor:
+def rotate(x: Tensor, cos: Tensor, sin: Tensor, dtype: torch.dtype | None = None) -> Tensor:
     """Rotate each pair (xᵢ, x_{i + w/2}) by its position's angle. x is [batch, sequence, heads, width].
 
     :param dtype: of the result; the arithmetic is in float32
     """
+    dtype = dtype or torch.promote_types(x.dtype, cos.dtype)
     if not torch.compiler.is_compiling():
         return _Rotation.apply(x, cos, sin, dtype)  # type: ignore[no-any-return]
     a, b = x.chunk(2, dim=-1)

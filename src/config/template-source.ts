@@ -5,6 +5,7 @@ import type { TemplateSource } from '../data/chat/adopt-template.ts';
 import { chatTemplate, isTemplateText } from '../data/chat/template.ts';
 import { chatTemplateOf, specialTokensOf } from '../data/tokenizer/special-tokens.ts';
 import { addedTokensOf } from '../data/tokenizer.ts';
+import { decodeText } from '../formats/text-encoding.ts';
 import { fetchHubTokenizer, hubModelOf, hubNameOf } from '../hub/model.ts';
 import { filesBeside } from '../ml/models/tokenizer-files.ts';
 import { HelioError } from '../util/errors.ts';
@@ -30,7 +31,7 @@ export async function readTemplateSource(named: string, folder: string): Promise
     new HelioError('HELIO-1004', `tokenizer.chatTemplate ${isTemplateText(named) ? '' : `(${named}) `}${why}.`, remedy);
   const source = isTemplateText(place)
     ? { template: place, special: {}, added: [] }
-    : readPlace(hubNameOf(place) === undefined ? place : await fetchHubTokenizer(place), refuse);
+    : readPlace(hubNameOf(place) === undefined ? place : await download(place, named), refuse);
   // Python's Jinja reads every line end as LF.
   const template = source.template.replace(/\r\n?/g, '\n');
   try {
@@ -38,11 +39,22 @@ export async function readTemplateSource(named: string, folder: string): Promise
   } catch (error) {
     const { cause } = error as Error;
     throw refuse(
-      `is not valid Jinja: ${cause instanceof Error ? cause.message : String(error)}`,
+      `is not valid Jinja: ${cause instanceof Error ? cause.message.replace(/\.$/, '') : String(error)}`,
       'Correct the template.',
     );
   }
   return { ...source, template };
+}
+
+/** A mistyped path looks like a Hub name, so the error names both readings. */
+async function download(hubName: string, named: string): Promise<string> {
+  try {
+    return await fetchHubTokenizer(hubName);
+  } catch (error) {
+    if (!(error instanceof HelioError) || hubName === named) throw error;
+    const what = `tokenizer.chatTemplate (${named}) is no file or folder, so it was read as a Hub model. ${error.what}`;
+    throw new HelioError(error.code, what, error.remedy, { cause: error });
+  }
 }
 
 type Refuse = (why: string, remedy: string) => HelioError;
@@ -56,8 +68,13 @@ function readPlace(place: string, refuse: Refuse): TemplateSource {
     );
   if (found.isDirectory()) return readFolder(place, refuse);
   if (/\.json$/i.test(place)) throw refuse('is a JSON file', 'Name its folder, or a .jinja file.');
-  const template = found.isFile() && found.size <= MAX_FILE_BYTES ? readFileSync(place, 'utf8') : '';
-  if (!isTemplateText(template)) throw refuse('does not contain a Jinja template', 'Name a .jinja file.');
+  if (!found.isFile() || found.size > MAX_FILE_BYTES) throw refuse('is not a template file', 'Name a .jinja file.');
+  const template = decodeText(readFileSync(place), { name: place, code: 'HELIO-1004' }).text;
+  if (!isTemplateText(template))
+    throw refuse(
+      template.trim() === '' ? 'is empty' : 'does not contain a Jinja template',
+      'Write a template that renders `messages` into the file, or name a model that has one.',
+    );
   return { template: template.replace(/^\ufeff/, ''), special: {}, added: [] };
 }
 

@@ -24,6 +24,8 @@ export type Preparation =
       readonly split?: SplitRule;
       /** Present if the run's length was derived from it, so that a resumed run need not count again. */
       readonly epoch?: EpochSize;
+      /** Of the local files of `data.validation`, which must not change during the run. */
+      readonly validationSha256?: string;
     }
   | {
       readonly kind: 'table';

@@ -29,9 +29,12 @@ export function savePreparation(folder: string, { model, preparation, tokenizer 
     writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
   else if (isLanguage(model) && tokenizer !== undefined) {
     // Write the preprocessing first, so that a folder with a tokenizer always has the text reader's version too.
-    const { kind, reader, split, epoch } = preparation;
-    if (reader !== undefined || epoch !== undefined)
-      writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify({ kind, reader, split, epoch })}\n`);
+    const { kind, reader, split, epoch, validationSha256 } = preparation;
+    if ((reader ?? epoch ?? validationSha256) !== undefined)
+      writeFileAtomic(
+        path.join(folder, 'preparation.json'),
+        `${JSON.stringify({ kind, reader, split, epoch, validationSha256 })}\n`,
+      );
     saveTokenizer(folder, model, { beside: {}, ...preparation, tokenizer });
   }
 }

@@ -36,6 +36,7 @@ import {
 import { MAX_SCANNED_BYTES } from './record-sample.ts';
 import { kindOf, type RecordSurvey, surveyRecords, targetsOf, tokensOf, truncationNotices } from './record-survey.ts';
 import { copyNotices, needsGrouping, overlapNotices } from './repeated-records.ts';
+import { layoutNotices, validationHash } from './validation-files.ts';
 import { withValidationFraction } from './validation-size.ts';
 
 export { namedTokenizer };
@@ -106,7 +107,14 @@ export async function prepareText(
   // The run's folder gets the same files, so that a resumed run has the same preparation.
   const beside = isNew && made.beside !== undefined ? { beside: withStopTokens(made.beside, tokenizer) } : {};
   const split = corpus.files.some(({ kind }) => kind === 'lines') ? rule : undefined;
-  const { reader: _, split: _ofBase, epoch: _ofBaseData, ...preparation } = { ...made, ...beside };
+  const {
+    reader: _,
+    split: _ofBase,
+    epoch: _ofBaseData,
+    validationSha256: _ofBaseRun,
+    ...preparation
+  } = { ...made, ...beside };
+  const validationSha256 = await validationHash(job, validation, isNew ? undefined : existing?.validationSha256);
   const survey = (): RecordSurvey => surveyRecords(tokenizer, corpus, cachedShareOf(job));
   announce('measuring');
   const records = hasRecords(job, corpus) ? survey() : undefined;
@@ -142,6 +150,7 @@ export async function prepareText(
       ...(reader === undefined ? {} : { reader }),
       ...(split && { split }),
       ...(kept && { epoch: kept }),
+      ...(validationSha256 && { validationSha256 }),
     },
     sizes: { kind: 'text', vocabularySize: tokenizer.vocabularySize },
     ...summary,
@@ -151,7 +160,7 @@ export async function prepareText(
     ...(records && { answeredRecords: answeredRecordsOf(examples) }),
     notices: [
       ...notices,
-      ...(isNew && validation.length > 0 ? overlapNotices(corpus) : []),
+      ...(isNew && validation.length > 0 ? [...overlapNotices(corpus), ...layoutNotices(corpus)] : []),
       ...(isNew && !job.data.private ? copyNotices(corpus, rule, heldOutShare(job)) : []),
       ...summary.notices,
       ...(isNew && epoch && !(isLarge && unit === 'records') ? epochNotices(epoch) : []),

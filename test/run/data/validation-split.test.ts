@@ -15,8 +15,9 @@ import { countRecords, tokenize } from '../../../src/data/text/tokenized-text.ts
 import { trustedFiles } from '../../../src/data-loading/data-files.ts';
 import { openJobCorpus } from '../../../src/data-loading/job-data.ts';
 import { runReadOptions, type TextPreparation } from '../../../src/data-loading/preparation.ts';
+import { savePreparation } from '../../../src/run/checkpoints/save-model.ts';
 import { countRows } from '../../../src/run/data/epoch-size.ts';
-import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
+import { folderPreparation, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 import { folderWith } from '../../fixtures/images/files.ts';
 import { writeTinyBase } from '../../host/new-run/fixtures.ts';
@@ -40,6 +41,25 @@ writeFileSync(config, JSON.stringify({ ...JSON.parse(readFileSync(config, 'utf8'
 
 const prepare = (data: unknown, more: object = {}) =>
   prepareRun(resolveRunFile(stringify({ model: base, islands: 1, data, ...more }), 'run.yaml', folder), folder);
+
+describe('a validation file', () => {
+  it('must be unchanged when the run resumes', async () => {
+    writeFileSync(path.join(folder, 'changing.jsonl'), days(12, 100));
+    const prepared = await prepare({ paths: 'once.jsonl', validation: 'changing.jsonl' });
+    const run = mkdtempSync(path.join(folder, 'run-'));
+    savePreparation(run, prepared);
+    const resume = () => prepareRun(prepared.job, folder, folderPreparation(run));
+    expect((await resume()).preparation).toEqual(prepared.preparation);
+    writeFileSync(path.join(folder, 'changing.jsonl'), days(12, 300));
+    await expect(resume()).rejects.toThrow('data.validation have changed');
+  });
+
+  it('gets a warning if its layout is not that of the training data', async () => {
+    writeFileSync(path.join(folder, 'plain.txt'), 'The sun rises over the barn. '.repeat(100));
+    const { notices } = await prepare({ paths: 'once.jsonl', validation: 'plain.txt' });
+    expect(notices).toContainEqual(expect.stringContaining('has text, but the training data have prompts'));
+  });
+});
 
 describe('the validation split', () => {
   it('keeps the copies of a record on one side, across files, and refuses islands that would not', async () => {

@@ -14,6 +14,7 @@ import { withoutRepeats } from '../../engine-choice/select-engine.ts';
 import type { LocalRun } from '../../launch/local/local-run.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { reportLines } from '../../report/summary-text.ts';
+import type { RecordPreview } from '../../run/views/record-preview.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, duration, integer } from '../../util/format.ts';
 import {
@@ -41,6 +42,7 @@ import {
 import { planLines } from '../common/estimate-text.ts';
 import { exitStatusOf, leftPaused } from '../common/exit-status.ts';
 import { lazyModule } from '../common/lazy-module.ts';
+import { recordLines } from '../common/record-text.ts';
 import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
 import { withStages } from '../live/stages.ts';
 import type { OnMarket } from '../market/train.ts';
@@ -172,8 +174,13 @@ async function dryRun(file: string, options: TrainOptions, context: CommandConte
     once: true,
   });
   tell('the dry run times a few training steps; with a large model this takes minutes');
+  const onRecord = (record: RecordPreview): void => {
+    if (context.json) return;
+    print('The first record:');
+    for (const line of recordLines(record)) print(`  ${line}`);
+  };
   const plan = await withStages(tell, (onStage) =>
-    planRun(file, islands, { engineArguments, selectEngine, environment, signal, onStage }),
+    planRun(file, islands, { engineArguments, selectEngine, environment, signal, onStage, onRecord }),
   );
   if (plan === undefined) return 130;
   if (context.json) printJson(plan);

@@ -2,7 +2,6 @@ import type { Plan } from '../../launch/estimate/dry-run.ts';
 import { assignsWork } from '../../protocol/run-file/job.ts';
 import { readingLines } from '../../report/column-text.ts';
 import { bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
-import { recordLines } from './record-text.ts';
 
 function outerLines({ outer, innerSteps }: Plan): readonly string[] {
   const { strategy, optimizer, rate, momentum, schedule, averaging, upCodec } = outer;
@@ -51,7 +50,6 @@ export function planLines(plan: Plan, duration: (seconds: number) => string): re
     fact('time', `about ${duration(plan.timeS)}`),
     fact('energy', `about ${watthours(plan.energyWh)}, ${gramsCO2e(plan.gCO2e)} (${plan.energyMethod})`),
     ...readingLines(plan.columns ?? []).map((line, i) => fact(i === 0 ? 'columns' : '', line)),
-    ...(plan.record ? recordLines(plan.record) : []).map((line, i) => fact(i === 0 ? 'first record' : '', line)),
     ...(plan.chosen === undefined ? [] : [`  ${plan.chosen}`]),
     ...plan.warnings.map((warning) => `  warning: ${warning}`),
   ];

@@ -92,6 +92,8 @@ export async function planRun(
   options: Omit<TrialOptions, 'threads'> & {
     /** Chooses the engine for the prepared job, instead of `engineArguments`. */
     readonly selectEngine?: (job: Job) => Promise<TrialOptions['engineArguments']>;
+    /** Gets the plan's `record` before the steps are timed, which can take minutes. */
+    readonly onRecord?: (record: RecordPreview) => void;
   },
 ): Promise<Plan | undefined> {
   options.onStage?.('loading the model and preparing the data');
@@ -99,6 +101,8 @@ export async function planRun(
   refuseRl(read, 'The estimate of a dry run', 'Start the run: its first steps show the time that remains.');
   const prepared = await prepareRun(read, folder);
   const { job, model, trainedCount, parameterCount, targets } = prepared;
+  const record = await previewRecord(prepared);
+  if (record !== undefined) options.onRecord?.(record);
   const cores = availableParallelism();
   const threadsPerIsland = Math.max(1, Math.floor(cores / job.islands));
   const engineArguments = (await options.selectEngine?.(job)) ?? options.engineArguments;
@@ -148,7 +152,7 @@ export async function planRun(
     trainedParameters: trainedCount,
     vocabularySize: isLanguage(model) ? model.vocabularySize : null,
     columns: prepared.readings,
-    record: await previewRecord(prepared),
+    record,
     totalSteps,
     outer: job.outer,
     innerSteps: merging.innerSteps,

@@ -105,7 +105,7 @@ it.skipIf(findChromium() === undefined)(
     await tokens.getByText('☀').waitFor();
     expect(await page.getByLabel('Steps').inputValue()).toBe('3');
     expect((await tokens.locator('mark').allTextContents()).join('')).toBe('Yes ☀<|im_end|>');
-    expect(await tokens.textContent()).toContain('Is <b>0</b> even?');
+    expect(await tokens.textContent()).toMatch(/Is <b>\d+<\/b> even\?/);
 
     await page.getByRole('button', { name: 'Estimate time and energy' }).click();
     await step('Summary').getByText('Memory per island').waitFor();

@@ -41,7 +41,7 @@ beforeAll(async () => {
     (await alice.ask<{ id: string }>('GET', '/v1/tenant')).id,
   );
   const provider = await startProvider(server.url, server.folder);
-  const file = runFile(20, { data: SECRET_FILE });
+  const file = runFile(20, { data: SECRET_FILE, reportTo: 'tensorboard' });
   do quote = await alice.ask('POST', '/v1/quotes', { file });
   while ('pending' in quote);
   job = await alice.until((await alice.submit({ name: SECRET_NAME, file, budget: quote.suggestedBudget })).id);

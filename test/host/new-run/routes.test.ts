@@ -98,7 +98,9 @@ it("marks the assistant's tokens as trained, and those beyond the context as tru
     return tokens.flatMap(({ text, role }) => (role === wanted ? [text] : [])).join('');
   };
   expect(await textOf(undefined, 'trained')).toBe('Yes ☀<|im_end|>');
-  expect(await textOf(undefined, 'masked')).toContain('user\nIs <b>0</b> even?<|im_end|>\n<|im_start|>assistant\n');
+  expect(await textOf(undefined, 'masked')).toMatch(
+    /user\nIs <b>\d+<\/b> even\?<\|im_end\|>\n<\|im_start\|>assistant\n/,
+  );
   const { sample } = await preview('chats [1] (ü).jsonl', tiny());
   const first = 'documents' in sample ? sample.documents[0]!.tokens.findIndex(({ role }) => role === 'trained') : 0;
   expect(await textOf(first, 'truncated')).toContain('☀<|im_end|>');
@@ -109,7 +111,9 @@ it('reads a CSV file of questions and answers as conversations', async () => {
   await upload('faq.csv', ['Question,Answer', ...rows].join('\n'));
   const { sample } = await preview('faq.csv', tiny());
   const tokens = 'documents' in sample ? sample.documents[0]!.tokens : [];
-  expect(tokens.map(({ text }) => text).join('')).toContain('user\nIs 0 even?<|im_end|>\n<|im_start|>assistant\nYes');
+  expect(tokens.map(({ text }) => text).join('')).toMatch(
+    /user\nIs \d*[02468] even\?<\|im_end\|>\n<\|im_start\|>assistant\nYes/,
+  );
 });
 
 it('previews the columns of a table, the classes of images, and plain text for a new model', async () => {

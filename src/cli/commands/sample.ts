@@ -52,17 +52,20 @@ export function registerSample({ command, finish, context }: Registrar): void {
     );
 }
 
-/** A policy is trained only on completions of one length and format, so an RL run's own sample settings apply. */
-function rlDefaultsOf(folder: string): Partial<SampleCommandOptions> {
+/**
+ * A policy is trained only on completions of one length and format, so an RL run's own sample settings apply. Another
+ * run's default prompt may be a user's message, which is then answered.
+ */
+function runDefaultsOf(folder: string, hasPrompt: boolean): Partial<SampleCommandOptions> {
   const job = jobOf(folder);
-  if (job?.rl === undefined) return {};
+  if (job?.rl === undefined) return !hasPrompt && job?.sample.chat === true ? { chat: true } : {};
   const { tokens, temperature, chat } = job.sample;
   return { tokens, temperature, chat: chat === true };
 }
 
 /**
  * Generates text from a prompt and streams it to stdout.
- * @param isGiven whether the user set an option; the others may be replaced by an RL run's settings
+ * @param isGiven whether the user set an option; the others may be replaced by the run's settings
  */
 export async function sample(
   run: string,
@@ -78,7 +81,7 @@ export async function sample(
     notices,
     close,
   } = openLanguageModel(context.runs, await findModel(context.runs, run));
-  const defaults = Object.entries(rlDefaultsOf(folder)).filter(([name]) => !isGiven(name));
+  const defaults = Object.entries(runDefaultsOf(folder, asked.prompt !== undefined)).filter(([name]) => !isGiven(name));
   const options: SampleCommandOptions = { ...asked, ...Object.fromEntries(defaults) };
   for (const notice of notices ?? []) tell(sanitized(notice, 2_000));
   const threads = availableParallelism();

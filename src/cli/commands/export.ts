@@ -57,6 +57,7 @@ export async function exportModel(
   if (!context.json) {
     const shown = displayPath(out, options.out);
     print(`${shown}   ${inPyTorch ? useInPyTorch(out, shown) : USE[options.format](shown)}`);
+    if (options.format === 'peft') for (const step of furtherPeftSteps(out)) tell(step);
   }
   const push = { folder, format: options.format, out, isPublic: options.public === true, say: tell };
   const url = target === undefined ? undefined : await pushModel(target, push);
@@ -76,6 +77,20 @@ const USE: Readonly<Record<ExportFormat, (out: string) => string>> = {
   gguf: (out) => `llama-cli -m ${out}, or ollama create NAME -f ${modelfilePath(out)}`,
   peft: (out) => `PeftModel.from_pretrained(base, ${JSON.stringify(out)})`,
 };
+
+/** PEFT takes the vocabulary and the stop tokens from the base, and ignores those beside the adapter. */
+function furtherPeftSteps(out: string): readonly string[] {
+  const config = (name: string) => readJson<JsonObject>(path.join(out, name)) ?? {};
+  const stops = config('generation_config.json').eos_token_id;
+  const steps = [
+    config('adapter_config.json').trainable_token_indices !== undefined &&
+      'If the run added tokens, call base.resize_token_embeddings(len(tokenizer)) before you load the adapter.',
+    Array.isArray(stops) &&
+      stops.length > 1 &&
+      `PEFT uses the base's stop tokens: pass eos_token_id=${JSON.stringify(stops)} to generate(), so that answers end.`,
+  ];
+  return steps.filter((step) => step !== false);
+}
 
 function useInPyTorch(out: string, shown: string): string {
   if (existsSync(path.join(out, 'adapter_config.json'))) return USE.peft(shown);

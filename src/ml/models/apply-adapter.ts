@@ -25,6 +25,8 @@ import { describeTensors } from './tensor-shapes.ts';
 import { HEAD, parameterName, TOKEN_EMBEDDING } from './transformers.ts';
 import { resized } from './vocabulary.ts';
 
+const TRAINED_QUANTIZED = 'It was trained on a quantized base, so its loss may differ: see its adapter_base.md.';
+
 /** Merges a PEFT adapter into an opened model, lazily. The result computes what `PeftModel` does. */
 
 /** The tensors that an adapter holds for one parameter. */
@@ -108,6 +110,7 @@ export function applyAdapter(folder: string, base: OpenedModel, baseName: string
       }),
       notices: [
         `The adapter is merged into its base ${baseName}.`,
+        ...(existsSync(path.join(folder, 'adapter_base.md')) ? [TRAINED_QUANTIZED] : []),
         ...(base.notices ?? []),
         ...(skipped.length > 0 ? [unused] : []),
       ],

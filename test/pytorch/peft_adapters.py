@@ -12,7 +12,7 @@ from safetensors.torch import load_file
 
 from heliotrope.builtin.losses import chunked_cross_entropy
 from heliotrope.builtin.models.families import build_model
-from heliotrope.builtin.weights import materialize
+from heliotrope.builtin.models.weights import materialize
 
 SIZES = {"vocab_size": 264, "hidden_size": 32, "num_hidden_layers": 2, "intermediate_size": 32}
 SIZES |= {"num_attention_heads": 2, "num_key_value_heads": 1, "head_dim": 16, "max_position_embeddings": 64}

@@ -10,7 +10,7 @@ import transformers
 from safetensors.torch import load_file
 
 from heliotrope.builtin.models.families import build_model
-from heliotrope.builtin.weights import materialize
+from heliotrope.builtin.models.weights import materialize
 
 
 def write_bases(folder: str) -> None:

@@ -8,9 +8,9 @@ pytest.importorskip("transformers", reason="transformers is not installed")
 import torch
 
 from heliotrope.builtin import learner as learner_module
-from heliotrope.builtin import plan, weights
+from heliotrope.builtin import plan
 from heliotrope.builtin.learner import DataShape, Learner
-from heliotrope.builtin.models import frozen
+from heliotrope.builtin.models import frozen, weights
 from heliotrope.builtin.models.streamed import StreamedMatrix, TensorFile
 from heliotrope.errors import HelioError
 from tests.builtin.tiny_bases import CPU, VOCABULARY, all_linear, batch_of, job_of, learner_of, tiny_model

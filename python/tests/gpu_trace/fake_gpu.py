@@ -38,8 +38,8 @@ def install() -> Any:
     from torch._subclasses.fake_tensor import FakeTensor, FakeTensorMode
     from torch.utils.checkpoint import DefaultDeviceType
 
-    from heliotrope.builtin import devices, weights
-    from heliotrope.builtin.models import streamed
+    from heliotrope.builtin import devices
+    from heliotrope.builtin.models import streamed, weights
     from heliotrope.builtin.models.nf4 import nf4_library
 
     # bitsandbytes inspects the real devices on import.

@@ -31,6 +31,7 @@ from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.layers import kinds_of
 from heliotrope.builtin.models.routing import sort_routed_tokens
+from heliotrope.builtin.models.weights import Holding, allocate, load_matrices
 from heliotrope.builtin.optimizers import build_optimizers, state_keys
 from heliotrope.builtin.passes import Passes
 from heliotrope.builtin.plan import (
@@ -45,7 +46,6 @@ from heliotrope.builtin.plan import (
 from heliotrope.builtin.preference import PreferencePasses, load_reference
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.builtin.schedule import schedule_factor
-from heliotrope.builtin.weights import Holding, allocate, load_matrices
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation
 

@@ -22,10 +22,10 @@ from heliotrope.builtin.losses import chunked_cross_entropy
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.router_loss import with_router_loss
+from heliotrope.builtin.models.weights import materialize
 from heliotrope.builtin.passes import Passes
 from heliotrope.builtin.plan import Activations, Plan
 from heliotrope.builtin.ranks import Ranks
-from heliotrope.builtin.weights import materialize
 
 
 def load_reference(

@@ -14,7 +14,7 @@ from heliotrope.builtin import devices
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.transformers_model import TransformersModel
-from heliotrope.builtin.weights import frozen_bytes, materialize
+from heliotrope.builtin.models.weights import frozen_bytes, materialize
 from heliotrope.engine.channel import Header
 from heliotrope.engine.decoding import ContinuousBatch, GroupedBatch
 from heliotrope.engine.operations import Reply

@@ -17,7 +17,7 @@ from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.kv_cache import KvCache
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.transformers_model import TransformersModel
-from heliotrope.builtin.weights import frozen_bytes, materialize
+from heliotrope.builtin.models.weights import frozen_bytes, materialize
 from heliotrope.engine.channel import Channel, Header
 from heliotrope.engine.operations import Reply
 from heliotrope.engine.remote_file import RemoteFile

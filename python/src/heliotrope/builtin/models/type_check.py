@@ -23,7 +23,7 @@ from heliotrope.builtin.models.libraries import load_library, summary_of
 from heliotrope.builtin.models.safe_config import safe_config
 from heliotrope.builtin.models.tiny_copy import ORDINARY_TOKENS, tiny_copy
 from heliotrope.builtin.models.transformers_model import TransformersModel, library_model
-from heliotrope.builtin.weights import materialize
+from heliotrope.builtin.models.weights import materialize
 from heliotrope.errors import HelioError
 
 # The first record is longer than the tiny copy's attention windows and chunks.

@@ -21,14 +21,15 @@ const REVIEWED: Readonly<Record<string, string>> = {
   'question.columns.*': 'range mean deviation bins quantiles categories',
   model: `layers width heads keyValueHeads hiddenWidth tied ropeTheta normEpsilon hidden task stages personal base
     weights unit tokensPerStep`,
-  'model.lora': 'rank alpha targets modulesToSave',
+  'model.lora': `rank alpha targets modulesToSave trainableTokens expertRank tokenRows.modules tokenRows.ids
+    tokenRows.scale experts.rank experts.targets`,
   data: 'paths field private table target columns decimal dateOrder numericEncoding images labels size.height size.width',
   rl: `promptField answerField chat heldOut groupSize maxTokens temperature learners maxStaleness clip klWeight
     heldOutPrompts`,
   'rl.reward': 'kind extract ignoreCase tolerance pattern schema file timeoutS command folder',
   dpo: 'beta',
   sweep: 'parameters earlyStopping',
-  tokenizer: 'path vocabularySize',
+  tokenizer: 'path vocabularySize chatTemplate',
   inner: 'optimizer rate warmUpSteps recompute slowMomentum.halfLifeSteps slowMomentum.share',
   'inner.differentialPrivacy': 'epsilon delta clip noise',
   stop: 'steps epochs minutes',

@@ -65,9 +65,11 @@ describe('an island that joins without --data, given a malicious run file', () =
         2,
         expect.stringMatching(/HELIO-1007.*does not distribute data.*--data \.\/my-texts/s),
       ]);
-      const said = JSON.stringify(host.records.filter((record) => record.kind === 'island'));
-      expect(said).toContain('it has no data of its own, and the run sends none (HELIO-1007)');
-      expect(said).not.toContain(folder);
+      const { records } = host;
+      const said = () => JSON.stringify(records.filter((record) => record.kind === 'island'));
+      // The island can exit before the host has read its last message.
+      await expect.poll(said).toContain('it has no data of its own, and the run sends none (HELIO-1007)');
+      expect(said()).not.toContain(folder);
     },
   );
 });

@@ -203,9 +203,11 @@ describe('a small corpus', () => {
   });
 
   it('is refused if all prompts fill the context, and warns if some do', async () => {
-    const line = (prompt: string): string => `${JSON.stringify({ prompt, completion: ' yes' })}\n`;
+    // The records differ, because copies get a notice of their own.
+    const line = (i: number, isLong: boolean): string =>
+      `${JSON.stringify({ prompt: String.fromCharCode(97 + i).repeat(isLong ? 9 : 1), completion: ' yes' })}\n`;
     const data = (name: string, long: number): Job =>
-      jobOf({ paths: [file(name, line('x'.repeat(9)).repeat(long) + line('x').repeat(20 - long))], packing: false });
+      jobOf({ paths: [file(name, Array.from({ length: 20 }, (_, i) => line(i, i < long)).join(''))], packing: false });
     await expect(prepareData(data('long.jsonl', 20), home)).rejects.toThrow(/All documents have prompts that fill/);
     const { notices } = await prepareData(data('some.jsonl', 9), home);
     expect(notices[1]).toMatch(/^9 of 20 records have prompts that/);

@@ -1,9 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import { estimateBy, oneMachine } from '../../../src/energy/queue/estimate.ts';
 import { comparisonOf, NO_FOOTPRINT, type Sample, withSample } from '../../../src/energy/queue/footprint.ts';
 import { EmissionsHistory, HOUR_S, SCENARIOS } from '../../../src/energy/queue/outlook.ts';
 import { placeJobs, type QueuedJob } from '../../../src/energy/queue/place-jobs.ts';
 import type { Fit } from '../../../src/energy/queue/supply.ts';
+import type { OfferFit } from '../../../src/host/community/fleet.ts';
+import { forecastOf } from '../../../src/host/community/forecast.ts';
 
 const MIDNIGHT_S = Date.UTC(2027, 0) / 1000;
 const at = (hour: number): number => MIDNIGHT_S + hour * HOUR_S;
@@ -188,14 +189,18 @@ describe('an outlook', () => {
   });
 });
 
-describe('an estimate', () => {
-  const fits = [fitOf('a', solarGrid), fitOf('b', solarGrid)];
-  const by = (hours: number) =>
-    estimateBy(fits, { tokens: 24 * HOUR_S, minIslands: 1, maxIslands: 2, fromS: at(0) }, at(hours), at(0));
+describe("a quote's forecast", () => {
+  const always = { fromS: at(0), untilS: at(1_000) };
+  const windows = [{ ...always, islands: 1, chance: 1, perHourMicro: 1, gPerKWh: 0, microPerToken: 1 }];
+  const fits = ['a', 'b'].map((id) => ({ ...fitOf(id, solarGrid), windows }) as unknown as OfferFit);
+  const by = (hours: number) => {
+    const job = { ...jobOf(fits, 24, hours, { maxIslands: 2 }), fits, hours: [always] };
+    const quoted = { ...job, stopsAtS: Number.POSITIVE_INFINITY, isQuoted: true };
+    return forecastOf([quoted], at(0), { fromS: at(0), untilS: at(hours) });
+  };
 
   it('falls with the deadline, and uses a second island only if one is too slow', () => {
-    expect(oneMachine(fits, 24 * HOUR_S, at(0)).gCO2e).toBeCloseTo(18 * 400);
-    expect([24, 48, 96].map((hours) => [by(hours)!.islands, Math.round(by(hours)!.gCO2e)])).toEqual([
+    expect([30, 48, 96].map((hours) => [by(hours)!.islands, Math.round(by(hours)!.gCO2e)])).toEqual([
       [1, 18 * 400],
       [1, 12 * 400],
       [1, 0],

@@ -18,7 +18,7 @@ import { createCertificate } from './server.ts';
 import { measureVerification } from './verification.ts';
 import { runWeek } from './week.ts';
 
-const SHORT_WEEK = { days: 2, jobs: 4 } as const;
+const SHORT_WEEK = { days: 3, jobs: 12 } as const;
 const WEEK = { days: 7, jobs: 30 } as const;
 
 export const canRunCommunity = (): boolean =>

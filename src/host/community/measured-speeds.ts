@@ -10,6 +10,8 @@ const MAX_SAMPLES = 12;
 const DECAY = 0.7;
 /** A lease of a few seconds is mostly start-up, so it says little about the speed of a job of days. */
 const PRIOR_S = 60;
+/** A smaller bill is mostly rounding, so it does not tell how long the machine trained. */
+const MIN_BILL_MICRO = 10;
 
 /** Adds a machine's leases that have ended. Late receipts correct a lease's sample. @returns newest first */
 export function withSamples(known: readonly SpeedSample[], leases: readonly Lease[]): readonly SpeedSample[] {
@@ -24,7 +26,7 @@ function sampleOf(lease: Lease): SpeedSample {
   return {
     ...{ lease: id, atS: life.sinceS, tokensPerS, promisedS },
     trainedS: Math.max(1, islands * (life.sinceS - beganS) - idleS),
-    billedS: perHourMicro === 0 ? promisedS : (3_600 * billedMicro) / perHourMicro,
+    billedS: (perHourMicro * promisedS) / 3_600 < MIN_BILL_MICRO ? promisedS : (3_600 * billedMicro) / perHourMicro,
   };
 }
 

@@ -18,9 +18,9 @@ from heliotrope.builtin.plan import (  # noqa: E402
     Activations,
     Plan,
     Workload,
-    back_off,
     choose_plan,
     common_plan,
+    plan_after_oom,
     smallest_plan,
 )
 from heliotrope.errors import HelioError  # noqa: E402
@@ -137,7 +137,7 @@ def test_short_records_skip_the_checkpoints_of_the_longest(monkeypatch: pytest.M
 def test_backing_off_ends_at_the_plan_that_preflight_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     fake_gpu(monkeypatch, major=8)
     plans = [choose_plan(job_of(), LONG, CUDA, 80 * GB)]
-    while (smaller := back_off(plans[-1], LONG, CUDA, [None, 8, 4])) is not None:
+    while (smaller := plan_after_oom(plans[-1], LONG, CUDA, [None, 8, 4])) is not None:
         plans.append(smaller)
     assert plans[-1] == smallest_plan(job_of(), LONG, CUDA)
     bases = list(dict.fromkeys((plan.bits, plan.streamed_layers) for plan in plans))

@@ -69,12 +69,12 @@
   .button :global(svg) {
     color: var(--training);
   }
-  a {
+  .button a {
     font-weight: 600;
     text-decoration: none;
   }
   /* The link covers the whole button. */
-  a::after {
+  .button a::after {
     position: absolute;
     inset: 0;
     content: '';

@@ -6,7 +6,7 @@
  * 3. our-run.ts trains on the same files.
  * 4. score.py scores the base and both results with transformers.
  *
- * The section `effects` changes one default at a time, and scores each result on the validation file.
+ * The section `effects` changes one setting at a time, and scores each result on the validation file.
  * Every part is cached, so the same command resumes after an interruption.
  */
 
@@ -38,14 +38,15 @@ import { FIRST_RATE, searchRate } from './search-rate.ts';
 /** Heliotrope's defaults, which TRL is given. */
 const SHARED = { rank: 8, alpha: 16, epochs: 3, batch: 8 };
 
-/** Changes to the default run file. */
+/** The learning rate of longer runs, with which the other settings were chosen. */
+const REFERENCE = { inner: { learningRate: 0.005 } };
+/** Run files that differ from the reference in one setting. */
 const EFFECTS: Readonly<Record<string, object>> = {
-  'half-rate': { inner: { learningRate: 0.0025 } },
   'double-rate': { inner: { learningRate: 0.01 } },
   adamw: { inner: { optimizer: 'adamw' } },
-  'no-warm-up': { inner: { warmupSteps: 0 } },
-  'half-batch': { batchSize: 4 },
-  'float32-base': { model: { base: BASE, lora: {}, quantization: 'none' } },
+  'no-warm-up': { inner: { ...REFERENCE.inner, warmupSteps: 0 } },
+  'half-batch': { ...REFERENCE, batchSize: 4 },
+  'float32-base': { ...REFERENCE, model: { base: BASE, lora: {}, quantization: 'none' } },
 };
 
 interface Setup {
@@ -110,11 +111,11 @@ async function compareWithTrl(setup: Setup, short: boolean): Promise<readonly Fi
 }
 
 async function separateEffects(setup: Setup, short: boolean): Promise<readonly Figure[]> {
-  const defaults = await trainAndValidate(setup, 'defaults', {});
+  const reference = await trainAndValidate(setup, 'reference', REFERENCE);
   const figures: Figure[] = [];
   for (const [name, changes] of Object.entries(EFFECTS).slice(0, short ? 1 : undefined)) {
     const { validation } = await trainAndValidate(setup, name, changes);
-    figures.push(lossChange(`effect.${name}`, validation, defaults.validation));
+    figures.push(lossChange(`effect.${name}`, validation, reference.validation));
   }
   return figures;
 }

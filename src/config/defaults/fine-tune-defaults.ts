@@ -1,5 +1,6 @@
 /** Defaults for supervised and preference fine-tuning that follow from the run file and the base model's width. */
 import type { FineTuneOptimizer } from '../../outer/elastic.ts';
+import { totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
 import { isProvisional } from './provisional.ts';
 
@@ -57,11 +58,27 @@ export function withFineTuneOptimizer(file: RunFile, width = NARROW): RunFile {
   return isUnmeasured && !tunesMuon ? { ...file, inner: { ...inner, optimizer: inner.optimizer ?? 'adamw' } } : file;
 }
 
+/** A LoRA run with fewer steps gets a higher learning rate with Muon, up to {@link MAX_SHORT_RUN_FACTOR} times. */
+const SHORT_RUN_STEPS = 72;
+const MAX_SHORT_RUN_FACTOR = 2;
+
+/**
+ * Muon's steps have a fixed norm, so a short run ends before its adapters have grown. This was measured only for plain
+ * supervised LoRA on a published model (`npm run bench sft`).
+ */
+function shortRunFactor(file: RunFile, width: number): number {
+  const isPrivate = (file.inner.differentialPrivacy ?? file.outer.differentialPrivacy) !== undefined;
+  const isPlain = isFineTune(file) && file.model.lora !== undefined && !trainsWholeModules(file) && !isPrivate;
+  if (!isPlain || width <= NARROW || width > MAX_MEASURED_WIDTH) return 1;
+  return Math.min(MAX_SHORT_RUN_FACTOR, Math.max(1, Math.sqrt(SHORT_RUN_STEPS / totalStepsOf(file))));
+}
+
 /** The default peak learning rate for a base model of this width. */
 export function fineTuneRate(optimizer: Job['inner']['optimizer'], file: RunFile, width = NARROW): number {
   const isLora = file.model.lora !== undefined;
   const { supervised, dpo } = CUSTOMARY_RATES[isLora ? 'lora' : 'full'];
   const measured = isLora ? ADAPTER_RATES[optimizer] : FULL_RATES[optimizer] * Math.min(1, NARROW / width);
+  if (optimizer === 'muon' && file.dpo === undefined) return measured * shortRunFactor(file, width);
   // Muon and SGD have no customary rates. For DPO, theirs are lowered by the same factor as AdamW's.
   if (optimizer !== 'adamw') return file.dpo === undefined ? measured : (measured * dpo) / supervised;
   if (file.dpo !== undefined) return dpo;

@@ -1,0 +1,37 @@
+import { z } from 'zod';
+import { positive } from './numbers.ts';
+
+const text = (maxChars: number) => z.string().trim().min(1).max(maxChars).optional();
+
+const pageSchema = z.strictObject({
+  goal: text(2_000).describe('What the run trains and why, as plain text.'),
+  join: text(2_000).describe('How to ask for an invitation, as plain text. Do not put an invitation link here.'),
+  checkpoints: z.boolean().default(true).describe('Let visitors download a recent checkpoint from the host.'),
+});
+
+const hubSchema = z.strictObject({
+  repo: z.string().min(1).max(200).describe("The model repository, as OWNER/NAME. The host's Hub login is used."),
+  everyMinutes: positive.max(1_000_000).default(360).describe('Minimum time between two pushes.'),
+  public: z.boolean().default(false).describe('Create the repository as public. An existing one keeps its visibility.'),
+});
+
+/** An invitation admits whoever reads it, and a sign-in link opens the dashboard. */
+const SECRET_LINK = /[#&](?:invitation|open)=|\bhf_[A-Za-z0-9]{30}/;
+
+export const publishSchema = z
+  .strictObject({
+    page: pageSchema
+      .superRefine((page, context) => {
+        for (const key of ['goal', 'join'] as const)
+          if (SECRET_LINK.test(page[key] ?? ''))
+            context.addIssue({
+              code: 'custom',
+              path: [key],
+              message: 'contains an invitation, a sign-in link or a token, which every visitor could use: remove it',
+            });
+      })
+      .optional()
+      .describe('Serve a page at /public/RUN that needs no token. `{}` turns it on with the defaults.'),
+    hub: hubSchema.optional().describe('Push checkpoints, and then the trained model, to the Hugging Face Hub.'),
+  })
+  .describe('What the host makes public. Default: nothing.');

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import math
+import re
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -33,11 +35,17 @@ _OFFLOAD_SHARE = 0.4
 _HALF_SHARE, _GRADIENT_SHARE, _ROUTED_GRADIENT_SHARE = 0.55, 0.17, 0.52
 # At the peak of one chunk, with the copies in other types and the gradients.
 _BYTES_PER_LOGIT, _BYTES_PER_SCORE = 8, 16
+_LAYER_NUMBER = re.compile(r"\.(\d+)\.")
 
 
 def has_records(job: Mapping[str, Any]) -> bool:
     """Whether each row of a batch is one record, instead of a window of a long text."""
     return job.get("data", {}).get("packing") is False
+
+
+def can_shard(job: Mapping[str, Any], ranks: int) -> bool:
+    """Whether the ranks can pool their memory. A frozen base is quantized or streamed instead."""
+    return ranks > 1 and job["model"]["architecture"] not in ("mlp", "cnn") and "lora" not in job["model"]
 
 
 def workload_of(
@@ -49,16 +57,27 @@ def workload_of(
     *,
     ranks: int,
     alone: bool = False,
+    sharded: bool = False,
 ) -> Workload:
-    """:param alone: assume that no other program uses the host's memory"""
+    """The sizes on each device.
+
+    :param alone: assume that no other program uses the host's memory
+    :param sharded: the ranks divide the weights, gradients and optimizer state among them
+    """
     # DPO's reference model shares the frozen weights, and has its own 16-bit copy of the trained ones.
     trained = sum(
         p.numel() for name, p in model.named_parameters() if p.requires_grad and ".lora_" not in name
     )
-    reference_bytes = 2 * trained if "dpo" in job else 0
+    reference_bytes, own_bytes = 2 * trained if "dpo" in job else 0, state_bytes(model, job)
+    if sharded:
+        block, outside = _sharding_units(model)
+        # Gathered float32 weights, their gradients, and the buffers of collectives and of Muon.
+        own_bytes = math.ceil(own_bytes / ranks) + 4 * (3 * outside + 5 * block)
+        # The reference's blocks are streamed.
+        reference_bytes = 2 * (outside + 2 * block) if "dpo" in job else 0
     activations = activations_of(model, job, example, fused_attention=devices.has_fused_attention(device))
     if device.type != "cpu" and isinstance(model, LanguageModel):
-        activations = _on_gpu(activations, model, job, device)
+        activations = _on_gpu(activations, model, job, device, sharded=sharded)
     stored_bytes, half_bytes = (frozen_bytes(model, file, quantized=False) for file in (base, None))
     host = _platform.host_memory()
     host_bytes = host.limit_bytes if alone else host.available_bytes
@@ -66,7 +85,7 @@ def workload_of(
         is_text=not example,
         ranks=ranks,
         parameters=sum(p.numel() for p in model.parameters()),
-        state_bytes=state_bytes(model, job) + reference_bytes,
+        state_bytes=own_bytes + reference_bytes,
         base_bytes=half_bytes if reference_bytes else stored_bytes,
         quantized_base_bytes=frozen_bytes(model, base, quantized=True),
         activations=activations,
@@ -76,7 +95,18 @@ def workload_of(
         stored_weight_bytes=4 if not reference_bytes and stored_bytes > 1.5 * half_bytes else 2,
         # An Apple GPU shares the host's memory, and the passes of RL do not offload.
         offload_bytes=0 if device.type == "mps" or "rl" in job else _OFFLOAD_SHARE * host_bytes / ranks,
+        sharded=sharded,
     )
+
+
+def _sharding_units(model: nn.Module) -> tuple[int, int]:
+    """The parameters of the largest block, and those outside the blocks."""
+    sizes: Counter[str | None] = Counter()
+    for name, parameter in model.named_parameters():
+        found = _LAYER_NUMBER.search(name)
+        sizes[found and found[1]] += parameter.numel()
+    outside = sizes.pop(None, 0)
+    return max(sizes.values(), default=0), outside
 
 
 def state_bytes(model: nn.Module, job: Mapping[str, Any]) -> int:
@@ -152,7 +182,7 @@ def _unsaved_floats(model: LanguageModel, job: Mapping[str, Any]) -> int:
 
 
 def _on_gpu(
-    plain: Activations, model: LanguageModel, job: Mapping[str, Any], device: torch.device
+    plain: Activations, model: LanguageModel, job: Mapping[str, Any], device: torch.device, *, sharded: bool
 ) -> Activations:
     """Add what a CPU's fixed reserve covers, and what half precision saves. The factors follow traces."""
     context = job["context"]
@@ -172,8 +202,8 @@ def _on_gpu(
     if chunked_modules(model):
         scores = size_of(settings, "num_attention_heads") * context * tokens * job["batch"]
         block_bytes = max(block_bytes, _BYTES_PER_SCORE * min(chunk_scores(device), scores))
-    # Autocast keeps a 16-bit copy of each trained weight.
-    cast_bytes = 2 * sum(p.numel() for p in model.parameters() if p.requires_grad)
+    # Autocast keeps a 16-bit copy of each trained weight. A sharded model casts again in the backward pass.
+    cast_bytes = 0 if sharded else 2 * sum(p.numel() for p in model.parameters() if p.requires_grad)
     gradient_share = _ROUTED_GRADIENT_SHARE if _expert_stacks(model) else _GRADIENT_SHARE
     # An RL learner computes in float32. Unfused attention keeps its scores in float32.
     keeps_float32 = "rl" in job or not devices.has_fused_attention(device)

@@ -57,6 +57,8 @@ class Plan:
     streamed_layers: int = 0
     # Activation memory that a micro-batch of shorter rows may fill, with fewer checkpoints.
     spare_bytes: int = field(default=0, compare=False)
+    # Whether each rank holds only its share of the weights, gradients and optimizer state (FSDP2).
+    sharded: bool = False
 
     @property
     def bits(self) -> int | None:
@@ -74,6 +76,7 @@ class Plan:
         """For example: `bfloat16, micro-batches of 4 rows, activation checkpointing in 6 layers`."""
         parts = [
             "TF32" if self.precision == "tf32" else self.precision,
+            *(["sharded"] if self.sharded else []),
             *(["nf4 base" if self.four_bit else "int8 base"] if self.quantized else []),
             *([f"{_count(self.streamed_layers, 'layer')} streamed"] if self.streamed_layers else []),
             f"micro-batches of {_count(self.micro_rows, 'row')}",
@@ -167,6 +170,8 @@ class Workload:
     stored_weight_bytes: int = 2
     # Host memory that a GPU's offloaded checkpoints may take.
     offload_bytes: float = math.inf
+    # Whether the sizes are those of one rank's shard.
+    sharded: bool = False
 
     def resident_bytes(
         self, plan: Plan | None = None, *, quantized: bool = False, four_bit: bool = False
@@ -212,6 +217,7 @@ def choose_plan(
         # The run's micro-batches suit its smallest island. A GPU is faster with larger ones.
         micro_rows=min(rows, job["batch"] // inner["microBatches"]) if on_cpu else rows,
         checkpointed_layers=activations.layers if inner["recompute"] else 0,
+        sharded=workload.sharded,
     )
     free_bytes -= _CPU_RESERVE_BYTES if on_cpu else 0
 
@@ -245,7 +251,7 @@ def choose_plan(
     budget_bytes = max(_MIN_BUDGET_BYTES, budget_bytes)
     return replace(
         _fit(plan, workload, device, budget_bytes),
-        compiled=compile and not plan.streamed_layers,
+        compiled=compile and not (plan.streamed_layers or plan.sharded),
         spare_bytes=0 if inner["recompute"] else budget_bytes,
     )
 
@@ -256,6 +262,13 @@ def smallest_plan(job: Mapping[str, Any], workload: Workload, device: torch.devi
     return _smallest(
         choose_plan(job, workload, device, 0, exact="rl" in job, compile=False), workload, device
     )
+
+
+def fits(job: Mapping[str, Any], workload: Workload, device: torch.device, free_bytes: int) -> bool:
+    """Whether the smallest plan fits, with the margin that `choose_plan` leaves."""
+    plan = smallest_plan(job, workload, device)
+    free_bytes -= _CPU_RESERVE_BYTES if device.type == "cpu" else 0
+    return workload.activations.bytes_of(plan) <= _FREE_SHARE * (free_bytes - workload.resident_bytes(plan))
 
 
 def _smallest(plan: Plan, workload: Workload, device: torch.device) -> Plan:
@@ -383,6 +396,7 @@ def common_plan(plans: list[Plan]) -> Plan:
         offloaded=any(plan.offloaded for plan in plans),
         streamed_layers=max(plan.streamed_layers for plan in plans),
         spare_bytes=min(plan.spare_bytes for plan in plans),
+        sharded=any(plan.sharded for plan in plans),
     )
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import torch
 
 from heliotrope.builtin import devices
-from heliotrope.builtin.footprint import memory_remedy, workload_of
+from heliotrope.builtin.footprint import can_shard, memory_remedy, workload_of
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.nf4 import nf4_library
 from heliotrope.builtin.plan import smallest_plan
@@ -18,10 +18,13 @@ from heliotrope.errors import HelioError
 GPU_RESERVE_BYTES = 2**30
 
 
-def check_job(job: Mapping[str, Any], device: torch.device, memory_bytes: int | None = None) -> None:
+def check_job(
+    job: Mapping[str, Any], device: torch.device, memory_bytes: int | None = None, ranks: int = 1
+) -> None:
     """Allocates nothing. A job without a base model passes.
 
     :param memory_bytes: the device's memory; by default all of it, because other programs may end
+    :param ranks: the island's devices, which are taken to be equal
     :raises HelioError: HELIO-4006 if the model cannot be built, HELIO-2003 if it cannot fit
     """
     model = job["model"]
@@ -31,16 +34,25 @@ def check_job(job: Mapping[str, Any], device: torch.device, memory_bytes: int | 
         nf4_library()
     with torch.device("meta"):
         built = build_model(job, 0, [], 0)
-    workload = workload_of(built, job, (), None, device, ranks=1, alone=True)
-    needed_bytes = workload.peak_bytes(smallest_plan(job, workload, device))
-    # Apple's recommended working set already leaves the system its share.
-    needed_bytes += 0 if device.type in ("cpu", "mps") else GPU_RESERVE_BYTES
+    needed_bytes = min_bytes(built, job, device, ranks)
     available_bytes = devices.total_bytes(device) if memory_bytes is None else memory_bytes
     if needed_bytes <= available_bytes:
         return
     raise HelioError(
         "HELIO-2003",
-        f"Training this model needs at least {needed_bytes / 1e9:.1f} GB of memory, and "
+        f"Training this model needs at least {needed_bytes / 1e9:.1f} GB of memory"
+        f"{' on each device' if ranks > 1 else ''}, and "
         f"{devices.device_name(device)} has {available_bytes / 1e9:.1f} GB.",
         f"Use a device with more memory. {memory_remedy(job)}",
     )
+
+
+def min_bytes(model: torch.nn.Module, job: Mapping[str, Any], device: torch.device, ranks: int = 1) -> int:
+    """The memory of each device that the smallest plan needs."""
+    workloads = [
+        workload_of(model, job, (), None, device, ranks=ranks, alone=True, sharded=sharded)
+        for sharded in {False, can_shard(job, ranks)}
+    ]
+    # Apple's recommended working set already leaves the system its share.
+    reserve_bytes = 0 if device.type in ("cpu", "mps") else GPU_RESERVE_BYTES
+    return reserve_bytes + min(each.peak_bytes(smallest_plan(job, each, device)) for each in workloads)

@@ -14,6 +14,7 @@ import { KEY_PATTERN, SIGNATURE_PATTERN } from './identity.ts';
 import { MAX_INVITATION_CHARS } from './invitation.ts';
 import { islandLocationSchema } from './location.ts';
 import { manifestSchema } from './manifest.ts';
+import { publicProfileSchema } from './public-profile.ts';
 import { rangesSchema } from './ranges.ts';
 import { receiptSchema } from './receipts.ts';
 import {
@@ -145,6 +146,8 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
     evaluates: z.boolean(),
     /** The island's location, if its owner shares it. Used only for the map. */
     place: islandLocationSchema.optional().catch(undefined),
+    /** The owner's consent to be named on the run's public page. Each hello replaces the last one's. */
+    publicProfile: publicProfileSchema.optional().catch(undefined),
     /** The compute device, and the operators that fall back to the CPU. */
     engine: z.object({ device: z.string().max(32), onProcessor: z.array(z.string().max(64)).max(256) }),
     /** Present if the run uses secure aggregation (`challenge.secure`). */

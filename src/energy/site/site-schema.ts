@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { isTimeZone } from '../../formats/time-zones.ts';
+import { publicProfileSchema } from '../../protocol/public-profile.ts';
 import { policySchema } from '../policy/policy-schema.ts';
 import { MODULES, MOUNTINGS } from '../sun/system.ts';
 import { gridOperatorSchema } from './grid-operator-schema.ts';
@@ -35,6 +36,10 @@ export const siteSchema = z.strictObject({
     .regex(/^[a-z0-9][a-z0-9-]{0,62}$/, 'up to 63 lower-case letters, digits and dashes')
     .default('home')
     .describe('Name of the site, also used as its island name.'),
+  publicProfile: z
+    .strictObject(publicProfileSchema.shape)
+    .optional()
+    .describe('Consent to be named on the public page of any run that this site trains. Default: anonymous.'),
   location: z
     .strictObject({
       latitudeDeg: z.number().min(-90).max(90).describe('Latitude, degrees. North is positive.'),

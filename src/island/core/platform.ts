@@ -9,6 +9,7 @@ import type { Packed, Transfer } from '../../protocol/frame.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import type { IslandLocation } from '../../protocol/location.ts';
 import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.ts';
+import type { PublicProfile } from '../../protocol/public-profile.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
 import type { Role } from '../../protocol/rl.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -43,6 +44,8 @@ export interface IslandPlatform {
   readonly role?: Role | undefined;
   /** Location, if the owner chooses to share it. */
   readonly place?: IslandLocation | undefined;
+  /** What the owner consents to show on a public page. */
+  readonly publicProfile?: PublicProfile | undefined;
   /** Approved terms that the run must match; undefined if no approval is required. */
   readonly contract?: Terms | undefined;
   /** The privacy ledger of a site that trains on its own data. */

@@ -7,6 +7,7 @@ import { marketSchema } from './market.ts';
 import { modelSchema } from './model.ts';
 import { count, positive } from './numbers.ts';
 import { outerFields, outerSchemaOf, type RuleNames, resolvedPrivacy, strategy } from './outer.ts';
+import { publishSchema } from './publish.ts';
 import { questionSchema } from './question.ts';
 import { reportToSchema } from './report-to.ts';
 import { rlSchema } from './rl.ts';
@@ -174,6 +175,7 @@ const common = {
     .describe('Task files on which the host scores the initial and the trained language model when the run finishes.'),
   checkpoints: checkpointsSchema.prefault({}).describe('Checkpoints from which the run can resume.'),
   reportTo: reportToSchema.optional(),
+  publish: publishSchema.optional(),
   sample: z
     .strictObject({
       prompt: z

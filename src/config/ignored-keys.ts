@@ -290,6 +290,7 @@ const BY_PLACE: Rules = [
       'reportTo',
       'publish.page.goal',
       'publish.page.join',
+      'publish.page.anonymous',
       'publish.page.checkpoints',
       'publish.hub.repo',
       'publish.hub.everyMinutes',

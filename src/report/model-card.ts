@@ -49,7 +49,7 @@ ${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
 | ${rl === undefined ? `${headline.name}, ${headline.of} | ${loss(headline.before)} | ${loss(headline.after)}` : `held-out reward: ${rl.of} | ${rl.before} | ${rl.after}`} |
 ${second === null || rl !== undefined ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}${metricRows(s)}${(s.tasks ?? []).map(taskRow).join('')}
 ${warningItems(s)}${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${count(s.steps, 'step')}${s.work && s.work.steps !== s.steps ? ' per planned island' : ''}, ${integer(s.work?.tokens ?? s.tokens)} ${unit}, ${duration(s.wallS)}.
-${workItems(s)}${rl === undefined ? '' : `- Reinforcement learning with GRPO, in groups of ${job.rl?.groupSize} completions: ${rl.rollouts}.\n`}- Exchanged: ${trafficText(s)}
+${workItems(s, job.publish === undefined)}${rl === undefined ? '' : `- Reinforcement learning with GRPO, in groups of ${job.rl?.groupSize} completions: ${rl.rollouts}.\n`}- Exchanged: ${trafficText(s)}
 - Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${gramsCO2e(s.gCO2e)}, ${s.carbonMethod}.${s.energyQuality === undefined ? '' : ` Overall, these figures are ${s.energyQuality}.`}
 ${
   s.energy === undefined
@@ -75,10 +75,11 @@ function trafficText({
     : `${bytes(Math.max(0, bytesPerIsland - initial))} per island during training; ${baseline}. The initial download of the model and data took another ${bytes(initial)}.`;
 }
 
-function workItems({ work, title }: Summary): string {
+/** @param namesIslands false for a run that is published, whose contributors are named only with their consent */
+function workItems({ work, title }: Summary, namesIslands: boolean): string {
   if (work === undefined) return '';
   const coverage = coverageText(work);
-  const parts = title === undefined ? work.islands : workByMachine(work);
+  const parts = !namesIslands ? [] : title === undefined ? work.islands : workByMachine(work);
   return [
     `- Trained: ${workText(work)}.\n`,
     ...parts.map((own) => `  - ${markdownText('machine' in own ? own.machine : own.island)}: ${workText(work, own)}\n`),

@@ -3,6 +3,7 @@ import type { Site } from './site-schema.ts';
 
 const VALUES: Readonly<Record<keyof Site, string>> = {
   name: 'attic',
+  publicProfile: '{ name: Ada Lovelace, region: Kent }',
   location: '{ latitudeDeg: 48.0, longitudeDeg: 7.85, timeZone: Europe/Berlin }',
   solar: '{ arrays: [{ peakW: 8000, tiltDeg: 30, azimuthDeg: 180 }] }',
   battery: '{ capacityWh: 10000, chargeW: 5000, dischargeW: 5000 }',

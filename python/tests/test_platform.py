@@ -155,6 +155,24 @@ def test_the_limit_of_an_enclosing_cgroup_counts(tmp_path: Path) -> None:
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
     assert _platform.linux_memory(tmp_path) == _platform.HostMemory(4_000_000_000, 3_000_000_000)
+    # systemd's MemoryHigh, which the island's unit sets.
+    (tmp_path / "sys/fs/cgroup/user.slice/memory.high").write_text("3500000000\n")
+    assert _platform.linux_memory(tmp_path) == _platform.HostMemory(4_000_000_000, 2_500_000_000)
+
+
+def test_the_limit_of_a_version_1_cgroup_counts(tmp_path: Path) -> None:
+    """File formats: the kernel's admin-guide/cgroup-v1/memory."""
+    files = {
+        "proc/meminfo": "MemTotal:  16000000 kB\nMemAvailable:  9000000 kB\nSwapTotal:  0 kB\n",
+        "proc/self/cgroup": "5:devices:/\n4:memory:/island\n0::/\n",
+        "sys/fs/cgroup/memory/island/memory.limit_in_bytes": "4000000000\n",
+        "sys/fs/cgroup/memory/island/memory.usage_in_bytes": "3000000000\n",
+        "sys/fs/cgroup/memory/island/memory.stat": "inactive_file 1\ntotal_inactive_file 2000000000\n",
+    }
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    assert _platform.linux_memory(tmp_path) == _platform.HostMemory(4_000_000_000, 3_000_000_000)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import ctypes
 import io
+import itertools
 import mmap
 import os
 import re
@@ -304,21 +305,39 @@ def mac_available_bytes(vm_stat: str) -> int:
     return pages * int(numbers["page size of"])
 
 
+# For cgroup versions 2 and 1: the line of /proc/self/cgroup, the mount point, the files with the hard limit
+# and the usage, and the prefix of the keys in memory.stat that include descendants.
+_CGROUPS = (
+    (r"^0::/(.*)", "sys/fs/cgroup", "memory.max", "memory.current", ""),
+    (
+        r"^\d+:memory:/(.*)",
+        "sys/fs/cgroup/memory",
+        "memory.limit_in_bytes",
+        "memory.usage_in_bytes",
+        "total_",
+    ),
+)
+
+
 def linux_memory(root: Path) -> HostMemory:
-    """Read proc_meminfo(5) and the limits of this process's cgroup (version 2) and its ancestors."""
+    """Read proc_meminfo(5) and the limits of this process's cgroup and its ancestors."""
     sizes = {name: 1024 * kib for name, kib in _numbers_in(root / "proc/meminfo").items()}
     limit_bytes, available_bytes = sizes["MemTotal"], sizes["MemAvailable"]
+    lines = ""
     with contextlib.suppress(OSError):
-        own = Path((root / "proc/self/cgroup").read_text("utf-8").rpartition("0::/")[2].strip())
-        for group in (root / "sys/fs/cgroup" / each for each in (own, *own.parents)):
+        lines = (root / "proc/self/cgroup").read_text("utf-8")
+    for pattern, mount, hard, usage, prefix in _CGROUPS:
+        groups = [each for own in map(Path, re.findall(pattern, lines, re.M)) for each in (own, *own.parents)]
+        # Above memory.high, allocations succeed, but the kernel throttles the process.
+        for group, name in itertools.product((root / mount / each for each in groups), (hard, "memory.high")):
             # ValueError: the limit is "max".
             with contextlib.suppress(OSError, ValueError):
-                max_bytes = int((group / "memory.max").read_bytes())
+                max_bytes = int((group / name).read_bytes())
                 stat = _numbers_in(group / "memory.stat")
                 # The page cache is reclaimed on demand.
-                cached_bytes = stat.get("active_file", 0) + stat.get("inactive_file", 0)
-                used_bytes = int((group / "memory.current").read_bytes()) - cached_bytes
-                limit_bytes = min(limit_bytes, max_bytes)
+                cached_bytes = stat.get(f"{prefix}active_file", 0) + stat.get(f"{prefix}inactive_file", 0)
+                used_bytes = int((group / usage).read_bytes()) - cached_bytes
+                limit_bytes = min(limit_bytes, max_bytes) if name == hard else limit_bytes
                 available_bytes = min(available_bytes, max(0, max_bytes - used_bytes))
     return HostMemory(limit_bytes + sizes["SwapTotal"], available_bytes)
 

@@ -10,6 +10,7 @@ import math
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -22,6 +23,8 @@ from heliotrope.errors import HelioError, explain_os_error
 
 # Of each tensor in a window's buffer, as GPU kernels expect.
 _ALIGNMENT_BYTES = 256
+# This much of a layer goes to a GPU while the rest is still being read.
+_TRANSFER_BYTES = 2**24
 
 
 class TensorFile:
@@ -76,12 +79,19 @@ class Extent:
         )
 
 
+def matrix_of(parts: Sequence[Tensor], inputs: int) -> FrozenMatrix:
+    """:param parts: the values and any scales. Unsigned bytes hold NF4."""
+    return Nf4Matrix(parts[0], parts[1], inputs) if parts[0].dtype == torch.uint8 else FrozenMatrix(*parts)
+
+
 @dataclass(frozen=True)
 class StoredMatrix:
     """The values of a frozen matrix in a file, followed by its scales if it is quantized."""
 
     parts: Sequence[Extent]
     inputs: int
+    # Makes the matrix from some rows of the parts, and `inputs`.
+    build: Callable[[Sequence[Tensor], int], FrozenMatrix] = matrix_of
 
     def read(self, begin: int, end: int) -> FrozenMatrix:
         """A range of rows, in RAM."""
@@ -89,18 +99,13 @@ class StoredMatrix:
             part.read_into(torch.empty((end - begin, part.shape[1]), dtype=part.dtype), begin)
             for part in self.parts
         ]
-        return matrix_of(rows, self.inputs)
-
-
-def matrix_of(parts: Sequence[Tensor], inputs: int) -> FrozenMatrix:
-    """:param parts: the values and any scales. Unsigned bytes hold NF4."""
-    return Nf4Matrix(parts[0], parts[1], inputs) if parts[0].dtype == torch.uint8 else FrozenMatrix(*parts)
+        return self.build(rows, self.inputs)
 
 
 class StreamedMatrix(FrozenMatrix):
     """Gets its rows at each use. Rows are quantized independently, so the values are a resident matrix's.
 
-    :param load: returns the rows from `begin` to `end` on `device`, valid until another matrix is used
+    :param load: returns the rows from `begin` to `end` on `device`, valid until another layer is used
     """
 
     def __init__(
@@ -109,6 +114,10 @@ class StreamedMatrix(FrozenMatrix):
         # An integer type makes the products run in blocks of rows.
         super().__init__(torch.empty((outputs, 0), dtype=torch.int8, device=device))
         self.inputs, self._load = inputs, load
+
+    def loaded(self) -> FrozenMatrix:
+        """All rows, valid until another layer is used."""
+        return self._load(0, len(self.values))
 
     def lookup(self, rows: Tensor | slice, dtype: torch.dtype = torch.float32) -> Tensor:
         if isinstance(rows, slice):
@@ -151,8 +160,8 @@ class LayerWindow:
         """A range of rows of a layer's matrix, valid until another layer is used."""
         if layer != self._current:
             self._enter(layer)
-        parts = self._views(self._buffers[layer % 2], layer, index)
-        return matrix_of([part[begin:end] for part in parts], self._layers[layer][index].inputs)
+        parts, stored = self._views(self._buffers[layer % 2], layer, index), self._layers[layer][index]
+        return stored.build([part[begin:end] for part in parts], stored.inputs)
 
     def _enter(self, layer: int) -> None:
         is_forward = layer == 0 or self._current < layer < len(self._layers) - 1
@@ -178,15 +187,27 @@ class LayerWindow:
         self._held[slot], self._copies[slot] = layer, self._thread.submit(self._copy, layer, released)
 
     def _copy(self, layer: int, released: Any) -> None:
-        staging = self._staging[layer % 2]
-        for index, matrix in enumerate(self._layers[layer]):
-            for part, view in zip(matrix.parts, self._views(staging, layer, index), strict=True):
-                part.read_into(view)
+        staging, (offsets, size_bytes) = self._staging[layer % 2], self._offsets[layer]
         if self._stream is not None:
             self._stream.wait_event(released)
+        sent = 0
+        try:
+            for index, matrix in enumerate(self._layers[layer]):
+                if offsets[index][0] - sent >= _TRANSFER_BYTES:
+                    self._transfer(layer % 2, slice(sent, offsets[index][0]))
+                    sent = offsets[index][0]
+                for part, view in zip(matrix.parts, self._views(staging, layer, index), strict=True):
+                    part.read_into(view)
+            self._transfer(layer % 2, slice(sent, size_bytes))
+        finally:
+            # Afterwards, any stream may read the buffer, and the staging buffer may be overwritten.
+            if self._stream is not None:
+                self._stream.synchronize()
+
+    def _transfer(self, slot: int, span: slice) -> None:
+        if self._stream is not None:
             with torch.cuda.stream(self._stream):
-                self._buffers[layer % 2].copy_(staging, non_blocking=True)
-            self._stream.synchronize()
+                self._buffers[slot][span].copy_(self._staging[slot][span], non_blocking=True)
 
     def _views(self, buffer: Tensor, layer: int, index: int) -> list[Tensor]:
         offsets = self._offsets[layer][0][index]
@@ -194,6 +215,19 @@ class LayerWindow:
             buffer[offset : offset + part.size_bytes].view(part.dtype).view(part.shape)
             for part, offset in zip(self._layers[layer][index].parts, offsets, strict=True)
         ]
+
+
+def layers_to_stream(layer_bytes: Sequence[float], excess_bytes: float) -> int:
+    """The fewest layers, from the first, whose streaming frees `excess_bytes`; all if that frees less."""
+    for count in range(len(layer_bytes)):
+        if freed_bytes(layer_bytes[:count]) >= excess_bytes:
+            return count
+    return len(layer_bytes) if len(layer_bytes) > 2 else 0
+
+
+def freed_bytes(layer_bytes: Sequence[float]) -> float:
+    """The memory that streaming these layers frees. The window holds two of the largest."""
+    return sum(layer_bytes) - min(2, len(layer_bytes)) * max(layer_bytes, default=0)
 
 
 def _layout(matrices: Sequence[StoredMatrix]) -> tuple[list[list[int]], int]:
@@ -213,4 +247,7 @@ def _copy_stream(device: torch.device) -> object:
 
 
 def _host_buffer(size_bytes: int, *, pinned: bool) -> Tensor:
-    return torch.empty(size_bytes, dtype=torch.uint8, pin_memory=pinned)
+    # Windows and WSL limit pinned memory. A pageable source is slower, but also correct.
+    with suppress(RuntimeError):
+        return torch.empty(size_bytes, dtype=torch.uint8, pin_memory=pinned)
+    return torch.empty(size_bytes, dtype=torch.uint8)

@@ -33,6 +33,8 @@ const PATH_KEYS: Readonly<Record<string, PathKind>> = {
   data: 'data',
   'data.paths': 'data',
   'data.validation': 'data',
+  'data.sources.paths': 'data',
+  'data.sources.validation': 'data',
   'data.table': 'data',
   'data.images': 'images',
   'data.labels': 'data',

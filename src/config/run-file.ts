@@ -8,6 +8,7 @@ import { OUTER_OPTIMIZERS } from '../outer/outer-optimizer.ts';
 import { STRATEGIES } from '../outer/strategies.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
 import type { AnalyticsJob } from '../protocol/run-file/job.ts';
+import { isMixture } from '../protocol/run-file/mixture.ts';
 import type { Question } from '../protocol/run-file/question.ts';
 import { DEFAULT_STEPS, type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
@@ -272,6 +273,8 @@ function readBaseConfig(base: string, folder: string): Pick<LanguageConfig, 'con
 export function writeRunFile(job: Job): string {
   const kind = runKindOf(job);
   if (kind.name === 'analytics') return stringify(questionFile(kind.job));
-  const file = explicitSettings(job);
+  const settings = explicitSettings(job);
+  // The paths of a mixture follow from its sources.
+  const file = isMixture(job) ? { ...settings, data: { ...(settings.data as object), paths: undefined } } : settings;
   return stringify(isEndless(job.stop.steps) ? { ...file, stop: { ...job.stop, steps: 'endless' } } : file);
 }

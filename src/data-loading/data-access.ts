@@ -1,4 +1,5 @@
 import { validationSources } from '../protocol/run-file/job.ts';
+import { isMixture, sourceJobs, type TextData, withSourceJobs } from '../protocol/run-file/mixture.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 
@@ -47,9 +48,12 @@ export function namedData({ data }: Pick<Job, 'data'>): readonly string[] {
   return data.labels === undefined ? [data.images] : [data.images, data.labels];
 }
 
-/** A copy of the job with different files, in the order of {@link namedData}. */
+/** A copy of the job with different files, in the order of {@link namedData}. They replace a mixture. */
 export function withData(job: Job, files: readonly string[]): Job {
-  if ('paths' in job.data) return { ...job, data: { ...job.data, paths: [...files] } };
+  if ('paths' in job.data) {
+    const { sources: _, phases: __, ...data }: TextData = job.data;
+    return { ...job, data: { ...data, paths: [...files] } };
+  }
   if ('table' in job.data) return { ...job, data: { ...job.data, table: [...files] } };
   if (!('images' in job.data)) return job;
   const [images, labels] = files;
@@ -57,14 +61,19 @@ export function withData(job: Job, files: readonly string[]): Job {
   return { ...job, data: { ...data, images: images!, ...(labels === undefined ? {} : { labels }) } };
 }
 
-/** {@link namedData}, followed by `data.validation`. */
+/** {@link namedData}, followed by the validation data that the job names. */
 export const allNamedData = (job: Pick<Job, 'data'>): readonly string[] => [
   ...namedData(job),
-  ...validationSources(job),
+  ...sourceJobs(job).flatMap(validationSources),
 ];
 
 /** A copy of the job in which `map` has replaced each entry of {@link allNamedData}. */
 export function mapData(job: Job, map: (named: string) => string): Job {
+  if (isMixture(job))
+    return withSourceJobs(
+      job,
+      sourceJobs(job).map((source) => mapData(source, map)),
+    );
   const mapped = withData(job, namedData(job).map(map));
   const validation = validationSources(job).map(map);
   return 'paths' in mapped.data && validation.length > 0 ? { ...mapped, data: { ...mapped.data, validation } } : mapped;

@@ -1,6 +1,7 @@
 import path from 'node:path';
 import { filesOf } from '../data/text/corpus-files.ts';
 import { validationSources } from '../protocol/run-file/job.ts';
+import { sourceJobs } from '../protocol/run-file/mixture.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { allNamedData, type DataAccess, namedData, withOwnData } from './data-access.ts';
 import { datasetFiles, isHubDataset } from './hub-dataset-files.ts';
@@ -8,11 +9,11 @@ import { downloadPathOf, fetchWebFiles, isWebFile, ownDownloads, webFileOf } fro
 
 /** Resolves a trusted, local job's data files, expanding globs and folders of text. Images precede their labels. */
 export const trustedFiles = (job: Pick<Job, 'data'>, folder: string): readonly string[] =>
-  resolved(job, namedData(job), folder);
+  sourceJobs(job).flatMap((source) => resolved(source, namedData(source), folder));
 
 /** Like {@link trustedFiles}, for `data.validation`. */
 export const validationFiles = (job: Pick<Job, 'data'>, folder: string): readonly string[] =>
-  resolved(job, validationSources(job), folder);
+  sourceJobs(job).flatMap((source) => resolved(source, validationSources(source), folder));
 
 const resolved = (job: Pick<Job, 'data'>, entries: readonly string[], folder: string): readonly string[] =>
   entries.flatMap((named) => {

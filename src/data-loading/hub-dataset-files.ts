@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
+import { isMixture, sourceJobs } from '../protocol/run-file/mixture.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { bytesOf } from '../util/files.ts';
@@ -19,6 +20,9 @@ export const isHubDataset = (named: string): boolean => named.startsWith(DATASET
 /** The pinned name of a job's data set if it is streamed. Its cached files are then only an initial sample. */
 export const streamedDatasetOf = ({ data }: Pick<Job, 'data'>): string | undefined =>
   'paths' in data ? data.paths.find((named) => isHubDataset(named) && /[?&]shuffleTokens=/.test(named)) : undefined;
+
+/** Whether the host puts the training rows in order and serves them in blocks (`run/data/dataset-stream.ts`). */
+export const isStreamed = (job: Pick<Job, 'data'>): boolean => isMixture(job) || streamedDatasetOf(job) !== undefined;
 
 export const datasetCacheFolder = (): string => path.join(hubDownloadsFolder(process.env), 'datasets');
 
@@ -43,8 +47,9 @@ function readManifest(pinned: string, field: string | undefined): DatasetManifes
   }
 }
 
-/** The estimated fraction of a job's text that its files hold: 1, unless the text is streamed. */
+/** The estimated fraction of a job's text that its files hold: 1, unless it streams from the Hub. Of a mixture, the lowest. */
 export function cachedShareOf({ data }: Pick<Job, 'data'>): number {
+  if (isMixture({ data })) return Math.min(...sourceJobs({ data }).map(cachedShareOf));
   const pinned = streamedDatasetOf({ data });
   const manifest = pinned !== undefined && 'paths' in data ? readManifest(pinned, data.field) : undefined;
   return manifest?.reduce((sum, { share = 0 }) => sum + share, 0) || 1;

@@ -20,6 +20,7 @@ import { filesOf } from '../data/text/corpus-files.ts';
 import type { TextFile } from '../data/text/text-file.ts';
 import { unpackFiles } from '../data/text/unpack.ts';
 import { hasValidationData, heldOutShare, validationSources } from '../protocol/run-file/job.ts';
+import { isMixture } from '../protocol/run-file/mixture.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { stateFolder } from '../util/state-folder.ts';
@@ -69,6 +70,7 @@ export async function openJobCorpus(
   options: ReadOptions = {},
   validation: readonly string[] = [],
 ): Promise<Corpus> {
+  if (isMixture(job)) throw new TypeError('each source of a mixture is a corpus of its own');
   const places = await unpacked(job.data, files, options);
   const corpus = openFiles(places, heldOutShare(job), fieldOf(job.data), cached(options));
   if (validation.length === 0) return corpus;

@@ -26,6 +26,10 @@ export type Preparation =
       readonly epoch?: EpochSize;
       /** Of the local files of `data.validation`, which must not change during the run. */
       readonly validationSha256?: string;
+      /** Likewise of the local training files. Absent with private data, and in runs of earlier versions. */
+      readonly trainingSha256?: string;
+      /** Of a mixture, in the order of `data.sources`. The other members then describe no data. */
+      readonly sources?: readonly PreparedSource[];
     }
   | {
       readonly kind: 'table';
@@ -52,6 +56,35 @@ export interface EpochSize {
 }
 
 export type TextPreparation = Preparation & { readonly kind: 'text' };
+
+const READING_KEYS = ['reader', 'split', 'epoch', 'validationSha256', 'trainingSha256', 'sources'] as const;
+
+/** How a run reads its text, apart from the tokenizer. It is stored in `preparation.json`. */
+export type Reading = Pick<TextPreparation, (typeof READING_KEYS)[number]>;
+
+type MaybeReading = { readonly [Key in keyof Reading]: Reading[Key] | undefined };
+
+export const readingOf = (preparation: MaybeReading): Reading =>
+  Object.fromEntries(READING_KEYS.flatMap((key) => (preparation[key] === undefined ? [] : [[key, preparation[key]]])));
+
+/** The tokenizer of `preparation`, with another way of reading. */
+export function withReading(preparation: TextPreparation, reading: MaybeReading): TextPreparation {
+  const tokenizer = Object.entries(preparation).filter(([key]) => !READING_KEYS.some((known) => known === key));
+  return { ...(Object.fromEntries(tokenizer) as TextPreparation), ...readingOf(reading) };
+}
+
+/** What a run measured of a source of its mixture when it began. The data order depends on it. */
+export interface PreparedSource extends Omit<Reading, 'sources'> {
+  readonly name: string;
+  /** The sequence length at which the source was measured. */
+  readonly context: number;
+  /** Rows (or pairs) in one epoch; an estimate for a large source. */
+  readonly rows: number;
+  /** Mean loss targets of a row (or pair). */
+  readonly tokensPerRow: number;
+  /** The source's weight in the run's validation loss. Set once the run's length is known. */
+  readonly validationWeight?: number;
+}
 
 /** The split rule of a new run. */
 export const splitRuleFor = ({ inner }: Pick<Job, 'inner'>): SplitRule =>

@@ -17,6 +17,7 @@ import type { DownloadOptions } from '../data-loading/web-files.ts';
 import { counted } from '../formats/problems.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
 import { heldOutShare, validationSources } from '../protocol/run-file/job.ts';
+import { isMixture, sourceJobs, withSourceJobs } from '../protocol/run-file/mixture.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 import { bytesOf, writeFileAtomic, writePiecesAtomic } from '../util/files.ts';
@@ -74,6 +75,12 @@ export async function fetchHubDatasets(
   options: DatasetOptions = {},
 ): Promise<{ readonly job: Job; readonly notices: readonly string[] }> {
   if (!allNamedData(job).some(isHubDataset)) return { job, notices: [] };
+  if (isMixture(job)) {
+    const parts: Awaited<ReturnType<typeof fetchHubDatasets>>[] = [];
+    for (const source of sourceJobs(job)) parts.push(await fetchHubDatasets(source, options));
+    const pinned = parts.map((part) => part.job);
+    return { job: withSourceJobs(job, pinned), notices: parts.flatMap(({ notices }) => notices) };
+  }
   const datasets = namedData(job).filter(isHubDataset);
   if (!('paths' in job.data))
     throw new HelioError(
@@ -180,7 +187,7 @@ async function fetchDataset(
   const extent = {
     all: `all ${amount} are read.`,
     enough: `${part}${because}. To read more, set maxGB.`,
-    streamed: `streaming ${whole} through at most ${sizeText(cacheBytes)} of disk. The first ${amount} supply the validation data. If more islands join than the run's \`islands\`, they repeat each other's batches.`,
+    streamed: `streaming ${whole} through at most ${sizeText(cacheBytes)} of disk. The first ${amount} supply the validation data. With fixed shards, islands beyond the run's \`islands\` repeat the batches of others.`,
     disk: `${part}, which is all that fits on the disk. The run may repeat this text; to read more, set HELIOTROPE_HOME to a larger disk.`,
   }[isStreamed ? 'streamed' : end];
   const columns = [...unread].slice(0, 40).map(shownName).join(', ');

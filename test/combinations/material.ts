@@ -9,7 +9,7 @@ import { trainBpe } from '../../src/data/bpe-training.ts';
 import { type DatasetHub, parquetOf } from '../hub/dataset-hub.ts';
 import { forkedPython } from '../pytorch/python.ts';
 import { isOn } from './covering.ts';
-import { type ExampleId, isExample, merged, runFileWith } from './examples.ts';
+import { type ExampleId, isExample, merged, runFileWith, textData } from './examples.ts';
 
 /** The host's two sources, and one for each site. */
 const SOURCES = ['a', 'b', 'site-1', 'site-2', 'site-3', 'site-4', 'site-5'];
@@ -60,11 +60,9 @@ export function trainableRunFile(ids: readonly FeatureId[]): Readonly<Record<str
   // A data set this small is streamed only on request, and the request is an error where streaming cannot work.
   const onHub = (source: string): string =>
     `hf://datasets/${recordsFor(ids)}/${source}${isOn('streaming', ids) ? '?rowGroups=3&shuffleTokens=1024' : ''}`;
-  const paths = ['a', 'b']
-    .slice(0, has('several-sources') ? 2 : 1)
-    .map((source) => (has('hub-data') ? onHub(source) : dataFile(ids, source)));
+  const pathOf = (source: string): string => (has('hub-data') ? onHub(source) : dataFile(ids, source));
   return [
-    has('external') ? {} : { data: has('classifier') ? { table: paths[0] } : { paths } },
+    has('external') ? {} : { data: has('classifier') ? { table: pathOf('a') } : textData(ids, pathOf) },
     has('transformers') ? { model: { base: './gemma' } } : {},
     has('market') ? { market: {} } : {},
   ].reduce(merged, runFileWith(examples));

@@ -29,6 +29,8 @@ const REVIEWED: Readonly<Record<string, string>> = {
   'rl.reward': 'kind extract ignoreCase tolerance pattern schema file timeoutS command folder',
   dpo: 'beta',
   sweep: 'parameters earlyStopping',
+  'data.sources': 'name paths subset split field weight validation validationFraction packing',
+  'data.phases': 'startTokens startFraction weights',
   tokenizer: 'path vocabularySize chatTemplate',
   inner: 'optimizer rate warmUpSteps recompute slowMomentum.halfLifeSteps slowMomentum.share',
   'inner.differentialPrivacy': 'epsilon delta clip noise',

@@ -1,14 +1,6 @@
 import type { BaseStorage } from '../../protocol/base-storage.ts';
 import { hasOverflowed, judgeValidation, ranksModels, saveCandidate } from './divergence.ts';
-import {
-  acceptedAnswer,
-  combineParts,
-  initialEvaluators,
-  isPlausible,
-  MAX_LOSS,
-  outliers,
-  requestRechecks,
-} from './evaluation-answers.ts';
+import { acceptedAnswer, initialEvaluators, isPlausible, MAX_LOSS, outliers } from './evaluation-answers.ts';
 import type { Evaluation, EvaluationPart, EvaluationRequest, TimedOutRequest } from './evaluation-state.ts';
 import { recordDuration, recordLateDuration, requestExtender, requestOf } from './evaluation-timeouts.ts';
 import type { Event } from './events.ts';
@@ -16,6 +8,7 @@ import { validationPanel } from './sampling.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
 import { type MeasuredSite, withSiteResult } from './site-quality.ts';
 import { siteTotalsOf } from './site-totals.ts';
+import { combineSources, recheckSources } from './source-losses.ts';
 import type { Island, RunState } from './state.ts';
 import type { Transition } from './transition.ts';
 
@@ -39,8 +32,9 @@ export function beginEvaluation(tx: Transition, label: Evaluation['label']): voi
   const count = own ? Math.max(1, able) : settings.evaluation.parts;
   const decides = settings.stop.loss !== undefined || settings.stop.patience !== undefined;
   // Divergence and the best model are judged on the results of at least two islands.
-  const needsSecond = ranksModels(settings) && count === 1 && able > 1;
-  const wanted = own ? 1 : needsSecond ? 2 : initialEvaluators(count, able, decides);
+  const comparable = count / (settings.mixture?.sources.length ?? 1);
+  const needsSecond = ranksModels(settings) && comparable === 1 && able > 1;
+  const wanted = own ? 1 : needsSecond ? 2 : initialEvaluators(comparable, able, decides);
   const part: EvaluationPart = { wanted, asked: [], answers: [], passed: [] };
   tx.update({
     evaluations: id,
@@ -128,7 +122,7 @@ function concludePast(tx: Transition, islands: number): void {
 
 /** Requests second opinions, except on private data. */
 const withRechecks = (tx: Transition, parts: readonly EvaluationPart[], islands: number): readonly EvaluationPart[] =>
-  tx.settings.evaluation.own === true ? parts : requestRechecks(parts, islands, tokensKnown(tx));
+  tx.settings.evaluation.own === true ? parts : recheckSources(tx.settings.mixture, parts, islands, tokensKnown(tx));
 
 const isOpen = ({ wanted, answers }: EvaluationPart): boolean => answers.length < wanted;
 /** Whether a part needs another evaluator. */
@@ -310,9 +304,9 @@ function conclude(tx: Transition): void {
   const { parts: all, label, runStep, merges } = evaluation;
   // With private data, a part has no result if the island that holds the data has left.
   const parts = all.filter(({ answers }) => answers.length > 0);
-  const result = combineParts(parts, tx.settings.evaluation.own);
+  const result = combineSources(tx.settings.mixture, all, tx.settings.evaluation.own);
   if (result === undefined) return giveUp(tx, evaluation, NO_SCORED_TOKENS);
-  const { loss, tokens, accuracy, robustLoss, limited } = result;
+  const { loss, tokens, accuracy, robustLoss, limited, sourceLosses } = result;
   const apart = new Set(parts.flatMap(outliers).map(({ island }) => island));
   for (const island of apart) recordLapse(tx, island, 'its result differs from that of other islands');
   tx.update({
@@ -323,8 +317,10 @@ function conclude(tx: Transition): void {
     lastLimited: limited ?? null,
     lastAccuracy: accuracy,
     lastLossMerges: merges,
+    ...(sourceLosses && { lastSourceLosses: sourceLosses }),
     // The extra validation of an interrupted run does not count for early stopping: a resumed run ends at the same merge.
     ...(tx.state.checkpoint?.thenStop === true ? {} : { lowest: lowestAfter(tx.state.lowest, robustLoss) }),
+    ...(label === 'before' && sourceLosses && { firstSourceLosses: sourceLosses }),
     ...(label === 'before' ? { firstLoss: loss, firstAccuracy: accuracy } : {}),
   });
   const shape = metricsShape(tx, evaluation);
@@ -338,10 +334,11 @@ function conclude(tx: Transition): void {
     tokens,
     ...(accuracy === null ? {} : { accuracy }),
     ...(limited === undefined ? {} : { limited }),
+    ...(sourceLosses && { sourceLosses }),
     ...basesOf(parts),
     ...(sites.length === 0 ? {} : { sites }),
   });
-  judgeValidation(tx, evaluation, { loss, accuracy });
+  judgeValidation(tx, evaluation, { loss, accuracy, ...(sourceLosses && { sourceLosses }) });
 }
 
 /** Further formats would add nothing: two already mean that no single model was validated. */

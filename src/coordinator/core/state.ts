@@ -19,6 +19,7 @@ import type { MeasuredSchedule, MeasuredSettings, RoundEnd } from './schedule-st
 import type { NextShard } from './shards.ts';
 import type { SiteQuality } from './site-quality.ts';
 import type { SiteTotals } from './site-totals.ts';
+import type { MixtureSettings, SourceLosses } from './source-losses.ts';
 import type { DataOrder, LeaseSupport, MergedWork, WorkSettings, WorkState } from './work-state.ts';
 
 /** A run's settings and state, as plain JSON. Checkpoints store it, so field names and values must not change. */
@@ -85,6 +86,7 @@ export interface RunSettings {
   readonly work?: WorkSettings | undefined;
   /** Absent in simulations, and in logs from earlier versions. */
   readonly dataOrder?: DataOrder;
+  readonly mixture?: MixtureSettings;
   /** The inner optimizer of a fine-tune whose outer step follows its islands (`outer.elastic`). */
   readonly elasticFineTune?: FineTuneOptimizer | undefined;
   /** Set for reinforcement learning. `expectedIslands` then counts only the learners. */
@@ -166,6 +168,9 @@ export interface RunState {
   readonly lastRobustLoss?: number;
   /** Set if outlying island results were clamped when the last validation loss was computed. */
   readonly lastLimited?: LimitedLoss | null;
+  /** Of a data mixture: the losses of which `lastLoss` is the mean. */
+  readonly lastSourceLosses?: SourceLosses | undefined;
+  readonly firstSourceLosses?: SourceLosses;
   /** A classifier's validation accuracy, initially and at the last evaluation. */
   readonly firstAccuracy: number | null;
   readonly lastAccuracy: number | null;

@@ -81,7 +81,7 @@ export interface Pins {
   readonly stream: {
     readonly model: {
       readonly key: string;
-      readonly cursors: readonly (readonly [window: number, start: readonly [number, number, number]])[];
+      readonly cursors: readonly (readonly [window: number, start: readonly number[]])[];
     };
     readonly blobs: Snapshot['blobs'];
   };

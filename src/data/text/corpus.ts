@@ -31,6 +31,8 @@ export interface ReadOptions extends Omit<RecordOptions, 'report'> {
   readonly split?: SplitRule | undefined;
   /** Bytes of records up to which they are ordered by content. Default: {@link MAX_INDEXED_BYTES}. */
   readonly maxIndexedBytes?: number;
+  /** If set, an invalid record is passed here and skipped. */
+  readonly onInvalid?: (error: unknown, source: string) => void;
 }
 
 /** A file of a corpus: one text document, or one document per line. */
@@ -410,14 +412,15 @@ function lineReader({ file, field, options }: FilePart, report: ReadingReport) {
   const recordOptions = { ...options, report };
   return (line: string, number: number): Document | undefined => {
     if (!FILLED.test(line)) return undefined;
-    if (options.version === 1) return documentOfV1(line, `${file.name}:${number}`, field);
     const tab = file.hasPlaces === true ? line.indexOf('\t') : -1;
-    return documentOf(
-      line.slice(tab + 1),
-      `${file.name}:${tab === -1 ? number : line.slice(0, tab)}`,
-      field,
-      recordOptions,
-    );
+    const source = `${file.name}:${tab === -1 ? number : line.slice(0, tab)}`;
+    try {
+      if (options.version === 1) return documentOfV1(line, `${file.name}:${number}`, field);
+      return documentOf(line.slice(tab + 1), source, field, recordOptions);
+    } catch (error) {
+      if (options.onInvalid === undefined) throw error;
+      return void options.onInvalid(error, source);
+    }
   };
 }
 

@@ -1,4 +1,5 @@
 import { HelioError } from '../../util/errors.ts';
+import { sourceJobs } from './mixture.ts';
 import type { Question } from './question.ts';
 import { type Job, jobSchema } from './run-file.ts';
 import { runKindOf } from './run-kind.ts';
@@ -22,7 +23,9 @@ export const heldOutShare = ({ data }: Pick<Job, 'data'>): number =>
 
 /** False if `data.validationFraction: 0` turns validation off. An external model's islands bring their own data. */
 export const hasValidationData = ({ data }: Pick<Job, 'data'>): boolean =>
-  !('heldOut' in data) || data.heldOut > 0 || validationSources({ data }).length > 0;
+  sourceJobs({ data }).some(
+    (source) => !('heldOut' in source.data) || source.data.heldOut > 0 || validationSources(source).length > 0,
+  );
 
 /**
  * Whether each island validates on its own held-out examples. Private data have no shared validation set. Private text

@@ -4,9 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { gunzipSync } from 'node:zlib';
 import type { BlockSource, DataIndex, TrainingPart } from '../../coordinator/server/data-source.ts';
 import { bytesPerTokenOf } from '../../data/token-stream.ts';
-import { cacheKeyOf, streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
 import { tokenizerOf } from '../../data-loading/preparation.ts';
-import { DEFAULT_CACHE_GB, parseDatasetName } from '../../hub/dataset-name.ts';
 import { PieceFiles } from '../../island/node/data/piece-files.ts';
 import { rowsPerStep, type StreamIndex } from '../../protocol/delivery.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
@@ -14,13 +12,15 @@ import type { Thread } from '../../util/remote-calls.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { ThreadOptions } from './shards-thread.ts';
 import { type CursorStore, StreamCursors } from './stream-cursors.ts';
+import { type StreamOrder, streamOrderOf } from './stream-order.ts';
 import type { StreamNotice } from './stream-thread.ts';
-import { type Window, windowShapeOf } from './stream-windows.ts';
+import type { Window, WindowShape } from './stream-windows.ts';
 
 /**
- * Serves the blocks of a streamed Hub data set (see stream-windows.ts) from an LRU cache on disk, and prepares the next
- * window while islands train. The run's store records where windows start, so a resumed run or a standby host seeks
- * instead of replaying. Both are only caches: without them the same blocks are computed from the start of the data set.
+ * Serves the blocks of a streamed Hub data set (stream-windows.ts) or mixture (mixture/mixed-windows.ts) from an LRU
+ * cache on disk, and prepares the next window while islands train. The run's store records where windows start, so a
+ * resumed run or a standby host seeks instead of replaying. Both are only caches: without them the same blocks are
+ * computed from the start of the data.
  */
 
 /** The rest of `cacheGB` is for the initial sample and the validation tokens. */
@@ -38,9 +38,8 @@ export class DatasetStream implements BlockSource {
   readonly index: DataIndex;
   readonly #options: ThreadOptions;
   readonly #say: (sentence: string) => void;
-  readonly #shape: ReturnType<typeof windowShapeOf>;
-  /** Cache key. It changes with every setting that affects where windows start. */
-  readonly #key: string;
+  readonly #order: StreamOrder;
+  readonly #shape: WindowShape;
   readonly #blocks: PieceFiles;
   readonly #cursors: StreamCursors;
   readonly #startThread: typeof startStreamThread;
@@ -60,14 +59,14 @@ export class DatasetStream implements BlockSource {
   ) {
     const { job, preparation, folder } = options;
     if (preparation.kind !== 'text') throw new TypeError('only text is streamed');
-    const { cacheGB = DEFAULT_CACHE_GB, ...name } = parseDatasetName(streamedDatasetOf(job)!);
+    this.#order = streamOrderOf(job, preparation);
+    const { shape, cacheGB, key, tagOf } = this.#order;
     const { vocabularySize } = tokenizerOf(preparation);
     this.#options = options;
     this.#say = say;
-    this.#shape = windowShapeOf(job);
-    this.#key = cacheKeyOf(name, { ...job.data, paths: [] }, job.context, preparation.tokenizerJson);
+    this.#shape = shape;
     this.#blocks = new PieceFiles(path.join(folder, 'blocks'), BLOCK_CACHE_SHARE * cacheGB * 1e9, () => {});
-    this.#cursors = new StreamCursors(this.#key, store, path.dirname(folder));
+    this.#cursors = new StreamCursors(key, store, path.dirname(folder), tagOf);
     this.#startThread = startThread;
     const type = bytesPerTokenOf(vocabularySize) === 2 ? 'u16' : 'u32';
     const index: StreamIndex = { kind: 'stream', vocabularySize, type, rowsPerBlock: this.#shape.rowsPerBlock };
@@ -113,7 +112,8 @@ export class DatasetStream implements BlockSource {
   }
 
   #nameOf(place: number): string {
-    return createHash('sha256').update(`${this.#key} ${this.#options.job.seed} ${place}`).digest('hex');
+    const tag = this.#order.tagOf?.(Math.floor(place / this.#shape.blocksPerWindow) + 1) ?? '';
+    return createHash('sha256').update(`${this.#order.key}${tag} ${this.#options.job.seed} ${place}`).digest('hex');
   }
 
   /** Cache files are not synced, so one that a crash has damaged counts as missing. */
@@ -155,10 +155,10 @@ export class DatasetStream implements BlockSource {
     if (this.#isClosed) throw new Error('the run has ended');
     if (this.#thread === undefined) {
       this.#thread = this.#startThread((notice) => this.#onNotice(notice as StreamNotice));
-      await this.#thread.call('begin', [this.#options.job, this.#options.preparation]);
+      await this.#thread.call('begin', [this.#options.job, this.#options.preparation, this.#options.dataFolder]);
     }
     for (; number <= last; number++) {
-      const { blocks, next, notices } = await this.#thread.call<Window>('window', [number, start]);
+      const { blocks, next, notices } = await this.#thread.call<Window<readonly number[]>>('window', [number, start]);
       for (const [i, block] of blocks.entries())
         await this.#blocks.put(this.#nameOf(number * blocks.length + i), block);
       for (const notice of notices) this.#say(`in the streamed text (reported once): ${notice}`);

@@ -9,7 +9,7 @@ import {
   partOf,
   type RowReader,
 } from '../../coordinator/server/data-source.ts';
-import { streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
+import { isStreamed } from '../../data-loading/hub-dataset-files.ts';
 import { type RowRequest, rowShapeOf, type ShardIndex } from '../../protocol/delivery.ts';
 import { assignsWork } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -46,7 +46,7 @@ export class DeliveredShards implements DataSource {
   constructor(options: ThreadOptions, say: (sentence: string) => void, store?: CursorStore) {
     this.#options = options;
     this.#say = say;
-    if (streamedDatasetOf(options.job) !== undefined) this.stream = new DatasetStream(options, say, store);
+    if (isStreamed(options.job)) this.stream = new DatasetStream(options, say, store);
   }
 
   /** Starts preparing the data before islands request them. A run with ranges cuts fixed shards only on demand. */

@@ -5,6 +5,7 @@ import { filesOf } from '../../data/text/corpus-files.ts';
 import { type FolderSplit, splitsOfFolder } from '../../data/text/folder-splits.ts';
 import { isRemoteData } from '../../data-loading/data-files.ts';
 import { DEFAULT_VALIDATION_FRACTION } from '../../protocol/run-file/data.ts';
+import { isMixture, sourceJobs, withSourceJobs } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 
 const MAX_NAMED = 3;
@@ -15,6 +16,11 @@ const listed = (files: readonly string[]): string =>
 export function withFolderSplits(job: Job, folder: string): { readonly job: Job; readonly notices: readonly string[] } {
   const { data } = job;
   if (!('paths' in data)) return { job, notices: [] };
+  if (isMixture(job)) {
+    const parts = sourceJobs(job).map((source) => withFolderSplits(source, folder));
+    const split = parts.map((part) => part.job);
+    return { job: withSourceJobs(job, split), notices: parts.flatMap(({ notices }) => notices) };
+  }
   const found: Record<FolderSplit, string[]> = { training: [], validation: [], test: [] };
   for (const named of data.paths) {
     const place = path.resolve(folder, named);

@@ -1,11 +1,13 @@
 import { namedTokenizer, withRunTemplate } from '../../config/run-tokenizer.ts';
 import { downloadJobFiles } from '../../data-loading/data-files.ts';
 import type { Preparation } from '../../data-loading/preparation.ts';
+import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { preparePrompts, promptTokenizer } from '../../rl/task.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary } from './data-summary.ts';
+import { prepareMixture } from './mixture/prepare-mixture.ts';
 import { prepareExamples } from './prepare-examples.ts';
 import { prepareText, type SettleJob } from './prepare-text.ts';
 
@@ -44,6 +46,7 @@ export async function prepareData(
     const summary = await preparePrompts(job, folder, preparation, isNew);
     return { ...summary, notices: [...notices, ...summary.notices] };
   }
+  if (isMixture(job)) return prepareMixture(job, folder, given, isNew, settle);
   if ('paths' in data) return prepareText(job, folder, given, isNew, settle);
   if (job.model.architecture === 'cnn' && 'table' in data)
     throw new HelioError('HELIO-1001', 'model.architecture cnn does not fit a table.', 'Choose mlp.');

@@ -18,6 +18,7 @@ import {
   splitRuleFor,
   type TextPreparation,
   tokenizerOf,
+  withReading,
 } from '../../data-loading/preparation.ts';
 import { hasValidationData, heldOutShare } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -36,6 +37,7 @@ import {
 import { MAX_SCANNED_BYTES } from './record-sample.ts';
 import { kindOf, type RecordSurvey, surveyRecords, targetsOf, tokensOf, truncationNotices } from './record-survey.ts';
 import { copyNotices, needsGrouping, overlapNotices } from './repeated-records.ts';
+import { trainingHash } from './training-files.ts';
 import { layoutNotices, validationHash } from './validation-files.ts';
 import { withValidationFraction } from './validation-size.ts';
 
@@ -58,6 +60,30 @@ export async function prepareText(
   isNew: boolean,
   settle: SettleJob = (_, job) => job,
 ): Promise<DataSummary> {
+  if (!isNew && given?.kind === 'text' && given.sources !== undefined)
+    throw new HelioError(
+      'HELIO-1001',
+      'This run was started with data.sources, which its run.yaml no longer has.',
+      'Restore them, or start a new run.',
+    );
+  const { job, records, summarize } = await readText(asked, folder, given, isNew);
+  return summarize(settle(records, job));
+}
+
+/** A text that is opened and surveyed. Its size in rows depends on settings that follow from the survey. */
+export interface ReadText {
+  /** With the validation fraction that suits the text. */
+  readonly job: Job;
+  readonly records: RecordSurvey | undefined;
+  summarize(settled: Job): DataSummary & { readonly preparation: TextPreparation };
+}
+
+export async function readText(
+  asked: Job,
+  folder: string,
+  given: Preparation | undefined,
+  isNew: boolean,
+): Promise<ReadText> {
   const files = trustedFiles(asked, folder);
   const existing = given?.kind === 'text' ? given : namedTokenizer(asked, folder);
   const loaded = existing && tokenizerOf(existing);
@@ -68,18 +94,19 @@ export async function prepareText(
     loaded,
   );
   const validation = validationFiles(asked, folder);
+  const trainingSha256 = await trainingHash(asked, files, isNew, existing?.trainingSha256);
   const bytes = files.reduce((sum, file) => sum + statSync(file).size, 0);
   const announce = (stage: string): unknown =>
     bytes > ANNOUNCED_BYTES && process.stderr.write(`${stage} ${bytesText(bytes)} of training data\n`);
   announce('reading');
   let corpus = await openJobCorpus(asked, files, options, validation);
   const notices = isNew ? textNotices(asked, corpus, options) : [];
-  const made = existing ?? trainTokenizer(asked, corpus.training);
+  const made = existing ?? trainTokenizer(asked, [corpus.training]);
   if (given === undefined && asked.tokenizer.chatTemplate !== undefined) {
     // The template changes how records are read, so the data are opened again.
     const templated = await withRunTemplate(asked, folder, made);
-    const summary = await prepareText(asked, folder, templated.preparation, isNew, settle);
-    return { ...summary, notices: [...templated.notices, ...summary.notices] };
+    const text = await readText(asked, folder, templated.preparation, isNew);
+    return { ...text, summarize: (settled) => withNotices(templated.notices, text.summarize(settled)) };
   }
   const tokenizer = loaded ?? tokenizerOf(made);
   const field = 'paths' in asked.data ? asked.data.field : undefined;
@@ -107,66 +134,62 @@ export async function prepareText(
   // The run's folder gets the same files, so that a resumed run has the same preparation.
   const beside = isNew && made.beside !== undefined ? { beside: withStopTokens(made.beside, tokenizer) } : {};
   const split = corpus.files.some(({ kind }) => kind === 'lines') ? rule : undefined;
-  const {
-    reader: _,
-    split: _ofBase,
-    epoch: _ofBaseData,
-    validationSha256: _ofBaseRun,
-    ...preparation
-  } = { ...made, ...beside };
   const validationSha256 = await validationHash(job, validation, isNew ? undefined : existing?.validationSha256);
   const survey = (): RecordSurvey => surveyRecords(tokenizer, corpus, cachedShareOf(job));
   announce('measuring');
   const records = hasRecords(job, corpus) ? survey() : undefined;
-  const settled = settle(records, job);
-  checkPairs(settled, records);
-  const stored = isNew ? undefined : existing?.epoch;
-  const unit = isPacked(settled) ? 'tokens' : 'records';
-  let epoch = stored?.unit === unit && stored.bytes === corpus.training.bytes ? stored : undefined;
-  let isEstimated = cachedShareOf(job) < 1;
-  const count: CountEpoch = () => {
-    if (isLarge && unit === 'records') {
-      epoch ??= countRows(tokenizer, corpus);
+  const summarize: ReadText['summarize'] = (settled) => {
+    checkPairs(settled, records);
+    const stored = isNew ? undefined : existing?.epoch;
+    const unit = isPacked(settled) ? 'tokens' : 'records';
+    let epoch = stored?.unit === unit && stored.bytes === corpus.training.bytes ? stored : undefined;
+    let isEstimated = cachedShareOf(job) < 1;
+    const count: CountEpoch = () => {
+      if (isLarge && unit === 'records') {
+        epoch ??= countRows(tokenizer, corpus);
+        return epoch;
+      }
+      epoch ??= countsEpochs(settled) ? measureEpoch(tokenizer, corpus, unit) : undefined;
+      isEstimated ||= epoch === undefined || !isCountedWhole(epoch);
       return epoch;
-    }
-    epoch ??= countsEpochs(settled) ? measureEpoch(tokenizer, corpus, unit) : undefined;
-    isEstimated ||= epoch === undefined || !isCountedWhole(epoch);
-    return epoch;
+    };
+    const unpacked = isPacked(settled) ? undefined : withExactCount(records ?? survey(), corpus, count, isLarge);
+    const summary =
+      unpacked === undefined
+        ? packedSummary(settled, tokenizer, corpus, records, count)
+        : recordSummary(settled, unpacked);
+    const isOnDemand = isNew && isLarge && unpacked !== undefined;
+    const kept = isOnDemand ? onDemandSize(corpus, unpacked, summary.training) : isNew ? epoch : stored;
+    checkText(summary.training, settled, 'The training text');
+    if (hasValidationData(job)) checkText(summary.heldOut, settled, 'The held-out text');
+    const examples = hasValidationData(job) ? corpus.validation : corpus.training;
+    return {
+      preparation: withReading(
+        { ...made, ...beside, endOfText: tokenizer.endOfText },
+        { reader, split, epoch: kept, validationSha256, trainingSha256 },
+      ),
+      sizes: { kind: 'text', vocabularySize: tokenizer.vocabularySize },
+      ...summary,
+      targets: { ...summary.targets, ...(isEstimated && { isEstimated }) },
+      records: records && (unpacked ?? records),
+      ...openingOf(examples),
+      ...(records && { answeredRecords: answeredRecordsOf(examples) }),
+      notices: [
+        ...notices,
+        ...(isNew && validation.length > 0 ? [...overlapNotices(corpus), ...layoutNotices(corpus)] : []),
+        ...(isNew && !job.data.private ? copyNotices(corpus, rule, heldOutShare(job)) : []),
+        ...summary.notices,
+        ...(isNew && epoch && !(isLarge && unit === 'records') ? epochNotices(epoch) : []),
+      ],
+    };
   };
-  const unpacked = isPacked(settled) ? undefined : withExactCount(records ?? survey(), corpus, count, isLarge);
-  const summary =
-    unpacked === undefined
-      ? packedSummary(settled, tokenizer, corpus, records, count)
-      : recordSummary(settled, unpacked);
-  const isOnDemand = isNew && isLarge && unpacked !== undefined;
-  const kept = isOnDemand ? onDemandSize(corpus, unpacked, summary.training) : isNew ? epoch : stored;
-  checkText(summary.training, settled, 'The training text');
-  if (hasValidationData(job)) checkText(summary.heldOut, settled, 'The held-out text');
-  const examples = hasValidationData(job) ? corpus.validation : corpus.training;
-  return {
-    preparation: {
-      ...preparation,
-      endOfText: tokenizer.endOfText,
-      ...(reader === undefined ? {} : { reader }),
-      ...(split && { split }),
-      ...(kept && { epoch: kept }),
-      ...(validationSha256 && { validationSha256 }),
-    },
-    sizes: { kind: 'text', vocabularySize: tokenizer.vocabularySize },
-    ...summary,
-    targets: { ...summary.targets, ...(isEstimated && { isEstimated }) },
-    records: records && (unpacked ?? records),
-    ...openingOf(examples),
-    ...(records && { answeredRecords: answeredRecordsOf(examples) }),
-    notices: [
-      ...notices,
-      ...(isNew && validation.length > 0 ? [...overlapNotices(corpus), ...layoutNotices(corpus)] : []),
-      ...(isNew && !job.data.private ? copyNotices(corpus, rule, heldOutShare(job)) : []),
-      ...summary.notices,
-      ...(isNew && epoch && !(isLarge && unit === 'records') ? epochNotices(epoch) : []),
-    ],
-  };
+  return { job, records, summarize };
 }
+
+const withNotices = <T extends DataSummary>(first: readonly string[], summary: T): T => ({
+  ...summary,
+  notices: [...first, ...summary.notices],
+});
 
 const ANNOUNCED_BYTES = 2 ** 24;
 
@@ -291,10 +314,11 @@ function estimateTokens(
   return { tokens: isExact ? length : Math.round((length * passages.bytes) / bytes), sample, isExact };
 }
 
-function trainTokenizer({ tokenizer }: Job, training: Passages): TextPreparation {
+/** Each text supplies an equal part of the sample, as far as its size allows. Weights may change later. */
+export function trainTokenizer({ tokenizer }: Job, texts: readonly Passages[]): TextPreparation {
   const vocabularySize = 'path' in tokenizer ? undefined : tokenizer.vocabularySize;
   const trained = trainBpe(
-    sampleEvenly(training),
+    sampleEvenly(texts),
     vocabularySize ?? DEFAULT_VOCABULARY,
     vocabularySize === undefined ? 'fewer' : 'refuse',
   );
@@ -302,13 +326,15 @@ function trainTokenizer({ tokenizer }: Job, training: Passages): TextPreparation
 }
 
 /** An even sample of about {@link TOKENIZER_BYTES}. */
-function* sampleEvenly(passages: Passages): Generator<string> {
-  const share = Math.min(1, TOKENIZER_BYTES / passages.bytes);
-  let due = 0;
-  for (const { text, prompt = '' } of passages.documents()) {
-    due += share;
-    if (due < 1) continue;
-    due -= 1;
-    yield prompt + text;
+function* sampleEvenly(texts: readonly Passages[]): Generator<string> {
+  for (const passages of texts) {
+    const share = Math.min(1, TOKENIZER_BYTES / texts.length / passages.bytes);
+    let due = 0;
+    for (const { text, prompt = '' } of passages.documents()) {
+      due += share;
+      if (due < 1) continue;
+      due -= 1;
+      yield prompt + text;
+    }
   }
 }

@@ -76,6 +76,23 @@ export function surveyRecords(
   };
 }
 
+/** One survey of the records of several sources; undefined if there are none. */
+export function combineSurveys(surveys: readonly RecordSurvey[]): RecordSurvey | undefined {
+  if (surveys.length === 0) return undefined;
+  const training = surveys.flatMap((survey) => survey.training);
+  return {
+    kind: KINDS.find((kind) => surveys.some((survey) => survey.kind === kind))!,
+    count: sumOf(surveys, ({ count }) => count),
+    heldOutCount: sumOf(surveys, ({ heldOutCount }) => heldOutCount),
+    meanTokens: tokensOf(training) / Math.max(1, countOf(training)),
+    maxTokens: Math.max(...surveys.map(({ maxTokens }) => maxTokens)),
+    isExact: surveys.every(({ isExact }) => isExact),
+    tokenIds: new Set(surveys.flatMap(({ tokenIds }) => [...tokenIds])),
+    training,
+    heldOut: surveys.flatMap(({ heldOut }) => heldOut),
+  };
+}
+
 function measure(tokenizer: Tokenizer, sample: readonly SampledRecord[]) {
   const sampled = new Map(sample.map((record) => [{ ...record.document }, record]));
   const origins: SampledRecord[] = [];

@@ -7,6 +7,7 @@ import { type Preparation, tokenizerOf } from '../../data-loading/preparation.ts
 import { openRunExamples, openRunText } from '../../data-loading/run-data.ts';
 import type { ShardIndex } from '../../protocol/delivery.ts';
 import { assignsWork } from '../../protocol/run-file/job.ts';
+import { isMixture, validationShapeOf } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { explainSystemError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
@@ -14,6 +15,7 @@ import { renamePath } from '../../util/platform/files.ts';
 import { answerCalls, notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { cutExamples, cutText, type PieceSink } from './cut-shard.ts';
+import { mixtureValidation } from './mixture/validation-rows.ts';
 
 /** The worker thread of `DeliveredShards`: writes each part of the run's data as a file of pieces. */
 
@@ -37,7 +39,9 @@ export interface ThreadOptions {
   readonly folder: string;
 }
 
-type Cutter = (part: DataPart, sink: PieceSink) => ShardIndex;
+type Written = Omit<PartFile, 'key'>;
+/** Reads a part, and passes `write` the function that cuts it into pieces. */
+type Cutter = (part: DataPart, write: (cut: (sink: PieceSink) => ShardIndex) => Written) => Written | Promise<Written>;
 
 let options: ThreadOptions;
 let opened: Promise<{ readonly key: string; readonly cut: Cutter }> | undefined;
@@ -61,7 +65,7 @@ const calls = {
       const hasRows = !servesRows || sizeOf(`${name}.arrays`) === before.arrayBytes;
       if (before.key === key && sizeOf(`${name}.pieces`) === before.ends.at(-1) && hasRows) return;
     }
-    const made = writePart(name, servesRows, (sink) => cut(part, sink));
+    const made = await cut(part, (pieces) => writePart(name, servesRows, pieces));
     writeFileAtomic(`${name}.json`, JSON.stringify({ key, ...made } satisfies PartFile));
     rmSync(path.join(options.folder, 'tokens'), { recursive: true, force: true });
   },
@@ -77,15 +81,20 @@ async function open({ job, preparation, dataFolder, folder }: ThreadOptions) {
   if (preparation.kind === 'text') {
     const { vocabularySize } = tokenizerOf(preparation);
     const onProgress = (share: number): void => notify(callerPort(), share);
-    const text = await openRunText(job, preparation, files, {
-      cache: path.join(folder, 'tokens'),
-      onProgress,
-      validationFiles: validation,
-    });
-    const cut: Cutter = (part, sink) => {
+    const reading = { cache: path.join(folder, 'tokens'), onProgress, validationFiles: validation };
+    // The training rows of a mixture are streamed, so its only part is the held-out one.
+    if (isMixture(job)) {
+      const cut: Cutter = async (_, write) => {
+        const rows = await mixtureValidation(job, preparation, dataFolder, reading);
+        return write((sink) => cutText(rows, vocabularySize, false, sink));
+      };
+      return { key: key + JSON.stringify(validationShapeOf(job)), cut };
+    }
+    const text = await openRunText(job, preparation, files, reading);
+    const cut: Cutter = (part, write) => {
       const tokens = part === 'held-out' ? text.heldOut() : text.training(shardOf(part));
       try {
-        return cutText(tokens, vocabularySize, isPacked(job), sink);
+        return write((sink) => cutText(tokens, vocabularySize, isPacked(job), sink));
       } finally {
         tokens.tokens.close?.();
       }
@@ -94,9 +103,9 @@ async function open({ job, preparation, dataFolder, folder }: ThreadOptions) {
   }
   const pixels = preparation.kind === 'images' ? preparation.scaling : null;
   const examples = await openRunExamples(job, preparation, files, pixels === null);
-  const cut: Cutter = (part, sink) => {
+  const cut: Cutter = (part, write) => {
     const { set, rows } = part === 'held-out' ? examples.heldOut() : examples.training(shardOf(part));
-    return cutExamples(set, rows, pixels, sink);
+    return write((sink) => cutExamples(set, rows, pixels, sink));
   };
   return { key, cut };
 }
@@ -104,7 +113,7 @@ async function open({ job, preparation, dataFolder, folder }: ThreadOptions) {
 const sizeOf = (file: string): number => statSync(file, { throwIfNoEntry: false })?.size ?? -1;
 
 /** With `servesRows`, also writes the data uncompressed, so that one row can be read without its piece. */
-function writePart(name: string, servesRows: boolean, cut: (sink: PieceSink) => ShardIndex): Omit<PartFile, 'key'> {
+function writePart(name: string, servesRows: boolean, cut: (sink: PieceSink) => ShardIndex): Written {
   const [hashes, ends]: [string[], number[]] = [[], []];
   let arrayBytes = 0;
   const writePieces = (appendContent?: Append): ShardIndex =>

@@ -1,9 +1,9 @@
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import type { Pins, RunStore } from '../../coordinator/store/run-store.ts';
-import type { Cursor } from './stream-windows.ts';
 
 export type CursorStore = Pick<RunStore, 'pin' | 'pinned'>;
+type Cursor = readonly number[];
 type Stored = Pins['stream']['model'];
 
 /** Positions are kept for this many latest windows. Older ones thin out: 32 per doubling of age. */
@@ -13,11 +13,16 @@ const DENSE_CURSORS = 64;
 export class StreamCursors {
   readonly #key: string;
   readonly #store: CursorStore | undefined;
+  readonly #tagOf: ((window: number) => number) | undefined;
   readonly #cursors = new Map<number, Cursor>([[0, [0, 0, 0]]]);
   readonly #loaded: Promise<void>;
 
-  /** @param key identifies the settings that the positions depend on; positions under another key are ignored */
-  constructor(key: string, store: CursorStore | undefined, runFolder: string) {
+  /**
+   * @param key identifies the settings that the positions depend on; positions under another key are ignored
+   * @param tagOf the first number of a window's position; one with another number is ignored too
+   */
+  constructor(key: string, store: CursorStore | undefined, runFolder: string, tagOf?: (window: number) => number) {
+    this.#tagOf = tagOf;
     this.#key = key;
     this.#store = store;
     this.#loaded = this.#load(runFolder);
@@ -40,7 +45,8 @@ export class StreamCursors {
 
   async #load(runFolder: string): Promise<void> {
     const adopt = (stored: Stored | undefined): void => {
-      if (stored?.key === this.#key) for (const [window, start] of stored.cursors) this.#cursors.set(window, start);
+      for (const [window, start] of stored?.key === this.#key ? stored.cursors : [])
+        if (this.#tagOf === undefined || this.#tagOf(window) === start[0]) this.#cursors.set(window, start);
     };
     // Positions that cannot be read are computed again. Versions up to 0.4.0 kept them in a file.
     await Promise.allSettled([

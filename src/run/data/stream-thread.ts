@@ -1,7 +1,9 @@
 import type { Preparation } from '../../data-loading/preparation.ts';
+import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { answerCalls, notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
+import { MixedWindows } from './mixture/mixed-windows.ts';
 import { type Cursor, type Window, WindowReader } from './stream-windows.ts';
 
 /** The worker thread of `DatasetStream`: downloads, tokenizes and shuffles. */
@@ -10,13 +12,17 @@ import { type Cursor, type Window, WindowReader } from './stream-windows.ts';
 export type StreamNotice = string | { readonly outage: string | undefined };
 
 const post = (notice: StreamNotice): void => notify(callerPort(), notice);
-let reader: WindowReader;
+let reader: WindowReader | MixedWindows;
 
 const calls = {
-  begin(job: Job, preparation: Preparation): void {
-    reader = new WindowReader(job, preparation, { say: post, onOutage: (outage) => post({ outage }) });
+  begin(job: Job, preparation: Preparation, dataFolder = '.'): void {
+    const events = { say: post, onOutage: (outage: string | undefined) => post({ outage }) };
+    reader =
+      preparation.kind === 'text' && isMixture(job)
+        ? new MixedWindows(job, preparation, dataFolder, events)
+        : new WindowReader(job, preparation, events);
   },
-  window: (number: number, start: Cursor): Promise<Window> => reader.window(number, start),
+  window: (number: number, start: Cursor): Promise<Window<readonly number[]>> => reader.window(number, start),
 };
 
 answerCalls(callerPort(), calls, () => []);

@@ -19,6 +19,7 @@ import { readJson } from '../../util/files.ts';
 import { spillBytes } from '../../util/float-files.ts';
 import { readBestModel } from '../checkpoints/best-model.ts';
 import { openCheckpoint, saveCheckpoint } from '../checkpoints/run-checkpoint.ts';
+import { requireSameMixture } from '../data/mixture/mixture-plan.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { requireSameDataOrder } from '../prepare/work-defaults.ts';
@@ -81,7 +82,10 @@ export async function loadRunState({
   }
   const last = history.sessions.at(-1);
   if (last !== undefined) checkResumedSettings(last.settings.outer, settings.outer);
-  if (last !== undefined && recovery?.state.merges !== 0) requireSameDataOrder(last.settings, settings);
+  if (last !== undefined && recovery?.state.merges !== 0) {
+    requireSameDataOrder(last.settings, settings);
+    if (recovery !== undefined) requireSameMixture(last.settings, settings, recovery.state);
+  }
   // Checked this late for a resumed run, because a finished run is served without loading its weights.
   checkCoordinatorMemory(prepared.job, prepared.dataFolder, prepared.trainedCount);
   // A checkpoint from before the first merge may predate the model description, and so have different tensors.

@@ -2,7 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { fetchModel, modelChain, openModel, tokenizerFolderOf } from '../../config/model-chain.ts';
 import { baseTokenizer } from '../../config/run-tokenizer.ts';
-import type { Preparation, TextPreparation } from '../../data-loading/preparation.ts';
+import { type Preparation, type Reading, readingOf, type TextPreparation } from '../../data-loading/preparation.ts';
 import { placeOfModel } from '../../hub/model.ts';
 import { jobModelOf } from '../../island/core/layout.ts';
 import {
@@ -88,20 +88,12 @@ export function folderPreparation(folder: string): TextPreparation {
   return { kind: 'text', tokenizerJson, beside, endOfText: tokenizer.endOfText, ...storedReaderVersion(folder) };
 }
 
-type Reading = Pick<TextPreparation, 'reader' | 'split' | 'epoch' | 'validationSha256'>;
-
 /** The text reader version, split rule and epoch size that the run started with. Version 1 runs recorded none. */
 export function storedReaderVersion(folder: string): Reading {
   const file = path.join(folder, 'preparation.json');
   if (!existsSync(file)) return {};
   try {
-    const { reader, split, epoch, validationSha256 } = JSON.parse(readFileSync(file, 'utf8')) as Reading;
-    return {
-      ...(reader === undefined ? {} : { reader }),
-      ...(split && { split }),
-      ...(epoch && { epoch }),
-      ...(validationSha256 && { validationSha256 }),
-    };
+    return readingOf(JSON.parse(readFileSync(file, 'utf8')) as Reading);
   } catch (error) {
     throw new HelioError('HELIO-3001', `${file} is not JSON.`, 'Restore the folder from a backup.', { cause: error });
   }

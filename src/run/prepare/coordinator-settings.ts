@@ -12,8 +12,10 @@ import {
   sharesSteps,
   totalStepsOf,
 } from '../../protocol/run-file/job.ts';
+import { isMixture, sourcesOf } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { type RunKind, runKindOf } from '../../protocol/run-file/run-kind.ts';
+import { mixtureSettingsOf } from '../data/mixture/mixture-plan.ts';
 import type { BuiltinRun, PreparedRun } from './prepare-run.ts';
 
 const BRIEF_GATHER_S = 300;
@@ -30,6 +32,7 @@ export function settingsOf(
   {
     job,
     model,
+    preparation,
     heldOutTokens,
     records,
     fragments,
@@ -86,6 +89,7 @@ export function settingsOf(
       seed: job.seed,
       'outer.dataAssignment': assignsWork(job) ? 'ranges' : 'shards',
     },
+    ...(isMixture(job) && preparation.kind === 'text' ? { mixture: mixtureSettingsOf(job, preparation) } : {}),
     ...(handsOver(job) ? { handsOver: true } : {}),
     ...(mayLimitIslands(job) ? { limitsIslands: true } : {}),
   };
@@ -142,7 +146,9 @@ function evaluationParts(kind: RunKind, job: Job, heldOutTokens: number): number
     case 'built-in': {
       if (!hasValidationData(job)) return 0;
       const batches = Math.floor(Math.min(job.evaluation.tokens, heldOutTokens) / tokensPerBatch(kind, job));
-      return Math.max(1, Math.min(MAX_PARTS, job.islands, batches));
+      // Each source of a mixture has the same number of parts (`run/data/mixture/validation-rows.ts`).
+      const sources = sourcesOf(job).length || 1;
+      return sources * Math.max(1, Math.floor(Math.min(MAX_PARTS, job.islands, batches) / sources));
     }
     case 'external':
       return 1;

@@ -14,11 +14,13 @@ import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
 import type { LazyArrays } from '../../ml/tensor/tensor-source.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { ENDLESS_STEPS } from '../../protocol/run-file/endless.ts';
+import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { weightingNotices } from '../../report/weighting-text.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary, Targets } from '../data/data-summary.ts';
 import { withFolderSplits } from '../data/folder-data.ts';
+import { planMixture } from '../data/mixture/mixture-plan.ts';
 import { prepareData } from '../data/prepare-data.ts';
 import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
 import { validationSizeNotices } from '../data/validation-size.ts';
@@ -96,8 +98,11 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     return sized;
   });
   const withLength = withRunLength(sized, summary, base?.model, isNew);
-  const settled = isNew ? withDataAssignment(withLength) : withLength;
-  const data = withChosenBatch(summary, settled);
+  const assigned = isNew ? withDataAssignment(withLength) : withLength;
+  const mixture =
+    isMixture(assigned) && summary.preparation.kind === 'text' ? planMixture(assigned, summary.preparation) : undefined;
+  const settled = mixture?.job ?? assigned;
+  const data = withChosenBatch({ ...summary, preparation: mixture?.preparation ?? summary.preparation }, settled);
   const { prompt = data.opening, chat = data.isChat } = asked.sample;
   const sampled = { ...withTask(settled, data.preparation), sample: { ...asked.sample, prompt, chat } };
   const tokenizer = data.preparation.kind === 'text' ? tokenizerOf(data.preparation) : undefined;
@@ -142,6 +147,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
       ...(preparation === undefined ? vocabularyNotices(job, model) : []),
       ...totalStepsNotices(asked, job),
       ...data.notices,
+      ...(mixture?.notices ?? []),
       ...validationNotices(job),
       ...taskNotices,
       ...weightingNotices(job),

@@ -4,18 +4,21 @@ import type { RunSettings } from '../../coordinator/core/state.ts';
 import { changedKeyOf, type DataOrder } from '../../coordinator/core/work-state.ts';
 import { elasticInnerSteps } from '../../outer/elastic.ts';
 import { assignsWork, sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
+import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 
 /**
  * A run gets ranges if its data define its length, or if its rounds follow measured times anyway. A file that sets both
- * the steps and the rounds trains as in earlier versions, and so does `schedule: fixed`.
+ * the steps and the rounds trains as in earlier versions, and so does `schedule: fixed`. A mixture always
+ * prefers ranges, because its phases begin at positions of one order.
  */
 export function withDataAssignment(job: Job): Job {
   const { outer, stop } = job;
   if (assignsWork(job)) return job;
-  const isWanted = outer.schedule === 'measured' || (stop.totalSteps !== undefined && outer.schedule !== 'fixed');
+  const isWanted =
+    isMixture(job) || outer.schedule === 'measured' || (stop.totalSteps !== undefined && outer.schedule !== 'fixed');
   const ranged: Job = { ...job, outer: { ...outer, dataAssignment: 'ranges' } };
   const isPossible = !refusalsOf(ranged).some((conflict) => involves(conflict, 'data-ranges'));
   return isWanted && isPossible && outer.dataAssignment === undefined ? ranged : withoutTotalSteps(job);
@@ -48,11 +51,12 @@ export function totalStepsNotices({ stop: { steps, totalSteps, epochs } }: Job, 
 }
 
 /**
- * A run whose length is a total counts its merged batches by their place in one order.
+ * A mixture, and a run whose length is a total, counts its merged batches by their place in one order.
  * @throws HelioError HELIO-1001 if it is resumed with another order, which would skip some records and repeat others
  */
 export function requireSameDataOrder(before: RunSettings, now: RunSettings): void {
-  const key = before.stop.totalSteps === undefined ? undefined : changedKeyOf(before.dataOrder, now.dataOrder);
+  const hasOneOrder = (before.stop.totalSteps ?? before.mixture) !== undefined;
+  const key = hasOneOrder ? changedKeyOf(before.dataOrder, now.dataOrder) : undefined;
   if (key === undefined) return;
   const was = before.dataOrder![key];
   throw new HelioError(

@@ -1,6 +1,6 @@
 import type { CircumstanceId } from '../../combinations/features.ts';
 import { whyOff } from '../../combinations/lookup.ts';
-import { streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
+import { isStreamed } from '../../data-loading/hub-dataset-files.ts';
 import { minParameterCounts } from '../../island/core/memory-need.ts';
 import { MAX_VERIFIED_BASE_PARAMETERS } from '../../market/core/verification-rate.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -24,6 +24,6 @@ function circumstancesOf(job: Job, parameters: number): CircumstanceId[] {
   const circumstances: CircumstanceId[] = ['verification'];
   if (frozen > MAX_VERIFIED_BASE_PARAMETERS) circumstances.push('large-base');
   if (trained > MAX_PARAMETERS) circumstances.push('large-model');
-  if (streamedDatasetOf(job) !== undefined) circumstances.push('streaming');
+  if (isStreamed(job)) circumstances.push('streaming');
   return circumstances;
 }

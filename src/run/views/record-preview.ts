@@ -1,4 +1,5 @@
 /** Shows a run's training text as islands get it: rendered, tokenized and masked. */
+
 import type { Document } from '../../data/text/records.ts';
 import { tokenize } from '../../data/text/tokenized-text.ts';
 import { idOf, isMasked } from '../../data/token-stream.ts';
@@ -6,6 +7,7 @@ import type { Tokenizer } from '../../data/tokenizer.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
 import { isPacked, openJobCorpus } from '../../data-loading/job-data.ts';
 import { runReadOptions } from '../../data-loading/preparation.ts';
+import { sourceJobs } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { BuiltinRun } from '../prepare/prepare-run.ts';
 
@@ -39,11 +41,13 @@ const MAX_TEXT_CHARS = 50_000;
 const MAX_TOKENS = { record: 65_536, text: 256 } as const;
 const MAX_SEQUENCES = 2;
 
-/** The first training documents of a text run; none for other data. */
+/** The first training documents of a text run, or of its first source; none for other data. */
 export async function firstDocuments(run: BuiltinRun, count: number): Promise<readonly Document[]> {
   const { job, dataFolder, preparation, tokenizer } = run;
   if (preparation.kind !== 'text') return [];
-  const { training } = await openJobCorpus(job, trustedFiles(job, dataFolder), runReadOptions(preparation, tokenizer));
+  const source = sourceJobs(job)[0]!;
+  const reading = runReadOptions(preparation.sources?.[0] ?? preparation, tokenizer);
+  const { training } = await openJobCorpus(source, trustedFiles(source, dataFolder), reading);
   const first: Document[] = [];
   for (const each of training.documents()) {
     const document = each.conversation === undefined ? { ...each, text: each.text.slice(0, MAX_TEXT_CHARS) } : each;

@@ -14,7 +14,7 @@ import { exampleBatchesOf, exampleEvaluationBatches, rowsByNumber, rowsOfSet } f
 import type { TokenizedText } from '../../../data/text/tokenized-text.ts';
 import { type DataAccess, dataArePrivate } from '../../../data-loading/data-access.ts';
 import { ownFiles, trustedFiles, validationFiles } from '../../../data-loading/data-files.ts';
-import { streamedDatasetOf } from '../../../data-loading/hub-dataset-files.ts';
+import { isStreamed } from '../../../data-loading/hub-dataset-files.ts';
 import { isPacked } from '../../../data-loading/job-data.ts';
 import type { Preparation } from '../../../data-loading/preparation.ts';
 import {
@@ -69,8 +69,8 @@ export async function openIslandData(
   switch (access.kind) {
     case 'shared': {
       const own = { ...job, data: access.data };
-      // Only the host reads a streamed data set, and the files on disk are just a sample of it.
-      if (streamedDatasetOf(own) !== undefined)
+      // Only the host mixes sources, or reads a Hub data set of which the files on disk are just a sample.
+      if (isStreamed(own))
         return openIslandData(
           job,
           preparation,

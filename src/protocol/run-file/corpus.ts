@@ -1,0 +1,53 @@
+import { z } from 'zod';
+
+/** The keys of text data, some of which tables and images share. */
+
+export const DEFAULT_VALIDATION_FRACTION = 0.1;
+
+export const heldOut = z
+  .number()
+  .min(0)
+  .max(0.5)
+  .default(DEFAULT_VALIDATION_FRACTION)
+  .describe(
+    'Fraction of the data held out for validation; 0 turns validation off. Text is held out as whole documents, or as the end of each if there are few. Default: 0.1, or 0.2 for a table that is not private if model.architecture is omitted. A fine-tune on much text holds out only what it validates on.',
+  );
+export const paths = z.union([
+  z
+    .string()
+    .min(1)
+    .transform((path) => [path]),
+  z.array(z.string().min(1)).min(1).max(10_000),
+]);
+
+export const isPrivate = z
+  .boolean()
+  .default(false)
+  .describe(
+    'If true, the data never leave their owners: each island trains on its own files (`join --data`). If false, the coordinator sends each island its training data.',
+  );
+
+export const corpusSchema = z.strictObject({
+  paths: paths.describe(
+    'Text files, folders or globs, relative to the run file: .txt, .md, .jsonl (one object per line with "text", or "prompt" and "completion"), optionally compressed as .gz or .zst, or .parquet. Also accepts URLs with a hash (https://HOST/FILE#sha256=HASH) and Hugging Face data sets (hf://datasets/OWNER/NAME@REVISION?config=CONFIG&split=SPLIT).',
+  ),
+  validation: paths
+    .optional()
+    .describe(
+      "Validation data, named like `paths`. Nothing is then held out of `paths`. Default: a folder's validation split, if it has one.",
+    ),
+  field: z
+    .string()
+    .min(1)
+    .max(256)
+    .optional()
+    .describe('Field or column that holds the text. Default: "text", or "prompt" and "completion".'),
+  heldOut,
+  packing: z
+    .boolean()
+    .default(true)
+    .describe(
+      'If true, documents are concatenated and split into windows of `sequenceLength` tokens. If false, each sequence is one whole record, truncated to `sequenceLength` tokens. If omitted, conversations, prompts and the text records of a fine-tune stay whole.',
+    ),
+  private: isPrivate,
+});

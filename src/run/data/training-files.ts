@@ -1,0 +1,43 @@
+/** Keeps a run from resuming on other training data than it began with. */
+import { createHash } from 'node:crypto';
+import { createReadStream } from 'node:fs';
+import { namedData } from '../../data-loading/data-access.ts';
+import { isRemoteData } from '../../data-loading/data-files.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { explainSystemError, HelioError } from '../../util/errors.ts';
+
+/**
+ * The SHA-256 of a run's training files, in order. Their names do not count, so they may move.
+ *
+ * @param stored the hash with which a resumed run began; runs of earlier versions have none, and are not checked
+ * @returns undefined for private data, and if every path is a URL or Hub data set, which its name pins
+ * @throws HelioError HELIO-1003 if the files have changed
+ */
+export async function trainingHash(
+  job: Job,
+  files: readonly string[],
+  isNew: boolean,
+  stored: string | undefined,
+): Promise<string | undefined> {
+  if (isNew ? job.data.private || namedData(job).every(isRemoteData) : stored === undefined) return undefined;
+  const all = createHash('sha256');
+  for (const file of files) all.update(await fileHash(file));
+  const current = all.digest('hex');
+  if (isNew || stored === current) return current;
+  const named = namedData(job);
+  throw new HelioError(
+    'HELIO-1003',
+    `The training data (${named.slice(0, 3).join(', ')}${named.length > 3 ? ' …' : ''}) have changed since the run began. It would skip or repeat records, and might train on its validation data.`,
+    "Restore the files, or start a new run. To continue anyway, delete their trainingSha256 from the run's preparation.json.",
+  );
+}
+
+async function fileHash(file: string): Promise<Buffer> {
+  const hash = createHash('sha256');
+  try {
+    for await (const chunk of createReadStream(file, { highWaterMark: 2 ** 20 })) hash.update(chunk);
+  } catch (error) {
+    throw explainSystemError(error, `read ${file}`);
+  }
+  return hash.digest();
+}

@@ -26,6 +26,7 @@ export function workText(work: Work, part: Pick<Work, 'steps' | 'tokens' | 'epoc
 export function coverageText({ coverage }: Work): string | null {
   if (coverage === null) return null;
   const { cause, min, max } = coverage;
+  if (cause === 'loss-spike') return `${atLeast(min)} of the data; batches were skipped after a loss spike`;
   if (cause === 'unassigned-steps')
     return `${atLeast(min)} of the data; some steps used an island's own files, or an earlier version that does not track records`;
   return max < 1

@@ -23,7 +23,9 @@ export const workSchema = z.object({
   /** Whether the run has ended with fewer steps or less of its data than planned, and not by one of its stop rules. */
   isShort: z.boolean(),
   /** Set where a record may have been skipped or repeated: bounds of the share of the data that was trained on. */
-  coverage: z.object({ cause: z.enum(['fixed-shards', 'unassigned-steps']), min: amount, max: amount }).nullable(),
+  coverage: z
+    .object({ cause: z.enum(['fixed-shards', 'unassigned-steps', 'loss-spike']), min: amount, max: amount })
+    .nullable(),
   /** Set if `checkpoints.keepBest` has saved the model of an earlier step of the run, which lacks the later work. */
   savedStep: count.optional(),
   /** The 100 islands with the most steps, in that order. */

@@ -245,6 +245,7 @@ export const CIRCUMSTANCES = {
   'adaptive-compression': { name: 'adaptive compression', when: 'Automatic for an island with a slow uplink' },
   'slow-downlinks': { name: 'slow-downlink handling', when: 'Automatic for an island with a slow downlink' },
   'automatic-precision': { name: 'automatic bf16 and TF32', when: 'Automatic in the PyTorch engine' },
+  'spike-recovery': { name: 'rollback after a loss spike', when: 'Automatic if the validation loss stays high' },
   'batch-splitting': { name: 'batch splitting', when: 'Automatic if a batch does not fit in memory' },
   'result-download': { name: 'download of the result', when: 'Automatic for the sites of a run with private data' },
   'private-text': { name: 'private text', when: '`data.private` with text that each site gives to `join --data`' },

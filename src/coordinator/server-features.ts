@@ -26,7 +26,7 @@ export function createServerFeatures(context: FeatureContext, machine: () => Res
   const relay = relayFeature(context);
   const energy = energyFeature(context);
   const handOver = handOverFeature(context);
-  const rollback = rollbackFeature(context, machine);
+  const rollback = rollbackFeature(context, machine, () => relay.relays.disconnect());
   const all = [
     secaggFeature(context),
     butterflyFeature(context),

@@ -159,6 +159,8 @@ function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovere
       return tx.state.verification === 'running'
         ? tx.update({ verification: undefined, aloneSinceMs: null })
         : undefined;
+    case 'recovery-impossible':
+      return tx.update({ divergence: { ...tx.state.divergence, recovery: 'impossible' } });
     // features/slow-links
     case 'link':
       return linkMeasured(tx, event);

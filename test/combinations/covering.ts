@@ -18,6 +18,7 @@ export const LEFT_OUT: Readonly<Partial<Record<FeatureId, string>>> = {
   webgpu: 'needs a GPU',
   'automatic-precision': 'needs a GPU or a CPU with bf16',
   'batch-splitting': 'needs a device that runs out of memory',
+  'spike-recovery': 'needs a loss spike, which test/e2e/rollback.test.ts injects',
   'strategy-compression': 'stands for upload compression, which the runs have',
   'adaptive-compression': 'starts by itself, and no run asserts that it did',
   'slow-downlinks': 'starts by itself, and no run asserts that it did',

@@ -397,6 +397,8 @@ export class World {
         return this.#merge(effect, decision);
       case 'verify':
         return this.dispatch({ kind: 'verified' });
+      case 'recover':
+        return this.dispatch({ kind: 'recovery-impossible' });
       case 'settle':
         return this.#numbers?.settle();
       case 'send-state':
@@ -862,8 +864,7 @@ export class World {
   }
 
   /** Restarts the coordinator from a snapshot, as the server does for a rollback. */
-  rollBack(point: TrainingProgress): void {
-    const state = returnedTo(this.options.settings, this.state, point, 'false work');
+  rollBack(point: TrainingProgress, state = returnedTo(this.options.settings, this.state, point, 'false work')): void {
     this.#flush();
     this.#store.checkpoint = { id: 'rollback', seq: this.#seq, state, blobs: {}, islandsSaved: false, missing: [] };
     this.#committed.push({ seq: this.#seq, fragment: 0, version: state.fragments[0]!.version, blob: '', what: null });

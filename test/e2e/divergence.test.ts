@@ -9,21 +9,22 @@ const folder = scratch();
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 it('a run that diverges before its first checkpoint fails, keeps its best model, and resumes from it', async () => {
-  // The first merges lower the loss. Undamped momentum then overshoots.
+  // The first merges lower the loss. Undamped momentum then overshoots, also after each rollback.
   const outer = { strategy: 'fedavgm', innerSteps: 15, rate: 2.2, momentum: 0.99 };
   const evaluation = { tokens: 1024, everyMerges: 1 };
   const file = tinyRun(folder, 'unstable', {
     outer,
     evaluation,
     islands: 2,
-    stop: { steps: 120 },
+    stop: { steps: 240 },
     checkpoints: { everyMerges: 100 },
   });
   const { status, stdout, stderr } = await trainInOneProcess(file, folder);
   expect(status, stderr).toBe(1);
   const made = path.join(folder, 'runs', 'unstable');
   const { diverged, validationLoss, lowestLoss, ...summary } = JSON.parse(stdout) as Summary;
-  expect([summary.status, diverged?.step, diverged?.keptStep]).toEqual(['failed', 120, lowestLoss!.step]);
+  expect([summary.status, diverged?.keptStep]).toEqual(['failed', lowestLoss!.step]);
+  expect(summary.rollbacks?.[0]?.reason).toContain('no data are skipped, because each island reads a fixed shard');
   expect(validationLoss.after).toBeLessThan(validationLoss.before!);
   const { loss } = JSON.parse((await runWarm(['eval', 'unstable', '--json'], folder)).stdout) as { loss: number };
   expect(loss).toBeCloseTo(lowestLoss!.loss, 3);
@@ -34,15 +35,19 @@ it('a run that diverges before its first checkpoint fails, keeps its best model,
     new RegExp(`"id":"final","atS":[\\d.]+,"runStep":${diverged!.keptStep},`),
   );
 
+  const stored = path.join(made, 'run.yaml');
+  const job = parse(readFileSync(stored, 'utf8'));
+  const { step } = diverged!;
+  writeFileSync(stored, JSON.stringify({ ...job, stop: { steps: step } }));
   const refused = await runWarm(['serve', '--resume', 'unstable', '--port', '0'], folder);
   expect(refused.status).not.toBe(0);
-  expect(refused.stderr).toMatch(/diverged at step 120 of 120, and has nothing left to train.*Raise stop\.steps/s);
+  expect(refused.stderr).toMatch(
+    RegExp(`diverged at step ${step} of ${step}, and has nothing left to train.*Raise stop\\.steps`, 's'),
+  );
   expect(JSON.parse(readFileSync(path.join(made, 'summary.json'), 'utf8')).status).toBe('failed');
 
   // One more round that hardly moves the weights, so the result shows where it started.
-  const stored = path.join(made, 'run.yaml');
-  const job = parse(readFileSync(stored, 'utf8'));
-  writeFileSync(stored, JSON.stringify({ ...job, stop: { steps: 135 }, outer: { ...job.outer, rate: 1e-4 } }));
+  writeFileSync(stored, JSON.stringify({ ...job, stop: { steps: step + 15 }, outer: { ...job.outer, rate: 1e-4 } }));
   const resumed = await resumeInOneProcess('unstable', folder);
   expect(resumed.status, resumed.stderr).toBe(0);
   const second = JSON.parse(resumed.stdout) as Summary;

@@ -4,6 +4,7 @@ import { afterEach, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
 import { hostOptions } from '../../src/api/host-options.ts';
 import { JOIN_DEFAULTS } from '../../src/api/join/options.ts';
 import { joinRun } from '../../src/api/join.ts';
+import { WorkerAggregation } from '../../src/coordinator/aggregation/worker-aggregation.ts';
 import { runStepOf } from '../../src/coordinator/core/state.ts';
 import { SqlRunStore } from '../../src/coordinator/store/sql-store.ts';
 import { RunHost } from '../../src/host/host.ts';
@@ -168,6 +169,66 @@ it(
     await until('over');
     expect(run.stage).toMatchObject({ summary: { status: 'finished', rollbacks: [{ fromStep: 32, toStep: 0 }] } });
     expect(read('model.safetensors').equals(undisturbed)).toBe(true);
+  },
+  WAIT.timeout,
+);
+
+/** Every merge is validated, so a spike is sustained after 100 steps. */
+const SPIKY = {
+  islands: 1,
+  stop: { totalSteps: 260 },
+  evaluation: { tokens: 1024, everyMerges: 1 },
+  outer: { innerSteps: 20 },
+};
+
+/** Makes the merges overshoot while `isSpiking`, as corrupt updates would. */
+function injectSpike(isSpiking: () => boolean): void {
+  const { merge } = WorkerAggregation.prototype;
+  vi.spyOn(WorkerAggregation.prototype, 'merge').mockImplementation(function (this: WorkerAggregation, ...given) {
+    const [fragment, weights, later, rates] = given;
+    return merge.call(this, fragment, weights, later, isSpiking() ? { rate: 40, momentum: 0 } : rates);
+  });
+}
+
+it(
+  'recovers from a loss spike by itself, also across a crash, and trains the planned steps on other batches',
+  async () => {
+    const { run, records, atStep, join, until, resume, read } = await hostedRun(SPIKY);
+    let isSpiking = false;
+    atStep.set(80, () => (isSpiking = true));
+    injectSpike(() => isSpiking);
+    vi.spyOn(SqlRunStore.prototype, 'rollBack').mockRejectedValueOnce(new Error('crashed'));
+    join();
+    await until('failed');
+    isSpiking = false;
+    await resume();
+    await until('over');
+
+    const summary = JSON.parse(String(read('summary.json')));
+    const [{ fromStep, toStep, reason }] = summary.rollbacks;
+    expect([summary.status, summary.rollbacks.length, toStep]).toEqual(['finished', 1, 80]);
+    expect(reason).toMatch(new RegExp(`the validation loss rose from .*the ${fromStep - toStep} batches since then`));
+    expect(summary.work).toMatchObject({ steps: 260, isShort: false, coverage: { cause: 'loss-spike' } });
+    const before = records.find((record) => record.kind === 'evaluation' && record.runStep === 80);
+    expect(summary.validationLoss.after).toBeLessThan((before as { loss: number }).loss);
+    expect(run.stage).toMatchObject({ summary: { steps: 260 } });
+    expect(String(read('events.log'))).toContain(`the run returns from step ${fromStep} to step 80`);
+  },
+  WAIT.timeout,
+);
+
+it(
+  'stops with its best model if the spike returns after three rollbacks',
+  async () => {
+    const { atStep, join, until, read } = await hostedRun(SPIKY);
+    let isSpiking = false;
+    atStep.set(80, () => (isSpiking = true));
+    injectSpike(() => isSpiking);
+    join();
+    await until('over');
+    const { status, rollbacks, diverged } = JSON.parse(String(read('summary.json')));
+    expect([status, rollbacks.length, diverged.keptStep]).toEqual(['failed', 3, 80]);
+    expect(diverged.what).toContain('3 rollbacks did not help');
   },
   WAIT.timeout,
 );

@@ -33,4 +33,6 @@ export interface DivergenceWatch {
   readonly diverged?: Divergence | undefined;
   /** Whether the verdict was reached in this session, and so ends it. */
   readonly isFatal?: boolean | undefined;
+  /** The rollback that takes the place of that end (`spike-recovery.ts`). */
+  readonly recovery?: 'running' | 'impossible' | undefined;
 }

@@ -2,6 +2,7 @@ import { reportedLoss } from '../../protocol/messages.ts';
 import type { Divergence, DivergenceWatch, ValidatedModel } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
+import { progressOf } from './rollback.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
 import { type RunSettings, type RunState, runStepOf } from './state.ts';
 import type { Transition } from './transition.ts';
@@ -52,7 +53,7 @@ export function saveCandidate(tx: Transition): void {
   if (interval === undefined || evaluation === null) return;
   if (merges - (watchOf(tx).savedMerges ?? 0) < interval) return;
   change(tx, { savedMerges: merges });
-  tx.effect({ kind: 'save-candidate', merges });
+  tx.effect({ kind: 'save-candidate', merges, ...(divergence?.maxRollbacks && { progress: progressOf(tx.state) }) });
 }
 
 /** Whether most evaluators have reported a loss that is not finite or too large, so that asking more is futile. */
@@ -79,6 +80,7 @@ export function judgeValidation(
 ): void {
   // The extra validation of an interrupted run does not count: a resumed run ends at the same merge.
   if (!ranksModels(tx.settings) || tx.state.checkpoint?.thenStop === true) return;
+  if (isRecovering(tx.settings, tx.state)) return;
   const votes = votesOf(evaluation);
   if (votes.length < minWitnesses(tx)) return;
   const { merges, runStep, label } = evaluation;
@@ -112,7 +114,8 @@ function isHigh(tx: Transition, loss: number, accuracy: number | null, trainingL
   if (first === undefined || best === undefined) return false;
   // If an earlier release began the run, `first` is not its initial model.
   const [initial, lowest] = [Math.max(first.medianLoss, tx.state.firstLoss ?? 0), best.medianLoss];
-  if (loss <= Math.max(HIGH_FACTOR * lowest, lowest + HIGH_MARGIN, (lowest + initial) / 2)) return false;
+  const halfway = tx.settings.divergence?.isStrict === true ? 0 : (lowest + initial) / 2;
+  if (loss <= Math.max(HIGH_FACTOR * lowest, lowest + HIGH_MARGIN, halfway)) return false;
   if (loss >= Math.min(MAX_LOSS, MAX_OVERFIT_FACTOR * Math.max(1, initial))) return true;
   // An overconfident classifier has a high loss, but keeps most of the accuracy that it gained.
   const [before, reached] = [tx.state.firstAccuracy ?? first.accuracy, best.accuracy];
@@ -134,12 +137,13 @@ function hasPersisted(tx: Transition, runStep: number, loss: number): boolean {
     before === undefined
       ? start
       : { ...before, validations: before.validations + 1, peak: Math.max(before.peak, loss) };
-  const isLong =
-    high.validations >= SPIKE_VALIDATIONS &&
-    runStep - high.sinceStep >= Math.max(SPIKE_STEPS, SPIKE_SHARE * high.sinceStep);
-  const isRecovering = loss < RECOVERING_SHARE * high.peak;
-  change(tx, { high: isLong && isRecovering ? start : high });
-  return isLong && !isRecovering;
+  // A rollback repairs at once what a long run would take days to recover from.
+  const isStrict = tx.settings.divergence?.isStrict === true;
+  const minSteps = Math.max(SPIKE_STEPS, isStrict ? 0 : SPIKE_SHARE * high.sinceStep);
+  const isLong = high.validations >= SPIKE_VALIDATIONS && runStep - high.sinceStep >= minSteps;
+  const isFalling = !isStrict && loss < RECOVERING_SHARE * high.peak;
+  change(tx, { high: isLong && isFalling ? start : high });
+  return isLong && !isFalling;
 }
 
 /** Every island release names this error code when it leaves because its loss or gradient is not finite. */
@@ -178,8 +182,15 @@ export function rolledBack(state: RunState, kept: Pick<ValidatedModel, 'loss' | 
  */
 export function resumeAfterDivergence(tx: Transition): void {
   if (tx.settings.divergence === undefined && watchOf(tx).diverged !== undefined) change(tx, { diverged: undefined });
-  if (watchOf(tx).isFatal === true) change(tx, { isFatal: undefined, high: undefined, failedIslands: undefined });
+  // The verdict stays, so the rollback that a crash has interrupted begins again.
+  if (isRecovering(tx.settings, tx.state)) return change(tx, { recovery: undefined });
+  if (watchOf(tx).isFatal === true)
+    change(tx, { isFatal: undefined, recovery: undefined, high: undefined, failedIslands: undefined });
 }
+
+/** Whether a rollback after a loss spike has begun, and the run's settings still allow it. */
+export const isRecovering = ({ divergence }: RunSettings, state: RunState): boolean =>
+  state.divergence?.recovery === 'running' && divergence?.maxRollbacks !== undefined;
 
 export function describeDivergence({ runStep, loss }: Divergence, best: ValidatedModel | undefined): string {
   if (loss === null) return `training diverged: the loss is not finite or above ${MAX_LOSS} after step ${runStep}`;

@@ -12,6 +12,7 @@ import type { EnergyClaim, EnergyRejection } from './energy-state.ts';
 import type { Evaluation, LimitedLoss } from './evaluation-state.ts';
 import type { HandOverEffect, HandOverEvent } from './hand-over-state.ts';
 import type { RlEvent, RlRecord } from './rl-state.ts';
+import type { TrainingProgress } from './rollback.ts';
 import type { RollbackRecord, VerificationEvent } from './rollback-state.ts';
 import type { ScheduleRecord } from './schedule-state.ts';
 import type { MeasuredSite } from './site-quality.ts';
@@ -233,13 +234,15 @@ export type Effect =
   | { readonly kind: 'disconnect'; readonly island: string }
   | { readonly kind: 'save'; readonly checkpoint: string }
   /** Saves the current weights as a candidate for the best model, while they are validated. */
-  | { readonly kind: 'save-candidate'; readonly merges: number }
+  | { readonly kind: 'save-candidate'; readonly merges: number; readonly progress?: TrainingProgress }
   /** Keeps the candidate if it is the best saved model, and discards it otherwise. */
   | { readonly kind: 'rank-candidate'; readonly model: ValidatedModel }
   /** Tail averaging: replaces the model's parameters with the running average of the recent merged models. */
   | { readonly kind: 'settle' }
   /** Finishes the checks of rented islands' work; answered by `verified`. */
   | { readonly kind: 'verify' }
+  /** Returns the run to its best saved weights after a loss spike, or is answered by `recovery-impossible`. */
+  | { readonly kind: 'recover' }
   /** Completes a checkpoint. `missing` lists the islands that did not save their state. */
   | { readonly kind: 'commit'; readonly checkpoint: string; readonly missing: readonly string[] }
   | { readonly kind: 'record'; readonly record: RunRecord }

@@ -13,6 +13,7 @@ import { pullFor } from './pull.ts';
 import { emptyRoster, islandOf } from './roster.ts';
 import { isPicked, pickRound, waitForTurn } from './sampling.ts';
 import { countTraining, firstDue, trainingIslands } from './schedule.ts';
+import { recoverFromSpike } from './spike-recovery.ts';
 import { isOver, type Phase, type RunSettings, type RunState, runStepOf } from './state.ts';
 import {
   isMerging,
@@ -129,7 +130,7 @@ export function advance(tx: Transition): void {
   for (const feature of tx.features) feature.beforeAdvance?.(tx);
   advanceEvaluation(tx);
   if (tx.state.divergence?.isFatal === true) {
-    if (tx.state.verification === undefined) return failAsDiverged(tx);
+    if (tx.state.verification === undefined) return recoverFromSpike(tx) ? undefined : failAsDiverged(tx);
     // False work may be the cause, which a rollback would undo.
     if (tx.state.verification === 'due') beginVerification(tx);
   }

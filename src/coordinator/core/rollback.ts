@@ -37,7 +37,13 @@ export const progressOf = (state: TrainingProgress): TrainingProgress =>
 const MAX_ROLLBACKS = 100;
 
 /** The state after a rollback. Like a state that was read from the store, it needs the event `recovered` to continue. */
-export function returnedTo({ outer }: RunSettings, state: RunState, point: TrainingProgress, reason: string): RunState {
+export function returnedTo(
+  { outer }: RunSettings,
+  state: RunState,
+  point: TrainingProgress,
+  reason: string,
+  skippedSteps?: number,
+): RunState {
   // Every version that an island holds becomes too stale, so it downloads the weights and drops its local progress.
   const skipped = outer.maxStaleness + 1;
   const skippedMerges = skipped * state.fragments.length;
@@ -76,6 +82,7 @@ export function returnedTo({ outer }: RunSettings, state: RunState, point: Train
     reason,
     keptMerges: point.merges,
     merges,
+    ...(skippedSteps !== undefined && { skippedSteps }),
   };
   return { ...returned, rollbacks: [...(state.rollbacks ?? []), rollback].slice(-MAX_ROLLBACKS) };
 }

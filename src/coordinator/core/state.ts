@@ -60,6 +60,10 @@ export interface RunSettings {
     readonly saveEveryMerges: number;
     /** Whether differential privacy adds noise, which makes the loss wander. */
     readonly isNoisy: boolean;
+    /** How often the run rolls back from one loss spike before it stops. Absent: never. */
+    readonly maxRollbacks?: number;
+    /** Whether a loss is high long before it has lost half of the run's progress, and need not have stopped falling. */
+    readonly isStrict?: boolean;
   };
   /** Saves every validated model as a candidate for the best, also without `divergence`. */
   readonly keepsBest?: boolean;

@@ -15,6 +15,8 @@ export interface TrainedWork extends MergedWork {
     readonly distinctSteps: number;
     /** Merged steps on data that the coordinator did not assign. */
     readonly unassignedSteps: number;
+    /** Batches that were skipped after loss spikes. */
+    readonly skippedSteps?: number;
   };
 }
 
@@ -35,11 +37,19 @@ export function trainedWorkOf(state: RunState): TrainedWork {
   const leased = [...valuesOf(work.leases), ...valuesOf(work.late)].flatMap(({ ranges }) => ranges);
   const completeSteps = [...work.free, ...leased].reduce(
     (min, [first]) => Math.min(min, first),
-    work.substituted?.first ?? work.next,
+    work.skippedSteps ? 0 : (work.substituted?.first ?? work.next),
   );
   const distinctSteps = work.doneSteps - (work.substituted?.steps ?? 0);
   const unassignedSteps = Math.max(0, steps - distinctSteps);
-  return { ...trained, order: { completeSteps, distinctSteps, unassignedSteps } };
+  return {
+    ...trained,
+    order: {
+      completeSteps,
+      distinctSteps,
+      unassignedSteps,
+      ...(work.skippedSteps && { skippedSteps: work.skippedSteps }),
+    },
+  };
 }
 
 /** Adds the updates of a merge to their islands' totals. */

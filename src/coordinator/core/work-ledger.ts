@@ -39,8 +39,8 @@ export const doneStepsAfter = (state: RunState, updates: readonly MergedUpdate[]
   );
 
 /** The batches that the run still needs and no island holds. */
-export const unleasedSteps = ({ work: settings }: RunSettings, { next, free }: WorkState): number =>
-  Math.max(0, (settings?.totalSteps ?? Number.POSITIVE_INFINITY) - next + countBatches(free));
+export const unleasedSteps = ({ work: settings }: RunSettings, { next, free, skippedSteps = 0 }: WorkState): number =>
+  Math.max(0, (settings?.totalSteps ?? Number.POSITIVE_INFINITY) + skippedSteps - next + countBatches(free));
 
 export const withFreed = (work: WorkState, ranges: Ranges): WorkState =>
   ranges.length === 0 ? work : { ...work, free: joinRanges([...work.free, ...ranges].sort(([a], [b]) => a - b)) };

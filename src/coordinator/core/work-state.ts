@@ -3,7 +3,7 @@ import type { PersistentMap } from './persistent-map.ts';
 
 /**
  * The state of a run whose coordinator assigns the work, as plain JSON. Every batch before `next` is in exactly one
- * place: merged, in `free`, or in one lease. The state grows with the number of islands, and never with the data.
+ * place: merged, skipped, in `free`, or in one lease. The state grows with the number of islands, and never with the data.
  */
 export interface WorkState {
   /** The first batch that was never leased. */
@@ -20,6 +20,8 @@ export interface WorkState {
   readonly doneSteps: number;
   /** Those of them for which an island has trained on other data, and the first such batch. */
   readonly substituted?: { readonly steps: number; readonly first: number } | undefined;
+  /** Batches that a rollback after a loss spike has undone. As many batches follow the planned ones in their place. */
+  readonly skippedSteps?: number | undefined;
   /** Training time between the last two merges. */
   readonly roundMs?: number;
   /** The share of their overlapped progress that islands keep after the last merge, if the run's settings do not say. */

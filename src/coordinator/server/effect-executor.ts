@@ -191,7 +191,7 @@ export class EffectExecutor {
       case 'save':
         return this.#save(effect.checkpoint, state, seq);
       case 'save-candidate':
-        return this.#options.bestModel?.saveCandidate(effect.merges);
+        return this.#options.bestModel?.saveCandidate(effect.merges, effect.progress);
       case 'rank-candidate':
         return this.#options.bestModel?.rankCandidate(effect.model);
       case 'commit':

@@ -9,6 +9,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { WorkerAggregation } from '../aggregation/worker-aggregation.ts';
 import type { ValidatedModel } from '../core/divergence-state.ts';
 import type { RunRecord } from '../core/events.ts';
+import type { TrainingProgress } from '../core/rollback.ts';
 import type { RunSettings, RunState } from '../core/state.ts';
 import type { BlobStore } from '../store/blobs.ts';
 import type { RunStore } from '../store/run-store.ts';
@@ -86,9 +87,11 @@ export interface ServerOptions {
   readonly onRecord: (record: RunRecord, traffic: (island: string) => Traffic) => void;
   /** Stores the model that the run keeps if it diverges. */
   readonly bestModel?: {
-    saveCandidate(merges: number): Promise<void>;
+    saveCandidate(merges: number, progress?: TrainingProgress): Promise<void>;
     rankCandidate(model: ValidatedModel): Promise<void>;
   };
+  /** Rolls the run back after a loss spike. @returns false if no weights are saved to which it could return */
+  readonly recover?: () => Promise<boolean>;
   /** Saves the current tensors. @returns their blob hashes, by part */
   readonly onSave: () => Promise<Readonly<Record<string, string>>>;
 }

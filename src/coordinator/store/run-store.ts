@@ -70,8 +70,11 @@ export interface RunStore {
 
 /** What outlives checkpoints: the best weights, those being validated, a hand-over's state, and stream positions. */
 export interface Pins {
-  readonly best: { readonly model: ValidatedModel; readonly blobs: Snapshot['blobs'] };
-  readonly candidate: { readonly model: Pick<ValidatedModel, 'merges'>; readonly blobs: Snapshot['blobs'] };
+  readonly best: { readonly model: ValidatedModel & Resumable; readonly blobs: Snapshot['blobs'] };
+  readonly candidate: {
+    readonly model: Pick<ValidatedModel, 'merges'> & Resumable;
+    readonly blobs: Snapshot['blobs'];
+  };
   /** The state that an island uploaded after `merges` merges. Its blobs are listed by the number of their part. */
   readonly optimizer: {
     readonly model: { readonly island: string; readonly key: string; readonly merges: number; readonly bytes: number };
@@ -87,7 +90,12 @@ export interface Pins {
   };
 }
 
-/** A state to which the run returns after a proven cheat, with the pins that it had then. */
+/** With its progress, saved weights can become a restore point after a loss spike. */
+interface Resumable {
+  readonly progress?: TrainingProgress | undefined;
+}
+
+/** A state to which the run returns after a proven cheat or a loss spike, with the pins that it had then. */
 export interface RestorePoint {
   readonly progress: TrainingProgress;
   readonly blobs: Snapshot['blobs'];

@@ -70,7 +70,7 @@ function entriesOfRecord(record: LiveRecord, memory: RunMemory): readonly LogEnt
     case 'rollback':
       return withDetail(
         'warn',
-        `The job returns from step ${integer(record.fromStep)} to step ${integer(record.toStep)}, to undo invalid work.`,
+        `The job returns from step ${integer(record.fromStep)} to step ${integer(record.toStep)}, ${record.skippedSteps === undefined ? 'to undo invalid work' : `after a loss spike: ${record.reason}`}.`,
       );
     case 'evaluation-given-up':
       return withDetail('warn', `Step ${integer(record.runStep)}: the model could not be validated.`);

@@ -50,7 +50,9 @@ const stopSchema = z
     divergence: z
       .boolean()
       .optional()
-      .describe('Stop with the best saved model if training diverges. false trains on regardless. Default: true.'),
+      .describe(
+        'Roll back after a sustained loss spike, and stop with the best saved model if it returns. false trains on regardless. Default: true.',
+      ),
   })
   .prefault({})
   .transform(({ steps, ...rules }) => {

@@ -1,5 +1,6 @@
 import { isBetter } from '../../coordinator/core/divergence.ts';
 import type { ValidatedModel } from '../../coordinator/core/divergence-state.ts';
+import type { TrainingProgress } from '../../coordinator/core/rollback.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
@@ -31,9 +32,9 @@ export class BestModel {
   }
 
   /** Saves the current weights, in place of the previous candidate. */
-  async saveCandidate(merges: number): Promise<void> {
+  async saveCandidate(merges: number, progress?: TrainingProgress): Promise<void> {
     const blobs = await saveParameters(this.#blobs, this.#aggregation);
-    await this.#delete(await this.#store.pin('candidate', { model: { merges }, blobs }));
+    await this.#delete(await this.#store.pin('candidate', { model: { merges, ...(progress && { progress }) }, blobs }));
   }
 
   /** Makes the candidate the best model if its loss is lower, and discards it otherwise. */
@@ -41,7 +42,7 @@ export class BestModel {
     const [candidate, best] = [await this.#store.pinned('candidate'), await this.#store.pinned('best')];
     if (candidate?.model.merges !== model.merges) return;
     if (best === undefined || isBetter(model, best.model))
-      await this.#delete(await this.#store.pin('best', { model, blobs: candidate.blobs }));
+      await this.#delete(await this.#store.pin('best', { ...candidate, model: { ...candidate.model, ...model } }));
     await this.#delete(await this.#store.pin('candidate', undefined));
   }
 

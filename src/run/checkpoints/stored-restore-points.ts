@@ -1,6 +1,7 @@
 import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
-import { progressOf, returnedTo } from '../../coordinator/core/rollback.ts';
+import { progressOf, returnedTo, type TrainingProgress } from '../../coordinator/core/rollback.ts';
 import type { RollbackRecord } from '../../coordinator/core/rollback-state.ts';
+import { progressAtBest, returnedFromSpike } from '../../coordinator/core/spike-recovery.ts';
 import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
 import type { RollbackControl } from '../../coordinator/features/rollback/server.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
@@ -19,6 +20,8 @@ export interface StoredRestorePointsOptions {
 
 /** Reasons may quote an island, and are shown in the status. */
 const MAX_REASON_CHARS = 500;
+/** The restore point that exists during a rollback after a loss spike. */
+const BEST_MODEL = 'loss spike';
 
 /**
  * Keeps restore points in the run's stores. Blobs are named by content, so points and checkpoints of one version share
@@ -71,7 +74,28 @@ export class StoredRestorePoints implements RestorePoints {
   rollBack(id: string, reason: string): void {
     if (!this.#ids.delete(id)) return;
     const clause = reason.slice(0, MAX_REASON_CHARS).replace(/\.$/, '');
-    this.#call((control) => control.restart((state) => this.#restore(id, state, clause)));
+    const { settings } = this.#options;
+    this.#call((control) =>
+      control.restart((state) => this.#restore(id, (point) => returnedTo(settings, state, point, clause))),
+    );
+  }
+
+  /**
+   * Returns the run to its best saved weights after a loss spike, with new optimizer state.
+   *
+   * @returns false if no such weights are saved
+   */
+  async recover(): Promise<boolean> {
+    const { settings, store } = this.#options;
+    const best = await store.pinned('best');
+    if (best?.model.progress === undefined) return false;
+    const { progress, ...model } = best.model;
+    const point = { progress: progressAtBest(progress, model), blobs: best.blobs, best, optimizer: undefined };
+    await store.saveRestorePoint(BEST_MODEL, point);
+    this.#call((control) =>
+      control.restart((state) => this.#restore(BEST_MODEL, (saved) => returnedFromSpike(settings, state, saved))),
+    );
+    return true;
   }
 
   #call(call: (control: RollbackControl) => void): void {
@@ -92,15 +116,15 @@ export class StoredRestorePoints implements RestorePoints {
   }
 
   /** Until the last transaction commits, the store holds the run as it was, with the restore point. */
-  async #restore(id: string, before: RunState, reason: string): Promise<RunState> {
-    const { settings, store, blobs, aggregation, record } = this.#options;
+  async #restore(id: string, stateAt: (point: TrainingProgress) => RunState): Promise<RunState> {
+    const { store, blobs, aggregation, record } = this.#options;
     const point = (await store.restorePoint(id))!;
-    const state = returnedTo(settings, before, point.progress, reason);
+    const state = stateAt(point.progress);
     const versions = state.fragments.map(({ version }) => version);
     await aggregation.restore(await openCheckpoint(blobs, point.blobs, aggregation.fragments), versions);
     const snapshot = { state, blobs: await saveCheckpoint(blobs, aggregation) };
-    const { fromStep, toStep } = state.rollbacks!.at(-1)!;
-    await record({ kind: 'rollback', fromStep, toStep, reason });
+    const { keptMerges: _kept, merges: _merges, ...rollback } = state.rollbacks!.at(-1)!;
+    await record({ kind: 'rollback', ...rollback });
     await this.#delete(await store.rollBack(id, snapshot));
     return state;
   }

@@ -1,9 +1,12 @@
 import { divergenceRemedy } from '../../config/checks/stability-checks.ts';
 import { describeDivergence } from '../../coordinator/core/divergence.ts';
+import { failedRecoveries } from '../../coordinator/core/spike-recovery.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Summary } from '../../report/summary.ts';
+import { count } from '../../util/format.ts';
 import type { KeptModel } from '../checkpoints/best-model.ts';
+import { whyNoSpikeRecovery } from '../prepare/coordinator-settings.ts';
 import { withKeptFigures } from './best-summary.ts';
 
 /** Makes a diverged run's summary describe the model that was kept, and say what happened and what to change. */
@@ -13,11 +16,17 @@ export function withDivergence(summary: Summary, job: Job, state: RunState, kept
   const keptStep = kept.validated?.runStep ?? 0;
   const model =
     keptStep === 0 ? 'the initial one, as no saved model was better' : `the best saved, from step ${keptStep}`;
-  const what = `${describeDivergence(diverged, best)}. The run folder's model is ${model}`;
+  const what = `${describeDivergence(diverged, best)}${recoveryText(job, state)}. The run folder's model is ${model}`;
   const remedy = divergenceRemedy(job);
   return {
     ...withKeptFigures(summary, kept),
     reason: summary.status === 'failed' ? `${what}. ${remedy}` : summary.reason,
     diverged: { step: diverged.runStep, loss: diverged.loss, keptStep, what, remedy },
   };
+}
+
+function recoveryText(job: Job, state: RunState): string {
+  const [attempts, whyOff] = [failedRecoveries(state).length, whyNoSpikeRecovery(job)];
+  if (attempts > 0) return `. ${count(attempts, 'rollback')} did not help`;
+  return whyOff === undefined ? '' : `. The run did not roll back: ${whyOff}`;
 }

@@ -2,7 +2,7 @@ import path from 'node:path';
 import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkResumedSettings } from '../../config/checks/outer-checks.ts';
 import { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
-import { rolledBack } from '../../coordinator/core/divergence.ts';
+import { isRecovering, rolledBack } from '../../coordinator/core/divergence.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import { initialState } from '../../coordinator/core/phases.ts';
 import { type RunSettings, type RunState, runStepOf } from '../../coordinator/core/state.ts';
@@ -91,7 +91,10 @@ export async function loadRunState({
   // A checkpoint from before the first merge may predate the model description, and so have different tensors.
   const isInitial =
     prepared.model === null && history.checkpoint?.state.fragments.every(({ version }) => version === 0);
-  const hasDiverged = recovery?.state.divergence?.diverged !== undefined && settings.divergence !== undefined;
+  const hasDiverged =
+    recovery?.state.divergence?.diverged !== undefined &&
+    settings.divergence !== undefined &&
+    !isRecovering(settings, recovery.state);
   // Without work left, a rollback would report the best weights as the result of a run that finished.
   const isRolledBack = hasDiverged && hasWorkLeft(settings, recovery.state);
   if (hasDiverged && !isRolledBack && summaryOf(folder)?.diverged !== undefined) {

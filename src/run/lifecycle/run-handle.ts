@@ -276,6 +276,7 @@ async function openParts(
       store,
       blobs,
       bestModel,
+      recover: () => restorePoints.recover(),
       keepCheckpoints: prepared.job.checkpoints.keep,
       hostKey: identity.publicKey,
       sign: identity.sign,

@@ -70,7 +70,9 @@ export function settingsOf(
     },
     checkpointEveryMerges: job.checkpoints.everyMerges,
     ...(isScheduleMeasured(job) ? { measured: measuredSettingsOf(job, parameterCount, trainedCount) } : {}),
-    ...(hasLoss && job.stop.divergence !== false ? { divergence: divergenceOf(job, trainedCount) } : {}),
+    ...(hasLoss && job.stop.divergence !== false
+      ? { divergence: divergenceOf(job, trainedCount, model !== null && isLanguage(model) && !isFineTune(job)) }
+      : {}),
     ...(job.stop.divergence === false ? { skipsOverflow: true } : {}),
     ...(job.checkpoints.keepBest === true ? { keepsBest: true } : {}),
     leaseMs: leaseS * 1000,
@@ -118,10 +120,17 @@ const MAX_SMALL_PARAMETERS = 2 ** 24;
 /** Larger ones add at most a tenth to what merges write. At the default intervals, they share a checkpoint's blobs. */
 const LARGE_SAVE_MERGES = 10;
 
-const divergenceOf = ({ outer, inner }: Job, trainedCount: number): NonNullable<RunSettings['divergence']> => ({
+/** A cause that survives this many rollbacks lies in the settings or in an island, not in a few batches. */
+const MAX_SPIKE_ROLLBACKS = 3;
+
+const divergenceOf = (job: Job, trainedCount: number, isPretraining: boolean): RunSettings['divergence'] & {} => ({
   saveEveryMerges: trainedCount <= MAX_SMALL_PARAMETERS ? 1 : LARGE_SAVE_MERGES,
-  isNoisy: (outer.differentialPrivacy ?? inner.differentialPrivacy) !== undefined,
+  isNoisy: (job.outer.differentialPrivacy ?? job.inner.differentialPrivacy) !== undefined,
+  ...(whyNoSpikeRecovery(job) === undefined && { maxRollbacks: MAX_SPIKE_ROLLBACKS, isStrict: isPretraining }),
 });
+
+export const whyNoSpikeRecovery = (job: Job): string | undefined =>
+  whyOff('spike-recovery', job, ['spike-recovery'])?.reason;
 
 /** Maximum tokens (or examples) per batch. A user's own loop has an unknown batch size, so its bound is generous. */
 function tokensPerBatch(kind: RunKind, job: Job): number {

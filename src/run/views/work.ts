@@ -80,15 +80,15 @@ export function workOf({ job, targets }: Planned, merged: MergedSoFar, status?: 
 
 function coverageOf(job: Job, { steps, islands, order, shardOf }: MergedSoFar, epochSteps: number): Work['coverage'] {
   const shareOf = (some: number): number => (some > epochSteps - 1e-6 ? 1 : some / epochSteps);
-  if (order?.unassignedSteps === 0) return null;
+  if (order?.unassignedSteps === 0 && order.skippedSteps === undefined) return null;
   if (order !== undefined) {
     // Each record is in at most one batch per epoch. At worst, the batches hold the same records in every epoch.
     const { completeSteps, distinctSteps } = order;
-    const length = Math.max(steps, totalStepsOf(job));
+    const length = Math.max(steps, totalStepsOf(job)) + (order.skippedSteps ?? 0);
     const [whole, rest] = [Math.floor(length / epochSteps), length % epochSteps];
     const inWhole = whole === 0 ? 0 : (distinctSteps - rest) / whole;
     const min = shareOf(Math.max(completeSteps, distinctSteps / (whole + 1), inWhole));
-    return { cause: 'unassigned-steps', min, max: shareOf(steps) };
+    return { cause: order.unassignedSteps > 0 ? 'unassigned-steps' : 'loss-spike', min, max: shareOf(steps) };
   }
   const byShard = new Map<number, number>();
   for (const island of islands) {

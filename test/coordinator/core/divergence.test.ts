@@ -82,6 +82,22 @@ describe('a run that diverges', () => {
     expect(outcome([5.7, 5.9, 10.72, 7.55, 8.53], scenario)).toEqual(['failed', 200]);
   });
 
+  it.each([
+    { isStrict: true, outcome: ['impossible', 'failed'] },
+    { isStrict: false, outcome: [undefined, 'finished'] },
+  ])('asks for a rollback after a moderate spike that falls slowly, if it is pretraining: $isStrict', (expected) => {
+    const divergence = { saveEveryMerges: 1, isNoisy: false, maxRollbacks: 3, isStrict: expected.isStrict };
+    const w = world([10, 4, 3, 5, 4.8, 4.6, 4.4, 4.2], { settings: { divergence } }).run();
+    // This world saves no weights, so the run then stops.
+    expect([w.state.divergence?.recovery, w.end?.status]).toEqual(expected.outcome);
+  });
+
+  it('stops without a rollback if training has never improved the model', () => {
+    const divergence = { saveEveryMerges: 1, isNoisy: false, maxRollbacks: 3 };
+    const w = world([6, 20], { settings: { divergence } }).run();
+    expect([w.state.divergence?.recovery, w.end?.status]).toEqual([undefined, 'failed']);
+  });
+
   it('is stopped when it collapses to below its initial loss', () => {
     expect(outcome([6, 3, 5.5], { training: [3, 3, 5.5] })).toEqual(['failed', 250]);
   });

@@ -321,6 +321,14 @@ export class Relays {
     for (const { peer } of this.#links.values()) peer.channel.send(message);
   }
 
+  /** Drops every relay, whose copy of the model a rollback makes obsolete. They reconnect as after a crash. */
+  disconnect(): void {
+    for (const { peer } of [...this.#links.values()]) {
+      peer.socket.terminate();
+      this.forget(peer);
+    }
+  }
+
   /** Applies revoked invitations, bandwidth changes and timeouts to the relays. Call it regularly. */
   expire(): void {
     const nowMs = this.#options.nowMs();

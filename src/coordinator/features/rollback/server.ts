@@ -31,8 +31,15 @@ export interface RollbackFeature extends ServerFeature {
 /** The WebSocket close code after which islands reconnect. */
 const SERVICE_RESTART = 1012;
 
-/** Delays the end of a run until its work is verified, and restarts it from a restore point (`core/rollback.ts`). */
-export function rollbackFeature(context: FeatureContext, machine: () => RestartableMachine): RollbackFeature {
+/**
+ * Delays the end of a run until its work is verified, and restarts it from a restore point after false work or a loss
+ * spike (`core/rollback.ts`).
+ */
+export function rollbackFeature(
+  context: FeatureContext,
+  machine: () => RestartableMachine,
+  disconnectRelays: () => void,
+): RollbackFeature {
   const { options, effects, peers, state, take } = context;
   let verifying = new AbortController();
 
@@ -45,6 +52,10 @@ export function rollbackFeature(context: FeatureContext, machine: () => Restarta
       () => signal.aborted || take({ kind: 'verified' }),
       (error: unknown) => signal.aborted || machine().fail(error),
     );
+  }
+
+  async function recover(): Promise<void> {
+    if ((await options.recover?.()) !== true) take({ kind: 'recovery-impossible' });
   }
 
   function disconnectAll(): void {
@@ -69,13 +80,14 @@ export function rollbackFeature(context: FeatureContext, machine: () => Restarta
         machine().hold();
         verifying.abort();
         disconnectAll();
+        disconnectRelays();
         effects.inTurn(async () => {
           effects.forgetTensors();
           machine().continueFrom(await restore(state()));
         });
       },
     },
-    effects: { verify },
+    effects: { verify, recover },
     onRunEnded: () => verifying.abort(),
     close: () => verifying.abort(),
   };

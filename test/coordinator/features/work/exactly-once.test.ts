@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { progressOf } from '../../../../src/coordinator/core/rollback.ts';
+import { returnedFromSpike } from '../../../../src/coordinator/core/spike-recovery.ts';
 import type { RunSettings } from '../../../../src/coordinator/core/state.ts';
 import { trainedWorkOf } from '../../../../src/coordinator/core/trained-work.ts';
 import { leaseOf } from '../../../../src/coordinator/core/work-ledger.ts';
@@ -122,6 +123,24 @@ describe('with crashes, pauses, late joins and restarts, each record is merged o
       expectExactlyOnce(seed, run);
     }
   });
+});
+
+it.each(['overlap', 'hand-over'])('a run trains its planned steps without the batches of a loss spike: %s', (name) => {
+  for (const seed of seeds(100)) {
+    const { world, counter } = runOf(seed, SCENARIOS[name]!);
+    const runTo = (batches: number): void => {
+      while (counter.merged.length < batches || !world.isSettled) world.run(world.nowMs + 10);
+    };
+    runTo(50);
+    const [point, kept] = [progressOf(world.state), counter.merged.length];
+    runTo(200);
+    const suspect = counter.merged.length - kept;
+    world.rollBack(point, returnedFromSpike(world.options.settings, world.state, point));
+    world.run();
+    const batches = counter.merged.map(({ batch }) => batch).toSorted((a, b) => a - b);
+    expect(batches, `HELIOTROPE_SEED=${seed}`).toEqual(Array.from({ length: TOTAL_STEPS + suspect }, (_, i) => i));
+    expect(trainedWorkOf(world.state)).toMatchObject({ steps: TOTAL_STEPS, order: { skippedSteps: suspect } });
+  }
 });
 
 describe('islands of earlier releases', () => {

@@ -56,6 +56,7 @@ const REMOVE_OR_STRATEGY = 'Remove {key}, or the outer.strategy that sets it.';
 const USE_ROUNDS = 'Choose a strategy with rounds, such as fedavg or diloco.';
 const USE_FULL_ISLAND = 'Join with `heliotrope join`.';
 const JOIN_DIRECTLY = 'Let the islands join the run directly.';
+const USE_PATHS = 'List the files in data.paths instead.';
 const NONE = '';
 
 const IN_SCHEMA = { reportedIn: 'src/protocol/run-file/run-file.ts' };
@@ -162,7 +163,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     refuses(['slow-momentum', 'shared-momentum'], `{key} configures the inner optimizer, but ${OWN_LOOPS}`, REMOVE),
     refuses(['classifier', 'fine-tuning'], "the islands' code defines an external model", CHOOSE_ONE, IN_MODEL_SCHEMA),
     refuses(
-      ['packing', 'several-sources', 'hub-data'],
+      ['packing', 'several-sources', 'mixture', 'hub-data'],
       'each training loop loads its own data',
       'Remove data.',
       IN_SCHEMA,
@@ -177,7 +178,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
 
   classifier: [
     refuses('fine-tuning', 'only language models have a base', REMOVE, IN_MODEL_SCHEMA),
-    refuses(['packing', 'several-sources'], '{key} applies only to text', REMOVE, IN_SCHEMA),
+    refuses(['packing', 'several-sources', 'mixture'], '{key} applies only to text', REMOVE, IN_SCHEMA),
     refuses('hub-data', 'Hub data sets are read as text or conversations', 'Download the files, and name those.', {
       reportedIn: 'src/hub/dataset.ts',
     }),
@@ -600,8 +601,23 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     }),
   ],
 
+  mixture: [
+    refuses('private-data', 'the host mixes data.sources, but with {key} each island reads its own files', CHOOSE_ONE),
+    refuses(
+      'dp-sgd',
+      'differential privacy samples every record with one probability, not by the weights of data.sources',
+      USE_PATHS,
+    ),
+    refuses('rl', 'reinforcement learning draws its prompts from one set, not from data.sources', USE_PATHS),
+    refuses('simulation', 'a simulation partitions one fixed data set, not the stream of data.sources', USE_PATHS),
+  ],
+
   streaming: [
-    fallsBackWith('several-sources', 'data.paths has several entries, so each gives a fixed sample', NONE),
+    fallsBackWith(
+      'several-sources',
+      'data.paths has several entries, so each gives a fixed sample',
+      'To stream them, use data.sources.',
+    ),
     fallsBackWith('private-data', '{setting is}, so the host serves no text and reads a fixed sample', NONE),
     fallsBackWith('dp-sgd', 'differential privacy samples from all examples of a fixed set', NONE),
     fallsBackWith('simulation', 'a simulation reads a fixed sample from disk', NONE),

@@ -3,6 +3,7 @@ import { acceptsStaleUpdates, isAsynchronous, isFragmented } from '../outer/roun
 import { NON_ROBUST_RULES } from '../outer/up-codecs.ts';
 import { codecParts } from '../protocol/codec-names.ts';
 import { handsOver } from '../protocol/run-file/job.ts';
+import { isMixture, sourceJobs } from '../protocol/run-file/mixture.ts';
 import { requiredCapabilities } from '../protocol/run-file/requirements.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
@@ -80,11 +81,9 @@ export const RUN_FEATURES = {
 
   'private-data': flag('private data', 'data.private', ({ data }) => data.private),
   packing: flag('packing', 'data.packing', ({ data }) => 'packing' in data && data.packing),
-  'several-sources': choice(
-    'several data sources',
-    'data.paths',
-    'with several entries',
-    ({ data }) => 'paths' in data && data.paths.length > 1,
+  mixture: flag('data mixture', 'data.sources', isMixture),
+  'several-sources': choice('several data sources', 'data.paths', 'with several entries', ({ data }) =>
+    sourceJobs({ data }).some((source) => 'paths' in source.data && source.data.paths.length > 1),
   ),
 
   'low-precision': {

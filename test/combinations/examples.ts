@@ -27,6 +27,7 @@ const EXAMPLES: Readonly<Record<ExampleId, Mapping>> = {
   'private-data': { data: { private: true } },
   packing: { data: { packing: true } },
   'several-sources': {},
+  mixture: {},
   'low-precision': { inner: { precision: 'float16' } },
   dropout: { inner: { dropout: 0.1 } },
   'label-smoothing': { inner: { labelSmoothing: 0.1 } },
@@ -98,15 +99,26 @@ export const merged = (base: Mapping, more: Mapping): Mapping => ({
   ),
 });
 
+/** `paths` or `sources` of a text run with these features. */
+export function textData(ids: readonly FeatureId[], pathOf: (source: string) => string): Mapping {
+  const paths = ['a', 'b'].slice(0, ids.includes('several-sources') ? 2 : 1).map(pathOf);
+  if (!ids.includes('mixture')) return { paths };
+  const sources = [
+    { name: 'first', paths, weight: 3 },
+    { name: 'second', paths: pathOf('b'), weight: 1 },
+  ];
+  return { sources, phases: [{ startTokens: 100, weights: { first: 1, second: 1 } }] };
+}
+
 /** A tiny run with these features and no others. A fine-tune starts from `runs/base`. */
 export function runFileWith(features: readonly ExampleId[]): Mapping {
   const ids = withNeeds(features);
   const has = (...some: readonly ExampleId[]): boolean => some.some((id) => ids.includes(id));
-  const isText = has('packing', 'several-sources') || !has('classifier', 'external');
+  const isText = has('packing', 'several-sources', 'mixture') || !has('classifier', 'external');
   const isNewLanguageModel = !has('classifier', 'external', 'fine-tuning');
   const plain = {
     ...(isText && {
-      data: { paths: has('several-sources') ? ['a.jsonl', 'b.jsonl'] : ['a.jsonl'], packing: false },
+      data: { ...textData(ids, (source) => `${source}.jsonl`), packing: false },
       sequenceLength: 16,
       sample: { tokens: 1 },
     }),

@@ -7,6 +7,8 @@ export interface ValidatedModel {
   readonly runStep: number;
   readonly loss: number;
   readonly accuracy: number | null;
+  /** Of a data mixture: by source. */
+  readonly sourceLosses?: Readonly<Record<string, number>>;
   /** The upper median of the evaluators' losses, which one island cannot lower. */
   readonly medianLoss: number;
 }

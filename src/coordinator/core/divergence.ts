@@ -4,6 +4,7 @@ import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
 import { progressOf } from './rollback.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
+import { evaluatorLosses } from './source-losses.ts';
 import { type RunSettings, type RunState, runStepOf } from './state.ts';
 import type { Transition } from './transition.ts';
 
@@ -64,11 +65,8 @@ export function hasOverflowed(tx: Transition, { parts, overflowed = [] }: Evalua
 }
 
 /** Each evaluator's mean loss. */
-function votesOf({ parts, overflowed = [] }: Evaluation): readonly number[] {
-  const answers = parts.flatMap((part) => part.answers).filter((a) => a.tokens > 0 && !overflowed.includes(a.island));
-  const means = [...Map.groupBy(answers, ({ island }) => island).values()].map(
-    (own) => own.reduce((sum, a) => sum + a.lossSum, 0) / own.reduce((sum, a) => sum + a.tokens, 0),
-  );
+function votesOf({ settings }: Transition, { parts, overflowed = [] }: Evaluation): readonly number[] {
+  const means = evaluatorLosses(settings.mixture, parts, (a) => a.tokens > 0 && !overflowed.includes(a.island));
   return [...means, ...overflowed.map(() => MAX_LOSS)];
 }
 
@@ -76,12 +74,12 @@ function votesOf({ parts, overflowed = [] }: Evaluation): readonly number[] {
 export function judgeValidation(
   tx: Transition,
   evaluation: Evaluation,
-  result: Pick<ValidatedModel, 'loss' | 'accuracy'> | null,
+  result: Pick<ValidatedModel, 'loss' | 'accuracy' | 'sourceLosses'> | null,
 ): void {
   // The extra validation of an interrupted run does not count: a resumed run ends at the same merge.
   if (!ranksModels(tx.settings) || tx.state.checkpoint?.thenStop === true) return;
   if (isRecovering(tx.settings, tx.state)) return;
-  const votes = votesOf(evaluation);
+  const votes = votesOf(tx, evaluation);
   if (votes.length < minWitnesses(tx)) return;
   const { merges, runStep, label } = evaluation;
   if (result !== null) rank(tx, { merges, runStep, ...result, medianLoss: upperMedian(votes)! });
@@ -163,7 +161,10 @@ export function judgeDeparture(tx: Transition, island: string, reason: string): 
  * updates: the new versions make every island download the weights, and no island restores its own checkpoint. Steps
  * are not given back, because privacy budgets and receipts have counted them.
  */
-export function rolledBack(state: RunState, kept: Pick<ValidatedModel, 'loss' | 'accuracy'> | undefined): RunState {
+export function rolledBack(
+  state: RunState,
+  kept: Pick<ValidatedModel, 'loss' | 'accuracy' | 'sourceLosses'> | undefined,
+): RunState {
   const { fragments, means = 0 } = state;
   const { first, best } = state.divergence ?? {};
   const merges = state.merges + fragments.length;
@@ -172,6 +173,7 @@ export function rolledBack(state: RunState, kept: Pick<ValidatedModel, 'loss' | 
     fragments: fragments.map((fragment) => ({ ...fragment, version: fragment.version + 1 })),
     ...{ merges, settled: merges, means: means + fragments.length },
     ...{ lastLoss: kept?.loss ?? null, lastAccuracy: kept?.accuracy ?? null },
+    ...(state.lastSourceLosses && { lastSourceLosses: kept?.sourceLosses }),
     divergence: { first, best },
   };
 }

@@ -24,6 +24,7 @@ const PROGRESS = [
   'lastLoss',
   'lastRobustLoss',
   'lastLimited',
+  'lastSourceLosses',
   'lastAccuracy',
   'lastLossMerges',
 ] as const satisfies readonly (keyof RunState)[];

@@ -44,6 +44,7 @@ export const progressAtBest = (progress: TrainingProgress, best: ValidatedModel)
   divergence: { first: progress.divergence?.first, best },
   lastLoss: best.loss,
   lastAccuracy: best.accuracy,
+  lastSourceLosses: best.sourceLosses,
   lastLossMerges: best.merges,
 });
 

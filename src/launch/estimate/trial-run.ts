@@ -8,6 +8,7 @@ import { isRemoteData, trustedFiles } from '../../data-loading/data-files.ts';
 import { openJobCorpus } from '../../data-loading/job-data.ts';
 import { placeOfModel } from '../../hub/model.ts';
 import { isLanguage } from '../../ml/models/model.ts';
+import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { LiveRecord } from '../../report/records.ts';
 import type { BuiltinRun } from '../../run/prepare/prepare-run.ts';
@@ -173,8 +174,8 @@ async function shortened(prepared: BuiltinRun, folder: string): Promise<Job> {
 
 /** Replaces a large corpus, which islands would tokenize to disk, with its first few megabytes. */
 async function withSampledData(job: Job, folder: string): Promise<Job> {
-  // `recordOf` cannot write preference pairs.
-  if (!('paths' in job.data) || job.dpo !== undefined) return job;
+  // `recordOf` cannot write preference pairs, and a mixture is streamed.
+  if (!('paths' in job.data) || job.dpo !== undefined || isMixture(job)) return job;
   const { training } = await openJobCorpus(job, trustedFiles(job, folder));
   if (training.bytes <= LONG_TEXT_BYTES) return job;
   const file = path.join(folder, 'sample.jsonl');

@@ -1,6 +1,7 @@
 import path from 'node:path';
 import { writeRunFile } from '../../config/run-file.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
+import { readingOf } from '../../data-loading/preparation.ts';
 import { hubNameOf, placeOfModel } from '../../hub/model.ts';
 import { saveAdapter } from '../../ml/models/adapter.ts';
 import { mergedParameters } from '../../ml/models/dequantized-base.ts';
@@ -29,12 +30,9 @@ export function savePreparation(folder: string, { model, preparation, tokenizer 
     writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify(preparation, null, 2)}\n`);
   else if (isLanguage(model) && tokenizer !== undefined) {
     // Write the preprocessing first, so that a folder with a tokenizer always has the text reader's version too.
-    const { kind, reader, split, epoch, validationSha256 } = preparation;
-    if ((reader ?? epoch ?? validationSha256) !== undefined)
-      writeFileAtomic(
-        path.join(folder, 'preparation.json'),
-        `${JSON.stringify({ kind, reader, split, epoch, validationSha256 })}\n`,
-      );
+    const reading = readingOf(preparation);
+    if (Object.keys(reading).length > 0)
+      writeFileAtomic(path.join(folder, 'preparation.json'), `${JSON.stringify({ kind: 'text', ...reading })}\n`);
     saveTokenizer(folder, model, { beside: {}, ...preparation, tokenizer });
   }
 }

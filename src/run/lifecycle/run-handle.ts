@@ -27,6 +27,7 @@ import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
 import type { WebFile } from '../../protocol/delivery.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import { heldOutShare, sharesSteps, unitOf } from '../../protocol/run-file/job.ts';
+import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { faultText, type LiveRecord, type ServeLine } from '../../report/records.ts';
@@ -404,5 +405,5 @@ async function openParts(
 /** The data's URLs, if all data files are on the web. Islands may then download and split them. */
 function webFiles(job: Job): readonly WebFile[] | undefined {
   const named = namedData(job);
-  return named.every(isWebFile) && heldOutShare(job) > 0 ? named.map(webFileOf) : undefined;
+  return named.every(isWebFile) && heldOutShare(job) > 0 && !isMixture(job) ? named.map(webFileOf) : undefined;
 }

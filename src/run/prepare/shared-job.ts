@@ -1,6 +1,7 @@
 import path from 'node:path';
 import { namedData, withData } from '../../data-loading/data-access.ts';
 import { hubNameOf } from '../../hub/model.ts';
+import { isMixture, validationShapeOf } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 
 /** Placeholder for a path on the host. */
@@ -37,6 +38,8 @@ export function sharedJob(job: Job): Job {
       ...(model.base === undefined ? {} : { base: hubNameOf(model.base) ?? (path.basename(model.base) || 'base') }),
       ...(model.weights === undefined ? {} : { weights: path.basename(model.weights) || 'weights' }),
     },
+    // Islands must read every validation row of a mixture: a sample of them would mix the sources.
+    ...(isMixture(job) && { evaluation: { ...job.evaluation, tokens: validationShapeOf(job).paddedTokens } }),
     // The prompt is withheld, because it may be taken from the host's data.
     sample,
     // A reward's pattern or schema would tell islands the answer.

@@ -17,7 +17,8 @@ import torch
 from torch import Tensor
 from torch._subclasses.fake_tensor import FakeTensor
 from torch.utils._python_dispatch import TorchDispatchMode
-from torch.utils._pytree import tree_leaves
+
+from tests.gpu_trace import shape_cache
 
 aten = torch.ops.aten
 _PRODUCTS = ("mm", "addmm", "addmm_", "bmm", "baddbmm", "_grouped_mm", "convolution", "convolution_backward")
@@ -29,11 +30,9 @@ _OVERWRITES = ("copy_", "zero_", "fill_", "zeros_like", "ones_like", "new_zeros"
 
 
 def _on_gpu(values: Any) -> list[Tensor]:
-    return [
-        each
-        for each in tree_leaves(values)
-        if isinstance(each, FakeTensor) and each.fake_device.type == "cuda"
-    ]
+    if isinstance(values, list | tuple):
+        return [each for value in values for each in _on_gpu(value)]
+    return [values] if isinstance(values, FakeTensor) and values.fake_device.type == "cuda" else []
 
 
 class OperatorCounter(TorchDispatchMode):
@@ -65,6 +64,11 @@ class OperatorCounter(TorchDispatchMode):
             return [1.0] * len(tensor)
         return [(self._routed_tokens + expert) // len(tensor) for expert in range(len(tensor))]
 
+    @classmethod
+    def _should_skip_dynamo(cls) -> bool:
+        """Nothing is compiled here, and the wrapper that hides a mode from the compiler is slow."""
+        return False
+
     def __torch_dispatch__(self, operator: Any, _types: Any, args: Any = (), kwargs: Any = None) -> Any:
         if operator is torch.ops.prim.device.default:
             return args[0].fake_device
@@ -72,7 +76,7 @@ class OperatorCounter(TorchDispatchMode):
             self.syncs += args[0].is_cuda
             return {torch.bool: True}.get(args[0].dtype, 1.0 if args[0].is_floating_point() else 0)
         kwargs = kwargs or {}
-        result = operator(*args, **kwargs)
+        result = shape_cache.call(operator, args, kwargs)
         name = operator.overloadpacket.__name__
         if operator.is_view or name == "_unsafe_view":
             return result

@@ -13,7 +13,7 @@ import sys
 import tempfile
 from collections.abc import Callable
 from concurrent.futures import Future
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -43,7 +43,8 @@ def install() -> Any:
     from heliotrope.builtin.models.nf4 import nf4_library
 
     # bitsandbytes inspects the real devices on import.
-    nf4_library()
+    library = nf4_library()
+    library.get_4bit_type = cache(library.get_4bit_type)
     # With another backend registered, nothing takes CUDA for the current accelerator.
     torch.utils.backend_registration._setup_privateuseone_for_python_backend("unused")
     DefaultDeviceType.set_device_type("cpu")

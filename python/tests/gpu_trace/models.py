@@ -40,6 +40,7 @@ _GEMMA = {"sliding_window": 1024, "tie_word_embeddings": True}
 _GPT_OSS = {"num_local_experts": 32, "num_experts_per_tok": 4, "sliding_window": 128}
 _QWEN_MOE = {"num_experts": 128, "num_experts_per_tok": 8, "moe_intermediate_size": 768}
 MODELS = {
+    "qwen3-0.6b": Shape("qwen3", 0.6e9, 151_936, 1024, 28, 16, 8, 128, 3072, {"tie_word_embeddings": True}),
     "gemma-3-4b": Shape("gemma3_text", 3.9e9, 262_208, 2560, 34, 8, 4, 256, 10_240, _GEMMA),
     "qwen3-8b": Shape("qwen3", 8.2e9, 151_936, 4096, 36, 32, 8, 128, 12_288),
     "qwen3.5-9b": Shape("qwen3_5_text", 9.0e9, 248_320, 4096, 32, 16, 4, 256, 12_288),
@@ -61,8 +62,11 @@ def library_model(config: dict[str, Any]) -> Any:
         return transformers.AutoModelForCausalLM.from_config(settings, dtype=torch.bfloat16)
 
 
-def job_of(config: dict[str, Any], context: int) -> dict[str, Any]:
-    """A fine-tune on records with AdamW, a batch of 8, and LoRA on all linear layers."""
+def job_of(config: dict[str, Any], context: int, changes: dict[str, Any] | None = None) -> dict[str, Any]:
+    """A fine-tune on records with AdamW, a batch of 8, and LoRA on all linear layers.
+
+    :param changes: see `trace.Case`
+    """
     runs = json.loads(_REFERENCE.read_text(encoding="utf-8"))["runs"]
     job = next(run["job"] for run in runs if run["name"] == "llama, adamw, wsd")
     job["inner"] |= {"dropout": 0, "labelSmoothing": 0, "microBatches": 1}
@@ -73,4 +77,8 @@ def job_of(config: dict[str, Any], context: int) -> dict[str, Any]:
         model["tensors"] = {name: list(p.shape) for name, p in built.named_parameters()}
         linear = [name for name, each in built.base_model.named_modules() if type(each).__name__ == "Linear"]
         lora["targets"] = sorted({name.rpartition(".")[2] for name in linear})
-    return job | {"model": model, "batch": 8, "context": context, "data": {"packing": False}}
+    job |= {"model": model, "batch": 8, "context": context, "data": {"packing": False}}
+    for key, change in (changes or {}).items():
+        is_section = key in ("model", "inner")
+        job[key] = {k: v for k, v in (job[key] | change).items() if v is not None} if is_section else change
+    return job

@@ -1,18 +1,21 @@
 """Traces one training step and one validation of the real `Learner` on the fake GPU.
 
-A plan divides the layers into runs of one kind: streamed or not, checkpointed or not. Every count is linear
-in the length of each run, so a few traces of two and four layers per run give that of the whole model.
+Layers of one type that the plan treats alike need the same memory. By default, only one of each kind is
+traced, and the others add what it holds: its weights, and what its forward pass leaves allocated. The sum is
+an upper bound of the whole model's peak, and equals it if the peak comes before any layer is released.
 """
 
 from __future__ import annotations
 
 import gc
-import itertools
+import json
 import tempfile
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
-from functools import cache
+from functools import cache, lru_cache, partial
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -21,21 +24,19 @@ import torch
 
 from heliotrope import _platform
 from heliotrope.builtin import learner as learner_module
+from heliotrope.builtin import preflight
 from heliotrope.builtin.footprint import workload_of
 from heliotrope.builtin.learner import DataShape, Learner
-from heliotrope.builtin.plan import Plan, choose_plan
-from heliotrope.builtin.preflight import GPU_RESERVE_BYTES, check_job
+from heliotrope.builtin.plan import Plan, choose_plan, smallest_plan
+from heliotrope.builtin.preflight import GPU_RESERVE_BYTES
 from heliotrope.errors import HelioError
 from tests.gpu_trace.counter import OperatorCounter
 from tests.gpu_trace.models import MODELS, job_of
 from tests.gpu_trace.trainers import baseline_model, baseline_step, meta_model, records, write_base
 
 CUDA = torch.device("cuda", 0)
-# The traced PC has 64 GB of RAM.
-_HOST = _platform.HostMemory(64 * 10**9, 64 * 10**9)
-_SHORT_RUN = 2
 
-Counts = dict[str, float]
+Counts = dict[str, Any]
 
 
 @dataclass(frozen=True)
@@ -47,7 +48,12 @@ class Case:
     length: int | None = None
     # Instead of the model's own number.
     layers: int | None = None
-    # Trace all layers, with the learner's own plan and its recovery from running out of memory.
+    # The RAM of the traced PC.
+    hostGB: float = 64  # noqa: N815
+    # Keys that replace those of the job. Those of `model` and `inner` are added, and None removes one.
+    changes: dict[str, Any] | None = None
+    # Trace all layers, with the learner's own plan and its recovery from running out of memory. Only this
+    # and `baseline` count operators, synchronizations and traffic.
     whole: bool = False
     # With `whole`: memory that another program takes after the plan is made.
     takenGiB: float = 0  # noqa: N815
@@ -63,24 +69,30 @@ class Tracer:
     def __init__(self, fake_mode: Any) -> None:
         self._fake_mode = fake_mode
         self._short = cache(self._trace_short)
-        _platform.host_memory = lambda: _HOST
 
     def run(self, case: Case) -> dict[str, Any]:
         """The plan, preflight's answer and the counts, which are for one micro-batch and its update."""
-        job = job_of(MODELS[case.model].config(case.layers), case.context)
-        model, length = meta_model(job), case.length or case.context
+        host = _platform.HostMemory(int(case.hostGB * 1e9), int(case.hostGB * 1e9))
+        _platform.host_memory = lambda: host
+        changes, length = json.dumps(case.changes or {}), case.length or case.context
+        job, model = _built(case.model, case.layers, case.context, changes)
         if case.baseline:
-            short = [self._trace_baseline(case.model, layers, length) for layers in (2, 4)]
-            return _extrapolated(short[0], [(short[1], (model.layer_count - 2) / 2)])
+            two, four = (self._trace_baseline(case.model, layers, length) for layers in (2, 4))
+            return {key: two[key] + (model.layer_count - 2) / 2 * (four[key] - two[key]) for key in two}
         card_bytes = int(case.cardGiB * 2**30)
         free_bytes = card_bytes - GPU_RESERVE_BYTES
-        facts = {"job": job, "parameters": sum(p.numel() for p in model.parameters() if not p.requires_grad)}
+        workload = workload_of(model, job, (), None, CUDA, ranks=1)
+        facts = {
+            "job": job,
+            "parameters": sum(p.numel() for p in model.parameters() if not p.requires_grad),
+            "minBytes": workload.peak_bytes(smallest_plan(job, workload, CUDA)) + GPU_RESERVE_BYTES,
+        }
         try:
-            check_job(job, CUDA, card_bytes)
+            with patch.object(preflight, "build_model", lambda *_: model):
+                preflight.check_job(job, CUDA, card_bytes)
         except HelioError as error:
             return facts | {"refusal": str(error)}
-        workload = workload_of(model, job, (), None, CUDA, ranks=1)
-        plan = choose_plan(job, workload, CUDA, free_bytes)
+        plan = choose_plan(job, workload, CUDA, free_bytes, exact="rl" in job, compile=False)
         rows = max(1, min(job["batch"], workload.activations.pass_tokens(plan) // length))
         counts: Counts = {}
         if case.whole:
@@ -88,7 +100,7 @@ class Tracer:
             plan, counts = self._trace(job, rows, length, None, free_bytes, limit_bytes)
         own = workload.activations.for_tokens(plan, rows * length)
         if not (case.whole or case.planOnly):
-            counts = self._from_short_runs(case, model.layer_count, replace(own, spare_bytes=0), rows, length)
+            counts = self._from_kinds(case, changes, model, replace(own, spare_bytes=0), rows, length)
         planned_bytes = workload.resident_bytes(own) + workload.activations.bytes_of(
             own, rows * length / case.context
         )
@@ -97,31 +109,46 @@ class Tracer:
             **counts,
             "freeBytes": free_bytes,
             "plannedBytes": planned_bytes,
+            "plannedResidentBytes": workload.resident_bytes(own),
             "plan": plan.describe(),
             "bits": plan.bits or 16,
             "layers": model.layer_count,
             "streamedLayers": plan.streamed_layers,
             "checkpointedLayers": own.checkpointed_layers,
+            "offloaded": plan.offloaded,
             "tokens": rows * length,
         }
 
-    def _from_short_runs(self, case: Case, layers: int, plan: Plan, rows: int, length: int) -> Counts:
-        kinds = [(n < plan.streamed_layers, n < plan.checkpointed_layers) for n in range(layers)]
-        runs = {kind: len(list(run)) for kind, run in itertools.groupby(kinds)}
-
-        def trace(longer: tuple[bool, bool] | None) -> Counts:
-            sizes = {kind: min(n, _SHORT_RUN) + _SHORT_RUN * (kind == longer) for kind, n in runs.items()}
-            streamed, checkpointed = (sum(n for kind, n in sizes.items() if kind[i]) for i in (0, 1))
-            short = replace(plan, streamed_layers=streamed, checkpointed_layers=checkpointed)
-            return self._short(case.model, sum(sizes.values()), case.context, rows, length, short)
-
-        longer = [(trace(kind), n / _SHORT_RUN - 1) for kind, n in runs.items() if n > _SHORT_RUN]
-        return _extrapolated(trace(None), longer)
+    def _from_kinds(self, case: Case, changes: str, model: Any, plan: Plan, rows: int, length: int) -> Counts:
+        types = getattr(getattr(model, "settings", None), "layer_types", None) or [None] * model.layer_count
+        kinds = [
+            (each, n < plan.streamed_layers, n < plan.checkpointed_layers) for n, each in enumerate(types)
+        ]
+        # The first and the last layer free other tensors than those between them. Of those, the last of each
+        # kind is traced.
+        between = Counter(reversed(kinds[1:-1]))
+        traced = [kinds[0], *reversed(between), *kinds[1:][-1:]]
+        streamed, checkpointed = (sum(kind[i] for kind in traced) for i in (1, 2))
+        short = replace(plan, streamed_layers=streamed, checkpointed_layers=checkpointed, micro_rows=rows)
+        types = tuple(kind[0] for kind in traced)
+        counts = self._short(case.model, types, case.context, changes, length, short)
+        resident_bytes, kept_bytes = (
+            sum((between[kind] - 1) * counts[key][n] for n, kind in enumerate(traced[1:-1], 1))
+            for key in ("layerResidentBytes", "layerKeptBytes")
+        )
+        return {
+            "peakBytes": counts["peakBytes"] + resident_bytes + kept_bytes,
+            "validationPeakBytes": counts["validationPeakBytes"] + resident_bytes,
+            "residentBytes": counts["residentBytes"] + resident_bytes,
+            "layerKeptBytes": counts["layerKeptBytes"],
+        }
 
     def _trace_short(
-        self, model: str, layers: int, context: int, rows: int, length: int, plan: Plan
+        self, model: str, types: Sequence[str | None], context: int, changes: str, length: int, plan: Plan
     ) -> Counts:
-        return self._trace(job_of(MODELS[model].config(layers), context), rows, length, plan, 2**50, 2**50)[1]
+        config = MODELS[model].config(len(types)) | ({} if types[0] is None else {"layer_types": list(types)})
+        job = job_of(config, context, json.loads(changes))
+        return self._trace(job, plan.micro_rows, length, plan, 2**50, 2**50)[1]
 
     def _trace(
         self,
@@ -145,14 +172,17 @@ class Tracer:
             self._counting() as counter,
         ):
             base = write_base(model, Path(folder))
-            learner = Learner(job, DataShape(), seed=0, device=CUDA, base=base, memory_bytes=free_bytes)
+            learner = Learner(
+                job, DataShape(), seed=0, device=CUDA, base=base, memory_bytes=free_bytes, compile=False
+            )
             if limit_bytes < free_bytes:
                 counter.limit_bytes = limit_bytes
                 learner.step(batch)
             counter.limit_bytes = limit_bytes
             counter.restart()
+            layers, resident_bytes = _LayerMemory(learner, counter), counter.used_bytes
             learner.step(batch)
-            counts = _counts_of(counter)
+            counts = _counts_of(counter) | layers.counts() | {"residentBytes": resident_bytes}
             counter.restart()
             learner.evaluate([batch])
             return learner.plan, counts | {"validationPeakBytes": counter.peak_bytes}
@@ -185,9 +215,37 @@ def _counts_of(counter: OperatorCounter) -> Counts:
     }
 
 
-def _extrapolated(first: Counts, longer: list[tuple[Counts, float]]) -> Counts:
-    """:param longer: traces with one longer run, and how many times that extension is needed"""
-    return {
-        key: value + sum(times * (each[key] - value) for each, times in longer)
-        for key, value in first.items()
-    }
+@lru_cache(4)
+def _built(name: str, layers: int | None, context: int, changes: str) -> tuple[dict[str, Any], Any]:
+    job = job_of(MODELS[name].config(layers), context, json.loads(changes))
+    return job, meta_model(job)
+
+
+class _LayerMemory:
+    """Observes the first forward pass, for the memory that each layer holds."""
+
+    def __init__(self, learner: Learner, counter: OperatorCounter) -> None:
+        model: Any = learner.model
+        self._layers = list(getattr(model, "_layers", None) or model.blocks)
+        self._states = {p: own for each in learner.optimizers for p, own in each.state.items()}
+        # At the start of each layer.
+        self._used_bytes: list[int] = []
+
+        def note(number: int, *_: Any) -> None:
+            if number == len(self._used_bytes):
+                self._used_bytes.append(counter.used_bytes)
+
+        for number, layer in enumerate(self._layers):
+            layer.register_forward_pre_hook(partial(note, number))
+
+    def counts(self) -> Counts:
+        return {
+            "layerResidentBytes": [self._resident_bytes(layer) for layer in self._layers],
+            "layerKeptBytes": [after - before for before, after in pairwise(self._used_bytes)],
+        }
+
+    def _resident_bytes(self, layer: torch.nn.Module) -> int:
+        tensors = [*layer.parameters(), *layer.buffers()]
+        for parameter in (each for each in layer.parameters() if each.requires_grad):
+            tensors += [parameter.grad, *self._states[parameter].values()]
+        return sum(each.nbytes for each in tensors if each.is_cuda)

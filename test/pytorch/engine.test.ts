@@ -4,6 +4,7 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { crowdedRanks } from '../../bench/sharding/crowded-ranks.ts';
 import type { Batch } from '../../src/data/batches.ts';
 import { modelOf, trainingOf } from '../../src/island/core/layout.ts';
 import { checkpointFolder } from '../../src/island/node/trainer/platform.ts';
@@ -15,13 +16,14 @@ import { initializeParameters, type ParameterArrays, trainable } from '../../src
 import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
 import { StepInterrupted } from '../../src/ml/training/step-interrupted.ts';
+import type { Recording } from '../../src/ml/training/step-record.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
 import { type TrainingEngine, writeKeeping } from '../../src/ml/training/training-engine.ts';
 import { writePiecesAtomic } from '../../src/util/files.ts';
 import { childPids, totalCpuS, totalPeakMemoryBytes } from '../../src/util/process-usage.ts';
 import { newFlag, suspendableTrainer } from '../island/suspendable-trainer.ts';
 import { dataOf, jobOf, RUNS, specsOf } from '../island/training-reference.ts';
-import { IS_SOAK } from '../soak.ts';
+import { firstVariants, IS_SOAK } from '../soak.ts';
 import {
   cpuSecondsOf,
   engineProcesses,
@@ -36,6 +38,8 @@ import {
 
 const SEED = 5;
 const TINY = { layers: 2, width: 32, heads: 4 };
+/** With fewer layers, the gathered weights would outweigh what sharding saves. */
+const DEEP = { ...TINY, layers: 6 };
 const MLP = { data: 'table', model: { architecture: 'mlp', hidden: [8] } };
 const ON_CPU: PyTorchChoice = { kind: 'pytorch', python: forkedPython(), device: 'cpu' };
 const NEW_PROCESS = { python: PYTHON ?? '' };
@@ -61,6 +65,11 @@ const CASES = [
     run: { ...MLP, model: { architecture: 'mlp', hidden: [1100, 1000] }, inner: { optimizer: 'sgd' } },
   },
 ];
+const SHARDED_CASES = [
+  { name: 'Muon, FedProx', run: { model: DEEP, inner: { dropout: 0.1, microBatches: 2 }, outer: { proximal: 0.1 } } },
+  { name: 'AdamW', run: { model: DEEP, inner: { optimizer: 'adamw' } } },
+  { name: 'SCAFFOLD', run: { model: DEEP, inner: { optimizer: 'sgd' }, outer: { strategy: 'scaffold' } } },
+];
 /** These cover every architecture of our own, every optimizer and the transformers path. */
 const CORE_CASES = /^(llama, adamw|gpt2, muon|qwen3 with adapters|cnn|mlp, SCAFFOLD|mlp, a tensor)/;
 
@@ -69,6 +78,9 @@ function scratch(): string {
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
   return folder;
 }
+
+/** Ranks that lack the memory for a replica each. */
+const sharded = (gpus: number) => ({ gpus, env: crowdedRanks(ON_CPU.python, scratch()) });
 
 function setUp(run: object) {
   const job = jobOf(run);
@@ -96,14 +108,14 @@ function setUp(run: object) {
       released(
         await Trainer.create({ ...trainingOf(job, model), seed: SEED, runtime: nodeRuntime(), threads: 1 }, initial),
       ),
-    pytorch: async (choice: Partial<PyTorchChoice> = {}) =>
-      released(
-        await createPyTorchEngine(
-          { ...ON_CPU, ...choice },
-          { job, sizes, seed: SEED, threads: 1, baseFile, exact: true },
-          initial,
-        ),
-      ),
+    pytorch: async (choice: Partial<PyTorchChoice> = {}, recording?: Recording) => {
+      const said: string[] = [];
+      const say = (sentence: string) => void said.push(sentence);
+      const options = { job, sizes, seed: SEED, threads: 1, baseFile, exact: true, recording, say };
+      const engine = released(await createPyTorchEngine({ ...ON_CPU, ...choice }, options, initial));
+      expect(said.join().includes('sharded')).toBe(choice.env?.PYTHON_EXEC !== undefined);
+      return engine;
+    },
     batchesAt,
     step: (engine: TrainingEngine) => engine.step(...batchesAt(engine.steps)),
   };
@@ -184,15 +196,38 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
   it('matches the embedded engine with two ranks under torchrun', () =>
     expectParity({ model: TINY, inner: { dropout: 0.1, microBatches: 2 } }, { gpus: 2 }));
 
+  it.each(firstVariants(1, SHARDED_CASES))('matches the embedded engine with three sharded ranks: $name', ({ run }) =>
+    expectParity(run, sharded(3)),
+  );
+
+  it('records a step of sharded ranks as that of one device', async () => {
+    const { pytorch, step, initial } = setUp({ model: DEEP });
+    const names = [...initial.keys()].reverse();
+    const length = [...initial.values()].reduce((sum, values) => sum + values.length, 0);
+    const every = (stride: number) => Array.from({ length: Math.floor(length / stride) }, (_, i) => i * stride);
+    const recorded = async (choice: Partial<PyTorchChoice>) => {
+      const engine = await pytorch(choice, { names, weightIndices: every(7), gradientIndices: every(11) });
+      const { weights, weightSample, microBatches } = (await step(engine)).record!;
+      const { buffer, hash } = weights as { readonly buffer: string; readonly hash: string };
+      const copy = Buffer.from((await engine.buffers.read(buffer, 0, length)).buffer).toString('base64');
+      const sum = microBatches[0]!.gradient.map((_, i) => microBatches.reduce((x, each) => x + each.gradient[i]!, 0));
+      return { exact: { hash, weightSample, copy }, gradient: new Map([['all', sum]]) };
+    };
+    const [found, expected] = [await recorded(sharded(3)), await recorded({})];
+    expect(found.exact).toEqual(expected.exact);
+    expect(relativeDistance(found.gradient, expected.gradient)).toBeLessThan(1e-4);
+  });
+
   it('resumes a checkpoint of the embedded engine, and writes one that the embedded engine resumes', async () => {
-    const { embedded, pytorch, step, initial } = setUp({ model: TINY });
+    const { embedded, pytorch, step, initial } = setUp({ model: DEEP });
     const store = checkpointFolder(scratch());
     const reference = await embedded();
-    for (let i = 0; i < 6; i++) await step(reference);
+    for (let i = 0; i < 8; i++) await step(reference);
     let engine: TrainingEngine = await embedded();
     for (const [checkpoint, next] of [
-      ['a', pytorch],
-      ['b', embedded],
+      ['a', () => pytorch(sharded(2))],
+      ['b', pytorch],
+      ['c', embedded],
     ] as const) {
       for (let i = 0; i < 2; i++) await step(engine);
       const exchange = { residuals: [], memories: [] };
@@ -206,9 +241,11 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
     expect(relativeDistance(await engine.measured(), await reference.measured(), initial)).toBeLessThan(1e-3);
   });
 
-  it.each(IS_SOAK ? [1, 2] : [1])('gives the same bits with queued steps and host buffers (%i ranks)', async (gpus) => {
-    const { pytorch, step, batchesAt, heldOut, initial } = setUp(CASES.at(-1)!.run);
-    const engine = await pytorch({ gpus });
+  const LAYOUTS = ['one rank', 'two sharded ranks', ...(IS_SOAK ? ['two replicas'] : [])];
+  it.each(LAYOUTS)('gives the same bits with queued steps and host buffers (%s)', async (layout) => {
+    const isSharded = layout === 'two sharded ranks';
+    const { pytorch, step, batchesAt, heldOut, initial } = setUp(isSharded ? { model: DEEP } : CASES.at(-1)!.run);
+    const engine = await pytorch(isSharded ? sharded(2) : { gpus: layout === 'one rank' ? 1 : 2 });
     const [names, { buffers }] = [[...initial.keys()], engine];
     const flat = (arrays: ParameterArrays): Buffer =>
       Buffer.concat(names.map((name) => Buffer.from(arrays.get(name)!.slice().buffer)));
@@ -235,8 +272,8 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
       engine.step(...batchesAt(1)),
       engine.step(...batchesAt(2)),
       buffers.read('snapshot', 0, values.length),
-      buffers.fill('merge', values.length, 7, values.slice(7)),
-      buffers.fill('merge', values.length, 0, values.slice(0, 7)),
+      buffers.fill('merge', values.length, 7, values.slice(7), names),
+      buffers.fill('merge', values.length, 0, values.slice(0, 7), names),
     ]);
     expect([second, third]).toEqual(steps.slice(1));
     expect(Buffer.from(read.buffer).equals(flat(snapshot))).toBe(true);

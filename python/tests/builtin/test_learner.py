@@ -18,8 +18,7 @@ import torch.nn.functional as F  # noqa: E402, N812
 from safetensors.torch import save_file  # noqa: E402
 
 from heliotrope import _toolchain  # noqa: E402
-from heliotrope.builtin import devices, losses  # noqa: E402
-from heliotrope.builtin import learner as learner_module  # noqa: E402
+from heliotrope.builtin import devices, loss_scale, losses  # noqa: E402
 from heliotrope.builtin.data.batches import Batch  # noqa: E402
 from heliotrope.builtin.dropout import DropoutMasks  # noqa: E402
 from heliotrope.builtin.footprint import activations_of, state_bytes  # noqa: E402
@@ -169,15 +168,15 @@ def test_automatic_float16_repeats_a_step_whose_gradient_overflows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(devices, "has_fast_float16", lambda _: True)
-    monkeypatch.setattr(learner_module, "_FIRST_LOSS_SCALE", 2.0**22)
-    monkeypatch.setattr(learner_module, "_GROWTH_STEPS", 1)
+    monkeypatch.setattr(loss_scale, "_FIRST", 2.0**22)
+    monkeypatch.setattr(loss_scale, "_GROWTH_STEPS", 1)
     learner, plain = pair(job_of(), tmp_path)
     learner.load_counters(learner.state())
     loss, gradient = plain_step(plain)
     result = learner.step(batch_of())
     assert (result.skipped, learner.steps, learner.plan.precision) == (False, 1, "float16")
     assert (result.loss, result.grad_norm) == pytest.approx((loss, gradient.norm().item()), rel=5e-3)
-    assert 2**10 < learner._loss_scale <= 2**22
+    assert 2**10 < learner._scale.value <= 2**22
     assert (learner.state()["lossScale"], learner.state()["goodSteps"]) == (1, 1)
 
 

@@ -33,7 +33,13 @@ export class Staging {
 
   stage(fragment: number, id: number, begin: number, piece: Float32Array<ArrayBuffer>): Promise<void> {
     this.#merges.set(id, fragment);
-    return this.#buffers.fill(mergeBuffer(id), this.#fragments[fragment]!.elements, begin, piece);
+    return this.#buffers.fill(
+      mergeBuffer(id),
+      this.#fragments[fragment]!.elements,
+      begin,
+      piece,
+      this.#namesOf(fragment),
+    );
   }
 
   staged(fragment: number, id: number): ParameterArrays {

@@ -8,10 +8,10 @@ import type { PyTorchChoice } from './engine-choice.ts';
  * @throws HelioError HELIO-4006 if the model cannot be built, HELIO-2003 if it cannot fit the device
  */
 export async function checkPyTorchJob(choice: PyTorchChoice, job: object): Promise<void> {
-  // Every rank holds the whole model, so one process can check for all.
+  // The devices are equal, so one process can check for all.
   const channel = new EngineChannel({ ...choice, gpus: 1 });
   try {
-    await channel.request({ op: 'check', job, device: choice.device });
+    await channel.request({ op: 'check', job, device: choice.device, ranks: choice.gpus ?? 1 });
   } finally {
     await channel.close();
   }

@@ -26,8 +26,11 @@ export function hostBuffersOf(
       await serialized(() => channel.request({ op: 'capture', firstRank: isOnlyRead, buffer, names }));
     },
     read: async (...range) => new Float32Array((await channel.request(readRequest(...range))).payload.buffer),
-    async fill(buffer, length, begin, piece) {
-      await channel.request({ op: 'fill', isBackground: true, buffer, length, begin }, new Uint8Array(piece.buffer));
+    async fill(buffer, length, begin, piece, names) {
+      await channel.request(
+        { op: 'fill', isBackground: true, buffer, length, begin, names },
+        new Uint8Array(piece.buffer),
+      );
     },
     async free(buffer) {
       await channel.request({ op: 'free', isBackground: true, buffer });

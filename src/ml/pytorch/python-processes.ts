@@ -8,6 +8,7 @@ import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { addChildPid, addChildUsage } from '../../util/process-usage.ts';
 import type { PyTorchChoice } from './engine-choice.ts';
 import { type Frame, FrameReader, frameHead } from './frames.ts';
+import { joinReplies, Shards } from './shards.ts';
 
 /** The rank that torchrun's own process reports. It takes no requests. */
 const LAUNCHER = -1;
@@ -28,7 +29,8 @@ interface Pending {
   /** Ranks that have not replied yet. */
   readonly waiting: Set<number>;
   readonly isBackground: boolean;
-  reply?: Frame;
+  /** By rank. */
+  readonly replies: Frame[];
   readonly done: PromiseWithResolvers<Frame>;
 }
 
@@ -36,8 +38,8 @@ interface Pending {
  * Runs `python -m heliotrope.engine` and exchanges frames with each of its ranks.
  *
  * The ranks connect to a loopback port and authenticate with a token from their environment, which other users cannot
- * read. This works alike on every platform and under torchrun, and leaves stdout to libraries. Every rank gets every
- * request directly, so an idle rank waits on its socket and never in a collective that could time out. Python exits
+ * read. This works alike on every platform and under torchrun, and leaves stdout to libraries. Every rank gets its
+ * requests directly, so an idle rank waits on its socket and never in a collective that could time out. Python exits
  * when its socket closes, however this process ends.
  */
 export class PythonProcesses {
@@ -48,6 +50,7 @@ export class PythonProcesses {
   readonly #sockets = new Set<Socket>();
   readonly #ranks = new Map<number, Socket>();
   readonly #usage = new Map<number, Usage>();
+  readonly #shards = new Shards();
   readonly #connected = Promise.withResolvers<void>();
   #child: ChildProcess | undefined;
   /** Resolves to how the child ended, in words. */
@@ -66,17 +69,22 @@ export class PythonProcesses {
   }
 
   /**
-   * Sends a request to all ranks, or only to rank 0 if its header sets `firstRank`. Each rank answers in order,
-   * but those with `isBackground` overtake the others.
-   * @returns the reply of rank 0
+   * Sends a request to the ranks that {@link Shards.ranksFor} names. Each rank answers in order, but requests with
+   * `isBackground` overtake the others.
+   * @returns the reply of the first rank, with the values of all shards
    * @throws HelioError the error that a rank reports, or HELIO-2005 if Python has ended
    */
   async request(frame: Frame): Promise<Frame> {
     await this.#connected.promise;
     if (this.#failure !== undefined) throw this.#failure;
-    const ranks = Array.from({ length: frame.header.firstRank === true ? 1 : this.#rankCount }, (_, rank) => rank);
+    const ranks = this.#shards.ranksFor(frame.header, this.#rankCount);
     const done = Promise.withResolvers<Frame>();
-    this.#pending.push({ waiting: new Set(ranks), isBackground: frame.header.isBackground === true, done });
+    this.#pending.push({
+      waiting: new Set(ranks),
+      isBackground: frame.header.isBackground === true,
+      replies: [],
+      done,
+    });
     const head = frameHead(frame);
     for (const socket of ranks.map((rank) => this.#ranks.get(rank)!)) {
       socket.cork();
@@ -201,12 +209,17 @@ export class PythonProcesses {
     const failure = error === undefined ? undefined : new HelioError(error.code, error.what, error.remedy);
     // All ranks diverge together and keep their state. After any other error, ranks may wait for each other forever.
     if (failure !== undefined && failure.code !== 'HELIO-2002') return this.#fail(failure);
-    if (rank === 0) pending.reply = frame;
+    this.#shards.learn(rank, frame.header);
+    pending.replies[rank] = frame;
     pending.waiting.delete(rank);
     if (pending.waiting.size > 0) return;
     this.#pending = this.#pending.filter((each) => each !== pending);
-    if (failure === undefined) pending.done.resolve(pending.reply!);
-    else pending.done.reject(failure);
+    if (failure !== undefined) return pending.done.reject(failure);
+    try {
+      pending.done.resolve(joinReplies(Object.values(pending.replies)));
+    } catch (error) {
+      pending.done.reject(error);
+    }
   }
 
   #count(rank: number, usage: Usage): void {

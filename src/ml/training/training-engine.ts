@@ -41,8 +41,18 @@ export interface HostBuffers {
    */
   capture(buffer: string, names: readonly string[], isOnlyRead?: boolean): Promise<void>;
   read(buffer: string, begin: number, end: number): Promise<Float32Array<ArrayBuffer>>;
-  /** Writes into a buffer of `length` elements. @param piece its whole `ArrayBuffer` is transferred */
-  fill(buffer: string, length: number, begin: number, piece: Float32Array<ArrayBuffer>): Promise<void>;
+  /**
+   * Writes into a buffer of `length` elements.
+   * @param piece its whole `ArrayBuffer` is transferred
+   * @param names the buffer's tensors, so that each rank of a sharded model keeps only its part
+   */
+  fill(
+    buffer: string,
+    length: number,
+    begin: number,
+    piece: Float32Array<ArrayBuffer>,
+    names?: readonly string[],
+  ): Promise<void>;
   free(buffer: string): Promise<void>;
   /** A buffer's tensors as lazy arrays. The engine's `write` takes them without a transfer. */
   arrays(buffer: string, names: readonly string[]): ParameterArrays;

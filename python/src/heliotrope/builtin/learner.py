@@ -1,7 +1,8 @@
 """A run's model and optimizers, equivalent to `src/ml/training/trainer.ts`. The caller supplies the batches.
 
 Each step accumulates gradients over micro-batches (`passes.py`), clips their norm, and updates the model.
-`plan.py` chooses how; a step that runs out of memory is repeated with a smaller plan.
+`plan.py` chooses how; a step that runs out of memory is repeated with a smaller plan. `training_state.py` has
+the gradients and optimizers. Ranks that cannot each hold them pool their memory (`sharding/`).
 """
 
 from __future__ import annotations
@@ -18,7 +19,6 @@ from typing import Any, Protocol
 import torch
 import torch.distributed as dist
 from torch import Tensor, nn
-from torch.optim import AdamW
 
 from heliotrope import _platform, _toolchain
 from heliotrope._interruption import StepInterruptedError
@@ -26,13 +26,12 @@ from heliotrope.builtin import devices
 from heliotrope.builtin.data.batches import Batch
 from heliotrope.builtin.dropout import DropoutMasks
 from heliotrope.builtin.footprint import has_records, memory_remedy, require_host_memory, workload_of
+from heliotrope.builtin.loss_scale import LossScale
 from heliotrope.builtin.models.attention import bound_attention
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.language_model import LanguageModel
-from heliotrope.builtin.models.layers import kinds_of
 from heliotrope.builtin.models.routing import sort_routed_tokens
 from heliotrope.builtin.models.weights import Holding, allocate, load_matrices
-from heliotrope.builtin.optimizers import build_optimizers, state_keys
 from heliotrope.builtin.passes import Passes
 from heliotrope.builtin.plan import (
     Plan,
@@ -46,19 +45,15 @@ from heliotrope.builtin.plan import (
 from heliotrope.builtin.preference import PreferencePasses, load_reference
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.builtin.schedule import schedule_factor
+from heliotrope.builtin.sharding_choice import choose_sharding, sharded_model
+from heliotrope.builtin.training_state import TrainingState
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation
 
 # Consecutive steps with non-finite gradients after which training counts as diverged.
 _MAX_SKIPPED = 10
-# Dynamic loss scaling for float16 (arXiv 1710.03740).
-_FIRST_LOSS_SCALE, _MAX_LOSS_SCALE = 2.0**15, 2.0**24
-# The loss scale doubles after this many steps without overflow.
-_GROWTH_STEPS = 200
 # A verifier on a CPU leaves a larger base on disk.
 _MAX_VERIFIER_BASE_BYTES = 2**30
-# PyTorch optimizer state keys → the names in a full island's checkpoint.
-_STATE_NAMES = {"exp_avg": "mean", "exp_avg_sq": "square", "momentum": "momentum", "slow": "slow"}
 
 
 @dataclass(frozen=True)
@@ -86,7 +81,7 @@ class DataShape:
 
 
 class StepObserver(Protocol):
-    """Sees a step's flat gradient, which is multiplied by the loss scale."""
+    """Sees a step's flat gradient, or this rank's shard of it, which is multiplied by the loss scale."""
 
     def start_passes(self) -> None:
         """The gradient starts from zero. This recurs if the passes are repeated."""
@@ -104,7 +99,8 @@ class Learner:
     :param seed: the island's seed, for dropout
     :param base: safetensors file with the frozen weights, if the model has any
     :param compile: use `torch.compile`, which needs a warm-up; None uses it for long runs on a GPU
-    :param ranks: the island's process group; each of n ranks computes every n-th row of the batch
+    :param ranks: the island's process group; each of n ranks computes every n-th row of the batch. If a
+        device cannot hold the state, it is sharded, and `parameters` and `state` are distributed tensors.
     :param exact: use the run's precision and the original base, so that other devices can repeat the steps
     :param verifies: compute in float32 on the base of `model.quantization`, in bounded memory
     :param memory_bytes: device memory to plan for, instead of all that is free
@@ -131,8 +127,15 @@ class Learner:
         self._is_text = not data.example
         with torch.device("meta"):
             self.model = build_model(job, data.vocabulary, list(data.example), data.outputs)
-        workload = workload_of(self.model, job, data.example, base, device, ranks=self.ranks.count)
         free_bytes = devices.free_bytes(device) if memory_bytes is None else memory_bytes
+        sizes = partial(workload_of, self.model, job, data.example, base, device, ranks=self.ranks.count)
+        choice = choose_sharding(job, sizes, device, free_bytes, self.ranks)
+        workload, self._obstacle = choice.workload, choice.obstacle
+        if choice.obstacle:
+            report(f"each device holds the whole model. {choice.obstacle}")
+        self._sharded = sharded_model(self.model, device, ranks) if workload.sharded else None
+        if compile and workload.sharded:
+            report("training without torch.compile, which a sharded model does not use")
         own = choose_plan(
             job,
             workload,
@@ -159,6 +162,9 @@ class Learner:
         self._models: list[nn.Module] = [self.model]
         self._holding: Holding | None = None
         self.ranks.together(lambda: self._allocate(base))
+        if self._sharded is not None:
+            with self._explaining_memory():
+                self._sharded.warm_up()
         # A rank may have had to shrink its base.
         self.plan = common_plan(self.ranks.gather(self.plan))
 
@@ -168,8 +174,7 @@ class Learner:
         self.schedule_lead = 0.0
         # Optimizer updates so far, for Adam's bias correction.
         self._age = 0
-        self._loss_scale = _FIRST_LOSS_SCALE if self.plan.precision == "float16" else 1.0
-        self._good_steps = 0
+        self._scale = LossScale.for_precision(self.plan.precision)
         self._skipped_in_a_row = 0
         self._observer: StepObserver | None = None
 
@@ -184,7 +189,7 @@ class Learner:
     def observe(self, observer: StepObserver) -> None:
         self._observer = observer
         if self.ranks.count == 1:
-            self._passes.after_micro_batch = lambda rows: observer.after_micro_batch(rows, self._gradients)
+            self._passes.after_micro_batch = partial(observer.after_micro_batch, gradients=self._gradients)
 
     def step(self, batch: Batch) -> StepResult:
         """Take one optimizer step. Every rank passes the whole batch.
@@ -196,10 +201,13 @@ class Learner:
         terms = max(1, self._passes.count(batch))
 
         def accumulate(plan: Plan) -> Tensor:
-            loss_weight = self._loss_scale / terms
+            loss_weight = self._scale.value / terms
             try:
                 return self._passes.accumulate(batch, plan, self._masks, self.steps, loss_weight)
             except StepInterruptedError:
+                if plan.sharded:
+                    # The other ranks wait in this pass. They raise the same error.
+                    raise
                 # No loss has this value. The sum over ranks keeps it, so they all abandon the step.
                 return torch.full((), -math.inf, device=self._device)
 
@@ -210,7 +218,7 @@ class Learner:
             if loss == -math.inf:
                 raise StepInterruptedError
             if not self._chose_float16 or (math.isfinite(loss) and math.isfinite(norm)):
-                return self.update(loss, norm / self._loss_scale, tokens)
+                return self.update(loss, norm / self._scale.value, tokens)
             self._avoid_overflow(loss)
 
     @property
@@ -220,11 +228,9 @@ class Learner:
 
     def _avoid_overflow(self, loss: float) -> None:
         """Lower the loss scale, or give up float16 if the model's own values exceed its range."""
-        self._good_steps = 0
-        if math.isfinite(loss) and self._loss_scale > 1:
-            self._loss_scale /= 2
+        if math.isfinite(loss) and self._scale.lower():
             return
-        self._loss_scale, self.plan = 1.0, replace(self.plan, precision="float32")
+        self._scale, self.plan = LossScale(), replace(self.plan, precision="float32")
         self._report(f"float16 overflowed; continuing with {self.plan.describe()}")
 
     def differentiate(self, work: Callable[[Plan], Tensor], shape: tuple[int, ...]) -> tuple[Tensor, Tensor]:
@@ -234,14 +240,12 @@ class Learner:
         """
 
         def from_zero(plan: Plan) -> Tensor:
-            self._gradients.zero_()
+            self._state.zero_gradients()
             if self._observer is not None:
                 self._observer.start_passes()
             return work(plan)
 
-        result = self.sum_over_ranks(from_zero, shape)
-        self.ranks.add_up(self._gradients)
-        return result, torch.linalg.vector_norm(self._gradients)
+        return self.sum_over_ranks(from_zero, shape), self._state.reduce_gradients()
 
     @property
     def learning_rate(self) -> float:
@@ -252,11 +256,11 @@ class Learner:
         """Clip the gradients and update the model, or skip the step if they are not finite."""
         self.steps += 1
         if self._observer is not None:
-            self._observer.before_update(self._gradients, self._loss_scale)
+            self._observer.before_update(self._gradients, self._scale.value)
         if not (math.isfinite(loss) and math.isfinite(grad_norm)):
             return self._skip(loss, grad_norm)
         with self._explaining_memory():
-            self._update(min(1, self._job["inner"]["clipNorm"] / (grad_norm + 1e-6)) / self._loss_scale)
+            self._update(min(1, self._job["inner"]["clipNorm"] / (grad_norm + 1e-6)) / self._scale.value)
         return StepResult(loss, grad_norm, tokens, skipped=False)
 
     def evaluate(self, batches: Iterable[Batch]) -> Evaluation:
@@ -282,28 +286,23 @@ class Learner:
             "step": self.steps,
             "age": self._age,
             # Another engine or device may load the state, and would not use float16.
-            "lossScale": 1.0 if self._chose_float16 else self._loss_scale,
-            "goodSteps": self._good_steps,
+            "lossScale": 1.0 if self._chose_float16 else self._scale.value,
+            "goodSteps": self._scale.good_steps,
         }
-        return {**self._moments, **numbers}
+        return {**self._state.moments, **numbers}
 
     def load(self, state: Mapping[str, Tensor | float]) -> None:
         """Restore the result of `state`; missing tensors become zero. The caller restores the parameters."""
-        for name, moment in self._moments.items():
-            if name in state:
-                moment.copy_(torch.as_tensor(state[name]).view_as(moment))
-            else:
-                moment.zero_()
+        self._state.load_moments(state)
         self.load_counters(state)
 
     def load_counters(self, state: Mapping[str, Tensor | float]) -> None:
         """Restore only the step counters of `state`."""
-        self.steps, self._age, self._good_steps = (int(state[key]) for key in ("step", "age", "goodSteps"))
+        self.steps, self._age = int(state["step"]), int(state["age"])
+        self._scale.good_steps = int(state["goodSteps"])
         if not self._chose_float16:
-            self._loss_scale = float(state["lossScale"])
-        for optimizer in self.optimizers:
-            for own in optimizer.state.values() if isinstance(optimizer, AdamW) else ():
-                own["step"].fill_(self._age)
+            self._scale.value = float(state["lossScale"])
+        self._state.set_age(self._age)
 
     def reseed(self, seed: int) -> None:
         """Set the seed of the dropout masks."""
@@ -311,36 +310,25 @@ class Learner:
 
     def _allocate(self, base: Path | None) -> None:
         """Allocate everything that outlives a step, so that a model that is too large fails now."""
-        device, outer = self._device, self._job["outer"]
+        device = self._device
         if device.type == "cpu":
             require_host_memory(self._workload.resident_bytes(self.plan), self._job)
-            if self.plan.recompute:
+            if self.plan.recompute or self.plan.sharded:
                 # Memory matters more than speed here, and heap fragmentation would undo the saving.
                 _platform.return_freed_memory()
         with self._explaining_memory():
-            allocate(self.model, device, base)
+            if self._sharded is None:
+                allocate(self.model, device, base)
+            else:
+                self._sharded.allocate(base)
             self._passes = self._new_passes(base)
-            # The exchanged parameters, by manifest name. The run's values are loaded into them later.
-            self.parameters = {name: p for name, p in self.model.named_parameters() if p.requires_grad}
-            # One flat gradient buffer, so that a step needs one norm and one all-reduce.
-            sizes = [p.numel() for p in self.parameters.values()]
-            self._gradients = torch.zeros(sum(sizes), device=device)
-            for parameter, gradient in zip(
-                self.parameters.values(), torch.split(self._gradients, sizes), strict=True
-            ):
-                parameter.grad = gradient.view_as(parameter)
-            self.optimizers = build_optimizers(
-                self._job, self.parameters, kinds_of(self.model), muon_dtype(self.plan, device)
+            state = TrainingState(
+                self._job, self.model, self.ranks, muon_dtype(self.plan, device), self._sharded
             )
-            self._moments = dict(self._new_moments())
-
-            def zeros() -> dict[str, Tensor]:
-                return {name: torch.zeros_like(parameter) for name, parameter in self.parameters.items()}
-
-            # FedProx pulls the parameters toward these.
-            self.anchors = zeros() if outer["proximal"] else {}
-            # SCAFFOLD adds these to the clipped gradients (Karimireddy et al., arXiv 1910.06378).
-            self.corrections = zeros() if outer["strategy"] == "scaffold" else {}
+        self._state, self._gradients = state, state.gradients
+        # `TrainingState` describes these.
+        self.parameters, self.shards, self.optimizers = state.parameters, state.shards, state.optimizers
+        self.anchors, self.corrections = state.anchors, state.corrections
         for model in self._models:
             bound_attention(model)
             sort_routed_tokens(model)
@@ -378,26 +366,14 @@ class Learner:
 
     def _new_passes(self, base: Path | None) -> Passes:
         job, model, device, activations = self._job, self.model, self._device, self._workload.activations
+        sharded = self.plan.sharded
         if "dpo" not in job:
-            smoothing = job["inner"]["labelSmoothing"]
-            return Passes(model, device, self.ranks, smoothing, activations, records=has_records(job))
+            smoothing, records = job["inner"]["labelSmoothing"], has_records(job)
+            return Passes(model, device, self.ranks, smoothing, activations, records=records, sharded=sharded)
         assert isinstance(model, LanguageModel)
-        reference = load_reference(job, model, device, base)
+        reference = load_reference(job, model, device, base, streamed=sharded)
         self._models.append(reference)
         return PreferencePasses(model, reference, device, self.ranks, job["dpo"]["beta"], activations)
-
-    def _new_moments(self) -> Iterator[tuple[str, Tensor]]:
-        names = {parameter: name for name, parameter in self.parameters.items()}
-        for optimizer in self.optimizers:
-            for parameter in (p for group in optimizer.param_groups for p in group["params"]):
-                own = optimizer.state[parameter]
-                if isinstance(optimizer, AdamW):
-                    own["step"] = torch.zeros(
-                        (), device=self._device if optimizer.defaults["fused"] else "cpu"
-                    )
-                for key in state_keys(optimizer):
-                    own[key] = torch.zeros_like(parameter)
-                    yield f"{names[parameter]}:{_STATE_NAMES[key]}", own[key]
 
     def sum_over_ranks(self, work: Callable[[Plan], Tensor], shape: tuple[int, ...]) -> Tensor:
         """Run `work` on each rank and add the results. If one rank has to change the plan, all adopt it."""
@@ -430,7 +406,7 @@ class Learner:
                 plan = smaller_base(plan, self._workload, self._formats)
                 continue
             try:
-                return work(plan), plan
+                return work(plan) if self._sharded is None else self._sharded.run(partial(work, plan)), plan
             except Exception as error:
                 if devices.is_out_of_memory(error):
                     plan = plan_after_oom(plan, self._workload, self._device, self._formats)
@@ -442,6 +418,10 @@ class Learner:
                 else:
                     raise
             self._release_memory()
+            if self._sharded is not None:
+                # All ranks have failed together, and must retry or give up together.
+                plans = [each for each in self.ranks.gather(plan) if each is not None]
+                plan = common_plan(plans) if len(plans) == self.ranks.count else None
         return None, None
 
     @contextmanager
@@ -458,36 +438,19 @@ class Learner:
             "HELIO-2003",
             f"Training ran out of memory on {devices.device_name(self._device)}. The weights and optimizer "
             f"state alone need {self._workload.resident_bytes(self.plan) / 1e9:.2f} GB.",
-            f"Close other programs, or use another device. {memory_remedy(self._job)}",
+            f"{self._obstacle or 'Close other programs, or use another device.'} {memory_remedy(self._job)}",
         )
 
-    @torch.no_grad()
     def _update(self, gradient_factor: float) -> None:
-        if gradient_factor != 1:
-            self._gradients.mul_(gradient_factor)
-        for name, anchor in self.anchors.items():
-            # FedProx (Li et al., arXiv 1812.06127, section 3.2).
-            pull = self.parameters[name] - anchor
-            self.parameters[name].grad.add_(pull, alpha=self._job["outer"]["proximal"])  # type: ignore[union-attr]
-        for name, correction in self.corrections.items():
-            self.parameters[name].grad.add_(correction)  # type: ignore[union-attr]
-        factor = schedule_factor(self._job, self.steps + self.schedule_lead)
         self._age += 1
-        for optimizer in self.optimizers:
-            for group in optimizer.param_groups:
-                group["lr"] = factor * group["initial_lr"]
-            optimizer.step()
+        self._state.update(gradient_factor, schedule_factor(self._job, self.steps + self.schedule_lead))
         self._skipped_in_a_row = 0
         if self.plan.precision == "float16":
-            self._good_steps += 1
-            if self._good_steps % _GROWTH_STEPS == 0:
-                self._loss_scale = min(_MAX_LOSS_SCALE, self._loss_scale * 2)
+            self._scale.count_good_step()
 
     def _skip(self, loss: float, grad_norm: float) -> StepResult:
-        if self._loss_scale > 1:
-            # Overflows are expected with loss scaling. Halve the scale and continue.
-            self._loss_scale /= 2
-            self._good_steps = 0
+        if self._scale.lower():
+            # Overflows are expected with loss scaling.
             return StepResult(loss, grad_norm, 0, skipped=True)
         self._skipped_in_a_row += 1
         if self._skipped_in_a_row < _MAX_SKIPPED:

@@ -12,7 +12,6 @@ import numpy as np
 import torch
 import torch.distributed as dist
 from safetensors import safe_open
-from safetensors.torch import save_file
 from torch import nn
 
 from heliotrope import _platform
@@ -26,6 +25,7 @@ from heliotrope.island.clocks import Clock, Lease, Work
 from heliotrope.island.shared_memory import Floats
 from heliotrope.protocol.ranges import join_ranges
 from heliotrope.torch.loop import Loop
+from heliotrope.torch.model_file import load_model, write_model
 from heliotrope.torch.ranks import Ranks
 
 # Checkpoints to keep: as many as the run keeps, plus one in progress.
@@ -66,29 +66,22 @@ class BuiltinLoop(Loop):
         return self.trainer.count_examples()
 
     def review(self, job: Mapping[str, Any]) -> None:
-        check_job(job, self._machine.device)
+        check_job(job, self._machine.device, ranks=self._ranks.size)
 
     def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None:
         self.trainer.renew_data(base_url, data_offer)
 
     def save(self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...]) -> None:
         """Write a checkpoint atomically and delete the oldest ones."""
-        trainer = self.trainer
-        tensors = {f"parameter/{name}": parameter.detach() for name, parameter in trainer.parameters.items()}
-        numbers: dict[str, float] = {}
-        for name, value in trainer.state().items():
-            if isinstance(value, torch.Tensor):
-                tensors[f"moment/{name}"] = value
-            else:
-                numbers[name] = value
-        tensors |= {f"exchange/{i}": torch.from_numpy(array) for i, array in enumerate(exchange)}
+        numbers = {name: each for name, each in self.trainer.state().items() if not torch.is_tensor(each)}
+        arrays = {f"exchange/{i}": array for i, array in enumerate(exchange)}
         about = {"run": self._run, "clocks": json.dumps([asdict(clock) for clock in clocks])}
         try:
             self._folder.mkdir(parents=True, exist_ok=True)
             file = self._folder / f"checkpoint-{checkpoint}.safetensors"
             unfinished = file.with_suffix(".tmp")
-            whole = {name: tensor.contiguous().cpu() for name, tensor in tensors.items()}
-            save_file(whole, unfinished, {**about, "trainer": json.dumps(numbers)})
+            self._tell("write_checkpoint")
+            self._write_checkpoint(unfinished, arrays, {**about, "trainer": json.dumps(numbers)})
             _platform.replace_file(unfinished, file)
             for old in self._checkpoints()[:-_KEPT_CHECKPOINTS]:
                 _platform.delete_file(old)
@@ -111,20 +104,14 @@ class BuiltinLoop(Loop):
                 return None
             clocks = tuple(_clock(each) for each in json.loads(about["clocks"]))
             has_moved = tuple(clock.version for clock in clocks) != versions
-            names = list(saved.keys())
-            state: dict[str, Any] = json.loads(about["trainer"])
-            state |= {
-                n.removeprefix("moment/"): saved.get_tensor(n) for n in names if n.startswith("moment/")
-            }
             for i, array in enumerate(exchange):
                 np.copyto(array, saved.get_tensor(f"exchange/{i}").numpy())
-            parameters = {
-                name.removeprefix("parameter/"): saved.get_tensor(name)
-                for name in names
-                if name.startswith("parameter/") and not has_moved
-            }
-        self._tell("load", state, parameters)
-        self._load(state, parameters)
+            kinds = ("moment/",) if has_moved else ("moment/", "parameter/")
+            stored = set(saved.keys())
+            names = [name for name in self._checkpointed() if name.startswith(kinds) and name in stored]
+            numbers = json.loads(about["trainer"])
+            self._tell("load", numbers, names)
+            self._load(numbers, names, saved.get_tensor)
         return None if has_moved else clocks
 
     def close(self) -> None:
@@ -169,11 +156,29 @@ class BuiltinLoop(Loop):
     def _follow_lease(self, lease: Lease, steps: int, place: int) -> None:
         self.trainer.follow_lease(lease, steps, place)
 
-    @torch.no_grad()
-    def _load(self, state: dict[str, Any], parameters: dict[str, torch.Tensor]) -> None:
-        self.trainer.load(state)
-        for name, parameter in parameters.items():
-            self.trainer.parameters[name].copy_(parameter)
+    def _checkpointed(self) -> dict[str, torch.Tensor]:
+        """The tensors of a checkpoint. A file has them whole, so any number of ranks can load it."""
+        trainer = self.trainer
+        moments = {name: each for name, each in trainer.state().items() if isinstance(each, torch.Tensor)}
+        return {
+            **{f"parameter/{name}": parameter for name, parameter in trainer.parameters.items()},
+            **{f"moment/{name}": moment for name, moment in moments.items()},
+        }
+
+    def _write_checkpoint(
+        self,
+        file: Path | None = None,
+        arrays: Mapping[str, Floats] | None = None,
+        metadata: Mapping[str, str] | None = None,
+    ) -> None:
+        write_model(self._checkpointed(), self._ranks, file, arrays, metadata)
+
+    def _load(
+        self, numbers: dict[str, Any], names: list[str], read: Callable[[str], torch.Tensor] | None = None
+    ) -> None:
+        self.trainer.load(numbers)
+        tensors = self._checkpointed()
+        load_model({name: tensors[name] for name in names}, self._ranks, read)
 
     def _checkpoints(self) -> list[Path]:
         """Existing checkpoints, oldest first."""

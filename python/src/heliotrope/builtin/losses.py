@@ -49,6 +49,10 @@ def chunked_cross_entropy(
     """
     loss = torch.zeros((), device=hidden.device)
     hidden_gradient = None if gradient_scale is None else torch.empty_like(hidden)
+    for parameter in head.parameters(recurse=False) if gradient_scale is not None else ():
+        # FSDP2 takes a sharded head's gradient after each backward pass.
+        if parameter.requires_grad and parameter.grad is None:
+            parameter.grad = torch.zeros_like(parameter)
     table = head.weight.to(dtype) if head.frozen is None else None
     chunk_tokens = max(1, chunk_logits(hidden.device) // head.rows)
     for begin in range(0, len(hidden), chunk_tokens):

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from typing import Any
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 import torch
 from torch import Tensor, nn
@@ -15,6 +16,9 @@ from torch.optim import AdamW, Optimizer
 
 from heliotrope.builtin.devices import has_fused_adamw
 from heliotrope.builtin.models.layers import ParameterKind
+
+if TYPE_CHECKING:
+    from heliotrope.builtin.sharding.matrices import MatrixExchange
 
 # Maximum elements that SGD and Muon update together, which bounds their temporaries.
 _STACK_ELEMENTS = 2**24
@@ -25,12 +29,15 @@ def build_optimizers(
     parameters: Mapping[str, nn.Parameter],
     kinds: Mapping[str, ParameterKind],
     muon_dtype: torch.dtype = torch.float32,
+    shapes: Mapping[str, torch.Size] | None = None,
+    exchange: MatrixExchange | None = None,
 ) -> list[Optimizer]:
     """Build the optimizers from the job's `inner` settings.
 
     A group's `initial_lr` is its peak learning rate.
 
     :param muon_dtype: the type of Muon's matrix products
+    :param shapes: the whole shapes, if `parameters` are shards; `exchange` then gives Muon whole matrices
     """
     inner = job["inner"]
     by_muon: dict[object, dict[str, Any]] = {}
@@ -40,8 +47,9 @@ def build_optimizers(
         decay = _decay_of(inner["weightDecay"], kind)
         if inner["optimizer"] == "muon" and kind.role == "matrix":
             # Group matrices by shape, so that they can be batched.
+            shape = parameter.shape if shapes is None else shapes[name]
             group = by_muon.setdefault(
-                (kind, parameter.shape, decay), {"kind": kind, "initial_lr": inner["rate"]}
+                (kind, shape, decay), {"kind": kind, "shape": shape, "initial_lr": inner["rate"]}
             )
         else:
             rate = inner["adamRate" if inner["optimizer"] == "muon" else "rate"]
@@ -50,10 +58,8 @@ def build_optimizers(
         group.setdefault("params", []).append(parameter)
     found: list[Optimizer] = []
     if by_muon:
-        slow = inner.get("slowMomentum")
-        found.append(
-            Muon(list(by_muon.values()), inner["muonMomentum"], inner["newtonSchulzSteps"], slow, muon_dtype)
-        )
+        settings = inner["muonMomentum"], inner["newtonSchulzSteps"], inner.get("slowMomentum")
+        found.append(Muon(list(by_muon.values()), *settings, muon_dtype, exchange))
     if others and inner["optimizer"] == "sgd":
         found.append(Sgd(list(others.values()), inner["sgdMomentum"]))
     elif others:
@@ -87,10 +93,13 @@ class Sgd(Optimizer):
     @torch.no_grad()
     def step(self, closure: None = None) -> None:  # type: ignore[override]
         for group in self.param_groups:
-            parameters = group["params"]
-            at_once = max(1, _STACK_ELEMENTS // max(p.numel() for p in parameters))
+            parameters, at_once = group["params"], self._at_once(group)
             for begin in range(0, len(parameters), at_once):
                 self._update({**group, "params": parameters[begin : begin + at_once]})
+
+    def _at_once(self, group: Mapping[str, Any]) -> int:
+        """How many of the group's parameters are updated together."""
+        return max(1, _STACK_ELEMENTS // max(1, *(int(p.numel()) for p in group["params"])))
 
     def _update(self, group: Mapping[str, Any]) -> None:
         parameters, momentum, rate = group["params"], group["momentum"], group["lr"]
@@ -123,10 +132,16 @@ class Muon(Sgd):
         newton_schulz_steps: int,
         slow: Mapping[str, float] | None = None,
         dtype: torch.dtype = torch.float32,
+        exchange: MatrixExchange | None = None,
     ) -> None:
         super().__init__(groups, momentum)
-        self._steps, self._dtype = newton_schulz_steps, dtype
+        self._steps, self._dtype, self._exchange = newton_schulz_steps, dtype, exchange
         self.slow = slow
+
+    def _at_once(self, group: Mapping[str, Any]) -> int:
+        if self._exchange is None:
+            return super()._at_once(group)
+        return self._exchange.ranks * max(1, _STACK_ELEMENTS // int(group["shape"].numel()))
 
     def _mix_slow(self, updates: list[Tensor], group: Mapping[str, Any], slow: Mapping[str, float]) -> None:
         """Update the slow momentum and mix it into the updates (after MT-DAO, arXiv 2510.05361)."""
@@ -140,13 +155,17 @@ class Muon(Sgd):
     def _directions(self, updates: list[Tensor], group: Mapping[str, Any]) -> list[Tensor]:
         if self.slow is not None:
             self._mix_slow(updates, group, self.slow)
-        kind: ParameterKind = group["kind"]
-        rows, columns = updates[0].shape
+        orthogonalized = partial(self._orthogonalized, group["kind"])
+        if self._exchange is None:
+            return list(orthogonalized(torch.stack(updates)).unbind())
+        return self._exchange.map(orthogonalized, updates, group["shape"][0])
+
+    def _orthogonalized(self, kind: ParameterKind, matrices: Tensor) -> Tensor:
+        rows, columns = matrices.shape[1:]
         width = columns // kind.blocks
         scale = math.sqrt(max(1, width / rows if kind.inputs_first else rows / columns))
-        apart = torch.stack(updates).view(-1, rows, kind.blocks, width).transpose(1, 2)
-        orthogonal = scale * orthogonalize(apart, self._steps, self._dtype)
-        return list(orthogonal.transpose(1, 2).flatten(2).unbind())
+        apart = matrices.unflatten(2, (kind.blocks, width)).transpose(1, 2)  # type: ignore[no-untyped-call]
+        return (scale * orthogonalize(apart, self._steps, self._dtype)).transpose(1, 2).flatten(2)
 
 
 # Coefficients of the quintic Newton–Schulz iteration (Jordan et al. 2024).

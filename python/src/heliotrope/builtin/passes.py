@@ -17,6 +17,7 @@ from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.router_loss import with_batch_router_loss
 from heliotrope.builtin.plan import Activations, Plan
 from heliotrope.builtin.ranks import Ranks
+from heliotrope.builtin.sharding.casts import recasting_weights
 
 # Rows are shortened in multiples of this many tokens, so that the allocator sees few distinct sizes.
 _LENGTH_STEP = 32
@@ -25,9 +26,10 @@ _CPU_PADDING_TOKENS, _GPU_PADDING_TOKENS = 32, 256
 
 
 class Passes:
-    """Runs a model on this rank's rows of a batch. Uses no collectives, so one rank can retry alone.
+    """Runs a model on this rank's rows of a batch. Only a sharded model uses collectives.
 
     :param records: each row is one record, followed by padding
+    :param sharded: the model's output layer can be used only after `hidden`
     """
 
     def __init__(
@@ -39,11 +41,14 @@ class Passes:
         activations: Activations,
         *,
         records: bool = False,
+        sharded: bool = False,
     ) -> None:
         self._model, self._device, self._ranks, self._smoothing = model, device, ranks, smoothing
         self._activations, self._records = activations, records
         self._chunked = (
-            model if isinstance(model, LanguageModel) and (records or model.chunks_logits) else None
+            model
+            if isinstance(model, LanguageModel) and (records or sharded or model.chunks_logits)
+            else None
         )
         self._compiled_model: nn.Module | None = None
         # Called with the rows of each micro-batch, once its gradient has been added.
@@ -133,6 +138,8 @@ class Passes:
         return self._offloading(own)
 
     def _offloading(self, plan: Plan) -> AbstractContextManager[None]:
+        if plan.sharded and not plan.offloaded:
+            return recasting_weights()
         # A copy to pinned memory does not make the host wait for the GPU.
         is_pinned = self._device.type == "cuda"
         return torch.autograd.graph.save_on_cpu(pin_memory=is_pinned) if plan.offloaded else nullcontext()

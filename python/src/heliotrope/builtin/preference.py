@@ -22,20 +22,35 @@ from heliotrope.builtin.losses import chunked_cross_entropy
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.router_loss import with_router_loss
-from heliotrope.builtin.models.weights import materialize
+from heliotrope.builtin.models.weights import Holding, allocate, load_matrices, materialize
 from heliotrope.builtin.passes import Passes
 from heliotrope.builtin.plan import Activations, Plan
 from heliotrope.builtin.ranks import Ranks
 
 
 def load_reference(
-    job: Mapping[str, Any], policy: LanguageModel, device: torch.device, base: Path | None
+    job: Mapping[str, Any],
+    policy: LanguageModel,
+    device: torch.device,
+    base: Path | None,
+    *,
+    streamed: bool = False,
 ) -> LanguageModel:
-    """The frozen base model. It shares the policy's frozen matrices, so with LoRA it takes little memory."""
+    """The frozen base model. It shares the policy's frozen matrices, so with LoRA it takes little memory.
+
+    :param streamed: leave its blocks in `base`, because no rank of a sharded policy can hold them
+    """
     with torch.device("meta"):
         reference = build_model({**job, "model": {**job["model"], "lora": None}}, policy.head.rows, [], 0)
     assert isinstance(reference, LanguageModel)
-    materialize(reference.requires_grad_(False), device, base, quantized=False, shared_with=policy)
+    reference.requires_grad_(False)
+    if streamed and base is not None:
+        allocate(reference, device, base)
+        load_matrices(
+            [reference], device, base, Holding(streamed_layers=reference.layer_count), lambda _: None
+        )
+    else:
+        materialize(reference, device, base, quantized=False, shared_with=policy)
     return reference
 
 

@@ -19,9 +19,9 @@ from heliotrope.builtin.data.batches import Batch
 from heliotrope.builtin.learner import DataShape, Learner
 from heliotrope.engine import policy
 from heliotrope.engine.channel import Header
-from heliotrope.engine.host_buffers import HostBuffers
-from heliotrope.engine.step_recorder import StepRecorder
-from heliotrope.engine.tensors import flat, require_same, slices
+from heliotrope.engine.host_buffers import HostBuffers, bytes_of
+from heliotrope.engine.step_recorder import ShardedStepRecorder, StepRecorder
+from heliotrope.engine.tensors import HeldRanges, extent_of, flat, require_same, slices
 from heliotrope.engine.torchrun import STORE_VARIABLE
 
 Reply = tuple[Header, bytes | memoryview]
@@ -58,15 +58,25 @@ class Engine:
             report=self._notices.append,
         )
         self._notices.append(f"PyTorch uses {self._learner.plan.describe()}")
-        require_same(request["tensors"], self._tensors())
-        check_in_backward(list(self._learner.parameters.values()))
+        learner = self._learner
+        # The parameters and the optimizer state, by their names in a checkpoint.
+        moments = {name: value for name, value in learner.state().items() if isinstance(value, Tensor)}
+        tensors: dict[str, Tensor] = {**learner.parameters, **moments}
+        require_same(request["tensors"], tensors)
+        self._tensors = {name: flat(tensor) for name, tensor in tensors.items()}
+        self._extents = {name: extent_of(tensor) for name, tensor in tensors.items()}
+        check_in_backward(list(learner.parameters.values()))
         # Local parameters, while global ones take their place for an evaluation.
         self._stashed: dict[str, Tensor] = {}
-        self.buffers = HostBuffers()
+        self.buffers = HostBuffers(self._extents if learner.plan.sharded else None)
         self._recorder: StepRecorder | None = None
-        if "recording" in request and self._learner.ranks.index == 0:
-            self._recorder = StepRecorder(request["recording"], self._learner.parameters)
-            self._learner.observe(self._recorder)
+        if "recording" in request and learner.plan.sharded:
+            held = HeldRanges([self._extents[name] for name in request["recording"]["names"]])
+            self._recorder = ShardedStepRecorder(request["recording"], learner.shards, held, learner.ranks)
+        elif "recording" in request and learner.ranks.index == 0:
+            self._recorder = StepRecorder(request["recording"], learner.parameters)
+        if self._recorder is not None:
+            learner.observe(self._recorder)
 
     def run(self, request: Header, payload: bytearray) -> Reply:
         reply: Reply | None = getattr(self, f"_on_{request['op']}")(request, payload)
@@ -88,7 +98,7 @@ class Engine:
             "deviceMemoryBytes": memory_bytes,
             "precision": self._learner.plan.precision,
         }
-        return {"facts": facts}, b""
+        return {"facts": facts, "extents": self._extents if self._learner.plan.sharded else None}, b""
 
     def _on_step(self, request: Header, payload: bytearray) -> Reply:
         self._learner.steps = request["step"]
@@ -96,7 +106,7 @@ class Engine:
         self._learner.reseed(request["seed"])
         recorder = self._recorder
         if recorder is not None:
-            recorder.begin(self.buffers.recycled(request["buffer"], recorder.elements))
+            recorder.begin(self.buffers.recycled(request["buffer"], recorder.elements, recorder.names))
         try:
             result = self._learner.step(_batch_of(request["batch"], payload))
         except StepInterruptedError:
@@ -137,28 +147,28 @@ class Engine:
         return {"counters": {key: state[key] for key in _COUNTERS}}, b""
 
     def _on_read(self, request: Header, _payload: bytearray) -> Reply:
-        tensors = self._tensors()
-        pieces = [flat(tensors[name])[begin:end] for name, begin, end in request["pieces"]]
-        return {}, torch.cat(pieces).cpu().numpy().data.cast("B")
+        own = list(slices(request, self._extents))
+        spans = [(place.start, place.stop - place.start) for *_, place in own]
+        header = {"spans": spans, "length": sum(end - begin for _, begin, end in request["pieces"])}
+        return header, bytes_of(torch.cat([self._tensors[name][part] for name, part, _ in own]).cpu())
 
     def _on_capture(self, request: Header, _payload: bytearray) -> None:
-        tensors = self._tensors()
-        self.buffers.capture(request["buffer"], [flat(tensors[name]) for name in request["names"]])
+        names = request["names"]
+        self.buffers.capture(request["buffer"], [self._tensors[name] for name in names], names)
 
     def _on_write(self, request: Header, payload: bytearray) -> None:
         """Overwrite pieces. Keep a `share` of the old values or, if `moved`, their recent change."""
         values = self._floats(payload)
         values, snapshot = values.chunk(2) if request.get("moved") else (values, None)
-        tensors = self._tensors()
-        for name, in_tensor, in_payload in slices(request):
+        for name, in_tensor, in_payload in slices(request, self._extents):
             before = None if snapshot is None else snapshot[in_payload]
-            self._mix(request, name, flat(tensors[name]), in_tensor, values[in_payload], before)
+            self._mix(request, name, self._tensors[name], in_tensor, values[in_payload], before)
 
     def _on_write_buffered(self, request: Header, _payload: bytearray) -> None:
         """Like `write`, for whole tensors whose new values, and snapshots if `moved`, are in host buffers."""
-        tensors = self._tensors()
-        for name, *places in request["tensors"]:
-            own = flat(tensors[name])
+        for name, *starts in request["tensors"]:
+            own = self._tensors[name]
+            places = [(buffer, at + self._extents[name].begin) for buffer, at in starts]
             for begin in range(0, len(own), _COPY_ELEMENTS):
                 end = min(len(own), begin + _COPY_ELEMENTS)
                 parts = [self.buffers.view(buffer, at + begin, at + end) for buffer, at in places]
@@ -180,13 +190,13 @@ class Engine:
 
     def _on_correct(self, request: Header, payload: bytearray) -> None:
         values = self._floats(payload)
-        for name, in_tensor, in_payload in slices(request):
+        for name, in_tensor, in_payload in slices(request, self._extents):
             if name in self._learner.corrections:
                 flat(self._learner.corrections[name])[in_tensor] = values[in_payload]
 
     def _on_stash(self, request: Header, _payload: bytearray) -> None:
         for name in request["names"]:
-            parameter = self._learner.parameters[name]
+            parameter = self._learner.shards[name]
             # The gradient buffer is unused between steps.
             spare = torch.empty_like(parameter) if parameter.grad is None else parameter.grad
             self._stashed[name] = spare.copy_(parameter.detach())
@@ -194,17 +204,12 @@ class Engine:
     def _on_unstash(self, _request: Header, _payload: bytearray) -> None:
         while self._stashed:
             name, own = self._stashed.popitem()
-            self._learner.parameters[name].detach().copy_(own)
+            self._learner.shards[name].detach().copy_(own)
 
     def _finish_update(self) -> None:
         """The update is still queued. Duty cycling and pauses rely on an idle device after the reply."""
         if self._device.type != "cpu":
             getattr(torch, self._device.type).synchronize()
-
-    def _tensors(self) -> dict[str, Tensor]:
-        """The parameters and the optimizer state, by their names in a checkpoint. They are not copies."""
-        moments = {name: value for name, value in self._learner.state().items() if isinstance(value, Tensor)}
-        return {**self._learner.parameters, **moments}
 
     def _floats(self, payload: bytearray) -> Tensor:
         if not payload:

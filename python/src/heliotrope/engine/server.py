@@ -47,9 +47,8 @@ def serve(channel: Channel, *, is_distributed: bool) -> NoReturn:
 def _answer_in_background(
     channel: Channel, buffers: HostBuffers, request: Header, payload: bytearray
 ) -> None:
-    reply: Header = {}
     try:
-        data = buffers.answer(request, payload)
+        reply, data = buffers.header_of(request), buffers.answer(request, payload)
     except Exception as error:
         reply, data = _failure(error), b""
     channel.send({**reply, "isReply": True, "isBackground": True}, data)
@@ -77,7 +76,7 @@ def _check(request: Header) -> None:
     from heliotrope.builtin.devices import select_device
     from heliotrope.builtin.preflight import check_job
 
-    check_job(request["job"], select_device(request["device"]))
+    check_job(request["job"], select_device(request["device"]), ranks=request.get("ranks", 1))
 
 
 @_importing()

@@ -1,17 +1,19 @@
-"""Writes a model to safetensors one tensor at a time, because a second full copy may not fit in memory."""
+"""Writes and loads a model one tensor at a time, because a second full copy may not fit in memory."""
 
 from __future__ import annotations
 
 import json
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
+from itertools import chain
 from pathlib import Path
 
 import numpy as np
 import torch
 
 from heliotrope.errors import HelioError, explain_os_error
+from heliotrope.island.shared_memory import Floats
 from heliotrope.protocol.manifest import Fragment, Tensor
 from heliotrope.torch.description import Saved
 from heliotrope.torch.fragments import ModelFragments
@@ -30,24 +32,48 @@ _TYPES = {
 _Entry = tuple[str, torch.dtype, tuple[int, ...]]
 
 
-def write_model(named: Mapping[str, torch.Tensor], ranks: Ranks, file: Path | None) -> None:
-    """Write only the trained parameters, for a host that does not accept model descriptions.
+def write_model(
+    named: Mapping[str, torch.Tensor],
+    ranks: Ranks,
+    file: Path | None,
+    arrays: Mapping[str, Floats] | None = None,
+    metadata: Mapping[str, str] | None = None,
+) -> None:
+    """Write whole tensors to safetensors: a checkpoint, or the model for a host that accepts no description.
 
     A collective: all ranks must call it, and only rank 0 passes `file`.
 
-    :param named: float32 parameters
+    :param named: float32 tensors, which may be sharded
+    :param arrays: further tensors, which only rank 0 has
     :raises HelioError: HELIO-3002 to 3004 on a file system error
     """
-    tensors = [Tensor(name, tuple(each.shape), "other", i, 0) for i, (name, each) in enumerate(named.items())]
-    model = ModelFragments(named, [Fragment(each.elements, (each,)) for each in tensors], ranks)
+    tensors, model = _one_by_one(named, ranks)
+    arrays = arrays or {}
 
     def read(number: int) -> memoryview:
         numbers = np.empty(0 if file is None else tensors[number].elements, np.float32)
         model.read(number, None if file is None else numbers)
         return numbers.data
 
-    entries = [(tensor.name, torch.float32, tensor.shape) for tensor in tensors]
-    _write(file, entries, map(read, range(len(tensors))), {})
+    shapes = {tensor.name: tensor.shape for tensor in tensors} | {n: each.shape for n, each in arrays.items()}
+    entries = [(name, torch.float32, shape) for name, shape in shapes.items()]
+    contents = chain(map(read, range(len(tensors))), (array.data for array in arrays.values()))
+    _write(file, entries, contents, metadata or {})
+
+
+def load_model(
+    named: Mapping[str, torch.Tensor], ranks: Ranks, read: Callable[[str], torch.Tensor] | None
+) -> None:
+    """Overwrite float32 tensors, whichever way they are sharded. A collective; only rank 0 passes `read`."""
+    tensors, model = _one_by_one(named, ranks)
+    for number, tensor in enumerate(tensors):
+        whole = None if read is None else read(tensor.name).reshape(tensor.elements).numpy()
+        model.write(model.received(number, whole), 0.0, None)
+
+
+def _one_by_one(named: Mapping[str, torch.Tensor], ranks: Ranks) -> tuple[list[Tensor], ModelFragments]:
+    tensors = [Tensor(name, tuple(each.shape), "other", i, 0) for i, (name, each) in enumerate(named.items())]
+    return tensors, ModelFragments(named, [Fragment(each.elements, (each,)) for each in tensors], ranks)
 
 
 def write_described(description: str, tensors: Sequence[Saved], file: Path | None) -> None:

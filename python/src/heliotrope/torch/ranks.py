@@ -78,6 +78,14 @@ class Ranks:
             self._with_timeout(lambda: dist.all_gather_object(values, value, group=self._group))
         return values
 
+    def gathered_numbers(self, number: int) -> list[int]:
+        """All-gather one integer per rank. Faster than `gathered`."""
+        numbers = torch.zeros(self.size, dtype=torch.int64)
+        numbers[self.rank] = number
+        if self.size > 1:
+            self._with_timeout(lambda: dist.all_reduce(numbers, group=self._group))
+        return numbers.tolist()
+
     def together(self, work: Callable[[], None]) -> None:
         """Run `work` on all ranks.
 

@@ -68,10 +68,16 @@ export class SuspendableBuffers implements HostBuffers {
     });
   }
 
-  fill(buffer: string, length: number, begin: number, piece: Float32Array<ArrayBuffer>): Promise<void> {
+  fill(
+    buffer: string,
+    length: number,
+    begin: number,
+    piece: Float32Array<ArrayBuffer>,
+    names?: readonly string[],
+  ): Promise<void> {
     return this.#serialized(async () => {
       const here = this.#here.get(buffer) ?? this.#place(buffer, length);
-      if (here === undefined) await this.#remote!.fill(buffer, length, begin, piece);
+      if (here === undefined) await this.#remote!.fill(buffer, length, begin, piece, names);
       else here.set(piece, begin);
     });
   }

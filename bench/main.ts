@@ -22,6 +22,7 @@ import { codecs } from './merge/codecs.ts';
 import { robust } from './merge/robust.ts';
 import { network } from './network/index.ts';
 import { link } from './network/link.ts';
+import { pretraining } from './pretraining/index.ts';
 import { quality } from './quality/index.ts';
 import { compareRule } from './quality/rule.ts';
 import { rl } from './rl/index.ts';
@@ -71,6 +72,7 @@ const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolea
   market,
   memory,
   network,
+  pretraining,
   quality: () =>
     rule === undefined ? quality({ ...options, row, oneSeed: values['one-seed'] }) : compareRule(rule, options.json),
   rates: () => rates({ ...options, row }),

@@ -19,9 +19,21 @@ export interface ChartOptions {
   readonly height: number;
 }
 
-const MARGIN = { top: 34, right: 16, bottom: 44, left: 58 };
+export const MARGIN = { top: 34, right: 16, bottom: 44, left: 58 };
 
-export function lineChart(series: readonly Series[], { title, xLabel, yLabel, width, height }: ChartOptions): string {
+/** The chart with an HTML legend. */
+export function lineChart(series: readonly Series[], options: ChartOptions): string {
+  const chart = lineChartSvg(series, options);
+  const keys = series.map(
+    (s) => `<span><i style="background:${s.color}${s.faint ? ';opacity:.45' : ''}"></i>${escapeHtml(s.name)}</span>`,
+  );
+  return chart && `${chart}\n<div class="legend">${keys.join('')}</div>`;
+}
+
+export function lineChartSvg(
+  series: readonly Series[],
+  { title, xLabel, yLabel, width, height }: ChartOptions,
+): string {
   const points = series.flatMap((s) => s.points);
   if (points.length === 0) return '';
   const [xLow, xHigh] = extent(points.map(([x]) => x));
@@ -59,8 +71,7 @@ ${grid.join('')}${xLabels.join('')}
 <text x="${(MARGIN.left + right) / 2}" y="${height - 6}" text-anchor="middle" class="axis">${escapeHtml(xLabel)}</text>
 <text transform="translate(14 ${(MARGIN.top + bottom) / 2}) rotate(-90)" text-anchor="middle" class="axis">${escapeHtml(yLabel)}</text>
 ${lines.join('\n')}
-</svg>
-<div class="legend">${series.map((s) => `<span><i style="background:${s.color}${s.faint ? ';opacity:.45' : ''}"></i>${escapeHtml(s.name)}</span>`).join('')}</div>`;
+</svg>`;
 }
 
 const n = (value: number): string => value.toFixed(1);

@@ -1,0 +1,151 @@
+/**
+ * An open pretraining run with real processes, against one machine that trains on the same tokens. Every run is kept
+ * under `.heliotrope/bench`, so an interrupted benchmark resumes at the same commit.
+ */
+import { execFileSync } from 'node:child_process';
+import { readFileSync, rmSync } from 'node:fs';
+import path from 'node:path';
+import { readRunFile } from '../../src/config/run-file.ts';
+import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
+import { readSummary } from '../../src/run-folder/summary-file.ts';
+import { ENTRY } from '../../src/util/cli-entry.ts';
+import { writeFileAtomic } from '../../src/util/files.ts';
+import { PACKAGE_FOLDER } from '../../src/util/package.ts';
+import { commitOf } from '../common/figure-cache.ts';
+import type { Figure } from '../common/figures.ts';
+import { type BenchOptions, runSections } from '../common/sections.ts';
+import { tune } from '../scaling/search.ts';
+import { compareRows, mergedRows, readActivity, trainedRows } from './audit.ts';
+import { pretrainingChart } from './chart.ts';
+import { fileOf, prepareCorpus, SOURCES } from './corpus.ts';
+import { historyOf } from './history.ts';
+import { activityFileIn, islandName, runFolderIn, trainOpenRun } from './open-run.ts';
+import { BATCH_SIZE, FULL, ONE_MACHINE, runFileOf, SHORT, type Training, VOLUNTEERS } from './workload.ts';
+
+const HOME = path.join(PACKAGE_FOLDER, '.heliotrope', 'bench', 'pretraining');
+const CORPUS = path.join(HOME, 'corpus');
+/** The baseline's learning rate is tuned on runs of this share of the tokens. */
+const TUNING_SHARE = 1 / 4;
+const [MAX_GAP_PERCENT, MIN_GOODPUT_PERCENT] = [2, 95];
+const [MIN_PARAMETERS, MIN_TOKENS] = [10e6, 5e6];
+
+export const pretraining = (options: BenchOptions): Promise<boolean> =>
+  runSections('pretraining', [{ id: 'open-run', figures: openRunFigures }], options);
+
+async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[]> {
+  const workload = short ? SHORT : FULL;
+  const { rows, sequenceLength } = workload;
+  const commit = commitOf();
+  const home = path.join(HOME, `${short ? 'short' : 'full'}-${commit?.slice(0, 8) ?? 'uncommitted'}`);
+  if (commit === undefined) rmSync(home, { recursive: true, force: true });
+  await prepareCorpus(CORPUS);
+  const train = async (name: string, training: Training): Promise<string> => {
+    const folder = path.join(home, name);
+    const isAlone = training.islands === 1;
+    console.error(`  ${folder}`);
+    await trainOpenRun({
+      ...{ folder, runFile: runFileOf(workload, CORPUS, training), tokens: training.rows * sequenceLength },
+      ...{ fleet: isAlone ? ONE_MACHINE : VOLUNTEERS, minStepMs: isAlone ? 0 : workload.minStepMs },
+    });
+    return folder;
+  };
+
+  const open = await train('islands', { islands: VOLUNTEERS.stages[0]!.present.length, batchSize: BATCH_SIZE, rows });
+  const history = await historyOf(runFolderIn(open));
+  const rounds = history.merges.flatMap((merge) => merge.rounds);
+  const meanIslands = history.merges.reduce(
+    (sum, { rounds, tokens }, i) =>
+      sum + (rounds.length * (tokens - (history.merges[i - 1]?.tokens ?? 0))) / history.merges.at(-1)!.tokens,
+    0,
+  );
+  const start = {
+    learningRate: readRunFile(path.join(runFolderIn(open), 'run.yaml')).inner.rate,
+    batchSize: Math.round(meanIslands * BATCH_SIZE),
+  };
+  const tuned = await tune(
+    start,
+    async (tuning) => {
+      const folder = await train(`tuning-${tuning.learningRate}`, { ...tuning, islands: 1, rows: TUNING_SHARE * rows });
+      return readSummary(runFolderIn(folder))!.validationLoss.after!;
+    },
+    () => false,
+  );
+  const alone = await train('baseline', { ...tuned, islands: 1, rows });
+
+  const activity = new Map(
+    VOLUNTEERS.islands.map((_, i) => [islandName(i), readActivity(activityFileIn(open, islandName(i)))]),
+  );
+  const baselineHistory = await historyOf(runFolderIn(alone));
+  const baselineActivity = new Map([[islandName(0), readActivity(activityFileIn(alone, islandName(0)))]]);
+  const baselineRounds = baselineHistory.merges.flatMap((merge) => merge.rounds);
+  // The baseline's last batch may reach beyond the islands' last row.
+  const planned = mergedRows(baselineActivity, baselineRounds).slice(0, rows);
+  const merged = mergedRows(activity, rounds);
+  const { repeated, skipped } = compareRows(merged, planned);
+  const goodput = (100 * merged.length) / [...activity.values()].flatMap(trainedRows).length;
+  const [ours, theirs] = [open, alone].map((folder) => testLoss(folder, sequenceLength)) as [number, number];
+  const gap = 100 * (ours / theirs - 1);
+  const { parameters } = readSummary(runFolderIn(open))!;
+  const tokens = rows * sequenceLength;
+  const distinct = Math.min(
+    tokens,
+    distinctTokens(open, runFileOf(workload, CORPUS, { ...start, islands: 1, rows }), tokens),
+  );
+
+  const chart = short ? path.join(home, 'pretraining.svg') : path.join(PACKAGE_FOLDER, 'docs/images/pretraining.svg');
+  const title = `Pretraining a model of ${(parameters / 1e6).toPrecision(3)} M parameters`;
+  writeFileAtomic(chart, pretrainingChart(title, history, baselineHistory));
+  console.error(`  chart: ${chart}`);
+  const figure = (id: string, value: number, unit: string, target: string, met: boolean, note: string): Figure => ({
+    ...{ id: `pretraining.${id}`, value, unit, target, note },
+    // The short form only shows that the benchmark runs.
+    met: short && id !== 'repeated' ? null : met,
+  });
+  const sizes = history.merges.map((merge) => merge.rounds.length);
+  return [
+    figure('parameters', parameters, '', `≥ ${MIN_PARAMETERS}`, parameters >= MIN_PARAMETERS, ''),
+    figure('distinct-tokens', distinct, '', `≥ ${MIN_TOKENS}`, distinct >= MIN_TOKENS, `of ${tokens}`),
+    figure(
+      'loss-gap',
+      gap,
+      '%',
+      `≤ ${MAX_GAP_PERCENT}`,
+      gap <= MAX_GAP_PERCENT,
+      `${ours.toFixed(4)} against ${theirs.toFixed(4)} at learning rate ${tuned.learningRate} (default: ${start.learningRate}) and batch size ${tuned.batchSize}; one seed`,
+    ),
+    figure(
+      'goodput',
+      goodput,
+      '%',
+      `≥ ${MIN_GOODPUT_PERCENT}`,
+      goodput >= MIN_GOODPUT_PERCENT,
+      `${sizes.length} merges of ${Math.min(...sizes)} to ${Math.max(...sizes)} islands; ${history.rollbacks} rollbacks`,
+    ),
+    figure(
+      'repeated',
+      (repeated + skipped) * sequenceLength,
+      'tokens',
+      '0',
+      repeated + skipped === 0,
+      `${repeated} sequences merged twice and ${skipped} skipped, compared with the baseline's`,
+    ),
+  ];
+}
+
+/** The loss on the test files of both sources, which no run has read. */
+function testLoss(folder: string, sequenceLength: number): number {
+  const data = SOURCES.flatMap((source) => ['--data', fileOf(CORPUS, source, 'test')]);
+  const flags = ['--sequence-length', String(sequenceLength), '--tokens', '1000000', '--json'];
+  const args = ['--disable-warning=ExperimentalWarning', ENTRY, 'eval', runFolderIn(folder), ...data, ...flags];
+  return (JSON.parse(execFileSync(process.execPath, args, { encoding: 'utf8' })) as { loss: number }).loss;
+}
+
+/** The planned tokens, without those for which a source would begin a second epoch. */
+function distinctTokens(folder: string, { data }: ReturnType<typeof runFileOf>, tokens: number): number {
+  const { tokenizer } = loadFolderTokenizer(runFolderIn(folder));
+  const { startTokens, weights } = data.phases[0]!;
+  return data.sources.reduce((sum, { name, weight, paths }) => {
+    const planned = weight * startTokens + weights[name] * (tokens - startTokens);
+    return sum + Math.min(planned, tokenizer.encode(readFileSync(paths, 'utf8'), 'begins').length);
+  }, 0);
+}

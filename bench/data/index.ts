@@ -1,6 +1,7 @@
 import path from 'node:path';
-import { openDocuments } from '../../deprecated/open-corpus.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
+import { openWhole } from '../../src/data/text/corpus.ts';
+import { filesOf } from '../../src/data/text/corpus-files.ts';
 import { tokenize } from '../../src/data/text/tokenized-text.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
 import { type Figure, median } from '../common/figures.ts';
@@ -19,7 +20,7 @@ export const data = (options: BenchOptions): Promise<boolean> => runSections('da
 /** Throughput of tokenizer training and encoding on six novels. */
 async function textFigures({ short }: BenchOptions): Promise<readonly Figure[]> {
   const folder = path.resolve(import.meta.dirname, '../../data/austen');
-  const documents = [...openDocuments(['*.txt'], folder).documents()];
+  const documents = [...openWhole(filesOf('*.txt', folder)).documents()];
   const texts = documents.map((d) => d.text);
   const megabytes = texts.reduce((sum, text) => sum + Buffer.byteLength(text), 0) / 1e6;
   const rounds = short ? 3 : 7;

@@ -1,7 +1,8 @@
 import path from 'node:path';
-import { openCorpus } from '../../deprecated/open-corpus.ts';
 import { type Batch, type BatchSource, batchesOf, evaluationBatches } from '../../src/data/batches.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
+import { openFiles } from '../../src/data/text/corpus.ts';
+import { filesOf } from '../../src/data/text/corpus-files.ts';
 import { tokenize } from '../../src/data/text/tokenized-text.ts';
 import { streamOf, type TokenStream } from '../../src/data/token-stream.ts';
 import { loadTokenizer } from '../../src/data/tokenizer.ts';
@@ -34,7 +35,7 @@ export function materialOf({ corpus, model }: Pick<Trial, 'corpus' | 'model'>): 
 
 function prepare(corpus: CorpusName, size: SizeName): Material {
   const { vocabulary, context, batch, width, layers, heads } = SIZES[size];
-  const text = openCorpus([`data/${corpus}/*.txt`], ROOT, 0.1);
+  const text = openFiles(filesOf(`data/${corpus}/*.txt`, ROOT), 0.1);
   const json = JSON.stringify(
     trainBpe(
       Array.from(text.training.documents(), (d) => d.text),

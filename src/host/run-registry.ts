@@ -189,8 +189,9 @@ export class RunRegistry implements Runs {
     const keepAs = await Promise.resolve(cluster?.add(job.name)).finally(() => this.#registering.delete(job.name));
     const hosted = this.#newRun(job.name);
     hosted.rentsIslands = place === 'market';
+    const isOpen = place === undefined && tenantOfRun(job.name) === undefined;
     const opened = await this.#currentRun
-      .run(hosted, () => openRun({ kind: 'job', job, dataFolder: '/', runs, keepAs }))
+      .run(hosted, () => openRun({ kind: 'job', job, dataFolder: '/', runs, keepAs }, undefined, isOpen))
       .catch(async (error: unknown) => {
         // Roll back, so that an earlier run with this name is unchanged and the client can submit again.
         if (before === undefined) this.#runs.delete(job.name);

@@ -79,7 +79,7 @@ async function openWithWarnings({
 }: HostRunOptions): ReturnType<typeof openRun> {
   // Read first: the file may be in the folder of an earlier run, which opening renames.
   const text = source.kind === 'file' ? runFileText(source.file) : undefined;
-  const opened = await openRun(source, islands);
+  const opened = await openRun(source, islands, hasLocalIslands !== true);
   if (text === undefined) return opened;
   if ('awaits' in opened) {
     for (const sentence of keyWarnings(text, { job: opened.awaits })) emit({ kind: 'notice', sentence });

@@ -121,7 +121,7 @@ describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit, with t
 
   if (!readsBins)
     it("trains on the host's binned rows, and refuses to read its own without the bins", options, async () => {
-      const { serve, join, summary } = tableRun(1, {});
+      const { serve, join, summary } = tableRun(1, { numericEncoding: 'quantile-bins' });
       const host = serve(ROOT);
       const link = await host.link();
       await expect(join(checkOut(commit), link, 'own', '--data', 'large.csv').succeeds()).rejects.toThrow(
@@ -141,11 +141,11 @@ describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit, with t
   it.each<readonly [string, object, object]>([
     ...(readsBins
       ? ([
-          ['a run with bins', {}, {}],
+          ['a run with bins', { numericEncoding: 'quantile-bins' }, {}],
           ['a federation with bins', { private: true, numericEncoding: 'fixed-bins' }, {}],
         ] as const)
       : []),
-    ['a run without bins', { numericEncoding: 'standard' }, {}],
+    ['a default run', {}, {}],
     ['a federation', { private: true }, {}],
     ['a masked federation', { private: true }, { secureAggregation: {} }],
   ])('trains on its own table in %s', options, async (_, data, outer) => {

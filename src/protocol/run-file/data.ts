@@ -40,7 +40,7 @@ const tableSchema = z.strictObject({
     .enum(['standard', 'quantile-bins', 'fixed-bins'])
     .optional()
     .describe(
-      "How numeric columns enter the model: only standardized, or also as a piecewise-linear encoding, with bins at the table's quantiles or at fixed multiples of the standard deviation. Default: quantile-bins from 200 training rows; standard with fewer, or with private data, secure aggregation or differential privacy.",
+      "How numeric columns enter the model: only standardized, or also as a piecewise-linear encoding, with bins at the table's quantiles or at fixed multiples of the standard deviation. Default: quantile-bins from 200 training rows; standard with fewer, in a run that `serve` hosts for invited islands, or with private data, secure aggregation or differential privacy.",
     ),
   heldOut,
   private: isPrivate,

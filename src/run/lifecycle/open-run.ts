@@ -18,6 +18,7 @@ import { writeFileAtomic } from '../../util/files.ts';
 import { spillBytes } from '../../util/float-files.ts';
 import { portablePath } from '../../util/platform/files.ts';
 import { requireSpaceForModel, savePreparation } from '../checkpoints/save-model.ts';
+import { withOpenEncoding } from '../data/table-encoding.ts';
 import {
   checkExternal,
   initialModelOf,
@@ -68,8 +69,9 @@ export interface OpenedRun extends NewRunFolder {
 /**
  * Prepares a run and locks its folder. For a new run, also writes run.yaml and the data preparation.
  * @param islands overrides the run file's number of islands; for a resumed run, only the number to wait for
+ * @param isOpen whether the run is for invited islands, rather than for local or rented ones
  */
-export async function openRun(origin: RunOrigin, islands?: number): Promise<OpenedRun | AwaitedRun> {
+export async function openRun(origin: RunOrigin, islands?: number, isOpen = false): Promise<OpenedRun | AwaitedRun> {
   // A wrong value must fail before an earlier run of this name is renamed.
   spillBytes(process.env);
   if (origin.kind === 'resume') return reopen(origin.folder, islands);
@@ -77,7 +79,8 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
     origin.kind === 'file'
       ? await readRunFileAndBase(origin.file, islands)
       : { job: origin.job, folder: origin.dataFolder };
-  const chosen = { ...job, islands: islands ?? job.islands };
+  const asked = { ...job, islands: islands ?? job.islands };
+  const { job: chosen, notices } = isOpen ? withOpenEncoding(asked) : { job: asked, notices: [] };
   checkTrackers(chosen);
   refuseToReplaceInput(path.join(origin.runs, chosen.name), chosen, dataFolder);
   checkCoordinatorMemory(chosen, dataFolder);
@@ -102,7 +105,8 @@ export async function openRun(origin: RunOrigin, islands?: number): Promise<Open
   }
   if (prepared === undefined) return { awaits: chosen, ...made };
   const current = movePaths(prepared.job, (file) => (isRenamed(file) ? placeOf(file) : file));
-  return { prepared: keptAs === undefined ? prepared : { ...prepared, job: current }, ...made, isResumed: false };
+  const described = { ...prepared, notices: [...prepared.notices, ...notices] };
+  return { prepared: keptAs === undefined ? described : { ...described, job: current }, ...made, isResumed: false };
 }
 
 /**

@@ -6,6 +6,7 @@ import { resolveRunFile, writeRunFile } from '../../../src/config/run-file.ts';
 import { preparationWithoutReader, requireEncoding } from '../../../src/coordinator/server/encoding-readers.ts';
 import { encodePiecewise, fitPiecewise } from '../../../src/data/tables/piecewise.ts';
 import { openOwnExamples } from '../../../src/data-loading/run-data.ts';
+import { type OpenedRun, openRun } from '../../../src/run/lifecycle/open-run.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 
@@ -116,4 +117,18 @@ it('encodes a number as in equation 1 of Gorishniy et al., and bounds outliers',
   const ramps = encoding.ramps.map(({ center }, i) => encode(9).features[2 + i]! + center);
   expect(ramps).toEqual([1, 1, 0.25, 0].map((value) => expect.closeTo(value)));
   expect(encode(1e300).features[0]).toBeCloseTo(3);
+});
+
+it.each([
+  { isOpen: true, source: DATA, hasBins: false },
+  { isOpen: false, source: DATA, hasBins: true },
+  { isOpen: true, source: DATA.replace(' }', ', numericEncoding: quantile-bins }'), hasBins: true },
+])('has no bins by default if invited islands may read their own tables: %o', async ({ isOpen, source, hasBins }) => {
+  const file = path.join(folder, 'open.yaml');
+  writeFileSync(file, source);
+  const opened = await openRun({ kind: 'file', file, runs: path.join(folder, 'runs') }, undefined, isOpen);
+  opened.unlock();
+  const { preparation, notices } = (opened as OpenedRun).prepared;
+  expect(JSON.stringify(preparation).includes('piecewise')).toBe(hasBins);
+  expect(notices.some((notice) => notice.includes('islands of every version'))).toBe(!hasBins);
 });

@@ -122,7 +122,7 @@ function describeSchedule(record: ScheduleRecord): string {
   const overlap = isOverlapped ? ', while islands keep training unless behind a relay' : '';
   const merge = `a merge takes ${duration(exchangeS)}${overlap}`;
   const coverage =
-    minSteps < UNEVEN_DATA_SHARE * innerSteps && minSteps < UNEVEN_DATA_SHARE * maxSteps
+    record.leasesData !== true && minSteps < UNEVEN_DATA_SHARE * innerSteps && minSteps < UNEVEN_DATA_SHARE * maxSteps
       ? `. Each island reads only its own shard, so the slowest one's data get ${Math.round((100 * minSteps) / innerSteps)} % of the mean steps. \`outer.schedule: fixed\` reads all data equally often`
       : '';
   const advice =

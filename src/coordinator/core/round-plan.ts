@@ -329,6 +329,7 @@ function recordChange(tx: Transition, plan: RoundPlan, speeds: readonly Speed[])
     roundS: plan.roundMs / 1_000,
     exchangeS: schedule.exchangeMs / 1_000,
     isOverlapped: plan.overlapMs > 0,
+    ...(tx.settings.work && { leasesData: true }),
     ...(alone === undefined ? {} : { soonerAlone: alone }),
   };
   const isNear = (key: 'minSteps' | 'maxSteps'): boolean =>

@@ -96,6 +96,8 @@ export interface ScheduleRecord {
   readonly roundS: number;
   readonly exchangeS: number;
   readonly isOverlapped: boolean;
+  /** Set if islands lease ranges of one data order, so that their speeds do not weight the data. */
+  readonly leasesData?: boolean;
   /** Set if this island would reach the same loss at least as soon alone. */
   readonly soonerAlone?: string;
 }

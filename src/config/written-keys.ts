@@ -10,6 +10,7 @@ import { runFileSchema } from './run-file.ts';
 const OPEN_MAPPINGS: ReadonlySet<string> = new Set([
   'model.config',
   'model.tensors',
+  'model.published',
   'data.columns',
   'question.columns',
   'outer.siteWeights',

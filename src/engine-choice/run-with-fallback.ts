@@ -1,10 +1,13 @@
 import { minParameterCounts } from '../island/core/memory-need.ts';
 import type { RunPreview } from '../island/core/platform.ts';
 import { type DeviceSource, type NodeIslandOptions, runIsland } from '../island/node/run-island.ts';
+import { MIN_SHARED_BYTES } from '../island/node/storage/base-file.ts';
 import { ENGINE_ERRORS } from '../island/node/suspension/engine-suspension.ts';
 import type { Ending } from '../island/runtime.ts';
+import { MAX_VERIFIED_BASE_PARAMETERS } from '../market/core/verification-rate.ts';
 import { checkPyTorchJob } from '../ml/pytorch/check-job.ts';
-import { type EngineChoice, FALLBACK_NOTICE } from '../ml/pytorch/engine-choice.ts';
+import { downloadFormatOf } from '../ml/pytorch/download-format.ts';
+import { type BaseQuantization, type EngineChoice, FALLBACK_NOTICE } from '../ml/pytorch/engine-choice.ts';
 import { pyTorchReason } from '../protocol/run-file/requirements.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
@@ -35,6 +38,16 @@ function isWorthChecking({ job, role }: RunPreview, { data }: Options): boolean 
 }
 
 /**
+ * Whether the original of a base can be dropped. That of a small one is kept for the embedded engine, and for a host that
+ * verifies whole rounds, unless the run has a format that neither replaces.
+ */
+function needsNoOriginal(job: Job): boolean {
+  const { frozen = 0 } = minParameterCounts(job) ?? {};
+  if (job.model.published !== undefined) return false;
+  return job.model.quantization === 'nf4' ? 2 * frozen >= MIN_SHARED_BYTES : frozen > MAX_VERIFIED_BASE_PARAMETERS;
+}
+
+/**
  * Runs an island on the selected engine. If that fails and was chosen automatically, rejoins on the CPU. A run that
  * needs PyTorch gets it, and has no fallback.
  */
@@ -48,8 +61,14 @@ export async function runWithFallback(
   /** The selection before any fallback. */
   let best = first;
   const improved = Promise.withResolvers<void>();
+  let baseQuantization: BaseQuantization | undefined;
+  /** Only PyTorch reads a quantized base, so the embedded engine takes over only by joining again. */
+  const engineOf = (own: Selection): EngineChoice =>
+    baseQuantization === undefined
+      ? (choiceOf(own) ?? { kind: 'embedded' })
+      : { kind: 'pytorch', ...(own.pytorch ?? selection.pytorch!), baseQuantization };
   const source: DeviceSource = {
-    best: () => ({ engine: choiceOf(best) ?? { kind: 'embedded' }, device: best.device }),
+    best: () => ({ engine: engineOf(best), device: best.device }),
     improved: improved.promise,
   };
   const devices = options.suspends === true ? source : undefined;
@@ -72,8 +91,14 @@ export async function runWithFallback(
     }
     const choice = choiceOf(selection) ?? { kind: 'embedded' };
     try {
-      if (choice.kind === 'pytorch' && isWorthChecking(preview, options)) await check(choice, preview.job);
-      return choice;
+      if (choice.kind !== 'pytorch' || !isWorthChecking(preview, options)) return choice;
+      await check(choice, preview.job);
+      if (needsNoOriginal(preview.job))
+        baseQuantization = await downloadFormatOf(choice, preview.job).catch((error: unknown) => {
+          if (!(error instanceof HelioError)) throw error;
+          return void options.log(`the base model is stored unquantized, because PyTorch failed: ${error.what}`);
+        });
+      return engineOf(selection);
     } catch (error) {
       if (!(error instanceof HelioError) || !selection.mayFallBack) throw error;
       options.log(`${FALLBACK_NOTICE} ${error.what}`);

@@ -1,8 +1,10 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { inflateRawSync } from 'node:zlib';
 import type { DownloadOptions } from '../data-loading/web-files.ts';
 import type { HubSource } from '../protocol/base-offer.ts';
+import { orUndefined } from '../util/attempt.ts';
 import { HubClient, unusableModel } from './client.ts';
 import { hubNameOf, parseHubName } from './names.ts';
 
@@ -16,6 +18,7 @@ const REQUEST_BYTES = 2 ** 25;
 const PARALLEL_REQUESTS = 4;
 /** Attempts per request, which bridge about a minute without a connection. */
 const TRIES = 8;
+const MAX_HEADER_BYTES = 2 ** 24;
 
 export interface BaseRangeOptions extends Pick<DownloadOptions, 'say' | 'ca' | 'down'> {
   readonly environment: NodeJS.ProcessEnv;
@@ -61,8 +64,13 @@ async function requireSameFiles(client: HubClient, { model, files, ranges }: Hub
     throw unusableModel(model, "has other files on the Hub than on the run's host", 'Name a commit after the @.');
 }
 
-function headerBytes({ header }: HubSource): Uint8Array {
-  const bytes = Buffer.concat([Buffer.alloc(8), Buffer.from(header)]);
+function headerBytes({ model, header, deflatedHeader }: HubSource): Uint8Array {
+  const json =
+    deflatedHeader === undefined
+      ? Buffer.from(header)
+      : orUndefined(() => inflateRawSync(Buffer.from(deflatedHeader, 'base64'), { maxOutputLength: MAX_HEADER_BYTES }));
+  if (json === undefined) throw unusableModel(model, "has a damaged header in the host's offer", 'Tell the host.');
+  const bytes = Buffer.concat([Buffer.alloc(8), json]);
   bytes.writeBigUInt64LE(BigInt(bytes.length - 8));
   return bytes;
 }

@@ -15,6 +15,11 @@ const hubSourceSchema = z.object({
   model: z.string().max(300),
   /** The safetensors header, with its padding. */
   header: z.string().max(2 ** 18),
+  /** With capability `published-base`, in place of `header`: its bytes after raw DEFLATE, in base64. */
+  deflatedHeader: z
+    .string()
+    .max(2 ** 18)
+    .optional(),
   /** `sha256` is absent if the host did not record it with its own download. */
   files: z.array(z.object({ path: z.string().regex(/^\w[\w.-]*\.safetensors$/), size, sha256: hash.optional() })),
   /** An index into `files`, an offset and a length. */

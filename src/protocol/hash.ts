@@ -18,6 +18,13 @@ export const hex = (bytes: Uint8Array): string => {
   return text;
 };
 
+/** Bytes to hash, which may be read lazily. */
+interface Hashable {
+  subarray(begin: number, end: number): Uint8Array;
+  /** The SHA-256 of a piece whose bytes were hashed on arrival, and not kept. */
+  digestOf?(piece: number): Uint8Array | undefined;
+}
+
 /** Pieces of an earlier download that are read and hashed at once. */
 const PREFIX_LANES = 4;
 
@@ -47,10 +54,12 @@ export class PieceHasher {
    * Adds the bytes before `end`, which is a piece boundary or the payload's end. They are read in the background, a few
    * pieces at a time, so they may exceed memory but must not change.
    */
-  addPrefix(payload: { subarray(begin: number, end: number): Uint8Array }, end: number): void {
+  addPrefix(payload: Hashable, end: number): void {
     for (let at = 0; at < end; at += PIECE_BYTES) {
       const turn: Promise<unknown> = this.#pieces.at(-PREFIX_LANES) ?? Promise.resolve();
-      const hash = turn.then(() => digest(payload.subarray(at, Math.min(end, at + PIECE_BYTES))));
+      const hash = turn.then(
+        () => payload.digestOf?.(at / PIECE_BYTES) ?? digest(payload.subarray(at, Math.min(end, at + PIECE_BYTES))),
+      );
       // A failure surfaces in `end()`.
       hash.catch(() => {});
       this.#pieces.push(hash);

@@ -3,10 +3,11 @@ import { manifestOf } from '../../outer/fragments/fragments.ts';
 import { isMomentum } from '../../outer/shared-momentum.ts';
 import { resumeOffset, withCacheTag } from '../../protocol/cached-base.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
-import { type Content, type Packed, type Payload, shared } from '../../protocol/frame.ts';
+import { type Packed, type Payload, shared } from '../../protocol/frame.ts';
 import { contentHash } from '../../protocol/hash.ts';
 import type { CoordinatorMessage } from '../../protocol/messages.ts';
 import { transferMetered } from '../../protocol/metered.ts';
+import { CAPABILITIES } from '../../protocol/versions.ts';
 import { freeNow } from '../../util/floats.ts';
 import type { Effect, RunRecord } from '../core/events.ts';
 import { overlapOf, plannedOverlapOf } from '../core/overlap.ts';
@@ -21,6 +22,7 @@ import { jobForIsland } from './lease-support.ts';
 import type { ServerOptions } from './options.ts';
 import type { Peer } from './peer.ts';
 import type { Receipts } from './receipts.ts';
+import { servedBase } from './served-base.ts';
 import { WholeFragments } from './whole-fragments.ts';
 import { checkMethodOf } from './work-checks.ts';
 
@@ -100,7 +102,7 @@ export class EffectExecutor {
   /** The send queue limit per connection, in bytes. */
   readonly mostBehind: number;
   /** Payloads for joining islands, built and hashed once. */
-  #preparation: Promise<Readonly<Record<'current' | 'older', readonly Packed[]>>> | undefined;
+  readonly #forJoining = new Map<string | Payload, Promise<Packed>>();
   readonly #wholes: WholeFragments;
   #busy = false;
   #sends = 0;
@@ -289,8 +291,7 @@ export class EffectExecutor {
     if (kept !== undefined) await kept;
     peer.channel.send(welcome);
     if (fresh) {
-      const { current, older } = await this.#prepared();
-      for (const packed of peer.capabilities.includes('piecewise') ? current : older) this.#transfer(peer, packed);
+      for (const packed of await this.#prepared(peer.capabilities)) this.#transfer(peer, packed);
     }
     await this.#sendWhole(peer, island, fragments, state);
   }
@@ -349,23 +350,21 @@ export class EffectExecutor {
     return firstFeatureResult(this.#context.features(), (feature) => feature.onPlace?.(peer, island, place));
   }
 
-  /** The preprocessing settings and frozen base weights that a new island needs, with and without `piecewise`. */
-  #prepared() {
-    const { preparation, base, baseOffer } = this.#options;
-    const pack = async (content: Content, payload: Payload) => ({
-      content,
-      payload,
-      hash: content.kind === 'base' && baseOffer !== undefined ? (await baseOffer).hash : await contentHash(payload),
-    });
-    const packText = (text: string) => pack({ kind: 'preparation' }, new TextEncoder().encode(text));
-    this.#preparation ??= Promise.all([
-      packText(preparation),
-      ...(base === null ? [] : [pack({ kind: 'base' }, base).then(withCacheTag)]),
-    ]).then(async (current) => {
-      const other = preparationWithoutReader(this.#options);
-      return { current, older: other === undefined ? current : [await packText(other), ...current.slice(1)] };
-    });
-    return this.#preparation;
+  /** The preprocessing settings and frozen base weights that a new island with these capabilities needs. */
+  #prepared(capabilities: readonly string[]): Promise<readonly Packed[]> {
+    const { base, baseOffer } = servedBase(this.#options, capabilities);
+    const older = capabilities.includes('piecewise') ? undefined : preparationWithoutReader(this.#options);
+    const pack = async (given: string | Payload): Promise<Packed> => {
+      if (typeof given !== 'string') {
+        const hash = (await baseOffer)?.hash ?? (await contentHash(given));
+        return withCacheTag({ content: { kind: 'base' }, payload: given, hash });
+      }
+      const payload = new TextEncoder().encode(given);
+      return { content: { kind: 'preparation' }, payload, hash: await contentHash(payload) };
+    };
+    const needed = [older ?? this.#options.preparation, ...(base === null ? [] : [base])];
+    for (const each of needed) if (!this.#forJoining.has(each)) this.#forJoining.set(each, pack(each));
+    return Promise.all(needed.map((each) => this.#forJoining.get(each)!));
   }
 
   /** Sends a payload requested by hash, one at a time per peer. A later merge may have discarded the payload. */
@@ -373,10 +372,10 @@ export class EffectExecutor {
     if (peer.isFetching) return;
     peer.isFetching = true;
     try {
+      // After a restart, no island may have asked for these yet.
+      await this.#prepared(CAPABILITIES);
       const packed =
-        Object.values(await this.#prepared())
-          .flat()
-          .find((each) => each.hash === hash) ??
+        (await Promise.all(this.#forJoining.values())).find((each) => each.hash === hash) ??
         this.#wholes.find(hash) ??
         firstFeatureResult(this.#context.features(), (feature) => feature.payloadOf?.(hash));
       if (packed === undefined) peer.channel.send({ kind: 'missing', hash });

@@ -34,6 +34,8 @@ export interface ServerOptions {
   readonly base: Payload | null;
   /** Describes `base`, once it is hashed. Without it, the first island to join waits for the hash. */
   readonly baseOffer?: Promise<BaseOffer> | undefined;
+  /** If `base` is a checkpoint of four or eight bits: its 16-bit form, for islands without `published-base`. */
+  readonly expandedBase?: { readonly payload: Payload; offer(): Promise<BaseOffer> } | undefined;
   readonly settings: RunSettings;
   readonly state: RunState;
   /** Training time so far of a resumed run; undefined for a new one. */

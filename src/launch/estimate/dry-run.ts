@@ -16,7 +16,7 @@ import { totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { privacyNotices } from '../../report/run-notices.ts';
 import { keyWarnings, runFileText } from '../../run/prepare/key-warnings.ts';
-import { frozenFile } from '../../run/prepare/parameters.ts';
+import { frozenFile, publishedFile } from '../../run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
 import { plannedInnerSteps } from '../../run/prepare/work-defaults.ts';
 import { previewRecord, type RecordPreview } from '../../run/views/record-preview.ts';
@@ -184,7 +184,7 @@ export async function planRun(
 }
 
 function downloadBytes(prepared: BuiltinRun): number {
-  const base = frozenFile(prepared);
+  const base = publishedFile(prepared) ?? frozenFile(prepared);
   return base === null ? 4 * prepared.parameterCount : base.length + 4 * prepared.trainedCount;
 }
 

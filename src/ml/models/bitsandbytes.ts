@@ -24,7 +24,7 @@ interface QuantState {
 export function fromBitsandbytes(
   state: TensorSource,
   part: (suffix: string) => TensorSource,
-): { readonly source: TensorSource; readonly dtype: string } | undefined {
+): { readonly source: TensorSource; readonly dtype: string; readonly blocksize: number } | undefined {
   const settings = stateOf(state);
   if (settings === undefined) return undefined;
   const { shape, dtype, blocksize } = settings;
@@ -46,7 +46,7 @@ export function fromBitsandbytes(
     }
     return values;
   };
-  return { source: { shape, read }, dtype };
+  return { source: { shape, read }, dtype, blocksize };
 }
 
 const isSize = (value: unknown): value is number => Number.isSafeInteger(value) && Number(value) > 0;

@@ -3,6 +3,7 @@ import { FLOAT_TYPES } from '../tensor/safetensors.ts';
 import { inStoredPrecision, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
 import { concatenated, haveEqualValues, sliceOf } from '../tensor/tensor-views.ts';
 import { type ConfigReader, objectReader, unusableModel, withTaggedFloats } from './config-reader.ts';
+import { markConcatenated } from './published.ts';
 import { readText } from './shards.ts';
 import { patternOf, type StoredParts, storedPartsOf } from './stored-names.ts';
 import { blockOf, compactShapes, describeTensors } from './tensor-shapes.ts';
@@ -151,7 +152,8 @@ function sourceAt(
       `${names[odd]} is [${parts[odd]!.shape.join(', ')}], but ${names[0]} is [${shape.join(', ')}]`,
     );
   const rows = parts.reduce((sum, part) => sum + (part.shape[0] ?? 1), 0);
-  return concatenated(parts, [...(stacked === undefined ? [rows] : [stacked, rows / stacked]), ...shape.slice(1)]);
+  const leading = stacked === undefined ? [rows] : [stacked, rows / stacked];
+  return markConcatenated(concatenated(parts, [...leading, ...shape.slice(1)]), parts);
 }
 
 /** The whole checkpoint with new text weights. Unchanged tensors keep their stored precision. */

@@ -1,9 +1,11 @@
 import { bfloat16ToFloat32, float16ToFloat32, float32ToBfloat16, float32ToFloat16 } from '../tensor/half.ts';
 import { elementsOf } from '../tensor/parameters.ts';
+import type { Safetensors } from '../tensor/safetensors.ts';
 import type { TensorSource } from '../tensor/tensor-source.ts';
 import { byRows, concatenated } from '../tensor/tensor-views.ts';
 import { fromBitsandbytes, QUANT_STATE } from './bitsandbytes.ts';
-import { type ConfigReader, unusableModel } from './config-reader.ts';
+import { type ConfigReader, configReader, unusableModel } from './config-reader.ts';
+import { markPublished, type Published } from './published.ts';
 
 /**
  * Reads FP8, MXFP4 and bitsandbytes 4-bit checkpoints as `transformers` dequantizes them. Any range can be read on its
@@ -65,27 +67,65 @@ export function dequantized(tensors: Tensors, config: ConfigReader, folder: stri
   const settings = config.inside('quantization_config');
   const blockSize = settings.value('weight_block_size') ? settings.sizes('weight_block_size') : undefined;
   const result = new Map(tensors);
-  const take = (name: string): TensorSource => {
-    if (!result.delete(name)) throw unusableModel(folder, `${name} is missing`);
-    return tensors.get(name)!;
-  };
-  const put = (name: string, tensor: TensorSource | undefined, dtype = 'bfloat16'): void => {
-    if (tensor === undefined) throw unusableModel(folder, `the scales of ${name} have an unsupported shape or type`);
-    result.set(name, roundedTo(dtype, tensor));
+  /** Replaces the tensors that `decode` takes, each named by its suffix, by one. */
+  const replace = (name: string, decode: (take: (suffix: string) => TensorSource) => Decoded): void => {
+    const parts = new Map<string, TensorSource>();
+    const {
+      source,
+      dtype = 'bfloat16',
+      held,
+    } = decode((suffix) => {
+      if (!result.delete(name + suffix)) throw unusableModel(folder, `${name}${suffix} is missing`);
+      return parts.set(suffix, tensors.get(name + suffix)!).get(suffix)!;
+    });
+    if (source === undefined) throw unusableModel(folder, `the scales of ${name} have an unsupported shape or type`);
+    const rounded = roundedTo(dtype, source);
+    if (held !== undefined) markPublished(rounded, { ...held, parts });
+    result.set(name, rounded);
   };
   for (const [name, tensor] of tensors) {
     if (/[._](activation|input)_scale$/.test(name)) result.delete(name);
-    else if (tensor.stored?.type === 'F8_E4M3') put(name, fromFp8(tensor, take(`${name}_scale_inv`), blockSize));
-    else if (tensor.stored?.type === 'U8' && name.endsWith('_blocks')) {
-      const stem = name.slice(0, -'_blocks'.length);
-      put(stem, fromMxfp4(take(name), take(`${stem}_scales`)));
-    } else if (QUANT_STATE.test(name)) {
-      const stem = name.replace(QUANT_STATE, '');
-      const found = fromBitsandbytes(take(name), (suffix) => take(stem + suffix));
-      put(stem, found?.source, found?.dtype);
-    }
+    else if (tensor.stored?.type === 'F8_E4M3')
+      replace(name, (take) => {
+        const columns = tensor.shape.at(-1) ?? 1;
+        const bytesPerWeight = 1 + 4 / gcd(columns, blockSize?.[1] ?? columns);
+        const source = fromFp8(take(''), take('_scale_inv'), blockSize);
+        return { source, held: { format: 'fp8', bytesPerWeight, blockSize } };
+      });
+    else if (tensor.stored?.type === 'U8' && name.endsWith('_blocks'))
+      replace(name.slice(0, -'_blocks'.length), (take) => ({
+        source: fromMxfp4(take('_blocks'), take('_scales')),
+        held: { format: 'mxfp4', bytesPerWeight: 0.5 + 1 / MX_BLOCK },
+      }));
+    else if (QUANT_STATE.test(name))
+      replace(name.replace(QUANT_STATE, ''), (take) => {
+        const [suffix, format] = QUANT_STATE.exec(name) as unknown as [string, 'nf4' | 'fp4'];
+        const found = fromBitsandbytes(take(suffix), take);
+        if (found === undefined) return { source: undefined };
+        const { source, blocksize } = found;
+        // Islands read a matrix by rows, so no block may span two.
+        const hasRows = source.shape.length >= 2 && blocksize % 2 === 0 && source.shape.at(-1)! % blocksize === 0;
+        return { ...found, held: hasRows ? { format, bytesPerWeight: 0.5 + 4 / blocksize } : undefined };
+      });
   }
   return result;
+}
+
+interface Decoded {
+  /** Undefined if the scales do not fit. */
+  readonly source: TensorSource | undefined;
+  readonly dtype?: string;
+  /** Undefined if islands cannot hold the tensor as it is published. */
+  readonly held?: Omit<Published, 'parts'> | undefined;
+}
+
+const gcd = (a: number, b: number): number => (b === 0 ? a : gcd(b, a % b));
+
+/** The float tensors of a base file, which may be the result of `asPublished`. */
+export function expandPublished({ tensors, metadata }: Safetensors, source: string): Tensors {
+  const settings = metadata.quantization_config;
+  if (settings === undefined) return tensors;
+  return dequantized(tensors, configReader(`{"quantization_config":${settings}}`, source), source);
 }
 
 /** Codes […, rows, columns] with one scale for each block of a matrix, or for the whole matrix. */

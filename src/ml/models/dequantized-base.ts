@@ -6,6 +6,7 @@
 import { bfloat16ToFloat32, float16ToFloat32, float32ToBfloat16, float32ToFloat16 } from '../tensor/half.ts';
 import { quantizeMatrix, rotate, rotationBlock } from '../tensor/int8.ts';
 import { elementsOf, type ParameterArrays, type ParameterSpec } from '../tensor/parameters.ts';
+import { roundRows } from '../tensor/quantized-rows.ts';
 import {
   eachPiece,
   inMemory,
@@ -97,7 +98,7 @@ function roundingOf(
   const isMatrix = shape.length === 2 ? name.endsWith('.weight') : shape.length === 3 && name.includes('.experts.');
   const isLeft = unquantized?.includes(name.replace(/(?<=\.)\d+(?=\.)/g, '*')) ?? ROUTER.test(name);
   if (frozen !== true || !isMatrix || isLeft) return undefined;
-  return format === 'nf4' && role !== 'embedding' ? roundNf4 : roundInt8;
+  return (values, columns) => roundRows(format === 'nf4' && role !== 'embedding' ? 'nf4' : 'int8', values, columns);
 }
 
 function roundedRows(stored: TensorSource, first: number, last: number, round: RoundRows): Float32Array {
@@ -120,54 +121,6 @@ function transposed(values: ArrayLike<number>, rows: number, columns: number): F
   for (let row = 0; row < rows; row++)
     for (let column = 0; column < columns; column++) result[column * rows + row] = values[row * columns + column]!;
   return result;
-}
-
-function maxMagnitude(values: Float32Array, begin: number, end: number): number {
-  let max = 0;
-  for (let i = begin; i < end; i++) if (Math.abs(values[i]!) > max) max = Math.abs(values[i]!);
-  return max;
-}
-
-/** Adding and subtracting this rounds a double to an integer, ties to even. */
-const ROUNDING_SHIFT = 1.5 * 2 ** 52;
-const MIN_FLOAT32 = 2 ** -126;
-
-/** `quantize` in `frozen.py`: symmetric, with one scale per row. */
-function roundInt8(values: Float32Array, columns: number): void {
-  for (let begin = 0; begin < values.length; begin += columns) {
-    const scale = Math.max(Math.fround(maxMagnitude(values, begin, begin + columns) / 127), MIN_FLOAT32);
-    for (let i = begin; i < begin + columns; i++)
-      values[i] = (Math.fround(values[i]! / scale) + ROUNDING_SHIFT - ROUNDING_SHIFT) * scale;
-  }
-}
-
-/** The values of 4-bit NormalFloat (QLoRA, arXiv 2305.14314, appendix E). */
-const NF4_LEVELS = Float32Array.from([
-  -1, -0.6961928009986877, -0.5250730514526367, -0.39491748809814453, -0.28444138169288635, -0.18477343022823334,
-  -0.09105003625154495, 0, 0.07958029955625534, 0.16093020141124725, 0.24611230194568634, 0.33791524171829224,
-  0.44070982933044434, 0.5626170039176941, 0.7229568362236023, 1,
-]);
-const NF4_BLOCK = 64;
-const NF4_MIDPOINTS = NF4_LEVELS.map((level, code) => (level + (NF4_LEVELS[code + 1] ?? Infinity)) / 2);
-/** The code at the start of each bin of [−1, 1]. A bin holds at most one midpoint, so one comparison finds a code. */
-const BINS_PER_UNIT = 128;
-const NF4_BIN_CODES = Uint8Array.from({ length: 2 * BINS_PER_UNIT + 1 }, (_, bin) =>
-  NF4_MIDPOINTS.findIndex((midpoint) => bin / BINS_PER_UNIT - 1 <= midpoint),
-);
-
-/** As bitsandbytes, without double quantization. Like `nf4.py`, it starts a new block with each row. */
-function roundNf4(values: Float32Array, columns: number): void {
-  for (let row = 0; row < values.length; row += columns)
-    for (let begin = row; begin < row + columns; begin += NF4_BLOCK) {
-      const end = Math.min(begin + NF4_BLOCK, row + columns);
-      const scale = maxMagnitude(values, begin, end);
-      const inverse = Math.fround(1 / Math.max(scale, MIN_FLOAT32));
-      for (let i = begin; i < end; i++) {
-        const scaled = Math.fround(values[i]! * inverse);
-        const code = NF4_BIN_CODES[((scaled + 1) * BINS_PER_UNIT) | 0]!;
-        values[i] = NF4_LEVELS[code + Number(scaled > NF4_MIDPOINTS[code]!)]! * scale;
-      }
-    }
 }
 
 function meanRow(table: TensorSource): Float32Array {

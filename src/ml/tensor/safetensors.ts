@@ -79,13 +79,13 @@ export function openBytes(bytes: ByteSource, source: string): Safetensors {
 function tensorAt(bytes: ByteSource, { dtype, shape, begin, end }: Entry, name: string, source: string): TensorSource {
   const copy = (from: number, to: number): Uint8Array => bytes.read(begin + from, begin + to);
   const stored = { type: dtype, byteLength: end - begin, read: copy };
+  const place = { file: source, begin };
   if (!FLOAT_TYPES.includes(dtype)) {
     const read = (): never => {
       throw damaged(source, `tensor ${name} has type ${dtype}, but only ${FLOAT_TYPES.join(', ')} are supported`);
     };
-    return { shape, read, stored };
+    return { shape, read, stored, place };
   }
-  const place = { file: source, begin };
   if (dtype === 'F32')
     return { shape, place, read: (from, to) => new Float32Array(bytes.read(begin + 4 * from, begin + 4 * to).buffer) };
   const [width, widen] = OTHER_FLOATS[dtype as keyof typeof OTHER_FLOATS];

@@ -12,7 +12,7 @@ export interface TensorSource {
   readonly stored?: StoredBytes;
   /** Raw bytes of a tensor that its file holds in a 16-bit float type. */
   readonly half?: StoredBytes;
-  /** Where the bytes of a float32 or 16-bit tensor begin in its file. */
+  /** Where the bytes of a tensor begin in its file. Absent for float64, which is converted when it is copied. */
   readonly place?: { readonly file: string; readonly begin: number };
 }
 

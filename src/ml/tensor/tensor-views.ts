@@ -17,7 +17,8 @@ export function concatenated(parts: readonly TensorSource[], shape: readonly num
   return { shape, read, half: { type, byteLength: bytes.reduce((sum, size) => sum + size), read: readBytes } };
 }
 
-function gather<T extends Float32Array | Uint8Array>(
+/** Fills `into` with the elements from `begin` on, of consecutive parts that have `sizes`. */
+export function gather<T extends Float32Array | Uint8Array>(
   into: T,
   begin: number,
   sizes: readonly number[],

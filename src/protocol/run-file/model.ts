@@ -24,7 +24,7 @@ const MODEL_KEYS: Readonly<Record<(typeof ARCHITECTURES)[number], readonly strin
     'quantization',
   ],
   gpt2: ['layers', 'width', 'heads', 'base', 'lora', 'quantization'],
-  base: ['base', 'lora', 'quantization', 'config', 'tensors'],
+  base: ['base', 'lora', 'quantization', 'config', 'tensors', 'published'],
   mlp: ['hidden', 'task', 'personal'],
   cnn: ['stages', 'personal'],
   external: ['weights', 'unit', 'tokensPerStep'],
@@ -184,6 +184,19 @@ export const modelSchema = z
       .refine((tensors) => JSON.stringify(tensors).length <= MAX_CONFIG_CHARS, 'is too long')
       .optional()
       .describe('The tensor shapes of a base model that needs the PyTorch engine. Filled in automatically.'),
+    published: z
+      .strictObject({
+        format: z.enum(['mxfp4', 'fp8', 'nf4', 'fp4']).describe('The format of the quantized weights.'),
+        bytesPerWeight: z
+          .number()
+          .positive()
+          .max(8)
+          .describe("The mean over the layers' weights, in an island's memory."),
+      })
+      .optional()
+      .describe(
+        'With lora: a base that is published in four or eight bits, and that islands hold so. Filled in automatically.',
+      ),
   })
   .prefault({})
   .superRefine((model, context) => {

@@ -47,9 +47,11 @@ export class ProviderRun {
     this.#quota = new DiskQuota(state, options.site.name);
     this.#maxBytes = 1e9 * options.site.machine.diskGB;
     this.cacheBytes = Math.min(options.cacheBytes, DATA_CACHE_SHARE * this.#maxBytes);
-    this.baseCache = new BaseCache(baseCacheFolder(state), (baseBytes) =>
-      this.#trim(baseBytes + this.#need.stateBytes + this.cacheBytes, false),
-    );
+    this.baseCache = new BaseCache(baseCacheFolder(state), (baseBytes) => {
+      // The review only estimates the form in which the base is stored.
+      this.#requireQuota(baseBytes);
+      this.#trim(baseBytes + this.#need.stateBytes + this.cacheBytes, false);
+    });
   }
 
   /** Call before the model is downloaded. @throws HelioError HELIO-3002 if the run cannot fit in the quota */
@@ -57,7 +59,11 @@ export class ProviderRun {
     this.#need = diskNeedOf(job);
     const known = this.#earlierRecord();
     this.#folder ??= known && this.#options.folderOf(known.run);
-    const needBytes = this.#need.baseBytes + this.#need.stateBytes + this.cacheBytes;
+    this.#requireQuota(this.#need.baseBytes);
+  }
+
+  #requireQuota(baseBytes: number): void {
+    const needBytes = baseBytes + this.#need.stateBytes + this.cacheBytes;
     if (needBytes <= this.#maxBytes) return;
     throw new HelioError(
       'HELIO-3002',

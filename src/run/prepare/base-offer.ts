@@ -1,8 +1,10 @@
 import { createHash } from 'node:crypto';
 import { readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
+import { deflateRawSync } from 'node:zlib';
 import { modelChain } from '../../config/model-chain.ts';
 import { hubNameOf, placeOfModel, publishedHashes } from '../../hub/model.ts';
+import type { TensorSource } from '../../ml/tensor/tensor-source.ts';
 import { type BaseOffer, type HubSource, isValidHubSource } from '../../protocol/base-offer.ts';
 import type { Payload } from '../../protocol/frame.ts';
 import { contentHash, HASH_PATTERN } from '../../protocol/hash.ts';
@@ -10,6 +12,7 @@ import { orUndefined } from '../../util/attempt.ts';
 import { bytesOf, readJson, writeFileAtomic } from '../../util/files.ts';
 import { VERSION } from '../../util/package.ts';
 import { stateFolder } from '../../util/state-folder.ts';
+import { frozenFile, publishedFile } from './parameters.ts';
 import type { PreparedRun } from './prepare-run.ts';
 
 /** Describes a run's frozen base to its islands: its hash, and where the Hub has the same bytes. */
@@ -19,11 +22,35 @@ const MIN_STORED_BYTES = 2 ** 24;
 const SAMPLES = 64;
 const SAMPLE_BYTES = 4_096;
 
+/** `tensors` is set for the result of `publishedFile`. */
+type BasePayload = Payload & { readonly tensors?: ReadonlyMap<string, TensorSource> };
+
+export interface OfferedBases {
+  /** Null if the run has no base. */
+  readonly offered: { readonly payload: Payload; readonly offer: Promise<BaseOffer> } | null;
+  /** The 16-bit form of a published base, which is hashed at the first call. */
+  readonly expandedBase?: { readonly payload: Payload; offer(): Promise<BaseOffer> };
+}
+
+/** Starts to hash the base that current islands get. */
+export function offerBases(prepared: PreparedRun, signal: AbortSignal): OfferedBases {
+  const [frozen, published] = [frozenFile(prepared), publishedFile(prepared)];
+  if (frozen === null) return { offered: null };
+  const payload = published ?? frozen;
+  const offered = { payload, offer: offerBase(prepared, payload, signal) };
+  if (published === null) return { offered };
+  let expanded: Promise<BaseOffer> | undefined;
+  return {
+    offered,
+    expandedBase: { payload: frozen, offer: () => (expanded ??= offerBase(prepared, frozen, signal)) },
+  };
+}
+
 /**
  * Hashes the base in the background, unless this machine has hashed the same files before.
- * @param frozen the result of `frozenFile`
+ * @param frozen the result of `frozenFile` or `publishedFile`
  */
-export async function offerBase(prepared: PreparedRun, frozen: Payload, signal: AbortSignal): Promise<BaseOffer> {
+export async function offerBase(prepared: PreparedRun, frozen: BasePayload, signal: AbortSignal): Promise<BaseOffer> {
   const folder = placeOfModel(prepared.job.model.base!, prepared.dataFolder);
   const hub = orUndefined(() => hubSourceOf(prepared, folder, frozen));
   const file = frozen.length < MIN_STORED_BYTES ? undefined : orUndefined(() => hashFileOf(folder, frozen));
@@ -61,7 +88,7 @@ function headerOf(frozen: Payload): string {
 }
 
 /** Undefined unless the base is from the Hub, and every tensor is sent exactly as it was published. */
-function hubSourceOf({ job, base }: PreparedRun, folder: string, frozen: Payload): HubSource | undefined {
+function hubSourceOf({ job, base }: PreparedRun, folder: string, frozen: BasePayload): HubSource | undefined {
   const model = hubNameOf(job.model.base!);
   if (model === undefined) return undefined;
   const header = headerOf(frozen);
@@ -70,7 +97,7 @@ function hubSourceOf({ job, base }: PreparedRun, folder: string, frozen: Payload
   const files: string[] = [];
   const ranges: HubSource['ranges'] = [];
   for (const [name, { data_offsets: offsets }] of inOrder) {
-    const { place } = base!.sources.get(name)!;
+    const { place } = (frozen.tensors ?? base!.sources).get(name)!;
     if (place === undefined || path.resolve(path.dirname(place.file)) !== path.resolve(folder)) return undefined;
     if (!files.includes(place.file)) files.push(place.file);
     const [file, bytes, last] = [files.indexOf(place.file), offsets[1] - offsets[0], ranges.at(-1)];
@@ -82,6 +109,8 @@ function hubSourceOf({ job, base }: PreparedRun, folder: string, frozen: Payload
     const sha256 = hashes[path.basename(file)];
     return { path: path.basename(file), size: bytesOf(file), ...(sha256 !== undefined && { sha256 }) };
   };
-  const source = { model, header, files: files.map(describe), ranges };
+  // bitsandbytes has six tensors for each matrix, so that the header of a large model exceeds a message.
+  const deflated = frozen.tensors && { header: '', deflatedHeader: deflateRawSync(header).toString('base64') };
+  const source = { model, header, ...deflated, files: files.map(describe), ranges };
   return ranges.length > 0 && isValidHubSource(source) ? source : undefined;
 }

@@ -1,7 +1,14 @@
 import { parametersOf } from '../../ml/models/model.ts';
+import { asPublished } from '../../ml/models/published.ts';
 import { initializeParameter, type ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { layOutSafetensors, type SafetensorsLayout } from '../../ml/tensor/safetensors-layout.ts';
-import { inStoredPrecision, joinArrays, LazyArrays, lazySources } from '../../ml/tensor/tensor-source.ts';
+import {
+  inStoredPrecision,
+  joinArrays,
+  LazyArrays,
+  lazySources,
+  type TensorSource,
+} from '../../ml/tensor/tensor-source.ts';
 import { hasBaseFile } from '../../protocol/run-file/requirements.ts';
 import type { PreparedRun } from './prepare-run.ts';
 
@@ -33,9 +40,24 @@ export function withTrained(prepared: PreparedRun, trained: ParameterArrays): Pa
  * its reference model. The bytes are read lazily from the base model's files. 16-bit tensors keep their type, which
  * every released island reads.
  */
-export function frozenFile({ model, base, job }: PreparedRun): SafetensorsLayout | null {
+export function frozenFile(prepared: PreparedRun): SafetensorsLayout | null {
+  const tensors = frozenTensors(prepared);
+  return tensors && layOutSafetensors(new Map([...tensors].map(([name, each]) => [name, inStoredPrecision(each)])));
+}
+
+/** Like {@link frozenFile}, but a checkpoint of four or eight bits keeps them. Null unless the run has such a base. */
+export function publishedFile(
+  prepared: PreparedRun,
+): (SafetensorsLayout & { readonly tensors: ReadonlyMap<string, TensorSource> }) | null {
+  const frozen = prepared.job.model.published && frozenTensors(prepared);
+  if (!frozen) return null;
+  const { tensors, metadata } = asPublished(frozen);
+  return { ...layOutSafetensors(tensors, metadata), tensors };
+}
+
+function frozenTensors({ model, base, job }: PreparedRun): ReadonlyMap<string, TensorSource> | null {
   const specs = model === null ? [] : parametersOf(model);
   const frozen = specs.filter((spec) => spec.frozen === true || (job.dpo !== undefined && base?.has(spec.name)));
   if (!hasBaseFile(job) || base === undefined) return null;
-  return layOutSafetensors(new Map(frozen.map(({ name }) => [name, inStoredPrecision(base.sources.get(name)!)])));
+  return new Map(frozen.map(({ name }) => [name, base.sources.get(name)!]));
 }

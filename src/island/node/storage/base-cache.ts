@@ -16,12 +16,12 @@ const SETTINGS = 'limit.json';
 /** Two bases of nine billion 16-bit weights. */
 export const DEFAULT_BASE_CACHE_BYTES = 40e9;
 /** A base used this recently is not evicted, because another island may be about to load it. */
-const IN_USE_MS = 600_000;
+export const IN_USE_MS = 600_000;
 /** A download that has not grown for this long is given up. */
 const ABANDONED_MS = 86_400_000;
 
 export interface CachedBase {
-  /** The content hash (`protocol/hash.ts`). */
+  /** The content hash (`protocol/hash.ts`), or the `quantizedName` of a quantized base. */
   readonly hash: string;
   readonly file: string;
   readonly bytes: number;
@@ -32,6 +32,9 @@ type FileStatus = Omit<CachedBase, 'hash'>;
 
 /** The folder of base models that islands keep between runs. */
 export const baseCacheFolder = (stateFolder: string): string => path.join(stateFolder, 'bases');
+
+/** Where a download that is quantized records its progress. It counts as a download, and is deleted like one. */
+export const journalOf = (download: string): string => download.replace(/(\.part)?$/, '-0.part');
 
 /**
  * Frozen base models on disk, named by content hash, with a size limit and LRU eviction. Several processes may share
@@ -50,8 +53,12 @@ export class BaseCache {
   }
 
   get maxBytes(): number {
+    return this.#ownersLimit ?? DEFAULT_BASE_CACHE_BYTES;
+  }
+
+  get #ownersLimit(): number | undefined {
     const maxBytes = readJson<{ readonly maxBytes?: unknown } | null>(path.join(this.folder, SETTINGS))?.maxBytes;
-    return typeof maxBytes === 'number' && maxBytes >= 0 ? maxBytes : DEFAULT_BASE_CACHE_BYTES;
+    return typeof maxBytes === 'number' && maxBytes >= 0 ? maxBytes : undefined;
   }
 
   /** Stores a new limit for all islands that use the folder, and evicts what no longer fits. */
@@ -106,31 +113,41 @@ export class BaseCache {
     }
   }
 
-  #prepareFolder(needed?: string): void {
+  #prepareFolder(needed = ''): void {
     makeFolder(this.folder);
     const isAbandoned = ({ file, usedAtMs }: FileStatus): boolean =>
-      file !== needed && Date.now() - usedAtMs > ABANDONED_MS;
+      file !== needed && file !== journalOf(needed) && Date.now() - usedAtMs > ABANDONED_MS;
     this.#remove(this.downloads().filter(isAbandoned));
   }
 
   /**
    * Moves a download into the cache.
    * @param hash the hash that was computed from the file's bytes, never one that a peer merely declared
+   * @param mayExceed keeps it even beyond a limit above 0, because its run would download it again at every start
    * @returns the new path, or undefined if the file does not fit
    */
-  admit(download: string, hash: string, bytes: number): string | undefined {
+  admit(download: string, hash: string, bytes: number, mayExceed = false): string | undefined {
     const spaceBytes = this.maxBytes - bytes;
     const evicted = evictionsFor(
       this.list().filter((entry) => entry.hash !== hash),
       spaceBytes,
     );
-    if (spaceBytes < 0 || evicted.some(({ usedAtMs }) => Date.now() - usedAtMs < IN_USE_MS)) return undefined;
-    this.#remove(evicted);
+    const unused = evicted.filter(({ usedAtMs }) => Date.now() - usedAtMs >= IN_USE_MS);
+    const fits = spaceBytes >= 0 && unused.length === evicted.length;
+    if (!fits && !(mayExceed && this.maxBytes > 0)) return undefined;
+    this.#remove(unused);
     const file = path.join(this.folder, `${hash}.safetensors`);
     renamePath(download, file);
     touch(file);
     void this.verified.add(file, fingerprintOf(file));
     return file;
+  }
+
+  /** Deletes a finished run's base if the cache exceeds a limit that its owner has set. The next job may need it. */
+  release(hash: string): void {
+    const entries = this.list();
+    if (entries.reduce((sum, { bytes }) => sum + bytes, 0) > (this.#ownersLimit ?? Infinity))
+      this.#remove(entries.filter((entry) => entry.hash === hash));
   }
 
   /** Deletes all bases and downloads. @returns the bytes freed */

@@ -1,130 +1,28 @@
 import { createHash } from 'node:crypto';
-import { closeSync, constants, fstatSync, mkdtempSync, openSync, readSync, rmSync, writeSync } from 'node:fs';
+import { createReadStream, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { BaseQuantization } from '../../../ml/pytorch/engine-choice.ts';
 import type { BaseOffer } from '../../../protocol/base-offer.ts';
 import { cacheTagText, type HeldBytes } from '../../../protocol/cached-base.ts';
 import type { Content, Sink } from '../../../protocol/frame.ts';
 import { PIECE_BYTES } from '../../../protocol/hash.ts';
+import { orUndefined } from '../../../util/attempt.ts';
 import { requireDiskSpace } from '../../../util/disk-space.ts';
 import { explainSystemError } from '../../../util/errors.ts';
 import { bytesOf } from '../../../util/files.ts';
 import { bytes as bytesText } from '../../../util/format.ts';
-import type { BaseCache } from './base-cache.ts';
+import { type BaseCache, IN_USE_MS } from './base-cache.ts';
+import { BaseFile, type BaseFileOptions, removeFile } from './base-sink.ts';
+import { isQuantizedFrom, quantizedName } from './quantized-base.ts';
+import { QuantizingFile } from './quantizing-file.ts';
 import { fingerprintOf } from './verified-bases.ts';
 
-export interface BaseFileOptions {
-  /** Opens a cache entry for reading, instead of creating a file. */
-  readonly isCached?: boolean;
-  readonly verifiedHash?: Sink['verifiedHash'];
-  /** Continues the file if it exists, and leaves it for the next process unless it has been verified. */
-  readonly isResumable?: boolean;
-  /** Called when the content matches its hash. @returns the file's path in the cache, or undefined if it is not kept */
-  readonly keep?: (hash: string) => string | undefined;
-}
+export { BaseFile, type BaseFileOptions };
 
-/** Streams frozen base weights to a file. They may exceed memory, and the trainer reads them one tensor at a time. */
-export class BaseFile implements Sink {
-  #file: string;
-  readonly length: number;
-  readonly verifiedHash: Sink['verifiedHash'];
-  readonly #descriptor: number;
-  #keep: BaseFileOptions['keep'];
-  #isCached: boolean;
-  #isResumable: boolean;
-  #isOpen = true;
-  #isDamaged = false;
-
-  constructor(
-    file: string,
-    length: number,
-    { isCached = false, isResumable = false, keep, verifiedHash }: BaseFileOptions = {},
-  ) {
-    this.#file = file;
-    this.length = length;
-    this.verifiedHash = verifiedHash;
-    this.#isCached = isCached;
-    this.#keep = keep;
-    this.#isResumable = isResumable;
-    this.#descriptor = openSync(
-      file,
-      isCached ? 'r' : isResumable ? constants.O_RDWR | constants.O_CREAT : 'w+',
-      0o600,
-    );
-  }
-
-  /** Whether a transfer can still be received into this file, or taken from it. */
-  get isUsable(): boolean {
-    return this.#isOpen && !this.#isDamaged;
-  }
-
-  /** The offset at which a transfer can resume. A download is written in order, so its size is its progress. */
-  get heldBytes(): number {
-    const { size } = fstatSync(this.#descriptor);
-    return size >= this.length ? this.length : size - (size % PIECE_BYTES);
-  }
-
-  get file(): string {
-    return this.#file;
-  }
-
-  /** Moves a verified download into the cache, or deletes a damaged file so that it is downloaded again. */
-  checked(hash: string | null): void {
-    if (!this.#isOpen) return;
-    this.#isResumable = false;
-    this.#isDamaged = hash === null;
-    if (hash === null) return removeFile(this.#file);
-    const kept = this.#keep?.(hash);
-    this.#keep = undefined;
-    this.#file = kept ?? this.#file;
-    this.#isCached ||= kept !== undefined;
-  }
-
-  set(piece: Uint8Array, offset: number): void {
-    try {
-      this.#requireOpen();
-      for (let at = 0; at < piece.length; )
-        at += writeSync(this.#descriptor, piece, at, piece.length - at, offset + at);
-    } catch (error) {
-      throw explainSystemError(error, `store the base model in ${this.file}`);
-    }
-  }
-
-  subarray(begin: number, end: number): Uint8Array {
-    this.#requireOpen();
-    const bytes = new Uint8Array(Math.min(end, this.length) - begin);
-    for (let at = 0; at < bytes.length; ) {
-      const got = readSync(this.#descriptor, bytes, at, bytes.length - at, begin + at);
-      if (got === 0) throw explainSystemError(new Error('the file was truncated'), `read ${this.file}`);
-      at += got;
-    }
-    return bytes;
-  }
-
-  /** Throws once the file is closed, because its descriptor may have been reused for another file. */
-  #requireOpen(): void {
-    if (!this.#isOpen) throw explainSystemError(new Error('a newer download has replaced it'), `use ${this.file}`);
-  }
-
-  close(): void {
-    const isKept = this.#isCached || this.#isDamaged || (this.#isResumable && this.heldBytes > 0);
-    this.#isOpen = false;
-    closeSync(this.#descriptor);
-    if (!isKept) removeFile(this.#file);
-  }
-}
-
-function removeFile(file: string): void {
-  try {
-    rmSync(file, { force: true });
-  } catch {
-    // A leftover file only wastes space: no base is used without verification.
-  }
-}
-
-/** A smaller base is downloaded again sooner than a lock is worth waiting for. */
-const MIN_SHARED_BYTES = 2 ** 24;
+/** A smaller base is downloaded again so soon that it needs no lock, no resumption and no quantized copy. */
+export const MIN_SHARED_BYTES = 2 ** 24;
 /** Another island's download is awaited until it has not grown for this long. Verifying it can take minutes. */
 const STALL_TIMEOUT_MS = 300_000;
 const POLL_MS = 2_000;
@@ -141,6 +39,10 @@ export class BaseFiles {
   /** The download of the base that the host has announced. */
   #expected: { readonly hash: string; readonly file: BaseFile } | undefined;
   #unlock: (() => void) | undefined;
+  /** Set if the announced base, which has `bytes`, is stored quantized. */
+  #quantized: { readonly quantization: BaseQuantization; readonly bytes: number } | undefined;
+  /** The cache entry that the run uses, and the timer that keeps other islands from evicting it. */
+  #used: { readonly name: string; readonly timer: NodeJS.Timeout } | undefined;
 
   constructor(cache?: BaseCache, say: (sentence: string) => void = () => {}) {
     this.#cache = cache;
@@ -151,24 +53,79 @@ export class BaseFiles {
    * Opens the download of the base that the host has announced, where an earlier process may have left it. If another
    * island of this machine is downloading that base, waits for it.
    *
+   * @param wanted the only form in which the base is needed, if it is not needed as it is sent
    * @returns undefined if the base is in the cache
    * @throws HelioError HELIO-3002 if the disk cannot hold it
    */
-  async expect({ hash, bytes }: BaseOffer, signal: AbortSignal): Promise<BaseFile | undefined> {
+  async expect(
+    { hash, bytes }: BaseOffer,
+    signal: AbortSignal,
+    wanted?: BaseQuantization,
+  ): Promise<BaseFile | undefined> {
     const cache = this.#cache;
-    const isCached = (): boolean => cache?.use(hash)?.bytes === bytes;
-    if (isCached()) return undefined;
-    if (cache !== undefined && bytes >= MIN_SHARED_BYTES && bytes <= cache.maxBytes)
-      await this.#lock(cache, hash, signal);
+    const quantization = bytes >= MIN_SHARED_BYTES ? wanted : undefined;
+    this.#quantized = quantization && { quantization, bytes };
+    const name = quantization === undefined ? hash : quantizedName(hash, quantization);
+    const isCached = async (): Promise<boolean> =>
+      quantization === undefined ? cache?.use(hash)?.bytes === bytes : this.#openQuantized(name, hash, bytes, signal);
+    if (await isCached()) return undefined;
+    if (cache !== undefined && bytes >= MIN_SHARED_BYTES && cache.maxBytes > 0) await this.#lock(cache, name, signal);
     signal.throwIfAborted();
-    if (isCached()) {
+    if (await isCached()) {
       this.#releaseLock();
       return undefined;
     }
-    const shared = this.#unlock === undefined ? undefined : cache!.sharedDownload(hash);
+    const shared = this.#unlock === undefined ? undefined : cache!.sharedDownload(name);
     if (shared !== undefined && bytesOf(shared) > bytes) removeFile(shared);
-    this.#expected = { hash, file: this.#create(bytes, shared) };
-    return this.#expected.file;
+    const file = this.#create(bytes, shared);
+    if (file instanceof QuantizingFile) await file.resume(signal);
+    this.#expected = { hash, file };
+    return file;
+  }
+
+  /** Lets a cached quantized file stand for the announced base, if it was made from that base and is undamaged. */
+  async #openQuantized(name: string, hash: string, bytes: number, signal: AbortSignal): Promise<boolean> {
+    const entry = this.#cache?.use(name);
+    if (entry === undefined) return false;
+    const { verified } = this.#cache!;
+    if (!verified.has(entry.file)) {
+      const fingerprint = fingerprintOf(entry.file);
+      if (!(await isQuantizedFrom(entry.file, hash, signal))) {
+        this.#say('the cached base model is damaged, and is downloaded again');
+        removeFile(entry.file);
+        return false;
+      }
+      await verified.add(entry.file, fingerprint);
+    }
+    const file = orUndefined(() => new BaseFile(entry.file, bytes, { isCached: true, verifiedHash: hash }));
+    if (file === undefined) return false;
+    this.#expected = { hash, file: this.#retain(file) };
+    this.#markUsed(name);
+    this.#say(`using the cached base model (${bytesText(entry.bytes)} in ${this.#quantized!.quantization.format})`);
+    return true;
+  }
+
+  /** The format in which the announced base is stored, unless it is stored as it is sent. */
+  get format(): BaseQuantization['format'] | undefined {
+    return this.#quantized?.quantization.format;
+  }
+
+  /** The unverified bytes of the announced base from `start` on, if it is to be quantized and its original is cached. */
+  cachedOriginal({ hash, bytes }: BaseOffer, start: number): AsyncIterable<Uint8Array> | undefined {
+    const entry = this.#quantized && this.#cache?.list().find((each) => each.hash === hash && each.bytes === bytes);
+    return entry && createReadStream(entry.file, { start, highWaterMark: PIECE_BYTES });
+  }
+
+  /** Gives up the quantized form. The cached original is then verified and used like any other. */
+  useOriginal(): void {
+    this.#expected?.file.checked(null);
+    [this.#expected, this.#quantized] = [undefined, undefined];
+    this.#releaseLock();
+  }
+
+  #markUsed(name: string): void {
+    clearInterval(this.#used?.timer);
+    this.#used = { name, timer: setInterval(() => this.#cache!.use(name), IN_USE_MS / 2).unref() };
   }
 
   /** Takes the lock of the shared download, unless its holder has stalled or the cache cannot be written. */
@@ -219,6 +176,7 @@ export class BaseFiles {
     const keep = (): string => {
       if (verifiedHash === undefined) void verified.add(entry.file, fingerprint);
       this.#unusable.delete(hash);
+      this.#markUsed(hash);
       this.#say(`using the cached base model (${bytesText(entry.bytes)})`);
       return entry.file;
     };
@@ -244,20 +202,36 @@ export class BaseFiles {
 
   /** @param shared the locked download in the cache, which may have begun */
   #create(bytes: number, shared?: string): BaseFile {
+    // The size of a quantized file follows from the header, which arrives first.
+    if (this.#quantized?.bytes !== bytes) this.#requireRoom(bytes - (shared === undefined ? 0 : bytesOf(shared)));
+    return this.#retain(this.#makeInCache(bytes, shared) ?? this.#makeTemporary(bytes));
+  }
+
+  #requireRoom(missingBytes: number): void {
     const remedy =
       this.#cache === undefined
         ? 'Free some space there.'
         : 'Free some space, for example with `heliotrope cache clear`, or set HELIOTROPE_HOME to another disk.';
-    const missingBytes = bytes - (shared === undefined ? 0 : bytesOf(shared));
     this.#cache?.makeRoom(missingBytes);
     requireDiskSpace('the base model', missingBytes, this.#cache?.folder ?? tmpdir(), remedy);
-    return this.#retain(this.#makeInCache(bytes, shared) ?? this.#makeTemporary(bytes));
   }
 
-  close(): void {
+  #open(file: string, bytes: number, options: BaseFileOptions = {}): BaseFile {
+    if (this.#quantized?.bytes !== bytes) return new BaseFile(file, bytes, options);
+    const { quantization } = this.#quantized;
+    const requireRoom = (missingBytes: number): void => this.#requireRoom(missingBytes);
+    return new QuantizingFile(file, bytes, { ...options, quantization, requireRoom });
+  }
+
+  /** @param isFinished whether the run is over, so that its base need no longer be kept beyond the owner's limit */
+  close(isFinished = false): void {
     for (const file of this.#newest) file.close();
     this.#newest = [];
     this.#releaseLock();
+    const used = this.#used;
+    clearInterval(used?.timer);
+    if (isFinished && used !== undefined) orUndefined(() => this.#cache!.release(used.name));
+    this.#used = undefined;
     if (this.#folder !== undefined) rmSync(this.#folder, { recursive: true, force: true });
     this.#folder = undefined;
   }
@@ -275,15 +249,20 @@ export class BaseFiles {
     return this.#optionally(cache, () => {
       const file = shared ?? cache.newDownload();
       const admit = (hash: string): string | undefined => {
-        const kept = cache.admit(file, hash, bytes);
+        const quantization = this.#quantized?.bytes === bytes ? this.#quantized.quantization : undefined;
+        const [name, size] = [quantization ? quantizedName(hash, quantization) : hash, bytesOf(file)];
+        const kept = cache.admit(file, name, size, bytes >= MIN_SHARED_BYTES);
         if (kept === undefined && cache.maxBytes > 0)
           this.#say(
-            `the base model (${bytesText(bytes)}) does not fit in the cache and is deleted at exit; see \`heliotrope cache\``,
+            `the base model (${bytesText(size)}) does not fit in the cache and is deleted at exit; see \`heliotrope cache\``,
           );
-        if (kept !== undefined) this.#releaseLock();
+        if (kept === undefined) return undefined;
+        if (quantization) this.#say(`cached the base model (${bytesText(size)} in ${quantization.format})`);
+        this.#releaseLock();
+        this.#markUsed(name);
         return kept;
       };
-      return new BaseFile(file, bytes, {
+      return this.#open(file, bytes, {
         isResumable: shared !== undefined,
         keep: (hash) => this.#optionally(cache, () => admit(hash)),
       });
@@ -303,7 +282,7 @@ export class BaseFiles {
   #makeTemporary(bytes: number): BaseFile {
     try {
       this.#folder ??= mkdtempSync(path.join(tmpdir(), 'heliotrope-base-'));
-      return new BaseFile(path.join(this.#folder, `${this.#count++}.safetensors`), bytes);
+      return this.#open(path.join(this.#folder, `${this.#count++}.safetensors`), bytes);
     } catch (error) {
       throw explainSystemError(error, 'store the base model in the temporary folder');
     }

@@ -9,6 +9,7 @@ import { isWebFile } from '../../../data-loading/web-files.ts';
 import { physicalMemoryBytes } from '../../../ml/engine/machine-memory.ts';
 import { nodeRuntime } from '../../../ml/engine/node-runtime.ts';
 import type { Provider, Runtime } from '../../../ml/engine/session.ts';
+import { expandPublished } from '../../../ml/models/dequantize.ts';
 import { saveWeights } from '../../../ml/models/hugging-face.ts';
 import { inOriginalUnits } from '../../../ml/models/mlp.ts';
 import type { ModelConfig } from '../../../ml/models/model.ts';
@@ -208,7 +209,8 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
       );
     const opened =
       'file' in base ? openSafetensors(base.file) : readSafetensors(base, 'the base model sent by the coordinator');
-    const tensors = [...opened.tensors].map(([name, each]) => [name, interruptible(each, this.mustYield)] as const);
+    const expanded = expandPublished(opened, 'the base model');
+    const tensors = [...expanded].map(([name, each]) => [name, interruptible(each, this.mustYield)] as const);
     return { ...opened, tensors: new Map(tensors) };
   }
 

@@ -36,17 +36,17 @@ export class GradientThread {
     this.#pyTorch = options.preferred;
   }
 
-  /** @param base called only once an engine is found */
+  /** @param base called only once an engine is found, with undefined for the embedded one */
   async gradient(
     model: RecomputedModel,
-    base: () => Promise<VerifiedRun['base']>,
+    base: (pyTorch: PyTorchChoice | undefined) => Promise<VerifiedRun['base']>,
     request: GradientRequest,
   ): Promise<RecomputedGradient> {
     const { threads, requirePyTorch, preferred } = this.#options;
     const reason = pyTorchReasonOf(model, request.numerics);
     if (reason !== undefined) this.#pyTorch ??= await requirePyTorch(reason);
     const pyTorch = reason !== undefined ? this.#pyTorch : request.numerics.base === 'none' ? preferred : undefined;
-    return this.call('recompute', [{ ...model, base: await base(), threads }, request, pyTorch]);
+    return this.call('recompute', [{ ...model, base: await base(pyTorch), threads }, request, pyTorch]);
   }
 
   /** Calls a function of `check-thread.ts`. */

@@ -1,13 +1,15 @@
 /** The verifier's side of `wire.ts`: takes one check at a time from a host, and returns the recomputed gradient. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { BaseCache } from '../../../island/node/storage/base-cache.ts';
-import { BaseFiles } from '../../../island/node/storage/base-file.ts';
+import { BaseFiles, MIN_SHARED_BYTES } from '../../../island/node/storage/base-file.ts';
 import { type FetchBaseOptions, fetchBase } from '../../../island/node/storage/fetch-base.ts';
 import { DataRequests } from '../../../island/node/transport/data-requests.ts';
 import type { Route } from '../../../island/transport/route-search.ts';
+import { downloadFormatOf } from '../../../ml/pytorch/download-format.ts';
+import type { PyTorchChoice } from '../../../ml/pytorch/engine-choice.ts';
 import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import type { BaseOffer } from '../../../protocol/base-offer.ts';
-import { contentHash } from '../../../protocol/hash.ts';
+import { PieceHasher } from '../../../protocol/hash.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { bytes as bytesText } from '../../../util/format.ts';
 import { VERSION } from '../../../util/package.ts';
@@ -55,7 +57,7 @@ export async function runVerifier(options: VerifierOptions): Promise<void> {
 class Verifier {
   readonly #options: VerifierOptions;
   readonly #requests: DataRequests;
-  #base: { readonly hash: string; readonly files: BaseFiles; readonly file: string } | undefined;
+  #base: { readonly key: string; readonly files: BaseFiles; readonly file: string } | undefined;
   /** The model that the thread's engine holds. */
   #loaded = '';
   /** False after a base did not match its hash. */
@@ -112,7 +114,8 @@ class Verifier {
       const loaded = JSON.stringify([model, check.base?.hash]);
       if (loaded !== this.#loaded) await thread.rest();
       this.#loaded = loaded;
-      const base = async () => check.base && { file: await this.#baseFile(run, check.base) };
+      const base = async (pyTorch: PyTorchChoice | undefined) =>
+        check.base && { file: await this.#baseFile(check, check.base, pyTorch) };
       report = encodeResult(await thread.gradient(model, base, request));
       log(`recomputed a check of ${run} in ${((performance.now() - startMs) / 1000).toFixed(1)} s`);
     } catch (error) {
@@ -129,16 +132,27 @@ class Verifier {
   }
 
   /** Gets a base as an island does: from the cache, else from the Hub, and the rest from the host. */
-  async #baseFile(run: string, offer: BaseOffer): Promise<string> {
+  async #baseFile(
+    { run, model: { job }, request }: VerifierCheck,
+    offer: BaseOffer,
+    pyTorch: PyTorchChoice | undefined,
+  ): Promise<string> {
     const { baseCache, fromHub, log, signal } = this.#options;
     const { hash, bytes } = offer;
-    if (this.#base?.hash === hash) return this.#base.file;
+    const format = request.numerics.base;
+    // Islands may choose different formats. The original serves them all, unless it is too large to keep.
+    const isOnlyFormat = format === job.model.quantization || bytes > baseCache.maxBytes;
+    const isQuantized = format !== 'none' && isOnlyFormat && bytes >= MIN_SHARED_BYTES;
+    const key = `${hash} ${pyTorch !== undefined && isQuantized ? format : 'none'}`;
+    if (this.#base?.key === key) return this.#base.file;
     this.#base?.files.close();
     this.#base = undefined;
     const files = new BaseFiles(baseCache, log);
     try {
       const source = { fromHub: this.#usesHub ? fromHub : () => undefined, isPaused: () => false };
-      await fetchBase(files, offer, { ...source, log, signal });
+      const inFormat = { ...job, model: { ...job.model, quantization: format } };
+      const quantization = pyTorch !== undefined && isQuantized ? await downloadFormatOf(pyTorch, inFormat) : undefined;
+      await fetchBase(files, offer, { ...source, quantization, log, signal });
       const file = files.cached(hash) ?? files.cached(hash, 0) ?? files.make(bytes);
       let at = file.heldBytes;
       if (at < bytes) {
@@ -148,11 +162,13 @@ class Verifier {
           at = Math.min(bytes, at + piece.length);
         }
       }
-      const isIntact = (file.verifiedHash ?? (await contentHash(file))) === hash;
+      const hasher = new PieceHasher();
+      if (file.verifiedHash === undefined) hasher.addPrefix(file, bytes);
+      const isIntact = (file.verifiedHash ?? (await hasher.end())) === hash;
       file.checked(isIntact ? hash : null);
       this.#usesHub &&= isIntact;
       if (!isIntact) throw new Error('the base model does not match its hash, and will be downloaded again');
-      this.#base = { hash, files, file: file.file };
+      this.#base = { key, files, file: file.file };
       return file.file;
     } catch (error) {
       files.close();

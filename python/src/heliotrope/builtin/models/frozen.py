@@ -86,6 +86,25 @@ class FrozenMatrix(nn.Module):
         return [slice(begin, begin + rows) for begin in range(0, outputs, rows)]
 
 
+class TransposedMatrix(FrozenMatrix):
+    """The transpose of `stored`, whose format cannot be transposed without quantizing it again."""
+
+    def __init__(self, stored: FrozenMatrix) -> None:
+        super().__init__(torch.empty((stored.inputs, 0), dtype=torch.int8, device=stored.values.device))
+        self.stored, self.inputs = stored, len(stored.values)
+
+    def lookup(self, rows: Tensor | slice, dtype: torch.dtype = torch.float32) -> Tensor:
+        return self.stored.lookup(slice(None), dtype).T[rows]
+
+    def propagate(self, x: Tensor, bias: Tensor | None) -> Tensor:
+        y = self.stored.backpropagate(x)
+        return y if bias is None else y.add_(bias)
+
+    def backpropagate(self, gradient: Tensor, onto: Tensor | None = None) -> Tensor:
+        total = self.stored.propagate(gradient, None)
+        return total if onto is None else onto.add_(total)
+
+
 class _Linear(torch.autograd.Function):
     """Saves no tensor: the input's gradient needs only the matrix."""
 

@@ -15,10 +15,10 @@ from heliotrope.builtin.models.frozen import FrozenMatrix
 from heliotrope.builtin.models.libraries import load_library
 
 # Weights that share one float32 scale.
-_BLOCK = 64
+NF4_BLOCK = 64
 # Values that are compared at once. They stay in the CPU's cache for all 15 comparisons.
 _CPU_PIECE = 2**16
-NF4_BYTES_PER_WEIGHT = 0.5 + 4 / _BLOCK
+NF4_BYTES_PER_WEIGHT = 0.5 + 4 / NF4_BLOCK
 
 
 def has_nf4() -> bool:
@@ -33,10 +33,10 @@ def nf4_library() -> Any:
 
 def quantize_nf4(rows: Tensor) -> tuple[Tensor, Tensor]:
     """Packed values [rows, columns / 2] and scales [rows, blocks]. Rows are padded to whole blocks."""
-    padded = F.pad(rows.float(), (0, -rows.shape[1] % _BLOCK)).contiguous()
+    padded = F.pad(rows.float(), (0, -rows.shape[1] % NF4_BLOCK)).contiguous()
     if padded.is_cpu:
         return _quantize_on_cpu(padded)
-    packed, state = nf4_library().quantize_4bit(padded, blocksize=_BLOCK, quant_type="nf4")
+    packed, state = nf4_library().quantize_4bit(padded, blocksize=NF4_BLOCK, quant_type="nf4")
     return packed.view(len(rows), -1), state.absmax.view(len(rows), -1)
 
 
@@ -44,7 +44,7 @@ def _quantize_on_cpu(rows: Tensor) -> tuple[Tensor, Tensor]:
     """The same bits as `quantize_4bit`, whose binary search for each weight is five times slower on a CPU."""
     levels = nf4_library().get_4bit_type("nf4", device="cpu")
     midpoints = ((levels[:-1] + levels[1:]) / 2).numpy()
-    blocks = rows.detach().view(-1, _BLOCK)
+    blocks = rows.detach().view(-1, NF4_BLOCK)
     scales = blocks.abs().amax(1, keepdim=True)
     scaled = (blocks * (1 / scales.clamp(min=1e-38))).view(-1).numpy()
     codes = np.zeros(len(scaled), np.uint8)
@@ -70,7 +70,7 @@ class Nf4Matrix(FrozenMatrix):
         library, packed = nf4_library(), self.values[rows]
         shape = torch.Size((len(packed), 2 * packed.shape[1]))
         state = library.QuantState(
-            self.scales[rows].flatten(), shape, blocksize=_BLOCK, quant_type="nf4", dtype=dtype
+            self.scales[rows].flatten(), shape, blocksize=NF4_BLOCK, quant_type="nf4", dtype=dtype
         )
         values: Tensor = library.dequantize_4bit(packed.view(-1, 1), state)
         return values[:, : self.inputs]

@@ -1,19 +1,19 @@
 """Allocates a model that was built on the meta device, and reads its frozen base from a safetensors file.
 
 The file is read in small pieces, not mapped, so that loading needs no more memory than the result. Matrices
-that are streamed are quantized once, into an unnamed file beside the base.
+are streamed from the base itself if it has them in the wanted format (`base_file.py`). Otherwise they are
+quantized into an unnamed file beside it.
 """
 
 from __future__ import annotations
 
-import json
 import math
 import re
 import shutil
 import tempfile
 import weakref
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -24,8 +24,9 @@ from typing import Any, Literal, Protocol
 import torch
 from torch import Tensor, nn
 
+from heliotrope.builtin.models.base_file import BaseFile, Located, invalid_base
 from heliotrope.builtin.models.experts import FrozenExperts, holds_experts
-from heliotrope.builtin.models.frozen import FrozenMatrix, quantize
+from heliotrope.builtin.models.frozen import FrozenMatrix, TransposedMatrix, quantize
 from heliotrope.builtin.models.layers import Dense, Embedding
 from heliotrope.builtin.models.nf4 import NF4_BYTES_PER_WEIGHT, quantize_nf4
 from heliotrope.builtin.models.streamed import (
@@ -38,9 +39,6 @@ from heliotrope.builtin.models.streamed import (
 )
 from heliotrope.errors import HelioError, explain_os_error
 
-_TYPES = {"F32": torch.float32, "F16": torch.float16, "BF16": torch.bfloat16}
-# The limit of the safetensors format.
-_MAX_HEADER_BYTES = 100_000_000
 _PIECE_WEIGHTS = 2**20
 # Disk space that quantized layers leave for checkpoints and other programs.
 _DISK_RESERVE_BYTES = 2 * 10**9
@@ -115,6 +113,12 @@ def _frozen_parameters(model: nn.Module) -> Iterator[tuple[nn.Module, str, Tenso
                 yield module, name, meta, [_Source(name, meta.shape, index) for index in range(experts)]
 
 
+def quantizable_tensors(model: nn.Module, bits: int) -> dict[str, int]:
+    """The frozen tensors whose rows are quantized when the base is held in `bits`, and the bits of each."""
+    first = (sources[0] for *_, sources in _frozen_parameters(model) if sources)
+    return {source.name: source.bits(bits) or bits for source in first if not source.inputs_first}
+
+
 def frozen_bytes(model: nn.Module, base: Path | None, *, quantized: bool, four_bit: bool = False) -> int:
     """About the memory that `materialize` needs for the frozen weights. Without `base`, they have 16 bits."""
     if not quantized and base is not None and base.exists():
@@ -173,14 +177,16 @@ def allocate(model: nn.Module, device: torch.device, base: Openable | None) -> N
 def load_matrices(
     models: Sequence[nn.Module],
     device: torch.device,
-    base: Path,
+    base: Openable,
     holding: Holding,
     report: Callable[[str], None],
+    folder: Path | None = None,
 ) -> None:
     """Load the frozen matrices of the first model, after freeing those that it holds.
 
     :param models: allocated models; the others get the matrices that they share with the first
-    :raises HelioError: HELIO-4004 if `base` is damaged
+    :param folder: for a `base` that is no path and is readable only now: where streamed matrices are copied
+    :raises HelioError: HELIO-4004 if `base` is damaged, HELIO-3002 if `folder` has no room
     """
     sources = list(dict.fromkeys(source for *_, source in _places(models[:1])))
     if not sources:
@@ -199,9 +205,11 @@ def load_matrices(
     with _opened(base) as (file, files):
         assert file is not None
         if streamed:
-            matrices |= _streamed(file, base, streamed, device, holding, report)
-            # The base stays open for as long as a matrix reads from it.
-            weakref.finalize(file.tensors, files.pop_all().close)
+            path = base if isinstance(base, Path) else None
+            matrices |= _streamed(file, path, folder, streamed, device, holding, report)
+            if path is not None:
+                # The base stays open for as long as a matrix reads from it.
+                weakref.finalize(file.tensors, files.pop_all().close)
         for source in sources:
             if isinstance(matrices[source], _Unloaded):
                 matrices[source] = _resident(file, source, device, holding.bits)
@@ -212,22 +220,22 @@ def load_matrices(
 @contextmanager
 def _opened(
     base: Openable | None, model: nn.Module | None = None
-) -> Iterator[tuple[_BaseFile | None, ExitStack]]:
+) -> Iterator[tuple[BaseFile | None, ExitStack]]:
     """The base, unless `model` has no frozen parameters, and the stack that closes it."""
     is_needed = model is None or any(not p.requires_grad for p in model.parameters())
     try:
         with ExitStack() as files:
-            yield (_BaseFile(files.enter_context(base.open("rb"))) if is_needed and base else None), files
+            yield (BaseFile(files.enter_context(base.open("rb"))) if is_needed and base else None), files
     except OSError as error:
         raise explain_os_error(error, f"read the base weights in {base}") from error
 
 
 def _allocate(
-    model: nn.Module, device: torch.device, file: _BaseFile | None, shared_with: nn.Module | None
+    model: nn.Module, device: torch.device, file: BaseFile | None, shared_with: nn.Module | None
 ) -> None:
     frozen = list(_frozen_parameters(model))
     if missing := sorted({name for _, name, *_ in frozen} - (file.names if file else set())):
-        raise _invalid(f"did not send {', '.join(missing[:5])}")
+        raise invalid_base(f"did not send {', '.join(missing[:5])}")
     shared = {
         source: parent._modules[key] for parent, key, source in _places([shared_with] if shared_with else [])
     }
@@ -240,7 +248,7 @@ def _allocate(
         attribute = name.rpartition(".")[2]
         matrices: list[Any] = [shared.get(source) or _Unloaded(source) for source in sources]
         if not sources:
-            values = file.whole(name, meta.shape).to(device, torch.float32)
+            values = _whole(file, name, meta.shape).to(device, torch.float32)
             setattr(module, attribute, nn.Parameter(values, requires_grad=False))
         elif meta.ndim == 3:
             delattr(module, attribute)
@@ -254,7 +262,7 @@ def _places(models: Sequence[nn.Module]) -> Iterator[tuple[nn.Module, str, _Sour
     """The parent, attribute and source of each frozen matrix."""
     for parent in (module for model in models for module in model.modules()):
         for key, child in parent._modules.items():
-            if isinstance(child, FrozenMatrix):
+            if isinstance(child, FrozenMatrix) and not isinstance(parent, FrozenMatrix):
                 yield parent, key, child.source
 
 
@@ -267,125 +275,159 @@ def _quantized(rows: Tensor, device: torch.device, bits: int | None) -> Sequence
     return quantize_nf4(rows.to(device)) if bits == 4 else quantize(rows) if bits == 8 else [rows]
 
 
-def _resident(file: _BaseFile, source: _Source, device: torch.device, bits: int | None) -> FrozenMatrix:
-    outputs, inputs = source.shape[::-1] if source.inputs_first else source.shape[-2:]
-    pieces = [file.whole(source.name, source.shape).T] if source.inputs_first else file.pieces(source)
+def _piece_rows(outputs: int, inputs: int) -> list[tuple[int, int]]:
+    rows = max(1, _PIECE_WEIGHTS // inputs)
+    return [(first, min(outputs, first + rows)) for first in range(0, outputs, rows)]
+
+
+def _floats(located: Located, begin: int, end: int, device: torch.device) -> Tensor:
+    """A range of a matrix's rows, in the type in which a file of floats would have them."""
+    stored = located.stored
+    rows = stored.read(0, stored.parts[0].shape[0]) if located.is_transposed else stored.read(begin, end)
+    if located.decoded is None:
+        return rows.values
+    values = rows.to(device).lookup(slice(None), located.decoded)
+    return values.T[begin:end].contiguous() if located.is_transposed else values
+
+
+def _whole(file: BaseFile, name: str, shape: torch.Size) -> Tensor:
+    if len(shape) < 2 or file.has_floats(name):
+        return file.floats(name, shape)
+    located = (file.matrix(name, shape, index) for index in range(math.prod(shape[:-2])))
+    return torch.stack([_floats(each, 0, shape[-2], torch.device("cpu")) for each in located]).view(shape)
+
+
+def _as_stored(file: BaseFile, located: Located, source: _Source, bits: int | None) -> StoredMatrix | None:
+    """The matrix in the file, if that is the format that `bits` asks for."""
+    bits = source.bits(bits)
+    if file.bits is not None and located.bits not in (None, bits):
+        raise HelioError(
+            "HELIO-2003",
+            f"The base model was stored in {file.bits} bits, but {source.name} is needed in another format.",
+            "Start the island again.",
+        )
+    return located.stored if bits is None else located.quantized if bits == located.bits else None
+
+
+def _converted(
+    located: Located, source: _Source, device: torch.device, bits: int | None
+) -> Iterator[Sequence[Tensor]]:
+    """The values and any scales of consecutive ranges of rows."""
+    outputs, inputs = source.shape[-2:]
+    for begin, end in [(0, outputs)] if located.is_transposed else _piece_rows(outputs, inputs):
+        yield _quantized(_floats(located, begin, end, device), device, source.bits(bits))
+
+
+def _joined(pieces: Iterable[Sequence[Tensor]], outputs: int, device: torch.device) -> list[Tensor]:
     held: list[Tensor] = []
     begin = 0
-    for piece in pieces:
-        parts = _quantized(piece, device, source.bits(bits))
+    for parts in pieces:
         held = held or [torch.empty(outputs, p.shape[1], dtype=p.dtype, device=device) for p in parts]
         for whole, part in zip(held, parts, strict=True):
-            whole[begin : begin + len(piece)] = part
-        begin += len(piece)
-    return matrix_of(held, inputs)
+            whole[begin : begin + len(part)] = part
+        begin += len(parts[0])
+    return held
+
+
+def _resident(file: BaseFile, source: _Source, device: torch.device, bits: int | None) -> FrozenMatrix:
+    if source.inputs_first:
+        rows = _whole(file, source.name, source.shape).T
+        parts = _joined([_quantized(rows, device, source.bits(bits))], len(rows), device)
+        return matrix_of(parts, rows.shape[1])
+    located = file.matrix(source.name, source.shape, source.index)
+    stored = _as_stored(file, located, source, bits)
+    if stored is None:
+        parts = _joined(_converted(located, source, device, bits), source.shape[-2], device)
+        return matrix_of(parts, source.shape[-1])
+    outputs = stored.parts[0].shape[0]
+    pieces = (list(stored.read(*rows).buffers()) for rows in _piece_rows(outputs, stored.inputs))
+    matrix = stored.build(_joined(pieces, outputs, device), stored.inputs)
+    return TransposedMatrix(matrix) if located.is_transposed else matrix
 
 
 def _streamed(
-    file: _BaseFile,
-    base: Path,
+    file: BaseFile,
+    base: Path | None,
+    folder: Path | None,
     sources: Sequence[_Source],
     device: torch.device,
     holding: Holding,
     report: Callable[[str], None],
 ) -> dict[_Source, FrozenMatrix]:
-    originals = {source: StoredMatrix([file.extent(source)], source.shape[-1]) for source in sources}
-    stored = originals if holding.bits is None else _stored(file, base, sources, device, holding)
+    """:param base: None if `file` cannot be read later"""
+    bits = holding.bits
+    located = {source: file.matrix(source.name, source.shape, source.index) for source in sources}
+    found = {s: _as_stored(file, located[s], s, bits) for s in sources if base is not None}
+    stored = {source: each for source, each in found.items() if each is not None}
+    transposed = {source for source in stored if located[source].is_transposed}
+    others = {source: located[source] for source in sources if source not in stored}
+    folder = folder or (base.parent if base else Path(tempfile.gettempdir()))
+    # A verifier shares its disk with the host, which will write a merged model of the base's size.
+    reserve_bytes = _DISK_RESERVE_BYTES + (base.stat().st_size if base and holding.streamed_rows else 0)
+    copies = _copied(others, folder, reserve_bytes, device, bits) if others else {}
     loads: dict[_Source, Callable[[int, int], FrozenMatrix]] = {}
-    if stored is None:
-        report(f"{base.parent} has no room for the quantized layers, so each use quantizes them again")
+    if copies is None and base is None:
+        raise HelioError(
+            "HELIO-3002",
+            f"No space left in {folder} for the layers of the model that do not fit in memory.",
+            "Free some space there, or use a device with more memory.",
+        )
+    if copies is None:
+        report(f"{folder} has no room for the quantized layers, so each use quantizes them again")
 
         def requantized(source: _Source, begin: int, end: int) -> FrozenMatrix:
-            rows = originals[source].read(begin, end).values.to(device)
-            return matrix_of(_quantized(rows, device, source.bits(holding.bits)), rows.shape[1])
+            rows = _floats(located[source], begin, end, device).to(device)
+            return matrix_of(_quantized(rows, device, source.bits(bits)), rows.shape[1])
 
-        loads = {source: partial(requantized, source) for source in sources}
-    elif holding.streamed_rows:
-        loads = {source: stored[source].read for source in sources}
-    else:
-        numbers = sorted({source.layer or 0 for source in sources})
-        layers = [[source for source in sources if source.layer == number] for number in numbers]
+        loads = {source: partial(requantized, source) for source in others}
+    stored |= copies or {}
+    if holding.streamed_rows:
+        loads |= {source: each.read for source, each in stored.items()}
+    elif stored:
+        numbers = sorted({source.layer or 0 for source in stored})
+        layers = [[s for s in sources if s.layer == number and s in stored] for number in numbers]
         window = LayerWindow([[stored[source] for source in layer] for layer in layers], device)
         for number, layer in enumerate(layers):
             loads |= {source: partial(window.rows, number, index) for index, source in enumerate(layer)}
-    return {s: StreamedMatrix(s.shape[-2], s.shape[-1], device, loads[s]) for s in sources}
+    return {
+        s: TransposedMatrix(StreamedMatrix(s.shape[-1], s.shape[-2], device, loads[s]))
+        if s in transposed
+        else StreamedMatrix(s.shape[-2], s.shape[-1], device, loads[s])
+        for s in sources
+    }
 
 
-def _stored(
-    file: _BaseFile, base: Path, sources: Sequence[_Source], device: torch.device, holding: Holding
+def _copied(
+    matrices: Mapping[_Source, Located],
+    folder: Path,
+    reserve_bytes: int,
+    device: torch.device,
+    bits: int | None,
 ) -> dict[_Source, StoredMatrix] | None:
-    """Quantize the matrices into a file that disappears with them. None if the disk cannot hold it."""
-    assert holding.bits is not None
-    # A verifier shares its disk with the host, which will write a merged model of the base's size.
-    reserve_bytes = _DISK_RESERVE_BYTES + (base.stat().st_size if holding.streamed_rows else 0)
-    needed_bytes = sum(source.quantized_bytes(holding.bits) for source in sources)
+    """Convert the matrices into a file that disappears with them. None if the disk cannot hold it."""
+    needed_bytes = sum(
+        source.quantized_bytes(bits)
+        if bits
+        else source.weights * (each.decoded or each.stored.parts[0].dtype).itemsize
+        for source, each in matrices.items()
+    )
     with suppress(OSError), ExitStack() as files:
-        if shutil.disk_usage(base.parent).free < needed_bytes + reserve_bytes:
+        if shutil.disk_usage(folder).free < needed_bytes + reserve_bytes:
             return None
-        target = TensorFile(files.enter_context(tempfile.TemporaryFile(dir=base.parent)))
+        target = TensorFile(files.enter_context(tempfile.TemporaryFile(dir=folder)))
         stored: dict[_Source, StoredMatrix] = {}
         end = 0
-        for source in sources:
+        for source, located in matrices.items():
             extents: list[Extent] = []
             row = 0
-            for piece in file.pieces(source):
-                for number, part in enumerate(_quantized(piece, device, source.bits(holding.bits))):
+            for parts in _converted(located, source, device, bits):
+                for number, part in enumerate(parts):
                     if row == 0:
                         extents.append(Extent(target, end, (source.shape[-2], part.shape[1]), part.dtype))
                         end += extents[-1].size_bytes
                     target.write(part, extents[number].offset_of(row))
-                row += len(piece)
+                row += len(parts[0])
             stored[source] = StoredMatrix(extents, source.shape[-1])
         weakref.finalize(target, files.pop_all().close)
         return stored
     return None
-
-
-class _BaseFile:
-    def __init__(self, file: BufferedReader) -> None:
-        self.tensors = TensorFile(file)
-        header_bytes = int.from_bytes(file.read(8), "little")
-        self._data_offset = 8 + header_bytes
-        try:
-            self._header = json.loads(file.read(min(header_bytes, _MAX_HEADER_BYTES)))
-            self.names: set[str] = set(self._header.keys())
-        except (ValueError, AttributeError):
-            raise _invalid("sent base weights that are not a safetensors file") from None
-
-    def whole(self, name: str, shape: torch.Size) -> Tensor:
-        offset, dtype = self._locate(name, shape)
-        return self._read(name, torch.empty(shape, dtype=dtype), offset)
-
-    def extent(self, source: _Source) -> Extent:
-        offset, dtype = self._locate(source.name, source.shape)
-        offset += source.index * source.weights * dtype.itemsize
-        return Extent(self.tensors, offset, (source.shape[-2], source.shape[-1]), dtype)
-
-    def pieces(self, source: _Source) -> Iterator[Tensor]:
-        """Consecutive ranges of a matrix's rows, in its stored type."""
-        extent = self.extent(source)
-        outputs, inputs = extent.shape
-        rows = max(1, _PIECE_WEIGHTS // inputs)
-        for first in range(0, outputs, rows):
-            piece = torch.empty((min(rows, outputs - first), inputs), dtype=extent.dtype)
-            yield self._read(source.name, piece, extent.offset_of(first))
-
-    def _locate(self, name: str, shape: torch.Size) -> tuple[int, torch.dtype]:
-        match self._header[name]:
-            case {"dtype": str(kind), "shape": stored, "data_offsets": [int(begin), int(end)]} if (
-                kind in _TYPES and stored == list(shape) and begin >= 0
-            ) and end - begin == math.prod(shape) * _TYPES[kind].itemsize:
-                return self._data_offset + begin, _TYPES[kind]
-            case _:
-                raise _invalid(f"sent {name}, but not as floats of shape {list(shape)}")
-
-    def _read(self, name: str, tensor: Tensor, offset: int) -> Tensor:
-        if not self.tensors.read_into(tensor, offset):
-            raise _invalid(f"sent base weights that end within {name}")
-        return tensor
-
-
-def _invalid(what: str) -> HelioError:
-    return HelioError(
-        "HELIO-4004", f"The coordinator {what}.", "Both sides must run the same version of Heliotrope."
-    )

@@ -27,6 +27,7 @@ export const OLDEST_PROTOCOL = 7;
  * - stream: the island can train on streamed text (`streamIndexSchema` in `delivery.ts`).
  * - rl: the island can be a learner or a rollout island in reinforcement learning (`rl.ts`).
  * - preview: `admitted` describes a run that has a base model, so that the island can check it before the download.
+ * - published-base (island): reads a base in the four or eight bits in which it was published (`model.published`).
  * - hand-over: the island passes its optimizer state to the next island, and loads that of the last (`hand-over.ts`).
  * - ranges (island): trains on the batches that the coordinator leases to it (`ranges.ts`).
  * - transformers, nf4, dpo and the other names in `run-file/requirements.ts` (island): has that feature.
@@ -63,6 +64,7 @@ export const CAPABILITIES = [
   'any-model-type',
   'router-loss',
   'grouped-split',
+  'published-base',
 ] as const;
 export type Capability = (typeof CAPABILITIES)[number];
 

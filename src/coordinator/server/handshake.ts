@@ -1,4 +1,3 @@
-import type { BaseOffer } from '../../protocol/base-offer.ts';
 import { MAX_HELLO_BYTES } from '../../protocol/messages.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
 import { holdsOutOwn } from '../../protocol/run-file/job.ts';
@@ -17,6 +16,7 @@ import { JOIN_REQUEST_MS, type JoinRequest, JoinRequests } from './join-requests
 import { leaseSupportOf } from './lease-support.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello, Peer, Resume } from './peer.ts';
+import { BaseOffers } from './served-base.ts';
 import { requireSplitRule } from './split-readers.ts';
 import { requireTableReader } from './table-readers.ts';
 import { requireTextReader } from './text-readers.ts';
@@ -57,20 +57,13 @@ export class Handshake {
   readonly #joinRequests: JoinRequests;
   /** Admitted islands that have not sent `resume`. Until then, no event is logged and no invitation use counted. */
   readonly #resuming = new Map<Peer, NodeJS.Timeout>();
-  /** Set until the base is hashed. */
-  #hashing: Promise<void> | undefined;
-  #baseOffer: BaseOffer | undefined;
+  readonly #baseOffers: BaseOffers;
 
   constructor(options: ServerOptions, context: HandshakeContext) {
     this.#options = options;
     this.#context = context;
     this.#joinRequests = new JoinRequests(options.nowMs);
-    const hashed = (offer?: BaseOffer): void => {
-      this.#baseOffer = offer;
-      this.#hashing = undefined;
-    };
-    // A failure is reported when the base is sent.
-    this.#hashing = options.baseOffer?.then(hashed, () => hashed());
+    this.#baseOffers = new BaseOffers(options);
   }
 
   get joinRequests(): readonly JoinRequest[] {
@@ -192,13 +185,14 @@ export class Handshake {
   /** Waits for the hash of the base here: as an effect, that wait would hold up the merges of other islands. */
   async #admission(peer: Peer, hello: Hello): ReturnType<typeof admission> {
     const admitted = await this.#authenticate(peer, hello);
-    if (this.#hashing === undefined || admitted.kind !== 'admitted') return admitted;
+    const hashing = admitted.kind === 'admitted' ? this.#baseOffers.hashing(hello.capabilities) : undefined;
+    if (hashing === undefined) return admitted;
     const notice = setTimeout(() => {
       this.#context.waits(peer, HASH_TIMEOUT_MS);
       const what = 'The host is hashing the base model, which it does once.';
       peer.channel.send({ kind: 'standing', ...explainedStatus('waiting', 'host-hashes-base', what) });
     }, HASH_NOTICE_MS);
-    await this.#hashing;
+    await hashing;
     clearTimeout(notice);
     // Another island may have taken the name meanwhile.
     return this.#authenticate(peer, hello);
@@ -281,7 +275,7 @@ export class Handshake {
     peer.channel.agree(peer.capabilities);
     peer.isOtherVersion = hello.software !== `heliotrope ${version}`;
     this.#context.arrives(peer, leaseMs);
-    const base = this.#baseOffer;
+    const base = this.#baseOffers.for(peer.capabilities);
     const { resumeMs = RESUME_TIMEOUT_MS + (base?.hub === undefined ? 0 : base.bytes / HUB_BYTES_PER_MS) } =
       this.#options;
     this.#resuming.set(peer, setTimeout(() => this.#expire(peer), resumeMs).unref());

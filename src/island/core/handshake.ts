@@ -29,7 +29,11 @@ export type HelloFields = Pick<
   | 'answers'
 >;
 
-const NOT_IN_BROWSERS = ['rl', ...REQUIREMENTS.filter((each) => each.needsPyTorch).map((each) => each.capability)];
+const NOT_IN_BROWSERS = [
+  'rl',
+  'published-base',
+  ...REQUIREMENTS.filter((each) => each.needsPyTorch).map((each) => each.capability),
+];
 
 /**
  * Builds the `hello` message: the island's identity, capabilities and signature of the challenge for this run.

@@ -222,6 +222,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     fetchBase: (offer) =>
       fetchBase(bases, offer, {
         fromHub: (source, from) => options.baseFromHub?.(source, from, options.link?.down),
+        quantization: choice?.kind === 'pytorch' ? choice.baseQuantization : undefined,
         isPaused: () => PAUSES_DOWNLOADS.includes(options.rules?.rest?.reason ?? ''),
         onBytes: options.onBytes,
         log: options.log,
@@ -347,7 +348,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     trace?.flush();
     await exchange.release();
     await trainer.release().catch(() => {});
-    bases.close();
+    bases.close(ending === 'finished');
     files.close();
     if (ending === 'finished' && folder !== undefined) deletePieceCache(folder);
   }

@@ -45,10 +45,9 @@ import { Checkpoints } from '../checkpoints/live-checkpoints.ts';
 import { saveCheckpoint } from '../checkpoints/run-checkpoint.ts';
 import { StoredRestorePoints } from '../checkpoints/stored-restore-points.ts';
 import { DeliveredShards } from '../data/delivered-shards.ts';
-import { offerBase } from '../prepare/base-offer.ts';
+import { offerBases } from '../prepare/base-offer.ts';
 import { settingsOf } from '../prepare/coordinator-settings.ts';
 import { noticesOf } from '../prepare/notices.ts';
-import { frozenFile } from '../prepare/parameters.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
 import { openTrackers, type Trackers } from '../trackers/trackers.ts';
 import { startVerification } from '../verification/start-verification.ts';
@@ -241,9 +240,8 @@ async function openParts(
       return writeLogs();
     },
   });
-  const base = frozenFile(prepared);
   const hashing = new AbortController();
-  const offered = base && { payload: base, offer: offerBase(prepared, base, hashing.signal) };
+  const { offered, expandedBase } = offerBases(prepared, hashing.signal);
   const trusted = shards && options.verifiers?.offer({ name, prepared, base: offered, say, ended: hashing.signal });
   const checks = startVerification({
     run,
@@ -268,8 +266,9 @@ async function openParts(
       data: shards,
       dataFiles: webFiles(job),
       preparation: JSON.stringify(prepared.preparation),
-      base,
+      base: offered?.payload ?? null,
       baseOffer: offered?.offer,
+      expandedBase,
       settings,
       state,
       recoveredMs,

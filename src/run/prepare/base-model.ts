@@ -12,6 +12,7 @@ import {
   modelForContext,
   needsPyTorch,
 } from '../../ml/models/model.ts';
+import { publishedForm } from '../../ml/models/published.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import type { LazyArrays } from '../../ml/tensor/tensor-source.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -45,10 +46,20 @@ export async function prepareBase(job: Job, dataFolder: string, isNew: boolean):
     const own = basePreparation(folder);
     const text = isNew ? await baseTokenizer(job, dataFolder, own) : { preparation: own, notices: [] };
     const { lora, notices } = isNew && given !== undefined ? resolveLora(given, model) : { lora: given, notices: [] };
+    // A run that began with the expanded base keeps it.
+    const mayPublish = lora !== undefined && (isNew || job.model.published !== undefined);
+    const published = mayPublish ? publishedForm(opened.parameters.sources) : undefined;
     return {
       job: {
         ...job,
-        model: { architecture: 'base', base, lora, ...(quantization && { quantization }), ...jobModelOf(model) },
+        model: {
+          architecture: 'base',
+          base,
+          lora,
+          ...(quantization && { quantization }),
+          ...jobModelOf(model),
+          ...(published && { published }),
+        },
       },
       model,
       parameters: opened.parameters,
@@ -115,6 +126,7 @@ function matchingModel(job: Job, base: ModelConfig): LanguageConfig {
     quantization: _quantization,
     config: _config,
     tensors: _tensors,
+    published: _published,
     ...specified
   } = job.model;
   if (architecture === 'gpt2' && base.architecture !== 'gpt2')

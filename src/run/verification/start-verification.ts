@@ -14,7 +14,7 @@ import { HelioError } from '../../util/errors.ts';
 import { streamPiecesAtomic } from '../../util/files.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { RestorePoints } from '../checkpoints/restore-points.ts';
-import { frozenFile } from '../prepare/parameters.ts';
+import { frozenFile, publishedFile } from '../prepare/parameters.ts';
 import type { BuiltinRun, PreparedRun } from '../prepare/prepare-run.ts';
 import { endStepChecks, findingsIn, SharedFindings } from './findings-file.ts';
 import type { Claimed, Judgement } from './judge.ts';
@@ -85,7 +85,7 @@ const WRITING = new Map<string, Promise<void>>();
 
 /** Writes the frozen base weights to one file, once and in chunks, so that the run is not blocked. */
 async function baseOf(prepared: PreparedRun, folder: string): Promise<Assignment['base']> {
-  const frozen = frozenFile(prepared);
+  const frozen = publishedFile(prepared) ?? frozenFile(prepared);
   if (frozen === null) return null;
   const file = path.join(folder, 'base.safetensors');
   if (existsSync(file)) return { file };

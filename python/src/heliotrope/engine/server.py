@@ -32,6 +32,9 @@ def serve(channel: Channel, *, is_distributed: bool) -> NoReturn:
                 _check(request)
                 channel.send({"isReply": True}, b"")
                 continue
+            if request["op"] == "download_format":
+                channel.send({"isReply": True, "quantization": _download_format(request)}, b"")
+                continue
             if engine is not None and request["op"] == "create":
                 # Free the model before the next is sized. Reusing the process saves the imports.
                 engine = None
@@ -77,6 +80,14 @@ def _check(request: Header) -> None:
     from heliotrope.builtin.preflight import check_job
 
     check_job(request["job"], select_device(request["device"]), ranks=request.get("ranks", 1))
+
+
+@_importing()
+def _download_format(request: Header) -> Header | None:
+    from heliotrope.builtin.devices import select_device
+    from heliotrope.builtin.download_format import download_format
+
+    return download_format(request["job"], select_device(request["device"]))
 
 
 @_importing()

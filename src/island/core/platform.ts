@@ -15,6 +15,7 @@ import type { Role } from '../../protocol/rl.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import type { Terms } from './contract.ts';
+import type { PausedStore } from './paused-store.ts';
 
 /** Everything that an island session needs from the platform it runs on (Node or a browser). */
 
@@ -52,6 +53,8 @@ export interface IslandPlatform {
   readonly privacy?: SitePrivacy | undefined;
   /** Without this store, the host can verify only whole rounds. */
   answers?(run: string): AnswerStore;
+  /** Without this store, the island uploads its optimizer state at every pause. */
+  paused?(run: string): PausedStore;
   readonly openedSums?: OpenedSumsStore | undefined;
   /** The owner's rules for when to train; undefined to train at all times. */
   readonly rules?: OwnerRules | undefined;

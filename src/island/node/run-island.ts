@@ -43,6 +43,7 @@ import type { BaseCache } from './storage/base-cache.ts';
 import { BaseFiles } from './storage/base-file.ts';
 import { fetchBase } from './storage/fetch-base.ts';
 import { modelSink } from './storage/model-sink.ts';
+import { PausedFiles } from './storage/paused-files.ts';
 import { ReceiptFile } from './storage/receipt-file.ts';
 import { spillThreshold } from './storage/spill-threshold.ts';
 import { TraceFile } from './storage/trace-file.ts';
@@ -236,6 +237,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     evaluates: options.evaluates && !isCapped,
     privacy,
     answers: (run) => answerFiles(options.stateFolder(run)),
+    paused: (run) => new PausedFiles(options.stateFolder(run)),
     openedSums: options.openedSums,
     role: options.role,
     exchangesDirectly,
@@ -264,7 +266,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
   const { over = (inner) => inner } = options;
   const bases = new BaseFiles(options.baseCache, options.log);
   const files = new FloatFiles();
-  const sink = ({ kind }: Content, bytes: number): Sink => {
+  const sink = ({ kind }: Pick<Content, 'kind'>, bytes: number): Sink => {
     if (kind === 'base') return bases.make(bytes);
     const { runId } = session;
     if (kind !== 'global' || bytes < (minStoredBytes ?? defaultStoredBytes) || bytes % 4 !== 0 || runId === undefined)
@@ -284,6 +286,8 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
         globalOf: (fragment, version) => session.globalOf(fragment, version),
       });
   const openWire: OpenWire = (route, handlers) => openWebSocket(route, handlers, link?.down);
+  const paused = (): PausedFiles | undefined =>
+    session.runId === undefined || session.isPrepared ? undefined : new PausedFiles(options.stateFolder(session.runId));
   const own = new ReconnectingConnection({
     ...options,
     openWire,
@@ -296,7 +300,11 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
         spillThreshold(readWelcome(message).welcome, options.routes, host.pyTorchDevice),
       );
     },
-    bases,
+    bases: {
+      tags: () => [...(paused()?.held() ?? []), ...bases.tags()],
+      cached: (hash, bytes) =>
+        paused()?.model(hash, () => sink({ kind: 'global' }, bytes)) ?? bases.cached(hash, bytes),
+    },
     extend: butterflyExtension(direct),
   });
   const connection = over(own);

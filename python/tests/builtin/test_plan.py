@@ -20,6 +20,7 @@ from heliotrope.builtin.plan import (  # noqa: E402
     Workload,
     choose_plan,
     common_plan,
+    formats_of,
     plan_after_oom,
     smallest_plan,
 )
@@ -142,6 +143,15 @@ def test_backing_off_ends_at_the_plan_that_preflight_checks(monkeypatch: pytest.
     assert plans[-1] == smallest_plan(job_of(), LONG, CUDA)
     bases = list(dict.fromkeys((plan.bits, plan.streamed_layers) for plan in plans))
     assert bases == [(None, 0), (8, 0), (4, 0), (4, 8), (4, 14), (4, 20), (4, 24)]
+
+
+def test_a_quantized_file_is_streamed_instead_of_quantized_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    fake_gpu(monkeypatch, major=8)
+    in_int8, in_fp8 = (replace(LONG, stored_formats=each) for each in ((8,), (None, 4)))
+    plans = [choose_plan(job_of(), in_int8, CUDA, free_gb * GB) for free_gb in (80, 2)]
+    assert [(plan.bits, plan.streamed_layers > 0) for plan in plans] == [(8, False), (8, True)]
+    assert [formats_of(job_of(), in_fp8, CUDA, exact=each) for each in (False, True)] == [[None, 4], [None]]
+    assert formats_of(job_of(), replace(in_fp8, four_bit_base_bytes=0), CUDA, exact=False) == [None]
 
 
 def test_offloads_only_what_the_host_can_hold() -> None:

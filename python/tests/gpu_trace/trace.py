@@ -27,7 +27,7 @@ from heliotrope.builtin import learner as learner_module
 from heliotrope.builtin import preflight
 from heliotrope.builtin.footprint import workload_of
 from heliotrope.builtin.learner import DataShape, Learner
-from heliotrope.builtin.plan import Plan, choose_plan, smallest_plan
+from heliotrope.builtin.plan import Plan, choose_plan
 from heliotrope.builtin.preflight import GPU_RESERVE_BYTES
 from heliotrope.errors import HelioError
 from tests.gpu_trace.counter import OperatorCounter
@@ -48,6 +48,8 @@ class Case:
     length: int | None = None
     # Instead of the model's own number.
     layers: int | None = None
+    # With `planOnly`: the GPUs that preflight counts on.
+    gpus: int = 1
     # The RAM of the traced PC.
     hostGB: float = 64  # noqa: N815
     # Keys that replace those of the job. Those of `model` and `inner` are added, and None removes one.
@@ -85,11 +87,11 @@ class Tracer:
         facts = {
             "job": job,
             "parameters": sum(p.numel() for p in model.parameters() if not p.requires_grad),
-            "minBytes": workload.peak_bytes(smallest_plan(job, workload, CUDA)) + GPU_RESERVE_BYTES,
+            "minBytes": preflight.min_bytes(model, job, CUDA, case.gpus),
         }
         try:
             with patch.object(preflight, "build_model", lambda *_: model):
-                preflight.check_job(job, CUDA, card_bytes)
+                preflight.check_job(job, CUDA, card_bytes, case.gpus)
         except HelioError as error:
             return facts | {"refusal": str(error)}
         plan = choose_plan(job, workload, CUDA, free_bytes, exact="rl" in job, compile=False)

@@ -1,4 +1,7 @@
-"""Estimates the memory that training a model needs. The model may be on the meta device."""
+"""Estimates the memory that training a model needs. The model may be on the meta device.
+
+`src/plan/footprint.ts` repeats the terms of a GPU for hosts and markets. A test holds the two equal.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +20,7 @@ from heliotrope import _platform
 from heliotrope.builtin import devices
 from heliotrope.builtin.losses import chunk_logits
 from heliotrope.builtin.models.attention import chunk_scores, chunked_modules
+from heliotrope.builtin.models.base_file import stored_form
 from heliotrope.builtin.models.cnn import Cnn
 from heliotrope.builtin.models.experts import FrozenExperts, holds_experts
 from heliotrope.builtin.models.frozen import block_weights
@@ -30,9 +34,11 @@ from heliotrope.errors import HelioError
 
 # Share of the host's memory that offloaded checkpoints may ask for. Pinned sizes round up to a power of two.
 _OFFLOAD_SHARE = 0.4
-# Of a block's float32 activations: what remains in half precision, and its gradients in transit. Routing to
-# experts makes more temporary copies.
-_HALF_SHARE, _GRADIENT_SHARE, _ROUTED_GRADIENT_SHARE = 0.55, 0.17, 0.52
+# Of a block's float32 activations: what remains in half precision, and its gradients in transit.
+_HALF_SHARE, _GRADIENT_SHARE = 0.56, 0.17
+# More is in transit per token and channel if a matrix is dequantized in parts, whose products are summed in
+# float32, and if tokens are copied to their experts. The latter also covers validation, which is in float32.
+_BYTES_PER_WIDEST, _BYTES_PER_ROUTED = 8, 7
 # At the peak of one chunk, with the copies in other types and the gradients.
 _BYTES_PER_LOGIT, _BYTES_PER_SCORE = 8, 16
 _LAYER_NUMBER = re.compile(r"\.(\d+)\.")
@@ -79,6 +85,11 @@ def workload_of(
     if device.type != "cpu" and isinstance(model, LanguageModel):
         activations = _on_gpu(activations, model, job, device, sharded=sharded)
     stored_bytes, half_bytes = (frozen_bytes(model, file, quantized=False) for file in (base, None))
+    form, layer_weights = stored_form(job, base), streamable_weights(model)
+    weight_bytes: float = 4 if not reference_bytes and stored_bytes > 1.5 * half_bytes else 2
+    if form.weight_bytes is not None:
+        weight_bytes = form.weight_bytes
+        stored_bytes = half_bytes = half_bytes - int((2 - weight_bytes) * sum(layer_weights))
     host = _platform.host_memory()
     host_bytes = host.limit_bytes if alone else host.available_bytes
     return Workload(
@@ -91,11 +102,12 @@ def workload_of(
         activations=activations,
         four_bit_base_bytes=frozen_bytes(model, base, quantized=True, four_bit=True) if has_nf4() else 0,
         compiles=isinstance(model, LanguageModel) and model.compiles and not has_records(job),
-        layer_weights=streamable_weights(model),
-        stored_weight_bytes=4 if not reference_bytes and stored_bytes > 1.5 * half_bytes else 2,
+        layer_weights=layer_weights,
+        stored_weight_bytes=weight_bytes,
         # An Apple GPU shares the host's memory, and the passes of RL do not offload.
         offload_bytes=0 if device.type == "mps" or "rl" in job else _OFFLOAD_SHARE * host_bytes / ranks,
         sharded=sharded,
+        stored_formats=form.formats,
     )
 
 
@@ -169,16 +181,19 @@ def _expert_stacks(model: nn.Module) -> list[torch.Size]:
     return []
 
 
+def _routed_channels(model: LanguageModel) -> int:
+    """Over a token's experts: the model's width, which each projection reads or writes, and their own."""
+    if not (stacks := _expert_stacks(model)):
+        return 0
+    active = size_of(model.settings, "num_experts_per_tok") or size_of(model.settings, "top_k_experts") or 1
+    width = model.head.width
+    return active * (width + min(math.prod(shape[1:]) // width for shape in stacks))
+
+
 def _unsaved_floats(model: LanguageModel, job: Mapping[str, Any]) -> int:
     """`saved_per_token` counts the inputs of experts, which only their own gradients need."""
-    lora, stacks = job["model"].get("lora"), _expert_stacks(model)
-    if lora is None or lora.get("experts") or not stacks:
-        return 0
-    active = getattr(model.settings, "num_experts_per_tok", None) or 1
-    # The model's width, which each projection reads or writes, and the expert's own.
-    width = model.head.width
-    inner = min(math.prod(shape[1:]) // width for shape in stacks)
-    return int(1.5 * active * (width + inner))
+    lora = job["model"].get("lora")
+    return 0 if lora is None or lora.get("experts") else int(1.5 * _routed_channels(model))
 
 
 def _on_gpu(
@@ -195,25 +210,33 @@ def _on_gpu(
     pairs = tokens * context if is_eager or window <= context else 0
     layer_bytes = plain.layer_bytes + (0 if is_eager else 4 * pairs)
     # Dequantizing needs the values and their scaled copy.
-    matrices = [math.prod(p.shape[-2:]) for p in model.parameters() if p.ndim > 1]
-    block_bytes = 2 * min(block_weights(device), max(matrices))
+    matrices = {name: p.shape[-2:] for name, p in model.named_parameters() if p.ndim > 1}
+    block_bytes = 2 * min(block_weights(device), max(map(math.prod, matrices.values())))
     logits = min(chunk_logits(device), tokens * job["batch"] * model.head.rows)
     loss_bytes = block_bytes + _BYTES_PER_LOGIT * logits * (2 if "rl" in job or model.head.logit_cap else 1)
     if chunked_modules(model):
         scores = size_of(settings, "num_attention_heads") * context * tokens * job["batch"]
-        block_bytes = max(block_bytes, _BYTES_PER_SCORE * min(chunk_scores(device), scores))
+        # The MLP, which holds most of a block's activations, has not run yet, or is done.
+        loss_bytes = max(loss_bytes, _BYTES_PER_SCORE * min(chunk_scores(device), scores))
     # Autocast keeps a 16-bit copy of each trained weight. A sharded model casts again in the backward pass.
     cast_bytes = 0 if sharded else 2 * sum(p.numel() for p in model.parameters() if p.requires_grad)
-    gradient_share = _ROUTED_GRADIENT_SHARE if _expert_stacks(model) else _GRADIENT_SHARE
+    in_parts = [
+        max(shape)
+        for name, shape in matrices.items()
+        if _LAYER_NUMBER.search(name) and math.prod(shape) > block_weights(device)
+    ]
+    transit_bytes = max(
+        int(_GRADIENT_SHARE * plain.layer_bytes),
+        _BYTES_PER_WIDEST * tokens * max(in_parts, default=0),
+        _BYTES_PER_ROUTED * tokens * _routed_channels(model),
+    )
     # An RL learner computes in float32. Unfused attention keeps its scores in float32.
     keeps_float32 = "rl" in job or not devices.has_fused_attention(device)
     return replace(
         plain,
         layer_bytes=layer_bytes,
         half_layer_bytes=0 if keeps_float32 else int(_HALF_SHARE * layer_bytes),
-        other_bytes=plain.other_bytes
-        + (8 if is_eager else 3) * pairs
-        + int(gradient_share * plain.layer_bytes),
+        other_bytes=plain.other_bytes + (8 if is_eager else 3) * pairs + transit_bytes,
         block_work_bytes=block_bytes + cast_bytes,
         loss_work_bytes=loss_bytes + cast_bytes,
     )

@@ -103,7 +103,8 @@ class Activations:
     half_layer_bytes: int = 0
     # Tokens in a full row.
     row_tokens: int = 1
-    # Whatever the rows: temporaries while a block computes, and while the loss does, in half precision.
+    # Whatever the rows: temporaries while a block computes, in half precision; and in place of a block's
+    # activations, those of a chunk of logits or of attention scores.
     block_work_bytes: int = 0
     loss_work_bytes: int = 0
 
@@ -167,11 +168,13 @@ class Workload:
     # For each block, the frozen weights that can be streamed.
     layer_weights: tuple[int, ...] = ()
     # Bytes of a weight in the base's file.
-    stored_weight_bytes: int = 2
+    stored_weight_bytes: float = 2
     # Host memory that a GPU's offloaded checkpoints may take.
     offload_bytes: float = math.inf
     # Whether the sizes are those of one rank's shard.
     sharded: bool = False
+    # The only formats that a quantized base file allows, as in `formats_of`.
+    stored_formats: tuple[int | None, ...] | None = None
 
     def resident_bytes(
         self, plan: Plan | None = None, *, quantized: bool = False, four_bit: bool = False
@@ -305,6 +308,12 @@ def formats_of(
     job: Mapping[str, Any], workload: Workload, device: torch.device, *, exact: bool
 ) -> Sequence[int | None]:
     """The bits per frozen weight that this island may use, best first. None is the stored precision."""
+    if workload.stored_formats is not None:
+        first, *others = workload.stored_formats
+        return [
+            first,
+            *(bits for bits in others if not exact and (bits != 4 or workload.four_bit_base_bytes)),
+        ]
     named = job["model"].get("quantization")
     if named == "nf4":
         return [4]

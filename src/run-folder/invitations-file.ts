@@ -8,6 +8,8 @@ import { secretFile } from './run-secrets.ts';
 export interface IssuedInvitation extends Pick<Invitation, 'id' | 'uses' | 'expiresAt'> {
   /** The CLI command that created the invitation. */
   readonly by: 'serve' | 'invite';
+  /** The island for which it was created. */
+  readonly name?: string | undefined;
   /** For paid islands, the probability that an update is verified by recomputation. */
   readonly checked?: number | undefined;
   /** Set if the market has ended the access of the invitation's machine. The coordinator applies it when it starts. */
@@ -20,6 +22,7 @@ const issuedSchema = z.object({
   uses: z.int(),
   expiresAt: z.number(),
   by: z.enum(['serve', 'invite']).default('invite'),
+  name: z.string().optional(),
   checked: z.number().min(0).max(1).optional(),
   isRevoked: z.boolean().optional(),
 });
@@ -27,11 +30,11 @@ const issuedSchema = z.object({
 /** @throws HelioError when it cannot be written */
 export function recordInvitation(
   folder: string,
-  { id, uses, expiresAt, by, checked, isRevoked }: IssuedInvitation,
+  { id, uses, expiresAt, by, name, checked, isRevoked }: IssuedInvitation,
 ): void {
   const file = secretFile(folder, FILE);
   try {
-    appendFileSync(file, `${JSON.stringify({ id, uses, expiresAt, by, checked, isRevoked })}\n`, { mode: 0o600 });
+    appendFileSync(file, `${JSON.stringify({ id, uses, expiresAt, by, name, checked, isRevoked })}\n`, { mode: 0o600 });
   } catch (error) {
     throw explainSystemError(error, `write ${file}`);
   }

@@ -28,7 +28,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   join: 'selected simulatedHome siteClock runFolder config priority service',
   site: 'cap delta name data out threads patience state html',
   deploy: 'name gpus script island out image nodes cpus memory maxPrice namespace claim',
-  invite: 'list',
+  invite: 'list name',
   receipts: 'island host',
   provide: 'page lan port standby yes uninstall',
   relay: `${ADDRESS} name state merges dataCache patience streams`,

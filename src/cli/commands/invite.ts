@@ -1,5 +1,6 @@
 import path from 'node:path';
 import { Option } from 'commander';
+import { islandNameOf, JOIN_DEFAULTS } from '../../api/join/options.ts';
 import { Grants } from '../../host/auth/grants.ts';
 import {
   hasSecureLinks,
@@ -30,6 +31,8 @@ export interface InviteOptions {
   /** Seconds until the invitation expires; default: one day, or 90 for a verifier. */
   readonly expires?: number;
   readonly uses: number;
+  /** The island that the invitation is for. */
+  readonly name?: string;
   readonly list?: boolean;
   readonly revoke?: string;
   readonly andIslands?: boolean;
@@ -42,13 +45,14 @@ interface Invited {
   readonly invitation: string;
   readonly islands: number;
   readonly revoked: boolean;
+  readonly names?: readonly string[];
 }
 
 export function registerInvite({ command, finish, context }: Registrar): void {
   command(
     'invite [run]',
     'create an invitation link for a run that is hosted on this machine',
-    '  heliotrope invite my-run --expires 24h --uses 5\n  heliotrope invite --role verifier   # for all runs of this server',
+    '  heliotrope invite my-run --expires 24h --uses 5\n  heliotrope invite my-run --name ada   # for one volunteer\n  heliotrope invite --role verifier   # for all runs of this server',
   )
     .addOption(
       new Option('--role <role>', 'role to grant: island trains, and verifier recomputes the checks of rented islands')
@@ -61,7 +65,8 @@ export function registerInvite({ command, finish, context }: Registrar): void {
       duration,
     )
     .option('--uses <n>', 'maximum number of islands that may use the invitation', whole(1, 1_000_000), 1)
-    .option('--list', 'list all invitations and how many islands joined with each')
+    .option('--name <name>', 'the island that the invitation is for; the printed command and --list show it')
+    .option('--list', 'list all invitations and the islands that joined with each')
     .option('--revoke <id>', 'revoke an invitation')
     .addOption(new RenamedOption('andIslands', '--evict', 'with --revoke: also remove the islands that joined with it'))
     .action(async (run: string | undefined, options: InviteOptions) => finish(await invite(run, options, context())));
@@ -73,6 +78,7 @@ export async function invite(
   context: CommandContext,
 ): Promise<number> {
   const { expires = DAY_S, uses, role, list, revoke, andIslands } = options;
+  const name = invitedName(options);
   if (role === 'verifier' && list !== true && revoke === undefined) return inviteVerifier(run, options, context);
   if (run === undefined)
     throw new HelioError(
@@ -108,15 +114,31 @@ export async function invite(
     uses,
     expiresAt,
   });
-  recordInvitation(folder, { id, uses, expiresAt, by: 'invite' });
+  recordInvitation(folder, { id, uses, expiresAt, by: 'invite', name });
   if (context.json) printJson({ run, role, id, uses, expiresAt: new Date(1000 * expiresAt).toISOString(), link });
   else {
-    print(`heliotrope join '${link}'`);
+    print(joinCommand(link, name));
     if (isLoopbackOnly(served))
       tell(`only this machine can use the link; for other machines, restart the host with: ${openingCommand(folder)}`);
     tell(`to revoke it: heliotrope invite ${run} --revoke ${id}`);
   }
   return 0;
+}
+
+/** Without a fixed name, a restarted island is a new one, and finds its invitation used up. */
+const joinCommand = (link: string, name: string | undefined): string =>
+  `heliotrope join '${link}'${name === undefined ? '' : ` --name ${name}`}`;
+
+/** @throws HelioError HELIO-1006 */
+function invitedName({ name, uses, role, list, revoke }: InviteOptions): string | undefined {
+  if (name === undefined) return undefined;
+  if (uses === 1 && role === 'island' && list !== true && revoke === undefined)
+    return islandNameOf({ ...JOIN_DEFAULTS, name });
+  throw new HelioError(
+    'HELIO-1006',
+    '--name applies only to a new invitation for one island.',
+    'Remove it. To remove an island, find its ID with --list, and use --revoke ID --evict.',
+  );
 }
 
 /** Creates a link for a trusted verifier. Without a run, it is valid for all runs of the server in the runs folder. */
@@ -152,7 +174,7 @@ function inviteVerifier(run: string | undefined, options: InviteOptions, context
 /** Creates an invitation to a run on another host of the same cluster. That host signs the link and keeps the list. */
 async function inviteElsewhere(
   run: string,
-  { expires = DAY_S, uses, role, list, revoke }: InviteOptions,
+  { expires = DAY_S, uses, role, list, revoke, name }: InviteOptions,
   missing: unknown,
   context: CommandContext,
 ): Promise<number> {
@@ -170,7 +192,7 @@ async function inviteElsewhere(
   const { id, expiresAt } = claimedInvitation(readLink(link).invitation ?? '')!;
   if (context.json) printJson({ run, role, id, uses, expiresAt: new Date(1000 * expiresAt).toISOString(), link });
   else {
-    print(`heliotrope join '${link}'`);
+    print(joinCommand(link, name));
     tell(`to revoke it, on the machine of its host: heliotrope invite ${run} --revoke ${id}`);
   }
   return 0;
@@ -179,7 +201,7 @@ async function inviteElsewhere(
 const WHAT: Readonly<Record<Listed['by'], string>> = {
   serve: 'the link that serve prints',
   invite: 'a link created by invite',
-  other: 'a join code, or created elsewhere',
+  other: 'a join code, an approved request, or created elsewhere',
 };
 
 interface Listed extends Invited {
@@ -187,12 +209,15 @@ interface Listed extends Invited {
   /** The use limit and expiry; null if this host did not create the invitation, as with a join code. */
   readonly uses: number | null;
   readonly expiresAt: string | null;
+  /** The island for which it was created. */
+  readonly name?: string | undefined;
 }
 
 const described = (invited: Invited, issued: IssuedInvitation | undefined): Listed => ({
   ...invited,
   by: issued?.by ?? 'other',
   uses: issued?.uses ?? null,
+  name: issued?.name,
   expiresAt: issued === undefined ? null : new Date(1000 * issued.expiresAt).toISOString(),
 });
 
@@ -214,10 +239,12 @@ function show(invitations: readonly Listed[], context: CommandContext): number {
   else if (invitations.length === 0) print('This run has no invitations.');
   else {
     print(`${'ID'.padEnd(14)} ${'islands'.padEnd(16)} ${'valid until, UTC'.padEnd(18)} what`);
-    for (const { invitation, islands, revoked, uses, expiresAt, by } of invitations) {
+    for (const { invitation, islands, revoked, uses, expiresAt, by, name, names = [] } of invitations) {
       const used = `${integer(islands)}${uses === null ? '' : ` of ${integer(uses)}`}`;
       const until = revoked ? 'revoked' : (expiresAt?.slice(0, 16).replace('T', ' ') ?? '–');
-      print(`${invitation.padEnd(14)} ${used.padEnd(16)} ${until.padEnd(18)} ${WHAT[by]}`);
+      const joined = names.length === 0 ? '' : `; used by ${names.join(', ')}${islands > names.length ? ', …' : ''}`;
+      const what = `${WHAT[by]}${name === undefined ? '' : ` for ${name}`}${joined}`;
+      print(`${invitation.padEnd(14)} ${used.padEnd(16)} ${until.padEnd(18)} ${what}`);
     }
   }
   return 0;

@@ -2,7 +2,7 @@ import { createRoute, type OpenAPIHono, z } from '@hono/zod-openapi';
 import { json } from '../../net/openapi.ts';
 import { receiptSchema } from '../../protocol/receipts.ts';
 import { keysOf } from '../core/persistent-map.ts';
-import { countOf } from '../core/roster.ts';
+import { allIslands, countOf } from '../core/roster.ts';
 import type { RunState } from '../core/state.ts';
 import type { ServerOptions } from '../server/options.ts';
 import type { SignedReceipt } from '../store/receipts.ts';
@@ -14,7 +14,18 @@ export interface HostRouteHandlers {
 }
 
 const id = z.string().regex(/^[A-Za-z0-9_-]{1,32}$/);
-const invitationSchema = z.object({ invitation: id, islands: z.int(), revoked: z.boolean() }).openapi('Invitation');
+const MAX_NAMES = 10;
+const invitationSchema = z
+  .object({
+    invitation: id,
+    islands: z.int(),
+    revoked: z.boolean(),
+    names: z
+      .array(z.string())
+      .optional()
+      .describe(`In the list: up to ${MAX_NAMES} of the islands that joined with it.`),
+  })
+  .openapi('Invitation');
 const signedSchema = z.object({ receipt: receiptSchema, signature: z.string() }).openapi('SignedReceipt');
 const island = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/);
 const body = z.strictObject({ islands: z.boolean().default(false) });
@@ -55,8 +66,10 @@ export function addHostRoutes(app: OpenAPIHono, { state, revoke, receipts }: Hos
   app.openapi(ROUTES.list, (c) => {
     const { islands, revoked = {} } = state();
     const ids = [...new Set([...keysOf(islands.byInvitation), ...Object.keys(revoked)])].toSorted();
+    const joined = Map.groupBy(allIslands(islands), ({ invitation }) => invitation);
+    const namesOf = (each: string): string[] => (joined.get(each) ?? []).slice(0, MAX_NAMES).map(({ name }) => name);
     return c.json(
-      ids.map((each) => described(state(), each)),
+      ids.map((each) => ({ ...described(state(), each), names: namesOf(each) })),
       200,
     );
   });

@@ -10,6 +10,7 @@ import type { Event } from '../core/events.ts';
 import { leaseOf } from '../core/leases.ts';
 import { countOf, islandOf } from '../core/roster.ts';
 import type { LocalFragmentState, RunState } from '../core/state.ts';
+import { hashOf } from '../store/blobs.ts';
 import { requireCapabilities } from './capabilities.ts';
 import { requireEncoding } from './encoding-readers.ts';
 import { JOIN_REQUEST_MS, type JoinRequest, JoinRequests } from './join-requests.ts';
@@ -116,7 +117,7 @@ export class Handshake {
     }
     // Check admission again: another island may have taken the name while this one awaited approval.
     this.#admission(peer, hello)
-      .then(() => peer.socket.readyState === peer.socket.OPEN && this.#admit(peer, hello, null))
+      .then(() => peer.socket.readyState === peer.socket.OPEN && this.#admit(peer, hello, approvalOf(hello)))
       .catch((error: unknown) => this.#context.refuse(peer, error));
     return true;
   }
@@ -265,9 +266,10 @@ export class Handshake {
     const isOff = runKindOf(job).name === 'built-in' && settings.evaluation.parts === 0;
     peer.evaluates = hello.evaluates && hasHeldOut && !isOff;
     peer.masking = settings.outer.secureAggregation === undefined ? undefined : hello.masking;
-    const { host, engine, threads, place } = hello;
+    const { host, engine, threads, place, publicProfile } = hello;
     const through = peer.relay === undefined ? {} : { relay: peer.relay };
     peer.machine = { host, device: engine.device, threads, ...(place === undefined ? {} : { place }), ...through };
+    if (publicProfile !== undefined) peer.machine = { ...peer.machine, publicProfile };
     if (peer.role !== undefined) peer.machine = { ...peer.machine, role: peer.role };
     peer.upBitsPerS = hello.upBitsPerS;
     peer.invitation = invitation;
@@ -303,6 +305,12 @@ export class Handshake {
     });
   }
 }
+
+/** An approved island gets an invitation of its own, by which the host can remove it. */
+const approvalOf = ({ island, key }: Hello): Peer['invitation'] => ({
+  id: `ok-${hashOf(Buffer.from(`${island} ${key}`)).slice(0, 11)}`,
+  uses: 1,
+});
 
 /** Checks the protocol version before the schema, so that version skew is not reported as a malformed hello. */
 export function requireVersion(text: string): void {

@@ -26,6 +26,7 @@ export interface Machine {
   readonly engine?: EngineReport | undefined;
   readonly threads: number;
   readonly place?: IslandLocation | undefined;
+  readonly publicProfile?: Hello['publicProfile'];
   readonly relay?: string | undefined;
   readonly role?: Hello['role'];
 }

@@ -17,7 +17,9 @@ export default defineConfig({
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
     rollupOptions: {
-      input: Object.fromEntries(['index', 'join', 'home'].map((name) => [name, path.join(root, `${name}.html`)])),
+      input: Object.fromEntries(
+        ['index', 'join', 'home', 'public'].map((name) => [name, path.join(root, `${name}.html`)]),
+      ),
     },
   },
   // The browser island's worker starts nested workers.

@@ -105,7 +105,7 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
           'listen',
           'maxUp',
         ],
-        ...['maxDown', 'streams'],
+        ...['maxDown', 'streams', 'publicName', 'publicRegion'],
       ],
       when: ({ argument }) => argument === undefined,
       why: 'on the list of runs',
@@ -113,7 +113,10 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
     },
     { names: ['at'], when: isLink, why: "with an invitation link, which has the host's address" },
     {
-      names: ['name', 'state', 'dataCache', 'evaluate', 'role', 'trace', 'listen', 'maxUp', 'streams'],
+      names: [
+        ...['name', 'state', 'dataCache', 'evaluate', 'role', 'trace', 'listen', 'maxUp', 'streams'],
+        ...['publicName', 'publicRegion'],
+      ],
       when: ({ argument }) => /[#&]verifier=/.test(String(argument)),
       why: "with a verifier's link",
     },

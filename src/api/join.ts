@@ -31,7 +31,7 @@ import { firstSelection, laterSelections } from './join/engine.ts';
 import { accessOf, followContract, openFederation, ownDataWarnings } from './join/federation.ts';
 import { openHome } from './join/home.ts';
 import { resolveLink } from './join/link.ts';
-import { islandNameOf, type JoinOptions } from './join/options.ts';
+import { islandNameOf, type JoinOptions, publicProfileOf } from './join/options.ts';
 import { openStorage } from './join/storage.ts';
 import { showComparison } from './show-comparison.ts';
 import type { JoinResult } from './types.ts';
@@ -60,6 +60,7 @@ export async function joinRun(
   const site = given.site === undefined ? undefined : readSiteFile(given.site);
   const options = withMachineLimits(given, site);
   const name = islandNameOf(options);
+  const publicProfile = publicProfileOf(options, site?.publicProfile);
   const { notify: log, environment } = context;
   // `train` sets HELIOTROPE_KEY_FILE: its islands keep their checkpoints in the run folder, but not their keys.
   const keyFile = environment.HELIOTROPE_KEY_FILE || path.join(options.state ?? stateFolder(environment), 'island.key');
@@ -130,6 +131,7 @@ export async function joinRun(
       provided?.merged(receipt);
     },
     place: home?.place,
+    publicProfile,
     baseFromHub: baseFromHub(routes, data, environment, log),
     evaluates: options.evaluate,
     role: options.role,

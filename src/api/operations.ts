@@ -98,6 +98,8 @@ const joinOptions = optionsOf<api.JoinOptions>({
     yes: flag,
   },
   ...{ maxUplinkMbitPerS: mbitPerS, maxUp: bitsPerS, maxDownlinkMbitPerS: mbitPerS, maxDown: bitsPerS },
+  publicName: text,
+  publicRegion: text,
   ...named('dataCacheGB', 'dataCache', number(0, 1e6)),
   ...named('reconnectTimeoutS', 'patience', number(0, 1e7)),
   listen: z.union([integer(1_024, 65_535), z.literal(false)], 'expected a port from 1024 to 65535, or false'),

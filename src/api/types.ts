@@ -130,6 +130,10 @@ export interface ServeOptions extends TaskOptions {
 export interface JoinOptions extends TaskOptions {
   /** The island's name. Use the same name to rejoin. Default: from the site file or the hostname. */
   readonly name?: string;
+  /** Consent to show this name on the run's public page. Default: from the site file, or anonymous. */
+  readonly publicName?: string;
+  /** With `publicName`: also show this region. */
+  readonly publicRegion?: string;
   /** CPU threads to use. Default: all. */
   readonly threads?: number;
   /** Device to train on. Default: `auto`, the fastest that passes a self-test. */

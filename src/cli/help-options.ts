@@ -34,6 +34,7 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
   },
   join: {
     [EVERYDAY]: 'name device threads site yes',
+    'Public page:': 'public-name public-region',
     'Private data:': 'data contract epsilon no-fetch no-compare',
     'Training:': 'engine priority role no-evaluate',
     'Storage:': 'state data-cache',

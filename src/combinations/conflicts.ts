@@ -473,6 +473,13 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     offWith('simulation', 'a simulation saves its last model', 'Use `heliotrope train`.', IN_SIMULATION),
     NOT_VALIDATED,
   ],
+  publishing: [
+    refuses(
+      ['private-data', 'site-dp', 'dp-sgd'],
+      'publish would reveal losses and intermediate models of a run with {key}, to which the owners of its data have not agreed',
+      'Remove publish. With their consent, push the trained model with `heliotrope export --push`.',
+    ),
+  ],
   'target-loss': [NOT_VALIDATED],
   'early-stopping': [NOT_VALIDATED],
 

@@ -214,6 +214,7 @@ export const RUN_FEATURES = {
   'target-loss': flag('target loss', 'stop.loss', ({ stop }) => stop.loss !== undefined),
   'early-stopping': flag('early stopping', 'stop.patience', ({ stop }) => stop.patience !== undefined),
   'keep-best': flag('best checkpoint', 'checkpoints.keepBest', ({ checkpoints }) => checkpoints.keepBest === true),
+  publishing: flag('publishing', 'publish', ({ publish }) => (publish?.page ?? publish?.hub) !== undefined),
   'energy-plan': flag('energy plan', 'energy.plan', ({ energy }) => energy.plan !== undefined),
   'island-limit': flag("energy plan's island limit", 'energy.plan', ({ energy }) => energy.plan !== undefined),
 } as const satisfies Readonly<Record<string, RunFeature>>;

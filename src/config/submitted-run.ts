@@ -87,6 +87,12 @@ export async function submittedJob(submission: Submission, roots: readonly strin
       'reportTo has mlflow, but a submitted run file cannot make the host contact another server.',
       'Use `reportTo: tensorboard`, and download the event file from /v1/runs/RUN/tensorboard.',
     );
+  if (parsed.publish?.hub !== undefined)
+    throw new HelioError(
+      'HELIO-1007',
+      "publish.hub is set, but a submitted run file cannot push with the host's Hub login.",
+      "Remove it, and push the downloaded model yourself. Or the host's operator runs `heliotrope serve RUN.yaml`.",
+    );
   const { base } = parsed.model;
   if (base !== undefined) await fetchModel(place(base), '', (folder) => permittedFiles([folder], roots, false));
   const expand = (document: unknown): unknown =>

@@ -63,7 +63,11 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
     { name: 'report_to', key: 'reportTo', note: 'The values are tensorboard, mlflow and none.' },
     { name: 'logging_steps', note: 'Every merge is logged in metrics.jsonl, and to the trackers of reportTo.' },
     { name: 'resume_from_checkpoint', note: 'Use `heliotrope train --resume NAME`.' },
-    { name: 'push_to_hub', note: 'Upload the trained model with `heliotrope export --push`.' },
+    {
+      name: 'push_to_hub',
+      key: 'publish.hub.repo',
+      note: 'It names the repository. See also `heliotrope export --push`.',
+    },
     { name: 'fsdp', note: OWN_LOOP },
   ],
   'trl.SFTConfig': [

@@ -188,6 +188,10 @@ export class RunHost implements Runs {
         pages: pagesFolder(PACKAGE_FOLDER),
         onFault,
         onKnown: (socket) => this.#port.listener.guard.letIn(socket),
+        visitors: {
+          pass: (socket) => this.#port.listener.guard.pass(socket),
+          pace: async (bytes) => this.#options.up?.turn(bytes),
+        },
         expectBody: (socket) => this.#port.listener.expectBody(socket),
       },
       [OPENAI_ADAPTER],

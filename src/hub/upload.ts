@@ -31,6 +31,23 @@ export interface Upload {
 const REPO = /^\w(?:[\w.-]*\w)?\/\w(?:[\w.-]{0,94}\w)?$/;
 const LOG_IN = 'Log in with `hf auth login`, or set HF_TOKEN, with a token that has write access.';
 
+/** `OWNER/NAME` of a repository's name or URL; undefined if it is invalid. */
+export function repoNameOf(name: string): string | undefined {
+  const repo = name.replace(/^(hf:\/\/|https:\/\/(huggingface|hf)\.co\/)|\/$/g, '');
+  return REPO.test(repo) && !/--|\.\.|\.git$/.test(repo) ? repo : undefined;
+}
+
+const FULL_WEIGHTS = /^model(-\d+-of-\d+)?\.safetensors(\.index\.json)?$/;
+
+/**
+ * The files of an earlier upload that libraries would prefer to the new ones: weights that are sharded differently, and
+ * a chat_template.jinja, which takes precedence over a template in tokenizer_config.json.
+ */
+export function supersededBy(files: readonly UploadFile[], hasFullWeights = true): Upload['supersedes'] {
+  const hasTokenizer = files.some(({ name }) => name === 'tokenizer.json');
+  return (name) => (hasFullWeights && FULL_WEIGHTS.test(name)) || (hasTokenizer && name === 'chat_template.jinja');
+}
+
 /**
  * Checks the repository name and the login without a request, so that a mistake is reported before a long export.
  *
@@ -39,8 +56,8 @@ const LOG_IN = 'Log in with `hf auth login`, or set HF_TOKEN, with a token that 
 export function uploadTarget(name: string, environment: NodeJS.ProcessEnv): UploadTarget {
   const refusal = (what: string, remedy: string): HelioError => new HelioError('HELIO-1006', what, remedy);
   const hubUrl = (environment.HF_ENDPOINT || HUB).replace(/\/+$/, '');
-  const repo = name.replace(/^(hf:\/\/|https:\/\/(huggingface|hf)\.co\/)|\/$/g, '');
-  if (!REPO.test(repo) || /--|\.\.|\.git$/.test(repo))
+  const repo = repoNameOf(name);
+  if (repo === undefined)
     throw refusal(
       `${JSON.stringify(name)} is not the name of a Hub repository.`,
       'Give OWNER/NAME, in letters, digits and single "-", "_" or ".".',

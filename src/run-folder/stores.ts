@@ -104,6 +104,9 @@ export function openBlobs(
 
 const placesFile = (folder: string): string => path.join(folder, 'stores.json');
 
+/** The URL of the blob store of a run whose stores were opened. Undefined for files in its folder. */
+export const blobStoreUrlOf = (folder: string): string | undefined => readJson<StorePlaces>(placesFile(folder))?.blobs;
+
 function writePlaces({ store, blobs }: StorePlaces, folder: string): void {
   saveCredentials(store, folder);
   const shareable = { store: withoutCredentials(store), blobs: withoutBlobCredentials(blobs) };

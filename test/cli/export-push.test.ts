@@ -1,14 +1,8 @@
-/**
- * `export --push` through the real @huggingface/hub client. The server is a mock of the Hub's routes
- * (repos/create, preupload, commit, tree) and the Git LFS batch API.
- */
-import { createHash } from 'node:crypto';
+/** `export --push` through the real @huggingface/hub client, against a mock of the Hub. */
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { buffer } from 'node:stream/consumers';
 import { afterAll, beforeAll, beforeEach, expect, it, vi } from 'vitest';
 import { pushModel } from '../../src/artifacts/model/push-model.ts';
 import { exportModel } from '../../src/cli/commands/export.ts';
@@ -18,55 +12,10 @@ import { modelCard } from '../../src/report/model-card.ts';
 import { savePreparation, saveTrained } from '../../src/run/checkpoints/save-model.ts';
 import { initialParameters } from '../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
+import { endpoint, hub, ROUTES, resetHub, server } from '../hub/upload-hub.ts';
 
 const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-push-'));
 const folder = mkdtempSync(path.join(scratch, 'run-'));
-const hub = { visibility: undefined, files: new Map(), blobs: new Map(), puts: 0, fails: undefined };
-
-const ROUTES = {
-  'GET /api/models/ada/tiny': () => (hub.visibility === undefined ? 404 : {}),
-  'GET /api/models/ada/tiny/tree/main': () => [...hub.files.keys()].map((path) => ({ type: 'file', path })),
-  'POST /api/repos/create'(body) {
-    const { organization, name, type, visibility } = JSON.parse(body);
-    if (`${type} ${organization}/${name}` !== 'model ada/tiny') return 403;
-    hub.visibility = visibility;
-    return { url: `${endpoint()}/ada/tiny`, id: '1' };
-  },
-  'POST /api/models/ada/tiny/preupload/main': (body) => ({
-    files: JSON.parse(body).files.map(({ path }) => ({
-      path,
-      uploadMode: /\.(safetensors|gguf|onnx)$/.test(path) ? 'lfs' : 'regular',
-    })),
-  }),
-  'POST /ada/tiny.git/info/lfs/objects/batch': (body) => ({
-    transfer: 'basic',
-    objects: JSON.parse(body).objects.map(({ oid, size }) =>
-      hub.blobs.has(oid) ? { oid, size } : { oid, size, actions: { upload: { href: `${endpoint()}/lfs?sig=secret` } } },
-    ),
-  }),
-  'PUT /lfs'(body) {
-    hub.puts++;
-    hub.blobs.set(createHash('sha256').update(body).digest('hex'), body);
-    return {};
-  },
-  'POST /api/models/ada/tiny/commit/main'(body) {
-    for (const { key, value } of String(body).split('\n').map(JSON.parse)) {
-      if (key === 'file') hub.files.set(value.path, Buffer.from(value.content, 'base64'));
-      if (key === 'lfsFile') hub.files.set(value.path, hub.blobs.get(value.oid));
-      if (key === 'deletedFile') hub.files.delete(value.path);
-    }
-    return { commitOid: 'a'.repeat(40), commitUrl: endpoint() };
-  },
-};
-const server = createServer(async (request, response) => {
-  const route = `${request.method} ${request.url.split('?')[0]}`;
-  const body = await buffer(request);
-  const isKnown = route === 'PUT /lfs' || request.headers.authorization === 'Bearer hf_right';
-  const answer = !isKnown ? 401 : hub.fails?.test(route) ? 503 : (ROUTES[route]?.(body) ?? 404);
-  response.writeHead(typeof answer === 'number' ? answer : 200, { 'content-type': 'application/json' });
-  response.end(JSON.stringify(typeof answer === 'number' ? { error: `status ${answer}` } : answer));
-});
-const endpoint = () => `http://127.0.0.1:${server.address().port}`;
 
 beforeAll(async () => {
   await once(server.listen(0, '127.0.0.1'), 'listening');
@@ -92,7 +41,7 @@ beforeAll(async () => {
   writeFileSync(path.join(folder, 'README.md'), modelCard(prepared.job, prepared.model, summary));
 });
 beforeEach(() => {
-  Object.assign(hub, { visibility: undefined, files: new Map(), blobs: new Map(), puts: 0, fails: undefined });
+  resetHub();
   for (const stream of [process.stdout, process.stderr]) vi.spyOn(stream, 'write').mockReturnValue(true);
   return () => vi.restoreAllMocks();
 });

@@ -13,6 +13,7 @@ export const LEFT_OUT: Readonly<Partial<Record<FeatureId, string>>> = {
   analytics: 'trains no model',
   'dry-run': 'trains no model',
   'hand-over': 'needs a run of one island, which would not test the other features',
+  publishing: 'only reads checkpoints and records, and takes no part in training',
   'large-model': 'needs gigabytes of memory',
   'large-base': 'needs gigabytes of memory',
   webgpu: 'needs a GPU',
@@ -35,7 +36,7 @@ export const LEFT_OUT: Readonly<Partial<Record<FeatureId, string>>> = {
 /** A simulation has none of these, because it starts no processes. */
 export const ONLY_HOSTED: readonly CircumstanceId[] = ['python-island', 'regional-averaging', 'market', 'verification'];
 const ANYWHERE: Features = [
-  ...EXAMPLE_IDS.filter((id) => id !== 'hand-over'),
+  ...EXAMPLE_IDS.filter((id) => LEFT_OUT[id] === undefined),
   ...(['embedded-engine', 'pytorch-engine', 'relay', 'no-peer-port', 'hub-data', 'streaming'] as const),
 ];
 const WITH_PYTORCH: Features = [...NEEDS_PYTORCH, 'pytorch-engine', 'python-island'];

@@ -70,6 +70,7 @@ const EXAMPLES: Readonly<Record<ExampleId, Mapping>> = {
   'target-loss': { stop: { loss: 0.001 } },
   'early-stopping': { stop: { patience: 3 } },
   'keep-best': { checkpoints: { keepBest: true } },
+  publishing: { publish: { page: {} } },
   'energy-plan': PLAN,
   'island-limit': PLAN,
   'data-ranges': { outer: { dataAssignment: 'ranges' } },

@@ -4,12 +4,16 @@ import { createHash } from 'node:crypto';
 import { hostname } from 'node:os';
 import path from 'node:path';
 import type { EngineOptions } from '../../engine-choice/options.ts';
+import { type PublicProfile, publicProfileSchema } from '../../protocol/public-profile.ts';
 import type { LinkOptions } from '../../provider/bandwidth-limits.ts';
 import { readSiteFile } from '../../provider/site-file.ts';
 import { HelioError } from '../../util/errors.ts';
 
 export interface JoinOptions extends LinkOptions, EngineOptions {
   readonly name?: string;
+  /** The owner's consent to be named on the run's public page. */
+  readonly publicName?: string;
+  readonly publicRegion?: string;
   readonly threads?: number;
   /** The engine that `train` or `provide` has chosen for this island, as JSON. */
   readonly selected?: string;
@@ -57,6 +61,18 @@ export function islandNameOf(options: JoinOptions): string {
     );
   }
   return name;
+}
+
+/** What the owner consents to publish: from the options, else from the site file. @throws HelioError HELIO-1006 */
+export function publicProfileOf(options: JoinOptions, ofSite: PublicProfile | undefined): PublicProfile | undefined {
+  const { publicName: name = ofSite?.name, publicRegion: region = ofSite?.region } = options;
+  if (name === undefined && region === undefined) return undefined;
+  if (name === undefined)
+    throw new HelioError('HELIO-1006', '--public-region needs --public-name.', 'Add a name, or remove the region.');
+  const { data, error } = publicProfileSchema.safeParse({ name, region });
+  if (error === undefined) return data;
+  const { path: keys, message } = error.issues[0]!;
+  throw new HelioError('HELIO-1006', `--public-${String(keys[0])} ${message}.`, 'Correct it, or omit it.');
 }
 
 /** The hostname, with a suffix that distinguishes islands on one machine. A site gets the same name when it rejoins. */

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { storedJobOf } from '../../config/run-file.ts';
 import { TOKENIZER_FILES } from '../../data/tokenizer/special-tokens.ts';
 import { allNamedData } from '../../data-loading/data-access.ts';
-import { type UploadFile, type UploadTarget, uploadToHub } from '../../hub/upload.ts';
+import { supersededBy, type UploadFile, type UploadTarget, uploadToHub } from '../../hub/upload.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { modelfilePath } from '../../run-folder/modelfile-path.ts';
 import { readJson } from '../../util/files.ts';
@@ -22,20 +22,14 @@ export interface Push {
   readonly say: (sentence: string) => void;
 }
 
-/** Libraries would load weights of an earlier upload, sharded differently, instead of the new ones. */
-const FULL_WEIGHTS = /^model(-\d+-of-\d+)?\.safetensors(\.index\.json)?$/;
-
 /** @returns the repository's URL @throws HelioError HELIO-3008 */
 export function pushModel(target: UploadTarget, { folder, format, out, isPublic, say }: Push): Promise<string> {
   const card = cardFor(folder, format, target.repo, path.basename(out));
   const files = exportedFiles(folder, format, out).map((each) => withoutLocalBase(each, say));
-  // An earlier upload's chat_template.jinja would take precedence over a template in tokenizer_config.json.
-  const hasTokenizer = files.some(({ name }) => name === 'tokenizer.json');
   return uploadToHub(target, {
     files: [...files, ...(card === undefined ? [] : [{ name: 'README.md', text: card }])],
     title: `Upload ${path.basename(folder)} (${format})`,
-    supersedes: (name) =>
-      (format === 'transformers' && FULL_WEIGHTS.test(name)) || (hasTokenizer && name === 'chat_template.jinja'),
+    supersedes: supersededBy(files, format === 'transformers'),
     isPublic,
     say,
   });

@@ -42,6 +42,8 @@ export function registerJoin({ command, finish, context }: Registrar): void {
     "  heliotrope join                 # runs on this network\n  heliotrope join amber-fox-42\n  heliotrope join 'https://192.168.1.20:7420/join#fingerprint=…&invitation=…'\n  heliotrope join LINK --name attic --threads 4 --data ./my-texts",
   )
     .option('--name <name>', "the island's name; use the same name to rejoin")
+    .option('--public-name <text>', "consent to show this name on the run's public page; default: anonymous")
+    .option('--public-region <text>', 'with --public-name: also show this region')
     .option('--threads <n>', 'CPU threads to use; default: all', whole(1, 1_024))
     .addOption(
       new Option('--priority <level>', 'CPU priority; default: low with --site, otherwise normal').choices([

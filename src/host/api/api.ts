@@ -22,6 +22,7 @@ import { addPages } from './pages.ts';
 import { addPasswordRoutes } from './password-routes.ts';
 import { addPeopleRoutes } from './people-routes.ts';
 import { problem, problemOf } from './problem.ts';
+import { addPublicRoutes, PUBLIC_PAGE_ROUTES } from './public-routes.ts';
 import { addReadRoutes } from './read-handlers.ts';
 import { visitorOf } from './sign-in.ts';
 import { EventStreams } from './streams.ts';
@@ -49,6 +50,7 @@ export interface ApiAdapter {
 /** Routes that need no authentication: sign-in, health checks, the OpenAPI document and a run's offer. */
 const PUBLIC_ROUTES =
   /^(?:POST|DELETE) \/v1\/session$|^GET \/(?:healthz|readyz|v1\/openapi\.json|v1\/runs\/[^/]+\/offer)$/;
+const OPEN_ROUTES = [PUBLIC_ROUTES, PUBLIC_PAGE_ROUTES, PUBLIC_MARKET_ROUTES, PUBLIC_COMMUNITY_ROUTES];
 
 const STORAGE_FAULTS: ReadonlySet<string> = new Set(['HELIO-3003', 'HELIO-3004', 'HELIO-3007', 'HELIO-7004']);
 
@@ -91,8 +93,7 @@ export function hostApi(options: ApiOptions, adapters: readonly ApiAdapter[] = [
   addProxyRoutes(app, options, guard);
   const signedIn = async (c: Parameters<typeof guard.check>[0], next: () => Promise<void>) => {
     const route = `${c.req.method} ${c.req.path}`;
-    if ([PUBLIC_ROUTES, PUBLIC_MARKET_ROUTES, PUBLIC_COMMUNITY_ROUTES].some((routes) => routes.test(route)))
-      return next();
+    if (OPEN_ROUTES.some((routes) => routes.test(route))) return next();
     const visitor = visitorOf(c, options, guard);
     if (visitor instanceof Response) return visitor;
     if (visitor === undefined)
@@ -112,6 +113,7 @@ export function hostApi(options: ApiOptions, adapters: readonly ApiAdapter[] = [
   for (const { paths } of adapters) app.use(paths, signedIn);
   const streams = new EventStreams(runs, options.community?.paths);
   addReadRoutes(app, options);
+  addPublicRoutes(app, options);
   addWriteRoutes(app, options, guard);
   const runner = new ModelRunner();
   addOtherRoutes(app, options, streams, runner);

@@ -11,6 +11,7 @@ import { maySee, type Visitor } from '../auth/visitor.ts';
 import type { Community } from '../community/community.ts';
 import type { RequestProxy } from '../failover/router.ts';
 import type { Workspace } from '../new-run/workspace.ts';
+import type { VisitorLimits } from '../public/visitor-downloads.ts';
 
 export type { RequestProxy };
 
@@ -46,6 +47,8 @@ export interface ApiOptions {
   readonly onFault: (error: unknown, place: string) => void;
   /** Called when a connection is authenticated, to lift the limits on unauthenticated connections. */
   readonly onKnown?: (socket: IncomingMessage['socket']) => void;
+  /** The limits on downloads from a public page. */
+  readonly visitors?: VisitorLimits | undefined;
   /** Called before an authorized upload, to lift the request timeout. */
   readonly expectBody?: (socket: IncomingMessage['socket']) => void;
 }

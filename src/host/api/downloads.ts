@@ -1,8 +1,6 @@
 import { createReadStream, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { Readable } from 'node:stream';
-import { create } from 'tar';
 import { downloadStem } from '../../api-schemas/download-name.ts';
 import type { CompanionFormat, DownloadFormat } from '../../api-schemas/inference.ts';
 import { withChatUse } from '../../artifacts/model/export-tokenizer.ts';
@@ -19,6 +17,7 @@ import { diskSpaceOf } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
+import { answerRange, type RangeAnswer, TarArchive } from '../downloads/tar-archive.ts';
 import type { ModelRunner } from '../inference/model-runner.ts';
 import { adapterFolder, formatsOf } from '../inference/run-model.ts';
 
@@ -28,6 +27,8 @@ export interface Download {
   readonly name: string;
   readonly type: string;
   readonly stream: ReadableStream<Uint8Array>;
+  /** For an archive, whose length is known: the part that `stream` holds. */
+  readonly range?: RangeAnswer;
 }
 
 /** Whether a file belongs to a model in the Hugging Face layout. */
@@ -51,6 +52,7 @@ export async function download(
   checkpoint: string,
   format: DownloadFormat | CompanionFormat,
   converter?: Converter,
+  requestHeader: (name: string) => string | undefined = () => undefined,
 ): Promise<Download> {
   const tenant = tenantOfRun(source.run);
   const count = (change: number): void => void openByTenant.set(tenant, (openByTenant.get(tenant) ?? 0) + change);
@@ -67,8 +69,12 @@ export async function download(
       `Checkpoint ${checkpoint} of ${source.run} is not available as ${format}.`,
       `/v1/runs/${source.run}/inference lists the formats of the final model.`,
     );
-  const { folder, release } = await source.model(checkpoint);
+  // Counted first, because writing a large model takes minutes.
   count(1);
+  const { folder, release } = await source.model(checkpoint).catch((error: unknown) => {
+    count(-1);
+    throw error;
+  });
   const cleanups = [() => count(-1), release];
   const done = (): void => {
     for (const cleanup of cleanups.splice(0)) cleanup();
@@ -80,8 +86,15 @@ export async function download(
     stream: toStream(pieces, done),
   });
   try {
-    const archive = (stem: string, files: readonly string[]): Download =>
-      sent(`${stem}.tar`, TAR, asTar(folder, stem, files));
+    if (converter?.signal.aborted) throw canceled();
+    const archive = (root: string, files: readonly string[], stem = root): Download => {
+      const tar = new TarArchive(
+        root,
+        files.map((file) => ({ name: path.basename(file), file })),
+      );
+      const range = answerRange(tar, requestHeader);
+      return { ...sent(`${stem}.tar`, TAR, tar.read(range.begin, range.end)), range };
+    };
     const tokenizer = filesIn(folder, (file) => TOKENIZER_FILES.includes(file));
     if (format === 'hf') return archive(name, filesIn(folder, isDownloadable));
     if (format === 'tokenizer') return archive(`${name}-tokenizer`, tokenizer);
@@ -114,17 +127,13 @@ export async function download(
       signal,
       prepare: async () => ({ kind: 'export', weights: { kind: 'final', key: folder, folder }, options }),
     });
-    if (signal.aborted) throw new HelioError('HELIO-3006', 'The download was canceled.', 'Request it again.');
+    if (signal.aborted) throw canceled();
     // A large ONNX model has its weights in a second file.
     return existsSync(`${out}.data`)
-      ? sent(
-          `${name}-onnx.tar`,
-          TAR,
-          asTar(
-            scratch,
-            name,
-            filesIn(scratch, () => true),
-          ),
+      ? archive(
+          name,
+          filesIn(scratch, () => true),
+          `${name}-onnx`,
         )
       : sent(file, BINARY, createReadStream(out));
   } catch (error) {
@@ -132,6 +141,8 @@ export async function download(
     throw error;
   }
 }
+
+const canceled = (): HelioError => new HelioError('HELIO-3006', 'The download was canceled.', 'Request it again.');
 
 const scratchFolders = new Map<string, string>();
 
@@ -151,15 +162,6 @@ const isAdapterFile = (file: string): boolean => file.startsWith('adapter_');
 
 const filesIn = (folder: string, isWanted: (file: string) => boolean): readonly string[] =>
   readdirSync(folder).flatMap((file) => (isWanted(file) ? [path.join(folder, file)] : []));
-
-/** An archive with one folder `name`, which has the files from `cwd` and its subfolders side by side. */
-function asTar(cwd: string, name: string, files: readonly string[]): AsyncIterable<Uint8Array> {
-  const onWriteEntry = (entry: { path: string }): void => {
-    entry.path = path.basename(entry.path);
-  };
-  const entries = files.map((file) => path.relative(cwd, file));
-  return Readable.from(create({ cwd, prefix: name, portable: true, onWriteEntry }, entries));
-}
 
 async function* yielding(pieces: Iterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   for (const piece of pieces) {

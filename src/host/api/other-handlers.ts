@@ -61,15 +61,21 @@ export function addOtherRoutes(
     const source = await requestedRun(c, runs);
     const { offset, sha256 } = c.req.valid('query');
     const { signal } = c.req.raw;
-    const start = () => download(source, checkpoint, format, { runner, signal });
-    const { name, type, stream } = await start();
-    const rest = offset === 0 ? stream : await afterPrefix(stream, offset, sha256, signal);
+    const header = (name: string) => (offset === 0 ? c.req.header(name) : undefined);
+    const start = () => download(source, checkpoint, format, { runner, signal }, header);
+    const { name, type, stream, range } = await start();
+    const headers = { 'content-type': type, 'content-disposition': attachmentNamed(name) };
+    if (c.req.method === 'HEAD') await stream.cancel();
+    if (offset === 0 || c.req.method === 'HEAD') {
+      const body = c.req.method === 'HEAD' ? null : stream;
+      return c.newResponse(body, range?.status ?? 200, { ...headers, ...range?.headers, 'x-resumed-at': '0' }) as never;
+    }
+    const rest = await afterPrefix(stream, offset, sha256, signal);
     // A stream that nobody reads or cancels would keep its download slot.
     if (rest === undefined && signal.aborted) return c.body(null, 408) as never;
     return c.body(rest ?? (await start()).stream, 200, {
+      ...headers,
       'x-resumed-at': String(rest === undefined ? 0 : offset),
-      'content-type': type,
-      'content-disposition': attachmentNamed(name),
     }) as never;
   });
 }

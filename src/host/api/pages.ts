@@ -81,8 +81,8 @@ const withCommand = (page: string): Uint8Array<ArrayBuffer> =>
 
 /** Resolves a request path to a file inside `folder`, falling back to the application's HTML page. */
 function fileFor(folder: string, requestPath: string, entry: string | undefined): string | undefined {
-  // The join page does not load the dashboard.
-  const page = path.join(folder, entry ?? (/^\/join(\/|$)/.test(requestPath) ? 'join.html' : 'index.html'));
+  // The join page and the public page do not load the dashboard.
+  const page = path.join(folder, entry ?? `${/^\/(join|public)(?:\/|$)/.exec(requestPath)?.[1] ?? 'index'}.html`);
   const file = path.normalize(path.join(folder, requestPath));
   const isWithin = file.startsWith(folder + path.sep) && !file.includes('\0');
   if (isWithin && existsSync(file) && statSync(file).isFile()) return file;

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 
 /**
- * Skips the start of a download that the client already has. Archives and conversions have no known length or stable
- * validator, so the client proves its prefix by a hash instead of using HTTP ranges.
+ * Skips the start of a download that the client already has. Conversions have no known length or stable validator,
+ * so the client proves its prefix by a hash instead of using HTTP ranges.
  *
  * @returns the rest of `stream`; undefined, after cancelling the stream, if it starts with other bytes
  */

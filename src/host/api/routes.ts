@@ -272,7 +272,11 @@ export const OTHER_ROUTES = {
           .describe('The hash of the bytes before `offset`. If it differs, all are sent.'),
       }),
     },
-    responses: { 200: { description: 'The file.', content: formats }, ...ERROR_RESPONSES },
+    responses: {
+      200: { description: 'The file.', content: formats },
+      206: { description: 'The part of a tar archive that the Range header names.', content: formats },
+      ...ERROR_RESPONSES,
+    },
   }),
   events: createRoute({
     method: 'get',

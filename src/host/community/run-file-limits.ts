@@ -15,10 +15,16 @@ const stringsIn = (value: unknown): readonly string[] =>
 /**
  * Refuses URLs. The server would request them from inside the operator's network, and its download cache would reveal
  * to anyone who knows a file's hash that another tenant has used the file.
- * @throws HelioError HELIO-1001 if the run file is invalid, HELIO-1007 if it names a URL
+ * @throws HelioError HELIO-1001 if the run file is invalid, HELIO-1007 if it names a URL or publishes
  */
 export function requireTenantRunFile(text: string): void {
-  const { data, model, tokenizer, tasks, rl } = parseRunFile(text, 'run.yaml');
+  const { data, model, tokenizer, tasks, rl, publish } = parseRunFile(text, 'run.yaml');
+  if (publish !== undefined)
+    throw new HelioError(
+      'HELIO-1007',
+      "The run file has `publish`, but tenants cannot publish with this server's address or Hub login.",
+      'Remove it. Download the model and push it yourself, or host the run: `heliotrope serve RUN.yaml`.',
+    );
   const url = stringsIn([data, model, tokenizer, tasks, rl?.heldOut]).find(isWebFile);
   if (url !== undefined)
     throw new HelioError(

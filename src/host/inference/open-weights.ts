@@ -2,14 +2,13 @@ import path from 'node:path';
 import { openBase as openJobBase, openModel } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { FileBlobs } from '../../coordinator/store/file-blobs.ts';
-import { tokenizerOf } from '../../data-loading/preparation.ts';
 import { withDequantizedBase } from '../../ml/models/dequantized-base.ts';
 import { type ModelConfig, parametersOf } from '../../ml/models/model.ts';
 import { initializeParameter, type ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { readModel } from '../../run/checkpoints/run-checkpoint.ts';
+import { reopenRun } from '../../run/checkpoints/run-description.ts';
 import { defaultBaseOf, writeCheckpointModel } from '../../run/checkpoints/save-model.ts';
 import { withTrained } from '../../run/prepare/parameters.ts';
-import type { PreparedRun } from '../../run/prepare/prepare-run.ts';
 import { BLOBS, type RunDescription, type Weights } from './tasks.ts';
 
 /** Opens a run's final model, its base or one of its checkpoints, in the inference process. */
@@ -24,7 +23,7 @@ export interface OpenedWeights {
 export async function openRunWeights(weights: Weights, scratch: string): Promise<OpenedWeights> {
   if (weights.kind === 'final') return openModel(weights.folder);
   if (weights.kind === 'base') return openBase(weights.folder, weights.run);
-  const { prepared, close } = reopen(weights.run);
+  const { prepared, close } = reopenRun(weights.run, weights.folder);
   try {
     const trained = await readModel(blobsIn(scratch), weights.blobs, prepared.fragments);
     const parameters = withDequantizedBase(
@@ -42,19 +41,12 @@ export async function openRunWeights(weights: Weights, scratch: string): Promise
 /** The folder with the trained model. A checkpoint is first written to the empty folder `spare`. */
 export async function modelFolder(weights: Weights, scratch: string, spare: string): Promise<string> {
   if (weights.kind !== 'checkpoint') return weights.folder;
-  const { prepared, close } = reopen(weights.run);
+  const { prepared, close } = reopenRun(weights.run, weights.folder);
   await writeCheckpointModel(spare, prepared, blobsIn(scratch), weights.blobs).finally(close);
   return spare;
 }
 
 const blobsIn = (scratch: string): FileBlobs => new FileBlobs(path.join(scratch, BLOBS));
-
-function reopen(run: RunDescription): { readonly prepared: PreparedRun; close(): void } {
-  const { job, dataFolder, preparation } = run;
-  const base = job.model.base === undefined ? undefined : openJobBase(job, dataFolder);
-  const tokenizer = preparation.kind === 'text' ? tokenizerOf(preparation) : undefined;
-  return { prepared: { ...run, tokenizer, base: base?.parameters }, close: () => base?.close() };
-}
 
 /** The pretrained model, or the seeded initial weights of a model that was trained from scratch. */
 function openBase(folder: string, live: RunDescription | undefined): OpenedWeights {

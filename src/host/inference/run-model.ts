@@ -6,11 +6,13 @@ import type { Column } from '../../data/tables/layout.ts';
 import type { ExamplePreparation } from '../../data-loading/run-data.ts';
 import { runKindOf, trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
 import type { Summary } from '../../report/summary.ts';
+import { weightBlobs } from '../../run/checkpoints/run-checkpoint.ts';
+import { descriptionOf } from '../../run/checkpoints/run-description.ts';
 import { hasModel } from '../../run/checkpoints/trained-model.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
 import { HelioError } from '../../util/errors.ts';
 import { readJson } from '../../util/files.ts';
-import { BLOBS, type RunDescription, type Weights } from './tasks.ts';
+import { BLOBS, type Weights } from './tasks.ts';
 
 /** What the host knows about a run's model without loading it: its input, its newest weights and its formats. */
 
@@ -90,8 +92,7 @@ async function newestOf(source: RunSource): Promise<Newest | undefined> {
     const record = records.at(-1)?.record;
     const named = record?.kind === 'checkpoint' ? stored.get(record.checkpoint) : undefined;
     if (record?.kind !== 'checkpoint' || named === undefined) return undefined;
-    const blobs = Object.entries(named).filter(([part]) => /^(parameters|tail)(\.\d+)?$/.test(part));
-    return { id: record.checkpoint, runStep: record.runStep, blobs: Object.fromEntries(blobs) };
+    return { id: record.checkpoint, runStep: record.runStep, blobs: weightBlobs(named) };
   } catch (error) {
     if (source.possible().length === 0) return undefined;
     throw error;
@@ -109,19 +110,17 @@ export async function requireTrained(source: RunSource): Promise<Newest> {
   );
 }
 
-function describe({ prepared }: NonNullable<RunSource['live']>): RunDescription {
-  const { job, dataFolder, model, preparation, fragments, notices } = prepared;
-  const { parameterCount, trainedCount, trainingTokens, heldOutTokens } = prepared;
-  const counts = { parameterCount, trainedCount, trainingTokens, heldOutTokens };
-  return { job, dataFolder, model, preparation, fragments, notices, ...counts };
-}
-
 /** A removed run's name can be used again, so a key includes when a file of the run was written. */
 const stampOf = (folder: string, file: string): number | undefined =>
   statSync(path.join(folder, file), { throwIfNoEntry: false })?.mtimeMs;
 
 export function baseWeights({ folder, live }: RunSource): Weights {
-  return { kind: 'base', key: `${folder} base ${stampOf(folder, 'run.yaml')}`, folder, run: live && describe(live) };
+  return {
+    kind: 'base',
+    key: `${folder} base ${stampOf(folder, 'run.yaml')}`,
+    folder,
+    run: live && descriptionOf(live.prepared),
+  };
 }
 
 /** The newest trained weights. A live checkpoint is copied to `scratch` first, because the run may delete it. */
@@ -147,5 +146,8 @@ export async function trainedWeights(
       throw new HelioError('HELIO-3006', what, 'Try again.', { cause });
     }
   }
-  return { runStep, weights: { kind: 'checkpoint', key: `${folder} ${hashes}`, folder, run: describe(live), blobs } };
+  return {
+    runStep,
+    weights: { kind: 'checkpoint', key: `${folder} ${hashes}`, folder, run: descriptionOf(live.prepared), blobs },
+  };
 }

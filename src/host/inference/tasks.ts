@@ -2,14 +2,13 @@ import type { Example, Generation, GenerationEvent } from '../../api-schemas/inf
 import type { ExportOptions } from '../../artifacts/model/export-model.ts';
 import type { CalledTool } from '../../data/answers/tool-calls.ts';
 import type { ReplyPiece } from '../../data/text/reply-stream.ts';
-import type { PreparedRun } from '../../run/prepare/prepare-run.ts';
+import type { RunDescription } from '../../run/checkpoints/run-description.ts';
 import type { HelioError } from '../../util/errors.ts';
 import type { Chat } from './chat-prompt.ts';
 
 /** The messages between the host (`model-runner.ts`) and its inference process (`model-process.ts`). */
 
-/** The part of a live run that can be sent to another process. That process opens the base model and tokenizer. */
-export type RunDescription = Omit<PreparedRun, 'base' | 'tokenizer' | 'beside'>;
+export type { RunDescription };
 
 export type Weights = {
   /** Equal keys mean equal weights. */

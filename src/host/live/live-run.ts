@@ -25,7 +25,7 @@ import type { LiveRecord } from '../../report/records.ts';
 import { meanInitialBytes } from '../../run/lifecycle/costs.ts';
 import type { RunHandle } from '../../run/lifecycle/run-handle.ts';
 import { homeOf } from '../../run/views/home-days.ts';
-import { machineOf } from '../../run/views/islands.ts';
+import { machineOf, publicProfilesOf } from '../../run/views/islands.ts';
 import type { IslandHome, RunAction, RunNow, RunSource } from '../../run/views/run-source.ts';
 import { mergedIn, workOf } from '../../run/views/work.ts';
 import { recordInvitation } from '../../run-folder/invitations-file.ts';
@@ -152,6 +152,7 @@ export class LiveRun implements RunSource {
       prepared,
       store: handle.store,
       blobs: handle.blobs,
+      offered: handle.offered,
       handOver: handle.server.handOver,
       islands,
       revoke,
@@ -242,6 +243,10 @@ export class LiveRun implements RunSource {
   async home(island: string): Promise<IslandHome | undefined> {
     const day = homeOf(this.folder, island)?.day ?? [];
     return { day, forecast: this.#forecastOf(island), ...this.#ownHome.of(island) };
+  }
+
+  publicProfiles(): ReturnType<typeof publicProfilesOf> {
+    return publicProfilesOf(this.#handle.server.machines);
   }
 
   checkpoints(): Promise<readonly Checkpoint[]> {

@@ -23,6 +23,7 @@ export type HelloFields = Pick<
   | 'data'
   | 'evaluates'
   | 'place'
+  | 'publicProfile'
   | 'exchangesDirectly'
   | 'fetchesResult'
   | 'upBitsPerS'
@@ -75,6 +76,7 @@ export async function helloOf(
     host: kind,
     evaluates: platform.evaluates,
     ...(platform.place === undefined ? {} : { place: platform.place }),
+    ...(platform.publicProfile && { publicProfile: platform.publicProfile }),
     ...(platform.upBitsPerS == null ? {} : { upBitsPerS: platform.upBitsPerS }),
     engine:
       platform.pyTorchDevice === undefined

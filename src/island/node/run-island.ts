@@ -85,6 +85,7 @@ export interface NodeIslandOptions {
   readonly traceFile: string | undefined;
   /** Location, if the owner chooses to share it. */
   readonly place?: IslandLocation | undefined;
+  readonly publicProfile?: IslandPlatform['publicProfile'];
   /** The owner's rules for when to train; undefined to train at all times. */
   readonly rules?: OwnerRules | undefined;
   /** With `rules`: frees the engine during pauses. */
@@ -243,6 +244,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     exchangesDirectly,
     fetchesResult: options.fetchResult !== undefined,
     place: options.place,
+    publicProfile: options.publicProfile,
     contract: options.contract,
     rules: suspension ?? rules,
     books: options.books,

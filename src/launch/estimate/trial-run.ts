@@ -147,6 +147,7 @@ async function shortened(prepared: BuiltinRun, folder: string): Promise<Job> {
     name: 'rehearsal',
     tasks: undefined,
     reportTo: undefined,
+    publish: undefined,
     energy: { ...job.energy, plan: undefined },
     islands: 1,
     model: base === undefined ? job.model : { ...job.model, base: placeOfModel(base, dataFolder) },

@@ -6,6 +6,11 @@ const text = (maxChars: number) => z.string().trim().min(1).max(maxChars).option
 const pageSchema = z.strictObject({
   goal: text(2_000).describe('What the run trains and why, as plain text.'),
   join: text(2_000).describe('How to ask for an invitation, as plain text. Do not put an invitation link here.'),
+  anonymous: z
+    .array(z.string().max(63))
+    .max(1_000)
+    .optional()
+    .describe('Islands whose public name is not shown, by their island name.'),
   checkpoints: z.boolean().default(true).describe('Let visitors download a recent checkpoint from the host.'),
 });
 
@@ -15,8 +20,8 @@ const hubSchema = z.strictObject({
   public: z.boolean().default(false).describe('Create the repository as public. An existing one keeps its visibility.'),
 });
 
-/** An invitation admits whoever reads it, and a sign-in link opens the dashboard. */
-const SECRET_LINK = /[#&](?:invitation|open)=|\bhf_[A-Za-z0-9]{30}/;
+/** An invitation admits whoever reads it, and a sign-in link opens the dashboard. `none` only asks the host. */
+const SECRET_LINK = /[#&](?:invitation=(?!none\b)|open=)|\bhf_[A-Za-z0-9]{30}/;
 
 export const publishSchema = z
   .strictObject({

@@ -1,29 +1,22 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import path from 'node:path';
 import type { Checkpoint } from '../../api-schemas/history.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
-import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { isLanguage, needsPyTorch } from '../../ml/models/model.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { sampleModel } from './sampler.ts';
-import { writeCheckpointModel } from './save-model.ts';
+import { type HeldModel, Snapshots, type SnapshotsOptions } from './snapshots.ts';
 
 /** Lists a live run's checkpoints, exports them as model folders, and generates a text sample for each. */
 
 type CheckpointRecord = RunRecord & { readonly kind: 'checkpoint' };
 
-export interface CheckpointsOptions {
-  readonly folder: string;
-  readonly prepared: PreparedRun;
+export interface CheckpointsOptions extends SnapshotsOptions {
   readonly store: Pick<RunStore, 'records' | 'checkpoints'>;
-  readonly blobs: BlobStore;
   readonly record: (record: RunRecord) => void;
 }
 
-/** Writing a model blocks the process for about 1 s per GB, so larger models are written only when the run ends. */
-const MAX_PARAMETERS = 100_000_000;
+/** Sampling loads the whole model, so a larger one is sampled only when the run ends. */
+const MAX_SAMPLED_PARAMETERS = 100_000_000;
 /** Sampling takes at most this share of the wall time. */
 const SAMPLE_SHARE = 0.05;
 /** About the time that Python takes to import `transformers`. It counts toward that share from the start. */
@@ -32,20 +25,27 @@ const PYTORCH_START_MS = 5_000;
 export class Checkpoints {
   readonly #options: CheckpointsOptions;
   readonly #closed = new AbortController();
+  readonly #snapshots: Snapshots;
+  #validationLoss: number | null = null;
+  #newest: (CheckpointRecord & Pick<Checkpoint, 'validationLoss'>) | undefined;
   #isSampling = false;
   #nextSampleMs = 0;
 
   constructor(options: CheckpointsOptions) {
     this.#options = options;
+    this.#snapshots = new Snapshots(options);
     const { model } = options.prepared;
     if (model !== null && needsPyTorch(model)) this.#nextSampleMs = performance.now() + PYTORCH_START_MS / SAMPLE_SHARE;
   }
 
   /** Called with every record. Samples each completed checkpoint, within the time budget. */
   saw(record: RunRecord): void {
-    if (record.kind !== 'checkpoint' || this.#isSampling || performance.now() < this.#nextSampleMs) return;
+    if (record.kind === 'evaluation') this.#validationLoss = record.loss;
+    if (record.kind !== 'checkpoint') return;
+    this.#newest = { ...record, validationLoss: this.#validationLoss };
+    if (this.#isSampling || performance.now() < this.#nextSampleMs) return;
     const { model, parameterCount } = this.#options.prepared;
-    if (model === null || !isLanguage(model) || parameterCount > MAX_PARAMETERS) return;
+    if (model === null || !isLanguage(model) || parameterCount > MAX_SAMPLED_PARAMETERS) return;
     const beganMs = performance.now();
     this.#isSampling = true;
     // A failed sample is skipped and does not affect the run.
@@ -60,38 +60,29 @@ export class Checkpoints {
   async list(): Promise<readonly Checkpoint[]> {
     const { store, prepared } = this.#options;
     const stored = new Set((await store.checkpoints()).map(({ id }) => id));
-    const isSmall = prepared.parameterCount <= MAX_PARAMETERS;
     const { model } = prepared;
     const formats =
       model !== null && isLanguage(model) && !needsPyTorch(model) ? (['hf', 'gguf'] as const) : (['hf'] as const);
-    return checkpointsIn(store, (id) => (isSmall && stored.has(id) ? formats : []));
+    return checkpointsIn(store, (id) => (stored.has(id) ? formats : []));
   }
 
-  /** @throws HelioError HELIO-1005 if the checkpoint no longer exists or the model is too large */
-  async model(id: string): Promise<{ readonly folder: string; release(): void }> {
-    const { store, blobs, prepared } = this.#options;
-    const found = (await store.checkpoints()).find((each) => each.id === id);
-    if (found === undefined || prepared.parameterCount > MAX_PARAMETERS)
-      throw new HelioError(
-        'HELIO-1005',
-        found === undefined
-          ? `Checkpoint ${id} no longer exists.`
-          : `A model with ${prepared.parameterCount} parameters is written only when the run ends.`,
-        found === undefined ? 'Choose a newer checkpoint.' : 'Wait for the run to end, or stop it.',
-      );
-    const folder = mkdtempSync(path.join(this.#options.folder, `.checkpoint-${id}-`));
-    const release = (): void => rmSync(folder, { recursive: true, force: true });
-    try {
-      await writeCheckpointModel(folder, prepared, blobs, found.blobs);
-      return { folder, release };
-    } catch (error) {
-      release();
-      throw error;
-    }
+  /** @throws HelioError HELIO-1005 if the checkpoint no longer exists, or as {@link Snapshots.hold} */
+  model(id: string): Promise<HeldModel> {
+    return this.#snapshots.hold(id, async () => {
+      const { store } = this.#options;
+      const listed = (await checkpointsIn(store, () => [])).find((each) => each.id === id);
+      const found = (await store.checkpoints()).find((each) => each.id === id);
+      // The record of the newest checkpoint may not have reached the store yet.
+      const facts = listed ?? (this.#newest?.checkpoint === id ? this.#newest : undefined);
+      if (found === undefined)
+        throw new HelioError('HELIO-1005', `Checkpoint ${id} no longer exists.`, 'Choose a newer checkpoint.');
+      return { blobs: found.blobs, facts };
+    });
   }
 
-  close(): void {
+  close(): Promise<void> {
     this.#closed.abort();
+    return this.#snapshots.close();
   }
 
   async #sample({ checkpoint, runStep }: CheckpointRecord): Promise<void> {

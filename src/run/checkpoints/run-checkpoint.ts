@@ -11,9 +11,10 @@ import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import { elementsOf, type ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { readSafetensors } from '../../ml/tensor/safetensors.ts';
 import { layOutSafetensors } from '../../ml/tensor/safetensors-layout.ts';
-import { inMemory, type TensorSource } from '../../ml/tensor/tensor-source.ts';
+import { inMemory, LazyArrays, sourceWithin, type TensorSource } from '../../ml/tensor/tensor-source.ts';
 import { type Fragment, shapeOf, type TensorLayout, unpack } from '../../outer/fragments/fragments.ts';
-import { freeNow } from '../../util/floats.ts';
+import { FloatFile, type FloatFolder } from '../../util/float-files.ts';
+import { freeNow, PIECE_ELEMENTS } from '../../util/floats.ts';
 
 /**
  * Checkpoint format. Each part (θ, the outer optimizer's velocity, …) is stored as one or more safetensors files with
@@ -151,23 +152,56 @@ export async function openCheckpoint(
   };
 }
 
+/** The blobs of a checkpoint that its model needs, without the outer optimizer's state. */
+export const weightBlobs = (named: Readonly<Record<string, string>>): Readonly<Record<string, string>> =>
+  Object.fromEntries(Object.entries(named).filter(([part]) => /^(parameters|tail)(\.\d+)?$/.test(part)));
+
 /** The trained weights in a checkpoint. @throws HelioError HELIO-3001 if a blob is missing or damaged */
 export async function readModel(
   blobs: BlobStore,
   named: Readonly<Record<string, string>>,
   fragments: readonly Fragment[],
 ): Promise<ParameterArrays> {
-  const ended = Object.fromEntries(Object.entries(named).filter(([part]) => /^(parameters|tail)(\.\d+)?$/.test(part)));
   const packed = fragments.map(
     ({ tensors }) => new Float32Array(tensors.reduce((sum, { elements }) => sum + elements, 0)),
   );
-  const { pieces } = await openCheckpoint(blobs, ended, fragments);
+  const { pieces } = await openCheckpoint(blobs, weightBlobs(named), fragments);
   // The final model is θ plus `tail`, the offset to the weight average, if the run keeps one.
   for await (const { fragment, offset, data } of pieces) {
     const into = packed[fragment]!.subarray(offset);
     for (let i = 0; i < data.length; i++) into[i] = into[i]! + data[i]!;
   }
   return new Map(fragments.flatMap((fragment, i) => [...unpack(fragment, packed[i]!)]));
+}
+
+/** Like {@link readModel}, but holds one blob in memory at a time. The weights are in a file until `folder` is closed. */
+export async function readModelToDisk(
+  blobs: BlobStore,
+  named: Readonly<Record<string, string>>,
+  fragments: readonly Fragment[],
+  folder: FloatFolder,
+): Promise<ParameterArrays> {
+  const starts = [0];
+  for (const { tensors } of fragments) starts.push(tensors.reduce((sum, each) => sum + each.elements, starts.at(-1)!));
+  const file = FloatFile.create(folder, starts.at(-1)!);
+  const { pieces } = await openCheckpoint(blobs, weightBlobs(named), fragments);
+  const buffer = new Float32Array(PIECE_ELEMENTS);
+  for await (const { fragment, offset, data } of pieces)
+    for (let begin = 0; begin < data.length; begin += PIECE_ELEMENTS) {
+      const sum = buffer.subarray(0, Math.min(PIECE_ELEMENTS, data.length - begin));
+      const at = starts[fragment]! + offset + begin;
+      file.readInto(sum, at);
+      for (let i = 0; i < sum.length; i++) sum[i] = sum[i]! + data[begin + i]!;
+      file.set(sum, at);
+    }
+  const places = tensorOffsets(fragments);
+  const sources = fragments.flatMap(({ tensors }, fragment) =>
+    tensors.map((tensor) => {
+      const at = starts[fragment]! + places.get(tensor.name)!.offset;
+      return [tensor.name, sourceWithin(file, at, shapeOf(tensor))] as const;
+    }),
+  );
+  return new LazyArrays(new Map(sources));
 }
 
 const read = async (blobs: BlobStore, hash: string) => readSafetensors(await blobs.get(hash), `blob ${hash}`);

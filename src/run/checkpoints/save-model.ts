@@ -17,11 +17,12 @@ import { inMemory, joinArrays, LazyArrays } from '../../ml/tensor/tensor-source.
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { requireDiskSpace } from '../../util/disk-space.ts';
 import { type Writing, writeFileAtomic, writeNow } from '../../util/files.ts';
+import { FloatFiles } from '../../util/float-files.ts';
 import { bytes as bytesText } from '../../util/format.ts';
 import { saveExternal } from '../prepare/external/save-external.ts';
 import { initialParameters, withTrained } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
-import { readModel } from './run-checkpoint.ts';
+import { readModelToDisk } from './run-checkpoint.ts';
 
 /** Saves the tokenizer in the Hugging Face layout, or `preparation.json` for other data. External models have none. */
 export function savePreparation(folder: string, { model, preparation, tokenizer }: PreparedRun): void {
@@ -107,7 +108,8 @@ export function* savingTrained(
 }
 
 /**
- * Writes a checkpoint's model to an empty folder, in the same layout as a finished run.
+ * Writes a checkpoint's model to an empty folder, in the same layout as a finished run. Its memory use does not
+ * grow with the model.
  * @param named the checkpoint's blob hashes by part
  * @throws HelioError HELIO-3001 if a blob is missing or damaged
  */
@@ -118,8 +120,13 @@ export async function writeCheckpointModel(
   named: Readonly<Record<string, string>>,
 ): Promise<void> {
   const { fragments, job } = prepared;
-  const trained = await readModel(blobs, named, fragments);
-  writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile(job));
-  savePreparation(folder, prepared);
-  saveTrained(folder, prepared, withTrained(prepared, trained));
+  const files = new FloatFiles();
+  try {
+    const trained = await readModelToDisk(blobs, named, fragments, { folder, table: files.table });
+    writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile(job));
+    savePreparation(folder, prepared);
+    saveTrained(folder, prepared, withTrained(prepared, trained));
+  } finally {
+    files.close();
+  }
 }

@@ -48,7 +48,7 @@ export async function conclude(
   ending: Ending,
   costs: CostCounter,
   say: (sentence: string) => void,
-  closeStore: () => Promise<void>,
+  closeStore: (summary: Summary) => Promise<void>,
   signal?: AbortSignal,
 ): Promise<Summary> {
   const kept = 'parameters' in trained ? trained : { parameters: trained };
@@ -58,7 +58,7 @@ export async function conclude(
     const answer = concludeQuestion(folder, kind.job, parameters, say);
     const summary = summarize(prepared, server, ending, null, costs.now(), []);
     const answered = { ...summary, ...(answer === undefined ? {} : { answer }) };
-    await closeStore();
+    await closeStore(answered);
     writeFileAtomic(path.join(folder, 'summary.json'), `${JSON.stringify(answered, null, 2)}\n`);
     return answered;
   }
@@ -94,7 +94,7 @@ export async function conclude(
     ...(tasks === undefined ? {} : { tasks }),
     ...(simulation === undefined ? {} : { simulation }),
   };
-  await closeStore();
+  await closeStore(summary);
   writeFileAtomic(path.join(folder, 'summary.json'), `${JSON.stringify(summary, null, 2)}\n`);
   if (prepared.job.model.lora !== undefined)
     await tryOptionalOutput("the adapter's note", say, () => writeAdapterNote(folder, path.join(folder, 'adapter')));

@@ -6,6 +6,7 @@ import type { Machine } from '../../coordinator/server/peer.ts';
 import type { Traffic } from '../../net/traffic-counter.ts';
 import { engineReportSchema } from '../../protocol/engine-report.ts';
 import { islandLocationSchema } from '../../protocol/location.ts';
+import { publicProfileSchema } from '../../protocol/public-profile.ts';
 import { roleSchema } from '../../protocol/rl.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
@@ -50,6 +51,7 @@ const costsSchema = z.object({
           engine: engineReportSchema.optional(),
           threads: z.int(),
           place: islandLocationSchema.optional(),
+          publicProfile: publicProfileSchema.optional(),
           relay: z.string().optional(),
           role: roleSchema.optional(),
         }),

@@ -10,6 +10,8 @@ import type { BestModel } from '../checkpoints/best-model.ts';
 import type { Checkpoints } from '../checkpoints/live-checkpoints.ts';
 import type { StoredRestorePoints } from '../checkpoints/stored-restore-points.ts';
 import type { DeliveredShards } from '../data/delivered-shards.ts';
+import type { HubPusher } from '../publish/hub-pusher.ts';
+import type { OfferedCheckpoints } from '../publish/offered-checkpoints.ts';
 import { writeRecipients } from '../result/result-downloads.ts';
 import type { Verification } from '../verification/start-verification.ts';
 import { conclude } from './conclude.ts';
@@ -24,6 +26,8 @@ export interface SessionResources {
   readonly store: RunStore;
   readonly costs: CostCounter;
   readonly checkpoints: Checkpoints;
+  readonly offered: OfferedCheckpoints;
+  readonly pusher: HubPusher | undefined;
   readonly restorePoints: StoredRestorePoints;
   readonly journal: Journal;
   readonly aggregation: WorkerAggregation;
@@ -50,7 +54,7 @@ export async function runUntilEnded(
   left: Promise<SessionEnd>,
   skipScoring: AbortSignal,
 ): Promise<Summary | undefined> {
-  const { opened, server, store, costs, journal, aggregation, shards, checks, hide, checkpoints } = parts;
+  const { opened, server, store, costs, journal, aggregation, shards, checks, hide } = parts;
   let isOver = false;
   const concluded = async (ending: Ending): Promise<Summary> => {
     const kept = await parts.bestModel.result(opened.prepared, server.state);
@@ -62,7 +66,11 @@ export async function runUntilEnded(
       ending,
       costs,
       parts.say,
-      () => store.close(),
+      async (result) => {
+        // Before summary.json is written: a host that is killed during the push concludes and pushes again.
+        if (result.status === 'finished') await parts.pusher?.pushResult(result, skipScoring);
+        await store.close();
+      },
       skipScoring,
     );
     if (opened.prepared.job.data.private)
@@ -72,7 +80,7 @@ export async function runUntilEnded(
     return summary;
   };
   try {
-    const ending = await Promise.race([server.ended, left]).finally(() => checkpoints.close());
+    const ending = await Promise.race([server.ended, left]).finally(() => closeCheckpoints(parts));
     isOver = typeof ending !== 'string';
     if (typeof ending === 'string') {
       if (ending === 'interrupted') await server.validateNewest();
@@ -111,4 +119,11 @@ export async function runUntilEnded(
     await hide?.();
     await aggregation.close();
   }
+}
+
+async function closeCheckpoints({ checkpoints, offered, pusher }: SessionResources): Promise<void> {
+  offered.close();
+  await Promise.all([pusher?.stop(), checkpoints.close()]);
+  // The push has released its snapshot only now.
+  await checkpoints.close();
 }

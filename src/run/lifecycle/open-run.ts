@@ -28,6 +28,7 @@ import {
 import { prepareInThread } from '../prepare/prepare-in-thread.ts';
 import { prepareQuestion } from '../prepare/prepare-question.ts';
 import { folderPreparation, type PreparedRun, prepareRun } from '../prepare/prepare-run.ts';
+import { checkHubLogin } from '../publish/hub-pusher.ts';
 import { checkTrackers } from '../trackers/trackers.ts';
 import { findingsIn } from '../verification/findings-file.ts';
 import { hasCosts } from './costs.ts';
@@ -82,6 +83,7 @@ export async function openRun(origin: RunOrigin, islands?: number, isOpen = fals
   const asked = { ...job, islands: islands ?? job.islands };
   const { job: chosen, notices } = isOpen ? withOpenEncoding(asked) : { job: asked, notices: [] };
   checkTrackers(chosen);
+  checkHubLogin(chosen);
   refuseToReplaceInput(path.join(origin.runs, chosen.name), chosen, dataFolder);
   checkCoordinatorMemory(chosen, dataFolder);
   const prepared = await prepare(chosen, dataFolder, origin.kind === 'job');

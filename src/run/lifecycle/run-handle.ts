@@ -16,6 +16,7 @@ import { namedData } from '../../data-loading/data-access.ts';
 import { isWebFile, webFileOf } from '../../data-loading/web-files.ts';
 import {
   defaultInvitationLink,
+  hasSecureLinks,
   invalidatedLinksNotice,
   lastServed,
   type Served,
@@ -23,6 +24,7 @@ import {
 } from '../../listener/addresses.ts';
 import { lanHost } from '../../listener/lan-host.ts';
 import type { HostPort } from '../../listener/port.ts';
+import { originOf } from '../../listener/public-address.ts';
 import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
 import type { WebFile } from '../../protocol/delivery.ts';
 import type { Identity } from '../../protocol/identity.ts';
@@ -49,6 +51,8 @@ import { offerBases } from '../prepare/base-offer.ts';
 import { settingsOf } from '../prepare/coordinator-settings.ts';
 import { noticesOf } from '../prepare/notices.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
+import { HubPusher } from '../publish/hub-pusher.ts';
+import { OfferedCheckpoints } from '../publish/offered-checkpoints.ts';
 import { openTrackers, type Trackers } from '../trackers/trackers.ts';
 import { startVerification } from '../verification/start-verification.ts';
 import type { Verifiers } from '../verification/trusted/verifiers.ts';
@@ -104,6 +108,7 @@ export interface RunHandle {
   readonly costs: CostCounter;
   readonly identity: Identity;
   readonly checkpoints: Checkpoints;
+  readonly offered: OfferedCheckpoints;
   readonly restorePoints: StoredRestorePoints;
   readonly served: Served;
   /** Empty for a community job. */
@@ -376,6 +381,10 @@ async function openParts(
       ...noticesOf(prepared, options.up?.share.bitsPerS ?? null),
     ],
   });
+  const publish = options.isJob ? undefined : job.publish;
+  if (publish?.page !== undefined)
+    say(`public page: ${originOf(served.addresses[0]!, hasSecureLinks(served))}/public/${name}`);
+  const pusher = publish?.hub && new HubPusher({ folder, job, parameters: prepared.parameterCount, checkpoints, say });
   return {
     opened,
     server,
@@ -397,6 +406,8 @@ async function openParts(
     rl,
     hide,
     checkpoints,
+    offered: new OfferedCheckpoints(checkpoints, say),
+    pusher,
     say,
   };
 }

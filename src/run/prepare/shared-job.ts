@@ -15,8 +15,8 @@ export function sharedJob(job: Job): Job {
   const { model } = job;
   // Islands get the template with the tokenizer's files, and released islands reject the key.
   const { chatTemplate: _chatTemplate, ...tokenizer } = job.tokenizer;
-  // Islands must not learn what the tenant is willing to pay. Only the host uses tasks and trackers.
-  const { market: _, tasks: ____, reportTo: _reportTo, provisional: _provisional, ...shared } = job;
+  // Islands must not learn what the tenant is willing to pay. Only the host uses tasks and trackers, and publishes.
+  const { market: _, tasks: ____, reportTo: _reportTo, publish: _publish, provisional: _provisional, ...shared } = job;
   const { prompt: __, chat: ___, ...sample } = job.sample;
   // Released islands reject these keys too.
   const { divergence: _divergence, totalSteps: _totalSteps, ...stop } = job.stop;

@@ -23,7 +23,7 @@ import { readJson } from '../../util/files.ts';
 import { checkpointsIn } from '../checkpoints/live-checkpoints.ts';
 import { hasModel } from '../checkpoints/trained-model.ts';
 import { homeOf } from './home-days.ts';
-import { machineOf } from './islands.ts';
+import { machineOf, publicProfilesOf } from './islands.ts';
 import { type Replayed, type ReplayedIsland, replayMetricsLog } from './replay-metrics.ts';
 import type { IslandHome, RunNow, RunSource } from './run-source.ts';
 
@@ -85,6 +85,7 @@ export async function openEndedRun(
     now: () => now,
     islands: () => islands,
     sites: () => sites,
+    publicProfiles: () => publicProfilesOf(machines),
     home: async (island): Promise<IslandHome | undefined> => homeOf(folder, island),
     history,
     checkpoints: () => checkpointsOf({ folder, job, summary, now, history }),

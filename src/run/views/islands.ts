@@ -1,5 +1,6 @@
 import type { IslandView, Places, Replay, Site } from '../../api-schemas/islands.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
+import type { PublicProfile } from '../../protocol/public-profile.ts';
 import { worstFirst } from '../../report/site-text.ts';
 import { siteClockOf } from '../../run-folder/stored-homes.ts';
 import { type IslandPage, type IslandsQuery, islandPage } from './island-page.ts';
@@ -27,9 +28,12 @@ export function placesOf(source: RunSource): Places {
 /** An island's self-reported hardware and location. */
 export function machineOf(machine: Machine | undefined): Pick<IslandView, 'machine' | 'place'> {
   if (machine === undefined) return { machine: null, place: null };
-  const { place = null, ...rest } = machine;
+  const { place = null, publicProfile: _, ...rest } = machine;
   return { machine: rest, place };
 }
+
+export const publicProfilesOf = (machines: ReadonlyMap<string, Machine>): ReadonlyMap<string, PublicProfile> =>
+  new Map([...machines].flatMap(([island, { publicProfile }]) => (publicProfile ? [[island, publicProfile]] : [])));
 
 /** Model quality at each federation site, worst first. @param may whether the visitor may see a site */
 export const sitesOf = (source: RunSource, may: (island: string) => boolean): readonly Site[] =>

@@ -39,7 +39,8 @@ export async function runQualityOf(source: RunSource): Promise<RunQuality> {
   };
 }
 
-async function validationsOf({ history }: RunSource): Promise<readonly Validation[]> {
+/** The validations that led to the current model, oldest first. */
+export async function validationsOf({ history }: RunSource): Promise<readonly Validation[]> {
   const kept: Validation[] = [];
   const dropFrom = (step: number): void => {
     while ((kept.at(-1)?.step ?? -1) >= step) kept.pop();

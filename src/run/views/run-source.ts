@@ -7,9 +7,11 @@ import type { Submission } from '../../config/submitted-run.ts';
 import type { HandOverControl } from '../../coordinator/features/hand-over/server.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
+import type { PublicProfile } from '../../protocol/public-profile.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
+import type { OfferedCheckpoints } from '../publish/offered-checkpoints.ts';
 
 /** The API's view of a live or ended run: its current state and stored history. The caller checks permissions. */
 export interface RunSource {
@@ -41,6 +43,8 @@ export interface RunSource {
   act(command: RunCommand): Promise<void>;
   /** Creates an invitation. @returns its link */
   invite(terms: { readonly uses: number; readonly expiresS: number }): Promise<string>;
+  /** By island: what its owner consents to show on a public page. */
+  publicProfiles?(): ReadonlyMap<string, PublicProfile>;
   /** Prometheus metrics of a live run, labeled by `run`. */
   readonly metrics?: Registry;
   /** For a run that this process is training: what is needed to read its checkpoints, and to choose its islands. */
@@ -48,6 +52,7 @@ export interface RunSource {
     readonly prepared: PreparedRun;
     readonly store: RunStore;
     readonly blobs: BlobStore;
+    readonly offered?: OfferedCheckpoints | undefined;
     readonly handOver?: HandOverControl | undefined;
     /** Revokes invitations, and disconnects the islands that joined with them. */
     revoke(invitations: readonly string[]): void;

@@ -56,7 +56,7 @@ it("a live run's checkpoint exports as a model with its weights, and is sampled 
   expect(model.parameters.size).toBe(parameters.size);
   for (const [name, values] of parameters) expect(model.parameters.get(name)).toEqual(values);
   release();
-  expect(existsSync(written)).toBe(false);
+  await expect.poll(() => existsSync(written), { timeout: 60_000 }).toBe(false);
   await expect(checkpoints.model('000002')).rejects.toThrow(/Checkpoint 000002 no longer exists/);
 
   const complete = { kind: 'checkpoint', checkpoint: '000001', runStep: 40, missing: [] } as const;
@@ -73,5 +73,6 @@ it("a live run's checkpoint exports as a model with its weights, and is sampled 
   expect(await checkpoints.list()).toMatchObject([
     { id: '000001', atS: 1_000, runStep: 40, formats: ['hf', 'gguf'], sample: { text: expect.any(String) } },
   ]);
+  await checkpoints.close();
   expect(readdirSync(folder).filter((name) => name.startsWith('.checkpoint'))).toEqual([]);
 });

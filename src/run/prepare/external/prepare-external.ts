@@ -79,8 +79,12 @@ export const prepareDescribed = (
   weights: Weights | undefined,
 ): ExternalRun => prepareOpened(job, folder, openDescribed(model, uploaded, weights), 'The model', model);
 
-/** Prepares a resumed run if an island has described its model. @throws HelioError as {@link prepareExternal} */
-export function reopenDescribed(job: Job, folder: string): ExternalRun | undefined {
+/**
+ * Prepares a resumed run if an island has described its model.
+ * @param dataFolder base of relative paths
+ * @throws HelioError as {@link prepareExternal}
+ */
+export function reopenDescribed(job: Job, folder: string, dataFolder: string = folder): ExternalRun | undefined {
   const [given, matched] = [uploadedModelIn(folder), matchedModelIn(folder)];
   if (!existsSync(given) || !existsSync(matched)) return undefined;
   checkExternal(job);
@@ -88,8 +92,8 @@ export function reopenDescribed(job: Job, folder: string): ExternalRun | undefin
   if (model === undefined)
     throw new HelioError('HELIO-3001', `${matched} is not JSON.`, 'Restore the folder from a backup.');
   const { weights } = job.model;
-  const opened = weights === undefined ? undefined : openWeightFiles(placeOfModel(weights, folder));
-  return prepareDescribed(job, folder, model, openSafetensors(given), opened);
+  const opened = weights === undefined ? undefined : openWeightFiles(placeOfModel(weights, dataFolder));
+  return prepareDescribed(job, dataFolder, model, openSafetensors(given), opened);
 }
 
 function prepareOpened(

@@ -1,0 +1,162 @@
+/** Finds the runs that have a public page. However many visitors ask, each view is built once per interval. */
+
+import { createHash } from 'node:crypto';
+import { statSync } from 'node:fs';
+import path from 'node:path';
+import { gzipSync } from 'node:zlib';
+import { publicRunSchema } from '../../api-schemas/public-run.ts';
+import { involves, refusalsOf } from '../../combinations/lookup.ts';
+import { storedJobOf } from '../../config/run-file.ts';
+import { within } from '../../coordinator/store/retry.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { checkpointCard } from '../../run/checkpoints/checkpoint-card.ts';
+import type { OfferedModel, OpenedOffer } from '../../run/publish/offered-checkpoints.ts';
+import { publicFilesOf } from '../../run/publish/public-files.ts';
+import type { RunSource, Runs } from '../../run/views/run-source.ts';
+import { orUndefined } from '../../util/attempt.ts';
+import { tenantOfRun } from '../auth/visitor.ts';
+import { TarArchive } from '../downloads/tar-archive.ts';
+import { type PageSettings, publicViewOf } from './public-view.ts';
+
+export interface PublicDownload extends Pick<OpenedOffer, 'release' | 'withdrawn'> {
+  readonly name: string;
+  readonly archive: TarArchive;
+}
+
+export interface CachedView {
+  readonly json: Uint8Array<ArrayBuffer>;
+  readonly gzip: Uint8Array<ArrayBuffer>;
+  readonly etag: string;
+  /** Undefined if this checkpoint is not offered. */
+  open(checkpoint: string): PublicDownload | undefined;
+}
+
+export const VIEW_CACHE_MS = 5_000;
+/** A run with a long history is read less often, so that reading takes at most this share of the time. */
+const BUILDING_SHARE = 0.05;
+const MAX_CACHE_MS = 30_000;
+const BUILD_TIMEOUT_MS = 8_000;
+const MAX_ENTRIES = 1_000;
+/** `latest` is an alias in the private API, and must not lead to another run. */
+const RUN_NAME = /^(?!latest$)[A-Za-z0-9][A-Za-z0-9._-]{0,95}$/;
+
+interface Entry {
+  /** Identifies the version of run.yaml that `page` was read from. */
+  readonly stamp: string;
+  readonly page: PageSettings | undefined;
+  view?: Promise<CachedView | 'none' | 'unavailable'>;
+  untilMs: number;
+}
+
+export class PublicRuns {
+  readonly #runs: Pick<Runs, 'find'>;
+  readonly #folder: string;
+  readonly #onFault: (error: unknown, place: string) => void;
+  readonly #nowMs: () => number;
+  readonly #entries = new Map<string, Entry>();
+  readonly #failing = new Set<string>();
+
+  constructor(
+    runs: Pick<Runs, 'find'>,
+    folder: string,
+    onFault: (error: unknown, place: string) => void,
+    nowMs: () => number = () => performance.now(),
+  ) {
+    this.#runs = runs;
+    this.#folder = folder;
+    this.#onFault = onFault;
+    this.#nowMs = nowMs;
+  }
+
+  /** `none` for a missing run and a private one alike. It never rejects, because an error may name a path. */
+  async view(run: string): Promise<CachedView | 'none' | 'unavailable'> {
+    const entry = this.#entryOf(run);
+    if (entry?.page === undefined) return 'none';
+    const beganMs = this.#nowMs();
+    if (entry.view !== undefined && beganMs < entry.untilMs) return entry.view;
+    entry.untilMs = Number.POSITIVE_INFINITY;
+    entry.view = within(this.#build(run, entry.page), BUILD_TIMEOUT_MS).catch((error: unknown) => {
+      if (!this.#failing.has(run)) this.#onFault(error, `the public page of ${run}`);
+      this.#failing.add(run);
+      return 'unavailable' as const;
+    });
+    const view = await entry.view;
+    if (view !== 'unavailable') this.#failing.delete(run);
+    const nowMs = this.#nowMs();
+    entry.untilMs = nowMs + Math.min(MAX_CACHE_MS, Math.max(VIEW_CACHE_MS, (nowMs - beganMs) / BUILDING_SHARE));
+    return view;
+  }
+
+  /** The settings come from the stored run file: a private run is never opened, and an edit needs no restart. */
+  #entryOf(run: string): Entry | undefined {
+    if (!RUN_NAME.test(run) || tenantOfRun(run) !== undefined) return undefined;
+    const folder = path.join(this.#folder, run);
+    const stats = orUndefined(() => statSync(path.join(folder, 'run.yaml'), { throwIfNoEntry: false }));
+    if (stats === undefined) return undefined;
+    const stamp = `${stats.ino} ${stats.mtimeMs} ${stats.size}`;
+    const known = this.#entries.get(run);
+    if (known?.stamp === stamp) return known;
+    if (this.#entries.size >= MAX_ENTRIES) this.#entries.delete(this.#entries.keys().next().value!);
+    const entry = { stamp, page: this.#pageIn(folder, known?.page !== undefined), untilMs: 0 };
+    this.#entries.set(run, entry);
+    return entry;
+  }
+
+  #pageIn(folder: string, wasPublic: boolean): PageSettings | undefined {
+    try {
+      return storedJobOf(folder).publish?.page;
+    } catch (error) {
+      if (wasPublic) this.#onFault(error, `the public page of ${path.basename(folder)}`);
+      return undefined;
+    }
+  }
+
+  async #build(run: string, page: PageSettings): Promise<CachedView | 'none'> {
+    const source = await this.#runs.find(run);
+    if (source === undefined || !mayPublish({ ...source.job, publish: { page } })) return 'none';
+    const { offered } = source.live ?? {};
+    const final = page.checkpoints && offered === undefined ? await finalModelOf(source) : undefined;
+    const newest = page.checkpoints ? (final ?? (await offered?.newest())) : undefined;
+    const archiveOf = (model: OfferedModel): Pick<PublicDownload, 'name' | 'archive'> => {
+      const facts = { ...model, parameters: source.parameters, ending: final && source.now().state };
+      const name = `${source.job.name}-step-${model.runStep}`;
+      const files = publicFilesOf(model.folder, checkpointCard(model.folder, source.job, facts));
+      return { name, archive: new TarArchive(name, files) };
+    };
+    const checkpoint = newest && {
+      path: `/v1/public/${run}/checkpoints/${newest.id}`,
+      runStep: newest.runStep,
+      atS: newest.atS,
+      bytes: archiveOf(newest).archive.bytes,
+      isFinal: final !== undefined,
+    };
+    // Parsing drops any field that the schema does not list.
+    const view = publicRunSchema.parse(await publicViewOf(source, page, checkpoint ?? null));
+    const json = new TextEncoder().encode(JSON.stringify(view));
+    return {
+      json,
+      gzip: new Uint8Array(gzipSync(json)),
+      etag: `W/"${createHash('sha256').update(json).digest('base64url').slice(0, 22)}"`,
+      open(id) {
+        if (!page.checkpoints) return undefined;
+        const opened = id === final?.id ? { ...final, release: () => {} } : offered?.open(id);
+        // The files of a run that was removed are gone.
+        const laidOut = opened && orUndefined(() => archiveOf(opened));
+        if (laidOut === undefined) opened?.release();
+        return opened && laidOut && { ...opened, ...laidOut };
+      },
+    };
+  }
+}
+
+/** The run file may have been edited since the run was checked. */
+const mayPublish = (job: Job): boolean => !refusalsOf(job).some((conflict) => involves(conflict, 'publishing'));
+
+/** The ID has the step, so that a download cannot resume with the model of a run that was continued meanwhile. */
+async function finalModelOf(source: RunSource): Promise<OfferedModel | undefined> {
+  if (!['finished', 'interrupted'].includes(source.now().state)) return undefined;
+  const final = (await source.checkpoints()).find(({ id }) => id === 'final');
+  if (final === undefined) return undefined;
+  const { atS, runStep, validationLoss } = final;
+  return { id: `final-${runStep}`, atS, runStep, validationLoss, folder: source.folder };
+}

@@ -1,0 +1,106 @@
+/** Builds the public view of a run field by field. It never copies an object of the private API. */
+
+import type { PublicRun } from '../../api-schemas/public-run.ts';
+import { qualityOfTotal } from '../../energy/figure.ts';
+import { repoNameOf } from '../../hub/upload.ts';
+import type { PublicProfile } from '../../protocol/public-profile.ts';
+import { isEndless } from '../../protocol/run-file/endless.ts';
+import { unitOf } from '../../protocol/run-file/job.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { publicBaseOf } from '../../run/checkpoints/checkpoint-card.ts';
+import { validationsOf } from '../../run/views/quality.ts';
+import type { RunNow, RunSource } from '../../run/views/run-source.ts';
+import { simulationOf } from '../../run-folder/folder-simulation.ts';
+
+export type PageSettings = NonNullable<NonNullable<Job['publish']>['page']>;
+
+const MAX_POINTS = 300;
+const MAX_ROLLBACKS = 10;
+
+export async function publicViewOf(
+  source: RunSource,
+  page: PageSettings,
+  checkpoint: PublicRun['checkpoint'],
+): Promise<PublicRun> {
+  const { job } = source;
+  const validations = await validationsOf(source);
+  const rollbacks = await source.history.records({ kinds: ['rollback'], most: MAX_ROLLBACKS });
+  const now = source.now();
+  const { energy, work } = now;
+  // The record of a rollback reaches the store a moment after the run has returned.
+  const points = thinned(validations.filter(({ step }) => step <= now.runStep));
+  const contributors = contributorsOf(work, source.publicProfiles?.() ?? new Map(), page.anonymous ?? []);
+  const listedTokens = (work?.islands ?? []).reduce((sum, { tokens }) => sum + tokens, 0);
+  const { hub } = job.publish ?? {};
+  return {
+    name: job.name,
+    goal: page.goal ?? null,
+    join: page.join ?? null,
+    state: now.state,
+    parameters: source.parameters || null,
+    base: publicBaseOf(job) ?? null,
+    runStep: now.runStep,
+    steps: isEndless(job.stop.steps) ? null : job.stop.steps,
+    tokens: work?.tokens ?? null,
+    done: doneShareOf(job, now),
+    unit: unitOf(job),
+    tokensPerS: now.tokensPerS,
+    startedAtS: now.startedAtS,
+    endsAtS: now.endsAtS,
+    trainingIslands: now.islands.training,
+    validationLoss: Number.isFinite(now.validationLoss) ? now.validationLoss : null,
+    curve: { step: points.map(({ step }) => step), loss: points.map(({ loss }) => Number(loss.toPrecision(6))) },
+    rollbacks: rollbacks.flatMap(({ record }) =>
+      record.kind === 'rollback' ? [{ fromStep: record.fromStep, toStep: record.toStep }] : [],
+    ),
+    energy: energy && {
+      wh: energy.totalWh,
+      gCO2e: energy.attributionalG,
+      solarWh: energy.computeWh.pv,
+      quality: qualityOfTotal(energy.qualityWh),
+    },
+    simulation: simulationOf(source) ?? null,
+    contributors,
+    // Each island's count is rounded, so a remainder of a few tokens belongs to nobody.
+    otherTokens:
+      work === undefined || work.tokens - listedTokens <= work.islands.length ? 0 : work.tokens - listedTokens,
+    offersCheckpoints: page.checkpoints,
+    checkpoint,
+    hubRepo: hub?.public === true ? (repoNameOf(hub.repo) ?? null) : null,
+  };
+}
+
+function doneShareOf({ stop }: Job, { state, runStep, work }: RunNow): number | null {
+  const shares = [
+    ...(isEndless(stop.steps) ? [] : [runStep / stop.steps]),
+    ...(stop.tokens === undefined || work === undefined ? [] : [work.tokens / stop.tokens]),
+    ...(state === 'finished' ? [1] : []),
+  ];
+  return shares.length === 0 ? null : Math.min(1, Math.max(...shares));
+}
+
+/** Keeps the first and last point, and the highest loss of each stretch between them, so that no spike is hidden. */
+function thinned<Point extends { readonly loss: number }>(points: readonly Point[]): readonly Point[] {
+  if (points.length <= MAX_POINTS) return points;
+  const stride = Math.ceil((points.length - 2) / (MAX_POINTS - 2));
+  const kept = [points[0]!];
+  for (let at = 1; at < points.length - 1; at += stride) {
+    const stretch = points.slice(at, Math.min(at + stride, points.length - 1));
+    kept.push(stretch.reduce((highest, point) => (point.loss > highest.loss ? point : highest)));
+  }
+  return [...kept, points.at(-1)!];
+}
+
+function contributorsOf(
+  work: RunNow['work'],
+  profiles: ReadonlyMap<string, PublicProfile>,
+  anonymous: readonly string[],
+): PublicRun['contributors'] {
+  const contributors = new Map<string, PublicRun['contributors'][number]>();
+  for (const { island, tokens } of work?.islands ?? []) {
+    const { name = null, region = null } = (anonymous.includes(island) ? undefined : profiles.get(island)) ?? {};
+    const key = name === null ? island : JSON.stringify([name, region]);
+    contributors.set(key, { name, region, tokens: tokens + (contributors.get(key)?.tokens ?? 0) });
+  }
+  return [...contributors.values()].toSorted((a, b) => b.tokens - a.tokens);
+}

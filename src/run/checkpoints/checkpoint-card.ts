@@ -1,0 +1,58 @@
+import { existsSync } from 'node:fs';
+import path from 'node:path';
+import { hubNameOf } from '../../hub/model.ts';
+import { autoClassOf } from '../../ml/models/text-config.ts';
+import { stepText } from '../../protocol/run-file/endless.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { readJson } from '../../util/files.ts';
+import { integer } from '../../util/format.ts';
+import { markdownText } from '../../util/markdown.ts';
+
+export interface CardFacts {
+  readonly parameters: number;
+  readonly runStep: number;
+  /** For a checkpoint, that of the latest validation before it. */
+  readonly validationLoss: number | null;
+  /** Set for the model of a run that has ended. */
+  readonly ending?: string | undefined;
+}
+
+/** The Hub name of a run's base model. A local base has none, and its path is private. */
+export const publicBaseOf = ({ model }: Job): string | undefined => hubNameOf(model.base ?? '')?.split('@')[0];
+
+/**
+ * `README.md` of a model that anyone may see. Unlike the card of the run's folder, it names no island, data or hardware.
+ * @param source the argument of `from_pretrained`
+ */
+export function checkpointCard(folder: string, job: Job, facts: CardFacts, source = '.'): string {
+  const { parameters, runStep, validationLoss, ending } = facts;
+  const base = publicBaseOf(job);
+  const config = readJson<Parameters<typeof autoClassOf>[0]>(path.join(folder, 'config.json'));
+  const isLanguage = config !== undefined && job.model.architecture !== 'external' && hasTokenizer(folder);
+  const goal = job.publish?.page?.goal;
+  const at = stepText(runStep, job.stop.steps);
+  const header = [
+    ...(base === undefined ? [] : [`base_model: ${base}`]),
+    ...(isLanguage ? ['library_name: transformers', 'pipeline_tag: text-generation'] : []),
+    'tags:\n- heliotrope\n- decentralized-training',
+  ];
+  const paragraphs = [
+    `---\n${header.join('\n')}\n---\n# ${markdownText(job.name)}`,
+    goal && markdownText(goal.replace(/\s+/g, ' ')),
+    ending === undefined
+      ? `**An intermediate checkpoint** at ${at}. The run had not finished, and no test data were scored.`
+      : `The model of ${at}. The run ${ending === 'finished' ? 'has finished' : 'ended before it was finished'}.`,
+    `It has ${integer(parameters)} parameters, and was trained with Heliotrope.`,
+    validationLoss !== null &&
+      `${ending === undefined ? 'Latest validation loss up to this step' : 'Validation loss'}: ${validationLoss.toFixed(4)}.`,
+    isLanguage && usage(autoClassOf(config), source),
+  ];
+  return `${paragraphs.filter(Boolean).join('\n\n')}\n`;
+}
+
+export const hasTokenizer = (folder: string): boolean => existsSync(path.join(folder, 'tokenizer.json'));
+
+const usage = (autoClass: string, source: string): string => `\`\`\`python
+from transformers import ${autoClass}, AutoTokenizer
+model, tokenizer = ${autoClass}.from_pretrained("${source}"), AutoTokenizer.from_pretrained("${source}")
+\`\`\``;

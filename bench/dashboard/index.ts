@@ -20,9 +20,10 @@ import { hostApi } from '../../src/host/api/api.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import { EndedRuns } from '../../src/run/views/ended-runs.ts';
-import { type Figure, median, publish } from '../common/figures.ts';
-import type { BenchOptions } from '../common/sections.ts';
+import { type Figure, median } from '../common/figures.ts';
+import { type BenchOptions, runSections, type Section } from '../common/sections.ts';
 import { pages } from './pages.ts';
+import { snapshot, viewers } from './public-run.ts';
 
 /** Dashboard for a one-week run with 10,000 islands: disk usage, API latency and page performance. */
 
@@ -31,13 +32,18 @@ const WEEK_S = 7 * 86_400;
 const STEPS = 1_000_000;
 const ISLANDS = 10_000;
 
-export async function dashboard({ short, json }: BenchOptions) {
-  const startedAt = new Date();
+const SECTIONS: readonly Section[] = [
+  { id: 'week', figures: week },
+  { id: 'viewers', figures: viewers },
+  { id: 'snapshot', figures: snapshot },
+];
+
+export const dashboard = (options: BenchOptions): Promise<boolean> => runSections('dashboard', SECTIONS, options);
+
+async function week({ short }: BenchOptions): Promise<readonly Figure[]> {
   const runs = mkdtempSync(path.join(tmpdir(), 'heliotrope-week-'));
   try {
-    const figures = await measure(runs, short);
-    publish('dashboard', startedAt, figures, json);
-    return true;
+    return await measure(runs, short);
   } finally {
     rmSync(runs, { recursive: true, force: true });
   }

@@ -59,7 +59,7 @@ async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[
     0,
   );
   const start = {
-    learningRate: readRunFile(path.join(runFolderIn(open), 'run.yaml')).inner.rate,
+    learningRate: readRunFile(path.join(runFolderIn(open), 'run.yaml')).job.inner.rate,
     batchSize: Math.round(meanIslands * BATCH_SIZE),
   };
   const tuned = await tune(

@@ -16,7 +16,7 @@ const CONDITIONS = `maxCarbon maxPrice prefer minSpeed minUplink minReliability 
  * entry covers its subcommands. Check a new option against every mode of its command before adding it.
  */
 const REVIEWED: Readonly<Record<string, string>> = {
-  quickstart: 'sun compare steps',
+  quickstart: 'sun community compare steps',
   init: 'out kind target',
   train: 'resume device engine dryRun on budget gpu minGpuMemory',
   serve: `${ADDRESS} resume wait lease lan store blobs maxUp dataRoot withMarket standby config jsonl parent localIslands`,

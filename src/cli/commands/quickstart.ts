@@ -26,12 +26,14 @@ import {
   tell,
 } from '../common/context.ts';
 import { exitStatusOf, leftPaused } from '../common/exit-status.ts';
+import { communityQuickstart } from '../community/quickstart.ts';
 import { trainLocally } from './train.ts';
 
 const BASELINES = [
   { file: 'quickstart-alone.yaml', title: 'one island alone' },
   { file: 'quickstart-synchronous.yaml', title: 'synchronous data-parallel' },
 ];
+const COMMUNITY_JOB = 'quickstart-community.yaml';
 /**
  * Total time with `--compare`, relative to the quickstart alone. The baselines train a quarter and all of its tokens,
  * in one process, which scales less well.
@@ -49,6 +51,7 @@ interface Compared {
 export interface QuickstartOptions {
   readonly compare?: boolean;
   readonly sun?: boolean;
+  readonly community?: boolean;
   /** A fixed length, for results that can be compared between machines. By default it depends on this machine's speed. */
   readonly steps?: number;
 }
@@ -60,6 +63,7 @@ export function registerQuickstart({ command, finish, context }: Registrar): voi
     '  heliotrope quickstart\n  heliotrope quickstart --compare',
   )
     .option('--sun', 'train in five simulated solar homes around the globe')
+    .option('--community', 'start a community server, two simulated homes and a tenant, and train a paid job')
     .option(
       '--compare',
       'also train single-island and synchronous baselines, and compare their loss curves in the report',
@@ -76,8 +80,13 @@ export function registerQuickstart({ command, finish, context }: Registrar): voi
 export async function quickstart(options: QuickstartOptions, context: CommandContext): Promise<number> {
   const signal = stopSignal();
   const show = (folder: string): string => path.relative('', folder) || '.';
-  if (options.sun === true && options.compare === true)
-    throw new HelioError('HELIO-1006', '--sun and --compare are both given.', 'Give one of them.');
+  const [variant, other] = (['sun', 'compare', 'community'] as const).filter((name) => options[name] === true);
+  if (other !== undefined)
+    throw new HelioError('HELIO-1006', `--${variant} and --${other} are both given.`, 'Give one of them.');
+  if (variant === 'community') {
+    const file = exampleWithSteps(COMMUNITY_JOB, options.steps ?? readExample(COMMUNITY_JOB).stop.steps);
+    return communityQuickstart(file, context, signal);
+  }
   const main = options.sun === true ? 'quickstart-sun.yaml' : 'quickstart.yaml';
   const steps = options.steps ?? (await stepsForThisMachine(readExample(main), options));
   const homes = options.sun === true ? { homes: example('homes.yaml') } : {};

@@ -1,0 +1,29 @@
+import { mkdirSync, readdirSync, rmSync } from 'node:fs';
+import path from 'node:path';
+import { afterAll, expect, it } from 'vitest';
+import type { HostedJob } from '../../src/api-schemas/community.ts';
+import { runWarm, scratch, start } from './command.ts';
+
+const folder = scratch();
+afterAll(() => rmSync(folder, { recursive: true, force: true }));
+
+it('ends with a paid job that its link opens, and leaves nothing behind', { timeout: 600_000 }, async () => {
+  const temporary = path.join(folder, 'tmp');
+  mkdirSync(temporary);
+  const quickstart = start(['quickstart', '--community', '--steps', '40'], folder, { TMPDIR: temporary });
+  let printed = '';
+  quickstart.child.stdout!.on('data', (data) => (printed += data));
+  await quickstart.said('Press Ctrl-C');
+  await expect.poll(() => printed).toContain('operator');
+
+  const [link] = /http\S+/.exec(printed)!;
+  expect((await runWarm(['login', link], folder)).status).toBe(0);
+  const jobs = JSON.parse((await runWarm(['runs', 'status', '--json'], folder)).stdout) as HostedJob[];
+  expect(jobs).toMatchObject([{ name: 'quickstart-community', state: 'succeeded' }]);
+  expect(jobs[0]!.spentMicro).toBeGreaterThan(0);
+
+  quickstart.child.kill('SIGINT');
+  expect((await quickstart.done).status).toBe(0);
+  expect(readdirSync(temporary).filter((name) => name.startsWith('heliotrope-'))).toEqual([]);
+  await expect(fetch(link)).rejects.toThrow();
+});

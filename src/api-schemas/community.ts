@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { isTimeZone } from '../formats/time-zones.ts';
 import { explainedStatusSchema } from '../protocol/status.ts';
 import { creditsSchema, submissionSchema } from './commands.ts';
+import { emissionsMethodSchema, reportedEmissionsSchema } from './emissions.ts';
 import { amount, count, known } from './fields.ts';
 import { workSchema } from './work.ts';
 
@@ -177,6 +178,11 @@ export const jobQuoteSchema = z.object({
   meetsDeadline: z.boolean().nullable(),
   energyWh: known,
   gCO2e: known,
+  /** The method of `gCO2e` and of every figure in `emissions`. Absent in quotes of earlier versions, as are the next two. */
+  emissionsMethod: emissionsMethodSchema.optional(),
+  locationBasedGCO2e: amount.optional(),
+  /** What a job with a deadline can wait for on the machines that fit it. */
+  waitsFor: z.enum(['marginal', 'average', 'price', 'solar', 'none']).optional(),
   /** What waiting buys. Absent if the job is too short or cannot move, and in quotes of earlier versions. */
   emissions: z
     .object({
@@ -250,6 +256,7 @@ export const jobSchema = z.object({
   validationLoss: known,
   energyWh: known,
   gCO2e: known,
+  emissions: reportedEmissionsSchema.optional(),
   /** The emissions of a scheduled job against one machine that starts at once. `saving` is null if none can be claimed. */
   comparison: z
     .object({ signal, gCO2e: amount, oneMachineGCO2e: amount, saving: z.number().nullable(), text: z.string() })

@@ -32,7 +32,21 @@ export const verificationText = ({ reason }: Verification): string =>
     ? 'Work is verified by recomputation before it is paid. Machines with a version before 0.4.0 may train unverified.'
     : `Work is not verified: ${reason.replace(/\.?$/, '.')}`;
 
-export const signalText = ({ signal }: Emissions): string =>
-  signal === 'marginal'
-    ? 'Forecast marginal emissions of training and its traffic, without idle power.'
-    : 'Some machines have no marginal signal, so average grid intensity is used and no marginal saving is claimed.';
+export type WaitsFor = NonNullable<JobQuote['waitsFor']>;
+
+const NO_CLAIM = 'No marginal saving is claimed.';
+
+export const WAITING_TEXT: Readonly<Record<WaitsFor, string>> = {
+  marginal:
+    'A job with a deadline waits for low marginal emissions. The forecast omits the idle power of waiting machines.',
+  average: `Some machines have no marginal signal, so a job with a deadline waits for a low average intensity and for solar surplus. ${NO_CLAIM}`,
+  price: `No machine has an emissions signal, so a job with a deadline waits for low electricity prices and for solar surplus. ${NO_CLAIM}`,
+  solar: `No machine has a grid signal, so a job with a deadline waits only for solar surplus. ${NO_CLAIM}`,
+  none: 'Waiting buys nothing: no machine that fits the job has a grid signal, a varying price or solar surplus.',
+};
+
+/** Undefined if a quote of an earlier version says nothing about waiting. */
+export function waitingText({ waitsFor, emissions }: JobQuote): string | undefined {
+  const basis = waitsFor ?? emissions?.signal;
+  return basis && WAITING_TEXT[basis];
+}

@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { runEnergySchema } from '../coordinator/features/energy/run-energy.ts';
 import { modelMetricsSchema } from '../model-metrics/metrics.ts';
 import { explainedStatusSchema } from '../protocol/status.ts';
+import { reportedEmissionsSchema } from './emissions.ts';
 import { amount, count, known, unit } from './fields.ts';
 import { simulationSchema } from './simulation-label.ts';
 import { taskScoreSchema } from './task-scores.ts';
@@ -49,6 +50,7 @@ export const runLineSchema = z.object({
   tokensPerS: known,
   energyWh: known,
   gCO2e: known,
+  emissions: reportedEmissionsSchema.optional(),
   /** The last forty validation losses, for a sparkline. */
   losses: z.array(amount),
   /** Set if energy and emissions come from a simulation; null for a real run. Hosts of earlier versions omit it. */

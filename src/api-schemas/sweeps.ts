@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { jobSchema } from './community.ts';
+import { reportedEmissionsSchema } from './emissions.ts';
 import { amount, count, known } from './fields.ts';
 
 /** Hyperparameter sweeps on a community server. A sweep is submitted with the request of a job. */
@@ -27,6 +28,7 @@ export const sweepViewSchema = z.object({
   spentMicro: z.int(),
   energyWh: known,
   gCO2e: known,
+  emissions: reportedEmissionsSchema.optional(),
   trials: z.array(sweepTrialSchema),
 });
 export type Sweep = z.output<typeof sweepViewSchema>;

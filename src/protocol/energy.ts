@@ -35,6 +35,11 @@ export const energyTotalsSchema = z.object({
   }),
   /** Marginal emissions, for intervals with a known marginal intensity. Never added to the average figures. */
   marginal: z.object({ extraImportWh: change, g: change, lostExportG: change }),
+  /**
+   * The consumption with a known marginal rate, its emissions at that rate, and the part of them that curtailed solar
+   * power avoids. Absent without that signal, and in reports of earlier versions.
+   */
+  atMarginal: z.object({ wh: amount, grossG: amount, curtailedG: change }).exactOptional(),
   /** Market-based emissions, for energy covered by a supply contract. */
   market: z.object({ wh: amount, g: amount }),
   /** Cost of grid energy by currency (ISO 4217). Prices may be negative. */
@@ -43,6 +48,22 @@ export const energyTotalsSchema = z.object({
   embodiedG: amount.nullable(),
 });
 export type EnergyTotals = z.output<typeof energyTotalsSchema>;
+
+const share = z.number().min(0).max(1);
+const rate = z.number().min(0).max(5_000);
+
+/** The expected sources and rates of energy that an island has logged but not yet reported. */
+export const unreportedEnergySchema = z.object({
+  pvShare: share,
+  batteryShare: share,
+  gridShare: share,
+  /** Location-based. */
+  gPerKWh: rate,
+  /** The share with a known marginal rate, and that rate. */
+  marginalShare: share,
+  marginalGPerKWh: rate,
+});
+export type UnreportedEnergy = z.output<typeof unreportedEnergySchema>;
 
 export const energyReportSchema = z.object({
   /** A random id of the island's energy log. An island that loses its state files starts a new log. */

@@ -4,7 +4,7 @@ import { baseOfferSchema } from './base-offer.ts';
 import { baseStorageSchema } from './base-storage.ts';
 import { exchangedSchema, gatherSchema, listensSchema, MAX_CHUNKS, offerSchema, reduceSchema } from './butterfly.ts';
 import { dataOfferSchema } from './delivery.ts';
-import { energyReportSchema } from './energy.ts';
+import { energyReportSchema, unreportedEnergySchema } from './energy.ts';
 import { engineReportSchema } from './engine-report.ts';
 import { gridPlanSchema, islandForecastSchema } from './forecast.ts';
 import { contentSchema, MAX_PARTIAL_TRANSFERS } from './frame.ts';
@@ -104,6 +104,7 @@ const progressSchema = z.object({
   epsilon: finite.min(0).exactOptional(),
   /** The energy in the island's current energy log, including what it has not yet reported by source. */
   loggedWh: finite.min(0).exactOptional(),
+  unreported: unreportedEnergySchema.exactOptional(),
 });
 export type Progress = z.output<typeof progressSchema>;
 

@@ -124,8 +124,15 @@ function workOf(
   const runs = readRunHistory(folder)
     .slice(0, MAX_SHOWN_RUNS)
     .map((record) => {
-      const { tenant = null, billedMicro = null, title } = account?.runs[record.run] ?? {};
-      return { ...record, name: nameOf(record.run), tenant, billedMicro, ...(title !== undefined && { isJob: true }) };
+      const { tenant = null, billedMicro = null, title, emissions } = account?.runs[record.run] ?? {};
+      return {
+        ...record,
+        name: nameOf(record.run),
+        tenant,
+        billedMicro,
+        ...(title !== undefined && { isJob: true }),
+        ...(emissions && { emissions }),
+      };
     });
   const current = runs.find(({ run }) => run === status?.part?.run);
   const { step = 0, stepMs = 0 } = status?.island?.progress ?? {};

@@ -3,6 +3,7 @@ import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { type Document, isCollection, isMap, isScalar, isSeq, parseDocument } from 'yaml';
+import { intensityFor, regionAt } from '../energy/grid/regions.ts';
 import { parseSite } from '../energy/site/site-file.ts';
 import { type Site, siteSchema } from '../energy/site/site-schema.ts';
 import { decodeText } from '../formats/text-encoding.ts';
@@ -57,12 +58,13 @@ function textOf(file: string): string {
 }
 
 /** The file that the terminal setup writes for the same answers. */
-function firstText({ location, arrays, battery, meters, trainW, idleOnly }: SiteForm): string {
+function firstText({ location, arrays, battery, meters, trainW, idleOnly, gridRegion }: SiteForm): string {
   const hasSun = arrays.length > 0 || meters.length > 0;
   const hasBattery = battery !== null && battery.reservePercent < 100;
   return siteText({
     name: 'home',
     ...location,
+    gridRegion: gridRegion === 'none' || gridRegion === 'other' ? undefined : (gridRegion ?? regionAt(location)),
     roofW: arrays.reduce((sum, { peakW }) => sum + peakW, 0),
     tiltDeg: arrays[0]?.tiltDeg ?? 0,
     facingDeg: arrays.map(({ azimuthDeg }) => azimuthDeg),
@@ -90,6 +92,7 @@ function withForm(source: string, form: SiteForm, folder: string): string {
 function applyForm(editor: Editor, site: Site, form: SiteForm, folder: string): void {
   const before = formOf(site);
   applyMachine(editor, site, form);
+  applyGridRegion(editor, site, before.gridRegion, form.gridRegion);
   editor.update(['location'], before.location, form.location);
   if (form.arrays.length === 0) editor.set(['solar'], undefined);
   else editor.updateList(['solar', 'arrays'], before.arrays, form.arrays);
@@ -136,6 +139,20 @@ function applyForm(editor: Editor, site: Site, form: SiteForm, folder: string): 
   editor.update(['mqtt'], site.mqtt ?? {}, { url, user, password });
 }
 
+function applyGridRegion(
+  editor: Editor,
+  site: Site,
+  before: SiteForm['gridRegion'],
+  after: SiteForm['gridRegion'],
+): void {
+  if (after === undefined || after === before || before === 'other' || after === 'other') return;
+  const intensity = after === 'none' ? undefined : intensityFor(after);
+  // Another region of the same service keeps its base URL and fallbacks.
+  if (intensity?.kind === site.grid.intensity.kind)
+    editor.update(['grid', 'intensity'], site.grid.intensity, intensity);
+  else editor.set(['grid', 'intensity'], intensity);
+}
+
 function applyMachine(editor: Editor, site: Site, { name, machine, feedInPerKWh }: SiteForm): void {
   if (name !== undefined) editor.update([], site, { name: islandNameOf(name) });
   if (feedInPerKWh !== undefined) editor.update(['grid'], site.grid, { feedInPerKWh: feedInPerKWh ?? undefined });
@@ -146,6 +163,7 @@ function applyMachine(editor: Editor, site: Site, { name, machine, feedInPerKWh 
     threads: threads ?? undefined,
     diskGB,
     sleep: machine.sleep ?? site.machine.sleep,
+    gpuPowerSearch: machine.gpuPowerSearch ?? site.machine.gpuPowerSearch,
   });
   editor.update(['policy'], site.policy, {
     yieldGpu,

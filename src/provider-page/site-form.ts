@@ -1,8 +1,10 @@
 /** The settings that the provider's page edits. Every other key of site.yaml is left as it is. */
 import { createHash } from 'node:crypto';
 import { z } from 'zod';
+import { GRID_REGIONS } from '../energy/grid/regions.ts';
 import { hoursSchema } from '../energy/policy/policy-schema.ts';
 import { type Site, SLEEP_MODES, siteSchema } from '../energy/site/site-schema.ts';
+import { WORLD_AVERAGE_G_PER_KWH } from '../util/carbon.ts';
 import { meterFormSchema, shownSettings } from './meter-form.ts';
 import { DEFAULT_PRICE_PER_HOUR } from './overview.ts';
 
@@ -24,8 +26,11 @@ export const siteFormSchema = z.strictObject({
       monthlyDataGB: z.number().nullable(),
       maxDeviceTemperatureC: z.number().nullable(),
       sleep: z.enum(SLEEP_MODES).optional(),
+      gpuPowerSearch: z.boolean().optional(),
     })
     .optional(),
+  /** `other` is a source that the page cannot edit. If absent, a first setup proposes one, and a file keeps its own. */
+  gridRegion: z.enum([...GRID_REGIONS, 'none', 'other']).optional(),
   feedInPerKWh: z.number().nullable().optional(),
   location: z.strictObject({
     latitudeDeg: z.number(),
@@ -62,12 +67,19 @@ export const machineFormOf = ({ machine, policy }: Pick<Site, 'machine' | 'polic
   threads: machine.threads ?? null,
   diskGB: machine.diskGB,
   sleep: machine.sleep,
+  gpuPowerSearch: machine.gpuPowerSearch,
   yieldGpu: policy.yieldGpu,
   monthlyDataGB: policy.monthlyDataGB ?? null,
   maxDeviceTemperatureC: policy.maxDeviceTemperatureC ?? null,
 });
 
 export const DEFAULT_MACHINE = machineFormOf(siteSchema.pick({ machine: true, policy: true }).parse({}));
+
+function gridRegionOf(intensity: Site['grid']['intensity']): SiteForm['gridRegion'] {
+  if (intensity.kind === 'midas') return intensity.region;
+  if (intensity.kind === 'gb-carbon-intensity') return 'GB';
+  return intensity.kind === 'constant' && intensity.gPerKWh === WORLD_AVERAGE_G_PER_KWH ? 'none' : 'other';
+}
 
 /** The form of a site, without its passwords and tokens. */
 export function formOf({
@@ -86,6 +98,7 @@ export function formOf({
   return {
     name,
     machine: machineFormOf({ machine, policy }),
+    gridRegion: gridRegionOf(grid.intensity),
     feedInPerKWh: grid.feedInPerKWh ?? null,
     location: { latitudeDeg: location.latitudeDeg, longitudeDeg: location.longitudeDeg, timeZone: location.timeZone },
     arrays: (solar?.arrays ?? []).map(({ peakW, tiltDeg, azimuthDeg }, index) => ({

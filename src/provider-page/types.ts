@@ -1,4 +1,5 @@
 /** The responses of the provider's page. The web app imports these types. */
+import type { Emissions } from '../energy/accounting/emissions.ts';
 import type { Mode } from '../energy/policy/index.ts';
 import type { Activity } from '../provider/overview/activity.ts';
 import type { PowerFlow } from '../provider/overview/live.ts';
@@ -26,6 +27,8 @@ export interface RunView extends RunRecord {
   readonly billedMicro: number | null;
   /** Set for a job of a community server, whose `tenant` is a key for that job alone. */
   readonly isJob?: boolean;
+  /** Of the whole job, as its tenant sees it. */
+  readonly emissions?: Emissions;
 }
 
 export interface CurrentRun extends RunView {

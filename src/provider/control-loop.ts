@@ -20,7 +20,9 @@ import type { Receipt } from '../protocol/receipts.ts';
 import type { ExplainedStatus } from '../protocol/status.ts';
 import { makeFolder } from '../util/files.ts';
 import { SiteEnergyAccounting } from './energy-log/accounting.ts';
+import { readBatteryAccount, saveBatteryAccount } from './energy-log/battery-account.ts';
 import { EnergyLogFile } from './energy-log/log-file.ts';
+import { unreportedOf } from './energy-log/unreported.ts';
 import { GpuPower } from './gpu/power-cap.ts';
 import { type HomeAssistantDevice, openHomeAssistantDevice } from './home-assistant-device.ts';
 import { DataMeter } from './inputs/data-usage.ts';
@@ -136,6 +138,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
       sun: () => grid.weather().origin,
     },
     (record) => file.keep(record),
+    readBatteryAccount(folder),
   );
   const cap = site.machine.gpuPowerLimit
     ? await GpuPower.open({ folder, machineW: site.machine.trainW, say: options.say })
@@ -228,6 +231,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
   const save = (): void =>
     saveEnergy(() => {
       file.remember(books.open);
+      saveBatteryAccount(folder, books.battery);
       work.save();
     });
   const saveTimer = setInterval(save, SAVE_MS);
@@ -283,6 +287,10 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
       get loggedWh() {
         return file.loggedWh(books.open);
       },
+      get unreported() {
+        const logged = file.logged(books.open);
+        return logged && unreportedOf(current, logged, file.handIn!.totals, grid.average(Date.now()).gPerKWh);
+      },
       settle,
       end() {
         isOver = true;
@@ -297,6 +305,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
       saveEnergy(() => work.save());
       saveStatus(() => statusFile.end(Date.now()));
       saveEnergy(() => books.flush());
+      saveEnergy(() => saveBatteryAccount(folder, books.battery));
       data.save();
       await stopSleep?.();
       await cap?.release();

@@ -1,4 +1,5 @@
 import type { EnergyFactors, RunEnergy } from '../coordinator/features/energy/run-energy.ts';
+import { type Emissions, emissionsOf, METHOD_TEXT } from '../energy/accounting/emissions.ts';
 import { estimateEnergy, SUSTAINABLE_WEB_DESIGN } from '../energy/accounting/index.ts';
 import { QUALITIES, type Quality, qualityOfTotal } from '../energy/figure.ts';
 import { gramsCO2e, percent, watthours } from '../util/format.ts';
@@ -28,6 +29,20 @@ export function energySummary(energy: RunEnergy, cpuS: number, factors: EnergyFa
         };
   return { energyWh: totalWh, gCO2e: attributionalG, energyQuality: qualityOfTotal(energy.qualityWh), ...methods };
 }
+
+/** Such as "12.3 gCO2e (marginal)". */
+export const emissionsText = ({ gCO2e, method }: Emissions): string => `${gramsCO2e(gCO2e)} (${method})`;
+
+type Stored = Pick<EnergySummary, 'gCO2e' | 'carbonMethod'> & { readonly energy?: RunEnergy };
+
+/** The figure that a report shows. A summary's own `gCO2e` and `carbonMethod` are always location-based. */
+export const summaryEmissions = ({ gCO2e, energy }: Stored): Emissions =>
+  emissionsOf({ attributionalG: gCO2e, marginalG: energy?.marginalG });
+
+export const emissionsMethodText = (summary: Stored): string =>
+  summaryEmissions(summary).method === 'marginal'
+    ? `${METHOD_TEXT.marginal}; an assumed intensity for the coordinator and the network; operational only`
+    : summary.carbonMethod;
 
 const loggedText = ({ islands, withBooks }: RunEnergy): string =>
   `self-reported energy logs of ${withBooks} of ${islands} island${islands === 1 ? '' : 's'}`;
@@ -81,7 +96,9 @@ export function energyAccountingLines(energy: RunEnergy): readonly string[] {
     `by source: ${sourceShares(energy)}`,
     `by method: ${qualityShares(energy)}`,
     `counterfactual (caused by training): ${gramsCO2e(counterfactualG)}${debt}`,
-    marginalText(energy),
+    energy.marginalG === undefined
+      ? marginalText(energy)
+      : `location-based, as an alternative: ${gramsCO2e(energy.attributionalG)}`,
     ...(market.wh === 0 ? [] : [`market-based, by contract: ${gramsCO2e(market.g)} for ${watthours(market.wh)}`]),
     ...(cost.length === 0 ? [] : [`grid energy cost, where a tariff is known: ${costText(energy)}`]),
     ...(embodiedG === null

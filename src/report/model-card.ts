@@ -15,7 +15,7 @@ import { bytes, count, duration, gramsCO2e, integer, watthours } from '../util/f
 import { markdownCode, markdownText } from '../util/markdown.ts';
 import { PACKAGE_FOLDER } from '../util/package.ts';
 import { json } from '../util/terminal-text.ts';
-import { energyAccountingLines } from './energy-text.ts';
+import { emissionsMethodText, emissionsText, energyAccountingLines, summaryEmissions } from './energy-text.ts';
 import { workByMachine } from './machine-work.ts';
 import { divergenceLines, headlineOf, overfittingNotice, qualityOf } from './model-quality.ts';
 import { rlResultOf } from './rl-text.ts';
@@ -37,8 +37,8 @@ tags:
 - heliotrope
 ${model === null ? '' : `- ${needsPyTorch(model) ? model.modelType : model.architecture}\n`}- decentralized-training${rl === undefined ? '' : '\n- grpo'}${job.dpo === undefined ? '' : '\n- dpo'}${s.simulation === undefined ? '' : '\n- simulated-homes'}
 co2_eq_emissions:
-  emissions: ${s.gCO2e.toPrecision(4)}
-  source: ${json(`Heliotrope, ${s.energyMethod}; ${s.carbonMethod}`)}
+  emissions: ${summaryEmissions(s).gCO2e.toPrecision(4)}
+  source: ${json(`Heliotrope, ${s.energyMethod}; ${emissionsMethodText(s)}`)}
 ${model === null ? '' : `  training_type: ${job.model.base === undefined ? 'pre-training' : 'fine-tuning'}\n`}${s.location === undefined ? '' : `  geographical_location: ${json(s.location)}\n`}${s.hardware === undefined || s.hardware === '' ? '' : `  hardware_used: ${json(s.hardware)}\n`}---
 # ${markdownText(s.title ?? s.name)}
 
@@ -50,7 +50,7 @@ ${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
 ${second === null || rl !== undefined ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}${metricRows(s)}${(s.tasks ?? []).map(taskRow).join('')}
 ${warningItems(s)}${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${count(s.steps, 'step')}${s.work && s.work.steps !== s.steps ? ' per planned island' : ''}, ${integer(s.work?.tokens ?? s.tokens)} ${unit}, ${duration(s.wallS)}.
 ${workItems(s, job.publish === undefined)}${rl === undefined ? '' : `- Reinforcement learning with GRPO, in groups of ${job.rl?.groupSize} completions: ${rl.rollouts}.\n`}- Exchanged: ${trafficText(s)}
-- Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${gramsCO2e(s.gCO2e)}, ${s.carbonMethod}.${s.energyQuality === undefined ? '' : ` Overall, these figures are ${s.energyQuality}.`}
+- Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${emissionsText(summaryEmissions(s))}, ${emissionsMethodText(s)}.${s.energyQuality === undefined ? '' : ` Overall, these figures are ${s.energyQuality}.`}
 ${
   s.energy === undefined
     ? ''
@@ -113,10 +113,11 @@ const taskRow = (score: TaskScore): string =>
   `| ${markdownText(`${score.task}, ${score.metric}`)} ± standard error (${taskSetupText(score)}) | ${scoreText(score.before)} | ${scoreText(score.after)} |\n`;
 
 /** Software Carbon Intensity (ISO/IEC 21031) per training token. Excludes earlier runs that led to the model. */
-function carbonRate({ gCO2e, tokens, energy }: Summary, unit: string): string {
+function carbonRate(s: Summary, unit: string): string {
+  const { tokens, energy } = s;
   if (tokens === 0) return '';
   const embodiedG = energy?.embodiedG ?? null;
-  const { gPerUnit } = softwareCarbonIntensity(gCO2e, embodiedG ?? 0, tokens, unit);
+  const { gPerUnit } = softwareCarbonIntensity(summaryEmissions(s).gCO2e, embodiedG ?? 0, tokens, unit);
   const embodied =
     embodiedG === null
       ? 'excluding embodied emissions'

@@ -9,7 +9,7 @@ import { epsilonText } from '../privacy/ledger/totals.ts';
 import type { HomeTotals } from '../simulate/homes/home-records.ts';
 import { bytes, compact, count, duration, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
-import { energyAccountingLines } from './energy-text.ts';
+import { emissionsText, energyAccountingLines, summaryEmissions } from './energy-text.ts';
 import { divergenceLines, headlineOf, overfittingNotice, qualityOf, rollbackLines } from './model-quality.ts';
 import { answerLines } from './question-text.ts';
 import { rlResultOf } from './rl-text.ts';
@@ -121,7 +121,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     ),
     fact(
       'energy',
-      `${bold(watthours(s.energyWh))}, ${gramsCO2e(s.gCO2e)}${energyQuality === undefined ? '' : `, ${energyQuality}`}`,
+      `${bold(watthours(s.energyWh))}, ${emissionsText(summaryEmissions(s))}${energyQuality === undefined ? '' : `, ${energyQuality}`}`,
     ),
     fact('', dim(sanitized(s.energyMethod))),
     ...(s.energy === undefined ? [] : energyAccountingLines(s.energy).map((line) => fact('', line))),

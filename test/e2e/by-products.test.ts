@@ -26,7 +26,7 @@ it('a run in simulated homes is labeled as simulated, and succeeds even if its r
     expect(stderr).toContain(`warning: ${what} could not be written`);
   expect(existsSync(inRun('model.safetensors'))).toBe(true);
   expect(stdout).not.toContain('report.html');
-  expect(stdout).toMatch(/Simulated homes: .*gCO2e, simulated/s);
+  expect(stdout).toMatch(/Simulated homes: .*gCO2e \(location-based\), simulated/s);
   expect(JSON.parse(readFileSync(inRun('summary.json'), 'utf8'))).toMatchObject({
     status: 'finished',
     simulation: { kind: 'homes', note: expect.stringContaining('1,440 × real time') },

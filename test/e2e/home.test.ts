@@ -181,7 +181,7 @@ policy: { mode: always }
     const { energy: reported } = await attic();
     expect(reported.coveredS).toBeGreaterThan(0);
     const shown = await run(['status', 'counted'], folder);
-    expect(shown.stdout).toMatch(/\n {2}\S+ k?Wh, \S+ gCO2e by source, \S+ gCO2e counterfactual \(.*assumed/);
+    expect(shown.stdout).toMatch(/\n {2}\S+ k?Wh, \S+ gCO2e \(location-based\); .*assumed/);
     expect(shown.stdout).toMatch(/\n +\S+ k?Wh in [\d.]+ m?s: .*(sun|unallocated|grid)/);
     const again = join('attic', ['--site', site]);
     const tokens = (await attic()).tokens;

@@ -294,6 +294,7 @@ describe('the energy report to the host', () => {
     const text = readFileSync(path.join(run.folder, 'energy/runs/run-00000000-attic.json'), 'utf8');
     const { totals } = JSON.parse(text) as { readonly totals: object };
     expect(Object.keys(totals).toSorted()).toEqual([
+      'atMarginal',
       'attributionalG',
       'computeWh',
       'cost',

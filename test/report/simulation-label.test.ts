@@ -55,7 +55,9 @@ describe('a run of simulate', () => {
     write('summary.json', old);
     write('costs.json', {});
     expect((await answerOf(folder)).simulation?.kind).toBe('world');
-    expect(reportLines(old, folder, false).join('\n')).toMatch(/Simulated run.*\b500 Wh, \S+ gCO2e, simulated/s);
+    expect(reportLines(old, folder, false).join('\n')).toMatch(
+      /Simulated run.*\b500 Wh, \S+ gCO2e \(location-based\), simulated/s,
+    );
     expect(reportLines(old, folder, false).join('\n')).not.toMatch(/loss|examples|heliotrope eval/);
   });
 });
@@ -86,7 +88,9 @@ describe('a run in simulated homes of an earlier version', () => {
     mkdirSync(path.join(parent, 'real'));
     write('../real/run.yaml', {});
     write('../real/summary.json', real);
-    expect(reportLines({ ...real, homes: [] }, folder, false).join('\n')).toMatch(/Simulated homes.*gCO2e, simulated/s);
+    expect(reportLines({ ...real, homes: [] }, folder, false).join('\n')).toMatch(
+      /Simulated homes.*gCO2e \(location-based\), simulated/s,
+    );
     const out = vi.spyOn(process.stdout, 'write').mockReturnValue(true);
     await runs({ json: false, runs: parent, environment: {} }).finally(() => {
       const lines = out.mock.calls.map(([text]) => String(text));

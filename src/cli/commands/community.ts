@@ -21,6 +21,7 @@ interface CommunityServeOptions extends Omit<ServeOptions, 'lan' | 'lease' | 'st
   readonly operator?: string;
   readonly maxJobs: number;
   readonly requireStepChecks?: boolean;
+  readonly gridSources?: string;
   readonly peerAddress?: readonly string[];
 }
 
@@ -41,6 +42,7 @@ export function registerCommunity({ command, finish, context }: Registrar): void
     .option('--operator <text>', 'shown to visitors: who runs the server, and what a credit is worth')
     .option('--max-jobs <n>', 'jobs that this host runs at the same time; the others are queued', whole(1, 1_000), 8)
     .option('--require-step-checks', 'refuse machines older than 0.4.0, whose work gets weaker checks or none')
+    .option('--grid-sources <file>', 'services that supply grid emission rates to providers that have none')
     .option('--data-root <folder>', 'folder of models and data that every tenant may read; may be repeated', collect)
     .option('--store <url>', 'postgres://USER@HOST:PORT/DATABASE, shared by all hosts; default: SQLite')
     .option('--blobs <url>', 's3://BUCKET/PREFIX for uploads and checkpoints; required with --store')
@@ -77,6 +79,14 @@ async function serve(options: CommunityServeOptions, context: CommandContext): P
       'A community server takes --store postgres://… and --blobs s3://… only together.',
       'Give both to run several hosts, or neither to keep everything in the runs folder.',
     );
+  const gridSources =
+    options.gridSources === undefined
+      ? undefined
+      : (await import('../../host/community/grid-sources.ts')).readGridSources(
+          options.gridSources,
+          [context.runs, ...(options.dataRoot ?? [])],
+          context.environment,
+        );
   const providers = options.providers ?? (await proposeProviders(context, store !== undefined));
   const parentGone = new AbortController();
   if (options.parent === true) onParentGone(() => parentGone.abort());
@@ -85,7 +95,7 @@ async function serve(options: CommunityServeOptions, context: CommandContext): P
     { ...options, lan: false, lease, storePatience, withMarket: true, reachedAt: peerAddress },
     context,
     AbortSignal.any([parentGone.signal, stopSignal(['SIGINT', 'SIGHUP', 'SIGBREAK', 'SIGTERM'])]),
-    { isFree: free, operator, providers, maxJobs, requiresStepChecks: options.requireStepChecks },
+    { isFree: free, operator, providers, maxJobs, gridSources, requiresStepChecks: options.requireStepChecks },
   );
 }
 

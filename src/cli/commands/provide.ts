@@ -2,6 +2,7 @@ import { copyFileSync, existsSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { Option } from 'commander';
 import { findManaged } from '../../accelerator/install/environment.ts';
+import { regionText } from '../../energy/grid/regions.ts';
 import { parseSite } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import { engineArguments } from '../../engine-choice/options.ts';
@@ -131,6 +132,10 @@ export function registerProvide({ command, finish, context }: Registrar): void {
     .option('--facing <direction>', 'direction that the panels face: south, east and west, 200')
     .option('--export-limit <power>', 'maximum solar power that the home may export: 4kW, 70% or 0; default: unlimited')
     .option('--battery <energy>', 'battery capacity: 10kWh, or none')
+    .option(
+      '--grid-region <region>',
+      'region whose public emission rates to use: a Californian one such as PGE, GB, or none; default: by location',
+    )
     .option('--reserve <percent>', 'battery charge that training never uses; default: 20')
     .addOption(new RenamedOption('quiet', '--quiet-hours <hours>', 'hours without training: 22:00-06:00, or none'))
     .option('--power <power>', 'power draw of this machine under full load: 300W')
@@ -255,6 +260,9 @@ async function setUp(file: string, options: ProvideOptions, { json }: CommandCon
   );
   const warning = longitudeWarning(longitudeDeg, timeZone);
   if (warning !== undefined) tell(warning);
+  const change =
+    answers.gridRegion === undefined ? '' : ' If the region is wrong, change grid.intensity in the site file.';
+  tell(regionText(answers.gridRegion ?? 'none') + change);
   tell(`Written: ${file}`);
 }
 

@@ -3,6 +3,7 @@ import path from 'node:path';
 import type { Run } from '../../api-schemas/runs.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import type { RunEnergy } from '../../coordinator/features/energy/run-energy.ts';
+import { emissionsOf } from '../../energy/accounting/emissions.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { readOverride } from '../../provider/inputs/manual-override.ts';
@@ -15,7 +16,7 @@ import { OverviewReader, runningStatus } from '../../provider-page/overview.ts';
 import { askPage } from '../../provider-page/page-address.ts';
 import type { HomeOverview } from '../../provider-page/types.ts';
 import { describeJoinRequest, type JoinRequest } from '../../report/describe-record.ts';
-import { qualityShares, sourceShares } from '../../report/energy-text.ts';
+import { emissionsText, qualityShares, sourceShares } from '../../report/energy-text.ts';
 import { describeEngine } from '../../report/engine-text.ts';
 import { describeLinkQuality } from '../../report/link-text.ts';
 import { siteLines } from '../../report/site-text.ts';
@@ -31,7 +32,7 @@ import { findRun, listRuns } from '../../run-folder/run-folder.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { readJson } from '../../util/files.ts';
-import { abbreviatedList, count, duration, gramsCO2e, integer, watthours } from '../../util/format.ts';
+import { abbreviatedList, count, duration, integer, watthours } from '../../util/format.ts';
 import { shellWord } from '../../util/platform/shell.ts';
 import { siteFolder } from '../../util/state-folder.ts';
 import { sanitized } from '../../util/terminal-text.ts';
@@ -215,7 +216,7 @@ async function showProvider(context: CommandContext): Promise<number> {
 }
 
 const energyLine = (energy: RunEnergy): string =>
-  `${watthours(energy.totalWh)}, ${gramsCO2e(energy.attributionalG)} by source, ${gramsCO2e(energy.counterfactualG)} counterfactual (${qualityShares(energy) || 'assumed'})`;
+  `${watthours(energy.totalWh)}, ${emissionsText(emissionsOf(energy))}; ${qualityShares(energy) || 'assumed'}`;
 
 function showReport(summary: Summary, folder: string, context: CommandContext): number {
   if (context.json) {

@@ -14,7 +14,7 @@ import { priceAsker, pricesOf } from '../../market/agents/provider/prices.ts';
 import { Provider } from '../../market/agents/provider/provider.ts';
 import { formatCredits, MICRO } from '../../market/core/ledger/money.ts';
 import { MIN_LEASE_S } from '../../market/core/matching/bidding.ts';
-import { capabilityAttributes } from '../../market/core/model/terms.ts';
+import { capabilityAttributes, type OfferTerms } from '../../market/core/model/terms.ts';
 import type { Reason } from '../../protocol/status.ts';
 import { readOverride } from '../../provider/inputs/manual-override.ts';
 import { FINISH_LINE } from '../../provider/last-upload.ts';
@@ -22,7 +22,7 @@ import { isWatched, markOffered, unmarkOffered } from '../../provider/overview/l
 import { copyMarketAccount } from '../../provider/overview/market-account.ts';
 import { followSiteFile } from '../../provider/site-file.ts';
 import { marketWakeMs } from '../../provider/sleep/wake-time.ts';
-import { watchSleep } from '../../provider/sleep/watch-sleep.ts';
+import { readSleepProblem, watchSleep } from '../../provider/sleep/watch-sleep.ts';
 import { isRunning, readSiteStatus } from '../../provider/status-file.ts';
 import { earnings, offerOf, outsideOwnersPause } from '../../run/market/machine-offer.ts';
 import { measureSelection } from '../../run/market/measure-machine.ts';
@@ -90,23 +90,26 @@ export async function provideOnMarket(
     return { ...measured, selection, prices, region, uplinkMbitPerS: uplink, attributes };
   };
   let machine = await machineOf(await selectForProvider(options, context));
-  const emissions = new OfferedEmissions(siteFolder(context.environment), tell);
-  await emissions.follow(site);
+  const emissions = new OfferedEmissions(siteFolder(context.environment), tell, (place) => client.gridRates(place));
+  await emissions.fresh(site);
   const offerNow = (current: Site) => {
     // The wall clock also advances while the machine sleeps, and may be set in either direction.
     const atMs = Date.now();
-    const terms = offerOf(current, machine, atMs);
-    void emissions.follow(current);
-    return { atMs, terms: terms && { ...terms, emissions: emissions.at(current, atMs) } };
+    return { atMs, terms: offerOf(current, machine, atMs) };
   };
   let known = offerNow(site);
   let latest = site;
   const changedSite = followSiteFile(siteFile, tell);
-  const offer = () => {
+  const offer = (): OfferTerms | undefined => {
     const changed = changedSite();
     latest = changed ?? latest;
     if (changed !== undefined || Math.abs(Date.now() - known.atMs) > OFFER_REFRESH_MS) known = offerNow(latest);
-    return known.terms;
+    void emissions.fresh(latest);
+    const { sleep, idleW, sleepW } = latest.machine;
+    const sleeps = sleep === 'between-jobs' && readSleepProblem(siteFolder(context.environment)) === undefined;
+    return (
+      known.terms && { ...known.terms, emissions: emissions.at(latest, Date.now()), standby: { sleeps, idleW, sleepW } }
+    );
   };
   tell(
     `offered as ${site.name}: ${integer(machine.tokensPerS)} tokens/s on a small GPT-2, ${formatCredits(known.terms?.perHourMicro ?? MICRO * prices.hour)} credits per hour of training`,

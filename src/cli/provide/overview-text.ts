@@ -4,6 +4,7 @@ import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { PowerFlow } from '../../provider/overview/live.ts';
 import { type PeriodTotals, totalWhOf } from '../../provider/overview/totals.ts';
 import type { HomeOverview } from '../../provider-page/types.ts';
+import { emissionsText } from '../../report/energy-text.ts';
 import { count, duration, watthours } from '../../util/format.ts';
 
 /** An older copy of the market account may lack a job that has just ended. */
@@ -34,6 +35,7 @@ export function overviewLines({
     ...(device === null ? [] : [row('Device', device)]),
     row('Today', totalsText(today)),
     row('This month', totalsText(month)),
+    ...(month.emissions.gCO2e === 0 ? [] : [row('Emissions', `${emissionsText(month.emissions)} this month`)]),
     ...(account?.unverifiedMicro
       ? [row('Pending', `${formatCredits(account.unverifiedMicro)} credits wait for verification`)]
       : []),

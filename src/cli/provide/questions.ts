@@ -1,3 +1,4 @@
+import { GRID_REGIONS, type GridRegion, REGION_NAMES, regionAt } from '../../energy/grid/regions.ts';
 import { MODES, type Mode } from '../../energy/policy/index.ts';
 import { type Answers, DEFAULT_RESERVE_PERCENT } from '../../provider/setup/site-text.ts';
 import { systemTimeZone, timeZoneLocation } from '../../provider/setup/time-zones.ts';
@@ -22,6 +23,7 @@ export interface Flags {
   readonly lat?: string;
   readonly lon?: string;
   readonly timeZone?: string;
+  readonly gridRegion?: string;
   readonly roof?: string;
   readonly tilt?: string;
   readonly facing?: string;
@@ -118,10 +120,31 @@ async function askLocation(
   };
 }
 
+function parseGridRegion(flag: string, text: string): GridRegion | undefined {
+  // Utilities write their names as PG&E and SDG&E.
+  const typed = text.toUpperCase().replace(/[&\s]/g, '');
+  const region = GRID_REGIONS.find((each) => each === typed);
+  if (region !== undefined || typed === 'NONE') return region;
+  throw new HelioError(
+    'HELIO-1006',
+    `${flag} ${text} is not a grid region with a public signal.`,
+    `Use none, or one of: ${GRID_REGIONS.map((each) => `${each} (${REGION_NAMES[each]})`).join(', ')}.`,
+  );
+}
+
+/** Asks only where a signal is available without an account. */
+async function askGridRegion(given: string | undefined, answer: Answer, proposed: GridRegion | undefined) {
+  if (given === undefined && proposed === undefined) return undefined;
+  const others = proposed === 'GB' ? 'GB' : GRID_REGIONS.filter((each) => each !== 'GB').join(', ');
+  const question = `Grid region for live emission rates, probably ${REGION_NAMES[proposed!]} (${others}, or none)`;
+  return answer('--grid-region', given, question, proposed, parseGridRegion);
+}
+
 /** Without a terminal (`ask`), omitted options take defaults. Throws HELIO-1006 naming a missing or invalid one. */
 export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metered = NOTHING): Promise<Answers> {
   const answer = answerWith(ask);
   const location = await askLocation(flags, answer, metered.place);
+  const gridRegion = await askGridRegion(flags.gridRegion, answer, regionAt(location));
   // If a meter measures the home's power, the panels need no description.
   const defaultRoof = ask === undefined && !metered.power ? undefined : 'none';
   const roofW =
@@ -210,6 +233,7 @@ export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metere
   return {
     name: flags.name ?? 'home',
     ...location,
+    ...(gridRegion && { gridRegion }),
     roofW,
     tiltDeg,
     facingDeg,

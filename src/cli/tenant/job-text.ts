@@ -3,9 +3,11 @@
 import type { HostedJob, JobEvent, JobQuote, TenantAccount } from '../../api-schemas/community.ts';
 import { holderText, INCOMPLETE_HOLDERS_TEXT, restrictionText } from '../../api-schemas/machine-text.ts';
 import type { JobMachines } from '../../api-schemas/machines.ts';
-import { againstOneMachine, quotedWorkText, signalText, verificationText } from '../../api-schemas/quote-text.ts';
+import { againstOneMachine, quotedWorkText, verificationText, waitingText } from '../../api-schemas/quote-text.ts';
 import { coverageText, savedText, workText } from '../../api-schemas/work-text.ts';
+import { type Emissions, shownEmissions } from '../../energy/accounting/emissions.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
+import { emissionsText } from '../../report/energy-text.ts';
 import { workByMachine } from '../../report/machine-work.ts';
 import { bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';
@@ -17,8 +19,13 @@ const timeText = (atS: number): string =>
 const rows = (all: Readonly<Record<string, string | null>>): readonly string[] =>
   Object.entries(all).flatMap(([label, text]) => (text === null ? [] : [plain(`  ${label.padEnd(11)}${text}`)]));
 
-const emissionsText = ({ energyWh, gCO2e }: Pick<HostedJob, 'energyWh' | 'gCO2e'>): string | null =>
-  energyWh === null ? null : `${gCO2e === null ? 'unknown' : gramsCO2e(gCO2e)}, from ${watthours(energyWh)}`;
+function emissionsRow(
+  { energyWh, gCO2e }: Pick<HostedJob, 'energyWh' | 'gCO2e'>,
+  emissions?: Emissions,
+): string | null {
+  if (energyWh === null) return null;
+  return `${emissions ? emissionsText(emissions) : gCO2e === null ? 'unknown' : gramsCO2e(gCO2e)}, from ${watthours(energyWh)}`;
+}
 
 export function accountLines(account: TenantAccount, origin: string): readonly string[] {
   const { name, availableMicro, reservedMicro, usage, quotas, isSuspended } = account;
@@ -43,6 +50,8 @@ export function quoteLines(quote: JobQuote): readonly string[] {
   const { isFree, costMicro, suggestedBudget, startsAtS, endsAtS, jobsAhead, meetsDeadline } = quote;
   const cost =
     costMicro === null ? 'unknown' : `${formatCredits(costMicro)} credits; suggested budget ${suggestedBudget}`;
+  const { gCO2e, emissionsMethod: method } = quote;
+  const waiting = waitingText(quote);
   const ahead = jobsAhead === 0 ? '' : `, after ${count(jobsAhead, 'other job')}`;
   return [
     'Estimate, from the current offers:',
@@ -52,9 +61,10 @@ export function quoteLines(quote: JobQuote): readonly string[] {
       start: (startsAtS === null ? 'unknown' : timeText(startsAtS)) + ahead,
       finish:
         endsAtS === null ? 'unknown' : timeText(endsAtS) + (meetsDeadline === false ? ', after the deadline' : ''),
-      emissions: emissionsText(quote) ?? 'unknown',
+      emissions: emissionsRow(quote, method && gCO2e !== null ? { gCO2e, method } : undefined) ?? 'unknown',
     }),
     ...deadlineLines(quote),
+    ...(waiting === undefined ? [] : [waiting]),
     ...(quote.verification === undefined ? [] : [plain(verificationText(quote.verification))]),
     ...quote.notices.map(plain),
   ];
@@ -67,7 +77,6 @@ function deadlineLines({ emissions }: JobQuote): readonly string[] {
     ...emissions.byDeadline.map(({ deadlineS, islands, gCO2e }) =>
       `  ${timeText(deadlineS)}  ${count(islands, 'machine').padEnd(13)}${gramsCO2e(gCO2e).padEnd(14)}${againstOneMachine(emissions, gCO2e)}`.trimEnd(),
     ),
-    signalText(emissions),
   ];
 }
 
@@ -100,7 +109,7 @@ export function jobLines(job: HostedJob): readonly string[] {
       saved: job.work === undefined ? null : savedText(job.work),
       cost:
         budgetMicro === null ? null : `${formatCredits(spentMicro)} of at most ${formatCredits(budgetMicro)} credits`,
-      emissions: emissionsText(job),
+      emissions: emissionsRow(job, shownEmissions(job)),
       finish: isEnded || endsAtS === null ? null : timeText(endsAtS),
       ended: isEnded ? timeText(endedAtS) : null,
       deadline: isEnded ? null : timeText(deadlineS),

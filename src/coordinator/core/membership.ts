@@ -262,6 +262,7 @@ export function totalProgress({ progress, past }: Pick<Island, 'progress' | 'pas
   if (progress === null || past === null) return progress ?? past;
   return {
     ...(past.loggedWh === undefined ? {} : { loggedWh: past.loggedWh }),
+    ...(past.unreported === undefined || progress.loggedWh !== undefined ? {} : { unreported: past.unreported }),
     ...progress,
     // ε already includes earlier processes, but is reported only after a step.
     ...(past.epsilon === undefined ? {} : { epsilon: Math.max(past.epsilon, progress.epsilon ?? 0) }),

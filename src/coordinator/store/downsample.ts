@@ -78,9 +78,10 @@ export class Downsampler {
     }
   }
 
-  add(island: string, values: Readonly<Record<string, number>>, atS: number): void {
+  add(island: string, values: Readonly<Record<string, number | object>>, atS: number): void {
     const points: Record<string, Point> = {};
-    for (const [name, value] of Object.entries(values)) points[name] = [1, value, value, value, value];
+    for (const [name, value] of Object.entries(values))
+      if (typeof value === 'number') points[name] = [1, value, value, value, value];
     this.addPoints(island, points, atS);
   }
 

@@ -23,6 +23,11 @@ export class IntervalRecorder {
     return this.#stored;
   }
 
+  /** Like {@link stored}, but including the record in progress. */
+  get storedNow(): StoredCarbon {
+    return this.#ended()?.stored ?? this.#stored;
+  }
+
   /** Adds a time step of at most 15 minutes. Steps must be in chronological order. */
   add(fromMs: number, toMs: number, flows: Flows, metadata: Metadata): void {
     if (toMs <= fromMs) return;

@@ -1,4 +1,6 @@
 import type { EnergyTotals } from '../../protocol/energy.ts';
+import { isRealSignal } from './emissions.ts';
+import { marginalG } from './intensity.ts';
 import { type EnergyInterval, SOURCES, totalOf } from './interval.ts';
 import { embodiedG } from './sci.ts';
 
@@ -32,7 +34,7 @@ export interface MachineFootprint {
 }
 
 export function totalsOfRecord(record: EnergyInterval, footprint?: MachineFootprint): EnergyTotals {
-  const { computeWh, counterfactual: c, marketG, cost } = record;
+  const { computeWh, counterfactual: c, marginal, marketG, cost } = record;
   const seconds = (record.endMs - record.startMs) / 1000;
   const wh = totalOf(computeWh);
   const drawingS = wh > 0 ? seconds : 0;
@@ -57,6 +59,10 @@ export function totalsOfRecord(record: EnergyInterval, footprint?: MachineFootpr
       c.marginalG === null
         ? NO_TOTALS.marginal
         : { extraImportWh: c.extraImportWh, g: c.marginalG, lostExportG: c.lostExportMarginalG ?? 0 },
+    ...(marginal !== null &&
+      isRealSignal(marginal.origin) && {
+        atMarginal: { wh, grossG: marginalG(wh, marginal), curtailedG: marginalG(c.usedSpillWh, marginal) },
+      }),
     market: marketG === null ? NO_TOTALS.market : { wh, g: marketG },
     cost: cost === undefined ? [] : [{ currency: cost.currency, wh: cost.wh, amount: cost.amount }],
     embodiedG: footprint === undefined ? null : embodiedG({ ...footprint, ...reserved }),
@@ -65,6 +71,8 @@ export function totalsOfRecord(record: EnergyInterval, footprint?: MachineFootpr
 
 /** @param later totals of the later period; its battery deficit replaces the earlier one */
 export function sumOfTotals(a: EnergyTotals, later: EnergyTotals): EnergyTotals {
+  const atMarginal =
+    a.atMarginal && later.atMarginal ? added(a.atMarginal, later.atMarginal) : (a.atMarginal ?? later.atMarginal);
   return {
     coveredS: a.coveredS + later.coveredS,
     drawingS: a.drawingS + later.drawingS,
@@ -77,6 +85,7 @@ export function sumOfTotals(a: EnergyTotals, later: EnergyTotals): EnergyTotals 
       storedDebtWh: later.counterfactual.storedDebtWh,
     },
     marginal: added(a.marginal, later.marginal),
+    ...(atMarginal && { atMarginal }),
     market: added(a.market, later.market),
     cost: addedCost(a.cost, later.cost),
     embodiedG: a.embodiedG === null && later.embodiedG === null ? null : (a.embodiedG ?? 0) + (later.embodiedG ?? 0),

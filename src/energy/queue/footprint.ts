@@ -4,6 +4,7 @@
  */
 
 import { gramsCO2e, percent } from '../../util/format.ts';
+import type { Emissions } from '../accounting/emissions.ts';
 import { HOUR_S } from './outlook.ts';
 
 /** From the submission on: the time, the emissions of 1 kW at the fleet's mean rate, and the time with a known rate. */
@@ -21,6 +22,8 @@ export interface Footprint {
   readonly promisedTokens: number;
   /** Whether every rate was marginal. */
   readonly isMarginal: boolean;
+  /** Whether there was never anything to wait for. Absent in records of earlier versions. */
+  readonly hasNoSignal?: boolean;
 }
 
 export const NO_FOOTPRINT: Footprint = {
@@ -30,6 +33,7 @@ export const NO_FOOTPRINT: Footprint = {
   aloneWh: 0,
   promisedTokens: 0,
   isMarginal: true,
+  hasNoSignal: true,
 };
 
 /** The state of a job and its fleet, which holds until the next sample. */
@@ -42,6 +46,7 @@ export interface Sample {
   readonly watts: number;
   readonly tokensPerS: number;
   readonly isMarginal: boolean;
+  readonly hasNoSignal?: boolean;
 }
 
 /** Samples are at most a minute apart, unless the server was down. */
@@ -67,6 +72,7 @@ export function withSample(before: Footprint, sample: Sample, elapsedS: number):
     aloneWh: before.aloneWh + (sample.speedup * sample.watts * countedS) / HOUR_S,
     promisedTokens: before.promisedTokens + sample.tokensPerS * countedS,
     isMarginal: before.isMarginal && sample.isMarginal,
+    hasNoSignal: before.hasNoSignal === true && sample.hasNoSignal === true,
   };
 }
 
@@ -79,16 +85,24 @@ export interface Comparison {
   readonly text: string;
 }
 
-/** @param overheadWh the server's and the network's energy @returns null before the job has trained */
-export function comparisonOf(footprint: Footprint, overheadWh: number): Comparison | null {
+/**
+ * @param overheadWh the server's and the network's energy
+ * @param reported the job's figure from its energy logs. The model then gives only the ratio to the baseline.
+ * @returns null before the job has trained
+ */
+export function comparisonOf(footprint: Footprint, overheadWh: number, reported?: Emissions): Comparison | null {
   const { reference, usedG, aloneS, aloneWh, isMarginal } = footprint;
   if (aloneS === 0) return null;
   const [lifeS, lifeGPerKW] = reference.at(-1)!;
   // Several islands may end the job before one machine would have. Its rate is then assumed to continue.
   const untilS = Math.min(aloneS, lifeS);
   const [, gPerKW, knownS] = pointAt(reference, untilS);
-  const oneMachineGCO2e = (aloneWh / 1000) * ((gPerKW * HOUR_S) / untilS);
-  const gCO2e = usedG + (overheadWh / 1000) * ((lifeGPerKW * HOUR_S) / lifeS);
+  const modelledG = usedG + (overheadWh / 1000) * ((lifeGPerKW * HOUR_S) / lifeS);
+  // An island of an earlier version offers marginal rates but does not report by them, so its figure cannot be compared.
+  const isComparable = reported !== undefined && (reported.method === 'marginal' || !isMarginal);
+  const gCO2e = isComparable ? reported.gCO2e : modelledG;
+  const scale = gCO2e > 0 && modelledG > 0 ? gCO2e / modelledG : 1;
+  const oneMachineGCO2e = scale * (aloneWh / 1000) * ((gPerKW * HOUR_S) / untilS);
   const isKnown = knownS >= MIN_KNOWN_SHARE * untilS;
   const saving = isMarginal && isKnown && oneMachineGCO2e > 0 ? 1 - gCO2e / oneMachineGCO2e : null;
   const both = `${gramsCO2e(gCO2e)} against ${gramsCO2e(oneMachineGCO2e)}`;
@@ -100,12 +114,15 @@ export function comparisonOf(footprint: Footprint, overheadWh: number): Comparis
       ? 'at marginal rates'
       : 'at marginal rates, which are unknown for part of that time';
   const text =
-    saving === null
-      ? `${lost ?? `The job emitted ${both} for one machine that starts at once`}, ${why}. No marginal saving is claimed.`
-      : `The job emitted ${percent(Math.abs(saving))} ${saving < 0 ? 'more' : 'less'} ${than}: ${both}, ${why}.`;
+    footprint.hasNoSignal === true
+      ? `The job emitted ${gramsCO2e(gCO2e)} at an assumed grid intensity. ${NO_SIGNAL}`
+      : saving === null
+        ? `${lost ?? `The job emitted ${both} for one machine that starts at once`}, ${why}. No marginal saving is claimed.`
+        : `The job emitted ${percent(Math.abs(saving))} ${saving < 0 ? 'more' : 'less'} ${than}: ${both}, ${why}.`;
   return { signal: isMarginal ? 'marginal' : 'average', gCO2e, oneMachineGCO2e, saving, text: `${text} ${METHOD}` };
 }
 
+const NO_SIGNAL = 'Waiting buys nothing: no machine has had a grid signal, a varying price or solar surplus.';
 const METHOD = 'Modelled, without the idle power of waiting machines.';
 
 function pointAt(points: readonly Point[], elapsedS: number): Point {

@@ -147,6 +147,12 @@ export const siteSchema = z.strictObject({
         .boolean()
         .default(false)
         .describe('Enforce power caps through the NVIDIA GPU power limit, in addition to pauses. Requires root.'),
+      gpuPowerSearch: z
+        .boolean()
+        .default(false)
+        .describe(
+          'Search for the NVIDIA GPU power limit with the fewest joules per token that meets the deadline. Requires root.',
+        ),
       device: z
         .enum(['auto', 'cpu'])
         .default('auto')

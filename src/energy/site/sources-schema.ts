@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { isTimeZone } from '../../formats/time-zones.ts';
 import { pricePerKWhSchema as price } from '../../protocol/forecast.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
+import { MIDAS_REGIONS } from '../grid/regions.ts';
 import { CLIMATES, type Climate } from '../grid/weather.ts';
 import { hoursSchema } from '../policy/policy-schema.ts';
 
@@ -88,38 +89,51 @@ const intensityFallback = z
   .default([])
   .describe('Sources to try in order while the service is unavailable. Their values are marked as a fallback.');
 
+export const gbIntensity = z.strictObject({
+  kind: z
+    .literal('gb-carbon-intensity')
+    .describe('carbonintensity.org.uk: Great Britain only, no API key, 48-hour forecast.'),
+  baseUrl: baseUrl.default('https://api.carbonintensity.org.uk').describe('Base URL of the API.'),
+  fallback: intensityFallback,
+});
+export const electricityMapsIntensity = z.strictObject({
+  kind: z.literal('electricity-maps').describe('The Electricity Maps v3 API, or a compatible service.'),
+  baseUrl: baseUrl.default('https://api.electricitymaps.com').describe('Base URL of the API.'),
+  zone,
+  token: tokenFrom.describe('Source of the API token.'),
+  products: z
+    .array(z.enum(['latest', 'history', 'forecast']))
+    .min(1)
+    .max(3)
+    .default(['latest'])
+    .describe('The API endpoints that the account has access to.'),
+  fallback: intensityFallback,
+});
+export const wattTimeIntensity = z.strictObject({
+  kind: z.literal('watttime').describe('The WattTime v3 API, or a compatible service. Provides marginal emissions.'),
+  baseUrl: baseUrl.default('https://api.watttime.org').describe('Base URL of the API.'),
+  zone,
+  user: z.string().min(1).max(200).describe('User name of the WattTime account.'),
+  token: tokenFrom.describe("Source of the account's password."),
+  fallback: intensityFallback,
+});
+export const midasIntensity = z.strictObject({
+  kind: z.literal('midas').describe("The California Energy Commission's MIDAS: marginal emissions, no account."),
+  region: z.enum(MIDAS_REGIONS).describe('Grid region, named after the utility or balancing authority.'),
+  baseUrl: baseUrl
+    .optional()
+    .describe('Base URL of the API. Default: `HELIOTROPE_MIDAS_URL`, or `https://midasapi.energy.ca.gov`.'),
+  fallback: intensityFallback,
+});
+
 export const intensitySchema = z.discriminatedUnion('kind', [
   constantIntensity,
   fileIntensity,
   syntheticIntensity,
-  z.strictObject({
-    kind: z
-      .literal('gb-carbon-intensity')
-      .describe('carbonintensity.org.uk: Great Britain only, no API key, 48-hour forecast.'),
-    baseUrl: baseUrl.default('https://api.carbonintensity.org.uk').describe('Base URL of the API.'),
-    fallback: intensityFallback,
-  }),
-  z.strictObject({
-    kind: z.literal('electricity-maps').describe('The Electricity Maps v3 API, or a compatible service.'),
-    baseUrl: baseUrl.default('https://api.electricitymaps.com').describe('Base URL of the API.'),
-    zone,
-    token: tokenFrom.describe('Source of the API token.'),
-    products: z
-      .array(z.enum(['latest', 'history', 'forecast']))
-      .min(1)
-      .max(3)
-      .default(['latest'])
-      .describe('The API endpoints that the account has access to.'),
-    fallback: intensityFallback,
-  }),
-  z.strictObject({
-    kind: z.literal('watttime').describe('The WattTime v3 API, or a compatible service. Provides marginal emissions.'),
-    baseUrl: baseUrl.default('https://api.watttime.org').describe('Base URL of the API.'),
-    zone,
-    user: z.string().min(1).max(200).describe('User name of the WattTime account.'),
-    token: tokenFrom.describe("Source of the account's password."),
-    fallback: intensityFallback,
-  }),
+  gbIntensity,
+  electricityMapsIntensity,
+  wattTimeIntensity,
+  midasIntensity,
 ]);
 export type IntensityConfig = z.output<typeof intensitySchema>;
 

@@ -46,6 +46,8 @@ interface FeedOptions<T> {
   readonly about: string;
   /** Longest time range per request. Omit if the response does not depend on the range. */
   readonly mostMs?: number;
+  /** For a live rate: a response is fresh only until the clock reaches the next multiple of this time. */
+  readonly stepMs?: number;
   ask(fromMs: number, toMs: number): Promise<unknown>;
   /** @throws HelioError if the response has an unexpected format */
   parse(answer: unknown): T;
@@ -53,7 +55,7 @@ interface FeedOptions<T> {
 
 const FRESH_MS = 15 * 60_000;
 /** Maximum age of a cached response that is used while the service fails. */
-const STALE_MS = 6 * 3_600_000;
+export const STALE_MS = 6 * 3_600_000;
 const MIN_BACKOFF_MS = 30_000;
 const MAX_BACKOFF_MS = 3_600_000;
 const SKEW_MS = 60_000;
@@ -89,8 +91,12 @@ export class Feed<T> {
     // A timestamp in the future means that the clock was set back. Fetch again.
     if (this.#cached !== undefined && this.#cached.fetchedMs > nowMs + SKEW_MS) this.#cached = undefined;
     const kept = this.#cached;
-    const { mostMs } = this.#options;
-    const isFresh = kept !== undefined && nowMs - kept.fetchedMs < FRESH_MS;
+    const { mostMs, stepMs } = this.#options;
+    const isFresh =
+      kept !== undefined &&
+      (stepMs === undefined
+        ? nowMs - kept.fetchedMs < FRESH_MS
+        : Math.floor(nowMs / stepMs) <= Math.floor(kept.fetchedMs / stepMs));
     if (isFresh && (mostMs === undefined || (kept.fromMs <= fromMs && kept.toMs >= toMs)))
       return { value: this.#options.parse(kept.answer), fetchedMs: kept.fetchedMs };
     // Fetch the union of both ranges, so that alternating callers do not evict each other's data.

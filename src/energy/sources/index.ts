@@ -10,6 +10,7 @@ import type { IntensityConfig, TariffConfig, WeatherConfig } from '../site/sourc
 import { clearSkyWeather, type Place, type Weather } from '../sun/index.ts';
 import { evccTariff } from './evcc.ts';
 import type { Feed, FeedValue, SourceDeps } from './feed.ts';
+import { midasFeed } from './midas.ts';
 import { openMeteoFeed } from './open-meteo.ts';
 import { INTENSITY, type Points, PRICE, seriesFrom, withLatestHeld } from './points.ts';
 import { electricityMapsFeed, G_PER_KWH_OF_LB_PER_MWH, gbCarbonIntensityFeed, wattTimeFeed } from './services.ts';
@@ -200,23 +201,41 @@ function intensityOf(config: IntensityConfig, site: SourcesConfig, deps: SourceD
         return { averageG, marginalG };
       };
     }
+    default:
+      return serviceIntensity(config, site.zone, deps);
+  }
+}
+
+export type ServiceConfig = Extract<IntensityConfig, { readonly fallback: unknown }>;
+
+/** One web service, without its fallbacks. The result rejects with the service's error. */
+export function serviceIntensity(
+  config: ServiceConfig,
+  siteZone: string | undefined,
+  deps: SourceDeps,
+): Get<IntensityFigures> {
+  switch (config.kind) {
     case 'gb-carbon-intensity':
-      if (site.zone !== undefined && !/^(GB|UK)(?!-NIR)(-|$)/i.test(site.zone))
+      if (siteZone !== undefined && !/^(GB|UK)(?!-NIR)(-|$)/i.test(siteZone))
         throw new HelioError(
           'HELIO-6203',
-          `gb-carbon-intensity covers only Great Britain, but grid.zone is ${site.zone}.`,
+          `gb-carbon-intensity covers only Great Britain, but grid.zone is ${siteZone}.`,
           'Use another kind of intensity, or set zone: GB.',
         );
       return fromFeed(gbCarbonIntensityFeed(config, deps), deps, 'GB Carbon Intensity API, average', (averageG) => ({
         averageG,
       }));
+    case 'midas': {
+      const feed = midasFeed(config.baseUrl, config.region, deps);
+      return fromFeed(feed, deps, `MIDAS ${config.region}, marginal`, (marginalG) => ({ marginalG }));
+    }
     case 'electricity-maps': {
-      const zone = realZone(config.zone ?? site.zone, config.kind);
+      const zone = realZone(config.zone ?? siteZone, config.kind);
       const method = `Electricity Maps ${zone}, average`;
       return fromFeed(electricityMapsFeed(config, zone, deps), deps, method, (averageG) => ({ averageG }));
     }
     case 'watttime': {
-      const zone = realZone(config.zone ?? site.zone, config.kind);
+      const zone = realZone(config.zone ?? siteZone, config.kind);
       return fromFeed(wattTimeFeed(config, zone, deps), deps, `WattTime ${zone}, marginal`, (marginalG) => ({
         marginalG,
       }));

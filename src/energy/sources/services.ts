@@ -10,10 +10,12 @@ import { HOLD_MS, type Points } from './points.ts';
 /** Clients for carbon intensity services: GB Carbon Intensity, Electricity Maps and WattTime. */
 
 type ConfigOf<K> = Extract<IntensityConfig, { kind: K }>;
-const TIMEOUT_MS = 10_000;
+export const TIMEOUT_MS = 10_000;
+/** Marginal rates are published every five minutes. */
+export const LIVE_STEP_MS = 5 * 60_000;
 /** lb/MWh to g/kWh: a pound is 453.59237 g. */
 export const G_PER_KWH_OF_LB_PER_MWH = 0.45359237;
-const MAX_ROWS = 20_000;
+export const MAX_ROWS = 20_000;
 const moment = z.iso.datetime({ offset: true }).or(z.string().regex(/^\d{4}-\d\d-\d\dT\d\d:\d\d(Z|[+-]\d\d:\d\d)$/));
 const iso = (ms: number): string => `${new Date(ms).toISOString().slice(0, 16)}Z`;
 
@@ -32,7 +34,7 @@ export function parseResponse<T>(name: string, schema: z.ZodType<T>, answer: unk
 /** Reads a secret from an environment variable or a file. Throws HELIO-6203 if it is missing. */
 export function secret(
   from: { env?: string | undefined; file?: string | undefined },
-  deps: SourceDeps,
+  deps: Pick<SourceDeps, 'env'>,
   key = 'token',
 ): string {
   let found = from.env === undefined ? undefined : deps.env[from.env];
@@ -53,7 +55,7 @@ export function secret(
 }
 
 /** Rejects a response that ends before the requested range. */
-function checkNotStale(name: string, points: Points, fromMs: number, nowMs: number): void {
+export function checkNotStale(name: string, points: Points, fromMs: number, nowMs: number): void {
   const last = points.points.reduce(
     (most, [atMs, value]) => (Number.isNaN(value) ? most : Math.max(most, atMs + points.stepMs)),
     Number.NEGATIVE_INFINITY,
@@ -67,7 +69,7 @@ function checkNotStale(name: string, points: Points, fromMs: number, nowMs: numb
   );
 }
 
-function checkZone(name: string, returned: string | undefined, requested: string): void {
+export function checkZone(name: string, returned: string | undefined, requested: string): void {
   if (returned === undefined || returned.toUpperCase() === requested.toUpperCase()) return;
   throw new NoAnswer(
     'HELIO-6202',
@@ -227,47 +229,58 @@ const warningOf = (warning: unknown): string => {
   return (message ?? type ?? JSON.stringify(warning)).replaceAll(/\p{C}/gu, ' ').slice(0, 120);
 };
 
-export function wattTimeFeed(
-  { baseUrl, user, token: password }: ConfigOf<'watttime'>,
-  region: string,
+/** The only region whose rates a free account may read. */
+const WATTTIME_FREE_REGION = 'CAISO_NORTH';
+
+/** Returns a function that requests an endpoint of WattTime, and logs in when necessary. */
+function wattTimeSession(
+  { baseUrl, user, token: password }: Pick<ConfigOf<'watttime'>, 'baseUrl' | 'user' | 'token'>,
   deps: SourceDeps,
-): Feed<Points> {
+): (path: string, query: Readonly<Record<string, string>>) => Promise<unknown> {
   const name = 'WattTime';
   const { timeoutMs = TIMEOUT_MS } = deps;
-  let token: string | undefined;
+  const get = (path: string, authorization: string): Promise<unknown> =>
+    fetchJson(name, serviceUrl(baseUrl, path), { headers: { authorization }, timeoutMs, nowMs: deps.nowMs });
   const logIn = async (): Promise<string> => {
     const pair = Buffer.from(`${user}:${secret(password, deps)}`).toString('base64');
-    const headers = { authorization: `Basic ${pair}` };
-    return parseResponse(
-      name,
-      wtLogin,
-      await fetchJson(name, serviceUrl(baseUrl, '/login'), { headers, timeoutMs, nowMs: deps.nowMs }),
-    ).token;
+    return parseResponse(name, wtLogin, await get('/login', `Basic ${pair}`)).token;
   };
+  let token: string | undefined;
+  return async (path, query) => {
+    const ask = (): Promise<unknown> => get(`${path}?${new URLSearchParams(query)}`, `Bearer ${token}`);
+    if (token !== undefined)
+      try {
+        return await ask();
+      } catch (error) {
+        // Tokens expire after 30 minutes.
+        if (!(error instanceof HelioError) || error.code !== 'HELIO-6204') throw error;
+      }
+    token = await logIn();
+    return ask().catch((error: unknown) => {
+      const { region = WATTTIME_FREE_REGION } = query;
+      if (!(error instanceof NoAnswer) || error.status !== 403 || region === WATTTIME_FREE_REGION) throw error;
+      throw new NoAnswer(
+        'HELIO-6204',
+        `WattTime accepted the login, but the account has no access to the region ${region}.`,
+        `A free account covers only ${WATTTIME_FREE_REGION}, in Northern California. Check the region's name, subscribe to it, or use another source; in California, \`kind: midas\` needs no account.`,
+      );
+    });
+  };
+}
+
+export function wattTimeFeed(config: ConfigOf<'watttime'>, region: string, deps: SourceDeps): Feed<Points> {
+  const name = 'WattTime';
+  const get = wattTimeSession(config, deps);
   return new Feed(
     {
       name: 'watttime',
-      about: `${baseUrl} ${region}`,
+      about: `${config.baseUrl} ${region}`,
       // The API's forecast horizon.
       mostMs: 72 * HOUR_MS,
+      stepMs: LIVE_STEP_MS,
       async ask(fromMs, toMs) {
-        const url = serviceUrl(baseUrl, '/v3/forecast');
         const hours = Math.min(72, Math.max(1, Math.ceil((toMs - deps.nowMs()) / HOUR_MS)));
-        const query = { region, signal_type: 'co2_moer', horizon_hours: String(hours) };
-        for (const [key, value] of Object.entries(query)) url.searchParams.set(key, value);
-        const ask = (): Promise<unknown> =>
-          fetchJson(name, url, { headers: { authorization: `Bearer ${token}` }, timeoutMs, nowMs: deps.nowMs });
-        const isNew = token === undefined;
-        token ??= await logIn();
-        let answer: unknown;
-        try {
-          answer = await ask();
-        } catch (error) {
-          // Tokens expire after 30 minutes.
-          if (isNew || !(error instanceof HelioError) || error.code !== 'HELIO-6204') throw error;
-          token = await logIn();
-          answer = await ask();
-        }
+        const answer = await get('/v3/forecast', { region, signal_type: 'co2_moer', horizon_hours: String(hours) });
         checkNotStale(name, this.parse(answer), fromMs, deps.nowMs());
         return answer;
       },
@@ -286,6 +299,34 @@ export function wattTimeFeed(
     },
     deps,
   );
+}
+
+const zoneName = z.string().regex(/^[A-Za-z0-9_-]{1,60}$/);
+
+/** Returns a function that asks a service for its name of the zone at a position; undefined for other sources. */
+export function zoneLookupOf(
+  source:
+    | Omit<ConfigOf<'watttime'>, 'fallback'>
+    | Omit<ConfigOf<'electricity-maps'>, 'fallback'>
+    | { readonly kind: 'midas' | 'gb-carbon-intensity' },
+  deps: SourceDeps,
+): ((position: { readonly latitudeDeg: number; readonly longitudeDeg: number }) => Promise<string>) | undefined {
+  if (source.kind === 'watttime') {
+    const get = wattTimeSession(source, deps);
+    return async ({ latitudeDeg, longitudeDeg }) => {
+      const query = { latitude: String(latitudeDeg), longitude: String(longitudeDeg), signal_type: 'co2_moer' };
+      return parseResponse('WattTime', z.object({ region: zoneName }), await get('/v3/region-from-loc', query)).region;
+    };
+  }
+  if (source.kind !== 'electricity-maps') return undefined;
+  const name = 'Electricity Maps';
+  const { timeoutMs = TIMEOUT_MS, nowMs } = deps;
+  return async ({ latitudeDeg, longitudeDeg }) => {
+    const url = serviceUrl(source.baseUrl, `/v3/carbon-intensity/latest?lat=${latitudeDeg}&lon=${longitudeDeg}`);
+    const headers = { 'auth-token': secret(source.token, deps) };
+    const answer = await fetchJson(name, url, { headers, timeoutMs, nowMs });
+    return parseResponse(name, z.object({ zone: zoneName }), answer).zone;
+  };
 }
 
 /** @deprecated Use {@link gbCarbonIntensityFeed}. */

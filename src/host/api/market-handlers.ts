@@ -1,4 +1,5 @@
 import type { Context } from 'hono';
+import { isAdmitted } from '../../market/core/matching/trust.ts';
 import { readerOf } from '../../market/core/message.ts';
 import { OPERATOR_COMMANDS } from '../../market/core/model/commands.ts';
 import { dialBack } from '../../market/server/dial-back.ts';
@@ -70,6 +71,17 @@ export function addMarketRoutes(
   app.openapi(MARKET_ROUTES.titles, async (c) => {
     const { leases } = await market.mine(await reader(c), undefined, addressOf(c));
     return c.json((await community?.names.titlesFor(leases)) ?? {}, 200);
+  });
+  app.openapi(MARKET_ROUTES.emissions, async (c) => {
+    const { leases } = await market.mine(await reader(c), undefined, addressOf(c));
+    return c.json((await community?.names.emissionsFor(leases)) ?? {}, 200);
+  });
+  app.openapi(MARKET_ROUTES.gridRates, async (c) => {
+    const by = await reader(c);
+    if (community?.gridSources.hasSource !== true) return c.json({ hasSource: false }, 200);
+    if (!(await market.look((rows) => isAdmitted(rows, by))))
+      return c.json({ hasSource: true, problem: 'the operator has not approved this machine' }, 200);
+    return c.json(await community.gridSources.ratesFor(c.req.valid('query')), 200);
   });
   app.openapi(MARKET_ROUTES.journal, async (c) => {
     const by = c.req.header('authorization') === undefined ? undefined : await reader(c);

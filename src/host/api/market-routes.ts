@@ -1,4 +1,6 @@
 import { createRoute, z } from '@hono/zod-openapi';
+import { jobEmissionsSchema } from '../../api-schemas/emissions.ts';
+import { gridRatesQuerySchema, gridRatesSchema } from '../../api-schemas/grid-rates.ts';
 import { messageSchema } from '../../market/core/message.ts';
 import { commandSchema } from '../../market/core/model/commands.ts';
 import { idSchema, orderRequirementsSchema } from '../../market/core/model/terms.ts';
@@ -102,6 +104,15 @@ export const MARKET_ROUTES = {
       jobTitlesSchema,
     ),
     ...open,
+  }),
+  emissions: createRoute({
+    ...get('/v1/market/emissions', 'The emissions of the jobs of your leases, by run ID.', jobEmissionsSchema),
+    ...open,
+  }),
+  gridRates: createRoute({
+    ...get('/v1/market/grid-rates', "A place's grid emission rates, from the operator's sources.", gridRatesSchema),
+    ...open,
+    request: { query: gridRatesQuerySchema },
   }),
   journal: createRoute({
     ...get(

@@ -33,6 +33,7 @@ import { Ticker } from './background.ts';
 import { type CommunityDatabase, openDatabase, setOnce } from './database.ts';
 import { Disk } from './disk.ts';
 import { electPrimary } from './election.ts';
+import { type GridSource, GridSources } from './grid-sources.ts';
 import { JobNames } from './job-names.ts';
 import { JobRunner, type RunnerOptions } from './job-runner.ts';
 import { JobStore } from './job-store.ts';
@@ -55,6 +56,8 @@ export interface CommunitySettings extends CommunityInfo {
   readonly maxJobs: number;
   /** Whether verified jobs refuse machines that cannot commit to their steps. */
   readonly requiresStepChecks?: boolean | undefined;
+  /** Sources of grid rates for providers that have none. */
+  readonly gridSources?: readonly GridSource[] | undefined;
   /** Replaces the stored choice of which machines get jobs. */
   readonly providers?: ProviderMode | undefined;
 }
@@ -93,6 +96,7 @@ export class Community {
   readonly info: CommunityInfo;
   readonly tenants: Tenants;
   readonly names: JobNames;
+  readonly gridSources: GridSources;
   readonly password: OperatorPassword;
   readonly disk: Disk;
   readonly paths: ServerPaths;
@@ -122,6 +126,8 @@ export class Community {
     this.tenants = new Tenants(database.ask);
     this.disk = new Disk({ runs, folder, store, tenants: this.tenants, say: options.say });
     this.names = new JobNames(store);
+    const deps = { nowMs: Date.now, random: Math.random, env: process.env, say: options.say };
+    this.gridSources = new GridSources(options.gridSources ?? [], deps);
     this.password = new OperatorPassword(database.ask);
     const internal = [runs, stateFolder(process.env), tmpdir(), PACKAGE_FOLDER];
     this.paths = new ServerPaths({ uploads: path.join(folder, 'uploads'), shared, internal });

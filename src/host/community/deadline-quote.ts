@@ -4,12 +4,14 @@ import { networkEnergy, SUSTAINABLE_WEB_DESIGN } from '../../energy/accounting/i
 import { HOUR_S, meanRate, OUTLOOK_HOURS } from '../../energy/queue/outlook.ts';
 import { TUNING } from '../../energy/queue/place-jobs.ts';
 import { kWhPerToken, totalUntil } from '../../energy/queue/supply.ts';
+import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 import type { Placeable } from '../new-run/placeable.ts';
 import type { OfferFit } from './fleet.ts';
 import type { Forecast } from './forecast.ts';
 import type { Prospect } from './job-placer.ts';
+import { locationBasedRate, type WaitingBasis } from './offer-signal.ts';
 
-/** What waiting buys: a job's emissions for several deadlines, against one machine that starts at once. Pure. */
+/** A quote's emissions, all by one method: for the job itself, for several deadlines, and for one machine at once. Pure. */
 
 /** The deadlines, as multiples of one machine's time, and at least so many hours away. */
 const DEADLINES = [
@@ -21,43 +23,77 @@ const DEADLINES = [
 const TRANSFERS_PER_HOUR = 1.8;
 
 /** The baseline: a machine that starts now, and never pauses. */
-function oneMachine(fit: OfferFit, tokens: number, nowS: number): { seconds: number; gCO2e: number } {
-  const seconds = tokens / fit.tokensPerS;
-  const rates = Array.from({ length: OUTLOOK_HOURS }, (_, hour) => meanRate(fit.machine.outlook, hour));
-  const spanS = Math.max(1, Math.min(seconds, MAX_DEADLINE_S));
-  return { seconds, gCO2e: (tokens * kWhPerToken(fit) * totalUntil(rates, nowS, nowS + spanS)) / spanS };
+function oneMachineG(fit: OfferFit, tokens: number, isMarginal: boolean, nowS: number): number {
+  const { outlook, offer } = fit.machine;
+  const rates = Array.from({ length: OUTLOOK_HOURS }, (_, hour) =>
+    isMarginal ? meanRate(outlook, hour) : locationBasedRate(offer, (Math.floor(nowS / HOUR_S) + hour) * HOUR_S),
+  );
+  const spanS = Math.max(1, Math.min(tokens / fit.tokensPerS, MAX_DEADLINE_S));
+  return (tokens * kWhPerToken(fit) * totalUntil(rates, nowS, nowS + spanS)) / spanS;
 }
 
-/** @returns the table, unless the job is too short to wait for anything, and the forecast for the job's own deadline */
-export function quoteByDeadline(
+/** A job's report counts its traffic at the same assumed intensity. */
+function withTraffic(plan: Forecast | undefined, networkWh: number): Forecast | undefined {
+  const g = (networkWh / 1000) * WORLD_AVERAGE_G_PER_KWH;
+  return (
+    plan && {
+      ...plan,
+      energyWh: plan.energyWh + networkWh,
+      gCO2e: plan.gCO2e + g,
+      attributionalG: plan.attributionalG + g,
+    }
+  );
+}
+
+type Figures = Pick<JobQuote, 'gCO2e' | 'emissionsMethod' | 'locationBasedGCO2e' | 'emissions'>;
+
+/**
+ * @param placeable undefined if the job is not scheduled by emissions
+ * @returns the forecast for the job's own deadline, and the figures. They have no table if waiting cannot help.
+ */
+export function quoteEmissions(
   { fits, forecast: soonest, by }: Prospect,
   tokens: number,
-  placeable: Placeable,
+  waitsFor: WaitingBasis,
+  placeable: Placeable | undefined,
   deadlineS: number | undefined,
   nowS: number,
-): { readonly emissions?: JobQuote['emissions']; readonly forecast?: Forecast | undefined } {
-  if (fits.length === 0) return {};
+): { readonly forecast: Forecast | undefined; readonly figures: Figures } {
   // The machine that the job would get without a deadline, so that the table shows only what a deadline changes.
-  const baseline = oneMachine(soonest?.first ?? fits[0]!, tokens, nowS);
-  if (!placeable.handsOver || baseline.seconds <= TUNING.minStayS)
-    return { forecast: deadlineS === undefined ? undefined : by(deadlineS) };
-  const transfers = 1 + baseline.seconds * (TRANSFERS_PER_HOUR / HOUR_S);
-  const networkWh = networkEnergy(transfers * placeable.handOverBytes, SUSTAINABLE_WEB_DESIGN).wh;
-  const withTraffic = (plan: Forecast | undefined): Forecast | undefined =>
-    plan && { ...plan, energyWh: plan.energyWh + networkWh, gCO2e: plan.gCO2e * (1 + networkWh / plan.energyWh) };
-  const usual = DEADLINES.map(({ times, minHours }) =>
-    Math.ceil(nowS + Math.min(MAX_DEADLINE_S, Math.max(times * baseline.seconds, minHours * HOUR_S))),
+  const first = soonest?.first ?? fits[0];
+  if (first === undefined) return { forecast: undefined, figures: { gCO2e: null } };
+  const aloneS = tokens / first.tokensPerS;
+  const hasTable = placeable?.handsOver === true && aloneS > TUNING.minStayS && waitsFor !== 'none';
+  const transfers = hasTable ? 1 + aloneS * (TRANSFERS_PER_HOUR / HOUR_S) : 0;
+  const networkWh = networkEnergy(transfers * (placeable?.handOverBytes ?? 0), SUSTAINABLE_WEB_DESIGN).wh;
+  const usual = (hasTable ? DEADLINES : []).map(({ times, minHours }) =>
+    Math.ceil(nowS + Math.min(MAX_DEADLINE_S, Math.max(times * aloneS, minHours * HOUR_S))),
   );
-  const deadlines = [...new Set([...usual, ...(deadlineS === undefined ? [] : [deadlineS])])].sort((a, b) => a - b);
-  const forecasts = new Map(deadlines.map((byS) => [byS, withTraffic(by(byS))]));
+  const own = deadlineS === undefined || placeable === undefined ? [] : [deadlineS];
+  const rows = [...new Set([...usual, ...own])]
+    .sort((a, b) => a - b)
+    .flatMap((byS) => {
+      const plan = withTraffic(by(byS), networkWh);
+      return plan === undefined ? [] : [{ byS, plan }];
+    });
+  const forecast = rows.find(({ byS }) => byS === deadlineS)?.plan ?? soonest;
+  const isMarginal =
+    first.machine.isMarginal &&
+    [forecast, ...rows.map(({ plan }) => plan)].every((plan) => plan?.first.machine.isMarginal !== false);
+  const gramsOf = (plan: Forecast): number => (isMarginal ? plan.gCO2e : plan.attributionalG);
   return {
-    forecast: deadlineS === undefined ? undefined : forecasts.get(deadlineS),
-    emissions: {
-      signal: fits.every(({ machine }) => machine.isMarginal) ? 'marginal' : 'average',
-      oneMachineGCO2e: baseline.gCO2e,
-      byDeadline: [...forecasts].flatMap(([byS, each]) =>
-        each === undefined ? [] : [{ deadlineS: byS, islands: each.islands, gCO2e: each.gCO2e }],
-      ),
+    forecast,
+    figures: {
+      gCO2e: forecast === undefined ? null : gramsOf(forecast),
+      emissionsMethod: isMarginal ? 'marginal' : 'location-based',
+      locationBasedGCO2e: forecast?.attributionalG,
+      ...(hasTable && {
+        emissions: {
+          signal: isMarginal ? 'marginal' : 'average',
+          oneMachineGCO2e: oneMachineG(first, tokens, isMarginal, nowS),
+          byDeadline: rows.map(({ byS, plan }) => ({ deadlineS: byS, islands: plan.islands, gCO2e: gramsOf(plan) })),
+        },
+      }),
     },
   };
 }

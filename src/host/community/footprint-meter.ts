@@ -4,6 +4,7 @@ import { criticalIslands } from '../../energy/schedule/returns.ts';
 import type { Lease, Market } from '../../market/core/model/state.ts';
 import type { OfferFit, Supply } from './fleet.ts';
 import type { JobRecord } from './job-record.ts';
+import { locationBasedRate, waitingBasisOf } from './offer-signal.ts';
 import { providersOf } from './placement.ts';
 import { requirementsOf, tokensLeftOf } from './queue.ts';
 
@@ -29,7 +30,7 @@ export class FootprintMeter {
 
   sample(market: Market, supply: Supply, jobs: readonly JobRecord[], nowS: number): void {
     for (const job of jobs.filter(({ placeable }) => placeable !== undefined)) {
-      const sample = sampleOf(job, supply.fitsFor(requirementsOf(job)), openLeasesOf(market, job.account, nowS));
+      const sample = sampleOf(job, supply.fitsFor(requirementsOf(job)), openLeasesOf(market, job.account, nowS), nowS);
       const last = this.#jobs.get(job.id)?.sample;
       // Only the fleet's rate is assumed for a time that was not observed.
       const past = last?.fleetGPerKWh === undefined ? { ...sample, leased: [], speedup: 0, tokensPerS: 0 } : last;
@@ -49,7 +50,7 @@ export class FootprintMeter {
   }
 }
 
-function sampleOf(job: JobRecord, fits: readonly OfferFit[], leases: readonly Lease[]): Sample {
+function sampleOf(job: JobRecord, fits: readonly OfferFit[], leases: readonly Lease[], nowS: number): Sample {
   const { minIslands } = job.placeable!;
   const islands = leases.flatMap((lease) => {
     const fit = fits.find(({ machine }) => machine.id === lease.provider);
@@ -61,13 +62,17 @@ function sampleOf(job: JobRecord, fits: readonly OfferFit[], leases: readonly Le
   const speeds = training.map(({ tokensPerS }) => tokensPerS);
   const jointPerS = jointSpeed(speeds, { minIslands, criticalIslands: criticalIslandsOf(job) });
   const marginal = fits.filter(({ machine }) => machine.isMarginal);
-  const rates = (marginal.length > 0 ? marginal : fits).map(({ machine }) => machine.outlook.nowGPerKWh);
+  // Without a marginal signal, the outlook has only a stand-in to schedule by.
+  const rateOf = ({ machine }: OfferFit): number =>
+    machine.isMarginal ? machine.outlook.nowGPerKWh : locationBasedRate(machine.offer, nowS);
+  const rates = (marginal.length > 0 ? marginal : fits).map(rateOf);
   return {
     fleetGPerKWh: rates.length === 0 ? undefined : mean(rates),
-    leased: islands.map(({ fit: { machine } }) => ({ watts: machine.watts, gPerKWh: machine.outlook.nowGPerKWh })),
+    leased: islands.map(({ fit }) => ({ watts: fit.machine.watts, gPerKWh: rateOf(fit) })),
     speedup: jointPerS === 0 ? 0 : jointPerS / mean(speeds) / minIslands,
     watts: mean(training.map(({ machine }) => machine.watts)),
     tokensPerS: jointPerS,
     isMarginal: marginal.length > 0 && islands.every(({ fit }) => fit.machine.isMarginal),
+    hasNoSignal: waitingBasisOf(fits.map(({ machine }) => machine.offer)) === 'none',
   };
 }

@@ -1,12 +1,15 @@
 /** Where a job's name stands for its ID: in its run, as a model, and on the machines that train it. */
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import type { JobEmissions } from '../../api-schemas/emissions.ts';
 import type { JobTitles, LeaseView } from '../../market/server/schema.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
 import { readTitle, writeTitle } from '../../run-folder/title-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import type { JobRecord } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
+
+type Leases = readonly Pick<LeaseView, 'run' | 'tenant'>[];
 
 const STARTED_STAGES = ['queued', 'running', 'ending', 'ended'] as const;
 
@@ -35,15 +38,27 @@ export class JobNames {
     return jobs.flatMap((job) => (job.name === name && job.progress.hasModel ? [job.id] : [])).reverse();
   }
 
-  /** What the provider of these leases may know of their jobs. */
-  async titlesFor(leases: readonly Pick<LeaseView, 'run' | 'tenant'>[]): Promise<JobTitles> {
-    const titles: JobTitles = {};
+  /** What the provider of these leases may know of their jobs' names. */
+  async titlesFor(leases: Leases): Promise<JobTitles> {
+    const titleOf = (job: JobRecord) => (job.sharesName === true && job.stage !== 'deleted' ? job.name : null);
+    return Object.fromEntries((await this.#jobsOf(leases)).map(([run, job]) => [run, titleOf(job)]));
+  }
+
+  /** The figure that the jobs' tenants see, for the page of their provider. */
+  async emissionsFor(leases: Leases): Promise<JobEmissions> {
+    const jobs = await this.#jobsOf(leases);
+    return Object.fromEntries(
+      jobs.flatMap(([run, { progress }]) => (progress.emissions ? [[run, progress.emissions]] : [])),
+    );
+  }
+
+  async #jobsOf(leases: Leases): Promise<readonly (readonly [run: string, job: JobRecord])[]> {
+    const jobs: [string, JobRecord][] = [];
     for (const [run, own] of Map.groupBy(leases, (lease) => lease.run.id)) {
       const job = await this.#store.find(nameIn(run));
       // Any participant can order islands under any run's ID.
-      if (job === undefined || !own.some(({ tenant }) => tenant === job.account)) continue;
-      titles[run] = job.sharesName === true && job.stage !== 'deleted' ? job.name : null;
+      if (job !== undefined && own.some(({ tenant }) => tenant === job.account)) jobs.push([run, job]);
     }
-    return titles;
+    return jobs;
   }
 }

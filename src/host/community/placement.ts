@@ -1,7 +1,10 @@
+import { WAITING_TEXT } from '../../api-schemas/quote-text.ts';
+import type { Emissions } from '../../energy/accounting/emissions.ts';
 import { type Comparison, comparisonOf, type Footprint } from '../../energy/queue/footprint.ts';
 import type { Decision, Reason } from '../../energy/queue/place-jobs.ts';
 import { count, integer } from '../../util/format.ts';
 import type { Placeable } from '../new-run/placeable.ts';
+import type { WaitingBasis } from './offer-signal.ts';
 
 /** What is stored about the scheduler's decisions for a job, and how they read. */
 
@@ -38,8 +41,14 @@ export interface Scheduling {
 export const providersOf = ({ placement }: Scheduling): string[] =>
   placement?.islands.map(({ provider }) => provider) ?? [];
 
-export const comparisonFor = ({ footprint, overheadWh = 0, wasExtended }: Scheduling): Comparison | null =>
-  footprint === undefined || wasExtended === true ? null : comparisonOf(footprint, overheadWh);
+export function comparisonFor(
+  job: Scheduling & { readonly progress?: { readonly emissions?: Emissions | undefined } },
+): Comparison | null {
+  const { footprint, overheadWh = 0, wasExtended, progress } = job;
+  return footprint === undefined || wasExtended === true
+    ? null
+    : comparisonOf(footprint, overheadWh, progress?.emissions);
+}
 
 export interface ForDeadline {
   readonly placeable?: Placeable;
@@ -48,11 +57,12 @@ export interface ForDeadline {
 }
 
 /** A deadline changes when and where a job trains, never what it trains. */
-export function forDeadline(placeable: Placeable | string): ForDeadline {
+export function forDeadline(placeable: Placeable | string, basis?: WaitingBasis): ForDeadline {
   if (typeof placeable === 'string')
     return { notice: `The job starts as soon as it can, and is not scheduled by emissions: ${placeable}.` };
   const { minIslands, maxIslands, handsOver } = placeable;
   const more = maxIslands > minIslands ? `, or on up to ${maxIslands} if the deadline needs them` : '';
+  if (basis === 'none') return { placeable, notice: `The job trains on ${count(minIslands, 'machine')}${more}.` };
   const when = handsOver
     ? 'trains in the cleanest hours before its deadline,'
     : 'waits for a clean hour, then moves its rollouts to the cleanest machines, and trains';
@@ -72,12 +82,30 @@ const WHY: Readonly<Record<Reason, string>> = {
   closed: 'every machine that fits it is asleep, offline or paused by its owner',
 };
 
-/** @param isMarginal whether all the rates in the decision are marginal */
-export function explain({ islands, reason, declinedGPerKWh }: Decision, isMarginal: boolean): string {
-  const rate = (gPerKWh: number): string => `${integer(gPerKWh)} gCO2e/kWh (${isMarginal ? 'marginal' : 'average'})`;
+/** These reasons compare hours, which are all alike without a signal. */
+const BY_RATE: readonly Reason[] = ['cleanest', 'cleaner-later', 'nearly-done'];
+const NO_RATE = {
+  price: 'It is scheduled by electricity prices and solar surplus.',
+  solar: 'It is scheduled by solar surplus alone.',
+};
+
+/** @param named the basis of the machines in the decision @param all that of all machines that fit the job */
+export function explain(
+  { islands, reason, declinedGPerKWh }: Decision,
+  named: WaitingBasis | boolean,
+  all: WaitingBasis | boolean = named,
+): string {
+  const machines = count(islands.length, 'machine');
+  if (reason === 'at-once' && islands.length > 0) return `The job is assigned to ${machines}.`;
+  const what = islands.length === 0 ? 'The job waits' : `The job trains on ${machines}`;
+  if (all === 'none') return `${what}${BY_RATE.includes(reason) ? '' : `: ${WHY[reason]}`}. ${WAITING_TEXT.none}`;
+  if (all === 'price' || all === 'solar') return `${what}: ${WHY[reason]}. ${NO_RATE[all]}`;
+  // Any other basis is scheduled by a stand-in, which is no emission rate.
+  if (named === 'price' || named === 'solar' || named === 'none') return `${what}: ${WHY[reason]}.`;
+  const signal = named === true || named === 'marginal' ? 'marginal' : 'average';
+  const rate = (gPerKWh: number): string => `${integer(gPerKWh)} gCO2e/kWh (${signal})`;
   if (islands.length === 0)
-    return `The job waits: ${WHY[reason]}.${declinedGPerKWh === undefined ? '' : ` The best free machine is at ${rate(declinedGPerKWh)}.`}`;
-  if (reason === 'at-once') return `The job is assigned to ${count(islands.length, 'machine')}.`;
+    return `${what}: ${WHY[reason]}.${declinedGPerKWh === undefined ? '' : ` The best free machine is at ${rate(declinedGPerKWh)}.`}`;
   const mean = islands.reduce((sum, { machine }) => sum + machine.outlook.nowGPerKWh, 0) / islands.length;
-  return `The job trains on ${count(islands.length, 'machine')} at ${rate(mean)}: ${WHY[reason]}.`;
+  return `${what} at ${rate(mean)}: ${WHY[reason]}.`;
 }

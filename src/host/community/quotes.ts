@@ -3,12 +3,12 @@ import { quotedVerification } from '../../api-schemas/quote-text.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { HEADROOMS } from '../../market/core/matching/bidding.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
-import { gramsCO2e } from '../../util/format.ts';
 import { orTimeout } from './background.ts';
 import { hoursText, missedHoursText, missesAllWindows } from './daily-hours.ts';
-import { quoteByDeadline } from './deadline-quote.ts';
+import { quoteEmissions } from './deadline-quote.ts';
 import { type JobRecord, NO_PROGRESS } from './job-record.ts';
 import { checkedDeadline, DEFAULT_DEADLINE_S, RESPONSE_MS } from './jobs.ts';
+import { waitingBasisOf } from './offer-signal.ts';
 import { type ForDeadline, forDeadline } from './placement.ts';
 import { requirementsOf } from './queue.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -22,9 +22,6 @@ const MIN_BUDGET_MICRO = 10_000;
 /** A slow reading is kept for this long after it has ended, for the client's next request. */
 const KEEP_MS = 60_000;
 
-/** Below this share of the quoted emissions, a quote explains why the job's report will show less. */
-const OWN_POWER_SHARE = 0.8;
-const MIN_EXPLAINED_G = 0.1;
 /** What the scheduler reads of a job that has not been submitted. */
 const NEW_JOB: Partial<JobRecord> = {
   ...{ stage: 'queued', account: '', budgetMicro: null, outcome: null, progress: NO_PROGRESS },
@@ -55,7 +52,6 @@ export class Quotes {
     const read = await this.#read(caller, request);
     if (read === undefined) return undefined;
     const { plan } = read;
-    const { notice }: ForDeadline = deadlineS === undefined ? {} : forDeadline(plan.placeable!);
     const limits = typeof plan.placeable === 'object' ? plan.placeable : undefined;
     const { trials = 1, parallel = 1 } = read;
     const { timeZone } = request;
@@ -70,9 +66,10 @@ export class Quotes {
     const queued = { ...state, jobs: [...state.jobs, ...added] };
     const { nowS } = this.#market;
     const prospect = await this.#market.look((market) => this.#scheduler.placer.forecast(market, queued, ids, nowS));
-    const { fits, jobsAhead, forecast: soonest } = prospect;
-    const waiting = limits && quoteByDeadline(prospect, plan.tokens, limits, deadlineS, nowS);
-    const forecast = waiting?.forecast ?? soonest;
+    const { fits, jobsAhead } = prospect;
+    const waitsFor = waitingBasisOf(fits.map(({ machine }) => machine.offer));
+    const { notice }: ForDeadline = deadlineS === undefined ? {} : forDeadline(plan.placeable!, waitsFor);
+    const { forecast, figures } = quoteEmissions(prospect, plan.tokens, waitsFor, limits, deadlineS, nowS);
     const islands = forecast?.islands ?? plan.order.islands;
     const costMicro = this.#isFree ? 0 : (forecast?.costMicro ?? null);
     const notices = [...read.notices, ...(notice === undefined ? [] : [notice])];
@@ -86,14 +83,6 @@ export class Quotes {
       notices.push(
         NO_OFFER,
         (await this.#market.look((market) => whyNoFit(market, requirementsOf({ plan }), nowS))).what,
-      );
-    if (
-      soonest !== undefined &&
-      soonest.gCO2e >= MIN_EXPLAINED_G &&
-      soonest.attributionalG < OWN_POWER_SHARE * soonest.gCO2e
-    )
-      notices.push(
-        `The emissions are those that the job adds to the grid, where solar power that it does not use would replace other power. The job's report counts the machines' own power instead: about ${gramsCO2e(soonest.attributionalG)} for a start at once.`,
       );
     return {
       isFree: this.#isFree,
@@ -115,8 +104,8 @@ export class Quotes {
       endsAtS: forecast?.endsAtS ?? null,
       meetsDeadline: forecast === undefined || deadlineS === undefined ? null : forecast.endsAtS <= deadlineS,
       energyWh: forecast?.energyWh ?? null,
-      gCO2e: forecast?.gCO2e ?? null,
-      emissions: waiting?.emissions,
+      ...figures,
+      ...(fits.length > 0 && limits && { waitsFor }),
       verification: quotedVerification(read.whyUnverified),
       notices,
     };

@@ -1,6 +1,7 @@
 import type { JobRequest } from '../../api-schemas/community.ts';
 import type { Sweep, SweepCurves, SweepList, SweepTrial } from '../../api-schemas/sweeps.ts';
 import { readSweep, type SweepFile, trialError } from '../../config/sweep.ts';
+import { totalEmissions } from '../../energy/accounting/emissions.ts';
 import { newIdentity } from '../../protocol/identity.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
@@ -114,6 +115,7 @@ export class Sweeps {
       spentMicro: sum(({ spentMicro }) => spentMicro)!,
       energyWh: sum(({ energyWh }) => energyWh),
       gCO2e: sum(({ gCO2e }) => gCO2e),
+      emissions: totalEmissions(trials),
       trials,
     };
   }

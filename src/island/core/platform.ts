@@ -2,7 +2,7 @@ import type { DataAccess } from '../../data-loading/data-access.ts';
 import type { MemoryNeed, Provider } from '../../ml/engine/session.ts';
 import type { RoundBudget } from '../../privacy/ledger/site-ledger.ts';
 import type { BaseOffer } from '../../protocol/base-offer.ts';
-import type { EnergyReportMessage } from '../../protocol/energy.ts';
+import type { EnergyReportMessage, UnreportedEnergy } from '../../protocol/energy.ts';
 import type { EngineReport } from '../../protocol/engine-report.ts';
 import type { GridPlan, SiteShare } from '../../protocol/forecast.ts';
 import type { Packed, Transfer } from '../../protocol/frame.ts';
@@ -145,6 +145,8 @@ export interface RunEnergyLog {
   readonly handIn: EnergyReportMessage | undefined;
   /** The run's energy so far. `handIn` lags behind it by up to six hours, to hide the household's consumption. */
   readonly loggedWh?: number | undefined;
+  /** Describes the part of `loggedWh` that `handIn` lacks. */
+  readonly unreported?: UnreportedEnergy | undefined;
   /** Logs the energy used so far. @param rest the pause that starts now, or null when the island leaves the run */
   settle(rest: ExplainedStatus | null): void;
   /** Stops attributing energy use to the run. */

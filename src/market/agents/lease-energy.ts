@@ -29,8 +29,8 @@ export const sumOfEnergy = (a: LeaseEnergy, b: LeaseEnergy): LeaseEnergy => ({
 
 const totalWh = ({ computeWh }: LeaseEnergy): number => Object.values(computeWh).reduce((sum, wh) => sum + wh, 0);
 
-/** Formats the energy suffix of a receipt line: `  1.2 kWh (sun 80 %, grid 20 %)  34 gCO2e`. */
+/** Formats the energy suffix of a receipt line: `  1.2 kWh (sun 80 %, grid 20 %)  34 gCO2e location-based`. */
 export const describeLeaseEnergy = (energy: LeaseEnergy | null): string =>
   energy === null
     ? ''
-    : `  ${watthours(totalWh(energy))} (${sourceShares({ ...energy, totalWh: totalWh(energy) })})  ${gramsCO2e(energy.gCO2e)}`;
+    : `  ${watthours(totalWh(energy))} (${sourceShares({ ...energy, totalWh: totalWh(energy) })})  ${gramsCO2e(energy.gCO2e)} location-based`;

@@ -1,5 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { setTimeout as wait } from 'node:timers/promises';
+import type { JobEmissions } from '../../api-schemas/emissions.ts';
+import type { GridRates, GridRatesQuery } from '../../api-schemas/grid-rates.ts';
 import { isLoopback } from '../../net/address.ts';
 import { type Address, addressOfUrl, type JsonRequest, requestJson } from '../../net/http-client.ts';
 import type { Identity } from '../../protocol/identity.ts';
@@ -171,6 +173,17 @@ export class MarketClient {
 
   titles(): Promise<JobTitles> {
     return this.#read('/v1/market/titles');
+  }
+
+  jobEmissions(): Promise<JobEmissions> {
+    return this.#read('/v1/market/emissions');
+  }
+
+  gridRates(place: GridRatesQuery): Promise<GridRates> {
+    const query = Object.entries(place).map(([key, value]) => `${key}=${value}`);
+    return this.#read(`/v1/market/grid-rates${query.length === 0 ? '' : '?'}${query.join('&')}`, {
+      withinMs: LONG_POLL_TIMEOUT_MS,
+    });
   }
 
   journal(after: number): Promise<readonly StoredJournalRecord[]> {

@@ -24,6 +24,7 @@ import { homeOf } from '../../energy/site/home.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import type { GovernedSpan } from '../../island/features/energy/governor.ts';
 import type { Quantity } from '../../meters/index.ts';
+import type { SavedBattery } from './battery-account.ts';
 
 export interface AccountingInputs {
   /** The provenance of a fresh meter reading; undefined if the quantity is not measured. */
@@ -37,6 +38,8 @@ export interface AccountingInputs {
 
 /** A longer interval means that the machine slept or the clock jumped, so it is not counted. */
 const MAX_INTERVAL_MS = 60_000;
+/** Without a meter for the battery, its modelled charge is continued only after a gap of up to this long. */
+const MAX_UNMETERED_GAP_MS = 3_600_000;
 
 /** Energy accounting for a real site: the energy used for training, its sources and its emissions. */
 export class SiteEnergyAccounting {
@@ -44,13 +47,17 @@ export class SiteEnergyAccounting {
   readonly #inputs: AccountingInputs;
   readonly #home: Home;
   readonly #emit: (record: EnergyInterval) => void;
+  readonly #saved: SavedBattery | undefined;
+  #untilMs = 0;
   #account: HomeAccount | undefined;
   #recorder: IntervalRecorder | undefined;
   #quarter = Number.NaN;
   /** Tokens trained since the last interval. */
   #tokens = 0;
 
-  constructor(site: Site, inputs: AccountingInputs, emit: (record: EnergyInterval) => void) {
+  /** @param saved the battery as the previous process left it */
+  constructor(site: Site, inputs: AccountingInputs, emit: (record: EnergyInterval) => void, saved?: SavedBattery) {
+    this.#saved = saved;
     this.#site = site;
     this.#inputs = inputs;
     this.#home = homeOf(site);
@@ -84,11 +91,19 @@ export class SiteEnergyAccounting {
     };
     this.#recorder!.add(fromMs, toMs, flows, about);
     this.#tokens = 0;
+    this.#untilMs = toMs;
     if (isKnown) this.#account = accountAfter(flows, account.stored);
   }
 
   get open(): EnergyInterval | undefined {
     return this.#recorder?.open;
+  }
+
+  /** For the next process; undefined for a home without a battery. */
+  get battery(): SavedBattery | undefined {
+    const { capacityWh } = this.#home.battery;
+    if (this.#account === undefined || this.#site.battery === undefined) return undefined;
+    return { atMs: this.#untilMs, capacityWh, account: { ...this.#account, stored: this.#recorder!.storedNow } };
   }
 
   /** Completes the record in progress. */
@@ -102,7 +117,13 @@ export class SiteEnergyAccounting {
     const quarter = Math.floor(atMs / INTERVAL_MS);
     const energyWh = batteryPercent === undefined ? undefined : (batteryPercent / 100) * battery.capacityWh;
     if (this.#account === undefined) {
-      this.#account = openAccount(energyWh ?? this.#home.reserveWh, average);
+      const saved = this.#saved;
+      const continues =
+        saved?.capacityWh === battery.capacityWh &&
+        (energyWh !== undefined || Math.abs(atMs - saved.atMs) <= MAX_UNMETERED_GAP_MS);
+      this.#account = continues
+        ? withMeter(saved.account, battery, energyWh, average)
+        : openAccount(energyWh ?? this.#home.reserveWh, average);
       this.#recorder = new IntervalRecorder(battery, this.#account.stored, this.#emit);
     } else if (quarter !== this.#quarter) {
       this.#recorder!.flush();

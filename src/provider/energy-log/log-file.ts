@@ -12,7 +12,12 @@ import {
   sumOfTotals,
   totalsOfRecord,
 } from '../../energy/accounting/index.ts';
-import { type EnergyReportMessage, energyReportSchema, energyTotalsSchema } from '../../protocol/energy.ts';
+import {
+  type EnergyReportMessage,
+  type EnergyTotals,
+  energyReportSchema,
+  energyTotalsSchema,
+} from '../../protocol/energy.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 
@@ -65,9 +70,14 @@ export class EnergyLogFile {
   }
 
   /** The run's energy so far, with the record in progress; undefined while the island is not in a run. */
+  logged(open: EnergyInterval | undefined): EnergyTotals | undefined {
+    const totals = this.#account?.held.totals;
+    return totals && open ? sumOfTotals(totals, totalsOfRecord(open, this.#made)) : totals;
+  }
+
   loggedWh(open: EnergyInterval | undefined): number | undefined {
-    if (this.#account === undefined) return undefined;
-    return drawnWh(this.#account.held.totals) + (open === undefined ? 0 : drawnWh(totalsOfRecord(open, this.#made)));
+    const totals = this.logged(open);
+    return totals && drawnWh(totals);
   }
 
   /** Attributes subsequent records to this run, continuing the island's existing account if there is one. */

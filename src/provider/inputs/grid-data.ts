@@ -10,7 +10,9 @@ import {
   type WeatherFigures,
   withWorkbooks,
 } from '../../energy/sources/index.ts';
+import { LIVE_STEP_MS } from '../../energy/sources/services.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
+import { withServerRates } from './server-rates.ts';
 
 /** A site's grid and weather data, refreshed in the background so that the policy never waits for a web service. */
 export interface GridNow {
@@ -23,9 +25,12 @@ export interface GridNow {
   tariff(atMs: number): Tariff | undefined;
   /** Forecasts; undefined if unavailable. */
   intensity(): Series | undefined;
+  /** As in the energy log: with the rates of a community server, where the site has none of its own. */
   intensities(): IntensityFigures;
   price(): Series | undefined;
   weather(): WeatherFigures;
+  /** Resolves once the data are those of the current five minutes, or their sources have failed. Never rejects. */
+  fresh(): Promise<void>;
   close(): void;
 }
 
@@ -40,7 +45,10 @@ const WORLD = {
   },
 } as const;
 
-const REFRESH_MS = 5 * 60_000;
+/** Timers stand still while the machine sleeps, so this one only compares the wall clock with the last refresh. */
+const CHECK_MS = 2_000;
+/** After waking, the network may need some seconds. A source's own backoff limits the requests. */
+const RETRY_MS = 15_000;
 const AHEAD_MS = 48 * HOUR_MS;
 
 function known(series: Series | undefined, atMs: number): number | undefined {
@@ -94,46 +102,68 @@ export async function watchGrid(site: Site, folder: string, say: (sentence: stri
     if (grid.tariff !== undefined) notices.price(originNow(tariff?.perKWh));
     notices.weather(sky.at(Date.now()) === undefined ? undefined : sky.origin);
   };
+  let refreshedMs = Date.now();
   await refresh();
-  const timer = setInterval(() => {
-    refresh().catch((error: unknown) => say(`Grid and weather data could not be refreshed: ${String(error)}`));
-  }, REFRESH_MS);
+  let pending: Promise<void> | undefined;
+  const fresh = (): Promise<void> => {
+    const nowMs = Date.now();
+    const origin = originNow(held());
+    const isFailing = origin === undefined || origin.insteadOf !== undefined;
+    const isDue =
+      Math.floor(nowMs / LIVE_STEP_MS) !== Math.floor(refreshedMs / LIVE_STEP_MS) ||
+      (isFailing && nowMs - refreshedMs >= RETRY_MS);
+    if (pending !== undefined || !isDue) return pending ?? Promise.resolve();
+    refreshedMs = nowMs;
+    pending = refresh()
+      .catch((error: unknown) => say(`Grid and weather data could not be refreshed: ${String(error)}`))
+      .finally(() => {
+        pending = undefined;
+      });
+    return pending;
+  };
+  const intensities = withServerRates(site, folder, () => intensity);
+  const timer = setInterval(fresh, CHECK_MS);
   timer.unref();
   return {
     intensityGPerKWh: (atMs) => known(held(), atMs),
     pricePerKWh: (atMs) => known(tariff?.perKWh, atMs),
     average: (atMs) => {
-      const gPerKWh = known(intensity.averageG, atMs);
+      const { averageG } = intensities();
+      const gPerKWh = known(averageG, atMs);
       if (gPerKWh === undefined) return { ...WORLD, zone };
-      return { kind: 'average', scope: 'unstated', gPerKWh, zone, origin: intensity.averageG!.origin };
+      return { kind: 'average', scope: 'unstated', gPerKWh, zone, origin: averageG!.origin };
     },
     marginal: (atMs) => {
-      const gPerKWh = known(intensity.marginalG, atMs);
-      return gPerKWh === undefined
-        ? undefined
-        : { kind: 'marginal', gPerKWh, zone, origin: intensity.marginalG!.origin };
+      const { marginalG } = intensities();
+      const gPerKWh = known(marginalG, atMs);
+      return gPerKWh === undefined ? undefined : { kind: 'marginal', gPerKWh, zone, origin: marginalG!.origin };
     },
     tariff: (atMs) => {
       const perKWh = known(tariff?.perKWh, atMs);
       return perKWh === undefined ? undefined : { perKWh, currency: tariff!.currency };
     },
     intensity: held,
-    intensities: () => intensity,
+    intensities,
     price: () => tariff?.perKWh,
     weather: () => sky,
+    fresh,
     close: () => clearInterval(timer),
   };
 }
 
 /** Logs once when a value switches to a fallback source, and once when it switches back. The source logs the cause. */
 export function fallbackNotice(what: string, say: (sentence: string) => void): (origin: Origin | undefined) => void {
-  let before: 'own' | 'stand-in' | 'unknown' = 'own';
+  let before: 'own' | 'stale' | 'stand-in' | 'unknown' = 'own';
   return (origin) => {
-    const now = origin === undefined ? 'unknown' : origin.insteadOf === undefined ? 'own' : 'stand-in';
+    // Only a service's response has a vintage, and a service is never a fallback.
+    const substitute = origin?.vintage === undefined ? 'stand-in' : 'stale';
+    const now = origin === undefined ? 'unknown' : origin.insteadOf === undefined ? 'own' : substitute;
     if (now === before) return;
     before = now;
     if (origin === undefined) say(`${what} is not known.`);
     else if (now === 'own') say(`${what} comes from ${origin.method} again.`);
+    else if (now === 'stale')
+      say(`${what}: using the forecast of ${origin.vintage} from ${origin.method}, until it is six hours old.`);
     else say(`${what}: falling back to ${origin.method} (${origin.quality}).`);
   };
 }

@@ -2,6 +2,7 @@
 
 import path from 'node:path';
 import { z } from 'zod';
+import { jobEmissionsSchema, reportedEmissionsSchema } from '../../api-schemas/emissions.ts';
 import type { MarketClient } from '../../market/agents/market-client.ts';
 import { isIncome } from '../../market/core/ledger/statement.ts';
 import { amountOf } from '../../market/core/model/state.ts';
@@ -26,7 +27,15 @@ const accountSchema = z.object({
   /** Why the server gives this machine no work. */
   barred: z.object({ state: z.string(), text: z.string() }).optional(),
   /** By run id: the tenant's public key, what its leases have billed, and a job's name, or null if that is private. */
-  runs: z.record(z.string(), z.object({ tenant: z.string(), billedMicro: z.number(), title: z.string().nullish() })),
+  runs: z.record(
+    z.string(),
+    z.object({
+      tenant: z.string(),
+      billedMicro: z.number(),
+      title: z.string().nullish(),
+      emissions: reportedEmissionsSchema.optional(),
+    }),
+  ),
 });
 export type MarketAccount = z.output<typeof accountSchema>;
 
@@ -64,9 +73,18 @@ export async function copyMarketAccount(
   const known = readMarketAccount(folder)?.runs ?? {};
   // A market of an earlier version has no titles.
   const titles = own.length === 0 ? {} : jobTitlesSchema.safeParse(await client.titles().catch(() => undefined)).data;
+  const figures =
+    own.length === 0 ? {} : jobEmissionsSchema.safeParse(await client.jobEmissions().catch(() => undefined)).data;
   for (const { run, tenant, billedMicro } of own) {
     const title = titles !== undefined && Object.hasOwn(titles, run.id) ? titles[run.id] : known[run.id]?.title;
-    current.set(run.id, { tenant, title, billedMicro: billedMicro + (current.get(run.id)?.billedMicro ?? 0) });
+    const emissions =
+      figures !== undefined && Object.hasOwn(figures, run.id) ? figures[run.id] : known[run.id]?.emissions;
+    current.set(run.id, {
+      tenant,
+      title,
+      emissions,
+      billedMicro: billedMicro + (current.get(run.id)?.billedMicro ?? 0),
+    });
   }
   // The market forgets old leases.
   const earlier = Object.entries(known).filter(([run]) => !current.has(run));

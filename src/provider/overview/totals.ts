@@ -1,8 +1,11 @@
 /** Today's and this month's energy, merged work and earnings, in the site's time zone. */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { type EnergyInterval, readInterval } from '../../energy/accounting/index.ts';
+import { type Emissions, emissionsOf, marginalTotalG } from '../../energy/accounting/emissions.ts';
+import { type EnergyInterval, readInterval, totalsOfRecord } from '../../energy/accounting/index.ts';
+import type { EnergyTotals } from '../../protocol/energy.ts';
 import { orUndefined } from '../../util/attempt.ts';
+import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 import { bytesOf, readJson } from '../../util/files.ts';
 import { localDate, readEarnings, readMergedWork } from './daily-counts.ts';
 import { readSleep, type SleepTotals } from './sleep-log.ts';
@@ -14,6 +17,8 @@ export interface PeriodTotals {
   readonly isMeasured: boolean;
   /** The cost of the grid energy, by currency. Empty without a tariff. */
   readonly gridCost: Readonly<Record<string, number>>;
+  /** Of this machine's training. */
+  readonly emissions: Emissions;
   readonly updates: number;
   readonly steps: number;
   /** Paid income after the market's fee; null without a market. */
@@ -31,7 +36,9 @@ export interface DayTotals extends Pick<PeriodTotals, 'energyWh'> {
   readonly date: string;
 }
 
-interface Entry extends Pick<EnergyInterval, 'startMs' | 'computeWh'> {
+interface Entry
+  extends Pick<EnergyInterval, 'startMs' | 'computeWh'>,
+    Pick<EnergyTotals, 'attributionalG' | 'atMarginal'> {
   readonly cost: EnergyInterval['cost'];
   readonly date: string;
   readonly isMeasured: boolean;
@@ -73,6 +80,7 @@ export class TotalsReader {
         Object.entries(days).flatMap(([date, value]) => (date.startsWith(prefix) ? [value] : []));
       return {
         ...energyOf(entries.filter(({ date }) => date.startsWith(prefix))),
+        emissions: emissionsIn(entries.filter(({ date }) => date.startsWith(prefix))),
         updates: sum(within(work).map(({ updates }) => updates)),
         steps: sum(within(work).map(({ steps }) => steps)),
         earnedMicro: earnings === undefined ? null : sum(within(earnings)),
@@ -116,15 +124,36 @@ export class TotalsReader {
     };
   }
 
-  #entryOf({ startMs, computeWh, cost, energyOrigin }: EnergyInterval): Entry {
+  #entryOf(record: EnergyInterval): Entry {
+    const { startMs, computeWh, cost, energyOrigin } = record;
+    const { attributionalG, atMarginal } = totalsOfRecord(record);
     const date = localDate(startMs, this.#timeZone);
-    return { startMs, computeWh, cost, date, isMeasured: energyOrigin.quality === 'measured' };
+    return {
+      startMs,
+      computeWh,
+      cost,
+      date,
+      attributionalG,
+      ...(atMarginal && { atMarginal }),
+      isMeasured: energyOrigin.quality === 'measured',
+    };
   }
 }
 
 const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
 
 export const totalWhOf = (energyWh: PeriodTotals['energyWh']): number => sum(Object.values(energyWh));
+
+function emissionsIn(entries: readonly Entry[]): Emissions {
+  const wh = sum(entries.map(({ computeWh }) => totalWhOf(computeWh)));
+  const known = (key: 'wh' | 'grossG' | 'curtailedG'): number =>
+    sum(entries.map(({ atMarginal }) => atMarginal?.[key] ?? 0));
+  const atMarginal = { wh: known('wh'), grossG: known('grossG'), curtailedG: known('curtailedG') };
+  return emissionsOf({
+    attributionalG: sum(entries.map(({ attributionalG }) => attributionalG)),
+    marginalG: marginalTotalG(atMarginal, wh, wh, WORLD_AVERAGE_G_PER_KWH),
+  });
+}
 
 function energyOf(entries: readonly Entry[]): Pick<PeriodTotals, 'energyWh' | 'isMeasured' | 'gridCost'> {
   const from = (source: keyof Entry['computeWh']): number => sum(entries.map(({ computeWh }) => computeWh[source]));

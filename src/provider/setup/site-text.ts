@@ -1,4 +1,5 @@
 import { stringify } from 'yaml';
+import { type GridRegion, intensityFor } from '../../energy/grid/regions.ts';
 import type { Mode } from '../../energy/policy/index.ts';
 
 export const DEFAULT_RESERVE_PERCENT = 20;
@@ -11,6 +12,8 @@ export interface Answers {
   readonly latitudeDeg: number;
   readonly longitudeDeg: number;
   readonly timeZone: string;
+  /** The region whose public signal gives the grid's emission rates. */
+  readonly gridRegion?: GridRegion | undefined;
   readonly roofW: number;
   readonly tiltDeg: number;
   readonly facingDeg: readonly number[];
@@ -29,6 +32,7 @@ export function siteText(
     latitudeDeg,
     longitudeDeg,
     timeZone,
+    gridRegion,
     roofW,
     tiltDeg,
     facingDeg,
@@ -48,6 +52,13 @@ export function siteText(
     `name: ${stringify(name).trim()}`,
     `location: { latitudeDeg: ${latitudeDeg}, longitudeDeg: ${longitudeDeg}, timeZone: ${timeZone} }`,
   ];
+  if (gridRegion !== undefined)
+    lines.push(
+      '',
+      "# The source of the grid's emission rates. Regions and other sources: docs/guides/grid-signals.md.",
+      'grid:',
+      `  intensity: ${stringify(intensityFor(gridRegion), { collectionStyle: 'flow' }).trim()}`,
+    );
   if (roofW > 0) {
     lines.push('', '# Panels: peakW in W; azimuthDeg clockwise from north, 180 is south.', 'solar:', '  arrays:');
     for (const azimuthDeg of facingDeg)

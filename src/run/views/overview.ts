@@ -1,6 +1,7 @@
 import type { Run, RunLine } from '../../api-schemas/runs.ts';
 import { shortfallText } from '../../api-schemas/work-text.ts';
 import { RUN_VERIFIES } from '../../coordinator/api/verification-status.ts';
+import { emissionsOf } from '../../energy/accounting/emissions.ts';
 import { nameOfModel } from '../../hub/model.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
@@ -41,6 +42,7 @@ export async function lineOf(source: RunSource): Promise<RunLine> {
     tokensPerS,
     energyWh: energy?.totalWh ?? null,
     gCO2e: energy?.attributionalG ?? null,
+    ...(energy && { emissions: emissionsOf(energy) }),
     losses: [...losses],
     simulation: simulationOf(source) ?? null,
   };

@@ -201,6 +201,23 @@ describe('WattTime', () => {
     expect((await ask(sources)).marginalG!.origin.insteadOf).toBeUndefined();
     expect(logins).toBe(2);
   });
+
+  // Green-Software-Foundation/if-unofficial-plugins#66 quotes the refusal that a free account gets.
+  it.each([
+    ['DE', 200, /accepted the login.*no access to the region DE.*free account covers only CAISO_NORTH.*kind: midas/],
+    ['DE', 403, /refused \(403\).*Check the token/],
+    ['CAISO_NORTH', 200, /refused \(403\).*Check the token/],
+  ])('tells a region outside the plan from a wrong password: %s, login %i', async (zone, loginStatus, message) => {
+    service.reply = (request, response) =>
+      request.url === '/login'
+        ? response.writeHead(loginStatus).end('{"token": "t"}')
+        : response
+            .writeHead(403)
+            .end('{"message": "Invalid scope. You do not have sufficient access to this resource."}');
+    const intensity = { kind: 'watttime', baseUrl: service.baseUrl, user: 'me', token: { env: 'TOKEN' }, zone };
+    expect(await ask(service.open({ intensity }))).toEqual({});
+    expect(service.said).toEqual([expect.stringMatching(message)]);
+  });
 });
 
 describe('Open-Meteo', () => {

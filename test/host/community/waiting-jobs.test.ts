@@ -69,11 +69,11 @@ it('validates a job again after a full disk, and schedules it by a deadline that
 it("quotes all emissions by one method, and a job's hours in its tenant's time zone", SLOW, async () => {
   await offer({ flopPerS: 2e7, gPerKWh: 41, perHourMicro: 1 });
   await offer({ flopPerS: 2e7, gPerKWh: 400, watts: 3 * OFFER.watts });
-  const { gCO2e, emissions, notices } = await quoteOf({ file: runFile(500_000) });
-  // The rates are constant, so waiting changes nothing but the traffic.
-  const others = [emissions!.oneMachineGCO2e, ...emissions!.byDeadline.map((each) => each.gCO2e)];
-  expect(others.map((each) => each / gCO2e!)).toEqual(Array(4).fill(expect.closeTo(1, 2)));
-  expect(notices.join()).toContain("counts the machines' own power");
+  const { gCO2e, energyWh, ...rest } = await quoteOf({ file: runFile(500_000) });
+  // Neither machine has a signal, so there is one figure, and no table of deadlines.
+  expect((1_000 * gCO2e!) / energyWh!).toBeCloseTo(41);
+  expect(rest).toMatchObject({ emissionsMethod: 'location-based', waitsFor: 'none' });
+  expect(rest.emissions).toBeUndefined();
 
   // Tokyo is nine hours ahead of UTC all year.
   const hour = Math.floor(Date.now() / 3_600_000) + 5;

@@ -1,4 +1,5 @@
 import type { Curve } from '../../../src/api-schemas/history.ts';
+import type { Emissions } from '../../../src/energy/accounting/emissions.ts';
 import {
   bytes,
   compact,
@@ -54,7 +55,7 @@ const xAxesIn = (unit: Curve['unit']): Readonly<Record<XAxis, XAxisSpec>> => ({
   },
   carbon: {
     name: 'Emissions',
-    label: 'cumulative emissions',
+    label: 'cumulative location-based emissions',
     values: ({ gCO2e }) => gCO2e,
     format: gramsCO2e,
     missing: 'This run has no emissions data over time.',
@@ -79,6 +80,9 @@ export function short(value: number): string {
 
 /** 8.5 W, 1.2 kW */
 export const watts = (value: number): string => watthours(value).replace('Wh', 'W');
+
+/** 0.047 g CO₂e (marginal) */
+export const emissionsText = ({ gCO2e, method }: Emissions): string => `${gramsCO2e(gCO2e)} (${method})`;
 
 /** 0.047 g CO₂e */
 export function gramsCO2e(g: number): string {

@@ -2,6 +2,7 @@
   import type { DayTotals } from '../../../src/provider/overview/totals.ts';
   import type { HomeOverview } from '../../../src/provider-page/types.ts';
   import { count, watthours } from '../../../src/util/format.ts';
+  import { emissionsText } from '../charts/curves.ts';
   import { credits, tenantName } from './units.ts';
 
   /** The training energy of the last four weeks by source, and earlier runs. */
@@ -54,6 +55,7 @@
           <div class="spread"><strong>{run.name}</strong><span class="muted small">{dayOf(run.lastMs, timeZone)} · {run.ending === null ? 'interrupted' : ENDINGS[run.ending]}</span></div>
           <span class="muted small">
             {run.purpose} for {run.tenant === null || run.isJob ? run.host : tenantName(run.tenant)} · {count(run.steps, 'step')} merged{run.billedMicro === null ? '' : ` · ${credits(run.billedMicro / 1e6)} credits billed`}
+            {#if run.emissions}· <span data-figure="Job emissions">{emissionsText(run.emissions)}</span> for the whole job{/if}
           </span>
         </li>
       {/each}

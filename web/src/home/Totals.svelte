@@ -2,6 +2,7 @@
   import type { HomeOverview } from '../../../src/provider-page/types.ts';
   import type { PeriodTotals } from '../../../src/provider/overview/totals.ts';
   import { count, percent, watthours } from '../../../src/util/format.ts';
+  import { gramsCO2e } from '../charts/curves.ts';
   import { credits } from './units.ts';
 
   /** Today's and this month's energy, merged work and earnings. */
@@ -21,6 +22,7 @@
 
   const rows = $derived<readonly (readonly [string, (period: PeriodTotals) => readonly [string, string]])[]>([
     ['Energy', energy],
+    ['Emissions', ({ emissions }) => [gramsCO2e(emissions.gCO2e), emissions.gCO2e === 0 ? '' : `${emissions.method}, this machine`]],
     ['Merged work', ({ updates, steps }) => [count(updates, 'update'), steps === 0 ? '' : count(steps, 'step')]],
     ['Earnings', ({ earnedMicro }) => (earnedMicro === null ? ['–', 'no market'] : [credits(earnedMicro / 1e6), 'credits paid'])],
     ...(Object.keys(month.gridCost).length === 0 ? [] : [['Grid cost', (period: PeriodTotals) => [cost(period), ''] as const] as const]),

@@ -1,5 +1,6 @@
 <script lang="ts">
   import type { HomeOverview } from '../../../src/provider-page/types.ts';
+  import { emissionsText } from '../charts/curves.ts';
   import type { Problem } from '../data/api.ts';
   import Choice from '../design/Choice.svelte';
   import Message from '../design/Message.svelte';
@@ -57,6 +58,7 @@
       {#if (overview.run ?? joined?.run ?? null) !== null}<dt>{current?.isJob ? 'Job' : isMarket ? 'Run' : 'Name'}</dt><dd>{overview.run ?? joined?.run}</dd>{/if}
       {#if current?.isJob}{#if current.billedMicro}<dt>Billed</dt><dd>{credits(current.billedMicro / 1e6)} credits so far</dd>{/if}
       {:else if current?.tenant}<dt>For</dt><dd>{tenantName(current.tenant)}{current.billedMicro ? `, ${credits(current.billedMicro / 1e6)} credits so far` : ''}</dd>{/if}
+      {#if current?.emissions}<dt>Emissions</dt><dd>{emissionsText(current.emissions)}, for the whole job</dd>{/if}
       {#if isMarket}<dt>Market</dt><dd>{joined?.address}</dd>{:else if (joined ?? current) !== null}<dt>Host</dt><dd>{joined?.address ?? current?.host}</dd>{/if}
       {#if isMarket}<dt>Price</dt><dd>{credits(overview.pricePerHour)} credits per hour</dd>{/if}
       <dt>Device</dt><dd data-figure="Device">{overview.device ?? 'chosen when training starts'}</dd>

@@ -1,8 +1,9 @@
 <script lang="ts">
+  import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
   import type { Curve } from '../../../src/api-schemas/history.ts';
   import type { Run } from '../../../src/api-schemas/runs.ts';
   import Chart from '../charts/Chart.svelte';
-  import { bytes, compact, duration, X_AXES, type XAxis, xAxesOf, gramsCO2e, integer, canBeAxis, watthours } from '../charts/curves.ts';
+  import { bytes, compact, duration, X_AXES, type XAxis, xAxesOf, emissionsText, integer, canBeAxis, watthours } from '../charts/curves.ts';
   import Lines, { type Line } from '../charts/Lines.svelte';
   import { router } from '../data/router.svelte.ts';
   import { ApiError, get, getText, type Problem, queryOf, runPath } from '../data/api.ts';
@@ -108,7 +109,7 @@
     ['Time', (run) => duration(run.wallS)],
     ['Traffic per island', (run) => bytes(run.bytes.sentPerIsland)],
     ['Energy', (run) => (run.energyWh === null ? '–' : marked(run, watthours(run.energyWh)))],
-    ['Emissions', (run) => (run.gCO2e === null ? '–' : marked(run, gramsCO2e(run.gCO2e)))],
+    ['Emissions', (run) => (run.gCO2e === null ? '–' : marked(run, emissionsText(shownEmissions(run)!)))],
   ];
   const settings = $derived(differences((compared ?? []).map((one) => one.settings)));
   const formatX = $derived((value: number) => axis.format(value, compared![0]!.curve));

@@ -1,9 +1,10 @@
 <script lang="ts">
+  import { emissionsOf } from '../../../src/energy/accounting/emissions.ts';
   import { qualityOfTotal } from '../../../src/energy/figure.ts';
   import type { IslandDetail } from '../../../src/api-schemas/islands.ts';
   import type { Timeline as Spans } from '../../../src/api-schemas/history.ts';
   import { describeLinkQuality } from '../../../src/report/link-text.ts';
-  import { bytes, compact, duration, gramsCO2e, integer, watthours } from '../charts/curves.ts';
+  import { bytes, compact, duration, emissionsText, integer, watthours } from '../charts/curves.ts';
   import DayCurve from '../charts/DayCurve.svelte';
   import Timeline from '../charts/Timeline.svelte';
   import { command, queryOf, runPath } from '../data/api.ts';
@@ -40,7 +41,7 @@
       { name: 'Compute utilization', value: all === 0 ? '–' : `${Math.round((100 * timeS.compute) / all)} %`, note: all === 0 ? undefined : `waited ${duration(timeS.wait)}` },
       { name: 'Sent', value: bytes(island.sentBytes), note: `received ${bytes(island.receivedBytes)}` },
       ...(link === '' ? [] : [{ name: 'Network link', value: link.split(', ')[0]!, note: link.split(', ').slice(1).join(', ') }]),
-      { name: 'Energy', value: energy.totalWh > 0 ? watthours(energy.totalWh) : '–', note: gramsCO2e(energy.attributionalG), quality: qualityOfTotal(energy.qualityWh) },
+      { name: 'Energy', value: energy.totalWh > 0 ? watthours(energy.totalWh) : '–', note: emissionsText(emissionsOf(energy)), quality: qualityOfTotal(energy.qualityWh) },
     ].filter(({ value }) => value !== '–');
   });
 

@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
   import type { HostedJob } from '../../../src/api-schemas/community.ts';
   import type { Inference } from '../../../src/api-schemas/inference.ts';
   import { epochsFigure } from '../../../src/api-schemas/work-text.ts';
@@ -7,6 +8,7 @@
   import { runPath } from '../data/api.ts';
   import { poll, Resource } from '../data/resource.svelte.ts';
   import { dateOf, utcOf } from '../data/text.ts';
+  import EmissionsDetails from '../design/EmissionsDetails.svelte';
   import ErrorAlert from '../design/ErrorAlert.svelte';
   import Figures from '../design/Figures.svelte';
   import Fix from '../design/Fix.svelte';
@@ -29,6 +31,7 @@
   const resource = new Resource<HostedJob>();
   const inference = new Resource<Inference>();
   const job = $derived(resource.data);
+  const emissions = $derived(job && shownEmissions(job));
   const model = $derived(job?.hasModel && job.endedAtS !== null ? inference.data : undefined);
   /** The end of the job to which `inference` belongs. A job that trains longer ends again. */
   let modelOfS: number | null = null;
@@ -44,7 +47,7 @@
 
   const figures = $derived.by(() => {
     if (job === undefined) return [];
-    const { work, budgetMicro, spentMicro, energyWh, gCO2e } = job;
+    const { work, budgetMicro, spentMicro, energyWh } = job;
     const [step, steps] = work?.plannedSteps == null || job.endedAtS === null ? [job.step, job.steps] : [work.steps, work.plannedSteps];
     return [
       finishFigure(job),
@@ -52,7 +55,7 @@
       ...(work?.epochs == null ? [] : [{ name: work.isEpochEstimated ? 'Epochs, estimated' : 'Epochs', value: epochsFigure(work.epochs), note: work.plannedEpochs === null ? undefined : `of ${epochsFigure(work.plannedEpochs)}` }]),
       ...(budgetMicro === null ? [] : [{ name: 'Credits spent', value: credits(spentMicro), note: `of ${credits(budgetMicro)}` }]),
       { name: 'Energy', value: energyWh === null ? '–' : watthours(energyWh) },
-      { name: 'Emissions', value: gCO2e === null ? '–' : gramsCO2e(gCO2e) },
+      { name: 'Emissions', value: emissions === undefined ? '–' : gramsCO2e(emissions.gCO2e), note: emissions?.method },
     ];
   });
 </script>
@@ -89,6 +92,7 @@
     </div>
   </div>
   <Figures {figures} />
+  {#if emissions !== undefined}<EmissionsDetails method={emissions.method} locationBasedG={job.gCO2e} />{/if}
   {#if job.startedAtS !== null}<Results {job} />{/if}
   {#if model?.input}<TryIt run={id} startedAtS={job.startedAtS} input={model.input} trained={model.trained} />{/if}
   {#if job.work !== undefined && job.work.steps > 0}<Work work={job.work} />{/if}

@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { emissionsOf } from '../../../src/energy/accounting/emissions.ts';
   import { qualityOfTotal } from '../../../src/energy/figure.ts';
   import type { Checkpoint, Curve, Timeline as Spans } from '../../../src/api-schemas/history.ts';
   import type { Inference } from '../../../src/api-schemas/inference.ts';
@@ -73,7 +74,7 @@
         ? []
         : [
             { name: 'Energy', value: watthours(energy.totalWh), quality },
-            { name: 'Emissions', value: gramsCO2e(energy.attributionalG), quality },
+            { name: 'Emissions', value: gramsCO2e(emissionsOf(energy).gCO2e), note: emissionsOf(energy).method, quality },
           ]),
     ];
   });

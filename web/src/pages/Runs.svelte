@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
   import type { RunLine } from '../../../src/api-schemas/runs.ts';
   import { tenantOfRun } from '../../../src/host/auth/visitor.ts';
   import { shownRunState } from '../../../src/report/state-text.ts';
@@ -100,7 +101,7 @@
           <div><dt>Steps</dt><dd>{integer(run.trainedStep ?? run.runStep)}{#if !isOver(run.state) && !isEndless(run.steps)}{' '}<span class="muted">of {integer(run.steps)}</span>{/if}</dd></div>
           <div><dt>{UNITS[run.unit]}</dt><dd>{compact(run.tokens)}</dd></div>
           <div><dt>Energy</dt><dd>{run.energyWh === null ? '–' : watthours(run.energyWh)}</dd>{@render mark(run)}</div>
-          <div><dt>Emissions</dt><dd>{run.gCO2e === null ? '–' : gramsCO2e(run.gCO2e)}</dd>{@render mark(run)}</div>
+          <div><dt>Emissions</dt><dd title={shownEmissions(run)?.method}>{run.gCO2e === null ? '–' : gramsCO2e(shownEmissions(run)!.gCO2e)}</dd>{@render mark(run)}</div>
         </dl>
         <Icon name="next" />
       </li>

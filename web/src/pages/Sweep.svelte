@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
   import type { Sweep, SweepCurves, SweepTrial } from '../../../src/api-schemas/sweeps.ts';
   import { isEndless } from '../../../src/protocol/run-file/endless.ts';
   import Chart from '../charts/Chart.svelte';
@@ -59,14 +60,15 @@
 
   const figures = $derived.by(() => {
     if (sweep === undefined) return [];
-    const { budgetMicro, spentMicro, energyWh, gCO2e, earlyStopping } = sweep;
+    const { budgetMicro, spentMicro, energyWh, earlyStopping } = sweep;
+    const emissions = shownEmissions(sweep);
     const pruned = trials.filter(({ status }) => status.reason === 'pruned').length;
     return [
       { name: 'Trials ended', value: integer(ended), note: `of ${trials.length}` },
       { name: 'Stopped early', value: earlyStopping ? integer(pruned) : 'off' },
       ...(budgetMicro === null ? [] : [{ name: 'Credits spent', value: credits(spentMicro), note: `of ${credits(budgetMicro)}` }]),
       { name: 'Energy', value: energyWh === null ? '–' : watthours(energyWh) },
-      { name: 'Emissions', value: gCO2e === null ? '–' : gramsCO2e(gCO2e) },
+      { name: 'Emissions', value: emissions === undefined ? '–' : gramsCO2e(emissions.gCO2e), note: emissions?.method },
     ];
   });
 </script>

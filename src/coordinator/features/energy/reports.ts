@@ -83,6 +83,9 @@ function checkBreakdowns(totals: EnergyTotals): EnergyRejection | null {
   const paidWh = cost.reduce((sum, each) => sum + each.wh, 0);
   if ((market.wh > wh && !near(market.wh, wh)) || (paidWh > grid + unallocated && !near(paidWh, grid + unallocated)))
     return { rule: 'parts', reason: 'more energy has a contract or a price than was consumed.' };
+  const marginalWh = totals.atMarginal?.wh ?? 0;
+  if (marginalWh > wh && !near(marginalWh, wh))
+    return { rule: 'parts', reason: 'more energy has a marginal rate than was consumed.' };
   if (new Set(cost.map(({ currency }) => currency)).size < cost.length)
     return { rule: 'parts', reason: 'a currency is listed twice.' };
   return null;
@@ -102,12 +105,15 @@ function checkEmissions(
   if (totals.attributionalG - before.attributionalG > MAX_G_PER_WH * wh + 1e-6)
     return refused('the location-based emissions figure');
   if (totals.market.g - before.market.g > MAX_G_PER_WH * wh + 1e-6) return refused('the market-based emissions figure');
+  if ((totals.atMarginal?.grossG ?? 0) > MAX_G_PER_WH * drawnWh(totals) + 1e-6)
+    return refused('the marginal emissions figure');
   const { counterfactual: c, marginal: m, cost } = totals;
   const changes = [
     c.extraImportWh - before.counterfactual.extraImportWh,
     c.lostExportWh - before.counterfactual.lostExportWh,
     m.extraImportWh - before.marginal.extraImportWh,
     (c.averageG - before.counterfactual.averageG) / MAX_G_PER_WH,
+    ((totals.atMarginal?.curtailedG ?? 0) - (before.atMarginal?.curtailedG ?? 0)) / MAX_G_PER_WH,
     (m.g - before.marginal.g) / MAX_G_PER_WH,
     (m.lostExportG - before.marginal.lostExportG) / MAX_G_PER_WH,
   ];

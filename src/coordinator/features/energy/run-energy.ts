@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { marginalTotalG } from '../../../energy/accounting/emissions.ts';
 import {
   drawnWh,
   estimateEnergy,
@@ -7,7 +8,7 @@ import {
   SUSTAINABLE_WEB_DESIGN,
   sumOfTotals,
 } from '../../../energy/accounting/index.ts';
-import type { EnergyTotals } from '../../../protocol/energy.ts';
+import type { EnergyTotals, UnreportedEnergy } from '../../../protocol/energy.ts';
 import type { Progress } from '../../../protocol/messages.ts';
 import { islandTotals } from '../../core/energy-state.ts';
 import { totalProgress } from '../../core/membership.ts';
@@ -34,9 +35,11 @@ const shareFields = {
   qualityWh: byQuality,
   /** Location-based emissions in gCO2e, at the grid's average carbon intensity. */
   attributionalG: amount,
+  /** Marginal emissions of all the energy, if the machines have that signal. Read both with `emissionsOf`. */
+  marginalG: amount.optional(),
   /** Emissions that the run caused, at average intensity. Excludes the network, whose share is unknown. */
   counterfactualG: amount,
-  /** Marginal emissions, where a marginal intensity is known. */
+  /** Marginal emissions of the changes at the grid connection, where a marginal intensity is known. */
   marginal: z.object({ extraImportWh: amount, g: amount, lostExportG: amount }),
   market: z.object({ wh: amount, g: amount }),
   cost: z.array(z.object({ currency: z.string(), wh: amount, amount })),
@@ -83,10 +86,10 @@ type Worker = Pick<Island, 'progress' | 'past' | 'energy'>;
 /** An island's energy use: its energy log, plus an estimate from CPU seconds for work that the log does not cover. */
 export function islandShare(island: Worker, factors: EnergyFactors): IslandShare {
   const books = island.energy === undefined ? NO_TOTALS : islandTotals(island.energy);
-  const { cpuS, unreportedWh } = outsideReports(island, books);
-  const estimated = estimateOf(cpuS, factors, unreportedWh);
+  const { cpuS, unreportedWh, described } = outsideReports(island, books);
+  const estimated = outsideTotals(cpuS, unreportedWh, described, factors);
   return {
-    ...shareOf(sumOfTotals(estimated, books)),
+    ...shareOf(sumOfTotals(estimated, books), factors),
     estimatedWh: drawnWh(estimated),
     ...(unreportedWh > 0 ? { unreportedWh } : {}),
     coveredS: books.coveredS,
@@ -101,13 +104,47 @@ const MAX_W = 20_000;
 const SLACK_S = 900;
 
 /** What an island has used beyond its reports: by its own running total if it sends one, else as CPU seconds. */
-function outsideReports(island: Worker, books: EnergyTotals): { readonly cpuS: number; readonly unreportedWh: number } {
+function outsideReports(
+  island: Worker,
+  books: EnergyTotals,
+): { readonly cpuS: number; readonly unreportedWh: number; readonly described?: EnergyTotals } {
   const progress = totalProgress(island);
   if (progress?.loggedWh === undefined) return { cpuS: unloggedCpuS(progress, books), unreportedWh: 0 };
   const { loggedWh, computeS, exchangeS, evaluateS, waitS } = progress;
   const maxWh = (MAX_W * (computeS + exchangeS + evaluateS + waitS + SLACK_S)) / 3_600;
   const unreportedWh = Math.min(loggedWh, maxWh) - drawnWh(island.energy?.accounts.at(-1)?.totals ?? NO_TOTALS);
-  return { cpuS: 0, unreportedWh: unreportedWh < MIN_UNREPORTED_WH ? 0 : unreportedWh };
+  if (unreportedWh < MIN_UNREPORTED_WH) return { cpuS: 0, unreportedWh: 0 };
+  return {
+    cpuS: 0,
+    unreportedWh,
+    ...(progress.unreported && { described: asDescribed(unreportedWh, progress.unreported) }),
+  };
+}
+
+/** Unreported energy by the sources and rates that its island expects, so that a lost report changes little. */
+function asDescribed(wh: number, expected: UnreportedEnergy): EnergyTotals {
+  const { pvShare, batteryShare, gridShare, gPerKWh, marginalShare, marginalGPerKWh } = expected;
+  const unitWh = wh / Math.max(1, pvShare + batteryShare + gridShare);
+  const [pv, battery, grid] = [pvShare * unitWh, batteryShare * unitWh, gridShare * unitWh];
+  const restWh = wh - pv - battery - grid;
+  const marginalWh = marginalShare * wh;
+  return {
+    ...assumedFromGrid(wh, (wh / 1000) * gPerKWh),
+    computeWh: { pv, battery, grid, unallocated: restWh < MIN_UNREPORTED_WH ? 0 : restWh },
+    atMarginal: { wh: marginalWh, grossG: (marginalWh / 1000) * marginalGPerKWh, curtailedG: 0 },
+  };
+}
+
+/** @param described the part of `unreportedWh` that islands have described */
+function outsideTotals(
+  cpuS: number,
+  unreportedWh: number,
+  described: EnergyTotals | undefined,
+  factors: EnergyFactors,
+) {
+  if (described === undefined) return estimateOf(cpuS, factors, unreportedWh);
+  const restWh = unreportedWh - drawnWh(described);
+  return sumOfTotals(estimateOf(cpuS, factors, restWh < MIN_UNREPORTED_WH ? 0 : restWh), described);
 }
 
 /** CPU seconds of the work that the energy log does not cover yet. */
@@ -146,6 +183,8 @@ export interface IslandsEnergy {
   /** CPU seconds that no energy log covers. */
   readonly outsideCpuS: number;
   readonly unreportedWh?: number;
+  /** The part of `unreportedWh` that islands have described. */
+  readonly described?: EnergyTotals | undefined;
   readonly storedDebtWh: number;
   readonly islands: number;
   readonly withBooks: number;
@@ -154,6 +193,7 @@ export interface IslandsEnergy {
 
 export function islandsEnergy(all: Iterable<Worker>): IslandsEnergy {
   let books = NO_TOTALS;
+  let described: EnergyTotals | undefined;
   let [outsideCpuS, unreportedWh, storedDebtWh, islands, withBooks, withEmbodied] = [0, 0, 0, 0, 0, 0];
   for (const island of all) {
     const progress = totalProgress(island);
@@ -161,6 +201,7 @@ export function islandsEnergy(all: Iterable<Worker>): IslandsEnergy {
     const outside = outsideReports(island, own);
     outsideCpuS += outside.cpuS;
     unreportedWh += outside.unreportedWh;
+    if (outside.described !== undefined) described = sumOfTotals(described ?? NO_TOTALS, outside.described);
     if (own !== NO_TOTALS) {
       books = sumOfTotals(books, own);
       storedDebtWh += own.counterfactual.storedDebtWh;
@@ -171,22 +212,22 @@ export function islandsEnergy(all: Iterable<Worker>): IslandsEnergy {
     if (drawn > 0) withBooks++;
     if (own.embodiedG !== null) withEmbodied++;
   }
-  return { books, outsideCpuS, unreportedWh, storedDebtWh, islands, withBooks, withEmbodied };
+  return { books, outsideCpuS, unreportedWh, described, storedDebtWh, islands, withBooks, withEmbodied };
 }
 
 export function withHost(
-  { books, outsideCpuS, unreportedWh = 0, storedDebtWh, ...counts }: IslandsEnergy,
+  { books, outsideCpuS, unreportedWh = 0, described, storedDebtWh, ...counts }: IslandsEnergy,
   { coordinatorCpuS, networkBytes }: Omit<RunUsage, 'islands'>,
   factors: EnergyFactors,
 ): RunEnergy {
-  const estimated = estimateOf(outsideCpuS, factors, unreportedWh);
+  const estimated = outsideTotals(outsideCpuS, unreportedWh, described, factors);
   const coordinator = estimateOf(coordinatorCpuS, factors);
   const { wh: networkWh } = networkEnergy(networkBytes, SUSTAINABLE_WEB_DESIGN);
   // Networks draw nearly the same power with or without this traffic, so its counterfactual share is zero.
   const network = assumed(networkWh, (networkWh / 1000) * factors.intensityGPerKWh, NO_TOTALS.counterfactual);
   const coordinatorWh = drawnWh(coordinator);
   return {
-    ...shareOf([estimated, coordinator, network].reduce(sumOfTotals, books)),
+    ...shareOf([estimated, coordinator, network].reduce(sumOfTotals, books), factors, coordinatorWh + networkWh),
     storedDebtWh,
     estimatedWh: drawnWh(estimated) + coordinatorWh + networkWh,
     ...(unreportedWh > 0 ? { unreportedWh } : {}),
@@ -195,13 +236,16 @@ export function withHost(
   };
 }
 
-function shareOf(all: EnergyTotals) {
+function shareOf(all: EnergyTotals, { intensityGPerKWh }: EnergyFactors, hostWh = 0) {
   const { computeWh, qualityWh, attributionalG, counterfactual, marginal, market, cost, embodiedG } = all;
+  const totalWh = drawnWh(all);
+  const marginalG = marginalTotalG(all.atMarginal, totalWh - hostWh, totalWh, intensityGPerKWh);
   return {
-    totalWh: drawnWh(all),
+    totalWh,
     computeWh,
     qualityWh,
     attributionalG,
+    ...(marginalG !== undefined && { marginalG }),
     counterfactualG: counterfactual.averageG,
     marginal,
     market,

@@ -59,12 +59,13 @@ export class SessionContext implements SessionResources {
   reportProgress(): void {
     const progress = this.counters.report(this.state.place);
     const { upBitsPerS } = this.platform;
-    const loggedWh = this.platform.books?.loggedWh;
+    const { loggedWh, unreported } = this.platform.books ?? {};
     this.send({
       kind: 'progress',
       ...progress,
       ...(upBitsPerS == null ? {} : { upBitsPerS }),
       ...(loggedWh === undefined ? {} : { loggedWh }),
+      ...(unreported === undefined ? {} : { unreported }),
     });
     if (this.state.training) this.counters.tellOwner(progress);
   }

@@ -103,12 +103,20 @@ export const windowSchema = z
   .refine(({ fromS, untilS }) => fromS < untilS, 'untilS must be after fromS.');
 export type Window = z.output<typeof windowSchema>;
 
+export const SIGNAL_KINDS = ['marginal', 'average', 'price', 'none'] as const;
+export type SignalKind = (typeof SIGNAL_KINDS)[number];
+export const MAX_RELATIVE_PRICE = 4;
+
 const gridRate = z.number().min(0).max(5_000);
 
 /** What one more kWh emits at a provider's site. Solar power that could be exported has the grid's rate too. */
 export const emissionsSchema = z.object({
   /** `average` stands in where the site has no marginal signal. */
   signal: z.enum(['marginal', 'average']),
+  /** The best signal that the site has. With `price` and `none`, the rates are an assumed constant. Default: `signal`. */
+  basis: z.enum(SIGNAL_KINDS).optional(),
+  /** Equal for sites whose rates come from the same service and region; absent for other sources. */
+  grid: z.string().max(64).optional(),
   nowGPerKWh: gridRate,
   /** The start of the hourly series. */
   fromS: time,
@@ -116,6 +124,10 @@ export const emissionsSchema = z.object({
   gPerKWh: z.array(gridRate.nullable()).max(72),
   /** The share of the machine's power that the inverter would otherwise curtail. It emits nothing. */
   curtailedShare: z.array(z.number().min(0).max(1)).max(72),
+  /** The share of the machine's energy that is expected to come from the site's panels, directly or through a battery. */
+  solarShare: z.array(z.number().min(0).max(1)).max(72).optional(),
+  /** With `basis: price`: the price relative to its mean, so that currencies do not matter; null if unknown. */
+  relativePrice: z.array(z.number().min(0).max(MAX_RELATIVE_PRICE).nullable()).max(72).optional(),
 });
 export type OfferEmissions = z.output<typeof emissionsSchema>;
 
@@ -143,6 +155,10 @@ export const offerSchema = z.object({
   gPerKWh: z.number().min(0).max(10_000),
   /** Absent in offers of earlier versions. */
   emissions: emissionsSchema.optional(),
+  /** The machine's power between jobs, and whether it sleeps then. Absent in offers of earlier versions. */
+  standby: z
+    .object({ sleeps: z.boolean(), idleW: z.number().min(0).max(1e7), sleepW: z.number().min(0).max(1e7) })
+    .optional(),
   /** Availability windows; empty means always available. */
   windows: z.array(windowSchema).max(200),
 });

@@ -37,6 +37,7 @@
     </div>
     {#if form.machine.device === 'auto'}
       <label class="check"><input type="checkbox" bind:checked={form.machine.yieldGpu} />Pause while a game or another program uses the GPU</label>
+      <label class="check"><input type="checkbox" bind:checked={form.machine.gpuPowerSearch} />Search for the NVIDIA power limit that uses the least energy (needs root)</label>
     {/if}
   </div>
   <div class="group">

@@ -3,6 +3,7 @@
   import type { Town } from '../../../../src/provider/setup/towns.ts';
   import { get, queryOf } from '../../data/api.ts';
   import { problemOf } from '../home.svelte.ts';
+  import GridSignal from './GridSignal.svelte';
   import NumberField from './NumberField.svelte';
   import PlaceMap from './PlaceMap.svelte';
 
@@ -70,6 +71,7 @@
     </select>
   </div>
 </div>
+<GridSignal bind:form {isNew} />
 <p class="muted small">
   The search and the map work offline. Towns above 50,000 inhabitants: <a href="https://www.geonames.org/" rel="noreferrer" target="_blank">GeoNames</a>, CC BY 4.0. Map: Natural Earth.
 </p>

@@ -17,7 +17,7 @@
   /** The setup of a new home, step by step, which ends with its forecast. For an existing home, its settings. */
   const { done }: { done: () => void } = $props();
   const STEPS = [
-    { name: 'Location', title: 'Where is your home?', about: 'The location sets the path of the sun for your forecast.', Fields: Place },
+    { name: 'Location', title: 'Where is your home?', about: 'The location sets the path of the sun for your forecast, and your grid.', Fields: Place },
     { name: 'Solar', title: 'Panels and battery', about: 'Your installer’s documents or your inverter’s app list these values.', Fields: Equipment },
     { name: 'Meter', title: 'Connect a meter', about: 'With a meter, training follows your real surplus. Without one, it follows an estimate.', Fields: Meters },
     { name: 'Machine', title: 'This machine', about: 'Training runs at low priority, and frees its memory when you pause it.', Fields: Machine },

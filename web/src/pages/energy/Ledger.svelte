@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { emissionsOf } from '../../../../src/energy/accounting/emissions.ts';
   import type { RunEnergy } from '../../../../src/coordinator/features/energy/run-energy.ts';
   import { type Quality, qualityOfTotal } from '../../../../src/energy/figure.ts';
   import type { Run } from '../../../../src/api-schemas/runs.ts';
@@ -20,7 +21,7 @@
     const { qualityWh, parts, marginal, market, embodiedG } = energy;
     const own = qualityOfTotal(energy.qualityWh);
     const millions = run.tokens / 1e6;
-    const rate = millions === 0 ? null : (energy.attributionalG + (embodiedG ?? 0)) / millions;
+    const rate = millions === 0 ? null : (emissionsOf(energy).gCO2e + (embodiedG ?? 0)) / millions;
     const costs = energy.cost.filter(({ amount }) => amount !== 0);
     const used = (name: string, wh: number, quality: Quality, missing: string) => ({ name, value: wh === 0 ? null : watthours(wh), quality, missing });
     return [
@@ -37,7 +38,7 @@
       },
       { name: 'Embodied emissions, prorated by training time', value: embodiedG === null ? null : gramsCO2e(embodiedG), quality: 'modelled', missing: 'no island reports embodied emissions' },
       { name: 'Market-based emissions (electricity contracts)', value: market.wh === 0 ? null : gramsCO2e(market.g), quality: 'modelled', missing: 'no island reports a contract' },
-      { name: 'Marginal emissions', value: marginal.extraImportWh === 0 && marginal.lostExportG === 0 ? null : gramsCO2e(marginal.g + marginal.lostExportG), quality: 'modelled', missing: 'no island reports a marginal carbon intensity' },
+      { name: 'Marginal emissions of extra import and lost export alone', value: marginal.extraImportWh === 0 && marginal.lostExportG === 0 ? null : gramsCO2e(marginal.g + marginal.lostExportG), quality: 'modelled', missing: 'no island reports a marginal carbon intensity' },
       { name: 'Electricity cost', value: costs.length === 0 ? null : costs.map(({ amount, currency }) => `${amount.toFixed(amount < 1 ? 4 : 2)} ${currency}`).join(', '), quality: 'modelled', missing: 'no island reports an electricity price' },
     ];
   });

@@ -1,12 +1,13 @@
 <script lang="ts">
   import { untrack } from 'svelte';
   import type { JobQuote } from '../../../../src/api-schemas/community.ts';
-  import { againstOneMachine, signalText, verificationText } from '../../../../src/api-schemas/quote-text.ts';
+  import { againstOneMachine, verificationText, waitingText } from '../../../../src/api-schemas/quote-text.ts';
   import { MICRO } from '../../../../src/market/core/ledger/money.ts';
   import { count } from '../../../../src/util/format.ts';
-  import { gramsCO2e, watthours } from '../../charts/curves.ts';
+  import { emissionsText, gramsCO2e, watthours } from '../../charts/curves.ts';
   import type { Problem } from '../../data/api.ts';
   import { upcomingTime } from '../../data/text.ts';
+  import EmissionsDetails from '../../design/EmissionsDetails.svelte';
   import Message from '../../design/Message.svelte';
   import { credits } from '../market/prices.ts';
   import { askUntilAnswered, problemIn } from './client.ts';
@@ -46,7 +47,7 @@
     <div><dt>Starts</dt><dd>{known(quote.startsAtS, (atS) => (atS < Date.now() / 1_000 + 60 ? 'now' : upcomingTime(atS)))}</dd></div>
     <div><dt>Finishes</dt><dd>{known(quote.endsAtS, (atS) => `about ${upcomingTime(atS)}`)}</dd></div>
     <div><dt>Energy</dt><dd>{known(quote.energyWh, watthours)}</dd></div>
-    <div><dt>Emissions</dt><dd>{known(quote.gCO2e, gramsCO2e)}</dd></div>
+    <div><dt>Emissions</dt><dd>{known(quote.gCO2e, (gCO2e) => (quote.emissionsMethod ? emissionsText({ gCO2e, method: quote.emissionsMethod }) : gramsCO2e(gCO2e)))}</dd></div>
     {#if quote.jobsAhead > 0}<div><dt>Queue</dt><dd>{count(quote.jobsAhead, 'job')} ahead</dd></div>{/if}
   </dl>
   {#if quote.emissions !== undefined && quote.emissions.byDeadline.length > 0}
@@ -59,8 +60,10 @@
         {/each}
       </tbody>
     </table>
-    <p class="small muted">One machine that starts at once emits {gramsCO2e(emissions.oneMachineGCO2e)}. {signalText(emissions)}</p>
+    <p class="small muted">By the same method, one machine that starts at once and never pauses emits {gramsCO2e(emissions.oneMachineGCO2e)}.</p>
   {/if}
+  {#if waitingText(quote) !== undefined}<p class="small muted">{waitingText(quote)}</p>{/if}
+  {#if quote.emissionsMethod !== undefined && quote.gCO2e !== null}<EmissionsDetails method={quote.emissionsMethod} locationBasedG={quote.locationBasedGCO2e} />{/if}
   {#if quote.meetsDeadline === false}<p class="small"><b>The job is not expected to finish by its deadline.</b> Allow more days, or more machines.</p>{/if}
   {#if !quote.isFree && quote.costMicro !== null && form.budget !== null && form.budget * MICRO < quote.costMicro}
     <p class="small"><b>The budget is below the cost, so the job would stop early.</b></p>

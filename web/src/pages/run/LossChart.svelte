@@ -57,7 +57,8 @@
     carbon: run.gCO2e === null ? null : gramsCO2e(run.gCO2e),
   });
   const spent = $derived(
-    X_AXES.filter((one) => known[one]).map((one) => {
+    // The curve's emissions are location-based, so they would contradict a page whose figure is marginal.
+    X_AXES.filter((one) => known[one] && !(one === 'carbon' && run.emissions?.method === 'marginal')).map((one) => {
       const value = last(axes[one].values(curve), rows[at] ?? -1);
       const plotted = value === null ? '–' : axes[one].format(value, curve);
       return [axes[one].name, isAtCursor ? plotted : (totals[one] ?? plotted), one] as const;

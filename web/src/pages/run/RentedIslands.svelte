@@ -32,7 +32,7 @@
             <th scope="col" class="number">Tokens</th>
             <th scope="col" class="number">Credits</th>
             <th scope="col" class="number">Energy</th>
-            <th scope="col" class="number">Emissions</th>
+            <th scope="col" class="number">Emissions, location-based</th>
           </tr>
         </thead>
         <tbody>

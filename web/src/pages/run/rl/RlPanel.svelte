@@ -84,7 +84,7 @@
             <th scope="col" class="number">Islands</th>
             <th scope="col" class="number">Tokens</th>
             <th scope="col" class="number">Energy</th>
-            <th scope="col" class="number">Emissions</th>
+            <th scope="col" class="number">Emissions, location-based</th>
           </tr>
         </thead>
         <tbody>

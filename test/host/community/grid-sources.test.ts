@@ -4,6 +4,7 @@ import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { siteSchema } from '../../../src/energy/site/site-schema.ts';
 import { readGridSources } from '../../../src/host/community/grid-sources.ts';
+import { takeSnapshot } from '../../../src/host/community/snapshot.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { watchGrid } from '../../../src/provider/inputs/grid-data.ts';
@@ -107,7 +108,7 @@ it("gives each home its own region's rates, and keeps the key", async () => {
   grid.close();
   expect([grid.marginal(Date.now())?.gPerKWh, grid.intensityGPerKWh(Date.now())]).toEqual([907.2, 475]);
 
-  await server.host.community!.snapshot();
+  await takeSnapshot(server.runs, path.join(server.folder, 'backups'));
   const files = globSync(['**/*', '**/.*/**/*'], { cwd: server.folder }).map((file) => path.join(server.folder, file));
   expect(files.join()).toMatch(/sqlite/);
   const written = files.filter((file) => statSync(file).isFile()).map((file) => readFileSync(file, 'latin1'));

@@ -44,7 +44,7 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
   provide: {
     [EVERYDAY]: 'name town pv-peak battery mode install uninstall yes',
     'Setup:': 'page lan port terminal force keep-key',
-    'Location and panels:': 'lat lon time-zone tilt facing export-limit',
+    'Location and panels:': 'lat lon time-zone grid-region tilt facing export-limit',
     'Energy policy:': 'reserve quiet-hours idle-only',
     'Meters:': 'meter home-assistant token-file evcc',
     'Hardware:': 'device engine threads power',
@@ -63,7 +63,7 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
     'Storage:': 'state data-cache',
   },
   'community serve': {
-    [EVERYDAY]: 'host port providers free operator max-jobs data-root require-step-checks',
+    [EVERYDAY]: 'host port providers free operator max-jobs grid-sources data-root require-step-checks',
     'Network and TLS:': ADDRESS,
     'Several hosts:': 'store blobs peer-address',
     'Automation:': 'log exit-on-stdin-close',

@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { QUALITIES } from '../energy/figure.ts';
+import { emissionsMethodSchema } from './emissions.ts';
 import { amount, count, known, unit } from './fields.ts';
 import { RUN_STATES } from './runs.ts';
 import { simulationSchema } from './simulation-label.ts';
@@ -35,7 +36,9 @@ export const publicRunSchema = z.object({
   curve: z.object({ step: z.array(count), loss: z.array(z.number()) }),
   /** The latest ten. */
   rollbacks: z.array(z.object({ fromStep: count, toStep: count })),
-  energy: z.object({ wh: amount, gCO2e: amount, solarWh: amount, quality: z.enum(QUALITIES) }).nullable(),
+  energy: z
+    .object({ wh: amount, gCO2e: amount, method: emissionsMethodSchema, solarWh: amount, quality: z.enum(QUALITIES) })
+    .nullable(),
   simulation: simulationSchema.nullable(),
   /** The largest first. Islands with the same name and region count as one. The name is null without consent. */
   contributors: z.array(z.object({ name: z.string().nullable(), region: z.string().nullable(), tokens: count })),

@@ -1,6 +1,7 @@
 /** Builds the public view of a run field by field. It never copies an object of the private API. */
 
 import type { PublicRun } from '../../api-schemas/public-run.ts';
+import { emissionsOf } from '../../energy/accounting/emissions.ts';
 import { qualityOfTotal } from '../../energy/figure.ts';
 import { repoNameOf } from '../../hub/upload.ts';
 import type { PublicProfile } from '../../protocol/public-profile.ts';
@@ -55,7 +56,7 @@ export async function publicViewOf(
     ),
     energy: energy && {
       wh: energy.totalWh,
-      gCO2e: energy.attributionalG,
+      ...emissionsOf(energy),
       solarWh: energy.computeWh.pv,
       quality: qualityOfTotal(energy.qualityWh),
     },

@@ -1,7 +1,7 @@
 <script lang="ts">
   import type { PublicRun } from '../../../src/api-schemas/public-run.ts';
   import { roughly } from '../../../src/util/format.ts';
-  import { compact, gramsCO2e, integer, percent, UNITS, watthours } from '../charts/curves.ts';
+  import { compact, emissionsText, integer, percent, UNITS, watthours } from '../charts/curves.ts';
   import { dateOf } from '../data/text.ts';
   import Figures from '../design/Figures.svelte';
 
@@ -27,7 +27,7 @@
             name: 'Energy',
             value: watthours(energy.wh),
             quality: energy.quality,
-            note: `${gramsCO2e(energy.gCO2e)}${energy.solarWh > 0 ? `, ${percent(energy.solarWh / energy.wh)} solar` : ''}`,
+            note: `${emissionsText(energy)}${energy.solarWh > 0 ? `, ${percent(energy.solarWh / energy.wh)} solar` : ''}`,
           },
         ]),
   ]);

@@ -232,12 +232,15 @@ def choose_plan(
         plan, smallest = plan.with_bits(bits), smallest.with_bits(bits)
         if activations.bytes_of(smallest) <= budget_of(smallest):
             break
-    if workload.peak_bytes(smallest) > free_bytes and _can_stream(workload):
+    # A CPU shares its memory with the island's copies of the trained weights, which grow after the plan.
+    exchange_bytes = workload.state_bytes if on_cpu else 0
+    if workload.peak_bytes(smallest) + exchange_bytes > free_bytes and _can_stream(workload):
         wanted_rows = min(plan.micro_rows, math.ceil(_STREAMED_PASS_TOKENS / activations.row_tokens))
         plan = replace(plan, micro_rows=wanted_rows, checkpointed_layers=activations.layers)
         plan = replace(plan, streamed_layers=len(workload.layer_weights))
         plan = replace(plan, micro_rows=int(activations.max_rows(plan, budget_of(plan))))
-        for layers in range(3, len(workload.layer_weights) + 1):
+        # A CPU streams every layer. The file cache holds those that fit, and gives way instead of failing.
+        for layers in () if on_cpu else range(3, len(workload.layer_weights) + 1):
             plan = replace(plan, streamed_layers=layers)
             if activations.bytes_of(plan) <= budget_of(plan):
                 break

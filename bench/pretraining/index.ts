@@ -13,8 +13,11 @@ import { writeFileAtomic } from '../../src/util/files.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { commitOf } from '../common/figure-cache.ts';
 import type { Figure } from '../common/figures.ts';
-import { type BenchOptions, runSections } from '../common/sections.ts';
+import { findPyTorch } from '../common/pytorch.ts';
+import { type BenchOptions, runSections, type Section } from '../common/sections.ts';
 import { tune } from '../scaling/search.ts';
+import { shardedMemory } from '../sharding/memory.ts';
+import { tenBillionTraced } from '../sharding/trace.ts';
 import { compareRows, mergedRows, readActivity, trainedRows } from './audit.ts';
 import { pretrainingChart } from './chart.ts';
 import { fileOf, prepareCorpus, SOURCES } from './corpus.ts';
@@ -29,8 +32,19 @@ const TUNING_SHARE = 1 / 4;
 const [MAX_GAP_PERCENT, MIN_GOODPUT_PERCENT] = [2, 95];
 const [MIN_PARAMETERS, MIN_TOKENS] = [10e6, 5e6];
 
-export const pretraining = (options: BenchOptions): Promise<boolean> =>
-  runSections('pretraining', [{ id: 'open-run', figures: openRunFigures }], options);
+const SECTIONS: readonly Section[] = [
+  { id: 'sharded-memory', figures: () => shardedMemory(requirePyTorch()) },
+  { id: '10b', figures: () => tenBillionTraced(requirePyTorch()) },
+  { id: 'open-run', figures: openRunFigures },
+];
+
+function requirePyTorch(): string {
+  const python = findPyTorch();
+  if (python === undefined) throw new Error('This section needs PyTorch: run `npm run pytorch`.');
+  return python;
+}
+
+export const pretraining = (options: BenchOptions): Promise<boolean> => runSections('pretraining', SECTIONS, options);
 
 async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[]> {
   const workload = short ? SHORT : FULL;

@@ -68,7 +68,10 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
       key: 'publish.hub.repo',
       note: 'It names the repository. See also `heliotrope export --push`.',
     },
-    { name: 'fsdp', note: OWN_LOOP },
+    {
+      name: 'fsdp',
+      note: 'An island shards a model that does not fit one GPU by itself (docs/guides/several-gpus.md).',
+    },
   ],
   'trl.SFTConfig': [
     { name: 'max_length', key: 'sequenceLength' },

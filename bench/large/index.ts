@@ -10,12 +10,13 @@ import { findPyTorch } from '../common/pytorch.ts';
 import type { BenchOptions } from '../common/sections.ts';
 import { MockHub } from './mock-hub.ts';
 import { BASE, push, restart, type Setup, start } from './stages.ts';
-import { QWEN3_8B, QWEN3_46M, syntheticRepository } from './synthetic-model.ts';
+import { QWEN3_1B, QWEN3_8B, syntheticRepository } from './synthetic-model.ts';
 
 /**
  * `npm run bench large`: takes a model with the shape of Qwen3-8B and random weights through `serve`, `join`, a real
- * 4-bit LoRA step, a restart, the result, `export` and `--push`. The Hub is a local mock. It needs 50 GB of disk and
- * 10 GB of memory; `--short` uses 46 M parameters. An interrupted benchmark resumes at the stage that it was in.
+ * 4-bit LoRA step, a restart, the result, `export` and `--push`. The island is in a cgroup of 4 GB, which is less than
+ * its base. The Hub is a local mock. It needs 41 GB of disk; `--short` uses 1 B parameters and 1.5 GB of memory. An
+ * interrupted benchmark resumes at the stage that it was in.
  */
 export async function large({ short, json }: BenchOptions): Promise<boolean> {
   const startedAt = new Date();
@@ -27,7 +28,7 @@ export async function large({ short, json }: BenchOptions): Promise<boolean> {
   // The host would otherwise build the dashboard in a child process, which would count as its memory.
   execFileSync(process.execPath, [path.join(PACKAGE_FOLDER, 'scripts/build/build-web.mjs')], { stdio: 'ignore' });
   const folder = path.join(import.meta.dirname, `../../runs/bench/large${short ? '-short' : ''}`);
-  const files = syntheticRepository(short ? QWEN3_46M : QWEN3_8B);
+  const files = syntheticRepository(short ? QWEN3_1B : QWEN3_8B);
   const baseBytes = [...files].reduce((sum, [name, file]) => sum + (/\.safetensors$/.test(name) ? file.length : 0), 0);
   const hub = await MockHub.start(BASE, files);
   const certificate = path.join(folder, 'hub.pem');
@@ -40,14 +41,14 @@ export async function large({ short, json }: BenchOptions): Promise<boolean> {
     NODE_EXTRA_CA_CERTS: certificate,
     NO_PROXY: 'localhost,127.0.0.1',
   };
-  const setup: Setup = { folder, hub, baseBytes, steps: short ? 12 : 2, variables };
+  const setup: Setup = { folder, hub, baseBytes, islandBytes: short ? 1.5e9 : 4e9, steps: short ? 4 : 2, variables };
   const cache = new FigureCache(`${folder}.jsonl`);
   const figures: Figure[] = [];
   try {
     const begin = (): Promise<readonly Figure[]> => {
       for (const role of ['host', 'island']) rmSync(path.join(folder, role), { recursive: true, force: true });
-      // The host's copy, the island's copy and the result.
-      requireDiskSpace('the benchmark', 3 * baseBytes, folder, 'Free some space, or use --short.');
+      // The host's copy, the result, and the island's quantized copy with both sides' checkpoints.
+      requireDiskSpace('the benchmark', 2.5 * baseBytes, folder, 'Free some space, or use --short.');
       return start(setup);
     };
     figures.push(...(await cache.of('start', begin)));

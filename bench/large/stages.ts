@@ -2,12 +2,16 @@ import { createReadStream, mkdirSync, readFileSync, rmSync, statSync, writeFileS
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { crc32 } from 'node:zlib';
+import { BaseCache, baseCacheFolder } from '../../src/island/node/storage/base-cache.ts';
 import { weightFiles } from '../../src/ml/models/shards.ts';
+import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import type { ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import type { Figure } from '../common/figures.ts';
 import { ask, begin, type Ended } from '../memory/command.ts';
+import { watchDisk } from './disk-peak.ts';
+import { memoryCap } from './memory-cap.ts';
 import { type MockHub, PART_BYTES } from './mock-hub.ts';
 
 /** The stages of the benchmark. The host and the island have separate folders, as on two machines. */
@@ -15,13 +19,15 @@ import { type MockHub, PART_BYTES } from './mock-hub.ts';
 export const BASE = 'synthetic/qwen3';
 const RUN = 'large';
 const TIMEOUT_MS = 3_600_000;
-const MAX_GB = { host: 2, island: 8 };
+const MAX_HOST_GB = 2;
 
 export interface Setup {
   readonly folder: string;
   readonly hub: MockHub;
   /** The size of the base's weight files. */
   readonly baseBytes: number;
+  /** The limit of the island's cgroup. */
+  readonly islandBytes: number;
   /** One step comes before the restart. A small model needs more, so that its run is not over by then. */
   readonly steps: number;
   /** The environment of every command. */
@@ -36,9 +42,14 @@ function figure(id: string, value: number, unit: string, note: string, max?: num
 const nowS = (): number => performance.now() / 1000;
 
 /** A running command, whose output is logged with the time. */
-function launch({ folder, variables }: Setup, role: 'host' | 'island', args: readonly string[]) {
+function launch(
+  { folder, variables }: Setup,
+  role: 'host' | 'island',
+  args: readonly string[],
+  prefix: readonly string[] = [],
+) {
   const startS = nowS();
-  const { child, done } = begin(args, path.join(folder, role), variables);
+  const { child, done } = begin(args, path.join(folder, role), variables, prefix);
   const lines: { readonly text: string; readonly atS: number }[] = [];
   let onLine = (): void => {};
   for (const input of [child.stdout!, child.stderr!])
@@ -58,7 +69,7 @@ function launch({ folder, variables }: Setup, role: 'host' | 'island', args: rea
       setTimeout(() => reject(new Error(`The ${role} did not print ${pattern}.`)), TIMEOUT_MS).unref();
       void done.then(({ status }) => reject(new Error(`The ${role} exited with ${status} before ${pattern}.`)));
     });
-  return { child, done, until, startS };
+  return { child, done, until, lines, startS };
 }
 type Command = ReturnType<typeof launch>;
 
@@ -69,7 +80,9 @@ async function withBoth(
   serve: readonly string[],
   work: (host: Command, island: Command) => Promise<readonly Figure[]>,
 ): Promise<readonly Figure[]> {
-  const { hub, baseBytes } = setup;
+  const { folder, hub, baseBytes, islandBytes } = setup;
+  const cap = memoryCap(islandBytes);
+  const diskPeak = watchDisk(path.join(folder, 'island'));
   const sentBefore = hub.sentBytes;
   const host = launch(setup, 'host', ['serve', ...serve, '--port', '0', '--no-lan', '--jsonl']);
   let island: Command | undefined;
@@ -78,28 +91,60 @@ async function withBoth(
     const serving = await host.until(/"kind":"serving"/);
     const { invitation } = JSON.parse(serving.text) as ServeLine & { readonly kind: 'serving' };
     const hostBytes = hub.sentBytes - sentBefore;
-    island = launch(setup, 'island', ['join', invitation, '--name', 'pc', '--engine', 'pytorch']);
+    island = launch(setup, 'island', ['join', invitation, '--name', 'pc', '--engine', 'pytorch'], cap.prefix);
     const ready = await island.until(/PyTorch uses/);
+    const streamed = Number(/(\d+) layers streamed/.exec(ready.text)?.[1] ?? 0);
     const copies = (role: string, bytes: number): Figure =>
       figure(`${stage}.${role}-download`, bytes / baseBytes, '× base', 'from the Hub', stage === 'start' ? 1 : 0);
     figures.push(
       figure(`${stage}.host`, serving.atS - host.startS, 's', 'until it serves'),
       figure(`${stage}.island`, ready.atS - island.startS, 's', 'until the base is loaded in 4 bits'),
+      {
+        ...figure(`${stage}.streamed-layers`, streamed, 'layers', 'chosen by the island'),
+        target: '> 0',
+        met: streamed > 0,
+      },
       ...(await Promise.race([work(host, island), failure(island.done)])),
       copies('host', hostBytes),
       copies('island', hub.sentBytes - sentBefore - hostBytes),
     );
   } finally {
     for (const command of [host, island]) command?.child.kill('SIGKILL');
+    await island?.done;
+    await cap.remove();
   }
-  const memory = async (role: keyof typeof MAX_GB, { done }: Command): Promise<Figure> =>
-    figure(`${stage}.${role}-memory`, (await done).peaks.total / 1e9, 'GB', 'all its processes', MAX_GB[role]);
-  return [...figures, await memory('host', host), await memory('island', island)];
+  const peakGB = async ({ done }: Command): Promise<number> => (await done).peaks.total / 1e9;
+  // The download says when it quantizes. Python would do so only for a file of floats.
+  const quantizations = island.lines.filter(({ text }) => /quantizing the/.test(text)).length + floatBases(folder);
+  return [
+    ...figures,
+    figure(`${stage}.quantizations`, quantizations, '× base', 'by the island', stage === 'start' ? 1 : 0),
+    figure(`${stage}.island-disk`, diskPeak() / 1e9, 'GB', 'peak; less than the 16-bit base', baseBytes / 1e9),
+    figure(`${stage}.host-memory`, await peakGB(host), 'GB', 'all its processes', MAX_HOST_GB),
+    figure(
+      `${stage}.island-memory`,
+      await peakGB(island),
+      'GB',
+      "the sum of its processes' peaks, in the cgroup",
+      islandBytes / 1e9,
+    ),
+  ];
+}
+
+/** The number of bases in the island's cache that are not quantized. */
+function floatBases(folder: string): number {
+  return new BaseCache(baseCacheFolder(path.join(folder, 'island/home'))).list().filter(({ file }) => {
+    const opened = openSafetensors(file);
+    opened.close();
+    return opened.metadata.quantization === undefined;
+  }).length;
 }
 
 /** Rejects if the command fails, and never resolves. */
 const failure = (done: Promise<Ended>): Promise<never> =>
-  new Promise((_, reject) => void done.then(({ status }) => status && reject(new Error(`Exit status ${status}.`))));
+  new Promise(
+    (_, reject) => void done.then(({ status }) => status !== 0 && reject(new Error(`Exit status ${status}.`))),
+  );
 
 /** From empty caches to the checkpoint of the first step. Then both processes are killed, as in a power cut. */
 export function start(setup: Setup): Promise<readonly Figure[]> {
@@ -173,7 +218,7 @@ export async function push({ folder, hub, variables }: Setup): Promise<readonly 
       if ((await partSums(file)).join() !== hub.committed.get(path.basename(file))?.join()) damaged++;
     figures.push(
       figure(`push.${format}`, wallS, 's', 'export and upload'),
-      figure(`push.${format}-memory`, peaks.total / 1e9, 'GB', '', MAX_GB.host),
+      figure(`push.${format}-memory`, peaks.total / 1e9, 'GB', '', MAX_HOST_GB),
       figure(`push.${format}-damaged`, damaged, 'files', `of ${files.length}, by the CRC-32 of each part`, 0),
     );
   }

@@ -37,6 +37,16 @@ export const QWEN3_46M: typeof QWEN3_8B = {
   vocab_size: 32_768,
 };
 
+export const QWEN3_1B: typeof QWEN3_8B = {
+  ...QWEN3_8B,
+  hidden_size: 1_536,
+  intermediate_size: 6_144,
+  num_hidden_layers: 28,
+  num_attention_heads: 12,
+  num_key_value_heads: 4,
+  vocab_size: 16_384,
+};
+
 /** Matrices repeat one sequence of normal values. Its length is prime, so that no two rows of a matrix are equal. */
 const PERIOD = 1_000_003;
 /** A byte-level tokenizer. The other rows of the embedding are padding. */

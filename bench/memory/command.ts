@@ -12,13 +12,16 @@ export interface Ended {
   readonly peaks: Peaks;
 }
 
+/** @param prefix a program and its arguments, which replaces itself by the command */
 export function begin(
   args: readonly string[],
   folder: string,
   variables: NodeJS.ProcessEnv = {},
+  prefix: readonly string[] = [],
 ): { readonly child: ChildProcess; readonly done: Promise<Ended> } {
   const environment = { ...process.env, ...variables, HELIOTROPE_HOME: path.join(folder, 'home') };
-  const child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', ENTRY, ...args], {
+  const [program, ...rest] = [...prefix, process.execPath, '--disable-warning=ExperimentalWarning', ENTRY, ...args];
+  const child = spawn(program!, rest, {
     cwd: folder,
     env: environment,
     stdio: ['ignore', 'pipe', 'pipe'],

@@ -1,7 +1,8 @@
-import { spawn } from 'node:child_process';
+import { type ChildProcessByStdio, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
+import type { Readable, Writable } from 'node:stream';
 import { forkedPython } from '../pytorch/python.ts';
 
 export class StepError extends Error {
@@ -16,12 +17,17 @@ export class StepError extends Error {
   }
 }
 
-/** One process of library_types.py, which runs its functions on request. */
+/** One process of a script in this folder, which runs its functions on request. */
 export class PythonSide {
-  readonly #child = spawn(forkedPython(), [path.join(import.meta.dirname, 'library_types.py')], {
-    stdio: ['pipe', 'pipe', 'inherit'],
-  });
-  readonly #answers = createInterface({ input: this.#child.stdout })[Symbol.asyncIterator]();
+  readonly #child: ChildProcessByStdio<Writable, Readable, null>;
+  readonly #answers: AsyncIterator<string>;
+
+  constructor(script = 'library_types.py') {
+    this.#child = spawn(forkedPython(), [path.join(import.meta.dirname, script)], {
+      stdio: ['pipe', 'pipe', 'inherit'],
+    });
+    this.#answers = createInterface({ input: this.#child.stdout })[Symbol.asyncIterator]();
+  }
 
   async ask<T>(step: string, argument: unknown = '', folder = ''): Promise<T> {
     this.#child.stdin.write(`${JSON.stringify([step, argument, folder])}\n`);

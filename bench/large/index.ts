@@ -41,7 +41,15 @@ export async function large({ short, json }: BenchOptions): Promise<boolean> {
     NODE_EXTRA_CA_CERTS: certificate,
     NO_PROXY: 'localhost,127.0.0.1',
   };
-  const setup: Setup = { folder, hub, baseBytes, islandBytes: short ? 1.5e9 : 4e9, steps: short ? 4 : 2, variables };
+  const setup: Setup = {
+    folder,
+    hub,
+    baseBytes,
+    islandBytes: short ? 1.5e9 : 4e9,
+    rank: short ? 4 : 16,
+    steps: short ? 4 : 2,
+    variables,
+  };
   const cache = new FigureCache(`${folder}.jsonl`);
   const figures: Figure[] = [];
   try {

@@ -28,6 +28,7 @@ export interface Setup {
   readonly baseBytes: number;
   /** The limit of the island's cgroup. */
   readonly islandBytes: number;
+  readonly rank: number;
   /** One step comes before the restart. A small model needs more, so that its run is not over by then. */
   readonly steps: number;
   /** The environment of every command. */
@@ -152,7 +153,7 @@ export function start(setup: Setup): Promise<readonly Figure[]> {
   for (const role of ['host', 'island']) mkdirSync(path.join(folder, role));
   const job = {
     name: RUN,
-    model: { base: BASE, lora: { rank: 16, alpha: 16 }, quantization: 'nf4' },
+    model: { base: BASE, lora: { rank: setup.rank, alpha: 16 }, quantization: 'nf4' },
     data: path.join(PACKAGE_FOLDER, 'data/austen/persuasion.txt'),
     context: 16,
     batch: 1,

@@ -85,7 +85,9 @@ describe.skipIf(PYTHON === undefined)('a stored base', { timeout: 180_000 }, () 
     if (isFromHub)
       expect(Buffer.concat(await Array.fromAsync(readHubBase(offer.hub!, 0, access))).equals(bytes)).toBe(true);
     writeFileSync(at('stored.safetensors'), bytes);
-    const { bytesPerWeight } = await expectSameTraining(folder, { expected: 'none' });
+    // An island without memory would quantize FP8 further.
+    const named = settings.format === 'fp8' ? 'none' : undefined;
+    const { bytesPerWeight } = await expectSameTraining(folder, { expected: 'none', named });
     const { published } = prepared.job.model;
     expect(published).toEqual({ format: settings.format, bytesPerWeight: expect.closeTo(bytesPerWeight, 1) });
 
@@ -100,6 +102,7 @@ describe.skipIf(PYTHON === undefined)('a stored base', { timeout: 180_000 }, () 
 
   it.each([
     { format: 'mxfp4', type: 'gpt_oss' },
+    { format: 'fp8', type: 'qwen3', block: [16, 8] },
     { format: 'nf4', type: 'llama', double: true, storage: 'uint8' },
   ])('in $format follows a run file that names nf4, as an older island does', async (settings) => {
     const { folder, at, prepared, bytes } = await hostRun(settings);

@@ -29,6 +29,7 @@ from transformers.integrations.mxfp4 import convert_moe_packed_tensors  # noqa: 
 # As if the base were large: several blocks and pieces per matrix, and streaming.
 frozen._CPU_BLOCK_WEIGHTS = weights._PIECE_WEIGHTS = 2_500
 learner_module._MAX_VERIFIER_BASE_BYTES = plan._QUANTIZED_BASE_PARAMETERS = 0
+weights._MIN_STREAMED_TABLE_WEIGHTS = 0
 # A byte-level tokenizer needs 257 rows.
 tiny_bases.SETTINGS["vocab_size"] = 260
 HOLDINGS = {"resident": {}, "streamed": {"memory_bytes": 0}, "verifier": {"verifies": True}}

@@ -42,6 +42,9 @@ from heliotrope.errors import HelioError, explain_os_error
 _PIECE_WEIGHTS = 2**20
 # Disk space that quantized layers leave for checkpoints and other programs.
 _DISK_RESERVE_BYTES = 2 * 10**9
+_HEAD = "lm_head.weight"
+# A smaller embedding saves too little memory to be read from the file.
+_MIN_STREAMED_TABLE_WEIGHTS = 100_000_000
 _LAYER_NUMBER = re.compile(r"\.(\d+)\.")
 
 
@@ -196,11 +199,19 @@ def load_matrices(
     places = [place for place in _places(models) if place[2] in matrices]
     for parent, key, source in places:
         _put(parent, key, source, matrices[source])
+    # A CPU that streams layers also leaves an untied embedding in the file: a step reads few of its rows.
+    streams_table = device.type == "cpu" and holding.streamed_layers and any(s.name == _HEAD for s in sources)
     streamed = [
         source
         for source in sources
         if (holding.streamed_rows and not source.inputs_first)
         or (source.layer is not None and source.layer < holding.streamed_layers)
+        or (
+            streams_table
+            and source.is_table
+            and source.name != _HEAD
+            and source.weights >= _MIN_STREAMED_TABLE_WEIGHTS
+        )
     ]
     with _opened(base) as (file, files):
         assert file is not None
@@ -381,10 +392,8 @@ def _streamed(
 
         loads = {source: partial(requantized, source) for source in others}
     stored |= copies or {}
-    if holding.streamed_rows:
-        loads |= {source: each.read for source, each in stored.items()}
-    elif stored:
-        numbers = sorted({source.layer or 0 for source in stored})
+    loads |= {s: each.read for s, each in stored.items() if holding.streamed_rows or s.layer is None}
+    if numbers := sorted({source.layer or 0 for source in stored if source not in loads}):
         layers = [[s for s in sources if s.layer == number and s in stored] for number in numbers]
         window = LayerWindow([[stored[source] for source in layer] for layer in layers], device)
         for number, layer in enumerate(layers):

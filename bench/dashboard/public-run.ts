@@ -83,7 +83,13 @@ async function withViewers(folder: string, pairs: number): Promise<readonly Figu
     while ((await totals()).merges < 10 && island.exitCode === null) await sleep(100);
     const windows: (readonly Awaited<ReturnType<typeof measure>>[])[] = [];
     for (let i = 0; i < pairs; i++) windows.push([await measure(false), await measure(true)] as const);
+    // Without merges, the host's CPU time is that of the viewers alone, whatever else the machine does.
+    island.kill('SIGKILL');
+    const before = { ...(await watch(true)), cpu: process.cpuUsage() };
+    await sleep(WINDOW_MS);
     const { answered, failed } = await watch(false);
+    const { user, system } = process.cpuUsage(before.cpu);
+    const requestMs = (user + system) / 1000 / (answered - before.answered);
     const ratio = (all: typeof windows, key: 'mergeMs' | 'roundMs') => ({
       value: median(all.map(([none, some]) => some![key] / none![key])),
       times: [1, 0].map((side) => median(all.map((pair) => pair[side]![key])).toFixed(1)).join(' ms against '),
@@ -99,6 +105,10 @@ async function withViewers(folder: string, pairs: number): Promise<readonly Figu
       {
         ...{ id: 'public.round-time', value: round.value, unit: '×', target: null, met: null },
         note: `${round.times} ms for a step and its merge; the viewers and the island share the host's CPUs`,
+      },
+      {
+        ...{ id: 'public.request-cpu', value: requestMs, unit: 'ms', target: null, met: null },
+        note: "the host's CPU time per request, with a full TLS handshake",
       },
     ];
   } finally {

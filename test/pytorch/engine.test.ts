@@ -66,8 +66,9 @@ const CASES = [
   },
 ];
 const SHARDED_CASES = [
+  // The third rank holds none of the four weights of a query norm.
+  { name: 'AdamW, empty shards', run: baseRun({ model_type: 'qwen3', head_dim: 4, num_hidden_layers: 8 }) },
   { name: 'Muon, FedProx', run: { model: DEEP, inner: { dropout: 0.1, microBatches: 2 }, outer: { proximal: 0.1 } } },
-  { name: 'AdamW', run: { model: DEEP, inner: { optimizer: 'adamw' } } },
   { name: 'SCAFFOLD', run: { model: DEEP, inner: { optimizer: 'sgd' }, outer: { strategy: 'scaffold' } } },
 ];
 /** These cover every architecture of our own, every optimizer and the transformers path. */
@@ -196,7 +197,7 @@ describe.skipIf(PYTHON === undefined)('the PyTorch engine', () => {
   it('matches the embedded engine with two ranks under torchrun', () =>
     expectParity({ model: TINY, inner: { dropout: 0.1, microBatches: 2 } }, { gpus: 2 }));
 
-  it.each(firstVariants(1, SHARDED_CASES))('matches the embedded engine with three sharded ranks: $name', ({ run }) =>
+  it.each(firstVariants(2, SHARDED_CASES))('matches the embedded engine with three sharded ranks: $name', ({ run }) =>
     expectParity(run, sharded(3)),
   );
 

@@ -30,6 +30,7 @@ const PROGRAMS = {
   prometheus: 'Prometheus for the metrics test',
   shellcheck: 'ShellCheck for the deployment tests',
   pytorch: 'PyTorch for the engine, training loop and export tests',
+  compiler: 'A C++ compiler for the traced GPU',
   'llama-cpp': 'llama.cpp for the export tests',
   kubernetes: 'kustomize and schemas for the manifest tests',
   actionlint: 'actionlint for the workflow test',
@@ -82,6 +83,7 @@ const OTHER_CHECKS = {
   'published schemas are current': ['node', 'scripts/generate/write-schema.ts', '--check'],
   'generated references are current': ['node', 'scripts/generate/write-reference.ts', '--check'],
   'the feature combinations are current': ['node', 'scripts/generate/write-combinations.ts', '--check'],
+  'the table of GPUs is current': ['node', 'scripts/generate/write-gpu-table.ts', '--check'],
   'the API reference is current': ['node', 'scripts/generate/write-api-reference.ts', '--check'],
   'compiled kernels are current': ['node', 'scripts/generate/build-kernels.mjs', '--check'],
 };

@@ -2,6 +2,7 @@ import type { JobQuote, JobQuoteRequest } from '../../api-schemas/community.ts';
 import { quotedVerification } from '../../api-schemas/quote-text.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { HEADROOMS } from '../../market/core/matching/bidding.ts';
+import { STREAMING_NOTE, streamsBase } from '../../market/core/model/gpu-plans.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { orTimeout } from './background.ts';
 import { hoursText, missedHoursText, missesAllWindows } from './daily-hours.ts';
@@ -77,6 +78,8 @@ export class Quotes {
       notices.push(`The job trains only in its hours, ${hoursText({ plan, timeZone })}.`);
     if (deadlineS === undefined && forecast !== undefined && forecast.endsAtS > nowS + DEFAULT_DEADLINE_S)
       notices.push(AFTER_DEFAULT_DEADLINE);
+    const streaming = fits.filter(({ machine }) => streamsBase(machine.offer.terms, plan.order)).length;
+    if (streaming > 0) notices.push(`Of the machines that fit the job, ${streaming} ${STREAMING_NOTE}`);
     if (missesAllWindows({ plan, timeZone }, fits, nowS)) notices.push(missedHoursText({ plan, timeZone }));
     else if (forecast === undefined && fits.some(({ windows }) => windows.length > 0)) notices.push(TOO_LONG);
     else if (forecast === undefined)

@@ -7,7 +7,7 @@ import path from 'node:path';
 import { minParameterCounts } from '../../island/core/memory-need.ts';
 import { piecesIn } from '../../island/node/data/piece-files.ts';
 import { BaseCache, baseCacheFolder } from '../../island/node/storage/base-cache.ts';
-import { MAX_ISLAND_CHECKPOINTS } from '../../island/trainer/checkpoint.ts';
+import { checkpointDiskBytes, minStoredBaseBytes } from '../../island/trainer/disk-need.ts';
 import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
@@ -26,15 +26,10 @@ const ABANDONED_MS = 30 * 86_400_000;
 const BASE_IN_USE_MS = 600_000;
 const CHECKPOINT = /^checkpoint-.*\.safetensors$/;
 
-/** Parameters, two moments and the codec's residual, in float32. */
-const STATE_BYTES_PER_PARAMETER = 16;
-/** Besides the retained checkpoints: the one being written, and the state of a suspended engine. */
-const STATE_COPIES = MAX_ISLAND_CHECKPOINTS + 2;
-
-/** An estimate of a job's 16-bit base model and of its checkpoints. Zero if the model's size is unknown. */
+/** The least that a job's base takes, and an estimate of its checkpoints. Zero if the model's size is unknown. */
 export function diskNeedOf(job: Job): { readonly baseBytes: number; readonly stateBytes: number } {
   const { trained = 0, frozen = 0 } = minParameterCounts(job) ?? {};
-  return { baseBytes: 2 * frozen, stateBytes: STATE_COPIES * STATE_BYTES_PER_PARAMETER * trained };
+  return { baseBytes: minStoredBaseBytes(job, frozen), stateBytes: checkpointDiskBytes(trained) };
 }
 
 export class DiskQuota {

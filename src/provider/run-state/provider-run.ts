@@ -24,7 +24,7 @@ export interface ProviderRunOptions {
   readonly say: (sentence: string) => void;
 }
 
-const DATA_CACHE_SHARE = 0.1;
+export const DATA_CACHE_SHARE = 0.1;
 const TRIM_MS = 600_000;
 const SAVE_MS = 60_000;
 

@@ -8,6 +8,8 @@ import { formatCredits } from '../../market/core/ledger/money.ts';
 import { type Prices, usualPriceMicro } from '../../market/core/matching/pricing.ts';
 import type { OfferTerms, Window } from '../../market/core/model/terms.ts';
 import { flopPerTokenOf } from '../../market/core/model/throughput.ts';
+import { physicalMemoryBytes } from '../../ml/engine/machine-memory.ts';
+import { DATA_CACHE_SHARE } from '../../provider/run-state/provider-run.ts';
 import {
   assumedIntensity,
   type SiteSimulation,
@@ -30,6 +32,8 @@ export interface Machine {
   readonly speeds?: OfferTerms['speeds'];
   readonly accelerator: string | null;
   readonly acceleratorDetails?: Pick<OfferTerms, 'acceleratorVendor' | 'acceleratorCount' | 'acceleratorMemoryGB'>;
+  /** Whether its islands choose among the plans of `gpu-plans.ts`. */
+  readonly plansGpuMemory?: boolean;
   readonly prices: Prices;
   readonly region: string | null;
   /** The uplink bandwidth as stated by the owner, not measured. */
@@ -55,6 +59,12 @@ export function offerOf(site: Site, machine: Machine, nowMs: number): OfferTerms
     memoryGB: Math.round(totalmem() / 1e9),
     accelerator,
     ...machine.acceleratorDetails,
+    ...(machine.plansGpuMemory === true && {
+      gpuHost: {
+        memoryGB: Math.floor(physicalMemoryBytes() / 1e8) / 10,
+        diskGB: (1 - DATA_CACHE_SHARE) * site.machine.diskGB,
+      },
+    }),
     uplinkMbitPerS,
     region: region ?? site.grid.zone ?? null,
     attributes,

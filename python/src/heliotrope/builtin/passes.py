@@ -23,6 +23,8 @@ from heliotrope.builtin.sharding.casts import recasting_weights
 _LENGTH_STEP = 32
 # Padding that a record may get to join a micro-batch. It costs about as much as one more pass would.
 _CPU_PADDING_TOKENS, _GPU_PADDING_TOKENS = 32, 256
+# A further pass also copies the streamed layers again.
+_STREAMED_PADDING_TOKENS = 1024
 
 
 class Passes:
@@ -157,6 +159,8 @@ class Passes:
         lengths = _lengths_of(batch.weights)
         max_tokens = self._activations.pass_tokens(plan)
         max_padding = _CPU_PADDING_TOKENS if self._device.type == "cpu" else _GPU_PADDING_TOKENS
+        if plan.streamed_layers and self._device.type != "cpu":
+            max_padding = _STREAMED_PADDING_TOKENS
         groups: list[list[int]] = []
         longest = 0
         order = [row for row in np.argsort(-lengths, kind="stable") if batch.weights[row].any()]

@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { KEY_PATTERN } from '../../../protocol/identity.ts';
+import { gpuHostSchema, gpuPlansSchema } from './gpu-plans.ts';
 import { speedsSchema, sustainedTokensPerS, workloadSchema } from './throughput.ts';
 
 /** Wire schemas of orders, offers and bids. Names carry their units, and times are Unix seconds. */
@@ -65,7 +66,14 @@ export const orderRequirementsSchema = z.object({
   acceleratorCount: z.int().min(1).max(1_024).optional(),
   /** Minimum memory of each accelerator. An entry applies to one model or vendor, or to {@link ANY_ACCELERATOR}. */
   acceleratorMemory: z
-    .array(z.object({ accelerator: word, minGB: z.number().min(0).max(1e6) }))
+    .array(
+      z.object({
+        accelerator: word,
+        minGB: z.number().min(0).max(1e6),
+        /** For an offer with `gpuHost`, these replace `minGB` and `memoryGB`. */
+        plans: gpuPlansSchema.optional(),
+      }),
+    )
     .max(200)
     .optional(),
   uplinkMbitPerS: z.number().min(0).max(1e6).optional(),
@@ -145,6 +153,8 @@ export const offerSchema = z.object({
   acceleratorCount: z.int().min(1).max(1_024).optional(),
   /** Memory of each accelerator. */
   acceleratorMemoryGB: z.number().min(0).max(1e6).optional(),
+  /** Present if the island can stream a base, offload activations and shard a model. */
+  gpuHost: gpuHostSchema.optional(),
   uplinkMbitPerS: z.number().min(0).max(1e6).nullable(),
   region: word.nullable(),
   attributes,

@@ -2,7 +2,7 @@
 
 A model that cannot use PyTorch's fused attention, such as gpt-oss, runs the library's own eager function on
 chunks of queries, each of them checkpointed (Rabe and Staats, arXiv 2112.05682). Both replacements below
-compute the same values as the functions that they wrap.
+compute the same values as the functions that they wrap. FlexAttention takes over if it passed its self-test.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 from torch.utils.checkpoint import checkpoint
+
+from heliotrope.builtin.kernels.flex_attention import attend_with_sinks, has_sinks
 
 _CPU_CHUNK_SCORES, _GPU_CHUNK_SCORES = 2**24, 2**26
 _EAGER = "eager_attention_forward"
@@ -38,6 +40,12 @@ def _names_in(function: Any) -> tuple[str, ...]:
     while hasattr(function, "__wrapped__"):
         function = function.__wrapped__
     return function.__code__.co_names  # type: ignore[no-any-return]
+
+
+def eager_attention_of(module: nn.Module) -> Callable[..., Any]:
+    """The library's own function for one of `chunked_modules`."""
+    eager = getattr(sys.modules[type(module).__module__], _EAGER)
+    return eager.args[0] if isinstance(eager, partial) else eager  # type: ignore[no-any-return]
 
 
 def bound_attention(model: nn.Module) -> None:
@@ -79,6 +87,8 @@ def _attend_in_chunks(
     is_square = isinstance(mask, Tensor) and mask.shape[-2:] == (length, length)
     if not (hasattr(module, "chunks_queries") and is_plain and is_square):
         return eager(module, query, key, value, *args, **kwargs)
+    if has_sinks(module) and (fused := attend_with_sinks(module, query, key, value)) is not None:
+        return fused, None
 
     def attend(queries: Tensor, key: Tensor, value: Tensor, begin: int) -> Tensor:
         # A causal mask hides all later keys.

@@ -8,9 +8,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-import torch.nn.functional as F  # noqa: N812
 from torch import Tensor, nn
 
+from heliotrope.builtin.kernels.swiglu import swiglu
 from heliotrope.builtin.models.base_config import BaseConfig
 from heliotrope.builtin.models.kv_cache import KvCache
 from heliotrope.builtin.models.language_model import Blocks, LanguageModel
@@ -94,7 +94,7 @@ class _Block(nn.Module):
         self.input_layernorm = RmsNorm(config.width, config.norm_epsilon)
         self.self_attn = _Attention(config)
         self.post_attention_layernorm = RmsNorm(config.width, config.norm_epsilon)
-        self.mlp = _Mlp(config)
+        self.mlp = SwiGluMlp(config)
 
     def forward(
         self, x: Tensor, dropout: Dropout | None, cos: Tensor, sin: Tensor, cache: KvCache | None
@@ -126,7 +126,7 @@ class _Attention(nn.Module):
         return project((attend if cache is None else cache.attend)(*rotated, v), self.o_proj)[0]
 
 
-class _Mlp(nn.Module):
+class SwiGluMlp(nn.Module):
     def __init__(self, config: DecoderConfig) -> None:
         super().__init__()
         width, hidden, bias = config.width, config.hidden_width, config.mlp_bias
@@ -136,7 +136,7 @@ class _Mlp(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         gate, up = project(x, self.gate_proj, self.up_proj)
-        return project(F.silu(gate) * up, self.down_proj)[0]
+        return project(swiglu(gate, up), self.down_proj)[0]
 
 
 def read_decoder(

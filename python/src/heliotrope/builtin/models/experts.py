@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import copy
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+import torch
 import torch.nn.functional as F  # noqa: N812
 from torch import Tensor, nn
 
-from heliotrope.builtin.models.frozen import FrozenMatrix
+from heliotrope.builtin.kernels.grouped_mm import GROUPED_MM, multiply_groups
+from heliotrope.builtin.kernels.kernel import Function
+from heliotrope.builtin.models.frozen import FrozenMatrix, TransposedMatrix, block_weights
+from heliotrope.builtin.models.streamed import StreamedMatrix
 
 
 def holds_experts(name: str, parameter: Tensor) -> bool:
@@ -25,6 +30,68 @@ class FrozenExperts(nn.Module):
 
     def __getitem__(self, index: Tensor | int) -> _Expert:
         return _Expert(self.matrices[int(index)])
+
+    def products(self, rows: Tensor, counts: Sequence[int], *, transposed: bool) -> Tensor:
+        """x · Wᵀ, or x · W if `transposed`, for `counts` consecutive rows of each expert."""
+        if torch.is_autocast_enabled(rows.device.type):
+            rows = rows.to(torch.get_autocast_dtype(rows.device.type))
+        used = [(matrix, count) for matrix, count in zip(self.matrices, counts, strict=True) if count]
+        if isinstance(used[0][0], TransposedMatrix):
+            used, transposed = [(matrix.stored, count) for matrix, count in used], not transposed
+        return _Products.apply(rows, used, transposed, GROUPED_MM.on(rows))  # type: ignore[no-any-return]
+
+
+class _Products(torch.autograd.Function):
+    """Saves no tensor: the backward pass dequantizes the experts again."""
+
+    @staticmethod
+    def forward(ctx: Any, x: Tensor, used: Any, transposed: bool, fused: Function | None) -> Tensor:
+        ctx.others = used, not transposed, fused
+        return _multiply(x, used, transposed, fused)
+
+    @staticmethod
+    def backward(ctx: Any, gradient: Tensor) -> tuple[Tensor, None, None, None]:
+        return _multiply(gradient, *ctx.others), None, None, None
+
+
+def _multiply(
+    x: Tensor, used: Sequence[tuple[FrozenMatrix, int]], transposed: bool, fused: Function | None
+) -> Tensor:
+    """Dequantizes several experts at once, because a launch takes longer than the work for one."""
+    first = used[0][0]
+    outputs, inputs = len(first.values), first.inputs
+    # Half a block leaves room for the joined copy in the memory of one.
+    size = block_weights(x.device) // 2 // (outputs * inputs)
+    x, y = x.contiguous(), x.new_empty(len(x), inputs if transposed else outputs)
+    # Joining matrices that need no conversion only pays with the kernel.
+    if size < 2 or (fused is None and first.values.dtype == x.dtype):
+        size = 1
+    end = 0
+    for at in range(0, len(used), size):
+        matrices, counts = zip(*used[at : at + size], strict=True)
+        begin, end = end, end + sum(counts)
+        rows = x[begin:end]
+        if len(matrices) == 1:
+            y[begin:end] = (
+                matrices[0].backpropagate(rows) if transposed else matrices[0].propagate(rows, None)
+            )
+        else:
+            stack = torch.unflatten(_joined(matrices).lookup(slice(None), x.dtype), 0, (-1, outputs))
+            multiply_groups(rows, stack if transposed else stack.mT, counts, fused, out=y[begin:end])
+            # Free this group before the next is dequantized.
+            del stack
+    return y
+
+
+def _joined(matrices: Sequence[FrozenMatrix]) -> FrozenMatrix:
+    """One matrix with the rows of all. Every format quantizes its rows independently."""
+    held = [each.loaded() if isinstance(each, StreamedMatrix) else each for each in matrices]
+    joined = copy.copy(held[0])
+    joined._buffers = {
+        name: None if buffer is None else torch.cat([getattr(each, name) for each in held])
+        for name, buffer in joined._buffers.items()
+    }
+    return joined
 
 
 @dataclass(frozen=True)

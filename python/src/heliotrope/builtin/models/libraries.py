@@ -17,6 +17,8 @@ def load_library(name: str, purpose: str) -> Any:
     # With the `kernels` package, transformers and bitsandbytes fetch compiled code from the Hub, the latter
     # on import. None in `sys.modules` makes a package count as missing.
     sys.modules.setdefault("kernels", None)  # type: ignore[arg-type]
+    # transformers would use flash-linear-attention without a self-test. See `kernels/delta_rule.py`.
+    sys.modules.setdefault("fla", None)  # type: ignore[arg-type]
     try:
         return importlib.import_module(name)
     except (ImportError, OSError, RuntimeError) as error:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+import torch
 import torch.nn.functional as F  # noqa: N812
 from torch import Tensor, nn
 
@@ -65,7 +66,7 @@ def _adapt_experts(module: nn.Module, targets: Sequence[str], rank: int, scale: 
         # gives one gradient, where a slice per expert would give a full-size gradient for each.
         for name in names:
             factors = (layers[name].weight.chunk(count, dim=1) for layers in (downs, ups))
-            vars(module)[name] = _AdaptedStack(getattr(module, name), list(zip(*factors, strict=True)), scale)
+            vars(module)[name] = AdaptedStack(getattr(module, name), list(zip(*factors, strict=True)), scale)
 
     def uncover(module: nn.Module, _arguments: Any, _result: Any) -> None:
         for name in names:
@@ -76,7 +77,7 @@ def _adapt_experts(module: nn.Module, targets: Sequence[str], rank: int, scale: 
 
 
 @dataclass(frozen=True)
-class _AdaptedStack:
+class AdaptedStack:
     """Takes the parameter's place in `F.linear(x, experts[i])` and `x @ experts[i]`."""
 
     weights: Any
@@ -88,6 +89,11 @@ class _AdaptedStack:
         expert = int(index)
         down, up = self.factors[expert]
         return _AdaptedExpert(self.weights[expert], down, up, self.scale)
+
+    def updates(self, rows: Tensor, counts: Sequence[int]) -> Tensor:
+        """(x · Aᵀ) · Bᵀ without the scale, for `counts` consecutive rows per expert."""
+        groups = zip(torch.split(rows, list(counts)), self.factors, strict=True)
+        return torch.cat([x @ down @ up for x, (down, up) in groups if len(x) > 0])
 
 
 @dataclass(frozen=True)

@@ -1,7 +1,7 @@
 """Routes tokens to the experts of a `transformers` model with one read from the device per layer.
 
 The library's eager loop waits for the device several times per expert. Its grouped product needs all
-experts dequantized at once. This sorts the tokens as the latter does, and multiplies as the former does.
+experts dequantized at once. This sorts the tokens as the latter does, and dequantizes a few at a time.
 """
 
 from __future__ import annotations
@@ -12,6 +12,9 @@ from typing import Any
 import torch
 import torch.nn.functional as F  # noqa: N812
 from torch import Tensor, nn
+
+from heliotrope.builtin.models.experts import FrozenExperts
+from heliotrope.builtin.models.lora_extras import AdaptedStack
 
 # Set by `transformers.integrations.moe.use_experts_implementation`, whose classes all compute alike.
 _LAYOUT = ("has_gate", "has_bias", "is_transposed", "num_experts")
@@ -48,14 +51,17 @@ def _forward(experts: Any, *args: Tensor, **kwargs: Tensor) -> Tensor:
 
 
 def _products(experts: Any, name: str, rows: Tensor, counts: list[int]) -> Tensor:
-    """Multiply consecutive groups of rows by their expert's matrix."""
-    matrices, biases = getattr(experts, name), getattr(experts, f"{name}_bias") if experts.has_bias else None
-    if isinstance(matrices, Tensor):
-        # The gradient of each index would be a tensor of all experts.
-        matrices = matrices.unbind()
-    results = []
-    for expert, x in enumerate(torch.split(rows, counts)):
-        if len(x) > 0:
-            y = x @ matrices[expert] if experts.is_transposed else F.linear(x, matrices[expert])
-            results.append(y if biases is None else y + biases[expert].to(y.dtype))
-    return torch.cat(results)
+    """Multiply consecutive groups of rows by their expert's matrix, and add its bias and its adapter."""
+    matrices, adapters = getattr(experts, name), None
+    if isinstance(matrices, AdaptedStack):
+        matrices, adapters = matrices.weights, matrices
+    if isinstance(matrices, FrozenExperts):
+        y = matrices.products(rows, counts, transposed=experts.is_transposed)
+    else:
+        # With an index, the gradient of each expert would be a tensor of all experts.
+        groups = zip(torch.split(rows, counts), matrices.unbind(), strict=True)
+        y = torch.cat([x @ w if experts.is_transposed else F.linear(x, w) for x, w in groups if len(x) > 0])
+    if experts.has_bias:
+        biases = getattr(experts, f"{name}_bias").to(y.dtype).unbind()
+        y = y.add_(torch.cat([bias.expand(count, -1) for bias, count in zip(biases, counts, strict=True)]))
+    return y if adapters is None else y.add_(adapters.updates(rows, counts), alpha=adapters.scale)

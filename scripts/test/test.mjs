@@ -44,6 +44,7 @@ const REAL_PROGRAMS = {
   ollama: 'Ollama for the Modelfile test',
   'home-assistant': 'Home Assistant',
   'modbus-server': 'pymodbus for the Modbus tests',
+  kernels: 'Liger Kernel and flash-linear-attention for the kernel tests',
   'akash-sdk': "Akash's SDL validator",
   'openadr-vtn': 'OpenLEADR for the OpenADR tests',
   desktops: 'mutter and Xvfb for the idle detection tests',

@@ -38,7 +38,7 @@ def install() -> Any:
     from torch._subclasses.fake_tensor import FakeTensor, FakeTensorMode
     from torch.utils.checkpoint import DefaultDeviceType
 
-    from heliotrope.builtin import devices
+    from heliotrope.builtin import devices, kernel_choice
     from heliotrope.builtin.models import streamed, weights
     from heliotrope.builtin.models.nf4 import nf4_library
 
@@ -60,6 +60,8 @@ def install() -> Any:
     torch.nn.Module.to = _moved(torch.nn.Module.to)
     devices._properties = lambda _: SimpleNamespace(major=8, name="the traced GPU")
     devices.release_cache = lambda _: None
+    # A self-test needs values. The plain operators are what the memory plan assumes.
+    kernel_choice.is_worthwhile = lambda *_: False
 
     # Offloading pins memory only for a device module that is available.
     torch.traced = SimpleNamespace(is_available=lambda: True)

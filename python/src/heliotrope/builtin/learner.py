@@ -27,6 +27,7 @@ from heliotrope.builtin.data.batches import Batch
 from heliotrope.builtin.dropout import DropoutMasks
 from heliotrope.builtin.footprint import has_records, memory_remedy, require_host_memory, workload_of
 from heliotrope.builtin.loss_scale import LossScale
+from heliotrope.builtin.kernel_choice import Kernels
 from heliotrope.builtin.models.attention import bound_attention
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.language_model import LanguageModel
@@ -157,6 +158,10 @@ class Learner:
             report(f"training without torch.compile, which needs {missing}")
             own = replace(own, compiled=False)
         self.plan = common_plan(self.ranks.gather(own))
+        self._kernels = Kernels(report)
+        # Another device must be able to repeat exact steps closely, and RL computes in float32.
+        if not (exact or verifies or "rl" in job):
+            self._kernels.choose(self.model, device, self.plan)
         self._workload, self._base = workload, base
         # The models that share the frozen matrices, and how those are held now.
         self._models: list[nn.Module] = [self.model]
@@ -406,7 +411,9 @@ class Learner:
                 plan = smaller_base(plan, self._workload, self._formats)
                 continue
             try:
-                return work(plan) if self._sharded is None else self._sharded.run(partial(work, plan)), plan
+                with self._kernels.active():
+                    result = work(plan) if self._sharded is None else self._sharded.run(partial(work, plan))
+                return result, plan
             except Exception as error:
                 if devices.is_out_of_memory(error):
                     plan = plan_after_oom(plan, self._workload, self._device, self._formats)
@@ -415,7 +422,7 @@ class Learner:
                     reason = (str(error).strip() or type(error).__name__).splitlines()[0][:200]
                     self._report(f"torch.compile failed ({reason}); continuing without it")
                     plan = replace(plan, compiled=False)
-                else:
+                elif not self._kernels.give_up(error):
                     raise
             self._release_memory()
             if self._sharded is not None:

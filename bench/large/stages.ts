@@ -116,7 +116,7 @@ async function withBoth(
   }
   const peakGB = async ({ done }: Command): Promise<number> => (await done).peaks.total / 1e9;
   // The download says when it quantizes. Python would do so only for a file of floats.
-  const quantizations = island.lines.filter(({ text }) => /quantizing the/.test(text)).length + floatBases(folder);
+  const quantizations = island!.lines.filter(({ text }) => /quantizing the/.test(text)).length + floatBases(folder);
   return [
     ...figures,
     figure(`${stage}.quantizations`, quantizations, '× base', 'by the island', stage === 'start' ? 1 : 0),
@@ -124,7 +124,7 @@ async function withBoth(
     figure(`${stage}.host-memory`, await peakGB(host), 'GB', 'all its processes', MAX_HOST_GB),
     figure(
       `${stage}.island-memory`,
-      await peakGB(island),
+      await peakGB(island!),
       'GB',
       "the sum of its processes' peaks, in the cgroup",
       islandBytes / 1e9,

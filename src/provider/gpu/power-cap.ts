@@ -3,6 +3,8 @@ import path from 'node:path';
 import { z } from 'zod';
 import { type System, thisSystem } from '../../meters/machine/system.ts';
 import { writeFileAtomic } from '../../util/files.ts';
+import { readNeededSpeed } from './needed-speed.ts';
+import { PowerSearch } from './power-search.ts';
 
 /**
  * Caps NVIDIA GPUs with `nvidia-smi --power-limit` during training. The original limits are restored when training
@@ -87,6 +89,10 @@ const QUERY = [
   '--query-gpu=index,power.min_limit,power.max_limit,power.limit',
   '--format=csv,noheader,nounits',
 ] as const;
+const DRAW_QUERY = ['--query-gpu=index,power.draw', '--format=csv,noheader,nounits'] as const;
+const DRAW_EVERY_MS = 5_000;
+/** The rest of a PC under load draws at least this, whatever the site file says. Assumed. */
+const MIN_NON_GPU_W = 60;
 /** Minimum interval between reductions of a limit, and minimum change as a fraction of the original limit. */
 const COOLDOWN_MS = 30_000;
 const MIN_CHANGE = 0.05;
@@ -100,6 +106,8 @@ export interface GpuPowerOptions {
   /** Uncapped power of the whole machine under load, W. */
   readonly machineW: number;
   readonly say: (sentence: string) => void;
+  /** Whether to search for the limit with the fewest joules per token, below the power budget. */
+  readonly searches?: boolean;
   readonly system?: System;
 }
 
@@ -107,6 +115,10 @@ export class GpuPower {
   readonly #options: Required<GpuPowerOptions>;
   readonly #gpus: readonly GpuRange[];
   readonly #curve = new PowerCurve();
+  readonly #search: PowerSearch | undefined;
+  /** The GPUs' last measured draw, and the limits at that time. */
+  #draw: { readonly watts: number; readonly limitsW: readonly number[] } | undefined;
+  #drawReadMs = Number.NEGATIVE_INFINITY;
   #limitsW: readonly number[];
   #wantedW: readonly number[];
   #loweredMs = Number.NEGATIVE_INFINITY;
@@ -118,11 +130,13 @@ export class GpuPower {
     this.#gpus = gpus;
     this.#limitsW = limitsW;
     this.#wantedW = limitsW;
+    if (options.searches)
+      this.#search = new PowerSearch(Math.max(...gpus.map(({ leastW, usualW }) => leastW / usualW)));
   }
 
   /** @returns undefined if no GPU reports power limits; power is then limited by pausing between steps */
   static async open(given: GpuPowerOptions): Promise<GpuPower | undefined> {
-    const options = { system: thisSystem, ...given };
+    const options = { system: thisSystem, searches: false, ...given };
     const found = await query(options.system);
     if (found.length === 0) {
       options.say('nvidia-smi reports no GPU with a power limit: power is limited by pausing between steps');
@@ -147,6 +161,7 @@ export class GpuPower {
   /** Sets the machine's power budget; 0 restores the original limits. The change is applied in the background. */
   aim(powerW: number): void {
     if (this.#isDisabled) return;
+    if (powerW > 0) void this.#measureDraw();
     const { machineW, system } = this.#options;
     const usual = this.#gpus.map(({ usualW }) => usualW);
     const floor = this.#curve.floor((share) =>
@@ -156,7 +171,9 @@ export class GpuPower {
         usual.map((w) => share * w),
       ),
     );
-    const wanted = powerW === 0 ? usual : limitsFor(this.#gpus, machineW, powerW, floor);
+    const efficient = this.#search?.share(readNeededSpeed(this.#options.folder, Date.now())) ?? 1;
+    const allowed = limitsFor(this.#gpus, machineW, powerW, floor);
+    const wanted = powerW === 0 ? usual : allowed.map((w, i) => Math.min(w, Math.round(efficient * usual[i]!)));
     const moves = wanted.map((w, i) => (w - this.#wantedW[i]!) / usual[i]!);
     const nowMs = system.monotonicMs();
     const isLower = moves.some((move) => move < 0);
@@ -175,8 +192,24 @@ export class GpuPower {
 
   /** Records the throughput of a step at the current limits. */
   trained(tokens: number, computeMs: number): void {
-    const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
-    this.#curve.add(sum(this.#limitsW) / sum(this.#gpus.map(({ usualW }) => usualW)), tokens, computeMs);
+    const share = sum(this.#limitsW) / usualOf(this.#gpus);
+    this.#curve.add(share, tokens, computeMs);
+    if (this.#search === undefined || this.#draw?.limitsW !== this.#limitsW) return;
+    const restW = Math.max(MIN_NON_GPU_W, nonGpuW(this.#gpus, this.#options.machineW));
+    this.#search.add(share, tokens, computeMs, restW + this.#draw.watts);
+  }
+
+  /** Samples the draw on the clock, since it dips at the end of a step. A GPU that reports none counts with its limit. */
+  async #measureDraw(): Promise<void> {
+    const { system } = this.#options;
+    const limitsW = this.#limitsW;
+    const isDue = system.monotonicMs() - this.#drawReadMs >= DRAW_EVERY_MS && this.#setting === undefined;
+    if (!isDue || this.#search?.measures(sum(limitsW) / usualOf(this.#gpus)) !== true) return;
+    this.#drawReadMs = system.monotonicMs();
+    const rows = ((await system.run('nvidia-smi', DRAW_QUERY)) ?? '').split('\n').map((line) => line.split(','));
+    const drawOf = ({ index }: GpuRange, i: number): number =>
+      Number(rows.find(([first]) => first!.trim() === String(index))?.[1]) || limitsW[i]!;
+    this.#draw = { watts: sum(this.#gpus.map(drawOf)), limitsW };
   }
 
   /** Restores the original limits. */
@@ -226,6 +259,7 @@ export class GpuPower {
   }
 }
 
+const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
 const savedFile = (folder: string): string => path.join(folder, 'gpu-limits.json');
 
 function readSaved(folder: string): Readonly<Record<string, number>> {

@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, readFileSync, utimesSync, writeFileSync } from 
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { IdleWatch } from '../../src/provider/inputs/idle.ts';
+import { IdleWatch, noteWakeUp, systemSources } from '../../src/provider/inputs/idle.ts';
 
 const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-idle-'));
 const NOTHING = { terminals: [], proc: undefined, desktopIdleMs: undefined, nowMs: Date.now, ownPid: process.pid };
@@ -28,6 +28,30 @@ it('terminal input counts as use, but other files in the folder do not', () => {
   // A clock that was set back does not put the last use in the future.
   touch('0', 30_000_000);
   expect(watch.idleSinceMs()).toBe(20_000_000);
+});
+
+it('maintenance after a wake-up does not count as use, unless the load lasts for a quarter of an hour', () => {
+  const [proc, site] = [scratch(), scratch()];
+  mkdirSync(path.join(proc, '7'));
+  writeFileSync(path.join(proc, '7', 'stat'), '7 (a) S 1 1 1 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0\n');
+  const wokeMs = 1e9;
+  noteWakeUp(site, wokeMs);
+  let nowMs = wokeMs;
+  const watch = new IdleWatch({
+    ...systemSources(site),
+    ...NOTHING,
+    processTimes: undefined,
+    proc,
+    ownPid: 7,
+    nowMs: () => nowMs,
+  });
+  const uses = Array.from({ length: 17 }, (_, minute) => {
+    nowMs = wokeMs + 60_000 * minute;
+    // Two busy cores.
+    writeFileSync(path.join(proc, 'stat'), `cpu  ${12_000 * minute} 0 0 100 0 0 0\n`);
+    return watch.idleSinceMs();
+  });
+  expect(uses.slice(14)).toEqual([0, wokeMs + 15 * 60_000, wokeMs + 16 * 60_000]);
 });
 
 it('CPU load from other programs counts as use, but the island’s own does not', () => {

@@ -17,6 +17,7 @@ import { Sleeper, TICK_MS } from '../../src/provider/sleep/sleeper.ts';
 import { islandWakeMs, marketWakeMs } from '../../src/provider/sleep/wake-time.ts';
 import { watchSleep } from '../../src/provider/sleep/watch-sleep.ts';
 import { windowsPowerControl } from '../../src/provider/sleep/windows.ts';
+import { inhibitorCommands } from '../../src/util/platform/sleep-inhibitor.ts';
 
 const [MINUTE, HOUR] = [60_000, 3_600_000];
 const EVENING = Date.parse('2027-03-01T20:00:00Z');
@@ -75,6 +76,7 @@ function machineOf(system: keyof typeof SYSTEMS, changed: Answers = {}) {
     wakeAtMs: MORNING as number | undefined,
     hasConsent: true,
     isHeld: false,
+    isDismissed: false,
     problem: undefined as string | undefined,
     commands: [] as string[],
     slept: [] as number[][],
@@ -94,6 +96,7 @@ function machineOf(system: keyof typeof SYSTEMS, changed: Answers = {}) {
     nowMs: () => state.nowMs,
     hasConsent: () => state.hasConsent,
     wakeAtMs: () => state.wakeAtMs,
+    isDismissed: () => state.isDismissed,
     watchIdle: () => ({ idleSinceMs: () => state.usedMs, problem: state.idleProblem }),
     keepAwake() {
       state.isHeld = true;
@@ -195,6 +198,39 @@ it('takes an early wake-up for use, but not the load of a wake-up by its timer',
   expect(await machine.wait(60)).toBe(31);
 });
 
+it('sleeps again within two ticks of the answer that it is not needed', async () => {
+  const machine = machineOf('linux');
+  await machine.wait(60);
+  // The network takes 20 s to return, and the server needs the machine for a moment.
+  Object.assign(machine, { nowMs: MORNING, wakeAtMs: MORNING + 45 * MINUTE });
+  expect(await machine.wait(1 / 3)).toBeUndefined();
+  machine.wakeAtMs = undefined;
+  expect(await machine.wait(1 / 6)).toBeUndefined();
+  const answeredMs = machine.nowMs;
+  Object.assign(machine, { wakeAtMs: MORNING + 5 * HOUR, isDismissed: true });
+  await machine.wait(1);
+  expect(machine.nowMs - answeredMs).toBe(TICK_MS);
+  expect(machine.commands.at(-3)).toMatch(/rtcwake --mode no --seconds 17965$/);
+});
+
+it.each([
+  ['powerd', 'PreventUserIdleSystemSleep named: "Powerd - Prevent sleep while display is on"', 30],
+  ['backupd', 'PreventUserIdleSystemSleep named: "Time Machine"', undefined],
+  ['Editor (Helper)', 'NoIdleSleepAssertion named: "Electron"', undefined],
+])('a Mac whose display is on, and on which %s holds %s, sleeps after %s minutes', async (owner, held, minutes) => {
+  const assertions = `   PreventUserIdleSystemSleep     1
+Listed by owning process:
+   pid 340(powerd): [0x00004c2500019cfb] 00:04:06 PreventUserIdleSystemSleep named: "Powerd - Prevent sleep while display is on"
+   pid 512(${owner}): [0x00004d5200019da6] 00:00:04 ${held}
+`;
+  expect(await machineOf('macos', { '-g assertions': assertions }).wait(40)).toBe(minutes);
+});
+
+it('holds a dark wake of a Mac', () => {
+  // caffeinate(8): -s prevents system sleep, and -i only idle sleep.
+  expect(inhibitorCommands('darwin')[0]).toEqual(expect.arrayContaining(['-i', '-s']));
+});
+
 it.each<[keyof typeof SYSTEMS, Answers, RegExp]>([
   ['linux', {}, /did not suspend, or a device woke it/],
   ['linux', { systemctl: failed('Call to Suspend failed: Interactive authentication required.') }, /polkit/],
@@ -214,6 +250,13 @@ it('wakes ten minutes before the next window, and polls inside one only if the o
   for (const open of [offer, { windows: [] }]) {
     expect(marketWakeMs(open, 'between-windows', MORNING + MINUTE)).toBeUndefined();
     expect(marketWakeMs(open, 'between-jobs', MORNING + MINUTE)).toBe(MORNING + 46 * MINUTE);
+    const planned = (atMs: number | null) => marketWakeMs(open, 'between-jobs', MORNING, atMs);
+    expect([MORNING + HOUR, MORNING + 99 * HOUR, null].map(planned)).toEqual([
+      MORNING + HOUR,
+      MORNING + 12 * HOUR,
+      undefined,
+    ]);
+    expect(marketWakeMs(open, 'between-windows', MORNING, MORNING + HOUR)).toBeUndefined();
   }
   const paused = (reason: string, atS: number | null): ExplainedStatus => ({
     state: 'away',

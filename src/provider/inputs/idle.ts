@@ -1,5 +1,6 @@
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
+import { readJson, writeFileAtomic } from '../../util/files.ts';
 import { childPids } from '../../util/process-usage.ts';
 import { desktopIdleMs, thisDesktop } from './desktop-idle.ts';
 import { relayedIdleMs } from './idle-relay.ts';
@@ -23,10 +24,14 @@ export interface IdleSources {
   readonly ownPid: number;
   /** The processes that train for this one. Their load is not the owner's. */
   readonly childPids?: () => readonly number[];
+  /** When the machine last woke from a sleep that this program had caused. */
+  readonly wokeAtMs?: () => number | undefined;
 }
 
 /** CPU load from other programs, in cores, above which the machine counts as in use. */
 const BUSY_CORES = 0.5;
+/** Systems run their overdue updates, indexing and backups after waking. Only load that outlasts this is the owner's. */
+const MAINTENANCE_MS = 15 * 60_000;
 const DESKTOP_EVERY_MS = 5_000;
 const LOAD_EVERY_MS = 1_000;
 /** Each list starts a program. */
@@ -76,6 +81,12 @@ export class IdleWatch {
     this.#usedMs = Math.max(this.#usedMs ?? 0, ms);
   }
 
+  #isOwnersLoad(cores: number, nowMs: number): boolean {
+    if (!(cores > BUSY_CORES)) return false;
+    const awakeMs = nowMs - (this.#sources.wokeAtMs?.() ?? Number.NEGATIVE_INFINITY);
+    return awakeMs < 0 || awakeMs >= MAINTENANCE_MS;
+  }
+
   /** Samples the CPU time of all processes except this one and its children. */
   #pollLoad(nowMs: number): void {
     const { proc, ownPid } = this.#sources;
@@ -91,7 +102,7 @@ export class IdleWatch {
     if ([...before.children.keys()].some((pid) => !children.has(pid))) return;
     const childrenS = [...children].reduce((sum, [pid, cpuS]) => sum + cpuS - (before.children.get(pid) ?? 0), 0);
     const cores = (others - before.others - childrenS) / ((nowMs - before.atMs) / 1000);
-    this.#used(cores > BUSY_CORES ? nowMs : 0);
+    this.#used(this.#isOwnersLoad(cores, nowMs) ? nowMs : 0);
   }
 
   async #pollProcesses(nowMs: number): Promise<void> {
@@ -104,7 +115,7 @@ export class IdleWatch {
     [this.#isListing, this.#processes] = [false, { atMs, times }];
     if (times === undefined || before?.times === undefined) return;
     const cores = busiestOtherCpuS(before.times, times, sources.ownPid) / ((atMs - before.atMs) / 1000);
-    if (cores > BUSY_CORES) this.#used(atMs);
+    if (this.#isOwnersLoad(cores, atMs)) this.#used(atMs);
   }
 
   #pollDesktop(nowMs: number): void {
@@ -196,6 +207,12 @@ function ownTicks(proc: string, pid: number): number {
   return own.reduce((sum, i) => sum + Number(fields[i]), 0);
 }
 
+const wakeUpFile = (siteFolder: string): string => path.join(siteFolder, 'woke.json');
+
+/** Through a file, because a leased island is another process, and starts after the wake-up. */
+export const noteWakeUp = (siteFolder: string, atMs: number): void =>
+  writeFileAtomic(wakeUpFile(siteFolder), JSON.stringify(atMs));
+
 /** @param siteFolder where the idle time is relayed to a service that cannot see the desktop */
 export function systemSources(siteFolder?: string): IdleSources {
   const { platform } = process;
@@ -209,5 +226,9 @@ export function systemSources(siteFolder?: string): IdleSources {
     nowMs: Date.now,
     ownPid: process.pid,
     childPids,
+    wokeAtMs() {
+      const atMs = siteFolder === undefined ? undefined : readJson<unknown>(wakeUpFile(siteFolder));
+      return typeof atMs === 'number' ? atMs : undefined;
+    },
   };
 }

@@ -3,6 +3,9 @@ import { type Account, asRoot, maySudo, type PowerControl, quoted, type Run, sud
 
 const PMSET = '/usr/bin/pmset';
 const OWNER = 'heliotrope';
+const ASSERTIONS = ['PreventUserIdleDisplaySleep', 'PreventUserIdleSystemSleep', 'PreventSystemSleep'];
+/** A line under "Listed by owning process". Older programs use the second name. */
+const IDLE_SLEEP_OWNER = /^\s*pid \d+\((.*?)\): .* (?:PreventUserIdleSystemSleep|NoIdleSleepAssertion) named:/gm;
 
 export function macosPowerControl(run: Run, account: Account): PowerControl {
   const remedy = sudoRemedy(account, [`${PMSET} schedule *`, `${PMSET} sleepnow`]);
@@ -17,7 +20,12 @@ export function macosPowerControl(run: Run, account: Account): PowerControl {
     },
     async isInhibited() {
       const { output } = await run([PMSET, '-g', 'assertions']);
-      return /^\s*Prevent(?:UserIdleDisplay|UserIdleSystem|System)Sleep\s+1/m.test(output);
+      return ASSERTIONS.some((type) => {
+        if (!new RegExp(`^\\s*${type}\\s+[1-9]`, 'm').test(output)) return false;
+        // powerd itself prevents idle sleep for as long as the display is on.
+        const owners = type === 'PreventUserIdleSystemSleep' ? [...output.matchAll(IDLE_SLEEP_OWNER)] : [];
+        return owners.length === 0 || owners.some(([, name]) => name !== 'powerd');
+      });
     },
     async setWakeTimer(atMs) {
       await this.cancelWakeTimer();

@@ -4,7 +4,7 @@ import type { PowerControl } from './power-control.ts';
 export const TICK_MS = 5_000;
 /** The machine must have been unused for this long. */
 const IDLE_MS = 30 * 60_000;
-/** After a wake-up, the network must return, and the market must have time to offer work. */
+/** After a wake-up, the network must return, and a market without a plan must have time to offer work. */
 const MIN_AWAKE_MS = 2 * 60_000;
 const MIN_SLEEP_MS = 5 * 60_000;
 /** A longer gap between two ticks was spent asleep. */
@@ -27,6 +27,8 @@ export interface SleeperOptions {
   readonly hasConsent: () => boolean;
   /** When the machine must be awake again; undefined if it has work, or may get some at any moment. */
   readonly wakeAtMs: (nowMs: number) => number | undefined;
+  /** Whether a server has just said that it does not need the machine, which then need not wait for work. */
+  readonly isDismissed?: (() => boolean) | undefined;
   readonly watchIdle: () => Idleness;
   /** Keeps the system from suspending by itself, which would set no wake timer. Returns a function to stop. */
   readonly keepAwake: () => () => void;
@@ -45,6 +47,7 @@ export class Sleeper {
   /** What `#idle` reports up to this time was caused by resuming. */
   #resumedMs = Number.NEGATIVE_INFINITY;
   #notBeforeMs = Number.NEGATIVE_INFINITY;
+  #awaitsWorkUntilMs = Number.NEGATIVE_INFINITY;
   #isChecked = false;
   #problem: string | undefined;
   #release: (() => void) | undefined;
@@ -89,7 +92,8 @@ export class Sleeper {
     if (timerMs !== undefined && Math.abs(nowMs - timerMs) <= RESUME_MS) this.#resumedMs = nowMs + RESUME_MS;
     else this.#usedMs = nowMs;
     this.#suspendedMs = undefined;
-    this.#notBeforeMs = nowMs + MIN_AWAKE_MS;
+    this.#notBeforeMs = nowMs;
+    this.#awaitsWorkUntilMs = nowMs + MIN_AWAKE_MS;
     if (timerMs === undefined || fromMs >= timerMs || nowMs < fromMs) return;
     try {
       this.#options.onSlept(fromMs, nowMs);
@@ -115,13 +119,16 @@ export class Sleeper {
     }
     const atMs = wakeAtMs(nowMs);
     // Idle detection starts programs, so it runs only while the machine waits.
-    if (atMs === undefined) this.#idle = undefined;
-    else if (this.#idle === undefined) {
+    // A machine that has just woken may be needed for a moment only, and a new watch would need time to see any use.
+    if (atMs === undefined && nowMs >= this.#awaitsWorkUntilMs) this.#idle = undefined;
+    else if (atMs !== undefined && this.#idle === undefined) {
       this.#idle = this.#options.watchIdle();
       this.#notBeforeMs = Math.max(this.#notBeforeMs, nowMs + MIN_AWAKE_MS);
     }
     const isUnused = atMs !== undefined && this.#isUnused(nowMs);
-    if (!isUnused || nowMs < this.#notBeforeMs || atMs - nowMs < MIN_SLEEP_MS) this.#release ??= keepAwake();
+    const awaitsWork = nowMs < this.#awaitsWorkUntilMs && this.#options.isDismissed?.() !== true;
+    if (!isUnused || awaitsWork || nowMs < this.#notBeforeMs || atMs - nowMs < MIN_SLEEP_MS)
+      this.#release ??= keepAwake();
     // The next tick continues, when the system no longer sees this program's own lock.
     else if (this.#release !== undefined) this.#allowSleep();
     else await this.#suspend(atMs);

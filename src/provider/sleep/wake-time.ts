@@ -33,18 +33,22 @@ export function islandWakeMs(
 }
 
 /**
- * For a provider without a lease. Inside a window, only a machine that is awake learns of work, so it polls.
+ * For a provider without a lease. Inside a window, only a machine that is awake learns of work, so it polls,
+ * or follows the server's plan.
  * @param offer undefined if nothing is on offer; without windows, the machine is always on offer
+ * @param plannedMs from a community server: when it wants the machine awake again, or null while it needs the machine
  */
 export function marketWakeMs(
   offer: { readonly windows: readonly { readonly fromS: number; readonly untilS: number }[] } | undefined,
   mode: Site['machine']['sleep'],
   nowMs: number,
+  plannedMs?: number | null,
 ): number | undefined {
   if (offer === undefined) return nowMs + MAX_SLEEP_MS;
   const ahead = offer.windows.filter(({ untilS }) => 1000 * untilS > nowMs).map(({ fromS }) => 1000 * fromS);
   const windowMs = offer.windows.length === 0 ? nowMs : Math.min(...ahead);
-  // Machines then wake at different times, so that a waiting job finds one sooner.
-  const pollMs = mode === 'between-jobs' ? nowMs + 1000 * SLEEP_POLL_S : undefined;
-  return windowMs <= nowMs ? pollMs : wakeBefore(windowMs, nowMs);
+  if (windowMs > nowMs) return wakeBefore(windowMs, nowMs);
+  if (mode !== 'between-jobs' || plannedMs === null) return undefined;
+  // Without a plan, machines wake at different times, so that a waiting job finds one sooner.
+  return Math.min(plannedMs ?? nowMs + 1000 * SLEEP_POLL_S, nowMs + MAX_SLEEP_MS);
 }

@@ -9,12 +9,12 @@ import { orUndefined } from '../../util/attempt.ts';
 import { readJson, writeFileAtomic } from '../../util/files.ts';
 import { duration } from '../../util/format.ts';
 import { inhibitorCommands, keepAwakeWhile } from '../../util/platform/sleep-inhibitor.ts';
-import { IdleWatch, systemSources } from '../inputs/idle.ts';
+import { IdleWatch, noteWakeUp, systemSources } from '../inputs/idle.ts';
 import { logSleep } from '../overview/sleep-log.ts';
 import { linuxPowerControl } from './linux.ts';
 import { macosPowerControl } from './macos.ts';
 import type { PowerControl, Run } from './power-control.ts';
-import { Sleeper, TICK_MS } from './sleeper.ts';
+import { Sleeper, type SleeperOptions, TICK_MS } from './sleeper.ts';
 import { windowsPowerControl } from './windows.ts';
 
 const COMMAND_TIMEOUT_MS = 60_000;
@@ -24,6 +24,7 @@ export interface SleepOptions {
   readonly site: () => Site;
   readonly folder: string;
   readonly wakeAtMs: (nowMs: number) => number | undefined;
+  readonly isDismissed?: SleeperOptions['isDismissed'];
   readonly say: (sentence: string) => void;
 }
 
@@ -40,7 +41,8 @@ export function readSleepProblem(folder: string): string | undefined {
  * leased island leaves the decision to its provider, and no test may suspend the machine that runs it.
  * @returns a function to stop, or undefined if nothing was started
  */
-export function watchSleep({ site, folder, wakeAtMs, say }: SleepOptions): (() => Promise<void>) | undefined {
+export function watchSleep(options: SleepOptions): (() => Promise<void>) | undefined {
+  const { site, folder, wakeAtMs, isDismissed, say } = options;
   if (process.env.HELIOTROPE_SLEEP === 'never') return undefined;
   const saveProblem = (problem: string | undefined): void =>
     orUndefined(() =>
@@ -56,6 +58,7 @@ export function watchSleep({ site, folder, wakeAtMs, say }: SleepOptions): (() =
     nowMs: Date.now,
     hasConsent: () => site().machine.sleep !== 'never',
     wakeAtMs,
+    isDismissed,
     watchIdle: () => new IdleWatch(systemSources(folder)),
     keepAwake: () =>
       keepAwakeWhile(
@@ -66,6 +69,7 @@ export function watchSleep({ site, folder, wakeAtMs, say }: SleepOptions): (() =
     onSuspend: (atMs) => say(`suspending until ${clockTime(atMs, site().location.timeZone)}`),
     onSlept(startMs, endMs) {
       say(`awake after ${duration((endMs - startMs) / 1000)}`);
+      noteWakeUp(folder, endMs);
       logSleep(folder, site(), startMs, endMs);
     },
     onProblem(problem) {

@@ -28,7 +28,8 @@ export function inhibitorCommands(
         'cat',
       ]);
     case 'darwin':
-      return [['/usr/bin/caffeinate', '-i', '/bin/cat']];
+      // Only -s holds a dark wake, in which a timer may leave the Mac. It has no effect on battery.
+      return [['/usr/bin/caffeinate', '-i', '-s', '/bin/cat']];
     case 'win32':
       return [['powershell', '-NoProfile', '-NonInteractive', '-Command', EXECUTION_STATE]];
     default:

@@ -182,7 +182,7 @@ export interface Reception {
   readonly keeps?: (content: Content) => boolean;
   /** Allocates storage for a payload; default: memory. Throws a HelioError if there is no space. */
   readonly sink?: (content: Content, bytes: number) => Sink;
-  /** Finds a stored base model whose first `bytes` the sender has skipped. They are verified like a download. */
+  /** Finds a stored base or paused model whose first `bytes` the sender has skipped. They are verified like a download. */
   readonly cachedBase?: (hash: string, bytes: number) => Sink | undefined;
 }
 
@@ -362,8 +362,8 @@ export class FrameAssembler {
       const resumes = before?.payload.length === totalBytes && before.received === offset;
       return { content, hash, payload: discardingSink(totalBytes), received: resumes ? offset : 0, hasher: undefined };
     }
-    const isSkipped =
-      content.kind === 'base' && offset > 0 && (offset === totalBytes || offset === wholePieces(offset));
+    const mayBeStored = content.kind === 'base' || content.kind === 'global';
+    const isSkipped = mayBeStored && offset > 0 && (offset === totalBytes || offset === wholePieces(offset));
     const held = before?.received === offset ? before.payload : isSkipped ? cachedBase?.(hash, offset) : undefined;
     if (offset === 0 || held?.length !== totalBytes)
       return { content, hash, payload: sink(content, totalBytes), received: 0, hasher: new PieceHasher() };

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { contentHash, HASH_PATTERN } from './hash.ts';
 
 /**
  * Hand-over of a run from one island to the next (capability `hand-over`).
@@ -7,6 +8,10 @@ import { z } from 'zod';
  * 2. ← `send-optimizer`: it uploads its optimizer state. The host also asks for this after merges, as a backup.
  * 3. ← `released`: it may disconnect.
  * 4. ← `load-optimizer`, the state, and `start` go to the next island, which takes no step before it has the state.
+ *
+ * A run that pauses in place asks in step 2 to `keep` the state, and the island answers → `kept-optimizer`. The next
+ * island on that machine says the same when it joins, and loads the state from its disk. If the run moves instead, the
+ * machine uploads the state with → `deliver-optimizer`.
  */
 
 /** The state is sent as separate transfers of this size, so that updates and messages need not wait for all of it. */
@@ -41,7 +46,22 @@ export const statePartSchema = z.object({
 });
 export type StatePart = z.output<typeof statePartSchema>;
 
+/** The transfers of a state, each hashed when it is needed. */
+export async function* statePartsOf(transfer: number, state: Uint8Array) {
+  for (let index = 0; index < countStateParts(state.length); index++) {
+    const payload = state.subarray(index * STATE_PART_BYTES, (index + 1) * STATE_PART_BYTES);
+    const content: StatePart = { kind: 'optimizer', transfer, index, bytes: state.length };
+    yield { content, payload, hash: await contentHash(payload) };
+  }
+}
+
+/** The content hash of the global parameters that an optimizer state belongs to. */
+const model = z.string().regex(HASH_PATTERN);
+
 export const handOverIslandSchemas = [
+  z.object({ kind: z.literal('kept-optimizer'), model }),
+  /** Takes the place of `resume`. The host answers `send-optimizer` if it needs the state, and then `released`. */
+  z.object({ kind: z.literal('deliver-optimizer'), model }),
   z.object({ kind: z.literal('relieved') }),
   /** The island cannot upload the requested state, or has rejected the offered one. */
   z.object({ kind: z.literal('optimizer-failed'), transfer, reason: z.string().max(500) }),
@@ -49,8 +69,16 @@ export const handOverIslandSchemas = [
 
 export const handOverCoordinatorSchemas = [
   z.object({ kind: z.literal('relieve') }),
-  z.object({ kind: z.literal('send-optimizer'), transfer }),
+  /** An island that cannot `keep` the state uploads it. */
+  z.object({ kind: z.literal('send-optimizer'), transfer, keep: z.boolean().optional() }),
   z.object({ kind: z.literal('released') }),
   /** `bytes: 0` withdraws the offer. `ifNewer`: the island keeps a state of its own that has at least as many updates. */
-  z.object({ kind: z.literal('load-optimizer'), transfer, bytes: z.int().min(0), ifNewer: z.boolean() }),
+  z.object({
+    kind: z.literal('load-optimizer'),
+    transfer,
+    bytes: z.int().min(0),
+    ifNewer: z.boolean(),
+    /** The island loads the state that it has kept, and no parts follow. */
+    kept: z.boolean().optional(),
+  }),
 ] as const;

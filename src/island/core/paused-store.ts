@@ -7,6 +7,6 @@ export interface PausedStore {
   /** Replaces the stored state. @param model the global parameters, in float32 */
   write(model: Bytes, optimizer: Uint8Array): Promise<void>;
   /** @returns undefined if the file is missing or damaged */
-  optimizer(): Promise<Uint8Array | undefined>;
+  optimizer(): Promise<Uint8Array<ArrayBuffer> | undefined>;
   remove(): void;
 }

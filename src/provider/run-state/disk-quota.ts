@@ -7,6 +7,7 @@ import path from 'node:path';
 import { minParameterCounts } from '../../island/core/memory-need.ts';
 import { piecesIn } from '../../island/node/data/piece-files.ts';
 import { BaseCache, baseCacheFolder } from '../../island/node/storage/base-cache.ts';
+import { pausedIn } from '../../island/node/storage/paused-files.ts';
 import { checkpointDiskBytes, minStoredBaseBytes } from '../../island/trainer/disk-need.ts';
 import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -98,7 +99,7 @@ export class DiskQuota {
     return sum([baseCacheFolder(this.#state), ...runFolders].map((at) => measure(at).bytes));
   }
 
-  /** Runs that were joined by link are in `islands/RUN-NAME`, and leased ones in `leases/LEASE/N`. */
+  /** Runs that were joined by link are in `islands/RUN-NAME`, and leased or paused ones in `leases/NAME/N`. */
   #runFolders(): readonly string[] {
     const leased = entriesOf(path.join(this.#state, 'leases')).flatMap(entriesOf);
     return [...providerFolders(this.#state, this.#island), ...leased];
@@ -110,7 +111,7 @@ function disposableIn(folder: string, hasResult: boolean): Disposable {
   const checkpoints = entriesOf(folder).filter(
     (file) => CHECKPOINT.test(path.basename(file)) && (hasResult || !isPersonalized(file)),
   );
-  const paths = [...checkpoints, piecesIn(folder), path.join(folder, 'tokens')];
+  const paths = [...checkpoints, piecesIn(folder), pausedIn(folder), path.join(folder, 'tokens')];
   const sizes = paths.map(measure);
   return { paths, bytes: sum(sizes.map(({ bytes }) => bytes)), usedAtMs: Math.max(...sizes.map(({ atMs }) => atMs)) };
 }

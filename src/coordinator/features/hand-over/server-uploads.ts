@@ -61,9 +61,12 @@ export class StateUploads {
     return this.#upload === undefined && this.#context.nowMs() >= this.#nextBackupMs;
   }
 
-  /** Resolves when the state after `merges` merges is stored, or has failed to arrive. */
-  request(peer: Peer, merges: number): Promise<void> {
-    if (this.#upload?.merges === merges) return this.#upload.ended.promise;
+  /**
+   * Resolves when the state after `merges` merges is stored, or has failed to arrive.
+   * @param keep asks the island to store the state on its own disk instead. {@link abandon} then ends the request.
+   */
+  request(peer: Peer, merges: number, keep = false): Promise<void> {
+    if (this.#upload?.merges === merges && !keep) return this.#upload.ended.promise;
     this.abandon();
     const { nextTransfer, nowMs, maxBytes } = this.#context;
     const transfer = nextTransfer();
@@ -83,7 +86,7 @@ export class StateUploads {
       begun: 0,
       parts: new Map(),
     };
-    peer.channel.send({ kind: 'send-optimizer', transfer });
+    peer.channel.send({ kind: 'send-optimizer', transfer, ...(keep && { keep }) });
     return ended.promise;
   }
 
@@ -121,6 +124,11 @@ export class StateUploads {
     if (this.#uploadOf(peer, transfer) === undefined) return;
     this.abandon();
     this.#context.failed(peer.name!, reason);
+  }
+
+  /** Resolves when no upload is in progress. */
+  async idle(): Promise<void> {
+    await this.#upload?.ended.promise;
   }
 
   /** Gives up the upload in progress, or only one from `island`. The previous state stays stored. */

@@ -18,9 +18,13 @@ export interface HandOverControl {
   /**
    * Stops an island, and keeps it on standby until {@link recall} or until a new process joins under its name.
    * Resolves once its steps are merged and its optimizer state is stored, or it has failed to deliver them.
+   *
+   * @param inPlace the run is expected to continue on the same machine, which keeps the optimizer state
    */
-  relieve(island: string): Promise<void>;
+  relieve(island: string, inPlace?: boolean): Promise<void>;
   recall(island: string): void;
+  /** Whether the run has paused in place, and only that machine has the current optimizer state. */
+  isStateAway(): Promise<boolean>;
 }
 
 export interface HandOverFeature extends ServerFeature {
@@ -43,11 +47,14 @@ export function handOverFeature(context: FeatureContext): HandOverFeature {
           throw new RangeError(`the limit must be at least one island, not ${maxIslands}`);
         context.take({ kind: 'islands-limited', maxIslands });
       },
-      async relieve(name) {
+      async relieve(name, inPlace = false) {
+        if (inPlace) handOvers.pausing.add(name);
         context.take({ kind: 'relief-ordered', name, isRelieved: true });
         await context.effects.settled();
         await handOvers.stopped(name);
+        handOvers.pausing.delete(name);
       },
+      isStateAway: () => handOvers.isStateAway(),
       recall: (name) => context.take({ kind: 'relief-ordered', name, isRelieved: false }),
     },
     effects: {
@@ -57,6 +64,8 @@ export function handOverFeature(context: FeatureContext): HandOverFeature {
     },
     messages: {
       relieved: (_, island) => handOvers.endWait(island, true),
+      'kept-optimizer': (peer, island, { model }) => handOvers.noteKept(peer, island, model),
+      'deliver-optimizer': (peer, island, { model }) => handOvers.acceptDelivery(peer, island, model),
       'optimizer-failed': (peer, _, { transfer, reason }) => handOvers.failed(peer, transfer, reason),
     },
     uploads: {
@@ -107,12 +116,18 @@ interface Relief {
 
 class HandOvers {
   readonly uploads: StateUploads;
+  /** The islands that are being relieved for a pause in place. */
+  readonly pausing = new Set<string>();
   readonly #context: FeatureContext;
   readonly #store: OptimizerStateStore;
   readonly #parameters: number;
   readonly #reliefs = new Map<string, Relief>();
-  /** The latest state that each connection was offered. */
-  readonly #offers = new WeakMap<Peer, { readonly transfer: number; readonly from: string }>();
+  /** The latest state that each connection was offered, and the island that uploaded it, unless it is its own. */
+  readonly #offers = new WeakMap<Peer, { readonly transfer: number; readonly from: string | undefined }>();
+  /** The hash of the model whose optimizer state each connection has on its disk. */
+  readonly #kept = new WeakMap<Peer, string>();
+  /** The number of merges at the last pause in place. */
+  #pausedAtMerges: number | undefined;
   readonly #notices = new Set<string>();
   #transfers = 0;
   #isClosed = false;
@@ -175,11 +190,56 @@ class HandOvers {
 
   /** Stores the state of an island that has stopped, unless another trains on or the backup is as new. */
   async #collect(peer: Peer, island: string): Promise<void> {
-    const stored = await this.#store.newest();
-    const { merges, islands, handOver, phase } = this.#context.state();
-    const isNeeded = islands.training.size === 0 && handOver?.current.includes(island) && !isOver(phase);
-    const canUpload = !this.#isClosed && this.#context.peers.isThere(peer) && this.#obstacleOf(peer) === undefined;
-    if (isNeeded && canUpload && stored?.model.merges !== merges) await this.uploads.request(peer, merges);
+    const { merges, handOver } = this.#context.state();
+    const isCurrent = handOver?.current.includes(island) === true;
+    if (this.pausing.has(island)) {
+      // An island that has resumed and taken no step still has the state on its disk.
+      if (!isCurrent) return;
+      await this.uploads.idle();
+      if (!this.#mayAsk(peer)) return;
+      await this.uploads.request(peer, merges, true);
+      if (await this.#hasKept(peer)) this.#pausedAtMerges = merges;
+      // The backups keep their schedule, in case the machine never returns.
+      if (!this.uploads.isBackupDue) return;
+    }
+    const hasState = isCurrent || (await this.#hasKept(peer));
+    if (hasState && !(await this.#isStored()) && this.#mayAsk(peer)) await this.uploads.request(peer, merges);
+  }
+
+  #mayAsk(peer: Peer): boolean {
+    const { islands, phase } = this.#context.state();
+    const isNeeded = islands.training.size === 0 && !isOver(phase) && !this.#isClosed;
+    return isNeeded && this.#context.peers.isThere(peer) && this.#obstacleOf(peer) === undefined;
+  }
+
+  async #isStored(): Promise<boolean> {
+    return (await this.#store.newest())?.model.merges === this.#context.state().merges;
+  }
+
+  /** By hash, because a rollback or a restored backup gives other parameters the same version. */
+  async #hasKept(peer: Peer): Promise<boolean> {
+    const model = this.#kept.get(peer);
+    return model !== undefined && model === (await this.#context.options.aggregation.digest(0)).hash;
+  }
+
+  noteKept(peer: Peer, island: string, model: string): void {
+    this.#kept.set(peer, model);
+    if (this.pausing.has(island)) this.uploads.abandon(island);
+  }
+
+  async isStateAway(): Promise<boolean> {
+    return this.#pausedAtMerges === this.#context.state().merges && !(await this.#isStored());
+  }
+
+  /** The connection only uploads. It sends no `resume`, so the run's state machine never gives it work, and it expires. */
+  async acceptDelivery(peer: Peer, island: string, model: string): Promise<void> {
+    if (peer.stage !== 'admitted') return;
+    peer.stage = 'joined';
+    this.#kept.set(peer, model);
+    const { merges, handOver } = this.#context.state();
+    const hasState = handOver?.current.includes(island) === true && (await this.#hasKept(peer));
+    if (hasState && !(await this.#isStored()) && this.#mayAsk(peer)) await this.uploads.request(peer, merges);
+    peer.channel.send({ kind: 'released' });
   }
 
   /** Announces the stored state before the island is told to start, and sends it in the background. */
@@ -190,6 +250,11 @@ class HandOvers {
       ifNewer ? undefined : this.#notify(`${island} continues without the previous optimizer state: ${why}.`);
     const obstacle = this.#obstacleOf(peer);
     if (obstacle !== undefined) return reset(obstacle);
+    if (await this.#hasKept(peer)) {
+      const transfer = ++this.#transfers;
+      this.#offers.set(peer, { transfer, from: undefined });
+      return peer.channel.send({ kind: 'load-optimizer', transfer, bytes: 0, ifNewer, kept: true });
+    }
     const stored = await this.#store.newest();
     if (stored === undefined || isDiscarded(this.#context.state(), stored.model.merges))
       return reset('the host has none');
@@ -212,11 +277,18 @@ class HandOvers {
   }
 
   /** The host does not act on a rejection: it cannot tell which of the two islands is at fault. */
-  failed(peer: Peer, transfer: number, reason: string): void {
+  async failed(peer: Peer, transfer: number, reason: string): Promise<void> {
     const offer = this.#offers.get(peer);
     if (offer?.transfer !== transfer) return this.uploads.fail(peer, transfer, reason);
     this.#offers.delete(peer);
-    this.#notify(`${peer.name} rejected the optimizer state of ${offer.from}, and continues without it: ${reason}`);
+    if (offer.from !== undefined)
+      return this.#notify(
+        `${peer.name} rejected the optimizer state of ${offer.from}, and continues without it: ${reason}`,
+      );
+    this.#notify(`${peer.name} could not load the optimizer state that it had kept, and gets the backup: ${reason}`);
+    this.#kept.delete(peer);
+    await this.offer(peer.name!, false);
+    peer.channel.send({ kind: 'load-optimizer', transfer, bytes: 0, ifNewer: false });
   }
 
   close(): void {

@@ -4,8 +4,8 @@ import {
   STATE_PART_BYTES,
   type StatePart,
   statePartBytes,
+  statePartsOf,
 } from '../../../protocol/hand-over.ts';
-import { contentHash } from '../../../protocol/hash.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { SessionContext } from '../../core/session/context.ts';
 import type { SessionHooks } from '../../core/session/feature.ts';
@@ -43,15 +43,34 @@ export function handOverSession(context: SessionContext): SessionHooks {
     platform.data.kind === 'own' ? null : context.longTask(trainer.optimizerState!());
 
   async function upload(transfer: number, state: Uint8Array): Promise<void> {
-    for (let index = 0; index < countStateParts(state.length); index++) {
-      const payload = state.subarray(index * STATE_PART_BYTES, (index + 1) * STATE_PART_BYTES);
-      const hash = await contentHash(payload);
+    for await (const part of statePartsOf(transfer, state)) {
       if (uploading !== transfer || context.state.link !== 'joined') return;
-      await connection.transfer(
-        { content: { kind: 'optimizer', transfer, index, bytes: state.length }, payload, hash },
-        0,
-      );
+      await connection.transfer(part, 0);
     }
+  }
+
+  const paused = () => (context.run === undefined ? undefined : platform.paused?.(context.run));
+
+  function announceKept(): void {
+    const model = paused()?.modelHash;
+    if (model !== undefined) context.send({ kind: 'kept-optimizer', model });
+  }
+
+  /** @returns false if the machine cannot store the state, for example on a full disk */
+  async function keepInPlace(state: Uint8Array): Promise<boolean> {
+    const store = paused();
+    if (store === undefined) return false;
+    await context.longTask(store.write(context.globalBytes(0), state).catch(() => store.remove()));
+    announceKept();
+    return store.modelHash !== undefined;
+  }
+
+  async function loadKept(transfer: number, ifNewer: boolean): Promise<void> {
+    const bytes = await context.longTask(Promise.resolve(paused()?.optimizer()));
+    if (bytes !== undefined) return adopt(transfer, bytes, ifNewer, 'the optimizer state that this machine has kept');
+    // No step starts until the host has offered its backup, or withdrawn this offer.
+    download = { transfer, ifNewer, bytes: new Uint8Array(0), parts: 0 };
+    fail(transfer, 'The file is missing or damaged.');
   }
 
   async function receive({ transfer, index }: StatePart, payload: Uint8Array): Promise<void> {
@@ -62,11 +81,14 @@ export function handOverSession(context: SessionContext): SessionHooks {
     bytes.set(payload, index * STATE_PART_BYTES);
     if (download.parts < countStateParts(bytes.length)) return;
     download = undefined;
+    await adopt(transfer, bytes, ifNewer, "the run's optimizer state");
+  }
+
+  async function adopt(transfer: number, bytes: Download['bytes'], ifNewer: boolean, what: string): Promise<void> {
     // Unmerged steps from an earlier turn go with the island's own state.
     if (context.state.clocks[0]!.steps > 0) return;
     try {
-      if (await context.longTask(trainer.adoptOptimizer!(bytes, ifNewer)))
-        platform.say("continuing with the run's optimizer state");
+      if (await context.longTask(trainer.adoptOptimizer!(bytes, ifNewer))) platform.say(`continuing with ${what}`);
     } catch (error) {
       if (!(error instanceof HelioError) || error.code !== 'HELIO-4004') throw error;
       platform.say(`continuing without the run's optimizer state. ${error.what}`);
@@ -76,19 +98,21 @@ export function handOverSession(context: SessionContext): SessionHooks {
 
   return {
     effects: {
-      async 'send-optimizer'({ transfer }) {
+      async 'send-optimizer'({ transfer, keep }) {
         const state = (isOverlapping() ? snapshot : null) ?? (await currentState());
         [isBackedUp, snapshot] = [true, null];
         if (state === null) return fail(transfer, 'The island keeps its optimizer state private.');
+        if (keep === true && (await keepInPlace(state))) return;
         if (context.state.rest?.reason === 'data-budget') return fail(transfer, "The island's data budget is used up.");
         uploading = transfer;
         context.inBackground(() => context.traced('upload', 'optimizer', () => upload(transfer, state)));
       },
-      'load-optimizer'({ transfer, bytes, ifNewer }) {
+      async 'load-optimizer'({ transfer, bytes, ifNewer, kept }) {
         if (!context.state.prepared || bytes > maxStateBytes(context.newest[0]!.length))
           throw malformedMessage(`offered an unexpected optimizer state of ${bytes} bytes`);
         isBackedUp = true;
-        if (bytes > 0) download = { transfer, ifNewer, bytes: new Uint8Array(bytes), parts: 0 };
+        if (kept === true) await loadKept(transfer, ifNewer);
+        else if (bytes > 0) download = { transfer, ifNewer, bytes: new Uint8Array(bytes), parts: 0 };
         else if (download?.transfer === transfer) download = undefined;
       },
     },
@@ -100,6 +124,11 @@ export function handOverSession(context: SessionContext): SessionHooks {
       [download, uploading] = [undefined, undefined];
     },
     stepDelayMs: () => (download === undefined ? 0 : HOLD_MS),
-    onTransfer: (content, payload) => (content.kind === 'optimizer' ? receive(content, payload) : undefined),
+    beforeSend: ({ kind }) => (kind === 'ready' ? announceKept() : undefined),
+    async onTransfer(content, payload) {
+      if (content.kind === 'optimizer') await receive(content, payload);
+      // The kept state belongs to an earlier model.
+      if (content.kind === 'merged') paused()?.remove();
+    },
   };
 }

@@ -37,7 +37,7 @@ export class PausedFiles implements PausedStore {
     writeFileAtomic(this.#file(INDEX), JSON.stringify(index));
   }
 
-  async optimizer(): Promise<Uint8Array | undefined> {
+  async optimizer(): Promise<Uint8Array<ArrayBuffer> | undefined> {
     const file = await readFile(this.#file(OPTIMIZER)).catch(() => undefined);
     // A Buffer's `slice` does not copy, and a small one does not begin at the start of its memory.
     const bytes = file && new Uint8Array(file);

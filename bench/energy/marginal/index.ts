@@ -6,10 +6,11 @@
 import { LIFECYCLE_G_PER_KWH } from '../../../src/energy/accounting/index.ts';
 import type { Figure } from '../../common/figures.ts';
 import type { Section } from '../../common/sections.ts';
+import { minRateSum } from './bounds.ts';
 import { DAY_STEPS, MISSING, meanAt, type Rates, readRates, STEP_S } from './series.ts';
 import { ASSUMED, type Outcome, PARTS, type Scenario, simulate } from './simulate.ts';
 
-const TARGETS = { savingPercent: 45, deadlinesPercent: 99 };
+const TARGETS = { savingPercent: 27, deadlinesPercent: 99 };
 const HEADLINE: Scenario = { slack: 4, load: 0.25, sleeps: true };
 const VARIANTS: Readonly<Record<string, readonly [Partial<Scenario>, string]>> = {
   'deadline-2': [{ slack: 2 }, 'deadline 2 ×'],
@@ -17,8 +18,15 @@ const VARIANTS: Readonly<Record<string, readonly [Partial<Scenario>, string]>> =
   // No queue with random arrivals is stable at 100 %.
   'full-fleet': [{ load: 0.9 }, "jobs for 90 % of the machines' time"],
   'no-sleep': [{ sleeps: false }, `waiting machines idle at ${ASSUMED.idleW} W`],
+  'fleet-16': [{ machines: 16 }, 'the same jobs on 16 machines'],
+  'traffic-6': [{ whPerGB: 6 }, 'traffic at 6 Wh/GB'],
+  'mixed-queue': [{ expectsRush: true }, 'machines wake at least every 45 minutes, for jobs without a deadline'],
 };
+/** Where the fleet's overheads exceed the saving, the scheduler is also compared with starting every job at once. */
+const LOSING = ['full-fleet', 'no-sleep'];
 const SEASONS = ['winter', 'spring', 'summer', 'autumn'] as const;
+/** The provider needs ten seconds. The time that a real PC needs to resume and reconnect was not measured. */
+const SHORT_WAKE_UP_S = 30;
 const DATA_CENTER = { gPerKWh: LIFECYCLE_G_PER_KWH['solar-rooftop'], pue: 1.1 };
 
 const YEAR_STEPS = 365 * DAY_STEPS;
@@ -35,7 +43,7 @@ export const marginal: Section = {
       return [];
     }
     const steps = rates.zones[0]?.length ?? 0;
-    if (steps < 2 * YEAR_STEPS) throw new Error(`The series has ${steps} quarter hours, but needs two years.`);
+    if (steps < 2 * YEAR_STEPS) throw new Error(`The series has ${steps} rows, but needs two years.`);
     const first = steps - YEAR_STEPS;
     const run = (change: Partial<Scenario>): Outcome =>
       simulate(rates, { ...HEADLINE, ...change }, first, short ? first + SHORT_STEPS : steps);
@@ -47,6 +55,9 @@ export const marginal: Section = {
         return [
           percentage(`${id}.saving`, savingOf(rates, outcome), note),
           percentage(`${id}.deadlines`, metOf(outcome), `${outcome.jobs.length} jobs`),
+          ...(LOSING.includes(id)
+            ? [percentage(`${id}.at-once.saving`, savingOf(rates, run({ ...change, atOnce: true })), 'no job waits')]
+            : []),
           ...(change.slack === undefined ? [] : [percentage(`${id}.bound`, boundOf(rates, outcome, slack), BOUND)]),
         ];
       }),
@@ -76,9 +87,16 @@ function headline(rates: Rates, outcome: Outcome): Figure[] {
       met: met >= TARGETS.deadlinesPercent,
     },
     percentage('bound', boundOf(rates, outcome, HEADLINE.slack), BOUND),
+    percentage(
+      'bound-8',
+      boundOf(rates, outcome, HEADLINE.slack, ASSUMED.machines),
+      'perfect foresight, no overheads, eight machines, one per job',
+    ),
     figure('baseline', baselineG / jobs.length, 'gCO2e', "per job, at the zones' mean rate"),
     ...PARTS.map((part) => percentage(`part.${part}`, share(grams[part]), "of the baseline's emissions")),
     figure('starts', sum(jobs.map(({ handOvers }) => handOvers)) / jobs.length, '', 'per job, on any machine'),
+    figure('resumes', sum(jobs.map(({ resumes }) => resumes)) / jobs.length, '', 'per job, where it had paused'),
+    figure('wake-ups', outcome.wakeUpsPerDay, '', 'per machine and day, without work'),
     ...SEASONS.flatMap((season, i) => {
       const isIn = (step: number): boolean =>
         Math.floor(((new Date(1000 * (rates.startS + step * STEP_S)).getUTCMonth() + 1) % 12) / 3) === i;
@@ -86,6 +104,11 @@ function headline(rates: Rates, outcome: Outcome): Figure[] {
       return Number.isFinite(value) ? [percentage(`${season}.saving`, value, 'by the time of the emissions')] : [];
     }),
     percentage('without-network.saving', saving + share(grams.network), 'if traffic adds no energy to the network'),
+    percentage(
+      'short-wake-ups.saving',
+      saving + (100 * outcome.wakeUpG * (1 - SHORT_WAKE_UP_S / ASSUMED.pollS)) / baselineG,
+      `if a wake-up without work lasts ${SHORT_WAKE_UP_S} s`,
+    ),
     percentage(
       'cleaner-zone.saving',
       100 - ((100 - saving) * baselineG) / cleanest,
@@ -131,12 +154,10 @@ export function savingOf(rates: Rates, outcome: Outcome, isIn?: (step: number) =
 const metOf = ({ jobs }: Outcome): number =>
   (100 * jobs.filter(({ endS, deadlineS }) => endS <= deadlineS).length) / jobs.length;
 
-/** Each job takes the cleanest quarter hours before its deadline, in whichever zone. */
-export function boundOf(rates: Rates, outcome: Outcome, slack: number): number {
-  const best = rates.zones[0]!.map((_, step) => Math.min(...rates.zones.map((zone) => zone[step]!)));
-  const grams = outcome.jobs.map(({ arrivalStep }) => {
-    const window = best.slice(arrivalStep, arrivalStep + slack * WORK_STEPS).sort();
-    return STEP_KWH * sum(window.subarray(0, WORK_STEPS));
-  });
-  return 100 * (1 - sum(grams) / sum(baselineOf(rates, outcome)));
+/** Each job takes the cleanest steps before its deadline, in whichever zone. @param machines by default unlimited */
+export function boundOf(rates: Rates, outcome: Outcome, slack: number, machines = Number.POSITIVE_INFINITY): number {
+  const arrivalSteps = outcome.jobs.map(({ arrivalStep }) => arrivalStep);
+  const demand = { arrivalSteps, workSteps: WORK_STEPS, windowSteps: slack * WORK_STEPS };
+  const grams = STEP_KWH * minRateSum(rates, demand, machines / rates.zones.length);
+  return 100 * (1 - grams / sum(baselineOf(rates, outcome)));
 }

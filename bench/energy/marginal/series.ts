@@ -1,11 +1,11 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 
-export const STEP_S = 900;
-export const DAY_STEPS = 96;
-const FILE = 'sgip_moer_2019-2021_15min_g_per_kwh.csv';
+export const STEP_S = 300;
+export const DAY_STEPS = 288;
+const FILE = 'sgip_moer_2019-2021_5min_g_per_kwh.csv';
 
-/** Marginal emission rates in steps of 15 minutes. */
+/** Marginal emission rates in steps of five minutes. */
 export interface Rates {
   readonly startS: number;
   /** [zone][step], g/kWh. */
@@ -25,7 +25,9 @@ export function readRates(folder: string): Rates | undefined {
   for (const [step, [time, ...cells]] of rows.entries()) {
     const values = zones.map((_, zone) => Number.parseFloat(cells[zone] ?? ''));
     if (Date.parse(time!) !== 1000 * (startS + step * STEP_S) || !values.every((value) => value >= 0))
-      throw new Error(`${file}, line ${step + 2}: expected the next quarter hour, and a rate in g/kWh for each zone.`);
+      throw new Error(
+        `${file}, line ${step + 2}: expected a time five minutes later, and a rate in g/kWh for each zone.`,
+      );
     for (const [zone, value] of values.entries()) zones[zone]![step] = value;
   }
   return { startS, zones };

@@ -1,6 +1,7 @@
 /**
- * A fleet that the production scheduler places jobs on, in steps of 15 minutes. In each step the machines that are
- * awake tell it their rates of the step before, and nothing else: no forecast, no future job and no coming failure.
+ * A fleet that the production scheduler places jobs on, in steps of five minutes. In each step the machines that
+ * are awake tell it their current rate, which is published before it applies, and nothing else: no forecast, no future
+ * job and no coming failure.
  */
 
 import { diskIntervalMs } from '../../../src/coordinator/core/intervals.ts';
@@ -10,6 +11,7 @@ import { backupIntervalMs } from '../../../src/coordinator/features/hand-over/se
 import { SUSTAINABLE_WEB_DESIGN } from '../../../src/energy/accounting/index.ts';
 import { EmissionsHistory, HOUR_S, type Outlook } from '../../../src/energy/queue/outlook.ts';
 import {
+  type Decision,
   jointSpeed,
   placeJobs,
   type QueuedJob,
@@ -18,7 +20,8 @@ import {
   uncertaintyOf,
 } from '../../../src/energy/queue/place-jobs.ts';
 import { RecentLoad } from '../../../src/energy/queue/recent-load.ts';
-import { type Fit, SLEEP_POLL_S } from '../../../src/energy/queue/supply.ts';
+import { type Fit, type Machine, SLEEP_POLL_S } from '../../../src/energy/queue/supply.ts';
+import { planWakeUps } from '../../../src/energy/queue/wake-plan.ts';
 import { LORA_CRITICAL_ISLANDS } from '../../../src/energy/schedule/returns.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { DAY_STEPS, meanAt, type Rates, STEP_S } from './series.ts';
@@ -29,7 +32,7 @@ export const ASSUMED = {
   trainW: 350,
   idleW: 60,
   sleepW: 3,
-  /** With `machine.sleep: between-jobs`, a machine wakes for this long to ask for work. */
+  /** With `machine.sleep: between-jobs`, a wake-up without work lasts this long. */
   pollS: 120,
   serverW: 15,
   workS: 24 * HOUR_S,
@@ -62,8 +65,14 @@ export interface Scenario {
   /** The jobs' work as a share of the machines' time. */
   readonly load: number;
   readonly sleeps: boolean;
-  /** The time from one wake-up to the next, if not the product's. */
-  readonly pollEveryS?: number;
+  /** The same jobs arrive at a fleet of this size; by default the assumed one. */
+  readonly machines?: number;
+  /** By default, the factor that the product assumes. */
+  readonly whPerGB?: number;
+  /** Jobs start at once and keep their machine, as they do without a deadline. */
+  readonly atOnce?: boolean;
+  /** As on a server that also gets jobs without a deadline. */
+  readonly expectsRush?: boolean;
   readonly tuning?: Tuning;
   readonly persistence?: number;
 }
@@ -77,13 +86,19 @@ export interface SimulatedJob {
   endS: number;
   readonly deadlineS: number;
   tokensLeft: number;
+  /** Its starts on any machine, and those of them on the machine where it had paused. */
   handOvers: number;
+  resumes: number;
 }
 
 export interface Outcome {
   readonly jobs: readonly SimulatedJob[];
   /** [part][step], gCO2e. */
   readonly grams: Readonly<Record<Part, Float64Array>>;
+  /** Per machine: the wake-ups that found no work. */
+  readonly wakeUpsPerDay: number;
+  /** The part of `waiting` that is due to them, gCO2e. */
+  readonly wakeUpG: number;
 }
 
 interface Job extends SimulatedJob {
@@ -91,6 +106,9 @@ interface Job extends SimulatedJob {
   readonly base: number;
   deniedSinceS: number | null;
   backedUpS: number;
+  pausedOn: Home | undefined;
+  /** Whether only that machine has the current optimizer state. */
+  isStateAway: boolean;
 }
 
 interface Home {
@@ -98,7 +116,8 @@ interface Home {
   readonly zone: number;
   job: Job | undefined;
   sinceS: number;
-  /** The time left to download the base, and to load the job. */
+  /** The time left to wait for the job's state, to download the base, and to load the job. */
+  waitS: number;
   downloadS: number;
   loadS: number;
   /** The time trained since the last merge. */
@@ -106,7 +125,10 @@ interface Home {
   downUntilS: number;
   /** Without a job, the machine sleeps until then. */
   wakeS: number;
-  /** What the server knows: the rates that the machine has reported, the last of them, and the outlook of an hour. */
+}
+
+/** What the server knows of a zone: the rates that its machines have reported, the last of them, and its outlook. */
+interface Grid {
   readonly history: EmissionsHistory;
   reportedGPerKWh: number;
   outlook: { readonly hour: number; readonly value: Outlook } | undefined;
@@ -123,8 +145,10 @@ const LONE_ROUND_S =
   ) / 1_000;
 const STEPS = (ASSUMED.workS * ASSUMED.tokensPerS) / ASSUMED.tokensPerStep;
 const BACKUP_S = backupIntervalMs(1e9 * stateGB, (1_000 * stateGB) / upGBPerS, STEPS) / 1_000;
+const ZONES = ['north', 'south'];
 const TOKENS = ASSUMED.workS * ASSUMED.tokensPerS;
-const networkWh = (gigabytes: number): number => gigabytes * SUSTAINABLE_WEB_DESIGN.whPerGB;
+/** Jobs arrive on quarter hours. */
+const ARRIVAL_STEPS = 900 / STEP_S;
 
 /** Poisson arrivals in the steps from `first` to before `last`. */
 export function arrivalsOf(load: number, first: number, last: number): number[] {
@@ -134,7 +158,7 @@ export function arrivalsOf(load: number, first: number, last: number): number[] 
   for (let at = first; ; ) {
     at -= meanSteps * Math.log(1 - random.uniform());
     if (at >= last) return steps;
-    steps.push(Math.floor(at));
+    steps.push(ARRIVAL_STEPS * Math.floor(at / ARRIVAL_STEPS));
   }
 }
 
@@ -147,22 +171,26 @@ class Fleet {
   readonly #rates: Rates;
   readonly #scenario: Scenario;
   readonly #homes: readonly Home[];
+  readonly #grids: readonly Grid[];
   readonly #cached = Array.from({ length: ASSUMED.bases }, () => new Set<string>());
   readonly #grams: Outcome['grams'];
   readonly #random = seededRandom(56);
   readonly #load = new RecentLoad();
   #active: Job[] = [];
   #step = 0;
+  #wakeUps = 0;
+  #wakeUpG = 0;
 
   constructor(rates: Rates, scenario: Scenario) {
     const { zones } = rates;
     this.#rates = rates;
     this.#scenario = scenario;
-    this.#homes = Array.from({ length: ASSUMED.machines }, (_, i) => ({
+    this.#homes = Array.from({ length: scenario.machines ?? ASSUMED.machines }, (_, i) => ({
       ...{ id: `home-${i}`, zone: i % zones.length, job: undefined },
-      ...{ sinceS: 0, downloadS: 0, loadS: 0, roundS: 0, downUntilS: 0 },
-      ...{ wakeS: rates.startS + i * STEP_S, history: new EmissionsHistory(), reportedGPerKWh: 0, outlook: undefined },
+      ...{ sinceS: 0, waitS: 0, downloadS: 0, loadS: 0, roundS: 0, downUntilS: 0 },
+      wakeS: rates.startS + i * 900,
     }));
+    this.#grids = zones.map(() => ({ history: new EmissionsHistory(), reportedGPerKWh: 0, outlook: undefined }));
     const series = PARTS.map((part) => [part, new Float64Array(zones[0]!.length)]);
     this.#grams = Object.fromEntries(series);
   }
@@ -177,102 +205,164 @@ class Fleet {
       (arrivalStep, i): Job => ({
         ...{ id: String(i), arrivalStep, base: i % ASSUMED.bases, tokensLeft: TOKENS },
         ...{ endS: Number.POSITIVE_INFINITY, handOvers: 0, deniedSinceS: null, backedUpS: 0 },
+        ...{ resumes: 0, pausedOn: undefined, isStateAway: false },
         deadlineS: this.#rates.startS + arrivalStep * STEP_S + slack * ASSUMED.workS,
       }),
     );
     let next = 0;
     for (this.#step = Math.max(1, first - 15 * DAY_STEPS); this.#step < last; this.#step++) {
       const awake = this.#homes.filter((home) => this.#isAwake(home));
-      for (const home of awake) this.#report(home);
-      if (this.#step >= first) {
-        while (jobs[next] !== undefined && jobs[next]!.arrivalStep <= this.#step) this.#active.push(jobs[next++]!);
-        this.#place();
-        this.#advance(awake);
+      for (const zone of this.#grids.keys()) if (awake.some((home) => home.zone === zone)) this.#report(zone);
+      if (this.#step < first) {
+        for (const home of awake) home.wakeS = this.#nowS + SLEEP_POLL_S;
+        continue;
       }
-      for (const home of awake) home.wakeS = this.#nowS + (this.#scenario.pollEveryS ?? SLEEP_POLL_S);
+      while (jobs[next] !== undefined && jobs[next]!.arrivalStep <= this.#step) this.#active.push(jobs[next++]!);
+      if (awake.length > 0) this.#place(awake);
+      this.#advance(awake);
     }
-    return { jobs, grams: this.#grams };
+    return {
+      jobs,
+      grams: this.#grams,
+      wakeUpG: this.#wakeUpG,
+      wakeUpsPerDay: (this.#wakeUps * DAY_STEPS) / (last - first) / this.#homes.length,
+    };
   }
 
   #isAwake({ job, wakeS }: Home): boolean {
     return job !== undefined || !this.#scenario.sleeps || wakeS <= this.#nowS;
   }
 
-  #report(home: Home): void {
-    home.reportedGPerKWh = this.#rates.zones[home.zone]![this.#step - 1]!;
-    home.history.record(this.#nowS - STEP_S, home.reportedGPerKWh);
-    home.outlook = undefined;
+  #report(zone: number): void {
+    const grid = this.#grids[zone]!;
+    const gPerKWh = this.#rates.zones[zone]![this.#step]!;
+    grid.history.record(this.#nowS, gPerKWh);
+    if (gPerKWh !== grid.reportedGPerKWh) [grid.reportedGPerKWh, grid.outlook] = [gPerKWh, undefined];
   }
 
-  #outlookOf(home: Home): Outlook {
+  #outlookOf(grid: Grid): Outlook {
     const hour = Math.floor(this.#nowS / HOUR_S);
-    if (home.outlook?.hour !== hour) {
-      const signal = { nowGPerKWh: home.reportedGPerKWh };
-      home.outlook = { hour, value: home.history.outlook(this.#nowS, signal, this.#scenario.persistence) };
+    if (grid.outlook?.hour !== hour) {
+      const signal = { nowGPerKWh: grid.reportedGPerKWh };
+      grid.outlook = { hour, value: grid.history.outlook(this.#nowS, signal, this.#scenario.persistence) };
     }
-    return home.outlook.value;
+    return grid.outlook.value;
   }
 
-  #place(): void {
-    const nowS = this.#nowS;
-    const fits = this.#homes.map(
+  #machineOf({ id, zone }: Home): Machine {
+    const standbyWatts = this.#scenario.sleeps ? ASSUMED.sleepW : ASSUMED.idleW;
+    const outlook = this.#outlookOf(this.#grids[zone]!);
+    return { id, islands: 1, watts: ASSUMED.trainW, standbyWatts, outlook, grid: ZONES[zone] };
+  }
+
+  #place(awake: readonly Home[]): void {
+    const [nowS, homes] = [this.#nowS, this.#homes];
+    const { tuning = TUNING, sleeps, expectsRush = false, atOnce = false } = this.#scenario;
+    const fits = homes.map(
       (home): Fit => ({
-        machine: { id: home.id, islands: 1, watts: ASSUMED.trainW, outlook: this.#outlookOf(home) },
+        machine: this.#machineOf(home),
         tokensPerS: ASSUMED.tokensPerS,
         microPerToken: 0,
-        isOpen: home.downUntilS <= nowS && this.#isAwake(home),
+        isOpen: home.downUntilS <= nowS && awake.includes(home),
       }),
     );
-    const jobs = this.#active.map((job) => this.#queued(job, fits));
-    this.#load.record(nowS, this.#homes.filter(({ job }) => job !== undefined).length, ASSUMED.machines);
-    const decisions = placeJobs(jobs, nowS, this.#load.share, this.#scenario.tuning ?? TUNING);
+    // The server gives up a state whose machine has missed its wake-up.
+    for (const job of this.#active)
+      if (job.pausedOn !== undefined && job.pausedOn.downUntilS > nowS && awake.includes(job.pausedOn))
+        job.pausedOn = undefined;
+    const jobs = this.#active.map((job) => this.#queued(job, fits, awake));
+    this.#load.record(nowS, homes.filter(({ job }) => job !== undefined).length, homes.length);
+    const decisions = placeJobs(jobs, nowS, this.#load.share, tuning);
     const assigned = new Map<string, Job>();
     for (const job of this.#active) {
       const { islands, isDenied } = decisions.get(job.id)!;
       job.deniedSinceS = isDenied ? (job.deniedSinceS ?? nowS) : null;
       for (const { machine } of islands) assigned.set(machine.id, job);
     }
-    for (const home of this.#homes) if (home.job !== assigned.get(home.id)) this.#move(home, assigned.get(home.id));
+    const changed = homes.filter((home) => home.job !== assigned.get(home.id));
+    for (const home of changed) if (home.job !== undefined) this.#stop(home, decisions.get(home.job.id));
+    for (const home of changed) if (assigned.has(home.id)) this.#start(home, assigned.get(home.id)!);
+    if (!sleeps) return;
+    const isFree = (home: Home): boolean => home.job === undefined && awake.includes(home);
+    const free = fits.filter((_, i) => isFree(homes[i]!)).map(({ machine }) => machine);
+    const asleep = homes.flatMap((home, i) =>
+      awake.includes(home) ? [] : [{ machine: fits[i]!.machine, wakeAtS: home.wakeS }],
+    );
+    const plan = planWakeUps({ free, asleep, jobs, decisions, expectsRush: expectsRush || atOnce }, nowS, tuning);
+    for (const home of awake) home.wakeS = plan.get(home.id) ?? nowS;
   }
 
-  #queued(job: Job, fits: readonly Fit[]): QueuedJob {
-    const { id, tokensLeft, deadlineS, deniedSinceS } = job;
+  #queued(job: Job, fits: readonly Fit[], awake: readonly Home[]): QueuedJob {
+    const { id, tokensLeft, deadlineS, deniedSinceS, pausedOn } = job;
+    const { atOnce = false } = this.#scenario;
+    const loadWh = (ASSUMED.trainW * ASSUMED.loadS) / HOUR_S;
     return {
       id,
       tokensLeft,
-      deadlineS,
+      deadlineS: atOnce ? null : deadlineS,
       finishByS: deadlineS,
       deniedSinceS,
       fits,
       uncertainty: uncertaintyOf((TOKENS - tokensLeft) / ASSUMED.tokensPerS),
       minIslands: 1,
       mayMove: true,
-      maxIslands: ASSUMED.maxIslands,
+      maxIslands: atOnce ? 1 : ASSUMED.maxIslands,
       criticalIslands: LORA_CRITICAL_ISLANDS,
       maxMicroPerToken: 0,
-      holds: this.#homes.filter((home) => home.job === job).map(({ id: machine, sinceS }) => ({ machine, sinceS })),
+      holds: this.#homes
+        .filter((home) => home.job === job)
+        .map(({ id: machine, sinceS, loadS }) => ({ machine, sinceS, isWorking: loadS === 0 })),
       cached: this.#cached[job.base]!,
-      downloadWh: networkWh(ASSUMED.baseGB),
-      handOverWh: networkWh(HAND_OVER_GB) + (ASSUMED.trainW * ASSUMED.loadS) / HOUR_S,
+      downloadWh: this.#networkWh(ASSUMED.baseGB),
+      handOverWh: this.#networkWh(HAND_OVER_GB) + loadWh,
+      resumeWh: this.#networkWh(weightsGB) + loadWh,
+      pausedOn: pausedOn?.id,
+      isStateAsleep: pausedOn !== undefined && !awake.includes(pausedOn),
     };
   }
 
-  #move(home: Home, job: Job | undefined): void {
-    if (home.job !== undefined) {
-      this.#use('hand-overs', ASSUMED.idleW * ASSUMED.unloadS, home.zone);
-      // The state that it uploads is also a backup.
-      home.job.backedUpS = this.#nowS;
-    }
-    Object.assign(home, { job, sinceS: this.#nowS, roundS: 0, loadS: ASSUMED.loadS, downloadS: 0 });
-    if (job === undefined) return;
+  /** The machine uploads its round. In a pause, it uploads its optimizer state only if a backup is due. */
+  #stop(home: Home, decision: Decision | undefined): void {
+    const job = home.job!;
+    job.pausedOn = decision?.pausedOn === home.id ? home : undefined;
+    job.isStateAway = job.pausedOn !== undefined && this.#nowS - job.backedUpS < BACKUP_S;
+    if (!job.isStateAway) job.backedUpS = this.#nowS;
+    this.#use('hand-overs', ASSUMED.idleW * ASSUMED.unloadS, home.zone);
+    this.#transfer(weightsGB + (job.isStateAway ? 0 : stateGB));
+    home.job = undefined;
+  }
+
+  #start(home: Home, job: Job): void {
+    const { pausedOn } = job;
+    const downloadS = this.#cached[job.base]!.has(home.id) ? 0 : ASSUMED.downloadS;
+    Object.assign(home, { job, sinceS: this.#nowS, roundS: 0, loadS: ASSUMED.loadS, downloadS });
     job.handOvers++;
-    this.#use('network', HOUR_S * networkWh(HAND_OVER_GB));
-    if (!this.#cached[job.base]!.has(home.id)) home.downloadS = ASSUMED.downloadS;
+    job.pausedOn = undefined;
+    if (pausedOn === home) return void job.resumes++;
+    this.#transfer(weightsGB + stateGB);
+    if (pausedOn === undefined || !job.isStateAway) return;
+    // Both machines idle during the upload of the state, which is also a backup.
+    this.#transfer(stateGB);
+    for (const { zone } of [pausedOn, home]) this.#use('hand-overs', (ASSUMED.idleW * stateGB) / upGBPerS, zone);
+    home.waitS = stateGB / upGBPerS;
+    job.backedUpS = this.#nowS;
+  }
+
+  #networkWh(gigabytes: number): number {
+    return gigabytes * (this.#scenario.whPerGB ?? SUSTAINABLE_WEB_DESIGN.whPerGB);
+  }
+
+  #transfer(gigabytes: number): void {
+    this.#use('network', HOUR_S * this.#networkWh(gigabytes));
   }
 
   #advance(awake: readonly Home[]): void {
     const { sleepW, idleW, pollS, serverW, betweenFailuresS, failureS } = ASSUMED;
     const awakeS = this.#scenario.sleeps ? pollS : STEP_S;
+    for (const { zone } of awake.filter(({ job }) => job === undefined)) {
+      this.#wakeUps++;
+      this.#wakeUpG += (((idleW - sleepW) * awakeS) / 3.6e6) * this.#rates.zones[zone]![this.#step]!;
+    }
     this.#use('server', serverW * STEP_S);
     for (const home of this.#homes.filter(({ job }) => job === undefined))
       this.#use('waiting', sleepW * STEP_S + (awake.includes(home) ? (idleW - sleepW) * awakeS : 0), home.zone);
@@ -311,19 +401,21 @@ class Fleet {
     home.roundS = (Math.min(home.roundS, roundS) + seconds) % roundS;
     const backsUp = merges > 0 && this.#nowS - job.backedUpS >= BACKUP_S;
     if (backsUp) job.backedUpS = this.#nowS;
-    this.#use('network', HOUR_S * networkWh((isAlone ? 1 : 2) * weightsGB * merges + (backsUp ? stateGB : 0)));
+    this.#transfer((isAlone ? 1 : 2) * weightsGB * merges + (backsUp ? stateGB : 0));
   }
 
   /** @returns the seconds of this step that remain for training */
   #prepare(home: Home, { base }: Job): number {
-    const downloadS = Math.min(STEP_S, home.downloadS);
-    const loadS = Math.min(STEP_S - downloadS, home.loadS);
+    const leftS = STEP_S - home.waitS;
+    const downloadS = Math.min(leftS, home.downloadS);
+    const loadS = Math.min(leftS - downloadS, home.loadS);
+    home.waitS = 0;
     home.downloadS -= downloadS;
     home.loadS -= loadS;
     if (home.downloadS === 0) this.#cached[base]!.add(home.id);
-    this.#use('network', (HOUR_S * networkWh(ASSUMED.baseGB) * downloadS) / ASSUMED.downloadS);
+    this.#transfer((ASSUMED.baseGB * downloadS) / ASSUMED.downloadS);
     this.#use('hand-overs', ASSUMED.idleW * downloadS + ASSUMED.trainW * loadS, home.zone);
-    return STEP_S - downloadS - loadS;
+    return leftS - downloadS - loadS;
   }
 
   /** The work is trained again, so its emissions move from `training` to `lost-work`. */

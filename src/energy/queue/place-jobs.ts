@@ -16,57 +16,12 @@
 
 import { speedupOf } from '../schedule/returns.ts';
 import { HOUR_S, OUTLOOK_HOURS } from './outlook.ts';
-import {
-  BASE_G_PER_KWH,
-  cleanerSpeeds,
-  type Fit,
-  kWhPerToken,
-  type Machine,
-  meanFleetSpeed,
-  openSeconds,
-  totalUntil,
-} from './supply.ts';
+import { type Fit, isHeld, isSuspect, type Machine, meanFleetSpeed, openSeconds, type QueuedJob } from './supply.ts';
+import { gramsOf, isHome, TokenPrices } from './token-prices.ts';
+import { TUNING, type Tuning } from './tuning.ts';
 
-export interface QueuedJob {
-  readonly id: string;
-  readonly tokensLeft: number;
-  /** The job may take this many times as long as the machines' speeds suggest. */
-  readonly uncertainty: number;
-  /** Null: the job wants a machine at once, whatever it emits. */
-  readonly deadlineS: number | null;
-  /** The job waits for cleaner hours only if they end it by this time, which may leave room for jobs behind it. */
-  readonly finishByS: number;
-  /** The job trains only if it has this many islands, such as a learner and a rollout island. */
-  readonly minIslands: number;
-  readonly maxIslands: number;
-  /** False if a move would lose the job's optimizer state. It then keeps its islands, except stateless ones. */
-  readonly mayMove: boolean;
-  /** The critical batch size, in islands (`schedule/returns.ts`). */
-  readonly criticalIslands: number;
-  /** The remaining budget divided by the remaining tokens. */
-  readonly maxMicroPerToken: number;
-  /** Without a deadline, best first. Jobs with equal requirements should share one array, which saves computation. */
-  readonly fits: readonly Fit[];
-  /** Machines that may not work. The job uses them only while no other is free. */
-  readonly suspects?: ReadonlySet<string>;
-  /** Whether the limits on running jobs allow this one, given the IDs of the jobs that have islands. */
-  readonly mayStart?: ((placed: ReadonlySet<string>) => boolean) | undefined;
-  /** The islands that the job has now. A stateless one, such as a rollout island, can be replaced without a hand-over. */
-  readonly holds: readonly {
-    readonly machine: string;
-    readonly sinceS: number;
-    readonly isStateless?: boolean;
-    /** Whether the island has loaded the model and trains. */
-    readonly isWorking?: boolean;
-  }[];
-  /** The machines that have the job's base model. */
-  readonly cached: ReadonlySet<string>;
-  /** The energy to download the base model, and to move the job to a machine that has it. */
-  readonly downloadWh: number;
-  readonly handOverWh: number;
-  /** Since when every decision for this job has been `isDenied`. */
-  readonly deniedSinceS: number | null;
-}
+export type { QueuedJob };
+export { TUNING, type Tuning };
 
 export type Reason =
   // The job trains.
@@ -79,6 +34,7 @@ export type Reason =
   | 'nearly-done'
   // The job waits.
   | 'cleaner-later'
+  | 'asleep'
   | 'busy'
   | 'closed';
 
@@ -91,25 +47,13 @@ export interface Decision {
   /** With `cleaner-later`: the rate of the machine that the job declined, and when it most likely continues. */
   readonly declinedGPerKWh?: number;
   readonly nextS?: number;
+  /** The machine that keeps the job's state, from a pause until the job trains again. */
+  readonly pausedOn?: string | undefined;
 }
 
-/** Chosen on the first year of `npm run bench energy -- --only marginal`. */
-export const TUNING = {
-  /** A move must pay for its hand-over within this time. */
-  stayS: 40 * 60,
-  /** The shortest time on one machine. */
-  minStayS: HOUR_S / 2,
-  /** A job stops waiting when its remaining time is `margin` × its work + `reserveS`. */
-  margin: 1.1,
-  reserveS: 3 * HOUR_S,
-  /** The weight of other jobs in the competition for clean machines. */
-  competition: 0.2,
-  /** Jobs stop waiting when the work that is due by some deadline exceeds this share of the fleet's usual spare time. */
-  maxBacklog: 0.7,
-};
-export type Tuning = Readonly<typeof TUNING>;
-
 export const MAX_DENIED_S = 6 * HOUR_S;
+/** At this load, other jobs would use the clean hours anyway, so a wait only adds its overhead. */
+const FULL_LOAD = 0.75;
 /** A further island must add this share of its own speed. */
 const MIN_GAIN = 0.1;
 /** A job gives up a further island only if it has this much speed to spare without it. */
@@ -173,20 +117,20 @@ class Round {
   readonly #nowS: number;
   readonly #tuning: Tuning;
   readonly #claims: readonly Claim[];
-  readonly #demand: number;
+  readonly #prices: TokenPrices;
   /** Jobs whose deadline is no later than this must not wait, or the fleet would fall behind. */
   readonly #congestedUntilS: number;
   /** The jobs on each machine's islands. */
   readonly #users = new Map<Machine, Claim[]>();
   readonly #placed = new Set<string>();
-  readonly #cleaner: { readonly claim: Claim; readonly gPerToken: number; readonly speeds: readonly number[] }[] = [];
 
   constructor(jobs: readonly QueuedJob[], nowS: number, load: number, tuning: Tuning) {
     this.#nowS = nowS;
     this.#tuning = tuning;
     this.#claims = jobs.map((job) => this.#claimOf(job));
-    this.#demand = this.#claims.reduce((sum, { job, fits }) => sum + (fits.length > 0 ? job.minIslands : 0), 0);
-    this.#congestedUntilS = congestedUntilS(this.#claims, nowS, tuning.maxBacklog * (1 - load));
+    const demand = this.#claims.reduce((sum, { job, fits }) => sum + (fits.length > 0 ? job.minIslands : 0), 0);
+    this.#prices = new TokenPrices(nowS, tuning, demand);
+    this.#congestedUntilS = congestedUntilS(this.#claims, nowS, load, tuning);
     for (const claim of this.#claims)
       for (const { machine } of claim.job.holds) {
         const fit = claim.fits.find((each) => each.machine.id === machine);
@@ -224,7 +168,9 @@ class Round {
         const trains = isOverdue ? 'overdue' : job.deadlineS === null ? 'at-once' : 'deadline';
         const reason = islands.length === 0 ? waits : trains;
         const isDenied = reason === 'busy' && (isUrgent || job.deadlineS === null);
-        return [job.id, { islands, reason, isDenied, ...decisions.get(claim) }];
+        const decision: Decision = { islands, reason, isDenied, ...decisions.get(claim) };
+        const pausedOn = pausedOnAfter(job, decision, this.#nowS);
+        return [job.id, pausedOn === undefined ? decision : { ...decision, pausedOn }];
       }),
     );
   }
@@ -294,6 +240,8 @@ class Round {
   #placeOrWait(claim: Claim): Partial<Decision> {
     const { job } = claim;
     if (this.#isSettling(claim)) return { reason: 'stays' };
+    // Only a job that cannot wait leaves its optimizer state behind.
+    if (job.isStateAsleep === true && claim.islands.length === 0) return { reason: 'asleep' };
     this.#release(claim);
     if (!this.#fill(claim, this.#ranked(claim), job.minIslands, false)) {
       this.#release(claim);
@@ -302,11 +250,10 @@ class Round {
     const speed = claim.islands.reduce((sum, { tokensPerS }) => sum + tokensPerS, 0);
     if (job.tokensLeft <= speed * this.#tuning.minStayS) return { reason: 'nearly-done' };
     if (job.deadlineS! <= this.#congestedUntilS) return { reason: 'queue' };
-    const gPerToken = claim.islands.reduce((sum, fit) => sum + this.#priceOf(claim, fit), 0) / job.minIslands;
-    const speeds = this.#cleanerThan(claim, gPerToken);
-    const { reserveS } = this.#tuning;
-    const isCovered = (byS: number): boolean =>
-      job.minIslands * totalUntil(speeds, this.#nowS, byS - reserveS) >= job.tokensLeft;
+    const gPerToken = claim.islands.reduce((sum, fit) => sum + this.#prices.now(job, fit), 0) / job.minIslands;
+    const home = claim.islands.find((fit) => isHome(job, fit));
+    const speeds = this.#prices.cleanerThan(job, claim.fits, gPerToken, home);
+    const isCovered = (byS: number): boolean => this.#prices.covers(job, speeds, byS);
     if (!isCovered(job.deadlineS!)) return { reason: 'cleanest' };
     if (job.finishByS < job.deadlineS! && !isCovered(job.finishByS)) return { reason: 'queue' };
     const declinedGPerKWh = claim.islands[0]!.machine.outlook.nowGPerKWh;
@@ -334,41 +281,6 @@ class Round {
     return moves.includes(true);
   }
 
-  #cleanerThan(claim: Claim, gPerToken: number): readonly number[] {
-    const { fits, job } = claim;
-    const known = this.#cleaner.find(
-      (each) =>
-        each.gPerToken === gPerToken &&
-        each.claim.fits === fits &&
-        !each.claim.job.suspects?.size &&
-        !job.suspects?.size &&
-        each.claim.job.handOverWh === job.handOverWh &&
-        each.claim.job.minIslands === job.minIslands,
-    );
-    if (known !== undefined) return known.speeds;
-    // The tolerance keeps rounding errors from making an equal rate look cleaner.
-    const limitOf = (fit: Fit): number =>
-      (gPerToken * (1 - 1e-6) - this.#handOverPrice(claim, fit)) / kWhPerToken(fit) - BASE_G_PER_KWH;
-    const demand = job.minIslands + this.#tuning.competition * (this.#demand - job.minIslands);
-    const speeds = cleanerSpeeds(
-      fits.filter((fit) => !isSuspect(job, fit)),
-      limitOf,
-      demand,
-    );
-    this.#cleaner.push({ claim, gPerToken, speeds });
-    return speeds;
-  }
-
-  /** gCO2e per token on a machine now, without the download of the base, which waiting would not save. */
-  #priceOf(claim: Claim, fit: Fit): number {
-    const moving = isHeld(claim.job, fit) ? 0 : this.#handOverPrice(claim, fit);
-    return (fit.machine.outlook.nowGPerKWh + BASE_G_PER_KWH) * kWhPerToken(fit) + moving;
-  }
-
-  #handOverPrice({ job }: Claim, { machine, tokensPerS }: Fit): number {
-    return gramsOf(job.handOverWh, machine) / (tokensPerS * this.#tuning.stayS);
-  }
-
   /** The open machines, suspects last. With a deadline, they rank by emissions per token and then by price. */
   #ranked(claim: Claim): Fit[] {
     const { job } = claim;
@@ -380,7 +292,7 @@ class Round {
     const download = ({ machine }: Fit): number =>
       cached.has(machine.id) ? 0 : gramsOf(downloadWh, machine) / Math.max(1, tokensLeft);
     return open
-      .map((fit) => ({ fit, price: this.#priceOf(claim, fit) + download(fit) }))
+      .map((fit) => ({ fit, price: this.#prices.now(job, fit) + download(fit) }))
       .sort((a, b) => bySuspicion(a.fit, b.fit) || a.price - b.price || a.fit.microPerToken - b.fit.microPerToken)
       .map(({ fit }) => fit);
   }
@@ -464,17 +376,30 @@ class Round {
  * The latest deadline by which too much work is due: the feasibility test of earliest-deadline-first scheduling, with
  * room for the jobs that are still to come. A job's work counts in the time that all of its machines together would need.
  */
-function congestedUntilS(claims: readonly Claim[], nowS: number, maxShare: number): number {
+function congestedUntilS(claims: readonly Claim[], nowS: number, load: number, { maxBacklog }: Tuning): number {
+  const maxShare = maxBacklog * (1 - load);
   const due = claims.filter(({ job, fits }) => job.deadlineS !== null && fits.length > 0);
   const fleetSpeeds = new Map<readonly Fit[], number>();
   let [workS, untilS] = [0, Number.NEGATIVE_INFINITY];
   for (const { job, fits } of due.sort((a, b) => a.job.deadlineS! - b.job.deadlineS!)) {
     if (!fleetSpeeds.has(fits)) fleetSpeeds.set(fits, meanFleetSpeed(fits));
     workS += job.tokensLeft / fleetSpeeds.get(fits)!;
-    // The first job has no competitor, and its own margin decides.
-    if (job !== due[0]!.job && workS > maxShare * (job.deadlineS! - nowS)) untilS = job.deadlineS!;
+    // The first job has no competitor, and its own margin decides, unless others are bound to arrive.
+    if ((job !== due[0]!.job || load >= FULL_LOAD) && workS > maxShare * (job.deadlineS! - nowS))
+      untilS = job.deadlineS!;
   }
   return untilS;
+}
+
+/** A job that waits for cleaner hours pauses in place. One that loses its machine is likely to move, and uploads its state. */
+function pausedOnAfter(job: QueuedJob, { reason, nextS }: Decision, nowS: number): string | undefined {
+  const { holds, fits, pausedOn, resumeWh } = job;
+  if (!holds.some(({ isWorking }) => isWorking)) return pausedOn;
+  const held = fits.find((fit) => isHeld(job, fit));
+  if (reason !== 'cleaner-later' || holds.length > 1 || held === undefined || resumeWh === undefined) return undefined;
+  // Outside its owner's hours, the machine could neither resume the job nor pass it on.
+  const chance = held.chances?.[Math.floor(nextS! / HOUR_S) - Math.floor(nowS / HOUR_S)] ?? 1;
+  return chance >= 0.5 ? held.machine.id : undefined;
 }
 
 const hasSpare = ({ job, islands }: Claim): boolean =>
@@ -489,12 +414,5 @@ function isSpareFor(claim: Claim, user: Claim, fit: Fit): boolean {
   return working.length !== 1 || working[0]!.machine !== fit.machine;
 }
 
-const isSuspect = ({ suspects }: QueuedJob, { machine }: Fit): boolean => suspects?.has(machine.id) === true;
-
-const isHeld = ({ holds }: QueuedJob, { machine }: Fit): boolean => holds.some((hold) => hold.machine === machine.id);
-
 const isStateless = ({ holds }: QueuedJob, { machine }: Fit): boolean =>
   holds.some((hold) => hold.machine === machine.id && hold.isStateless === true);
-
-/** Overheads are mostly the network's and the server's, so a machine's clean hour does not make them free. */
-const gramsOf = (wh: number, { outlook }: Machine): number => (wh / 1000) * (outlook.meanGPerKWh + BASE_G_PER_KWH);

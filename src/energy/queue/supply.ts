@@ -1,7 +1,7 @@
 import { LIFECYCLE_G_PER_KWH } from '../accounting/intensity.ts';
 import { HOUR_S, OUTLOOK_HOURS, type Outlook, outlookHour, SCENARIOS } from './outlook.ts';
 
-/** The machines that could train a job, and how much they can train before its deadline. */
+/** Jobs, the machines that could train them, and how much they can train before a deadline. */
 
 export interface Machine {
   readonly id: string;
@@ -9,7 +9,13 @@ export interface Machine {
   readonly islands: number;
   /** Power of one island while it trains. */
   readonly watts: number;
+  /** Its power without a job: asleep, or idle if it cannot sleep. The machine draws that whenever the job trains. */
+  readonly standbyWatts?: number;
   readonly outlook: Outlook;
+  /** Equal for machines whose rates come from the same source and zone. */
+  readonly grid?: string | undefined;
+  /** Whether its rate is only an assumed constant, for which no job waits. */
+  readonly hasNoSignal?: boolean;
 }
 
 /** A machine that meets a job's requirements. */
@@ -23,8 +29,59 @@ export interface Fit {
   readonly chances?: ArrayLike<number> | undefined;
 }
 
+export interface QueuedJob {
+  readonly id: string;
+  readonly tokensLeft: number;
+  /** The job may take this many times as long as the machines' speeds suggest. */
+  readonly uncertainty: number;
+  /** Null: the job wants a machine at once, whatever it emits. */
+  readonly deadlineS: number | null;
+  /** The job waits for cleaner hours only if they end it by this time, which may leave room for jobs behind it. */
+  readonly finishByS: number;
+  /** The job trains only if it has this many islands, such as a learner and a rollout island. */
+  readonly minIslands: number;
+  readonly maxIslands: number;
+  /** False if a move would lose the job's optimizer state. It then keeps its islands, except stateless ones. */
+  readonly mayMove: boolean;
+  /** The critical batch size, in islands (`schedule/returns.ts`). */
+  readonly criticalIslands: number;
+  /** The remaining budget divided by the remaining tokens. */
+  readonly maxMicroPerToken: number;
+  /** Without a deadline, best first. Jobs with equal requirements should share one array, which saves computation. */
+  readonly fits: readonly Fit[];
+  /** Machines that may not work. The job uses them only while no other is free. */
+  readonly suspects?: ReadonlySet<string>;
+  /** Whether the limits on running jobs allow this one, given the IDs of the jobs that have islands. */
+  readonly mayStart?: ((placed: ReadonlySet<string>) => boolean) | undefined;
+  /** The islands that the job has now. A stateless one, such as a rollout island, can be replaced without a hand-over. */
+  readonly holds: readonly {
+    readonly machine: string;
+    readonly sinceS: number;
+    readonly isStateless?: boolean;
+    /** Whether the island has loaded the model and trains. */
+    readonly isWorking?: boolean;
+  }[];
+  /** The machines that have the job's base model. */
+  readonly cached: ReadonlySet<string>;
+  /** The energy to download the base model, and to move the job to a machine that has it. */
+  readonly downloadWh: number;
+  readonly handOverWh: number;
+  /** The energy to pause, and to resume on the same machine. Undefined if the job cannot pause in place. */
+  readonly resumeWh?: number | undefined;
+  /** The machine that keeps the job's state, and whether it sleeps. */
+  readonly pausedOn?: string | undefined;
+  readonly isStateAsleep?: boolean;
+  /** Since when every decision for this job has been `isDenied`. */
+  readonly deniedSinceS: number | null;
+}
+
+export const isSuspect = ({ suspects }: QueuedJob, { machine }: Fit): boolean => suspects?.has(machine.id) === true;
+
+export const isHeld = ({ holds }: QueuedJob, { machine }: Fit): boolean =>
+  holds.some((hold) => hold.machine === machine.id);
+
 /**
- * A machine that sleeps between jobs wakes after this long to ask for work. Each wake-up costs as much energy as 40
+ * Without a plan, a machine that sleeps between jobs wakes after this long to ask for work. Each wake-up costs as much energy as 40
  * minutes of sleep. Chosen on the first year of `npm run bench energy -- --only marginal`.
  */
 export const SLEEP_POLL_S = 0.75 * HOUR_S;
@@ -33,6 +90,13 @@ export const SLEEP_POLL_S = 0.75 * HOUR_S;
 export const BASE_G_PER_KWH = LIFECYCLE_G_PER_KWH['solar-rooftop'];
 
 export const kWhPerToken = ({ machine, tokensPerS }: Fit): number => machine.watts / (3.6e6 * tokensPerS);
+
+/** At most this share of a machine's power counts as standby, so that a false claim cannot make its tokens free. */
+const MAX_STANDBY_SHARE = 0.5;
+
+/** What training adds to the energy that the machine uses anyway. Only this part can move to another hour. */
+export const addedKWhPerToken = (fit: Fit): number =>
+  kWhPerToken(fit) * (1 - Math.min(MAX_STANDBY_SHARE, (fit.machine.standbyWatts ?? 0) / fit.machine.watts));
 
 /** The sum of an hourly rate, which is given per second, from now until `untilS`. */
 export function totalUntil(perS: ArrayLike<number>, nowS: number, untilS: number): number {
@@ -68,8 +132,14 @@ export const meanFleetSpeed = (fits: readonly Fit[]): number =>
  *
  * @param limitOf the highest emission rate at which a machine is below that limit, g/kWh
  * @param demand the islands that all jobs want together. They share the clean machines equally.
+ * @param doubt the discount on an hour that is cleaner in hardly any scenario. One that is cleaner in all counts fully.
  */
-export function cleanerSpeeds(fits: readonly Fit[], limitOf: (fit: Fit) => number, demand: number): readonly number[] {
+export function cleanerSpeeds(
+  fits: readonly Fit[],
+  limitOf: (fit: Fit) => number,
+  demand: number,
+  doubt = 0,
+): readonly number[] {
   const [islands, speeds] = [ISLANDS.fill(0), SPEEDS.fill(0)];
   for (const { rates, limit, chances, count, tokensPerS } of groupsOf(fits, limitOf))
     for (let hour = 0; hour < OUTLOOK_HOURS; hour++) {
@@ -83,8 +153,12 @@ export function cleanerSpeeds(fits: readonly Fit[], limitOf: (fit: Fit) => numbe
   const expected: number[] = [];
   for (let at = 0; at < speeds.length; ) {
     let sum = 0;
-    for (const end = at + SCENARIOS; at < end; at++) sum += speeds[at]! / Math.max(islands[at]!, demand);
-    expected.push(sum / SCENARIOS);
+    let misses = 0;
+    for (const end = at + SCENARIOS; at < end; at++) {
+      sum += speeds[at]! / Math.max(islands[at]!, demand);
+      misses += Number(islands[at] === 0);
+    }
+    expected.push((sum / SCENARIOS) * (1 - (doubt * misses) / SCENARIOS));
   }
   return expected;
 }

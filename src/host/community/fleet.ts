@@ -7,18 +7,18 @@ import { fittingIn, screen, workPriceMicro } from '../../market/core/matching/sc
 import type { Lease, Market, Offer } from '../../market/core/model/state.ts';
 import { type OrderRequirements, speedFor, type Window } from '../../market/core/model/terms.ts';
 import type { Preference } from '../../protocol/run-file/market.ts';
-import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 import { ALWAYS } from './daily-hours.ts';
 import { correctionOf, withSamples } from './measured-speeds.ts';
+import { signalOf } from './offer-signal.ts';
 import type { SavedFleet, SpeedSample } from './placer-memory.ts';
 
 /** The market's offers as the scheduler's machines. It remembers each provider's recent emission rates and speeds. */
 
 /** A provider without windows that has gone silent may be asleep between two polls. It counts as supply for this long. */
 const ASLEEP_S = 2 * SLEEP_POLL_S;
+/** A machine that has missed its planned wake-up by this long may never return. */
+const LATE_S = 1_200;
 const FORGET_S = 15 * DAY_HOURS * HOUR_S;
-/** Providers renew their offers at least every 15 minutes. An older rate is replaced by the offer's forecast. */
-const FRESH_S = 1_200;
 /** An offer has windows for two days, the last of which is assumed to repeat. */
 const OFFERED_HOURS = 48;
 /** A job leaves this long before a window ends, which is the time to upload the state of an 8 B model's adapter. */
@@ -29,6 +29,8 @@ const MAX_FITS = 200;
 export interface Provided extends Machine {
   readonly offer: Offer;
   readonly isPresent: boolean;
+  /** The end of a sleep that the server has planned. */
+  readonly wakeAtS?: number | undefined;
   readonly isMarginal: boolean;
   readonly reliability: number;
   readonly samples: readonly SpeedSample[];
@@ -51,17 +53,10 @@ interface Known {
   /** Absent until the provider is seen after a restart. */
   readonly offer?: Offer;
   readonly seenS: number;
+  /** The last rate that other machines have reported for its grid since then. */
+  readonly gridGPerKWh?: number;
   readonly history: EmissionsHistory;
   readonly samples: readonly SpeedSample[];
-}
-
-/** An earlier version's `gPerKWh` counts exportable solar power as clean, so it is not used. */
-function signalOf({ terms: { emissions }, updatedS }: Offer, nowS: number) {
-  if (emissions === undefined) return { nowGPerKWh: WORLD_AVERAGE_G_PER_KWH };
-  const past = Math.max(0, Math.floor((nowS - emissions.fromS) / HOUR_S));
-  const forecastGPerKWh = emissions.gPerKWh.slice(past);
-  const nowGPerKWh = (nowS - updatedS > FRESH_S ? forecastGPerKWh[0] : null) ?? emissions.nowGPerKWh;
-  return { nowGPerKWh, forecastGPerKWh, curtailedShare: emissions.curtailedShare.slice(past) };
 }
 
 const isInWindow = (windows: readonly Window[], nowS: number): boolean =>
@@ -70,6 +65,18 @@ const isInWindow = (windows: readonly Window[], nowS: number): boolean =>
 export class Fleet {
   #load = new RecentLoad();
   readonly #providers = new Map<string, Known>();
+  /** The last wake-up that was planned for each provider. */
+  readonly wakeTimes = new Map<string, number>();
+  /** Whether a provider has stopped polling. The market lists its offer for some minutes longer. */
+  isSilent: (provider: string) => boolean = () => false;
+
+  /** Undefined unless the machine sleeps by the server's plan, and is expected to return. */
+  sleepsUntilS(market: Market, provider: string, nowS: number): number | undefined {
+    const wakeAtS = this.wakeTimes.get(provider);
+    if (wakeAtS === undefined || nowS > wakeAtS + LATE_S) return undefined;
+    const hasLease = market.leases.of(provider).some(({ life }) => life.state !== 'closed');
+    return market.offers.get(provider) === undefined || (this.isSilent(provider) && !hasLease) ? wakeAtS : undefined;
+  }
 
   get load(): RecentLoad {
     return this.#load;
@@ -80,6 +87,7 @@ export class Fleet {
       id,
       samples,
       seenS,
+      wakeAtS: this.wakeTimes.get(id),
       rates: history.save(nowS),
     }));
     return { savedS: nowS, load: this.#load.share, providers };
@@ -87,37 +95,57 @@ export class Fleet {
 
   restore({ savedS, load, providers }: SavedFleet): void {
     this.#load = new RecentLoad(load);
-    for (const { id, seenS, rates, samples } of providers)
+    for (const { id, seenS, wakeAtS, rates, samples } of providers) {
       this.#providers.set(id, { seenS, samples, history: EmissionsHistory.restore(rates, savedS) });
+      if (wakeAtS !== undefined) this.wakeTimes.set(id, wakeAtS);
+    }
   }
 
   /** Records the current rates and load, and the speeds of the jobs' leases, also while no job waits. */
   observe(market: Market, leasesOf: (provider: string) => readonly Lease[], nowS: number): void {
+    const reports = new Map<string, number[]>();
     for (const [provider, offer] of market.offers.entries()) {
+      if (this.sleepsUntilS(market, provider, nowS) !== undefined) continue;
+      const grid = offer.terms.emissions?.grid;
+      if (grid !== undefined) reports.set(grid, [...(reports.get(grid) ?? []), signalOf(offer, nowS).nowGPerKWh]);
       const { history = new EmissionsHistory(), samples = [] } = this.#providers.get(provider) ?? {};
       history.record(nowS, signalOf(offer, nowS).nowGPerKWh);
       this.#providers.set(provider, { offer, seenS: nowS, history, samples: withSamples(samples, leasesOf(provider)) });
     }
-    const present = [...this.#providers.values()].flatMap(({ offer, seenS }) =>
-      offer !== undefined && nowS - seenS <= ASLEEP_S ? [offer] : [],
+    // A sleeping machine has the rate of its neighbors. The median limits the effect of a false report.
+    for (const [provider, known] of this.#providers) {
+      const rates = known.seenS < nowS ? reports.get(known.offer?.terms.emissions?.grid ?? '') : undefined;
+      if (rates === undefined) continue;
+      const gridGPerKWh = rates.sort((a, b) => a - b)[rates.length >> 1]!;
+      known.history.record(nowS, gridGPerKWh);
+      this.#providers.set(provider, { ...known, gridGPerKWh });
+    }
+    const present = [...this.#providers].flatMap(([provider, { offer, seenS }]) =>
+      offer !== undefined && (nowS - seenS <= ASLEEP_S || this.sleepsUntilS(market, provider, nowS)) ? [offer] : [],
     );
     this.load.record(
       nowS,
       market.leases.of('active').reduce((sum, { islands, beganS }) => sum + (beganS <= nowS ? islands : 0), 0),
       present.reduce((sum, { terms }) => sum + (isInWindow(terms.windows, nowS) ? terms.islands : 0), 0),
     );
-    for (const [provider, { seenS }] of this.#providers) if (nowS - seenS > FORGET_S) this.#providers.delete(provider);
+    for (const [provider, { seenS }] of this.#providers)
+      if (nowS - seenS > FORGET_S) for (const known of [this.#providers, this.wakeTimes]) known.delete(provider);
   }
 
   /** @param takenOf the islands of a provider that the scheduler cannot assign */
   supply(market: Market, nowS: number, takenOf: (provider: string) => number = () => 0): Supply {
+    const sleeps = (provider: string): boolean => this.sleepsUntilS(market, provider, nowS) !== undefined;
     const asleep = [...this.#providers].flatMap(([provider, { offer, seenS }]) =>
-      nowS - seenS <= ASLEEP_S && offer?.terms.windows.length === 0 ? [[provider, offer] as const] : [],
+      offer !== undefined && (sleeps(provider) || (nowS - seenS <= ASLEEP_S && offer.terms.windows.length === 0))
+        ? [[provider, offer] as const]
+        : [],
     );
     const offers = new Map([...asleep, ...market.absentOffers.entries(), ...market.offers.entries()]);
     const machines = [...offers].map(([id, offer]): Provided => {
-      const { islands, watts, emissions } = offer.terms;
-      const { history = new EmissionsHistory(), samples = [] } = this.#providers.get(id) ?? {};
+      const { islands, watts, emissions, standby } = offer.terms;
+      const { history = new EmissionsHistory(), samples = [], gridGPerKWh } = this.#providers.get(id) ?? {};
+      const signal = signalOf(offer, nowS);
+      const isPresent = market.offers.get(id) !== undefined && !sleeps(id);
       return {
         id,
         offer,
@@ -126,9 +154,16 @@ export class Fleet {
         // A claim of no power would make every token free.
         watts: Math.max(1, watts),
         islands: Math.max(0, islands - takenOf(id)),
-        outlook: history.outlook(nowS, signalOf(offer, nowS)),
-        isPresent: market.offers.get(id) !== undefined,
-        isMarginal: emissions?.signal === 'marginal',
+        standbyWatts: (standby?.sleeps ? standby.sleepW : standby?.idleW) ?? 0,
+        outlook: history.outlook(
+          nowS,
+          isPresent ? signal : { ...signal, nowGPerKWh: gridGPerKWh ?? signal.nowGPerKWh },
+        ),
+        grid: emissions?.grid,
+        hasNoSignal: signal.kind === 'none' && !signal.curtailedShare?.some((share) => share > 0),
+        isPresent,
+        wakeAtS: this.sleepsUntilS(market, id, nowS),
+        isMarginal: signal.kind === 'marginal',
       };
     });
     return new Supply(market, machines, nowS);
@@ -138,13 +173,13 @@ export class Fleet {
 /** The machines at one moment. */
 export class Supply {
   readonly #market: Market;
-  readonly #machines: readonly Provided[];
+  readonly machines: readonly Provided[];
   readonly #nowS: number;
   readonly #fits = new Map<string, readonly OfferFit[]>();
 
   constructor(market: Market, machines: readonly Provided[], nowS: number) {
     this.#market = market;
-    this.#machines = machines;
+    this.machines = machines;
     this.#nowS = nowS;
   }
 
@@ -153,7 +188,7 @@ export class Supply {
     const key = prefer + JSON.stringify(wants);
     const fits =
       this.#fits.get(key) ??
-      this.#machines
+      this.machines
         .flatMap((machine) => this.#fitOf(machine, wants) ?? [])
         .sort(
           (a, b) =>
@@ -175,11 +210,16 @@ export class Supply {
     const { time, cost } = correctionOf(this.#market, machine.id, machine.samples, speedFor(terms, wants));
     const priceOf = ({ perHourMicro }: Pick<Window, 'perHourMicro'>): number =>
       (cost * workPriceMicro(terms, wants, perHourMicro)) / 1e6;
+    const backS = machine.isPresent ? nowS : machine.wakeAtS && Math.max(nowS + 1, machine.wakeAtS);
+    const afterSleep = (each: OfferFit['windows'][number]) =>
+      machine.isPresent || backS === undefined ? each : { ...each, fromS: Math.max(each.fromS, backS) };
     return {
       machine,
       windows: windows
-        .filter(({ fromS, untilS }) => fromS > nowS || (machine.isPresent && nowS + LEAVE_S < untilS))
-        .map((each) => ({ ...each, ...(terms.windows.length === 0 && ALWAYS), microPerToken: priceOf(each) })),
+        .filter(({ fromS, untilS }) => fromS > (backS ?? nowS) || (backS !== undefined && backS + LEAVE_S < untilS))
+        .map((each) =>
+          afterSleep({ ...each, ...(terms.windows.length === 0 && ALWAYS), microPerToken: priceOf(each) }),
+        ),
       tokensPerS: speedFor(terms, wants) / time,
       microPerToken: priceOf(current ?? expected),
       isOpen: machine.isPresent && current !== undefined,

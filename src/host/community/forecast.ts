@@ -3,6 +3,7 @@ import { placeJobs, type QueuedJob, uncertaintyOf } from '../../energy/queue/pla
 import type { Hours } from '../../market/core/model/terms.ts';
 import { rangeAt } from './daily-hours.ts';
 import type { OfferFit } from './fleet.ts';
+import { locationBasedRate } from './offer-signal.ts';
 
 /** Predicts when jobs train and what they cost, by running `placeJobs` ahead in time, on the mean emission rates. Pure. */
 
@@ -30,6 +31,8 @@ export interface Forecast {
   readonly first: OfferFit;
   /** The emissions at the intensity of the machines' own power, as a run's report counts them. */
   readonly attributionalG: number;
+  /** Whether every machine that trains has a marginal rate. */
+  readonly isMarginal: boolean;
 }
 
 /** A machine as the scheduler sees it in a later hour, if the rates turn out as their mean. */
@@ -64,9 +67,9 @@ export function forecastOf(
   const outlooks = new Map(
     queue.flatMap(({ fits }) => (views ? fits : [])).map(({ machine }) => [machine.id, machine.outlook]),
   );
-  const total = { islands: 0, costMicro: 0, energyWh: 0, gCO2e: 0, attributionalG: 0 };
+  const total = { islands: 0, costMicro: 0, energyWh: 0, gCO2e: 0, attributionalG: 0, isMarginal: true };
   let start: Pick<Forecast, 'startsAtS' | 'first'> | undefined;
-  let jobs = queue.map((job) => ({ ...job, deniedSinceS: null, trainedS: 0 }));
+  let jobs = queue.map((job) => ({ ...job, deniedSinceS: null, isStateAsleep: false, trainedS: 0 }));
   for (let atS = span.fromS; atS < span.untilS; ) {
     const minUntilS = atS + RESOLUTION * (atS - nowS);
     // A job with a deadline decides again whenever the rates change.
@@ -100,6 +103,7 @@ export function forecastOf(
     const quoted = jobs.filter(({ isQuoted }) => isQuoted).flatMap(islandsOf);
     total.islands = Math.max(total.islands, quoted.length);
     for (const fit of quoted) {
+      total.isMarginal &&= fit.machine.isMarginal;
       start ??= { startsAtS: atS, first: fit };
       for (let hour = Math.floor(atS / HOUR_S); hour * HOUR_S < untilS; hour++) {
         const { chance, gPerKWh } = fit.windows[0]!;
@@ -109,7 +113,9 @@ export function forecastOf(
         total.energyWh += wh;
         total.gCO2e +=
           (wh * meanRate(outlooks.get(fit.machine.id) ?? fit.machine.outlook, hourOf(hour * HOUR_S))) / 1000;
-        total.attributionalG += (wh * gPerKWh) / 1000;
+        // The window may repeat an offered one on a later day.
+        const terms = { ...fit.machine.offer.terms, windows: [], gPerKWh };
+        total.attributionalG += (wh * locationBasedRate({ terms }, hour * HOUR_S)) / 1000;
       }
     }
     jobs = jobs

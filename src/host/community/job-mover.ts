@@ -7,8 +7,10 @@ import { LEAVE_S } from './fleet.ts';
 /** What the mover uses of a run. */
 export interface HandOverRun {
   limit(maxIslands: number): void;
-  /** Resolves once the work and the optimizer state of a lease's islands are stored. */
-  relieve(lease: LeaseView): Promise<void>;
+  /** Resolves once the work and the optimizer state of a lease's islands are stored: with `inPlace`, on their machine. */
+  relieve(lease: LeaseView, inPlace?: boolean): Promise<void>;
+  /** Whether only the machine on which the run has paused has its optimizer state. */
+  isStateAway?(): Promise<boolean>;
   recall(lease: LeaseView): void;
   /** Whether the lease's islands may work on while their successors load. */
   mayOverlap(lease: LeaseView): boolean;
@@ -20,6 +22,8 @@ const CHECK_MS = 10_000;
 /** The old island keeps training while the new provider bids, and then while its island downloads the base. */
 const BID_TIMEOUT_MS = 20_000;
 const DOWNLOAD_TIMEOUT_MS = 1_800_000;
+/** Nine times what an 8 B model's optimizer state needs at 20 Mbit/s. */
+const DELIVERY_TIMEOUT_MS = 600_000;
 
 const keyOf = (providers: readonly string[] = []): string => providers.toSorted().join();
 
@@ -28,6 +32,7 @@ export class JobMover {
   readonly #run: HandOverRun | undefined;
   readonly #signal: AbortSignal;
   #providers: readonly string[];
+  #pausedOn: string | undefined;
   #moving: Promise<void> | undefined;
   #checked = { key: '', atMs: Number.NEGATIVE_INFINITY };
   /** Whether an island that stays may have been relieved, by a move that failed or by an earlier process. */
@@ -44,9 +49,12 @@ export class JobMover {
     return this.#providers;
   }
 
-  /** Starts a move if one is due and none is under way. A move that the market refuses is repeated at a later call. */
-  follow(providers: readonly string[], client: MarketClient): Promise<void> {
-    this.#providers = providers;
+  /**
+   * Starts a move if one is due and none is under way. A move that the market refuses is repeated at a later call.
+   * @param pausedOn the provider that keeps the job's state through a pause
+   */
+  follow(providers: readonly string[], client: MarketClient, pausedOn?: string): Promise<void> {
+    [this.#providers, this.#pausedOn] = [providers, pausedOn];
     const isDue = keyOf(providers) !== this.#checked.key || performance.now() - this.#checked.atMs > CHECK_MS;
     if (this.#moving !== undefined || !isDue) return Promise.resolve();
     this.#moving = this.#move(providers, client)
@@ -79,11 +87,25 @@ export class JobMover {
       }
       if (keyOf(providers) !== keyOf(this.#providers) || this.#signal.aborted) return;
       this.#mayBeRelieved = true;
-      await Promise.all(leaving.map((lease) => run.relieve(lease)));
+      const inPlace = providers.length === 0 ? this.#pausedOn : undefined;
+      await Promise.all(leaving.map((lease) => run.relieve(lease, lease.provider === inPlace)));
     }
+    if (isChanged && staying.length === 0 && !(await this.#untilDelivered(providers))) return;
     if (isChanged && !this.#signal.aborted)
       await client.send({ kind: 'assign', group, providers: [...providers], finishesRounds: run === undefined });
     this.#checked = { key: keyOf(providers), atMs: performance.now() };
+  }
+
+  /** A job that leaves the machine of its pause waits for that machine's upload. @returns whether the move still holds */
+  async #untilDelivered(providers: readonly string[]): Promise<boolean> {
+    const untilMs = performance.now() + DELIVERY_TIMEOUT_MS;
+    const isLeaving = (): boolean =>
+      providers.length > 0 && this.#pausedOn !== undefined && !providers.includes(this.#pausedOn);
+    while (isLeaving() && performance.now() < untilMs && (await this.#run?.isStateAway?.())) {
+      await sleep(POLL_MS, undefined, { signal: this.#signal }).catch(() => {});
+      if (this.#signal.aborted || keyOf(providers) !== keyOf(this.#providers)) return false;
+    }
+    return true;
   }
 
   async #untilLoaded(

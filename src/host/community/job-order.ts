@@ -44,7 +44,9 @@ function handOverOf(source: RunSource): HandOverRun | undefined {
   return (
     control && {
       limit: control.limit,
-      relieve: async (lease) => void (await Promise.all(namesOf(lease).map(control.relieve))),
+      relieve: async (lease, inPlace) =>
+        void (await Promise.all(namesOf(lease).map((name) => control.relieve(name, inPlace)))),
+      isStateAway: control.isStateAway,
       recall: (lease) => namesOf(lease).forEach(control.recall),
       mayOverlap: () => true,
     }
@@ -86,7 +88,7 @@ export class JobOrder {
   /** Follows the scheduler's latest decision. */
   async follow(job: JobRecord): Promise<void> {
     if (this.#client !== undefined && job.placement !== undefined)
-      await this.#mover.follow(providersOf(job), this.#client);
+      await this.#mover.follow(providersOf(job), this.#client, job.placement.pausedOn);
   }
 
   /** Stops attending to the order. Its leases stay open, so that their islands keep their rounds through a restart. */

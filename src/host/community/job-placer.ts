@@ -17,6 +17,8 @@ import { type Forecast, type ForecastJob, forecastOf } from './forecast.ts';
 import { holdsOf, isDone, isOrdering, priceLimitOf } from './job-demand.ts';
 import { type JobRecord, sharingOf } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
+import { MachinePlans } from './machine-plans.ts';
+import { waitingBasisOf } from './offer-signal.ts';
 import { explain, type Placement, providersOf } from './placement.ts';
 import type { PlacerMemory } from './placer-memory.ts';
 import { type QueueState, queueOf, requirementsOf, tokensLeftOf } from './queue.ts';
@@ -60,6 +62,7 @@ export interface Prospect {
 export class JobPlacer {
   readonly health = new FleetHealth();
   readonly #fleet = new Fleet();
+  readonly plans = new MachinePlans(this.#fleet);
   readonly #meter = new FootprintMeter();
   #placements: Schedule['placements'] = new Map();
   #deniedSinceS = new Map<string, number>();
@@ -67,6 +70,11 @@ export class JobPlacer {
   readonly #earlyUntilS = new Map<string, number>();
   /** The providers that have loaded each base model, for the `MAX_BASES` latest. */
   readonly #bases = new Map<string, Set<string>>();
+
+  /** @param isSilent whether a provider has stopped polling the market */
+  constructor(isSilent?: (provider: string) => boolean) {
+    if (isSilent !== undefined) this.#fleet.isSilent = isSilent;
+  }
 
   /** The last decision for a job. */
   placementOf(id: string): Placement | undefined {
@@ -146,12 +154,30 @@ export class JobPlacer {
         limit ? waiting(limit.reason, limit.next!.what) : placementOf(each, decisions.get(each.job.id) ?? BUSY, nowS),
       );
     }
+    for (const { job, queued } of candidates) {
+      const placement = placements.get(job.id)!;
+      const { pausedOn } = decisions.get(job.id) ?? queued;
+      if (pausedOn === undefined) continue;
+      // A job that leaves a machine which cannot upload its state continues from the last backup.
+      const isLost =
+        placement.islands.length > 0 && !supply.machines.some((each) => each.id === pausedOn && each.isPresent);
+      if (!isLost) placements.set(job.id, { ...placement, pausedOn });
+    }
     this.#placements = placements;
+    const wanting = plannedOf(candidates.filter(({ job }) => isOrdering(market, job, nowS)));
+    this.plans.update(
+      market,
+      {
+        ...{ machines: supply.machines, jobs: wanting.map(({ queued }) => queued), decisions },
+        placements: new Map(candidates.map(({ job }) => [job.account, placements.get(job.id)!])),
+      },
+      nowS,
+    );
     // A parked job never starts early: it would take the place again that it has given up.
     const mayStartEarly = (job: JobRecord): boolean => job.isParked !== true && !starting.includes(job);
     const soon = queue.some(mayStartEarly)
       ? placedSoon(
-          plannedOf(candidates.filter(({ job }) => isOrdering(market, job, nowS))),
+          wanting,
           (job, placed) =>
             starting.includes(job) ||
             job.stage === 'running' ||
@@ -227,6 +253,7 @@ export class JobPlacer {
     return {
       ...this.#fleet.save(nowS),
       bases,
+      rushedAtS: this.plans.rushedAtS,
       accounts: [...this.health.accounts],
       benchings: [...this.health.benchings],
     };
@@ -234,6 +261,7 @@ export class JobPlacer {
 
   restore(memory: PlacerMemory): void {
     this.#fleet.restore(memory);
+    this.plans.rushedAtS = memory.rushedAtS;
     for (const account of memory.accounts) this.health.accounts.add(account);
     for (const [provider, benching] of memory.benchings) this.health.benchings.set(provider, benching);
     for (const [base, providers] of memory.bases) this.#bases.set(base, new Set(providers));
@@ -252,7 +280,7 @@ export class JobPlacer {
       await store.update(job.id, () => ({ placement, ...(footprint && { footprint }) }));
       if (
         placement === undefined ||
-        placement === NOT_ORDERING ||
+        placement.reason === NOT_ORDERING.reason ||
         providersOf({ placement }).join() === providersOf(job).join()
       )
         continue;
@@ -313,6 +341,9 @@ export class JobPlacer {
     const watts = fits.reduce((sum, { machine }) => sum + machine.watts, 0) / Math.max(1, fits.length);
     const { handsOver } = sharingOf(job);
     const minIslands = typeof plan!.placeable === 'object' ? plan!.placeable.minIslands : 1;
+    // The stored placement is up to one decision behind.
+    const { pausedOn } = this.placementOf(id) ?? job.placement ?? {};
+    const loadWh = (watts * LOAD_S) / HOUR_S;
     const queued = {
       id,
       fits,
@@ -331,7 +362,11 @@ export class JobPlacer {
       maxMicroPerToken: priceLimitOf(market, job, fits),
       cached: this.#bases.get(baseOf(job)) ?? new Set(),
       downloadWh: networkWh(placeable?.baseBytes ?? 0),
-      handOverWh: networkWh(placeable?.handOverBytes ?? 0) + (watts * LOAD_S) / HOUR_S,
+      handOverWh: networkWh(placeable?.handOverBytes ?? 0) + loadWh,
+      // A pause uploads one update, which is a quarter of a long run's hand-over.
+      resumeWh: placeable?.handsOver ? networkWh(placeable.handOverBytes / 4) + loadWh : undefined,
+      pausedOn,
+      isStateAsleep: pausedOn !== undefined && this.#fleet.sleepsUntilS(market, pausedOn, nowS) !== undefined,
       deniedSinceS: this.#deniedSinceS.get(id) ?? null,
     };
     return { job, fits: all, queued, health };
@@ -383,10 +418,8 @@ function placementOf({ fits, queued, health }: Candidate, decision: Decision, no
       'The job waits: other jobs have the machines that its budget allows. To use more expensive ones, add to the budget.',
     );
   const named = islands.length === 0 ? fits : (decision.islands as readonly OfferFit[]);
-  const what = explain(
-    { ...decision, reason },
-    named.every(({ machine }) => machine.isMarginal),
-  );
+  const basisOf = (some: readonly OfferFit[]) => waitingBasisOf(some.map(({ machine }) => machine.offer));
+  const what = explain({ ...decision, reason }, basisOf(named), basisOf(fits));
   const nextS = decision.nextS ?? null;
   if (health.what === undefined) return { islands, reason, what, nextS };
   return {

@@ -28,10 +28,13 @@ const memorySchema = z.object({
     z.object({
       id: z.string(),
       seenS: z.number(),
+      wakeAtS: z.number().optional(),
       rates: z.array(z.number().nullable()),
       samples: z.array(sampleSchema).readonly().default([]),
     }),
   ),
+  /** When a job without a deadline was last seen. */
+  rushedAtS: z.number().optional(),
   /** The accounts of the jobs whose leases the market still lists. */
   accounts: z.array(z.string()).default([]),
   benchings: z.array(z.tuple([z.string(), benchingSchema])).default([]),

@@ -46,7 +46,7 @@ export class Scheduler {
   readonly budgets: Budgets;
   /** Orders the changes of each tenant's jobs that involve its credits or quotas. */
   readonly byTenant = new KeyedQueue();
-  readonly placer = new JobPlacer();
+  readonly placer = new JobPlacer((provider) => this.#market.isSilent(provider));
   readonly #services: Services;
   readonly #market: MarketHost;
   readonly #ticker: Ticker;
@@ -65,6 +65,7 @@ export class Scheduler {
     this.#services = services;
     this.#market = market;
     market.healthOf = (provider) => this.placer.health.of(provider);
+    market.planOf = (state, provider) => this.placer.plans.of(state, provider);
     market.onSupply = () => performance.now() >= this.#nextQueueMs && this.wake();
     this.budgets = new Budgets(market, services.store);
     this.#ticker = new Ticker(
@@ -284,6 +285,7 @@ export class Scheduler {
     const { starting, parking, hopeless } = await this.#market.look((market, atS) =>
       this.placer.place(market, { ...state, jobs }, atS),
     );
+    this.#market.announcePlans(this.placer.plans.changed);
     const costMs = (performance.now() - beganMs) / QUEUE_TIME_SHARE;
     const fromMs = Math.max(this.#nextQueueMs, beganMs - QUEUE_BURST_MS);
     this.#nextQueueMs = Math.min(fromMs + costMs, beganMs + 10 * TICK_MS);

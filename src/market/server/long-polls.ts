@@ -56,8 +56,11 @@ export class Watchers {
 
   /** Wakes the participants that the changed rows involve. */
   changed(changes: readonly MarketChange[]): void {
-    const concerned = new Set(changes.flatMap(concernedBy));
-    for (const key of concerned) {
+    this.wake(new Set(changes.flatMap(concernedBy)));
+  }
+
+  wake(keys: Iterable<string>): void {
+    for (const key of keys) {
       this.#versions.set(key, (this.#versions.get(key) ?? 0) + 1);
       for (const { resolve } of this.#waiting.get(key) ?? []) resolve();
     }

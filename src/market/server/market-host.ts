@@ -55,6 +55,7 @@ const MAX_RECORDS = 1_000;
 export class MarketHost {
   /** Set by the scheduler of a community server. */
   healthOf: ((provider: string) => ParticipantView['health']) | undefined;
+  planOf: ((market: Market, provider: string) => ParticipantView['plan']) | undefined;
   /** Called when a machine may have become free: a lease has closed, or an offer has changed. */
   onSupply: (() => void) | undefined;
   readonly #identity: Identity;
@@ -263,8 +264,19 @@ export class MarketHost {
     return this.look((market, nowS) => ({
       version,
       health: this.healthOf?.(by),
+      plan: this.planOf?.(market, by),
       ...participantViewOf(market, by, nowS),
     }));
+  }
+
+  /** Whether a participant has missed a long poll, as a machine does that has gone to sleep. */
+  isSilent(key: string): boolean {
+    return this.nowS - this.#heardS(key) > (2 * LONG_POLL_MS) / 1000;
+  }
+
+  /** Ends the long polls of providers whose plans have changed. */
+  announcePlans(providers: Iterable<string>): void {
+    this.#watchers.wake(providers);
   }
 
   /** The statement of a deployment's escrow, or by default of the participant's funds. */

@@ -291,6 +291,18 @@ export const participantViewSchema = z.object({
   revoked: z.array(z.object({ run: z.string(), invitations: z.array(z.string()) })).optional(),
   /** Only on a community server. */
   health: machineHealthSchema.optional(),
+  /** Only on a community server, once its scheduler has seen the machine's latest offer. */
+  plan: z
+    .object({
+      /** Until when the machine may sleep; null while it is needed. */
+      wakeAtS: z.number().nullable(),
+      /** The tenants whose jobs have paused on the machine, and those of them that now move to another. */
+      keeps: z.array(z.string()),
+      delivers: z.array(z.string()),
+      /** The share of the machine's speed that the deadlines of its jobs need. Absent without a deadline. */
+      neededSpeed: z.number().optional(),
+    })
+    .optional(),
   deployments: z.array(deployment),
   groups: z.array(group),
   orders: z.array(order),
@@ -302,6 +314,7 @@ export const participantViewSchema = z.object({
   payments: z.array(payment),
 });
 export type ParticipantView = z.output<typeof participantViewSchema>;
+export type MachinePlan = NonNullable<ParticipantView['plan']>;
 export const MAX_LIST_LENGTH = 500;
 
 export const doneSchema = z.object({ id: z.string() });

@@ -5,6 +5,7 @@ import { placeJobs, type QueuedJob } from '../../../src/energy/queue/place-jobs.
 import type { Fit } from '../../../src/energy/queue/supply.ts';
 import type { OfferFit } from '../../../src/host/community/fleet.ts';
 import { forecastOf } from '../../../src/host/community/forecast.ts';
+import { OFFER } from '../../market/world.ts';
 
 const MIDNIGHT_S = Date.UTC(2027, 0) / 1000;
 const at = (hour: number): number => MIDNIGHT_S + hour * HOUR_S;
@@ -192,7 +193,10 @@ describe('an outlook', () => {
 describe("a quote's forecast", () => {
   const always = { fromS: at(0), untilS: at(1_000) };
   const windows = [{ ...always, islands: 1, chance: 1, perHourMicro: 1, gPerKWh: 0, microPerToken: 1 }];
-  const fits = ['a', 'b'].map((id) => ({ ...fitOf(id, solarGrid), windows }) as unknown as OfferFit);
+  const fits = ['a', 'b'].map((id) => {
+    const fit = fitOf(id, solarGrid);
+    return { ...fit, machine: { ...fit.machine, offer: { terms: OFFER } }, windows } as unknown as OfferFit;
+  });
   const by = (hours: number) => {
     const job = { ...jobOf(fits, 24, hours, { maxIslands: 2 }), fits, hours: [always] };
     const quoted = { ...job, stopsAtS: Number.POSITIVE_INFINITY, isQuoted: true };

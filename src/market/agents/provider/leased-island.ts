@@ -129,6 +129,11 @@ export class LeasedIsland {
     this.#receipts = new NewReceipts(spec.folder);
   }
 
+  /** Passes the state of a job that has paused on this machine. */
+  keepIn(paused: { keep(tenant: string, spec: LeasedIslandSpec): boolean }): boolean {
+    return paused.keep(this.#lease.tenant, this.#spec);
+  }
+
   /** Whether the restart limit has been reached. */
   get isHopeless(): boolean {
     return this.#started === undefined && this.#starts >= MAX_STARTS;

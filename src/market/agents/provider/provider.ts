@@ -9,20 +9,25 @@ import { formatCredits } from '../../core/ledger/money.ts';
 import type { LeaseFault, MachineHealth } from '../../core/model/health.ts';
 import type { LeaseEnd } from '../../core/model/lifecycles.ts';
 import type { OfferTerms } from '../../core/model/terms.ts';
-import type { LeaseView, ParticipantView } from '../../server/schema.ts';
+import type { LeaseView, MachinePlan, ParticipantView } from '../../server/schema.ts';
 import { leasedIslandName } from '../island-names.ts';
 import { describeUnpaid } from '../lease-text.ts';
 import { Bidder, type BidderOptions } from './bidder.ts';
 import { Enrollment, type EnrollmentOptions } from './enrollment.ts';
 import { crashFault, diskFault } from './lease-fault.ts';
 import { LeasedIsland, type StartIsland } from './leased-island.ts';
+import { isPausedJob, PausedJobs, type PausedJobsOptions } from './paused-jobs.ts';
 import { publishedOffer } from './published-offer.ts';
 
-export interface ProviderOptions extends BidderOptions, EnrollmentOptions {
+export interface ProviderOptions extends BidderOptions, EnrollmentOptions, Pick<PausedJobsOptions, 'openLink'> {
   /** The home's name, used as the prefix of island names. */
   readonly name: string;
   /** The current offer, which changes with the solar forecast. Undefined if nothing is available in the coming days. */
   readonly offer: () => OfferTerms | undefined;
+  /** Brings the offer's rates up to date, for example after a sleep. Awaited before each offer; never rejects. */
+  readonly refresh?: () => Promise<void>;
+  /** Receives each plan of a community server. */
+  readonly onPlan?: (plan: MachinePlan) => void;
   /** Unix time until which the energy policy pauses despite the offer; undefined if training or about to. */
   readonly restsUntilS?: () => number | undefined;
   /** Holds the receipts of ended leases. Without it, they are deleted with the leases' state. */
@@ -39,6 +44,10 @@ const PAID_ENDINGS: ReadonlySet<string> = new Set<LeaseEnd>(['hours-over', 'recl
 const OFFER_INTERVAL_MS = 900_000;
 const RETRY_DELAY_MS = 5_000;
 const REPORT_INTERVAL_MS = 2_000;
+/** A longer gap on the wall clock was spent asleep. */
+const SLEPT_MS = 120_000;
+/** Several long polls. An older plan is from before a sleep or an outage. */
+const PLAN_VALID_MS = 30_000;
 /** The folder of a lease that the market no longer lists is deleted after this long without a change. */
 const ABANDONED_MS = 2 * 86_400_000;
 
@@ -48,6 +57,9 @@ export class Provider {
   readonly #islands = new Map<string, readonly LeasedIsland[]>();
   readonly #bidder: Bidder;
   readonly #enrollment: Enrollment;
+  readonly #paused: PausedJobs;
+  /** The latest answer of the market, and the wall-clock time at which it was requested. */
+  #heard: { readonly plan: ParticipantView['plan']; readonly askedMs: number } | undefined;
   /** The offer last sent, as JSON. */
   #offered = '';
   #offeredMs = Number.NEGATIVE_INFINITY;
@@ -68,6 +80,7 @@ export class Provider {
     this.#options = options;
     this.#bidder = new Bidder(options);
     this.#enrollment = new Enrollment(options);
+    this.#paused = new PausedJobs(options);
   }
 
   /** Runs until the signal is aborted and the last lease has ended. Throws only if the offer is invalid. */
@@ -77,6 +90,7 @@ export class Provider {
     let poll: Promise<ParticipantView | undefined> | undefined;
     let problem: HelioError | undefined;
     let isTidy = false;
+    let [askedMs, loopedMs] = [0, Date.now()];
     const noteLeaving = (): void => {
       this.#leavesAtS = Date.now() / 1000 + rules.noticeS;
     };
@@ -84,8 +98,16 @@ export class Provider {
     try {
       while (!(this.#isLeaving && this.#islands.size === 0)) {
         try {
+          // After a sleep, the pending poll's connection is dead, and the market has dropped the offer.
+          if (Math.abs(Date.now() - loopedMs) > SLEPT_MS && this.#islands.size === 0) {
+            poll?.catch(() => {});
+            poll = version = undefined;
+            this.#offeredMs = Number.NEGATIVE_INFINITY;
+          }
+          loopedMs = Date.now();
           if (!signal.aborted) await this.#offer();
           else if (!this.#isLeaving) await this.#leave(await client.mine());
+          if (poll === undefined) askedMs = Date.now();
           poll ??= signal.aborted ? client.mine(version) : client.news(version, signal);
           await this.#withdrawIfPaused();
           // Submit receipts while the long poll is pending.
@@ -102,6 +124,7 @@ export class Provider {
             if (!isTidy) this.#deleteAbandoned(mine);
             isTidy = true;
             version = (await this.#follow(mine)) ? undefined : mine.version;
+            this.#heard = { plan: mine.plan, askedMs };
           }
           if (problem?.code === 'HELIO-4002') say('the market is reachable again');
           problem = undefined;
@@ -132,7 +155,19 @@ export class Provider {
 
   /** Whether the machine has a lease or an open bid, and so must stay reachable. */
   get hasWork(): boolean {
-    return this.#isCommitted || this.#islands.size > 0;
+    return this.#isCommitted || this.#islands.size > 0 || this.#paused.isUploading;
+  }
+
+  /**
+   * When the server wants this machine awake again, on this machine's clock.
+   * @returns null while the server needs the machine; undefined without a current plan
+   */
+  get wakeAtMs(): number | null | undefined {
+    const { plan, askedMs = 0 } = this.#heard ?? {};
+    if (plan === undefined || Math.abs(Date.now() - askedMs) > PLAN_VALID_MS) return undefined;
+    // The server has yet to see a new rate.
+    if (JSON.stringify(this.#terms) !== this.#offered) return null;
+    return plan.wakeAtS === null ? null : 1000 * (plan.wakeAtS - this.#options.client.skewS);
   }
 
   get #terms(): OfferTerms | null {
@@ -142,6 +177,7 @@ export class Provider {
 
   /** Publishes the offer when it changes, and renews it regularly. */
   async #offer(): Promise<void> {
+    await this.#options.refresh?.();
     await this.#enrollment.redeem();
     const offer = this.#terms;
     const text = JSON.stringify(offer);
@@ -199,7 +235,16 @@ export class Provider {
     if (mine.offer !== null && terms !== null) this.#noticeCopy(mine.offer, terms);
     this.#noteHealth(mine.health);
     let isBusy = false;
-    for (const lease of own) if (await this.#followLease(lease)) isBusy = true;
+    // A job's next lease takes over the state that its last one has left.
+    const isResumed = ({ tenant, standing }: LeaseView): boolean =>
+      standing.reason === 'closed-by-tenant' &&
+      own.some((next) => next.tenant === tenant && next.standing.state !== 'closed');
+    for (const lease of own.toSorted((a, b) => Number(isResumed(b)) - Number(isResumed(a))))
+      if (await this.#followLease(lease)) isBusy = true;
+    if (mine.plan !== undefined) {
+      this.#paused.follow(mine.plan.keeps, mine.plan.delivers);
+      this.#options.onPlan?.(mine.plan);
+    }
     // The market has pruned these leases.
     for (const id of this.#islands.keys())
       if (!own.some((lease) => lease.id === id)) await this.#end(id, 'it has ended');
@@ -237,9 +282,11 @@ export class Provider {
   }
 
   /** A long outage, or a restore from a backup, leaves the checkpoints of leases that the market has forgotten. */
-  #deleteAbandoned({ leases }: ParticipantView): void {
+  #deleteAbandoned({ leases, health }: ParticipantView): void {
     const { folder } = this.#options;
     for (const id of existsSync(folder) ? readdirSync(folder) : []) {
+      // A community server says which paused jobs it still needs.
+      if (health !== undefined && isPausedJob(id)) continue;
       const changedMs = statSync(path.join(folder, id, '1'), { throwIfNoEntry: false })?.mtimeMs ?? Date.now();
       if (Date.now() - changedMs > ABANDONED_MS && !leases.some((lease) => lease.id === id)) this.#deleteState(id);
     }
@@ -256,6 +303,7 @@ export class Provider {
       if (!isOver)
         say(`lease ${id}: ${islands === 1 ? 'an island starts' : `${islands} islands start`} for the run ${run.id}`);
       this.#bidder.noteLease(lease);
+      if (!isOver) this.#paused.restore(lease.tenant, path.join(this.#folderOf(id), '1'));
       known = this.#newIslands(lease);
       this.#islands.set(id, known);
     }
@@ -304,8 +352,10 @@ export class Provider {
     const islands = this.#islands.get(id)!;
     await Promise.all(islands.map((island) => island.stop()));
     this.#islands.delete(id);
+    const isKept = islands.some((island) => island.keepIn(this.#paused));
     this.#deleteState(id);
     this.#options.say(`lease ${id}: ${why}`);
+    if (isKept) this.#options.say(`lease ${id}: the job has paused, and this machine keeps its state`);
   }
 
   /** Deletes a lease's checkpoints. Its receipts are the owner's proof of work, so they stay. */

@@ -140,9 +140,9 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     (record) => file.keep(record),
     readBatteryAccount(folder),
   );
-  const cap = site.machine.gpuPowerLimit
-    ? await GpuPower.open({ folder, machineW: site.machine.trainW, say: options.say })
-    : undefined;
+  const { gpuPowerLimit, gpuPowerSearch: searches, trainW: machineW } = site.machine;
+  const cap =
+    gpuPowerLimit || searches ? await GpuPower.open({ folder, machineW, searches, say: options.say }) : undefined;
   let isOver = false;
   const saveEnergy = writer('The energy log', options.say);
   const saveStatus = writer('The site status', options.say);

@@ -1,5 +1,6 @@
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
+import { linkCapsAt } from '../../energy/policy/index.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import { awaitGpu } from '../../engine-choice/late-gpu.ts';
 import { offeredCapabilities } from '../../engine-choice/offered-capabilities.ts';
@@ -16,6 +17,8 @@ import { formatCredits, MICRO } from '../../market/core/ledger/money.ts';
 import { MIN_LEASE_S } from '../../market/core/matching/bidding.ts';
 import { capabilityAttributes, type OfferTerms } from '../../market/core/model/terms.ts';
 import type { Reason } from '../../protocol/status.ts';
+import { openIslandLink } from '../../provider/bandwidth-limits.ts';
+import { noteNeededSpeed } from '../../provider/gpu/needed-speed.ts';
 import { readOverride } from '../../provider/inputs/manual-override.ts';
 import { FINISH_LINE } from '../../provider/last-upload.ts';
 import { isWatched, markOffered, unmarkOffered } from '../../provider/overview/live.ts';
@@ -138,6 +141,9 @@ export async function provideOnMarket(
       void copyMarketAccount(client, options.market ?? '', folder, site.location.timeZone).catch(() => {}),
     offer: () => outsideOwnersPause(offer(), readOverride(siteFolder(context.environment)), Date.now()),
     restsUntilS: () => restsUntilS(siteFolder(context.environment), Date.now()),
+    refresh: () => emissions.fresh(latest),
+    onPlan: ({ neededSpeed }) => noteNeededSpeed(siteFolder(context.environment), neededSpeed, Date.now()),
+    openLink: () => openIslandLink({}, () => linkCapsAt(latest.policy, Date.now(), latest.location.timeZone), tell),
     rules: { noticeS: notice, validS: VALID_S },
     priceFor: priceAsker(prices, client),
     folder: path.join(stateFolder(context.environment), 'leases'),
@@ -165,8 +171,10 @@ export async function provideOnMarket(
       const island = readSiteStatus(folder);
       if (provider.hasWork || (island !== undefined && island.hasEnded !== true && isRunning(island, nowMs)))
         return undefined;
-      return marketWakeMs(outsideOwnersPause(offer(), readOverride(folder), nowMs), latest.machine.sleep, nowMs);
+      const terms = outsideOwnersPause(offer(), readOverride(folder), nowMs);
+      return marketWakeMs(terms, latest.machine.sleep, nowMs, provider.wakeAtMs);
     },
+    isDismissed: () => typeof provider.wakeAtMs === 'number',
   });
   await provider.run().finally(() => Promise.all([stopRecording(), stopSleep?.()]));
   return 0;

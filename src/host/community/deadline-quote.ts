@@ -79,7 +79,7 @@ export function quoteEmissions(
   const forecast = rows.find(({ byS }) => byS === deadlineS)?.plan ?? soonest;
   const isMarginal =
     first.machine.isMarginal &&
-    [forecast, ...rows.map(({ plan }) => plan)].every((plan) => plan?.first.machine.isMarginal !== false);
+    [forecast, ...rows.map(({ plan }) => plan)].every((plan) => plan?.isMarginal !== false);
   const gramsOf = (plan: Forecast): number => (isMarginal ? plan.gCO2e : plan.attributionalG);
   return {
     forecast,

@@ -16,6 +16,8 @@ export interface Placement {
   readonly what: string;
   /** When a waiting job is expected to continue. */
   readonly nextS: number | null;
+  /** The provider that keeps the state of a paused job, until the job trains again. */
+  readonly pausedOn?: string | undefined;
 }
 
 /** The fields of a `JobRecord` for scheduling. Records of earlier versions have none of them. */
@@ -78,6 +80,7 @@ const WHY: Readonly<Record<Reason, string>> = {
   stays: 'a move would cost more than it saves',
   'nearly-done': 'too little work is left to gain from waiting',
   'cleaner-later': 'enough cleaner hours are expected before the deadline',
+  asleep: 'the machine on which it has paused is asleep',
   busy: 'other jobs have the machines that fit it',
   closed: 'every machine that fits it is asleep, offline or paused by its owner',
 };

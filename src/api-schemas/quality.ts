@@ -1,10 +1,16 @@
 import { z } from 'zod';
 import { count, known } from './fields.ts';
+import { sourceResultSchema } from './sources.ts';
 
 /** GET /v1/runs/{run}/quality: the model on held-out data, before and after training. */
 export const runQualitySchema = z.object({
   /** By ascending step, without steps that were undone. Empty in reinforcement learning. */
-  validations: z.array(z.object({ step: count, loss: z.number() })),
+  validations: z.array(
+    z.object({ step: count, loss: z.number(), sourceLosses: z.record(z.string(), z.number()).optional() }),
+  ),
+  /** Of a data mixture: its sources, and the steps at which its phases begin. */
+  sources: z.array(sourceResultSchema).optional(),
+  phaseSteps: z.array(count).optional(),
   /** `after` belongs to the saved model, or to the latest validation while the run trains. */
   scores: z.array(
     z.object({ metric: z.enum(['loss', 'perplexity', 'accuracy', 'reward']), before: known, after: known }),

@@ -41,6 +41,7 @@ export type Preparation =
       readonly targetScaling?: Scaling;
       /** Applied after `scaling`. `shape` includes its ramps. */
       readonly piecewise?: PiecewiseEncoding;
+      readonly trainingSha256?: string;
       readonly split?: SplitRule;
     }
   | ImagePreparation;

@@ -1,3 +1,4 @@
+import { sourceLossesText } from '../api-schemas/source-text.ts';
 import type { ScheduleRecord } from '../coordinator/core/schedule-state.ts';
 import type { CodeTried } from '../net/lan/opaque-server.ts';
 import { epsilonText } from '../privacy/ledger/totals.ts';
@@ -39,7 +40,7 @@ function sentenceOf(record: LiveRecord): string | undefined {
       return `merged at step ${record.runStep} (fragment ${record.fragment}, version ${record.version}): ${subject}${without(record.missing)}${spent}`;
     }
     case 'evaluation':
-      return `validation loss ${record.loss.toFixed(4)}${record.accuracy === undefined ? '' : `, ${(100 * record.accuracy).toFixed(1)} % accuracy`} at step ${record.runStep} (${integer(record.tokens)} held-out targets of the run)${record.limited === undefined ? '' : `; ${describeLimitedLoss(record.limited)}`}`;
+      return `validation loss ${record.loss.toFixed(4)}${record.accuracy === undefined ? '' : `, ${(100 * record.accuracy).toFixed(1)} % accuracy`} at step ${record.runStep} (${integer(record.tokens)} held-out targets of the run)${record.sourceLosses === undefined ? '' : `: ${sourceLossesText(record.sourceLosses)}`}${record.limited === undefined ? '' : `; ${describeLimitedLoss(record.limited)}`}`;
     case 'checkpoint':
       return `checkpoint ${record.checkpoint} is complete at step ${record.runStep}${without(record.missing)}`;
     case 'rollback':

@@ -57,13 +57,16 @@ function contentOf({ set, rows }: ExampleSubset): number[][] {
   return Array.from(rows, (row) => [...Array.from(targets(row)), ...Array.from(features(row))]);
 }
 
+/** The hash guards a resumed run against any edit of its files. */
+const withoutFileHash = <T extends object>(preparation: T): T => ({ ...preparation, trainingSha256: undefined });
+
 async function examplesOf(job: Job, folder: string, given?: Preparation) {
   const { preparation } = await prepareData(job, folder, given);
   if (preparation.kind === 'text') throw new Error('expected examples');
   const files = trustedFiles(job, folder);
   const run = await openRunExamples(job, preparation, files);
   return {
-    preparation,
+    preparation: withoutFileHash(preparation),
     heldOut: contentOf(run.heldOut()),
     shards: SHARDS.map((shard) => contentOf(run.training(shard))),
     own: contentOf(await openOwnExamples(job, preparation, files)),
@@ -177,7 +180,7 @@ describe('records', () => {
       const text = await openRunText(job, preparation, trustedFiles(job, folder), { cache: folder, onProgress() {} });
       const parts = [text.heldOut(), ...SHARDS.map((shard) => text.training(shard))];
       expect(parts.map(({ documents }) => documents.length / (job.dpo ? 2 : 1))).toEqual([6, 18, 18, 18]);
-      return [preparation, parts.map(({ tokens }) => [...tokens.read(0, tokens.length)])];
+      return [withoutFileHash(preparation), parts.map(({ tokens }) => [...tokens.read(0, tokens.length)])];
     });
   });
 

@@ -103,7 +103,12 @@ describe.runIf(IS_SOAK)('[soak] a host that verifies steps', () => {
       writeFileSync(file, text);
       return tinyRun(folder, 'tiny', { ...SHORT, data: file });
     });
-    await restartAfter(verified, () => writeFileSync(file, text.replaceAll('e', 'a')));
+    await restartAfter(verified, () => {
+      writeFileSync(file, text.replaceAll('e', 'a'));
+      // With this hash, the run would not resume.
+      const stored = path.join(verified.folder, 'preparation.json');
+      writeFileSync(stored, JSON.stringify({ ...JSON.parse(readFileSync(stored, 'utf8')), trainingSha256: undefined }));
+    });
     await said(verified, /its data has changed/);
     expect(verified.finding('attic')).toMatchObject({ refuted: null, method: 'none' });
   });

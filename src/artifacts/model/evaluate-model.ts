@@ -71,6 +71,8 @@ export interface ModelEvaluation {
   readonly metrics?: ModelMetrics;
   readonly tokens: number;
   readonly preferences?: PreferenceScores;
+  /** For the held-out data of a mixture: the losses of which `loss` is the weighted mean. */
+  readonly sourceLosses?: Readonly<Record<string, number>>;
   readonly data: readonly string[] | string;
   /** The score of each file, if there are several. */
   readonly files?: readonly { file: string | undefined; loss: number; accuracy?: number; tokens: number }[];

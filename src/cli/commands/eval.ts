@@ -1,4 +1,5 @@
 import { Option } from 'commander';
+import { sourceLossesText } from '../../api-schemas/source-text.ts';
 import { compareWithLocal } from '../../artifacts/model/compare-with-local.ts';
 import { type EvalOptions, evaluateModel, type ModelEvaluation } from '../../artifacts/model/evaluate-model.ts';
 import type { TaskOptions } from '../../data/tasks/read-task.ts';
@@ -65,6 +66,7 @@ export async function evaluate(run: string, options: EvalCommandOptions, context
   if (context.json) printJson(result);
   else {
     print(summaryLine(result));
+    if (result.sourceLosses !== undefined) print(`by source: ${sourceLossesText(result.sourceLosses)}`);
     if (result.preferences !== undefined) print(preferenceLine(result.preferences));
     for (const { file, loss, accuracy, tokens } of result.files ?? [])
       print(

@@ -195,6 +195,7 @@ export interface Status {
   readonly merges: number;
   readonly mergedTokens: number;
   readonly validationLoss: number | null;
+  readonly sourceLosses?: Readonly<Record<string, number>>;
   readonly checkpoint: string | null;
   readonly checkpointMissing: readonly string[];
   readonly waiting?: ExplainedStatus;

@@ -72,6 +72,8 @@ const statusSchema = z
     merges: z.int(),
     mergedTokens: z.number(),
     validationLoss: z.number().nullable(),
+    /** Of a data mixture: the validation loss of each source. */
+    sourceLosses: z.record(z.string(), z.number()).optional(),
     checkpoint: z.string().nullable(),
     /** Islands that did not save their local state for the latest checkpoint. */
     checkpointMissing: z.array(z.string()),
@@ -253,6 +255,7 @@ function statusOf({
     merges: state.merges,
     mergedTokens: state.mergedTokens,
     validationLoss: state.lastLoss,
+    ...(state.lastLoss !== null && state.lastSourceLosses && { sourceLosses: state.lastSourceLosses }),
     checkpoint: state.committed?.id ?? null,
     checkpointMissing: [...(state.committed?.missing ?? [])],
     waiting: waiting(),

@@ -111,6 +111,8 @@ function checkSources({ sources, heldOut }: Written, refuse: Refuse): void {
     const { name, paths } = source;
     if (sources.findIndex((other) => other.name === name) < i)
       refuse(['sources', i, 'name'], 'an earlier source has this name: rename one of them');
+    // Trackers name a source's loss eval_NAME_loss.
+    if (name === 'final') refuse(['sources', i, 'name'], 'is reserved for the metric eval_final_loss: rename it');
     for (const key of ['subset', 'split'] as const)
       if (source[key] !== undefined)
         refuse(

@@ -13,7 +13,7 @@ import { type Checkpointed, readModel, saveParameters } from './run-checkpoint.t
 export interface KeptModel {
   readonly parameters: ParameterArrays;
   /** Set if they are those of an earlier validation, because the run diverged or keeps its best model. */
-  readonly validated?: Pick<ValidatedModel, 'runStep' | 'loss' | 'accuracy'> | undefined;
+  readonly validated?: Pick<ValidatedModel, 'runStep' | 'loss' | 'accuracy' | 'sourceLosses'> | undefined;
 }
 
 /**

@@ -7,8 +7,10 @@ import { hasValidationData, holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { DataSummary } from './data-summary.ts';
 import { encodingNotices, piecewiseFor } from './table-encoding.ts';
+import { trainingHash } from './training-files.ts';
 
 export async function prepareExamples(job: Job, folder: string, given: Preparation | undefined): Promise<DataSummary> {
+  const files = trustedFiles(job, folder);
   const {
     set,
     layout,
@@ -19,7 +21,10 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
     readings,
     training,
     validation,
-  } = await readExamples(job, trustedFiles(job, folder), given);
+  } = await readExamples(job, files, given);
+  // A folder of images has a listing instead, which tolerates added files.
+  const storedSha256 = given?.kind === 'table' ? given.trainingSha256 : undefined;
+  const trainingSha256 = layout && (await trainingHash(job, files, given === undefined, storedSha256));
   checkExamples(training, 'The training part');
   // With private data each site holds out its own examples, and the host's file may only describe the columns.
   if (!holdsOutOwn(job) && hasValidationData(job)) checkExamples(validation, 'The held-out part');
@@ -39,7 +44,14 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
   const preparation: Preparation =
     layout === undefined
       ? { kind: 'images', ...common, ...(format && { format }), ...(listing && hasListing && { listing }) }
-      : { kind: 'table', layout, ...common, ...targetScalingOf(set, training, known), ...(piecewise && { piecewise }) };
+      : {
+          kind: 'table',
+          layout,
+          ...common,
+          ...targetScalingOf(set, training, known),
+          ...(piecewise && { piecewise }),
+          ...(trainingSha256 && { trainingSha256 }),
+        };
   return {
     preparation,
     sizes: { kind: 'examples', shape, outputs },

@@ -23,6 +23,8 @@ export interface TextScores {
   readonly loss: number;
   readonly tokens: number;
   readonly preferences?: PreferenceScores;
+  /** Of a data mixture. The other scores are then means under the sources' weights, as in the run's validation. */
+  readonly sourceLosses?: Readonly<Record<string, number>>;
 }
 
 export interface ScoringOptions extends Pick<InferenceOptions, 'device' | 'mayQuantize'> {
@@ -49,6 +51,7 @@ export async function evaluateText(
       'The text has no token to predict.',
       'Pass other text with --data, or raise --sequence-length.',
     );
+  if (text.sources !== undefined) return evaluateSources(saved, text.sources, job, folder, options);
   const { logLikelihood, margins } = await score(saved, text, options);
   const loss = -logLikelihood / tokens;
   if (margins.length === 0) return { loss, tokens };
@@ -57,6 +60,35 @@ export async function evaluateText(
     loss,
     tokens,
     preferences: { ...ranking, ...(job && (await dpoScores(margins, text, job, folder, options))) },
+  };
+}
+
+async function evaluateSources(
+  saved: SavedModel,
+  sources: NonNullable<EvaluationText['sources']>,
+  job: Job | undefined,
+  folder: string,
+  options: ScoringOptions,
+): Promise<TextScores> {
+  const results: (TextScores & { readonly name: string; readonly weight: number })[] = [];
+  for (const [i, { name, weight, text }] of sources.entries()) {
+    if (targetsOfText(text) === 0) continue;
+    const onProgress = (share: number): void => options.onProgress((i + share) / sources.length);
+    results.push({ name, weight, ...(await evaluateText(saved, text, job, folder, { ...options, onProgress })) });
+  }
+  type Score = (result: (typeof results)[number]) => number;
+  const sum = (of: Score): number => results.reduce((total, result) => total + of(result), 0);
+  const mean = (of: Score): number => sum((result) => result.weight * of(result)) / sum(({ weight }) => weight);
+  const rates = (['rankingAccuracy', 'dpoLoss', 'rewardAccuracy'] as const)
+    .filter((key) => results.every(({ preferences }) => preferences?.[key] !== undefined))
+    .map((key) => [key, mean(({ preferences }) => preferences![key]!)]);
+  return {
+    loss: mean(({ loss }) => loss),
+    tokens: sum(({ tokens }) => tokens),
+    ...(rates.length > 0 && {
+      preferences: { pairs: sum(({ preferences }) => preferences!.pairs), ...Object.fromEntries(rates) },
+    }),
+    sourceLosses: Object.fromEntries(results.map(({ name, loss }) => [name, loss])),
   };
 }
 

@@ -8,8 +8,9 @@ import { type TokenizedText, tokenizePassages } from '../../data/text/tokenized-
 import { isMasked, MASKED, type TokenStream, targetsIn } from '../../data/token-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { checkText, isPacked, openValidationText, textNotices } from '../../data-loading/job-data.ts';
-import { readOptionsOf, runReadOptions } from '../../data-loading/preparation.ts';
+import { type Reading, readOptionsOf, runReadOptions } from '../../data-loading/preparation.ts';
 import { heldOutBatches } from '../../island/node/data/island-data.ts';
+import { sourceJobs } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
@@ -26,6 +27,8 @@ export interface EvaluationText {
   readonly maxLength: number;
   readonly tokensPerCharacter: number;
   readonly notices: readonly string[];
+  /** Of a data mixture: the text of each source, and its weight in the loss. */
+  readonly sources?: readonly { readonly name: string; readonly weight: number; readonly text: EvaluationText }[];
 }
 
 export interface TextOptions {
@@ -57,8 +60,39 @@ export async function heldOutText(
   tokenizer: Tokenizer,
   maxTokens = job.evaluation.tokens,
 ): Promise<EvaluationText> {
-  const reading = runReadOptions(storedReaderVersion(folder), tokenizer);
-  const text = tokenized(tokenizer, await openValidationText(job, folder, undefined, reading));
+  const stored = storedReaderVersion(folder);
+  if (stored.sources === undefined) return sourceText(job, folder, tokenizer, stored, maxTokens);
+  const sources: NonNullable<EvaluationText['sources']>[number][] = [];
+  for (const [i, source] of sourceJobs(job).entries()) {
+    const prepared = stored.sources[i]!;
+    const text = await sourceText(source, folder, tokenizer, prepared, maxTokens, stored.sources.length);
+    sources.push({ name: prepared.name, weight: prepared.validationWeight!, text });
+  }
+  return {
+    *items() {
+      for (const { text } of sources) yield* text.items();
+    },
+    maxLength: job.context,
+    tokensPerCharacter: 1 / sources.reduce((sum, { weight, text }) => sum + weight / text.tokensPerCharacter, 0),
+    notices: sources.flatMap(({ name, text }) => text.notices.map((notice) => `Source ${name}: ${notice}`)),
+    sources,
+  };
+}
+
+/** @param sources how many share `allTokens` equally */
+async function sourceText(
+  job: Job,
+  folder: string,
+  tokenizer: Tokenizer,
+  reading: Reading,
+  allTokens: number,
+  sources = 1,
+): Promise<EvaluationText> {
+  const maxTokens = allTokens / sources;
+  const text = tokenized(
+    tokenizer,
+    await openValidationText(job, folder, undefined, runReadOptions(reading, tokenizer)),
+  );
   checkText(text.tokens.length, job, "The run's held-out text");
   const batches = heldOutBatches(job, text, maxTokens);
   function* items(): Generator<Item> {
@@ -76,7 +110,7 @@ export async function heldOutText(
     );
   if (used < all)
     notices.push(
-      `Evaluating ${integer(used)} of ${count(all, 'held-out sequence')}.${all * job.context > maxTokens ? ` For all, pass --tokens ${all * job.context}.` : ''}`,
+      `Evaluating ${integer(used)} of ${count(all, 'held-out sequence')}.${all * job.context > maxTokens ? ` For all, pass --tokens ${sources * all * job.context}.` : ''}`,
     );
   return { items, maxLength: job.context, tokensPerCharacter: targetsIn(text.tokens) / text.characters, notices };
 }

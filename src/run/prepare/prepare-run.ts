@@ -83,6 +83,7 @@ export interface BuiltinRun extends PreparedRun {
  */
 export async function prepareRun(read: Job, dataFolder: string, given?: Preparation): Promise<BuiltinRun> {
   const isNew = given === undefined;
+  checkCombinations(read, 'mixture');
   checkRl(read);
   checkValidation(read);
   if (read.provisional === undefined) checkOuter(read);

@@ -69,7 +69,9 @@ export class ScalarCollector {
         // With several fragments, the run is at the step of the least advanced one.
         return this.#addTraining(Math.min(record.runStep, this.#run.step()), atS);
       case 'evaluation': {
-        const values = { eval_loss: record.loss, eval_accuracy: record.accuracy };
+        // transformers names the losses of several validation sets in the same way.
+        const bySource = Object.entries(record.sourceLosses ?? {}).map(([name, loss]) => [`eval_${name}_loss`, loss]);
+        const values = { eval_loss: record.loss, eval_accuracy: record.accuracy, ...Object.fromEntries(bySource) };
         return this.#add(record.runStep, values, atS, record.label === 'after');
       }
       case 'rl-validation':

@@ -1,5 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
+import { isMixture } from '../../protocol/run-file/mixture.ts';
 import { rlViewOf } from '../../rl/view.ts';
 import { readRental } from '../../run-folder/rental-file.ts';
 import { writeFileAtomic } from '../../util/files.ts';
@@ -10,6 +11,7 @@ import { openEndedRun } from './ended-run.ts';
 import { placesOf, replayOf, sitesOf } from './islands.ts';
 import { lineOf, runOf } from './overview.ts';
 import { builtPages } from './pages-folder.ts';
+import { runQualityOf } from './quality.ts';
 import type { RunSource } from './run-source.ts';
 import { timelineOf } from './timeline.ts';
 import { withHomes } from './with-homes.ts';
@@ -72,6 +74,7 @@ export async function collectResponses(source: RunSource, answers: Record<string
     '/checkpoints',
     (await source.checkpoints()).map((checkpoint) => ({ ...checkpoint, formats: [] })),
   );
+  if (isMixture(source.job)) keep('/quality', await runQualityOf(source));
   keep('/rl', await rlViewOf(source));
   keep('/rental', readRental(source.folder));
   keep('/verification', runVerificationOf(source));

@@ -2,6 +2,7 @@
  * Converts a mixture's weights, which are shares of tokens, into shares of rows, and its phases into ranges of rows.
  * With DPO, a row stands for a pair. Step `k` of the run reads the rows from `k * batchSize` on.
  */
+import type { SourceUsage } from '../../../api-schemas/sources.ts';
 import type { Stage } from '../../../coordinator/core/source-losses.ts';
 import { allNamedData } from '../../../data-loading/data-access.ts';
 import { isRemoteData } from '../../../data-loading/data-files.ts';
@@ -88,14 +89,6 @@ export const plannedRows = (job: Job, schedule: Schedule): number =>
     isEndless(job.stop.steps) ? Infinity : rowsInSteps(job),
     job.stop.tokens === undefined ? Infinity : rowAt(schedule, job.stop.tokens),
   );
-
-export interface SourceUsage {
-  readonly name: string;
-  readonly tokens: number;
-  /** Of the tokens of all sources. */
-  readonly share: number;
-  readonly epochs: number;
-}
 
 /** What each source supplies to the first `rows` rows. Tokens and epochs rest on the sizes measured at the start. */
 export function usageOf(schedule: Schedule, sources: readonly Measured[], rows: number): readonly SourceUsage[] {

@@ -1,0 +1,20 @@
+import { z } from 'zod';
+import { amount, count, known } from './fields.ts';
+
+/** What a source of a data mixture supplies to a run. Tokens and epochs rest on its size as measured at the start. */
+export const sourceUsageSchema = z.object({
+  name: z.string(),
+  tokens: count,
+  /** Of the tokens of all sources. */
+  share: amount,
+  epochs: amount,
+});
+export type SourceUsage = z.output<typeof sourceUsageSchema>;
+
+export const sourceResultSchema = sourceUsageSchema.extend({
+  /** As the islands measured it. */
+  validationLoss: z.object({ before: known, after: known }),
+  /** The source's fixed weight in the run's validation loss. */
+  validationWeight: amount,
+});
+export type SourceResult = z.output<typeof sourceResultSchema>;

@@ -1,0 +1,25 @@
+import type { RunQuality } from '../../api-schemas/quality.ts';
+import type { SourceLosses } from '../../coordinator/core/source-losses.ts';
+import { sourcesOf } from '../../protocol/run-file/mixture.ts';
+import { scheduleOf } from '../data/mixture/schedule.ts';
+import { sourceResults } from '../data/mixture/source-results.ts';
+import { storedReaderVersion } from '../prepare/base-model.ts';
+import type { RunSource } from './run-source.ts';
+
+/** The sources and phases of a run's data mixture; nothing for other data. */
+export function mixtureViewOf(
+  source: RunSource,
+  first: SourceLosses | undefined,
+  latest: SourceLosses | undefined,
+): Pick<RunQuality, 'sources' | 'phaseSteps'> {
+  const { job, folder } = source;
+  if (sourcesOf(job).length === 0) return {};
+  const { sources = [] } = storedReaderVersion(folder);
+  // The run.yaml of a stopped run may have been edited.
+  if (String(sources.map(({ name }) => name)) !== String(sourcesOf(job).map(({ name }) => name))) return {};
+  const [, ...phases] = scheduleOf(job, sources);
+  return {
+    sources: sourceResults(job, sources, source.now().work?.steps ?? 0, first, latest),
+    phaseSteps: phases.map(({ startRow }) => Math.round(startRow / job.batch / job.islands)),
+  };
+}

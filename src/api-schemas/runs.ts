@@ -64,6 +64,8 @@ export const runSchema = runLineSchema.extend({
   sentence: z.string(),
   /** Whether the loss is in nats per token, so that a perplexity can be shown. */
   hasPerplexity: z.boolean(),
+  /** Set if the data are a mixture. `quality` then describes its sources. */
+  isMixture: z.literal(true).optional(),
   parameters: count,
   model: z.string(),
   strategy: z.string(),

@@ -1,14 +1,18 @@
 import path from 'node:path';
+import { usageText } from '../api-schemas/source-text.ts';
 import type { TaskScore } from '../api-schemas/task-scores.ts';
 import { coverageText, shortfallText, workText } from '../api-schemas/work-text.ts';
 import { namedData } from '../data-loading/data-access.ts';
+import { isHubDataset } from '../data-loading/hub-dataset-files.ts';
 import { softwareCarbonIntensity } from '../energy/accounting/index.ts';
+import { parseDatasetName } from '../hub/dataset-name.ts';
 import { hubNameOf, nameOfModel } from '../hub/model.ts';
 import { isLanguage, type ModelConfig, needsPyTorch, titleOf } from '../ml/models/model.ts';
 import { errorText, shareText, scoreText as unitlessText } from '../model-metrics/format.ts';
 import { metricWarnings } from '../model-metrics/warnings.ts';
 import { innerStepsAt } from '../outer/settings.ts';
 import { heldOutShare, validationSources } from '../protocol/run-file/job.ts';
+import { isMixture, phasesOf, sourceJobs, sourcesOf } from '../protocol/run-file/mixture.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { bytes, count, duration, gramsCO2e, integer, watthours } from '../util/format.ts';
@@ -33,7 +37,7 @@ export function modelCard(job: Job, model: ModelConfig | null, s: Summary, autoC
   const base = hubNameOf(job.model.base ?? '')?.split('@')[0];
   return `---
 ${base === undefined ? '' : `base_model: ${base}\n`}${model === null ? 'library_name: pytorch' : isLanguage(model) ? 'library_name: transformers\npipeline_tag: text-generation' : `pipeline_tag: ${TASKS[model.architecture]}`}
-tags:
+${datasetLines(job)}tags:
 - heliotrope
 ${model === null ? '' : `- ${needsPyTorch(model) ? model.modelType : model.architecture}\n`}- decentralized-training${rl === undefined ? '' : '\n- grpo'}${job.dpo === undefined ? '' : '\n- dpo'}${s.simulation === undefined ? '' : '\n- simulated-homes'}
 co2_eq_emissions:
@@ -47,7 +51,7 @@ ${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
 | | before | after |
 | --- | --- | --- |
 | ${rl === undefined ? `${headline.name}, ${headline.of} | ${loss(headline.before)} | ${loss(headline.after)}` : `held-out reward: ${rl.of} | ${rl.before} | ${rl.after}`} |
-${second === null || rl !== undefined ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}${metricRows(s)}${(s.tasks ?? []).map(taskRow).join('')}
+${second === null || rl !== undefined ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}${sourceRows(s)}${metricRows(s)}${(s.tasks ?? []).map(taskRow).join('')}
 ${warningItems(s)}${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${count(s.steps, 'step')}${s.work && s.work.steps !== s.steps ? ' per planned island' : ''}, ${integer(s.work?.tokens ?? s.tokens)} ${unit}, ${duration(s.wallS)}.
 ${workItems(s, job.publish === undefined)}${rl === undefined ? '' : `- Reinforcement learning with GRPO, in groups of ${job.rl?.groupSize} completions: ${rl.rollouts}.\n`}- Exchanged: ${trafficText(s)}
 - Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${emissionsText(summaryEmissions(s))}, ${emissionsMethodText(s)}.${s.energyQuality === undefined ? '' : ` Overall, these figures are ${s.energyQuality}.`}
@@ -57,7 +61,7 @@ ${
     : energyAccountingLines(s.energy)
         .map((line) => `  - ${markdownText(line)}\n`)
         .join('')
-}${carbonRate(s, unit)}- Data: ${dataOf(job)}.
+}${carbonRate(s, unit)}- Data: ${isMixture(job) ? mixtureOf(job, s) : `${dataOf(job)}.`}
 
 ${model === null ? WITH_OWN_CODE : isLanguage(model) ? inTransformers(autoClass) : IN_PYTORCH}
 `;
@@ -177,6 +181,37 @@ function publicPath(place: string): string {
   // A host keeps uploads in a hidden folder, and a stored run file names them by relative paths.
   const isInHiddenFolder = /(^|[\\/])\.[^.\\/][^\\/]*[\\/]/.test(place);
   return path.isAbsolute(place) || isInHiddenFolder ? path.basename(place) : place;
+}
+
+/** The Hub links a model to the data sets in its front matter. */
+function datasetLines(job: Job): string {
+  const repos = new Set(
+    namedData(job)
+      .filter(isHubDataset)
+      .map((named) => parseDatasetName(named).repo),
+  );
+  return repos.size === 0 ? '' : `datasets:\n${[...repos].map((repo) => `- ${repo}\n`).join('')}`;
+}
+
+const sourceRows = ({ sources = [] }: Summary): string =>
+  sources
+    .filter(({ validationLoss }) => (validationLoss.before ?? validationLoss.after) !== null)
+    .map(
+      ({ name, validationLoss: { before, after } }) =>
+        `| validation loss of ${markdownText(name)} | ${before?.toFixed(4) ?? ''} | ${after?.toFixed(4) ?? ''} |\n`,
+    )
+    .join('');
+
+function mixtureOf(job: Job, s: Summary): string {
+  const sources = sourceJobs(job).map((source, i) => {
+    const usage = s.sources?.[i];
+    return `  - ${markdownText(sourcesOf(job)[i]!.name)}: ${dataOf(source)}${usage === undefined ? '' : `; ${usageText(usage)}`}.`;
+  });
+  const phases = phasesOf(job).map(({ startTokens = 0, weights }) => {
+    const listed = Object.entries(weights).map(([name, weight]) => `${markdownText(name)} ${weight}`);
+    return `  - From ${integer(startTokens)} tokens on, the weights are ${listed.join(', ')}.`;
+  });
+  return ['a mixture.', ...sources, ...phases].join('\n');
 }
 
 function dataOf(job: Job): string {

@@ -2,6 +2,7 @@ import { statSync } from 'node:fs';
 import path from 'node:path';
 import pc from 'picocolors';
 import { simulationIn, simulationNotice } from '../api-schemas/simulation-label.ts';
+import { usageText } from '../api-schemas/source-text.ts';
 import type { Work } from '../api-schemas/work.ts';
 import { coverageText, shortfallText, workText } from '../api-schemas/work-text.ts';
 import { metricFacts } from '../model-metrics/text.ts';
@@ -77,6 +78,11 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     ...(second === null || rl !== undefined || headline.name === 'training loss'
       ? []
       : [fact(second.name, change(second.before, second.after))]),
+    ...(s.sources ?? []).map((source, i) => {
+      const { before, after } = source.validationLoss;
+      const losses = (before ?? after) === null ? '' : `loss ${change(loss(before), loss(after))}; `;
+      return fact(i === 0 ? 'sources' : '', `${sanitized(source.name)}: ${losses}${usageText(source)}`);
+    }),
     ...(s.adapterMerge === undefined ? [] : [fact('saved model', mergeText(s.adapterMerge))]),
     ...(s.lossNotice === undefined ? [] : [fact('note', sanitized(s.lossNotice, MAX_QUOTED_CHARS))]),
     ...(s.metrics === undefined ? [] : metricFacts(s.metrics)).map(([label, text]) => fact(label, text)),

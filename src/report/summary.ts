@@ -1,4 +1,5 @@
 import type { Simulation } from '../api-schemas/simulation-label.ts';
+import type { SourceResult } from '../api-schemas/sources.ts';
 import type { TaskScore } from '../api-schemas/task-scores.ts';
 import type { Work } from '../api-schemas/work.ts';
 import type { LimitedLoss } from '../coordinator/core/evaluation-state.ts';
@@ -61,6 +62,8 @@ export interface Summary {
     /** The islands' own figures, if the host replaced one by measuring the saved model or the unquantized base. */
     readonly onIslands?: { readonly before: number | null; readonly after: number | null };
   };
+  /** Of a data mixture. */
+  readonly sources?: readonly SourceResult[];
   /** Set if a figure is not that of the base, or of the saved files: how it was measured instead. */
   readonly lossNotice?: string;
   /** Set if the adapter was trained on a quantized base. */

@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import type { Run } from '../../api-schemas/runs.ts';
+import { sourceLossesText } from '../../api-schemas/source-text.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import type { RunEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import { emissionsOf } from '../../energy/accounting/emissions.ts';
@@ -100,6 +101,8 @@ export async function status(named: string | undefined, context: CommandContext)
     print(
       `${path.basename(folder)}: ${stateLabel(phase)} · ${stepText(now.runStep, now.steps)} · ${count(now.merges, 'merge')}${loss}`,
     );
+    if (now.sourceLosses !== undefined)
+      print(`  validation loss by source: ${sanitized(sourceLossesText(now.sourceLosses), 4_000)}`);
     if (simulation !== undefined) print(`  ${simulation.label}; the energy below is that of this computer`);
     if (now.waiting?.next != null) print(`  ${sanitized(now.waiting.next.what)} To add an island: ${now.waiting.fix}`);
     if (now.checkpoint !== null && now.checkpointMissing.length > 0)

@@ -1,7 +1,8 @@
+import { usageText } from '../../api-schemas/source-text.ts';
 import type { Plan } from '../../launch/estimate/dry-run.ts';
 import { assignsWork } from '../../protocol/run-file/job.ts';
 import { readingLines } from '../../report/column-text.ts';
-import { bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
+import { bytes, count, gramsCO2e, integer, percent, watthours } from '../../util/format.ts';
 
 function outerLines({ outer, innerSteps }: Plan): readonly string[] {
   const { strategy, optimizer, rate, momentum, schedule, averaging, upCodec } = outer;
@@ -9,6 +10,18 @@ function outerLines({ outer, innerSteps }: Plan): readonly string[] {
     `${strategy}: ${optimizer} with learning rate ${rate} and momentum ${momentum}, ${averaging} of ${upCodec} updates`,
     `rounds of ${count(innerSteps, 'step')}${schedule === 'measured' ? ' at first, then by measured speed' : ''}`,
     ...(outer.elastic === true ? ['adjusted to the islands in each merge'] : []),
+  ];
+}
+
+function mixtureLines({ mixture }: Plan): readonly string[] {
+  if (mixture === undefined) return [];
+  const { sources, phases } = mixture;
+  return [
+    ...sources.map((source) => `${source.name}: ${usageText(source)}`),
+    ...(phases.length > 1 ? phases : []).map(
+      ({ startTokens, shares }) =>
+        `from ${integer(startTokens)} tokens: ${sources.map(({ name }, i) => `${name} ${percent(shares[i]!)}`).join(', ')}`,
+    ),
   ];
 }
 
@@ -30,6 +43,7 @@ export function planLines(plan: Plan, duration: (seconds: number) => string): re
       '',
       `${count(plan.totalSteps, 'step')} in all, on ${assignsWork(plan) ? 'ranges of one data order' : 'one fixed shard per island'}`,
     ),
+    ...mixtureLines(plan).map((line, i) => fact(i === 0 ? 'sources' : '', line)),
     ...outerLines(plan).map((line, i) => fact(i === 0 ? 'outer settings' : '', line)),
     fact(
       'memory',

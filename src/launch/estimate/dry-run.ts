@@ -15,6 +15,7 @@ import { isEndless } from '../../protocol/run-file/endless.ts';
 import { totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { privacyNotices } from '../../report/run-notices.ts';
+import { type MixturePlan, mixturePlanOf } from '../../run/data/mixture/source-results.ts';
 import { keyWarnings, runFileText } from '../../run/prepare/key-warnings.ts';
 import { frozenFile, publishedFile } from '../../run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
@@ -44,6 +45,8 @@ export interface Plan {
   /** Tokens that count toward the loss, in the whole run and in one epoch. Prompts and padding are excluded. */
   readonly tokens: number;
   readonly trainingTextTokens: number;
+  /** Of a data mixture: what each source supplies, and its share of the tokens in each phase. */
+  readonly mixture?: MixturePlan | undefined;
   /** Peak memory of an island's process, measured over a few steps, merges and a checkpoint. */
   readonly memoryPerIslandBytes: number;
   /** Measured peak memory of the coordinator, plus one buffered update for each additional island. */
@@ -158,6 +161,7 @@ export async function planRun(
     innerSteps: merging.innerSteps,
     tokens,
     trainingTextTokens: targets.perEpoch,
+    mixture: mixturePlanOf(prepared, totalSteps),
     memoryPerIslandBytes,
     coordinatorMemoryBytes,
     diskBytes:

@@ -1,5 +1,6 @@
 import type { Summary } from '../../report/summary.ts';
 import type { KeptModel } from '../checkpoints/best-model.ts';
+import { lossOf } from '../data/mixture/source-results.ts';
 
 /** Replaces the figures of the last model with those of the model that was kept. */
 export function withKeptFigures(summary: Summary, { validated }: KeptModel): Summary {
@@ -7,6 +8,15 @@ export function withKeptFigures(summary: Summary, { validated }: KeptModel): Sum
   return {
     ...summary,
     validationLoss: { before: summary.validationLoss.before, after: loss },
+    ...(summary.sources && {
+      sources: summary.sources.map((source) => ({
+        ...source,
+        validationLoss: {
+          ...source.validationLoss,
+          after: validated?.runStep === 0 ? source.validationLoss.before : lossOf(validated?.sourceLosses, source.name),
+        },
+      })),
+    }),
     perplexity: summary.perplexity && { ...summary.perplexity, after: loss === null ? null : Math.exp(loss) },
     accuracy: summary.accuracy && { ...summary.accuracy, after: accuracy },
     // Each site's last result is that of the last model.

@@ -11,6 +11,7 @@ import { energySummary } from '../../report/energy-text.ts';
 import type { IslandDetail, Summary } from '../../report/summary.ts';
 import type { ValidationCurve } from '../../run-folder/metrics-file.ts';
 import { byName, count } from '../../util/format.ts';
+import { sourceResults } from '../data/mixture/source-results.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { mergedIn, workOf } from '../views/work.ts';
 import { type Costs, meanInitialBytes } from './costs.ts';
@@ -66,6 +67,7 @@ export function summarize(
   const perplexity = (loss: number | null): number | null => (loss === null ? null : Math.exp(loss));
   const before = state.firstLoss;
   const after = state.lastLossMerges > 0 ? state.lastLoss : null;
+  const sources = prepared.preparation.kind === 'text' ? prepared.preparation.sources : undefined;
   const steps = runStepOf(state);
   const language = model !== null && isLanguage(model) ? model : null;
   return {
@@ -87,6 +89,15 @@ export function summarize(
     ...(work && { work }),
     wallS: costs.wallS,
     validationLoss: { before, after, ...(state.lastLimited ? { limited: state.lastLimited } : {}) },
+    ...(sources && {
+      sources: sourceResults(
+        job,
+        sources,
+        merged.steps,
+        state.firstSourceLosses,
+        after === null ? undefined : state.lastSourceLosses,
+      ),
+    }),
     ...(job.data.private ? { privateData: true } : {}),
     trainingLoss: meanLoss(islands),
     ...(model === null ? { external: { unit: unitOf(job) } } : {}),

@@ -5,6 +5,7 @@ import { emissionsOf } from '../../energy/accounting/emissions.ts';
 import { nameOfModel } from '../../hub/model.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
+import { isMixture } from '../../protocol/run-file/mixture.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { questionSentence } from '../../report/question-text.ts';
 import { heldOutRewardOf } from '../../rl/view.ts';
@@ -69,6 +70,7 @@ export async function runOf(source: RunSource, may: (action: Run['may'][number])
     ...(heldOutReward === undefined ? {} : { heldOutReward }),
     ...(comparison === undefined ? {} : { comparison }),
     hasPerplexity,
+    ...(isMixture(job) && { isMixture: true }),
     parameters: source.parameters,
     model: modelOf(job),
     strategy: job.outer.strategy,

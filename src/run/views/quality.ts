@@ -1,6 +1,8 @@
 import type { RunQuality } from '../../api-schemas/quality.ts';
+import type { SourceLosses } from '../../coordinator/core/source-losses.ts';
 import { rlViewOf } from '../../rl/view.ts';
 import { readSummary } from '../../run-folder/summary-file.ts';
+import { mixtureViewOf } from './mixture.ts';
 import { hasPerplexityIn } from './overview.ts';
 import type { RunSource } from './run-source.ts';
 
@@ -8,6 +10,7 @@ interface Validation {
   readonly step: number;
   readonly loss: number;
   readonly accuracy: number | undefined;
+  readonly sourceLosses?: SourceLosses | undefined;
 }
 
 /** What training has changed, for a live or ended run. */
@@ -33,7 +36,12 @@ export async function runQualityOf(source: RunSource): Promise<RunQuality> {
     { metric: 'accuracy', before: first?.accuracy ?? null, after: now?.accuracy ?? null },
   ];
   return {
-    validations: validations.map(({ step, loss }) => ({ step, loss })),
+    validations: validations.map(({ step, loss, sourceLosses }) => ({
+      step,
+      loss,
+      ...(sourceLosses && { sourceLosses }),
+    })),
+    ...mixtureViewOf(source, first?.sourceLosses, validations.findLast(({ step }) => step > 0)?.sourceLosses),
     scores: scores.filter((score) => (score.before ?? score.after) !== null),
     sample,
   };
@@ -49,7 +57,12 @@ export async function validationsOf({ history }: RunSource): Promise<readonly Va
     if (record.kind === 'rollback') dropFrom(record.toStep + 1);
     if (record.kind !== 'evaluation' || !Number.isFinite(record.loss)) continue;
     dropFrom(record.runStep);
-    kept.push({ step: record.runStep, loss: record.loss, accuracy: record.accuracy });
+    kept.push({
+      step: record.runStep,
+      loss: record.loss,
+      accuracy: record.accuracy,
+      sourceLosses: record.sourceLosses,
+    });
   }
   return kept;
 }

@@ -19,6 +19,7 @@
   import Throughput from './run/Throughput.svelte';
   import RentedIslands from './run/RentedIslands.svelte';
   import Sites from './run/Sites.svelte';
+  import Sources from './run/Sources.svelte';
   import RunFile from './run/RunFile.svelte';
   import Scores from './run/Scores.svelte';
   import Traffic from './run/Traffic.svelte';
@@ -104,6 +105,7 @@
   {:else if curve.data !== undefined}
     <p class="muted">{page.over ? (run.merges > 0 ? 'The run was too short for a loss curve, which has one point per second.' : 'There is no loss curve: the run ended before its first steps.') : 'The loss curve appears after the first steps. Islands first load their data and compile the model.'}</p>
   {/if}
+  {#if run.isMixture}<Sources run={name} {page} />{/if}
   {#if sites.data !== undefined && sites.data.length > 0}<Sites run={run.run} sites={sites.data} />{/if}
   {#if timeline.data !== undefined && timeline.data.islands.length > 0}
     <div class="wide">

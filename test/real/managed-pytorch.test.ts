@@ -10,7 +10,7 @@ import { existsSync, globSync, readdirSync, readFileSync, realpathSync, rmSync, 
 import path from 'node:path';
 import { strToU8, zipSync } from 'fflate';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { type Build, chooseBuilds, PACKAGES } from '../../src/accelerator/install/builds.ts';
+import { type Build, chooseBuilds, KERNEL_PACKAGES, PACKAGES } from '../../src/accelerator/install/builds.ts';
 import { checkPytorch } from '../../src/accelerator/install/check.ts';
 import { findManaged, markInUse, pytorchFolder, recordFile } from '../../src/accelerator/install/environment.ts';
 import { download, listFiles } from '../../src/accelerator/install/index-client.ts';
@@ -70,6 +70,10 @@ describe.runIf(process.platform === 'linux')('the managed PyTorch install', () =
       uvWheel,
       ...PACKAGES.map((pin) => pin.split('==') as [string, string]).map(([name, version]) =>
         wheel('simple', name, version, '', name === 'peft' ? 'Requires-Dist: torch\n' : ''),
+      ),
+      // The builds for AMD and Intel have no package named `triton`.
+      ...KERNEL_PACKAGES.map((pin) => pin.split('==') as [string, string]).map(([name, version]) =>
+        wheel('simple', name.replace('-', '_'), version, '', 'Requires-Dist: triton\n'),
       ),
       wheel('simple', 'torch', CUDA.version, TENSOR),
       wheel('cpu', 'torch', CPU.version, TENSOR),
@@ -136,6 +140,21 @@ describe.runIf(process.platform === 'linux')('the managed PyTorch install', () =
     await obtainPytorch([CPU], { environment, say: () => {}, confirm: async () => true, upgrades: true });
     expect(files()).not.toEqual([]);
     expect([findManaged(environment)!.installed, folders()]).toEqual([installed, [installed.folder]]);
+  });
+
+  it('installs a GPU build without the optional kernels if they fail, and adds them later', async () => {
+    const { server, environment, start, installedVersion } = await setUp({ HELIOTROPE_TORCH_INDEX: '' });
+    const kernels = (): string[] => globSync(`${pytorchFolder(environment)}/env-*/lib/*/site-packages/liger_kernel`);
+    server.intercept = (request, response) => request.url!.includes('liger') && Boolean(response.writeHead(404).end());
+    const said: string[] = [];
+    await installWithConsent([CUDA], { environment, say: (each) => said.push(each), confirm: async () => true });
+    expect(said.join('\n')).toMatch(/Could not install the optional GPU kernels.*Training works without them/);
+    expect([await installedVersion(), kernels()]).toEqual([CUDA.version, []]);
+    server.intercept = () => false;
+    expect(await start('install').done).toEqual({ status: 0, output: expect.stringContaining('lacks optional') });
+    expect(await start('install', '--yes').done).toEqual({ status: 0, output: expect.stringContaining('Installed') });
+    expect(kernels()).toHaveLength(1);
+    expect((await start('install').done).output).not.toContain('lacks');
   });
 
   it("installs PyPI's build when PyTorch's index is down, whatever uv's other variables say", async () => {

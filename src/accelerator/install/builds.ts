@@ -58,6 +58,16 @@ export const PACKAGES: readonly string[] = [
   'websockets==17.4',
 ];
 
+/**
+ * Optional Triton kernels (python/src/heliotrope/builtin/kernels), with all that they import besides `PACKAGES`. They
+ * are installed without their declared dependencies, because the ROCm and XPU builds name Triton differently.
+ */
+export const KERNEL_PACKAGES: readonly string[] = ['einops==0.8.2', 'fla-core==0.6.2', 'liger-kernel==0.8.7'];
+
+/** Only the GPU builds for Linux include Triton. */
+export const kernelPackagesFor = (device: string, platform: NodeJS.Platform = process.platform): readonly string[] =>
+  platform === 'linux' && (device === 'cuda' || device === 'xpu') ? KERNEL_PACKAGES : [];
+
 const PYTORCH_INDEX = 'https://download.pytorch.org/whl';
 const AMD_INDEX = 'https://stable.repo.amd.com/rocm/whl-next';
 const VERSION = '2.16.0';

@@ -22,6 +22,8 @@ const installedSchema = z.object({
   folder: z.string().regex(/^env-\w+$/),
   build: z.object({ id: z.string(), label: z.string(), device: z.string(), version: z.string() }),
   packages: z.array(z.string()).readonly(),
+  /** The optional packages that were installed. Earlier versions ignore this key. */
+  kernels: z.array(z.string()).readonly().optional(),
 });
 export type Installed = z.infer<typeof installedSchema>;
 

@@ -12,7 +12,7 @@ import { isLocked, lockFile } from '../../util/file-lock.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { bytes } from '../../util/format.ts';
 import { systemProbe } from '../gpus/probe.ts';
-import { type Build, describeBuild, PACKAGES } from './builds.ts';
+import { type Build, describeBuild, kernelPackagesFor, PACKAGES } from './builds.ts';
 import { checkPytorch } from './check.ts';
 import {
   findManaged,
@@ -24,7 +24,7 @@ import {
   recordFile,
   userOf,
 } from './environment.ts';
-import { readIndexSettings } from './index-settings.ts';
+import { type IndexSettings, readIndexSettings } from './index-settings.ts';
 import type { InstallContext, InstallPlan } from './plan.ts';
 import { fetchUv, runUv, type UvCommand } from './uv.ts';
 
@@ -65,9 +65,10 @@ export async function installPytorch(plan: InstallPlan, context: InstallContext)
       throw error;
     }
     const { id, label, device, version } = plan.build;
-    const installed: Installed = { folder, build: { id, label, device, version }, packages: PACKAGES };
-    writeFileAtomic(recordFile(environment), `${JSON.stringify(installed, null, 2)}\n`);
+    const essential: Installed = { folder, build: { id, label, device, version }, packages: PACKAGES };
+    record(essential, environment);
     await removeUnused(root, folder);
+    const installed = await withKernels(essential, plan.settings, context);
     await remove(path.join(root, 'cache')).catch(() => {});
     say(`Installed ${describeBuild(plan.build)} in ${root}.`);
     return { source: 'managed', python: pythonIn(path.join(root, folder)), installed };
@@ -101,11 +102,54 @@ export function addPackages(context: InstallContext): Promise<ManagedPytorch | u
       signal,
     );
     const installed = { ...found.installed, packages: PACKAGES };
-    writeFileAtomic(recordFile(environment), `${JSON.stringify(installed, null, 2)}\n`);
+    record(installed, environment);
     await remove(path.join(pytorchFolder(environment), 'cache')).catch(() => {});
     say(`Installed ${missing}.`);
     return { ...found, installed };
   });
+}
+
+function record(installed: Installed, environment: NodeJS.ProcessEnv): void {
+  writeFileAtomic(recordFile(environment), `${JSON.stringify(installed, null, 2)}\n`);
+}
+
+/** The optional packages that an install lacks, or has in another version. */
+export const missingKernels = ({ build, kernels = [] }: Installed): readonly string[] =>
+  kernelPackagesFor(build.device).filter((pin) => !kernels.includes(pin));
+
+/** Adds the optional packages to the current environment. A failure is reported, and leaves it working. */
+export function addKernels(context: InstallContext): Promise<ManagedPytorch | undefined> {
+  const { environment } = context;
+  return withInstallLock(context, async () => {
+    const found = findManaged(environment);
+    if (found === undefined) return undefined;
+    const installed = await withKernels(found.installed, readIndexSettings(systemProbe(environment)), context);
+    await remove(path.join(pytorchFolder(environment), 'cache')).catch(() => {});
+    return installed === found.installed ? found : { ...found, installed };
+  });
+}
+
+async function withKernels(installed: Installed, settings: IndexSettings, context: InstallContext): Promise<Installed> {
+  const { environment, say, signal } = context;
+  const missing = missingKernels(installed);
+  if (missing.length === 0) return installed;
+  const python = pythonIn(path.join(pytorchFolder(environment), installed.folder));
+  const command = {
+    args: [...INSTALL, '--python', python, '--only-binary', ':all:', '--no-deps', ...missing],
+    doing: 'install the optional GPU kernels',
+    remedy: RETRY,
+  };
+  try {
+    await runUv(await fetchUv(settings, signal), command, settings, signal);
+  } catch (error) {
+    if (!(error instanceof HelioError) || signal?.aborted) throw error;
+    say(`${error.what} Training works without them, but more slowly. ${error.remedy}`);
+    return installed;
+  }
+  const complete = { ...installed, kernels: kernelPackagesFor(installed.build.device) };
+  record(complete, environment);
+  say(`Installed ${missing.join(', ')}.`);
+  return complete;
 }
 
 /** By default uv stops at the first index that has a package, even in another version. */

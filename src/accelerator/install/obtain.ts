@@ -2,7 +2,15 @@ import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
 import { type Build, describeBuild } from './builds.ts';
 import { findPytorch, type ManagedPytorch, markInUse, type Pytorch, serves } from './environment.ts';
-import { addPackages, installPytorch, isUpgradable, missingPackages, requireSpace } from './install.ts';
+import {
+  addKernels,
+  addPackages,
+  installPytorch,
+  isUpgradable,
+  missingKernels,
+  missingPackages,
+  requireSpace,
+} from './install.ts';
 import { describePlan, type InstallContext, planInstall } from './plan.ts';
 
 export interface ObtainOptions extends InstallContext {
@@ -41,6 +49,17 @@ export async function upgradeWithConsent(found: ManagedPytorch, options: ObtainO
   options.say(`The PyTorch install lacks ${missingPackages(found.installed).join(', ')}.${remedy}`);
   if (!(await options.confirm?.('Download the missing packages?'))) return found;
   return (await addPackages(options)) ?? found;
+}
+
+/** Asks to add the optional kernels that an install lacks. @returns `found` itself if nothing was added */
+export async function addKernelsWithConsent(found: ManagedPytorch, options: ObtainOptions): Promise<ManagedPytorch> {
+  const missing = missingKernels(found.installed);
+  if (missing.length === 0) return found;
+  const remedy = options.confirm === undefined ? ' To add them: `heliotrope pytorch install --yes`.' : '';
+  options.say(`The PyTorch install lacks optional GPU kernels: ${missing.join(', ')}.${remedy}`);
+  if (!(await options.confirm?.('Download them?'))) return found;
+  const added = await addKernels(options);
+  return added === undefined || missingKernels(added.installed).length > 0 ? found : added;
 }
 
 /** After a failed upgrade, the install still trains every run that it trained before. */

@@ -12,7 +12,12 @@ import {
   serves,
 } from '../../accelerator/install/environment.ts';
 import { isCurrent, isUpgradable, removePytorch } from '../../accelerator/install/install.ts';
-import { downloadSize, installWithConsent, upgradeWithConsent } from '../../accelerator/install/obtain.ts';
+import {
+  addKernelsWithConsent,
+  downloadSize,
+  installWithConsent,
+  upgradeWithConsent,
+} from '../../accelerator/install/obtain.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
 import { withJson } from '../common/arguments.ts';
@@ -79,7 +84,7 @@ async function install(mode: 'install' | 'repair', options: InstallOptions, cont
       const health = await checkPytorch(recorded, environment, signal);
       if (health.ok) {
         const consent = { environment, say: tell, confirm: confirmation(options.yes), signal };
-        const upgraded = await upgradeWithConsent(recorded, consent);
+        const upgraded = await addKernelsWithConsent(await upgradeWithConsent(recorded, consent), consent);
         return isUpgradable(upgraded.installed) ? 1 : finished(upgraded, upgraded !== recorded);
       }
       tell(`The install is damaged: ${health.problem}.`);

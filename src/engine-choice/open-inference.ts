@@ -19,6 +19,7 @@ import type { PyTorchChoice } from '../ml/pytorch/engine-choice.ts';
 import { forInference, PyTorchInference } from '../ml/pytorch/pytorch-inference.ts';
 import { countParameters, type ParameterArrays } from '../ml/tensor/parameters.ts';
 import { HelioError } from '../util/errors.ts';
+import { stateFolder } from '../util/state-folder.ts';
 import { requirePyTorch } from './local-devices.ts';
 import { MACHINE } from './select-engine.ts';
 
@@ -107,8 +108,11 @@ export async function openInference(
   }
   const isExact = purpose === 'scores';
   const storages = options.mayQuantize === false && { storages: ['stored'] as const };
-  const engine = await PyTorchInference.create(choice, { model, parameters, threads, isExact, onLoading, ...storages });
-  const { deviceName, storage } = engine.placement;
+  // The system's temporary folder may be in memory.
+  const streamFolder = stateFolder(process.env);
+  const settings = { model, parameters, threads, isExact, onLoading, streamFolder, ...storages };
+  const engine = await PyTorchInference.create(choice, settings);
+  const { deviceName, storage, streamedLayers } = engine.placement;
   const isOnCpu = deviceName === 'the CPU';
   if (isOnCpu && choice.device !== 'cpu')
     notify?.("The model does not fit in the GPU's free memory, so it runs on the CPU.");
@@ -117,5 +121,7 @@ export async function openInference(
     const effect = isExact ? ` Compare only scores of the same precision.${remedy}` : '';
     notify?.(`The weights are rounded to ${storage} to fit in the free memory of ${deviceName}.${effect}`);
   }
+  if (streamedLayers !== undefined)
+    notify?.(`${streamedLayers} layers do not fit, so they are streamed from ${streamFolder}, which is slower.`);
   return engine;
 }

@@ -22,3 +22,15 @@ def test_falls_back_to_the_cpu_and_then_says_what_it_needs():
     assert placed(cuda=4, cpu=28) == ("cpu", "bfloat16")
     with pytest.raises(HelioError, match=r"needs 6\.9 GB .* 3\.0 GB are free"):
         placed(cuda=4, cpu=3)
+
+
+def test_a_gpu_streams_before_the_cpu_takes_over():
+    def streamed(**free_gb):
+        device, storage = place_weights(SIZES, torch.device("cuda"), lambda d: 1e9 * free_gb[d.type], 1.5e9)
+        return device.type, storage
+
+    assert streamed(cuda=4, cpu=28) == ("cuda", "nf4")
+    assert streamed(cuda=1, cpu=28) == ("cpu", "bfloat16")
+    assert streamed(cuda=1, cpu=3) == ("cpu", "nf4")
+    with pytest.raises(HelioError, match=r"needs 2\.0 GB"):
+        streamed(cuda=1, cpu=1)

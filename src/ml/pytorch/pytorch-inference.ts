@@ -19,6 +19,8 @@ const STORAGES = ['stored', 'bfloat16', 'int8', 'nf4'] as const;
 export interface Placement {
   readonly deviceName: string;
   readonly storage: (typeof STORAGES)[number];
+  /** The layers that are read from a file at each use; absent if all are in memory. */
+  readonly streamedLayers?: number;
 }
 
 export interface PyTorchInferenceOptions {
@@ -29,6 +31,8 @@ export interface PyTorchInferenceOptions {
   readonly isExact: boolean;
   /** The first of these that fits in memory is used. Default: all. */
   readonly storages?: readonly Placement['storage'][];
+  /** Where layers that do not fit in memory are kept, in the last of `storages`. Without it, all must fit. */
+  readonly streamFolder?: string;
   /** Called for each piece of the weights that is loaded. */
   readonly onLoading?: (() => void) | undefined;
 }
@@ -58,7 +62,7 @@ export class PyTorchInference implements InferenceEngine {
     options: PyTorchInferenceOptions,
     replaced?: PyTorchInference,
   ): Promise<PyTorchInference> {
-    const { model, parameters, threads, isExact, storages = STORAGES, onLoading } = options;
+    const { model, parameters, threads, isExact, storages = STORAGES, streamFolder, onLoading } = options;
     // Modules that were trained beside the adapters load like the rest of the base.
     const lora = model.lora && { ...model.lora, modulesToSave: [] };
     const specs = specsOf({ ...model, ...(lora && { lora }) });
@@ -81,6 +85,7 @@ export class PyTorchInference implements InferenceEngine {
         storedBytes: stored.length,
         device: choice.device,
         storages,
+        streamFolder,
         threads,
         isExact,
       });

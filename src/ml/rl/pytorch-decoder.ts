@@ -21,6 +21,8 @@ export interface PyTorchDecoderFacts {
   readonly deviceName: string;
   readonly precision: 'float32' | 'bfloat16';
   readonly isInt8: boolean;
+  /** Absent if the whole base is in memory. */
+  readonly streaming?: { readonly layers: number; readonly notices: readonly string[] };
 }
 
 /** Batched decoding in a PyTorch process (python/src/heliotrope/engine/generation.py), on one device. */

@@ -6,26 +6,47 @@ Node schedules the batch and supplies the random numbers.
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import torch
 from torch import Tensor
 
 from heliotrope.builtin import devices
+from heliotrope.builtin.models.base_file import stored_form
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.transformers_model import TransformersModel
-from heliotrope.builtin.models.weights import frozen_bytes, materialize
+from heliotrope.builtin.models.weights import Holding, allocate, frozen_bytes, load_matrices
 from heliotrope.engine.channel import Header
 from heliotrope.engine.decoding import ContinuousBatch, GroupedBatch
 from heliotrope.engine.operations import Reply
+from heliotrope.engine.streaming import streaming_for
 from heliotrope.engine.tensors import flat, require_same, slices
 
 # Shares of the device's free memory: for an unquantized base, and then for the KV cache and the logits.
 _BASE_SHARE, _BATCH_SHARE = 0.7, 0.5
+# A base that takes more of the free memory leaves too little for a batch, and is streamed.
+_RESIDENT_SHARE = 0.85
 # Larger batches are no faster per token.
 _CPU_ROWS, _GPU_ROWS = 64, 512
 # Logits, log-probabilities, probabilities and their sums, per token of the vocabulary.
 _SAMPLING_BYTES = 20
+
+
+def _holding(model: LanguageModel, job: Header, base: Path | None, free_bytes: int) -> Holding:
+    sizes = {
+        bits: frozen_bytes(model, base, quantized=bool(bits), four_bit=bits == 4) for bits in (None, 8, 4)
+    }
+    quantization = job["model"].get("quantization")
+    # Int8 saves memory here but no time, so only the run file or a lack of memory selects it.
+    is_large = sizes[None] > _BASE_SHARE * free_bytes
+    bits = 4 if quantization == "nf4" else 8 if is_large or quantization == "int8" else None
+    if formats := stored_form(job, base).formats:
+        bits = formats[0]
+    if sizes[bits] <= _RESIDENT_SHARE * free_bytes:
+        return Holding(bits)
+    # Each decoded token reads the streamed layers, so the batch needs its usual room.
+    return Holding(bits, streaming_for(model, bits, sizes[bits], _BASE_SHARE * free_bytes)[0])
 
 
 class GenerationEngine:
@@ -42,13 +63,12 @@ class GenerationEngine:
         with torch.device("meta"):
             model = build_model(job, request["vocabulary"], [], 0)
         assert isinstance(model, LanguageModel)
-        is_large = frozen_bytes(model, base, quantized=False) > _BASE_SHARE * devices.free_bytes(device)
-        # Int8 saves memory here but no time, so only the run file or a lack of memory selects it.
-        quantization = job["model"].get("quantization")
-        self._is_int8 = quantization != "nf4" and (is_large or quantization == "int8")
         self._is_half = device.type != "cpu" and devices.has_fast_bfloat16(device)
-        four_bit = quantization == "nf4"
-        materialize(model, device, base, quantized=self._is_int8 or four_bit, four_bit=four_bit)
+        self._holding = _holding(model, job, base, devices.free_bytes(device))
+        self._notices: list[str] = []
+        allocate(model, device, base)
+        if base is not None:
+            load_matrices([model], device, base, self._holding, self._notices.append)
         self._model = model
         self._parameters = {name: p for name, p in model.named_parameters() if p.requires_grad}
         require_same(request["tensors"], self._parameters)
@@ -68,7 +88,14 @@ class GenerationEngine:
     def _on_create(self, _request: Header, _payload: bytearray) -> Reply:
         name = "CPU" if self._device.type == "cpu" else devices.device_name(self._device)
         precision = "bfloat16" if self._is_half else "float32"
-        return {"facts": {"deviceName": name, "precision": precision, "isInt8": self._is_int8}}, b""
+        facts: dict[str, Any] = {
+            "deviceName": name,
+            "precision": precision,
+            "isInt8": self._holding.bits == 8,
+        }
+        if layers := self._holding.streamed_layers:
+            facts["streaming"] = {"layers": layers, "notices": self._notices}
+        return {"facts": facts}, b""
 
     def _on_write(self, request: Header, payload: bytearray) -> None:
         values = torch.frombuffer(payload, dtype=torch.float32).to(self._device)

@@ -1,11 +1,15 @@
 """The requests of `src/ml/pytorch/pytorch-inference.ts`: log-likelihoods, and decoding of one sequence.
 
-Node tokenizes, samples and reads the model's files. This process opens none of them.
+Node tokenizes, samples and reads the model's files. This process opens none of them: it copies the layers
+that it streams into an unnamed file.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
+from functools import cache
+from pathlib import Path
 from typing import Any
 
 import torch
@@ -17,15 +21,17 @@ from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.kv_cache import KvCache
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.transformers_model import TransformersModel
-from heliotrope.builtin.models.weights import frozen_bytes, materialize
+from heliotrope.builtin.models.weights import Holding, allocate, frozen_bytes, load_matrices
 from heliotrope.engine.channel import Channel, Header
 from heliotrope.engine.operations import Reply
 from heliotrope.engine.remote_file import RemoteFile
+from heliotrope.engine.streaming import streaming_for
 from heliotrope.engine.tensors import flat, require_same, slices
-from heliotrope.errors import HelioError
+from heliotrope.errors import HelioError, explain_os_error
 
 # The weights' share of the free memory. The rest holds activations and the KV cache.
 _WEIGHT_SHARE = 0.75
+_BITS = {"int8": 8, "nf4": 4}
 _LOGITS_AT_ONCE = 2**25
 # For a `KvCache`: the tokens per forward pass, and the free positions after a prompt.
 _PREFILL_TOKENS, _SPARE_POSITIONS = 512, 1024
@@ -34,10 +40,14 @@ _ID_BITS = 0x7FFF_FFFF
 
 
 def place_weights(
-    sizes: Mapping[str, int], preferred: torch.device, free_bytes: Callable[[torch.device], int]
+    sizes: Mapping[str, int],
+    preferred: torch.device,
+    free_bytes: Callable[[torch.device], int],
+    streamed_bytes: float = math.inf,
 ) -> tuple[torch.device, str]:
     """The first storage of `sizes` (bytes) that fits on the preferred device, or else on the CPU.
 
+    :param streamed_bytes: the memory for the last storage if all layers are streamed, which a device tries last
     :raises HelioError: HELIO-2003 if none fits
     """
     for device in (preferred, torch.device("cpu")):
@@ -45,10 +55,12 @@ def place_weights(
         for storage, size in sizes.items():
             if size <= _WEIGHT_SHARE * free:
                 return device, storage
-    needed = min(sizes.values()) / _WEIGHT_SHARE
+        if streamed_bytes <= _WEIGHT_SHARE * free:
+            return device, list(sizes)[-1]
+    needed = min(*sizes.values(), streamed_bytes) / _WEIGHT_SHARE
     raise HelioError(
         "HELIO-2003",
-        f"The model needs {needed / 1e9:.1f} GB of memory even in 4 bits, and {free / 1e9:.1f} GB are free.",
+        f"The model needs {needed / 1e9:.1f} GB of memory at least, and {free / 1e9:.1f} GB are free.",
         "Close other programs, or use a machine with more memory.",
     )
 
@@ -78,7 +90,13 @@ class InferenceEngine:
         }
         allowed = {storage: sizes[storage] for storage in request["storages"]}
         preferred = devices.select_device(request["device"])
-        self._device, self._storage = place_weights(allowed, preferred, devices.free_bytes)
+        free_bytes, last = cache(devices.free_bytes), request["storages"][-1]
+        # Without a folder for the streamed layers, all stay in memory.
+        self._folder = Path(request["streamFolder"]) if request.get("streamFolder") else None
+        least_bytes = streaming_for(model, _BITS.get(last), sizes[last], 0)[1] if self._folder else math.inf
+        self._device, self._storage = place_weights(allowed, preferred, free_bytes, least_bytes)
+        bits, budget_bytes = _BITS.get(self._storage), _WEIGHT_SHARE * free_bytes(self._device)
+        self._holding = Holding(bits, streaming_for(model, bits, sizes[self._storage], budget_bytes)[0])
         may_round = self._device.type != "cpu" and not request["isExact"]
         self._is_half = may_round and devices.has_fast_bfloat16(self._device)
         self._cache: Any = None
@@ -96,16 +114,23 @@ class InferenceEngine:
         devices.release_cache(self._device)
 
     def _on_create(self, _request: Header, _payload: bytearray) -> Reply:
-        return {"placement": {"deviceName": devices.device_name(self._device), "storage": self._storage}}, b""
+        placement: dict[str, Any] = {
+            "deviceName": devices.device_name(self._device),
+            "storage": self._storage,
+        }
+        if self._holding.streamed_layers:
+            placement["streamedLayers"] = self._holding.streamed_layers
+        return {"placement": placement}, b""
 
     def _on_load(self, _request: Header, _payload: bytearray) -> None:
-        materialize(
-            self._model,
-            self._device,
-            RemoteFile(self._channel),
-            quantized=self._storage in ("int8", "nf4"),
-            four_bit=self._storage == "nf4",
-        )
+        allocate(self._model, self._device, RemoteFile(self._channel))
+        if self._holding.streamed_layers and self._folder is not None:
+            try:
+                self._folder.mkdir(parents=True, exist_ok=True)
+            except OSError as error:
+                raise explain_os_error(error, f"create {self._folder}") from error
+        base = RemoteFile(self._channel)
+        load_matrices([self._model], self._device, base, self._holding, lambda _: None, self._folder)
 
     def _on_write(self, request: Header, payload: bytearray) -> None:
         parameters = dict(self._model.named_parameters())

@@ -83,7 +83,10 @@ export async function pyTorchDecoderFor(
   if ((choice.gpus ?? 1) > 1) say('generating on one device; to use the others, join once for each with --device');
   const options = { job, model, baseFile: fileOf(base), threads, mustYield };
   const decoder = await PyTorchDecoder.create(choice, options, parameters);
-  say(`PyTorch generates in ${decoder.facts.precision}${decoder.facts.isInt8 ? ' with an int8 base' : ''}`);
+  const { precision, isInt8, streaming } = decoder.facts;
+  const streamed = streaming === undefined ? '' : `, ${streaming.layers} layers streamed`;
+  say(`PyTorch generates in ${precision}${isInt8 ? ' with an int8 base' : ''}${streamed}`);
+  for (const notice of streaming?.notices ?? []) say(notice);
   return decoder;
 }
 

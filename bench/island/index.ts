@@ -9,6 +9,7 @@ import { type BenchOptions, chosen } from '../common/sections.ts';
 import { hasGpu, runBaseline } from './baseline.ts';
 import type { Measurement } from './measurement.ts';
 import { compareQuantizations } from './quantization.ts';
+import { compareStreaming } from './streaming.ts';
 import { type IslandRun, runIsland } from './whole-island.ts';
 
 /**
@@ -52,7 +53,7 @@ const LENGTHS = {
 
 export async function island(options: BenchOptions): Promise<boolean> {
   const startedAt = new Date();
-  const sections = chosen([...SECTIONS, { id: 'quantization' } as const], options.only);
+  const sections = chosen([...SECTIONS, { id: 'quantization' } as const, { id: 'streaming' } as const], options.only);
   if (sections === undefined) return false;
   const python = findPyTorch();
   const gpu = python === undefined ? undefined : hasGpu(python);
@@ -66,6 +67,7 @@ export async function island(options: BenchOptions): Promise<boolean> {
   const figures: Figure[] = [];
   for (const section of sections) {
     if (section.id === 'quantization') figures.push(...(await compareQuantizations(TEXT, python, options.short)));
+    else if (section.id === 'streaming') figures.push(...compareStreaming(TEXT, python, options.short));
     else figures.push(...(await compare(section, length, python, gpu)));
   }
   publish('island', startedAt, figures, options.json);

@@ -1,0 +1,176 @@
+"""The choice of kernels, and those of PyTorch. `tests/kernels` runs the ones that need a package."""
+
+import sys
+from unittest.mock import patch
+
+import pytest
+
+pytest.importorskip("transformers", reason="transformers is not installed")
+import torch
+import torch.nn.functional as F  # noqa: N812
+from torch.nn.attention import flex_attention as library
+
+from heliotrope.builtin import kernel_choice
+from heliotrope.builtin.kernels import flex_attention
+from heliotrope.builtin.kernels.flex_attention import FLEX_ATTENTION
+from heliotrope.builtin.kernels.grouped_mm import GROUPED_MM
+from heliotrope.builtin.kernels.swiglu import LIGER_SWIGLU
+from heliotrope.builtin.models import frozen
+from heliotrope.builtin.models.experts import FrozenExperts
+from heliotrope.builtin.models.nf4 import Nf4Matrix
+from tests.builtin.kernel_runs import Pair
+from tests.builtin.tiny_bases import CPU, batch_of
+
+
+def right(gate, up):
+    return F.silu(gate) * up
+
+
+def offer(monkeypatch, function):
+    monkeypatch.setattr(LIGER_SWIGLU, "load", lambda: function)
+
+
+def test_a_kernel_that_passes_trains_but_does_not_validate(tmp_path, monkeypatch):
+    offer(monkeypatch, right)
+    pair = Pair(tmp_path, "llama")
+    assert pair.said == ["training with Liger's SwiGLU"]
+    calls = pair.count_calls()
+    pair.fused.evaluate([batch_of()])
+    assert not calls
+    assert pair.gradient_error() == 0
+    assert calls
+
+
+@pytest.mark.parametrize("options", [{"exact": True}, {"verifies": True}, {"precision": "float32"}])
+def test_exact_steps_verifiers_and_float32_use_no_kernel(options, tmp_path, monkeypatch):
+    offer(monkeypatch, right)
+    assert Pair(tmp_path, "llama", **options).said == []
+
+
+@pytest.mark.parametrize(
+    ("function", "reason"),
+    [
+        (lambda gate, up: 1.03 * right(gate, up), "its result has an error of 3."),
+        (lambda gate, up: right(gate, up) * torch.nan, "its result has an error of nan"),
+        (lambda gate, up: gate * gate.detach().sigmoid() * up, "its gradient has an error of"),
+        (lambda gate, up: gate @ up, "its self-test failed (Expected size"),
+    ],
+)
+def test_a_wrong_kernel_is_reported_and_not_used(function, reason, tmp_path, monkeypatch):
+    offer(monkeypatch, function)
+    pair = Pair(tmp_path, "llama")
+    [said] = pair.said
+    assert said.startswith(f"training without Liger's SwiGLU: {reason}")
+    assert pair.gradient_error() == 0
+
+
+@pytest.mark.parametrize(("model_type", "package"), [("llama", "liger_kernel"), ("qwen3_5_text", "fla")])
+def test_a_missing_package_is_reported(model_type, package, tmp_path, monkeypatch):
+    class Missing:
+        def find_spec(self, name, *_):
+            if name == package:
+                raise ModuleNotFoundError(name=name)
+
+    monkeypatch.setattr(sys, "meta_path", [Missing(), *sys.meta_path])
+    pair = Pair(tmp_path, model_type)
+    [said] = pair.said
+    assert said.endswith(f": {package} is not installed (run `heliotrope pytorch install`)")
+    assert pair.gradient_error() == 0
+
+
+def test_a_missing_compiler_is_reported(monkeypatch):
+    monkeypatch.setattr(kernel_choice.devices, "has_gpu_compiler", lambda _: True)
+    monkeypatch.setenv("CC", "no-such-compiler")
+    assert sys.platform != "linux" or "a C compiler" in kernel_choice.missing_triton(CPU)
+
+
+def test_a_step_in_which_a_kernel_fails_is_repeated_without_it(tmp_path, monkeypatch):
+    def fails_for_long_rows(gate, up):
+        if gate.shape[1] > 50:
+            raise RuntimeError("out of resource: shared memory")
+        return right(gate, up)
+
+    offer(monkeypatch, fails_for_long_rows)
+    pair = Pair(tmp_path, "llama")
+    assert pair.gradient_error() == 0
+    assert pair.said[1:] == [
+        "a step failed (out of resource: shared memory); continuing without Liger's SwiGLU"
+    ]
+
+
+def test_a_kernel_that_ended_the_process_is_left_out_at_the_next_start(tmp_path, monkeypatch):
+    offer(monkeypatch, lambda *_: sys.exit())
+    with pytest.raises(SystemExit):
+        Pair(tmp_path, "llama")
+    offer(monkeypatch, right)
+    [said] = Pair(tmp_path, "llama").said
+    assert "its last self-test did not finish" in said
+    monkeypatch.setattr(kernel_choice, "_CRASH_MEMORY_S", 0)
+    assert Pair(tmp_path, "llama").said == ["training with Liger's SwiGLU"]
+
+
+EXPERT_LORA = {"experts": {"targets": ["gate_up_proj", "down_proj"], "rank": 2}}
+
+
+@pytest.mark.parametrize(("quantization", "lora"), [("nf4", None), ("none", EXPERT_LORA)])
+def test_grouped_mm_gives_the_gradient_of_the_loop(quantization, lora, tmp_path):
+    pair = Pair(tmp_path, "qwen3_moe", lora=lora, quantization=quantization)
+    assert pair.said == [f"training with {GROUPED_MM.title}"]
+    calls = pair.count_calls()
+    assert pair.gradient_error() < 0.01
+    assert calls
+
+
+@pytest.mark.parametrize("model_type", ["qwen3_moe", "gpt_oss"])
+def test_experts_are_dequantized_in_groups_with_the_same_gradient(model_type, tmp_path, monkeypatch):
+    pair = Pair(tmp_path, model_type, "float32", EXPERT_LORA, "nf4")
+    lookups, real = [], Nf4Matrix.lookup
+    monkeypatch.setattr(Nf4Matrix, "lookup", lambda *args: lookups.append(1) or real(*args))
+    pair.fused.step(batch_of())
+    grouped = len(lookups)
+    # Room for one expert.
+    weights = max(
+        each.inputs * len(each.values) for each in pair.plain.model.modules() if type(each) is Nf4Matrix
+    )
+    with patch.object(frozen, "_CPU_BLOCK_WEIGHTS", weights):
+        pair.plain.step(batch_of())
+    assert len(lookups) - grouped > 1.3 * grouped
+    torch.testing.assert_close(pair.fused._gradients, pair.plain._gradients, rtol=1e-3, atol=1e-5)
+
+
+@pytest.mark.filterwarnings("ignore:flex_attention called without torch.compile")
+def test_flex_attention_gives_the_gradient_of_gpt_oss(tmp_path, monkeypatch):
+    # A CPU has no compiled backward pass, so this runs PyTorch's reference implementation of the operator.
+    monkeypatch.setattr(library, "_validate_device", lambda *_: None)
+    monkeypatch.setattr(FLEX_ATTENTION, "load", lambda: flex_attention._attend)
+    monkeypatch.setattr(GROUPED_MM, "load", lambda: None)
+    monkeypatch.setattr(flex_attention, "MIN_TOKENS", 64)
+    # Float16 rounds less than bfloat16, so that few tokens change their experts.
+    pair = Pair(tmp_path, "gpt_oss", "float16")
+    assert pair.said[-1] == "training with FlexAttention"
+    calls = pair.count_calls()
+    assert pair.gradient_error() < 0.01
+    assert calls
+
+
+@pytest.mark.parametrize(("length", "window"), [(416, 9), (640, 128), (640, 129), (640, 130), (1000, 1000)])
+def test_the_block_mask_is_that_of_pytorch(length, window):
+    ours = flex_attention.block_mask(length, window, CPU)
+    expected = library.create_block_mask(
+        lambda _b, _h, q, k: (k <= q) & (k > q - window), 1, 1, length, length, CPU
+    )
+    assert torch.equal(ours.to_dense(), expected.to_dense())
+
+
+@pytest.mark.parametrize("transposed", [False, True])
+def test_groups_experts_that_are_stored_transposed(transposed):
+    """As gpt-oss's published experts are. The second expert gets no rows."""
+    matrices = [
+        frozen.TransposedMatrix(frozen.FrozenMatrix(*frozen.quantize(torch.randn(6, 4)))) for _ in range(3)
+    ]
+    x = torch.randn(5, 4 if transposed else 6, requires_grad=True)
+    weights = [each.lookup(slice(None)) if transposed else each.lookup(slice(None)).T for each in matrices]
+    expected = torch.cat([x[:2] @ weights[0], x[2:] @ weights[2]])
+    got = FrozenExperts(matrices).products(x, [2, 0, 3], transposed=transposed)
+    torch.testing.assert_close(got, expected)
+    torch.testing.assert_close(*(torch.autograd.grad(y.square().sum(), x)[0] for y in (got, expected)))

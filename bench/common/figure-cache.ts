@@ -51,7 +51,7 @@ export function commitOf(): string | undefined {
   const git = (...args: readonly string[]): string =>
     execFileSync('git', args, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'] }).trim();
   try {
-    return git('status', '--porcelain', 'src', 'bench', 'package-lock.json') === ''
+    return git('status', '--porcelain', 'src', 'python', 'bench', 'package-lock.json') === ''
       ? git('rev-parse', 'HEAD')
       : undefined;
   } catch {

@@ -1,24 +1,14 @@
-/** Memory, traffic and host synchronizations of the PyTorch engine on a fake GPU. No figure here is a speed. */
+/** Memory, traffic and host synchronizations of the PyTorch engine on a fake GPU. Only a real GPU gives speeds. */
 import path from 'node:path';
 import { FigureCache } from '../common/figure-cache.ts';
 import type { Figure } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
 import { type BenchOptions, runSections } from '../common/sections.ts';
-import { type Case, fits, quotedBytes, type Trace, Tracer } from './tracer.ts';
+import { disagreements, quotedPlan } from './agreement.ts';
+import { GRID, MXFP4, nameOf } from './cases.ts';
+import { measuredFigures } from './measure.ts';
+import { type Case, fits, type Trace, Tracer, tracedBytes } from './tracer.ts';
 
-const MODELS = [
-  'gemma-3-4b',
-  'qwen3-8b',
-  'qwen3.5-9b',
-  'gemma-3-12b',
-  'gpt-oss-20b',
-  'qwen3-30b-a3b',
-  'qwen3-32b',
-  'llama-3.3-70b',
-];
-const GRID: readonly Case[] = MODELS.flatMap((model) =>
-  [512, 2_048, 4_096, 16_384].flatMap((context) => [8, 12, 16, 24].map((cardGiB) => ({ model, cardGiB, context }))),
-);
 const SHORT_GRID: readonly Case[] = [
   { model: 'qwen3-8b', cardGiB: 8, context: 2_048 },
   { model: 'qwen3-8b', cardGiB: 24, context: 512 },
@@ -29,11 +19,12 @@ const SHORT_GRID: readonly Case[] = [
 const LARGE: Readonly<Record<string, Case>> = {
   '32b-on-12gb': { model: 'qwen3-32b', cardGiB: 12, context: 2_048 },
   '70b-on-24gb': { model: 'llama-3.3-70b', cardGiB: 24, context: 2_048 },
-  'gpt-oss-20b-on-24gb': { model: 'gpt-oss-20b', cardGiB: 24, context: 4_096 },
+  'gpt-oss-20b-on-24gb': { model: 'gpt-oss-20b', cardGiB: 24, context: 4_096, changes: MXFP4 },
 };
 /** Traced for `TRAFFIC` with the same plan and the layers of release 85a741d3. */
 const EARLIER_TRAFFIC_GB = 294;
 const TRAFFIC: Case = { model: 'qwen3-8b', cardGiB: 24, context: 2_048 };
+const MEASURED = ['qwen3-0.6b', 'qwen3-8b'].map((model) => ({ model, context: 2_048 }));
 const CACHE = path.resolve(import.meta.dirname, '../../.heliotrope/bench/gpu-trace.jsonl');
 
 function figure(id: string, value: number, unit: string, note: string, target?: [text: string, met: boolean]): Figure {
@@ -41,32 +32,41 @@ function figure(id: string, value: number, unit: string, note: string, target?: 
   return { id: `gpu-trace.${id}`, value, unit, target: text, met, note: `traced; ${note}` };
 }
 
-/** Planned over traced peak. Its target is met if the case fits, without streaming where a quote accepts it. */
-function gridFigures({ model, cardGiB, context }: Case, trace: Trace): readonly Figure[] {
-  const id = `grid.${model}.${cardGiB}gib.${context}`;
-  const isQuoted = quotedBytes(trace) <= cardGiB * 2 ** 30;
-  if (trace.refusal !== undefined)
-    return [figure(id, 0, 'refused', 'preflight refuses it', isQuoted ? ['fits as quoted', false] : undefined)];
-  const isMet = fits(trace) && !(isQuoted && trace.streamedLayers > 0);
-  const note = `${(trace.peakBytes / 1e9).toFixed(1)} GB; ${trace.plan}`;
-  return [figure(id, trace.plannedBytes / trace.peakBytes, '×', note, [isQuoted ? 'fits as quoted' : 'fits', isMet])];
+/** Planned over traced peak, which has a target if anything accepts the case; and whether all estimates agree. */
+function gridFigures(which: Case, trace: Trace): readonly Figure[] {
+  const id = `grid.${nameOf(which)}`;
+  const differences = disagreements(which, trace).map((what) =>
+    figure(`${id}.disagreement`, 1, DISAGREEMENT, what, ['none', false]),
+  );
+  if (trace.refusal !== undefined) {
+    const target = quotedPlan(which, trace.job) === undefined ? undefined : (['fits', false] as [string, boolean]);
+    return [figure(id, trace.minBytes / 1e9, 'GB', 'refused; this is the least that it needs', target), ...differences];
+  }
+  const note = `${(tracedBytes(trace) / 1e9).toFixed(1)} GB; ${trace.plan}`;
+  return [figure(id, trace.plannedBytes / tracedBytes(trace), '×', note, ['fits', fits(trace)]), ...differences];
 }
+const DISAGREEMENT = 'disagreement';
 
 async function grid(tracer: Tracer, cases: readonly Case[]): Promise<readonly Figure[]> {
   const [cache, rows] = [new FigureCache(CACHE), [] as Figure[]];
   for (const each of cases)
     rows.push(...(await cache.of(JSON.stringify(each), async () => gridFigures(each, await tracer.trace(each)))));
-  const accepted = rows.filter(({ met }) => met !== null);
+  const differing = rows.filter(({ unit }) => unit === DISAGREEMENT).length;
+  const accepted = rows.filter(({ met, unit }) => met !== null && unit !== DISAGREEMENT);
   const fitting = accepted.filter(({ met }) => met).length;
   const ratios = rows.filter(({ unit }) => unit === '×').map(({ value }) => value);
   const [min, max] = [Math.min(...ratios), Math.max(...ratios)];
   return [
     ...rows,
-    figure('accepted-fit', fitting, `of ${accepted.length}`, 'with validation', ['all', fitting === accepted.length]),
+    figure('accepted-fit', fitting, `of ${accepted.length}`, `with validation; ${cases.length} cases`, [
+      'all',
+      fitting === accepted.length,
+    ]),
     figure('plan-error', max, '×', `the largest; the smallest is ${min.toFixed(3)}`, [
       '1.0 to 1.2',
       min >= 1 && max <= 1.2,
     ]),
+    figure('disagreements', differing, '', 'between the engine, `plan` and the market', ['0', differing === 0]),
   ];
 }
 
@@ -75,13 +75,21 @@ async function large(tracer: Tracer): Promise<readonly Figure[]> {
   for (const [id, each] of Object.entries(LARGE)) {
     const trace = await tracer.trace(each);
     const note = `${each.context} tokens; ${trace.refusal ?? trace.plan}`;
-    figures.push(figure(id, (trace.peakBytes ?? 0) / 1e9, 'GB', note, ['fits', fits(trace)]));
+    figures.push(
+      figure(id, (trace.refusal === undefined ? tracedBytes(trace) : trace.minBytes) / 1e9, 'GB', note, [
+        'fits',
+        fits(trace),
+      ]),
+    );
   }
   return figures;
 }
 
 async function waste(tracer: Tracer): Promise<readonly Figure[]> {
-  const [ours, baseline] = [await tracer.trace(TRAFFIC), await tracer.trace({ ...TRAFFIC, baseline: true })];
+  const [ours, baseline] = [
+    await tracer.trace({ ...TRAFFIC, whole: true }),
+    await tracer.trace({ ...TRAFFIC, baseline: true }),
+  ];
   const [oursGB, baselineGB] = [ours.trafficBytes / 1e9, baseline.trafficBytes / 1e9];
   // A card this small checkpoints both layers, which routes their tokens twice.
   const moe = await tracer.trace({ model: 'qwen3-30b-a3b', cardGiB: 3.5, context: 2_048, layers: 2, whole: true });
@@ -98,22 +106,6 @@ async function waste(tracer: Tracer): Promise<readonly Figure[]> {
   ];
 }
 
-/** Prints the table of docs/guides/gpus.md. */
-async function table(tracer: Tracer): Promise<readonly Figure[]> {
-  const cards = [8, 12, 16, 24];
-  const lines = [['Model', ...cards.map((size) => `${size} GB`)], Array(cards.length + 1).fill('---')];
-  for (const model of MODELS) {
-    lines.push([model]);
-    for (const cardGiB of cards) {
-      const { refusal, bits, streamedLayers } = await tracer.trace({ model, cardGiB, context: 2_048, planOnly: true });
-      const format = { 16: 'bfloat16', 8: 'int8', 4: 'NF4' }[bits];
-      lines.at(-1)!.push(refusal !== undefined ? 'no' : streamedLayers > 0 ? 'streamed' : format);
-    }
-  }
-  console.log(`${lines.map((cells) => `| ${cells.join(' | ')} |`).join('\n')}\n`);
-  return [];
-}
-
 export async function gpuTrace(options: BenchOptions): Promise<boolean> {
   const python = findPyTorch();
   if (python === undefined) {
@@ -122,7 +114,7 @@ export async function gpuTrace(options: BenchOptions): Promise<boolean> {
   }
   const tracer = new Tracer(python);
   const sections = [
-    { id: 'table', figures: () => table(tracer) },
+    { id: 'measured', figures: () => measuredFigures(python, options.short ? MEASURED.slice(0, 1) : MEASURED) },
     { id: 'large', figures: () => large(tracer) },
     { id: 'waste', figures: () => waste(tracer) },
     { id: 'grid', figures: () => grid(tracer, options.short ? SHORT_GRID : GRID) },

@@ -1,9 +1,6 @@
 import { spawn } from 'node:child_process';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import { modelOf } from '../../src/island/core/layout.ts';
-import { trainingBytes } from '../../src/island/core/model-cost.ts';
-import type { LanguageConfig } from '../../src/ml/models/model.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 
 /** `Case` in python/tests/gpu_trace/trace.py. */
@@ -13,16 +10,21 @@ export interface Case {
   readonly context: number;
   readonly length?: number;
   readonly layers?: number;
+  readonly gpus?: number;
+  readonly hostGB?: number;
+  readonly changes?: Readonly<Record<string, unknown>>;
   readonly whole?: boolean;
   readonly takenGiB?: number;
   readonly baseline?: boolean;
   readonly planOnly?: boolean;
 }
 
-/** The counts of one micro-batch and its update. A refused case has only `job` and `refusal`. */
+/** The counts of one micro-batch and its update. A refused case has only `job`, `minBytes` and `refusal`. */
 export interface Trace {
   readonly job: Job;
   readonly refusal?: string;
+  /** The least GPU memory that preflight accepts. */
+  readonly minBytes: number;
   readonly plan: string;
   readonly bits: number;
   readonly layers: number;
@@ -32,12 +34,18 @@ export interface Trace {
   readonly plannedBytes: number;
   readonly peakBytes: number;
   readonly validationPeakBytes: number;
+  readonly tokens: number;
+  /** These three need `whole` or `baseline`. */
   readonly operators: number;
   readonly syncs: number;
   readonly trafficBytes: number;
 }
 
 const PYTHON_FOLDER = path.resolve(import.meta.dirname, '../../python');
+export const IN_PYTHON_FOLDER = {
+  cwd: PYTHON_FOLDER,
+  env: { ...process.env, PYTHONPATH: path.join(PYTHON_FOLDER, 'src'), TRANSFORMERS_VERBOSITY: 'error' },
+};
 
 /** A Python process that traces the real learner on a fake GPU, one case at a time. */
 export class Tracer {
@@ -46,8 +54,7 @@ export class Tracer {
 
   constructor(python: string) {
     this.#process = spawn(python, ['-m', 'tests.gpu_trace'], {
-      cwd: PYTHON_FOLDER,
-      env: { ...process.env, PYTHONPATH: path.join(PYTHON_FOLDER, 'src'), TRANSFORMERS_VERBOSITY: 'error' },
+      ...IN_PYTHON_FOLDER,
       stdio: ['pipe', 'pipe', 'inherit'],
     });
     // `trace` reports a process that has ended.
@@ -58,7 +65,10 @@ export class Tracer {
   async trace(which: Case): Promise<Trace> {
     this.#process.stdin.write(`${JSON.stringify(which)}\n`);
     const { done, value } = await this.#lines.next();
-    if (done === true) throw new Error(`The tracer ended during ${JSON.stringify(which)}. It needs Linux and c++.`);
+    if (done === true)
+      throw new Error(
+        `The tracer ended during ${JSON.stringify(which)}. It needs Linux and c++: node scripts/install/compiler.mjs`,
+      );
     return JSON.parse(value) as Trace;
   }
 
@@ -67,9 +77,8 @@ export class Tracer {
   }
 }
 
-export const fits = ({ refusal, peakBytes, validationPeakBytes, freeBytes }: Trace): boolean =>
-  refusal === undefined && Math.max(peakBytes, validationPeakBytes) <= freeBytes;
+/** Validation is in float32, and can need more than the step. */
+export const tracedBytes = ({ peakBytes, validationPeakBytes }: Trace): number =>
+  Math.max(peakBytes, validationPeakBytes);
 
-/** The GPU memory that `plan`, quotes and bids require for the traced job. */
-export const quotedBytes = ({ job }: Trace): number =>
-  trainingBytes(modelOf(job, { kind: 'text', vocabularySize: 0 }) as LanguageConfig, 'nf4');
+export const fits = (trace: Trace): boolean => trace.refusal === undefined && tracedBytes(trace) <= trace.freeBytes;

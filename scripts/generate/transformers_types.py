@@ -15,6 +15,7 @@ from typing import Any
 import peft
 import torch
 import transformers
+from heliotrope.builtin.models.attention import chunked_modules
 from heliotrope.builtin.models.replaced_layers import replace_layers
 from heliotrope.builtin.models.safe_config import causal_types, size_of
 from heliotrope.builtin.models.tiny_copy import tiny_copy
@@ -96,8 +97,17 @@ def describe_type(name: str) -> dict[str, Any]:
         "wrapperLoadsAsText": any(
             is_wrapper(each) for each, kind in causal_types().items() if kind == type(model).__name__
         ),
+        **describe_attention(model),
         **describe_conversions(model),
         **describe_tensors(model),
+    }
+
+
+def describe_attention(model: Any) -> dict[str, Any]:
+    is_eager = model.config._attn_implementation == "eager"
+    return {
+        "attention": "chunked" if chunked_modules(model) else "eager" if is_eager else None,
+        "window": max(size_of(model.config, "sliding_window"), 0),
     }
 
 

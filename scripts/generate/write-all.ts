@@ -2,5 +2,5 @@
 import { execFileSync } from 'node:child_process';
 import path from 'node:path';
 
-for (const name of ['schema', 'reference', 'combinations', 'api-reference'])
+for (const name of ['schema', 'reference', 'combinations', 'api-reference', 'gpu-table'])
   execFileSync(process.execPath, [path.join(import.meta.dirname, `write-${name}.ts`)], { stdio: 'inherit' });

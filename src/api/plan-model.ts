@@ -3,8 +3,9 @@ import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { openModel } from '../config/model-chain.ts';
 import { readSource } from '../config/source-file.ts';
-import { activeParameters, type BaseFormat, trainingBytes } from '../island/core/model-cost.ts';
-import { configReader } from '../ml/models/config-reader.ts';
+import { activeParameters, type BaseFormat, memoryWorkloadOf } from '../island/core/model-cost.ts';
+import { type ConfigReader, configReader } from '../ml/models/config-reader.ts';
+import { quantizationOf } from '../ml/models/dequantize.ts';
 import {
   isLanguage,
   type LanguageConfig,
@@ -15,7 +16,10 @@ import {
   withContext,
 } from '../ml/models/model.ts';
 import { countParameters, trainable } from '../ml/tensor/parameters.ts';
+import { NF4_BYTES } from '../plan/footprint.ts';
+import { holdingBytes } from '../plan/gpu-plan.ts';
 import type { ModelSize } from '../plan/index.ts';
+import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { parseAmount } from '../util/format.ts';
 
@@ -45,7 +49,7 @@ export function sizeOf(model: string, { lora, quantization, context }: ModelOpti
       'Give the path of its config.json.',
     );
   }
-  const read = configOf(model);
+  const { config: read, reader } = configOf(model);
   if (context !== undefined && context > read.contextLength)
     throw new HelioError(
       'HELIO-1006',
@@ -61,35 +65,57 @@ export function sizeOf(model: string, { lora, quantization, context }: ModelOpti
     attention: { layers, width, context: contextLength },
     ...(active < parameters ? { activeParameters: active } : {}),
   };
-  if (!isLora) return size;
+  // Both kinds of run use Muon by default.
+  const settings = { batch: FINE_TUNE.batch, inner: { optimizer: 'muon', dropout: 0 }, outer: {}, model: {} } as const;
+  if (!isLora) return { ...size, workload: memoryWorkloadOf(config, settings) };
   const rank = lora ?? FINE_TUNE.rank;
   const adapted = { ...config, lora: { rank, alpha: rank, targets: loraTargetsOf(config) } };
+  const workload = memoryWorkloadOf(adapted, {
+    ...settings,
+    model: { quantization, published: publishedOf(reader, config) },
+  });
   const adapter = {
     parameters: countParameters(trainable(parametersOf(adapted))),
-    // Without a named format, a GPU quantizes as far as it must.
-    deviceBytes: trainingBytes(adapted, quantization ?? 'nf4'),
+    deviceBytes: holdingBytes(workload, workload.training.formats.at(-1)!, Number.POSITIVE_INFINITY),
     batchTokens: FINE_TUNE.batch * contextLength,
   };
-  return { ...size, adapter };
+  return { ...size, adapter, workload };
 }
 
-function configOf(model: string): LanguageConfig {
+/** Bytes per quantized weight, with its scales. */
+const PUBLISHED_BYTES = { mxfp4: 17 / 32, fp8: 33 / 32, bitsandbytes: NF4_BYTES } as const;
+
+/** What a host derives from the weights, here from config.json alone. MXFP4 covers only the experts. */
+function publishedOf(reader: ConfigReader, config: LanguageConfig): Job['model']['published'] {
+  const method = quantizationOf(reader);
+  if (method === undefined) return undefined;
+  const matrices = parametersOf(config).filter(({ role }) => role === 'matrix' || role === 'kernel');
+  const quantized = method === 'mxfp4' ? matrices.filter(({ role }) => role === 'kernel') : matrices;
+  const share = countParameters(quantized) / countParameters(matrices);
+  return {
+    format: method === 'bitsandbytes' ? 'nf4' : method,
+    bytesPerWeight: share * PUBLISHED_BYTES[method] + (1 - share) * 2,
+  };
+}
+
+function configOf(model: string): { readonly config: LanguageConfig; readonly reader: ConfigReader } {
   const file = statSync(model).isDirectory() ? path.join(model, 'config.json') : model;
   const source = readSource(file, {
     code: 'HELIO-1006',
     what: "model's configuration",
     where: 'Give a folder with a config.json, or a parameter count such as 350M or 107B.',
   });
-  const config = readModelConfig(configReader(source, file));
+  const reader = configReader(source, file);
+  const config = readModelConfig(reader);
   if (!isLanguage(config))
     throw new HelioError(
       'HELIO-1006',
       `${file} describes a model for tables or images, but \`plan\` has scaling laws only for language models.`,
       'Measure it with `heliotrope train RUN.yaml --dry-run`, or for many islands with `heliotrope simulate RUN.yaml`.',
     );
-  if (!needsPyTorch(config)) return config;
+  if (!needsPyTorch(config)) return { config, reader };
   try {
-    return openModel(path.dirname(file)).model as LanguageConfig;
+    return { config: openModel(path.dirname(file)).model as LanguageConfig, reader };
   } catch (error) {
     if (!(error instanceof HelioError)) throw error;
     throw new HelioError(

@@ -1,3 +1,7 @@
+import type { Device } from './devices.ts';
+import { checkpointBytes, typicalShape, type Workload } from './footprint.ts';
+import { canShard, type GpuPlan, minDeviceBytes, offloadHostBytes, planOn } from './gpu-plan.ts';
+
 export interface ModelSize {
   readonly parameters: number;
   /** Known if the model comes from a config.json. */
@@ -6,6 +10,8 @@ export interface ModelSize {
   readonly attention?: { readonly layers: number; readonly width: number; readonly context: number };
   /** Parameters that compute one token, if a mixture of experts uses fewer than all. */
   readonly activeParameters?: number;
+  /** The shapes and settings that memory depends on. Without them, typical ones are assumed. */
+  readonly workload?: Workload;
   /** Present for a LoRA fine-tune. */
   readonly adapter?: {
     readonly parameters: number;
@@ -26,25 +32,89 @@ export const trainedParameters = ({ parameters, adapter }: ModelSize): number =>
 export const flopPerToken = ({ parameters, activeParameters = parameters, attention }: ModelSize): number =>
   6 * activeParameters + (attention === undefined ? 0 : 12 * attention.layers * attention.width * attention.context);
 
-/** Bytes per parameter: bf16 weights and gradients, float32 master weights and Adam state (arXiv 1910.02054, §3.1). */
-const STATE_BYTES = 16;
-/** Share of GPU memory for weights, gradients and optimizer state. The rest holds checkpointed activations. */
-const STATE_MEMORY_SHARE = 0.8;
+/** Assumed for a model of which only the size is known. */
+export const TYPICAL_CONTEXT = 2_048;
+/** The most GPUs of common servers. */
+export const MAX_DEVICES_PER_MACHINE = 8;
+/** As in a DGX H100. */
+const SERVER_HOST_BYTES = 250e9;
+/** Beyond this, more shards save almost nothing. */
+const MAX_SHARDS = 1_024;
+/**
+ * For a user's own loop with tensor or context parallelism: bytes per parameter (arXiv 1910.02054, §3.1), and their
+ * assumed share of the memory.
+ */
+const [OWN_LOOP_BYTES, OWN_LOOP_SHARE] = [16, 0.8];
 
-/** Training state per GPU when sharded across an island's GPUs (FSDP2), bytes. */
-export const stateBytesPerDevice = ({ parameters, adapter }: ModelSize, devices: number): number =>
-  adapter?.deviceBytes ?? (STATE_BYTES * parameters) / devices;
+/** How the GPUs of one island hold a model. */
+export interface Placement {
+  readonly devices: number;
+  readonly fits: boolean;
+  /** Of each GPU: the least memory with this plan or, if it does not fit, with any. */
+  readonly deviceBytes: number;
+  /** The built-in engine's plan, if the model fits and its shapes are known. */
+  readonly plan?: GpuPlan | undefined;
+  /** Set if the plan needs this much RAM per GPU, for offloaded activations or streamed layers. */
+  readonly hostBytes?: number | undefined;
+  /** Set if no number of these GPUs lets the built-in engine train the model. */
+  readonly needsOwnLoop?: true;
+}
+
+type Memory = Pick<Device, 'memoryBytes' | 'hostMemoryBytes' | 'isConsumer'>;
+
+/** Pretraining uses Muon, with one moment per matrix. */
+const typicalWorkload = (parameters: number): Workload => ({
+  shape: typicalShape(parameters),
+  training: { context: TYPICAL_CONTEXT, batch: 8, copies: { matrices: 3, others: 4 }, formats: [16] },
+});
+
+/** A search evaluates thousands of plans with the same few placements. */
+const placements = new WeakMap<ModelSize, Map<string, Placement>>();
+
+/** @param devices default: the fewest that fit the model, as a power of two */
+export function placementOf(model: ModelSize, device: Memory, devices?: number): Placement {
+  const known = placements.get(model) ?? new Map<string, Placement>();
+  const key = `${device.memoryBytes} ${device.hostMemoryBytes} ${device.isConsumer} ${devices}`;
+  const placement = known.get(key) ?? place(model, device, devices);
+  placements.set(model, known.set(key, placement));
+  return placement;
+}
+
+function place(model: ModelSize, device: Memory, given: number | undefined): Placement {
+  const { memoryBytes, hostMemoryBytes: hostBytes = SERVER_HOST_BYTES, isConsumer } = device;
+  const { adapter, parameters } = model;
+  if (adapter !== undefined && model.workload === undefined)
+    return { devices: given ?? 1, fits: adapter.deviceBytes <= memoryBytes, deviceBytes: adapter.deviceBytes };
+  const workload = model.workload ?? typicalWorkload(parameters);
+  const minBytes = (count: number): number => minDeviceBytes(workload, { count, hostBytes });
+  const maxShards = !canShard(workload) ? 1 : isConsumer === true ? MAX_DEVICES_PER_MACHINE : MAX_SHARDS;
+  if (maxShards === MAX_SHARDS && minBytes(MAX_SHARDS) > memoryBytes) {
+    const fewest = (OWN_LOOP_BYTES * parameters) / (OWN_LOOP_SHARE * memoryBytes);
+    const devices = given ?? 2 ** Math.max(0, Math.ceil(Math.log2(fewest)));
+    const deviceBytes = (OWN_LOOP_BYTES * parameters) / OWN_LOOP_SHARE / devices;
+    return { devices, fits: deviceBytes <= memoryBytes, deviceBytes, needsOwnLoop: true };
+  }
+  let devices = given ?? 1;
+  while (given === undefined && devices < maxShards && minBytes(devices) > memoryBytes) devices *= 2;
+  const plan = planOn(workload, { count: devices, memoryBytes, hostBytes });
+  if (plan === undefined) return { devices, fits: false, deviceBytes: minBytes(devices) };
+  const offloads =
+    offloadHostBytes(workload) <= hostBytes && plan.deviceBytes + checkpointBytes(workload) > memoryBytes;
+  const usesHost = offloads || plan.streamedLayers > 0;
+  return { devices, fits: true, deviceBytes: plan.deviceBytes, plan, hostBytes: usesHost ? hostBytes : undefined };
+}
+
+/** The least memory of each of an island's GPUs, bytes. */
+export const stateBytesPerDevice = (model: ModelSize, devices: number): number =>
+  model.adapter?.deviceBytes ??
+  minDeviceBytes(model.workload ?? typicalWorkload(model.parameters), { count: devices, hostBytes: SERVER_HOST_BYTES });
 
 export const fits = (model: ModelSize, devices: number, memoryBytes: number): boolean =>
-  stateBytesPerDevice(model, devices) <= (model.adapter === undefined ? STATE_MEMORY_SHARE : 1) * memoryBytes;
+  placementOf(model, { memoryBytes }, devices).fits;
 
 /** The fewest GPUs that fit the model, rounded up to a power of two. */
-export function fewestDevices(model: ModelSize, memoryBytes: number): number {
-  // A frozen base is not sharded, so more GPUs do not help it fit.
-  if (model.adapter !== undefined) return 1;
-  const minDevices = stateBytesPerDevice(model, 1) / (STATE_MEMORY_SHARE * memoryBytes);
-  return 2 ** Math.max(0, Math.ceil(Math.log2(minDevices)));
-}
+export const fewestDevices = (model: ModelSize, memoryBytes: number): number =>
+  placementOf(model, { memoryBytes }).devices;
 
 /**
  * Global batch size in tokens: 0.292 · C^0.327, where C is the run's total FLOPs (DeepSeek LLM, arXiv 2401.02954,

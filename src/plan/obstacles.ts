@@ -3,6 +3,8 @@ import { type FoundPlan, fitsOn, fullTokensPerS, type Question } from './plan.ts
 
 export type Obstacle =
   | { readonly kind: 'memory'; readonly island: string }
+  /** The built-in engine cannot train the model. The plan holds for a user's own training loop. */
+  | { readonly kind: 'own-loop' }
   /** The plan misses the deadline (default: one year). */
   | { readonly kind: 'late' }
   | { readonly kind: 'waiting'; readonly share: number }
@@ -27,6 +29,9 @@ export function obstaclesOf(question: Question, plan: FoundPlan): readonly Obsta
     ...(plan.exchange.kind !== 'alone' && aloneLoss < plan.loss ? [{ kind: 'alone', loss: aloneLoss } as const] : []),
   ];
 }
+
+/** Not among `obstaclesOf`, so that such plans are still ranked by their other obstacles. */
+export const needsOwnLoop = ({ islands }: FoundPlan): boolean => islands.some((island) => island.needsOwnLoop);
 
 /** The loss that the fastest single island would reach in the plan's duration. */
 function lossOfOne({ model, groups }: Question, { tokens, calendarS }: FoundPlan): number {

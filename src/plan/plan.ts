@@ -1,23 +1,16 @@
 import { chooseSettings } from '../outer/strategies.ts';
+import { streamingS } from '../util/streaming-time.ts';
 import type { Device } from './devices.ts';
-import {
-  canReduce,
-  type Exchange,
-  exchangeTime,
-  type Host,
-  type Link,
-  trafficOf,
-  updateBytes,
-  usefulShare,
-} from './exchange.ts';
+import { canReduce, type Exchange, exchangeTime, type Host, type Link, trafficOf, usefulShare } from './exchange.ts';
+import { type GpuPlan, ISLAND_HOST_BYTES } from './gpu-plan.ts';
+import { hostDiskBytes, hostMemoryBytes } from './host-size.ts';
 import { clusterLoss, type Gap, gapOf, tokensFor } from './loss.ts';
 import {
   batchTokens,
-  fewestDevices,
-  fits,
   flopPerToken,
   type ModelSize,
-  stateBytesPerDevice,
+  type Placement,
+  placementOf,
   trainedParameters,
 } from './model-size.ts';
 
@@ -56,7 +49,14 @@ export interface IslandPlan {
   readonly device: string;
   readonly devices: number;
   readonly fits: boolean;
+  /** The least memory of each GPU. */
   readonly stateBytesPerDevice: number;
+  /** How the built-in engine holds the model. */
+  readonly gpuPlan?: GpuPlan | undefined;
+  /** The RAM per GPU that is assumed, if the plan depends on it. */
+  readonly hostBytes?: number | undefined;
+  /** Set if the built-in engine cannot train the model on any number of these GPUs. */
+  readonly needsOwnLoop?: true | undefined;
   readonly tokensPerS: number;
   /** Goodput: the share of its time spent on steps that are merged. */
   readonly usefulShare: number;
@@ -90,25 +90,14 @@ export interface FoundPlan {
   /** Host bandwidth when all islands upload at once. */
   readonly hostPeakBitsPerS: number;
   readonly hostMemoryBytes: number;
+  /** The peak of the run's folder, without a frozen base and its merged copy. */
+  readonly hostDiskBytes?: number;
 }
 
 /** Model FLOPs utilization. INTELLECT-1 reached 43 % on 8 H100s without communication (arXiv 2412.01152). */
 const MFU = 0.4;
 /** Assumed factor for CPUs, fans and cooling on top of GPU power. */
 export const POWER_OVERHEAD = 1.3;
-/** The coordinator's process without a model, and the limit above which it queues updates on disk. */
-const HOST_PROCESS_BYTES = 0.3e9;
-const QUEUED_UPDATES_BYTES = 2 ** 30;
-
-/**
- * The coordinator's peak in a merge: the parameters, one fragment's average and broadcast, and the queued updates. Outer
- * optimizer state is on disk. `npm run bench memory` measures it for 135 M parameters.
- */
-function hostMemoryBytes(parameters: number, islands: number, exchange: Exchange): number {
-  const update = updateBytes(parameters, exchange) / exchange.fragments;
-  const queued = Math.min(islands * update, QUEUED_UPDATES_BYTES + update);
-  return HOST_PROCESS_BYTES + 4 * parameters * (1 + 1 / exchange.fragments) + update + queued;
-}
 
 /**
  * Measured merge throughput: an outer step with 8 islands and 10⁸ parameters took 8.4 s on two cores that also ran the
@@ -152,14 +141,17 @@ export function planWith(
     // Synchronous rounds and butterfly wait for the slowest link. Slower islands take fewer steps
     // (`outer.stepsBySpeed`).
     const waitedS = exchange.kind === 'decoupled' && !isButterfly ? exchanged[i]! : slowestS;
-    const devices = devicesOf(model, group);
+    const { devices, fits, deviceBytes, plan, hostBytes, needsOwnLoop } = placementIn(model, group);
     return {
       name: group.name,
       count: group.count,
       device: group.device.name,
       devices,
-      fits: fitsOn(model, group),
-      stateBytesPerDevice: stateBytesPerDevice(model, devices),
+      fits,
+      stateBytesPerDevice: deviceBytes,
+      gpuPlan: plan,
+      hostBytes,
+      needsOwnLoop,
       tokensPerS: speeds[i]!,
       usefulShare: usefulShare(exchange, roundS / stepS, stepS, waitedS),
     };
@@ -172,6 +164,8 @@ export function planWith(
   const energyWh = (group: IslandGroup): number => (deviceS(group) * group.device.watts * POWER_OVERHEAD) / 3_600;
   const { islandBytes, hostBytes } = trafficOf(trained, count, exchange);
   const betweenS = exchange.kind === 'rounds' ? roundS + slowestS : Math.max(roundS, slowestS);
+  // A single island needs a coordinator too, to which it sends the default 4-bit updates.
+  const stored: Exchange = isAlone ? { ...exchange, codec: 'int4' } : exchange;
   return {
     islands,
     innerSteps,
@@ -200,7 +194,8 @@ export function planWith(
           host.bitsPerS,
           sum(groups, (group) => group.count * group.link.upBitsPerS),
         ),
-    hostMemoryBytes: isAlone ? 0 : hostMemoryBytes(trained, count, exchange),
+    hostMemoryBytes: hostMemoryBytes(trained, count, stored),
+    hostDiskBytes: hostDiskBytes(trained, count, stored),
   };
 }
 
@@ -208,14 +203,20 @@ export function planWith(
 const supportsButterfly = (model: ModelSize, group: IslandGroup): boolean =>
   group.isReached === true && devicesOf(model, group) === 1;
 
-export const devicesOf = (model: ModelSize, { devices, device }: IslandGroup): number =>
-  devices ?? fewestDevices(model, device.memoryBytes);
+const placementIn = (model: ModelSize, { device, devices }: IslandGroup): Placement =>
+  placementOf(model, device, devices);
 
-export const speedOf = (model: ModelSize, group: IslandGroup): number =>
-  group.tokensPerS ?? (devicesOf(model, group) * group.device.flopPerS * MFU) / flopPerToken(model);
+export const devicesOf = (model: ModelSize, group: IslandGroup): number => placementIn(model, group).devices;
 
-export const fitsOn = (model: ModelSize, group: IslandGroup): boolean =>
-  fits(model, devicesOf(model, group), group.device.memoryBytes);
+export function speedOf(model: ModelSize, group: IslandGroup): number {
+  if (group.tokensPerS !== undefined) return group.tokensPerS;
+  const { devices, plan, hostBytes = 0 } = placementIn(model, group);
+  const copyS =
+    plan === undefined ? 0 : streamingS(plan.streamedBytes, hostBytes - ISLAND_HOST_BYTES) / plan.passTokens;
+  return devices / (flopPerToken(model) / (group.device.flopPerS * MFU) + copyS);
+}
+
+export const fitsOn = (model: ModelSize, group: IslandGroup): boolean => placementIn(model, group).fits;
 
 /** Combined throughput at full goodput. */
 export const fullTokensPerS = (model: ModelSize, groups: readonly IslandGroup[]): number =>

@@ -1,5 +1,5 @@
 import { DEFAULT_DEADLINE_S, findPlan } from './choose.ts';
-import { obstaclesOf } from './obstacles.ts';
+import { needsOwnLoop, obstaclesOf } from './obstacles.ts';
 import { devicesOf, type FoundPlan, islandsIn, type Question } from './plan.ts';
 
 export interface Remedies {
@@ -21,6 +21,7 @@ export function isPractical(question: Question, plan: FoundPlan): boolean {
   const isTogether = plan.exchange.kind !== 'alone' || islandsIn(question.groups) === 1 || question.goal !== 'time';
   return (
     isTogether &&
+    !needsOwnLoop(plan) &&
     plan.calendarS <= (question.deadlineS ?? DEFAULT_DEADLINE_S) &&
     obstaclesOf(question, plan).length === 0
   );

@@ -1,7 +1,7 @@
 import { bestOf, DEFAULT_DEADLINE_S, findFastestPlan, findPlan } from './choose.ts';
 import { exchangeTime, usefulShare } from './exchange.ts';
 import { trainedParameters } from './model-size.ts';
-import { type Obstacle, obstaclesOf } from './obstacles.ts';
+import { needsOwnLoop, type Obstacle, obstaclesOf } from './obstacles.ts';
 import { type FoundPlan, islandsIn, type Question } from './plan.ts';
 import { isPractical, type Remedies, remediesFor, withSpeedup } from './remedies.ts';
 import { islandSubsets } from './subsets.ts';
@@ -37,7 +37,11 @@ export function judge(question: Question, plan: FoundPlan): Verdict {
   const withoutDeadline = question.deadlineS === undefined ? plan : findPlan({ ...question, deadlineS: undefined });
   return {
     works,
-    obstacles: [...(isLate ? [{ kind: 'late' } as const] : []), ...obstaclesOf(question, plan)],
+    obstacles: [
+      ...(isLate ? [{ kind: 'late' } as const] : []),
+      ...obstaclesOf(question, plan),
+      ...(needsOwnLoop(plan) ? [{ kind: 'own-loop' } as const] : []),
+    ],
     sooner: isLate ? undefined : ifSooner(plan, findFastestPlan(question)),
     lowerLoss:
       withoutDeadline !== undefined && withoutDeadline.gap.likely < plan.gap.likely - MIN_GAP
@@ -55,6 +59,7 @@ export function judge(question: Question, plan: FoundPlan): Verdict {
 /** A job that finishes within a day does not need several islands. */
 const isSoonDone = (question: Question, plan: FoundPlan): boolean =>
   plan.calendarS <= Math.min(DAY_S, question.deadlineS ?? DEFAULT_DEADLINE_S) &&
+  !needsOwnLoop(plan) &&
   obstaclesOf(question, plan).length === 0;
 const DAY_S = 86_400;
 

@@ -5,8 +5,10 @@ import {
   islandsIn,
   type LossRange,
   lossRangeOf,
+  MAX_DEVICES_PER_MACHINE,
   type Obstacle,
   type Question,
+  TYPICAL_CONTEXT,
   type Verdict,
 } from '../plan/index.ts';
 import { dollars } from '../util/dollars.ts';
@@ -30,13 +32,18 @@ export function planLines(question: Question, plan: FoundPlan, verdict: Verdict)
     ...(verdict.allIslands === undefined || verdict.obstacles.some(({ kind }) => kind === 'memory')
       ? []
       : [partLine(question, plan, verdict.allIslands)]),
-    ...plan.islands.map((island) =>
+    ...plan.islands.flatMap((island) => [
       fact(
         island.name.slice(0, 13),
-        `${islands === 1 ? '' : `${integer(island.count)} × `}${integer(island.devices)} ${island.device}, ${bytes(island.stateBytesPerDevice)} of ${question.model.adapter === undefined ? 'state' : 'memory'} on each; ${integer(island.tokensPerS)} tokens/s, ${percent(island.usefulShare)} of them merged`,
+        `${islands === 1 ? '' : `${integer(island.count)} × `}${integer(island.devices)} ${island.device}, ${bytes(island.stateBytesPerDevice)} of memory on each; ${integer(island.tokensPerS)} tokens/s, ${percent(island.usefulShare)} of them merged`,
       ),
-    ),
+      ...memoryNotes(question, island).map((note) => fact('', note)),
+    ]),
     ...(plan.exchange.kind === 'alone' ? [] : exchangeLines(plan)),
+    fact(
+      'host',
+      `${bytes(plan.hostMemoryBytes)} of memory and ${bytes(plan.hostDiskBytes ?? 0)} of disk${question.model.adapter === undefined ? '' : ', and disk for the base and the merged model'}`,
+    ),
     fact('batch', `${large(plan.batchTokens)} tokens per step and island, ${integer(plan.steps)} steps`),
     fact(
       'loss',
@@ -70,13 +77,39 @@ function verdictLine(question: Question, plan: FoundPlan, { works, obstacles }: 
     ? islands === all
       ? 'Yes'
       : `Yes, with ${integer(islands)} of the ${integer(all)}`
-    : isLate && question.deadlineS === undefined
-      ? 'Not in practice'
-      : 'No';
+    : obstacles.length === 1 && obstacles[0]!.kind === 'own-loop'
+      ? 'Only with your own training loop'
+      : isLate && question.deadlineS === undefined
+        ? 'Not in practice'
+        : 'No';
   const subject = `${isAlone ? 'one island alone' : count(islands, 'island')}${devicesText(plan)}`;
   const when = `${days(plan.calendarS)}${isLate ? ' at the soonest' : ''}`;
   const others = isAlone && !works ? ', and the others would not help' : '';
   return `${answer}: ${large(question.model.parameters)} parameters and ${large(plan.tokens)} tokens take ${subject} ${when}${others}${lossText(plan)}.`;
+}
+
+const BASE_FORMATS = { 16: 'as published', 8: 'in int8', 4: 'in NF4' } as const;
+
+/** How an island holds the model, and what that assumes of its machine. */
+function memoryNotes(
+  { model }: Question,
+  { devices, gpuPlan, hostBytes }: FoundPlan['islands'][number],
+): readonly string[] {
+  if (gpuPlan === undefined) return [];
+  const { bits, sharded, streamedLayers, streamedBytes } = gpuPlan;
+  const machine =
+    devices > MAX_DEVICES_PER_MACHINE
+      ? 'each island is a cluster with a fast interconnect, and needs the Python island under torchrun, not `join`'
+      : `each island is one machine with ${devices} GPUs`;
+  return [
+    model.adapter !== undefined && `the base is held ${BASE_FORMATS[bits]}`,
+    streamedLayers > 0 &&
+      `${count(streamedLayers, 'layer')} (${bytes(streamedBytes)}) are streamed; their effect on the speed is modelled`,
+    sharded && `the GPUs shard the model: ${machine}`,
+    hostBytes !== undefined && `assumes ${bytes(hostBytes)} of RAM per GPU`,
+    model.workload === undefined &&
+      `assumes the proportions of Llama, and ${integer(TYPICAL_CONTEXT)} tokens per sequence`,
+  ].filter((note) => note !== false);
 }
 
 /** Names the devices per island, so that a reader with one machine notices when an island needs many. */
@@ -158,7 +191,7 @@ function exchangeLines(plan: FoundPlan): readonly string[] {
     ),
     fact(
       'coordinator',
-      `${rate(plan.hostMeanBitsPerS)} each way on average, ${rate(plan.hostPeakBitsPerS)} at its peak; ${bytes(plan.hostMemoryBytes)} of memory`,
+      `${rate(plan.hostMeanBitsPerS)} each way on average, ${rate(plan.hostPeakBitsPerS)} at its peak`,
     ),
   ];
 }
@@ -218,14 +251,19 @@ function hostReason({ times, plan }: NonNullable<Verdict['fasterHost']>, sooner:
 function obstacleText(obstacle: Obstacle, { model, groups, deadlineS }: Question, plan: FoundPlan): string | undefined {
   switch (obstacle.kind) {
     case 'memory': {
-      const has = groups.find(({ name }) => name === obstacle.island)!.device.memoryBytes;
+      const { device, devices } = groups.find(({ name }) => name === obstacle.island)!;
+      const has = device.memoryBytes;
       const needs = plan.islands.find(({ name }) => name === obstacle.island)!.stateBytesPerDevice;
       const remedy =
-        model.adapter === undefined
-          ? 'Omit --devices to see how many devices it needs.'
-          : 'Use --quantization nf4, a shorter --sequence-length or a larger device.';
+        model.adapter !== undefined
+          ? 'Use a shorter --sequence-length or a larger device.'
+          : devices !== undefined
+            ? 'Omit --devices to see how many devices it needs.'
+            : `An island of these cards is one machine, with at most ${MAX_DEVICES_PER_MACHINE} of them. Use a larger device or a smaller model.`;
       return `The model does not fit: it needs ${bytes(needs)} on each device, which has ${bytes(has)}. ${remedy}`;
     }
+    case 'own-loop':
+      return `Built-in training gathers whole layers and computes whole sequences on each device, which these cannot hold.${model.workload === undefined ? '' : ' A shorter --sequence-length may fit.'} The figures assume your own PyTorch loop with tensor or context parallelism: see docs/guides/pytorch.md.`;
     case 'late':
       return deadlineS === undefined ? undefined : `The deadline is in ${days(deadlineS)}.`;
     case 'waiting':

@@ -81,7 +81,10 @@ it("options override the run file's market section", () => {
 it('a run requires enough memory for its model and enough throughput for its deadline', () => {
   const job = (more: object) => resolveJob(parseRunFile(JSON.stringify({ data: 'x.txt', ...more }), 'x.yaml'), 'x');
   const nowMs = Date.parse('2027-01-01T00:00:00Z');
-  expect(needsOf(job({}), 2, 1e9, BEGINNING, nowMs)).toEqual({ memoryGB: 20 });
+  expect(needsOf(job({}), 2, 1e9, BEGINNING, nowMs)).toEqual({
+    memoryGB: 20,
+    acceleratorMemory: [{ accelerator: 'gpu', minGB: 0, plans: expect.any(Array) }],
+  });
   const plan = { energy: { plan: { deadline: '2027-01-01T01:00:00Z' } }, stop: { tokens: 7_200_000 } };
   expect(needsOf(job({ ...plan, model: { base: 'b', lora: {} } }), 2, 1e9, BEGINNING, nowMs)).toEqual({
     memoryGB: 11,

@@ -39,8 +39,17 @@ describe('plan, for Qwen3-8B on 8 GB cards,', () => {
     expect(found.bytesPerMerge).toBeLessThan(43_646_976);
   });
 
-  it.each([{ quantization: 'int8' }, { context: 8_192 }] as const)('does not fit %j', (options) => {
-    expect(plan(options).verdict).toMatchObject({ works: false, obstacles: [{ kind: 'memory' }] });
+  it.each([{ quantization: 'int8' }, { context: 8_192 }] as const)(
+    'streams layers with %j, and is slower',
+    (options) => {
+      const [held, streamed] = [{}, options].map((each) => plan(each).plan.islands[0]!);
+      expect([held!.gpuPlan!.streamedLayers, streamed!.gpuPlan!.streamedLayers > 0]).toEqual([0, true]);
+      expect(streamed!.tokensPerS).toBeLessThan(held!.tokensPerS);
+    },
+  );
+
+  it('does not fit 32,768 tokens', () => {
+    expect(plan({ context: 32_768 }).verdict).toMatchObject({ works: false, obstacles: [{ kind: 'memory' }] });
   });
 });
 

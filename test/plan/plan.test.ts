@@ -83,7 +83,7 @@ describe('a plan', () => {
   });
 
   it.each([
-    ['training takes years', { device: 'rtx-4090', hoursPerDay: 7 }],
+    ['training takes years', { device: 'a100', hoursPerDay: 7 }],
     ['a single island reaches a lower loss', {}],
   ])('is impractical where %s, and suggests faster links and host, or a smaller model', (_, islands) => {
     const question = asked(107e9, { count: 20, uplinkMbitPerS: 20, ...islands });
@@ -116,11 +116,11 @@ describe('a plan', () => {
     expect(planned({ isReached: true })).toEqual(['butterfly', undefined]);
   });
 
-  it('reports the host’s memory first if it forces single-island training', () => {
-    const question = asked(1e12, { count: 4 });
-    const plan = findPlan(question)!;
-    expect(plan.exchange.kind).toBe('alone');
-    expect(judge(question, plan).allIslands!.obstacles[0]!.kind).toBe('host-memory');
+  it('reports the host’s memory, which a single island needs too', () => {
+    for (const count of [1, 4]) {
+      const question = asked(1e12, { count });
+      expect(judge(question, findPlan(question)!).obstacles.map(({ kind }) => kind)).toContain('host-memory');
+    }
   });
 
   it('has no communication for a single island', () => {
@@ -144,6 +144,28 @@ describe('a plan', () => {
   it('reports a model that does not fit on the given GPUs', () => {
     const question = asked(107e9, { devices: 8 });
     expect(judge(question, findPlan(question)!).obstacles).toContainEqual({ kind: 'memory', island: 'h100 1' });
+  });
+
+  it('approves no model that one machine of gaming cards cannot hold, and says how many GPUs one needs', () => {
+    const linesOf = (parameters: number, islands: object) => {
+      const question = asked(parameters, { count: 8, device: 'rtx-4090', ...islands });
+      const plan = findPlan(question)!;
+      return planLines(question, plan, judge(question, plan)).join('\n');
+    };
+    expect(linesOf(10e9, {})).toMatch(/^No.*does not fit.*at most 8/s);
+    // Muon's state alone takes 12 bytes per parameter.
+    expect(linesOf(3e9, { devices: 1 })).toMatch(/^No.*does not fit/s);
+    expect(linesOf(3e9, {})).toMatch(/^Yes.*shard the model: each island is one machine with [24] GPUs/s);
+    expect(linesOf(107e9, { device: 'h100' })).toMatch(/a cluster.*the Python island under torchrun/);
+  });
+
+  it("says so where only the user's own loop can train the model", () => {
+    // One gathered layer of Llama 3.1 405B, with its gradients and buffers, takes 64 GB.
+    const question = asked(405e9, { count: 1 }, { until: { tokens: 1e9 } });
+    const plan = findPlan(question)!;
+    const verdict = judge(question, plan);
+    expect(verdict).toMatchObject({ works: false, obstacles: [{ kind: 'own-loop' }] });
+    expect(planLines(question, plan, verdict)[0]).toMatch(/^Only with your own training loop/);
   });
 
   it('omits the highest emitters if the others meet the deadline', () => {

@@ -1,27 +1,31 @@
 /** The real learner on a fake GPU. The reference is the memory of the tensors that PyTorch allocates there. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { fits, quotedBytes, type Trace, Tracer } from '../../bench/gpu-trace/tracer.ts';
+import { disagreements } from '../../bench/gpu-trace/agreement.ts';
+import { MXFP4 } from '../../bench/gpu-trace/cases.ts';
+import { measuredFigures } from '../../bench/gpu-trace/measure.ts';
+import { fits, type Trace, Tracer, tracedBytes } from '../../bench/gpu-trace/tracer.ts';
+import { CAN_TRACE } from './can-trace.ts';
 import { PYTHON } from './python.ts';
 
 function expectPlanned(trace: Trace): void {
   expect(fits(trace)).toBe(true);
-  expect(trace.plannedBytes / trace.peakBytes).toBeGreaterThanOrEqual(1);
-  expect(trace.plannedBytes / trace.peakBytes).toBeLessThanOrEqual(1.2);
+  expect(trace.plannedBytes / tracedBytes(trace)).toBeGreaterThanOrEqual(1);
+  expect(trace.plannedBytes / tracedBytes(trace)).toBeLessThanOrEqual(1.2);
 }
 
-describe.skipIf(PYTHON === undefined)('on a traced GPU', { timeout: 600_000 }, () => {
+describe.skipIf(!CAN_TRACE)('on a traced GPU', { timeout: 600_000 }, () => {
   let tracer: Tracer;
   beforeAll(() => {
     tracer = new Tracer(PYTHON!);
   });
   afterAll(() => tracer.close());
 
-  it('Qwen3-8B fits an 8 GB card as quoted, and the host waits once per step', async () => {
-    const trace = await tracer.trace({ model: 'qwen3-8b', cardGiB: 8, context: 2_048 });
+  it('Qwen3-8B fits an 8 GB card as quoted', async () => {
+    const which = { model: 'qwen3-8b', cardGiB: 8, context: 2_048 };
+    const trace = await tracer.trace(which);
     expectPlanned(trace);
-    expect(trace).toMatchObject({ bits: 4, streamedLayers: 0, syncs: 1 });
-    expect(quotedBytes(trace)).toBeGreaterThan(trace.peakBytes + 2 ** 30);
-    expect(quotedBytes(trace)).toBeLessThan(8 * 2 ** 30);
+    expect(trace).toMatchObject({ bits: 4, streamedLayers: 0 });
+    expect(disagreements(which, trace)).toEqual([]);
   });
 
   it('a base that is larger than the card is streamed, and short traces predict the whole one', async () => {
@@ -42,14 +46,20 @@ describe.skipIf(PYTHON === undefined)('on a traced GPU', { timeout: 600_000 }, (
       takenGiB: 4,
     });
     expect(fits(trace)).toBe(true);
-    expect(trace.bits).toBe(8);
+    // The host waits once per step.
+    expect(trace).toMatchObject({ bits: 8, syncs: 1 });
   });
 
-  it('gpt-oss keeps no attention scores, and reads its routing once per pass', async () => {
-    const trace = await tracer.trace({ model: 'gpt-oss-20b', cardGiB: 7, context: 2_048, layers: 1, whole: true });
-    expect(fits(trace)).toBe(true);
-    expect(trace.plannedBytes).toBeGreaterThan(trace.peakBytes);
-    expect(quotedBytes(trace)).toBeGreaterThan(trace.peakBytes);
+  it('gpt-oss in MXFP4 keeps no attention scores, and reads its routing once per pass', async () => {
+    const trace = await tracer.trace({
+      model: 'gpt-oss-20b',
+      cardGiB: 5.5,
+      context: 2_048,
+      layers: 1,
+      whole: true,
+      changes: MXFP4,
+    });
+    expectPlanned(trace);
     expect(trace.syncs).toBeLessThanOrEqual(4);
   });
 
@@ -59,9 +69,31 @@ describe.skipIf(PYTHON === undefined)('on a traced GPU', { timeout: 600_000 }, (
     expect(trace.plan).toContain('offloading');
   });
 
+  it('a wide MLP at 16,384 tokens stays within its plan', async () => {
+    expectPlanned(await tracer.trace({ model: 'qwen3-32b', cardGiB: 16, context: 16_384 }));
+  });
+
   it('preflight refuses a length that no plan fits', async () => {
     const { refusal } = await tracer.trace({ model: 'llama-3.3-70b', cardGiB: 8, context: 16_384 });
     expect(refusal).toMatch(/needs at least \d+\.\d GB/);
     expect(refusal).not.toMatch(/lora|nf4/);
   });
 });
+
+it.skipIf(PYTHON === undefined)(
+  'the measurement for real GPUs runs both trainers on a CPU',
+  { timeout: 600_000 },
+  async () => {
+    const figures = await measuredFigures(PYTHON!, [{ model: 'tiny', context: 32, device: 'cpu' }]);
+    const values = Object.fromEntries(
+      figures.map(({ id, value }) => [id.replace('gpu-trace.measured.tiny.', ''), value]),
+    );
+    for (const side of ['', '.baseline']) {
+      expect(values[`speed${side}`]).toBeGreaterThan(0);
+      expect(values[`memory${side}`]).toBeGreaterThan(0.1);
+      // Small random weights predict each of 1,024 tokens about equally.
+      expect(values[`loss${side}`]).toBeCloseTo(Math.log(1_024), 1);
+    }
+    expect(values.speedup).toBe(values.speed! / values['speed.baseline']!);
+  },
+);

@@ -11,7 +11,7 @@ import gc
 import json
 import tempfile
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cache, lru_cache, partial
@@ -27,7 +27,7 @@ from heliotrope.builtin import learner as learner_module
 from heliotrope.builtin import preflight
 from heliotrope.builtin.footprint import workload_of
 from heliotrope.builtin.learner import DataShape, Learner
-from heliotrope.builtin.plan import Plan, choose_plan
+from heliotrope.builtin.plan import Plan, Workload, choose_plan
 from heliotrope.builtin.preflight import GPU_RESERVE_BYTES
 from heliotrope.errors import HelioError
 from tests.gpu_trace.counter import OperatorCounter
@@ -77,20 +77,25 @@ class Tracer:
         host = _platform.HostMemory(int(case.hostGB * 1e9), int(case.hostGB * 1e9))
         _platform.host_memory = lambda: host
         changes, length = json.dumps(case.changes or {}), case.length or case.context
-        job, model = _built(case.model, case.layers, case.context, changes)
+        job, model, workloads = _built(case.model, case.layers, case.context, changes, case.hostGB)
         if case.baseline:
             two, four = (self._trace_baseline(case.model, layers, length) for layers in (2, 4))
             return {key: two[key] + (model.layer_count - 2) / 2 * (four[key] - two[key]) for key in two}
         card_bytes = int(case.cardGiB * 2**30)
         free_bytes = card_bytes - GPU_RESERVE_BYTES
-        workload = workload_of(model, job, (), None, CUDA, ranks=1)
+        workload = workloads(1, False)
         facts = {
             "job": job,
             "parameters": sum(p.numel() for p in model.parameters() if not p.requires_grad),
-            "minBytes": preflight.min_bytes(model, job, CUDA, case.gpus),
         }
         try:
-            with patch.object(preflight, "build_model", lambda *_: model):
+            with (
+                patch.object(preflight, "build_model", lambda *_: model),
+                patch.object(
+                    preflight, "workload_of", lambda *_, ranks, sharded, **__: workloads(ranks, sharded)
+                ),
+            ):
+                facts["minBytes"] = preflight.min_bytes(model, job, CUDA, case.gpus)
                 preflight.check_job(job, CUDA, card_bytes, case.gpus)
         except HelioError as error:
             return facts | {"refusal": str(error)}
@@ -173,7 +178,7 @@ class Tracer:
             ),
             self._counting() as counter,
         ):
-            base = write_base(model, Path(folder))
+            base = write_base(model, Path(folder), job["model"].get("published", {}).get("format"))
             learner = Learner(
                 job, DataShape(), seed=0, device=CUDA, base=base, memory_bytes=free_bytes, compile=False
             )
@@ -218,9 +223,17 @@ def _counts_of(counter: OperatorCounter) -> Counts:
 
 
 @lru_cache(4)
-def _built(name: str, layers: int | None, context: int, changes: str) -> tuple[dict[str, Any], Any]:
+def _built(
+    name: str, layers: int | None, context: int, changes: str, _host_gb: float
+) -> tuple[dict[str, Any], Any, Callable[[int, bool], Workload]]:
+    """The job, its model on the meta device, and its workload by ranks and sharding."""
     job = job_of(MODELS[name].config(layers), context, json.loads(changes))
-    return job, meta_model(job)
+    model = meta_model(job)
+    return (
+        job,
+        model,
+        cache(lambda ranks, sharded: workload_of(model, job, (), None, CUDA, ranks=ranks, sharded=sharded)),
+    )
 
 
 class _LayerMemory:

@@ -36,11 +36,10 @@ export function registerPlan({ command, finish, context }: Registrar): void {
     )
     .option('--lora <rank>', 'plan a LoRA fine-tune of this rank; needs --tokens', whole(1, 1_024))
     .addOption(
-      new Option('--quantization <format>', 'format of the frozen base; implies --lora 8; default: nf4').choices([
-        'nf4',
-        'int8',
-        'none',
-      ]),
+      new Option(
+        '--quantization <format>',
+        'format of the frozen base; implies --lora 8; default: the best that fits',
+      ).choices(['nf4', 'int8', 'none']),
     )
     .addOption(
       new RenamedOption(

@@ -2,6 +2,8 @@ import type { MemoryNeed } from '../../ml/engine/session.ts';
 import { parametersOf } from '../../ml/models/model.ts';
 import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
+import { NF4_BYTES } from '../../plan/footprint.ts';
+import { coordinatorWeightBytes } from '../../plan/host-size.ts';
 import type { Role } from '../../protocol/rl.ts';
 import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -19,8 +21,6 @@ export interface ParameterCounts {
 }
 
 const FLOAT_BYTES = 4;
-/** Four bits, and a float32 scale for each block of 64 weights (QLoRA, arXiv 2305.14314). */
-export const NF4_BYTES = 0.5625;
 
 /**
  * Parameter counts for the smallest vocabulary or input, available before any data is read.
@@ -62,8 +62,8 @@ export const islandBytes = (
 /** The RAM of an island whose weights, gradients and optimizer state are in a GPU's memory. */
 export const gpuIslandBytes = ({ trained }: ParameterCounts): number => mergedBytes(trained);
 
-/** Merged weights and the average of a merge. A frozen base model is streamed from its files. */
-export const coordinatorBytes = ({ trained }: ParameterCounts): number => FLOAT_BYTES * 2 * trained;
+/** A frozen base model is streamed from its files. */
+export const coordinatorBytes = ({ trained }: ParameterCounts): number => coordinatorWeightBytes(trained);
 
 /**
  * The RAM that an island needs for a run, known before the weights arrive.

@@ -13,6 +13,10 @@ export interface ModelType {
   readonly keys?: Readonly<Record<string, string>>;
   /** Whether `AutoModelForCausalLM` loads only the text model from a wrapper's checkpoint. */
   readonly wrapperLoadsAsText?: boolean;
+  /** Without a fused kernel, attention runs in chunks of queries, or else keeps all its scores. */
+  readonly attention?: 'chunked' | 'eager';
+  /** The default of `sliding_window`. */
+  readonly window?: number;
   /** The token embedding. Its first component holds everything but the head. Default: `model.embed_tokens.weight`. */
   readonly embedding?: string;
   /** The name of `lm_head` in the library's model, and in checkpoints, if it differs. */

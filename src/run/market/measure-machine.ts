@@ -7,7 +7,7 @@ import { HelioError } from '../../util/errors.ts';
 import type { Machine } from './machine-offer.ts';
 import { measureSpeeds } from './workload.ts';
 
-type Measured = Pick<Machine, 'tokensPerS' | 'speeds' | 'accelerator' | 'acceleratorDetails'>;
+type Measured = Pick<Machine, 'tokensPerS' | 'speeds' | 'accelerator' | 'acceleratorDetails' | 'plansGpuMemory'>;
 
 /**
  * The hardware part of a market offer: the selected engine's speed, and the GPUs that it trains on.
@@ -38,5 +38,7 @@ export async function measureSelection(
   if (gpus === undefined) return { tokensPerS, speeds, accelerator: null };
   const memory = gpus.memoryBytes === undefined ? {} : { acceleratorMemoryGB: Math.round(gpus.memoryBytes / 1e8) / 10 };
   const acceleratorDetails = { acceleratorVendor: gpus.vendor, acceleratorCount: gpus.count, ...memory };
-  return { tokensPerS, speeds, accelerator: gpus.model, acceleratorDetails };
+  // An Apple GPU shares the RAM, so streaming and offloading gain it nothing.
+  const plansGpuMemory = selection.pytorch !== undefined && gpus.memoryBytes !== undefined && gpus.vendor !== 'apple';
+  return { tokensPerS, speeds, accelerator: gpus.model, acceleratorDetails, ...(plansGpuMemory && { plansGpuMemory }) };
 }

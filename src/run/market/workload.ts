@@ -18,15 +18,13 @@ import { type BuiltinRun, folderPreparation, prepareRun } from '../prepare/prepa
 /** Assumed FLOPs per trained parameter to encode an update and apply a merge. */
 const MERGE_FLOP_PER_PARAMETER = 2_000;
 
-/** Engines do not compute a record's padding. DPO has two records per pair, and a forward pass of the reference model. */
-function stepFlopOf({ job, model, records }: BuiltinRun): number {
+/** Engines do not compute a record's padding. DPO has two records per pair. */
+function meanStepOf({ job, model, records }: BuiltinRun): Training {
   const training = trainingOf(job, model);
-  if (records === undefined || !isLanguage(model) || ('packing' in job.data && job.data.packing))
-    return flopPerStep(training);
+  if (records === undefined || !isLanguage(model) || ('packing' in job.data && job.data.packing)) return training;
   const rows = job.dpo === undefined ? 1 : 2;
   const contextLength = Math.min(job.context, Math.ceil(records.meanTokens / rows));
-  const step = { ...training, model: { ...model, contextLength }, batchSize: rows * training.batchSize };
-  return flopPerStep(step) + (job.dpo === undefined ? 0 : positionsPerStep(step) * forwardFlop(step.model));
+  return { ...training, model: { ...model, contextLength }, batchSize: rows * training.batchSize };
 }
 
 /** An island's cost per paid token. Only loss targets are paid; prompts, validation and merges add cost. */
@@ -35,8 +33,12 @@ export function workloadOf(run: BuiltinRun): Workload {
   const { outer, evaluation } = job;
   const tokensPerRound = Math.max(1, targets.perStep * outer.innerSteps);
   const validated = Math.min(heldOutTokens, evaluation.tokens) / (job.islands * evaluation.everyMerges);
+  const step = meanStepOf(run);
+  const referenceFlop = job.dpo === undefined ? 0 : positionsPerStep(step) * forwardFlop(step.model);
   const flopPerRound =
-    outer.innerSteps * stepFlopOf(run) + validated * forwardFlop(model) + MERGE_FLOP_PER_PARAMETER * trainedCount;
+    outer.innerSteps * (flopPerStep(step) + referenceFlop) +
+    validated * forwardFlop(model) +
+    MERGE_FLOP_PER_PARAMETER * trainedCount;
   const isOverlapped = outer.overlapSteps > 0 || outer.oneStepDelay;
   const uploadBytes = bytesPerRound(outer, fragments, (fragment) => codecFor(outer.upCodec, fragment).mostBytes);
   return {
@@ -44,6 +46,7 @@ export function workloadOf(run: BuiltinRun): Workload {
     tokensPerRound,
     blockingMerges: isOverlapped ? 0 : outer.fragments,
     blockingBytes: isOverlapped ? 0 : uploadBytes,
+    step: { tokens: positionsPerStep(step), paidTokens: Math.max(1, targets.perStep) },
   };
 }
 

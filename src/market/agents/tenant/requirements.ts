@@ -1,16 +1,13 @@
-import { MIN_QUANTIZED_PARAMETERS, modelOf } from '../../../island/core/layout.ts';
-import { trainingBytes } from '../../../island/core/model-cost.ts';
-import type { LanguageConfig } from '../../../ml/models/model.ts';
 import type { Preference } from '../../../protocol/run-file/market.ts';
-import { pyTorchReason, requiredCapabilities } from '../../../protocol/run-file/requirements.ts';
+import { requiredCapabilities } from '../../../protocol/run-file/requirements.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { runKindOf } from '../../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { nextTime } from '../../../util/time-of-day.ts';
 import { parseCredits } from '../../core/ledger/money.ts';
 import { ANY_ACCELERATOR, capabilityAttributes, type Hours, type OrderRequirements } from '../../core/model/terms.ts';
 import { flopPerTokenOf } from '../../core/model/throughput.ts';
 import type { SdlGroup } from '../../core/sdl.ts';
+import { memoryOf, withMinMemory } from './memory-requirements.ts';
 
 export interface Conditions {
   /** Maximum carbon intensity in gCO2e/kWh. */
@@ -62,10 +59,6 @@ export function hoursOf(text: string, nowMs: number, option = '--hours'): Hours 
   return { fromS: Math.floor((fromMs >= untilMs ? nowMs : fromMs) / 1000), untilS: Math.floor(untilMs / 1000) };
 }
 
-/** Island memory per parameter: 80 % of what `npm run bench memory` measures, so no adequate machine is excluded. */
-const FULL_TRAINING_BYTES = 20;
-const ADAPTER_BYTES = 11;
-
 /** A run's progress at the time it rents islands. */
 export interface Progress {
   /** The fraction of the run's tokens that has been trained. */
@@ -74,26 +67,6 @@ export interface Progress {
   readonly others: number;
 }
 export const BEGINNING: Progress = { done: 0, others: 0 };
-
-const gigabytes = (bytes: number): number => Math.ceil(bytes / 1e8) / 10;
-
-/** `acceleratorMemory` binds only offers with a GPU. */
-function memoryOf(job: Job, parameters: number): { memoryGB: number } & Pick<OrderRequirements, 'acceleratorMemory'> {
-  const { lora, config, quantization } = job.model;
-  const memoryGB = gigabytes((lora === undefined ? FULL_TRAINING_BYTES : ADAPTER_BYTES) * parameters);
-  const isLargeBase = lora !== undefined && parameters >= MIN_QUANTIZED_PARAMETERS;
-  if (config === undefined || (!isLargeBase && pyTorchReason(job) === undefined)) return { memoryGB };
-  const model = modelOf(job, { kind: 'text', vocabularySize: 0 }) as LanguageConfig;
-  // Unless the run names a format, a CPU holds the base in int8, and a GPU in as little as nf4. RL learners do neither.
-  const isRl = runKindOf(job).name === 'rl';
-  const rows = job.dpo === undefined ? 1 : 2;
-  const sizeGB = (onCpu: boolean): number =>
-    gigabytes(trainingBytes(model, quantization ?? (isRl ? 'none' : onCpu ? 'int8' : 'nf4'), rows, onCpu));
-  return {
-    memoryGB: lora === undefined ? memoryGB : sizeGB(true),
-    acceleratorMemory: [{ accelerator: ANY_ACCELERATOR, minGB: sizeGB(false) }],
-  };
-}
 
 /** The requirements that follow from the run itself: capabilities, memory, and throughput to meet its deadline. */
 export function needsOf(job: Job, islands: number, parameters: number, { done, others }: Progress, nowMs: number) {
@@ -136,7 +109,10 @@ export function wantsFor(
     memoryGB: Math.max(needs.memoryGB, wants.memoryGB ?? 0),
     ...(needs.attributes && { attributes: { ...wants.attributes, ...needs.attributes } }),
     ...(needs.acceleratorMemory && {
-      acceleratorMemory: [...needs.acceleratorMemory, ...(wants.acceleratorMemory ?? [])],
+      acceleratorMemory: [
+        ...withMinMemory(needs.acceleratorMemory, wants.memoryGB),
+        ...(wants.acceleratorMemory ?? []),
+      ],
     }),
   };
 }

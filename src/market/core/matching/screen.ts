@@ -1,5 +1,6 @@
 import { ALL_APPROVED } from '../../../protocol/run-file/market.ts';
 import { formatCredits } from '../ledger/money.ts';
+import { chosenPlan, fitsGpus, type GpuPlan, plansFor, STREAMING_NOTE, streamsBase } from '../model/gpu-plans.ts';
 import type { Market, Offer } from '../model/state.ts';
 import {
   ANY_ACCELERATOR,
@@ -109,6 +110,19 @@ interface Candidate {
 const atLeast = (has: number | null, wanted: number | undefined): boolean =>
   wanted === undefined || (has ?? 0) >= wanted;
 
+type GpuMemory = NonNullable<OrderRequirements['acceleratorMemory']>[number];
+
+const hasGpuMemory = (offer: OfferTerms, needed: GpuMemory): boolean =>
+  plansFor(offer, { acceleratorMemory: [needed] })?.some((plan) => fitsGpus(offer, plan)) ??
+  atLeast(offer.acceleratorMemoryGB ?? 0, needed.minGB);
+
+/** GPUs that are too small for every plan fail only the condition `accelerator`. */
+function hasMemory(offer: OfferTerms, wants: OrderRequirements): boolean {
+  const plans = plansFor(offer, wants);
+  if (plans === undefined) return atLeast(offer.memoryGB, wants.memoryGB);
+  return chosenPlan(offer, wants) !== undefined || !plans.some((plan) => fitsGpus(offer, plan));
+}
+
 function hasAccelerators(
   offer: OfferTerms,
   { accelerator, acceleratorModels, acceleratorCount, acceleratorMemory = [] }: OrderRequirements,
@@ -119,14 +133,14 @@ function hasAccelerators(
   return (
     (accelerator === undefined || is(accelerator)) &&
     (acceleratorModels === undefined || acceleratorModels.some(is)) &&
-    acceleratorMemory.every((each) => !is(each.accelerator) || atLeast(offer.acceleratorMemoryGB ?? 0, each.minGB)) &&
+    acceleratorMemory.every((each) => !is(each.accelerator) || hasGpuMemory(offer, each)) &&
     atLeast(model === null ? 0 : (offer.acceleratorCount ?? 1), acceleratorCount)
   );
 }
 
 const CHECKS: Readonly<Record<Condition, (asked: Candidate) => boolean>> = {
   speed: ({ expected, wants }) => atLeast(expected.tokensPerS, wants.tokensPerS),
-  memory: ({ offer, wants }) => atLeast(offer.terms.memoryGB, wants.memoryGB),
+  memory: ({ offer, wants }) => hasMemory(offer.terms, wants),
   accelerator: ({ offer, wants }) => hasAccelerators(offer.terms, wants),
   uplink: ({ offer, wants }) => atLeast(offer.terms.uplinkMbitPerS, wants.uplinkMbitPerS),
   region: ({ offer: { terms }, wants: { regions } }) =>
@@ -226,9 +240,23 @@ export function matchingProviders(
   return shortlistProviders(market, fit, ({ provider }) => provider).map(({ provider }) => provider);
 }
 
+/** The least that a single GPU needs. */
+const minGpuGB = ({ minGB, plans }: GpuMemory): number =>
+  plans === undefined
+    ? minGB
+    : Math.min(...plans.map((plan) => (plan.accelerators === undefined ? plan.acceleratorGB : Infinity)));
+
+function besideGpu(plans: readonly GpuPlan[] | undefined): string {
+  if (plans === undefined) return '';
+  const memoryGB = Math.max(...plans.map(({ memoryGB, offloadGB = 0 }) => Math.max(memoryGB, offloadGB)));
+  const diskGB = Math.max(...plans.map((plan) => plan.diskGB));
+  return ` (beside a GPU, up to ${memoryGB} GB, and up to ${diskGB} GB within the owner's disk limit)`;
+}
+
 const DESCRIPTIONS: Readonly<Record<Condition, (wants: OrderRequirements) => string>> = {
   speed: ({ tokensPerS }) => `at least ${tokensPerS} tokens/s`,
-  memory: ({ memoryGB }) => `at least ${memoryGB} GB of memory`,
+  memory: ({ memoryGB, acceleratorMemory }) =>
+    `at least ${memoryGB} GB of memory${besideGpu(acceleratorMemory?.[0]?.plans)}`,
   accelerator: ({
     accelerator = ANY_ACCELERATOR,
     acceleratorModels = [accelerator],
@@ -237,7 +265,7 @@ const DESCRIPTIONS: Readonly<Record<Condition, (wants: OrderRequirements) => str
   }) => {
     const names = acceleratorModels.map((name) => {
       const limits = acceleratorMemory.filter((each) => [name, ANY_ACCELERATOR].includes(each.accelerator));
-      const memory = limits.length === 0 ? '' : ` with ${Math.max(...limits.map(({ minGB }) => minGB))} GB`;
+      const memory = limits.length === 0 ? '' : ` with ${Math.max(...limits.map(minGpuGB))} GB`;
       return `${name === ANY_ACCELERATOR ? 'of any kind' : name}${memory}`;
     });
     const one = acceleratorModels[0] === ANY_ACCELERATOR ? 'an accelerator' : 'the accelerator';
@@ -281,5 +309,6 @@ export function screeningSentences({ offers, fit, excluded }: Screening, wants: 
       ({ condition, offers: out, alone }) =>
         `${out} ${verbOf(condition, out)} ${DESCRIPTIONS[condition](wants)}; ${alone} would fit without that.`,
     );
-  return [first, ...others];
+  const streaming = fit.filter(({ offer }) => streamsBase(offer.terms, wants)).length;
+  return [first, ...(streaming === 0 ? [] : [`${streaming} of them ${STREAMING_NOTE}`]), ...others];
 }

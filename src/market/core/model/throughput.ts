@@ -1,4 +1,6 @@
 import { z } from 'zod';
+import { streamingS } from '../../../util/streaming-time.ts';
+import { chosenPlan, type GpuMachine, type GpuNeeds } from './gpu-plans.ts';
 
 /**
  * The throughput estimate behind a bid: tokens per second of wall time, sustained over whole rounds. It combines the
@@ -16,6 +18,8 @@ export const workloadSchema = z.object({
   /** Merges per round that block training, and the bytes uploaded for them; 0 if training overlaps them. */
   blockingMerges: z.number().min(0).max(1e6),
   blockingBytes: z.number().min(0).max(1e15),
+  /** Of one step: the tokens that are computed, prompts included, and those that are paid. */
+  step: z.object({ tokens: z.number().min(1).max(1e15), paidTokens: z.number().min(1).max(1e15) }).optional(),
 });
 export type Workload = z.output<typeof workloadSchema>;
 
@@ -31,23 +35,41 @@ const MERGE_LATENCY_S = 0.05;
 /** Used if the offer states no upload bandwidth. */
 const DEFAULT_UPLINK_MBIT_PER_S = 20;
 
-interface Measured {
+interface Measured extends GpuMachine {
   readonly flopPerS: number;
   readonly speeds?: Speeds | undefined;
   readonly uplinkMbitPerS?: number | null;
 }
 
-export function sustainedTokensPerS(
-  { flopPerS, speeds, uplinkMbitPerS }: Measured,
-  { flopPerToken, workload }: { readonly flopPerToken: number; readonly workload?: Workload | undefined },
-): number {
+interface Work extends GpuNeeds {
+  readonly flopPerToken: number;
+  readonly workload?: Workload | undefined;
+}
+
+export function sustainedTokensPerS(machine: Measured, work: Work): number {
+  const { flopPerS, speeds, uplinkMbitPerS } = machine;
+  const { flopPerToken, workload } = work;
   // Older providers measure a single model, and bid by this formula.
   if (speeds === undefined) return flopPerS / flopPerToken;
-  const computeS = (workload?.flopPerToken ?? flopPerToken) / flopPerSAt(speeds, flopPerToken);
+  const computeS = (workload?.flopPerToken ?? flopPerToken) / flopPerSAt(speeds, flopPerToken) + copySOf(machine, work);
   if (workload === undefined) return 1 / computeS;
   const { tokensPerRound, blockingMerges, blockingBytes } = workload;
   const uploadS = (8 * blockingBytes) / (1e6 * (uplinkMbitPerS || DEFAULT_UPLINK_MBIT_PER_S));
   return 1 / (computeS + (blockingMerges * MERGE_LATENCY_S + uploadS) / tokensPerRound);
+}
+
+/** Seconds per paid token in which a GPU waits for the layers of a base that it cannot hold. Modelled. */
+function copySOf(machine: Measured, work: Work): number {
+  const { streamed, memoryGB = 0 } = chosenPlan(machine, work) ?? {};
+  if (streamed === undefined) return 0;
+  const { acceleratorCount: gpus = 1, gpuHost } = machine;
+  const { tokens, paidTokens } = work.workload?.step ?? {
+    tokens: gpus * streamed.passTokens,
+    paidTokens: gpus * streamed.passTokens,
+  };
+  const passes = Math.ceil(tokens / gpus / streamed.passTokens);
+  // Each GPU reads its own file.
+  return (passes * streamingS(1e9 * streamed.sizeGB, (1e9 * (gpuHost!.memoryGB - memoryGB)) / gpus)) / paidTokens;
 }
 
 /** Interpolates on log-log axes, as small models are far less efficient. Constant beyond the measured sizes. */

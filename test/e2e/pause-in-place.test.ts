@@ -8,12 +8,13 @@ import { runIsland } from '../../src/island/node/run-island.ts';
 import { routesOf } from '../../src/island/node/transport/routes.ts';
 import { PausedJobs } from '../../src/market/agents/provider/paused-jobs.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
+import { invitationTo } from '../../src/run/market/invitations.ts';
 import { makeFolder } from '../../src/util/files.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { IS_SOAK } from '../soak.ts';
 import { ROOT, scratch } from './command.ts';
 
-/** Each lease has a new island, as on a market. The reference is the same run on one island that never pauses. */
+/** Each lease has a new, verified island, as on a market. The reference is the run on one island that never pauses. */
 
 const STEPS = 30;
 /** The weights of the hidden layer alone. The optimizer state is twice as large. */
@@ -30,7 +31,10 @@ const FILE = JSON.stringify({
 
 const folder = scratch();
 const runs = path.join(folder, 'runs');
-const host = await RunHost.open(hostOptions(runs, { dataRoots: [path.join(ROOT, 'data')], gatherS: 600, leaseS: 120 }));
+const community = { isFree: true, operator: null, maxJobs: 8, requiresStepChecks: true };
+const host = await RunHost.open(
+  hostOptions(runs, { dataRoots: [path.join(ROOT, 'data')], gatherS: 600, leaseS: 120, community }),
+);
 const ending = new AbortController();
 afterAll(async () => {
   ending.abort();
@@ -52,7 +56,7 @@ function withoutBackups(connection: CoordinatorConnection): CoordinatorConnectio
 }
 
 async function startRun(run: string, { backsUp = false } = {}) {
-  const { invitation } = await host.submit({ file: FILE, name: run });
+  await host.submit({ file: FILE, name: run });
   const source = (await host.find(run))!;
   const control = source.live!.handOver!;
   const attic = path.join(folder, run, 'attic');
@@ -65,6 +69,7 @@ async function startRun(run: string, { backsUp = false } = {}) {
     const own = path.join(folder, run, machine, name, '1');
     makeFolder(own);
     if (machine === 'attic') paused.restore('tenant', own);
+    const invitation = await invitationTo(path.join(runs, run), 1, 0);
     const [link, stop] = [readLink(invitation), new AbortController()];
     let downloadedBytes: number | undefined;
     const stepped = (): void => {

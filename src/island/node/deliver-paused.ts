@@ -55,7 +55,11 @@ export async function deliverPausedState({
       if (item === null) return false;
       if (item === 'timeout' || item.kind !== 'told') continue;
       const { message } = item;
-      if (message.kind === 'challenge') connection.send(await helloOf(island, message.nonce, message.run ?? ''));
+      if (message.kind === 'challenge') {
+        const hello = await helloOf(island, message.nonce, message.run ?? '');
+        // A host may admit rented islands only with step checks, which this one had when it trained.
+        connection.send({ ...hello, capabilities: [...hello.capabilities, 'step-checks'] });
+      }
       if (message.kind === 'admitted') connection.send({ kind: 'deliver-optimizer', model });
       if (message.kind === 'refused') throw new HelioError('HELIO-4003', message.what, message.remedy);
       if (message.kind === 'released') return isSent;

@@ -60,7 +60,7 @@
       </select>
       <span id="machine-sleep-hint" class="muted small">
         Only after 30 minutes without use, and only with a wake timer. This page does not answer while the machine sleeps.
-        {#if form.machine.sleep === 'between-jobs'}The machine wakes every 45 minutes to look for work.{/if}
+        {#if form.machine.sleep === 'between-jobs'}The machine wakes to look for work when the server plans it, or else every 45 minutes.{/if}
       </span>
     </div>
   </div>

@@ -239,7 +239,13 @@ it('names a job if its tenant allows it, and says why the machine is benched', a
   };
   // The names stay if a later request for them fails.
   for (const titles of [async () => ({ [runs[0]]: 'Poems', [runs[1]]: null }), () => Promise.reject(new Error())]) {
-    const client = { statement: async () => [], mine: async () => mine, titles } as unknown as MarketClient;
+    const jobEmissions = async () => ({});
+    const client = {
+      statement: async () => [],
+      mine: async () => mine,
+      titles,
+      jobEmissions,
+    } as unknown as MarketClient;
     await copyMarketAccount(client, 'https://school', folder, 'Europe/Berlin');
     expect((await home()).overview!.history.map(({ name }) => name)).toEqual(['novel', 'A private job', 'Poems']);
   }

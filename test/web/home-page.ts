@@ -32,8 +32,9 @@ export async function check(page: Page, name: string): Promise<void> {
 export async function startProvider(
   args: readonly string[],
   folder: string,
+  environment: NodeJS.ProcessEnv = {},
 ): Promise<Running & { readonly link: string }> {
-  const provider = start(['provide', ...args], folder, { HELIOTROPE_THREADS: '1' });
+  const provider = start(['provide', ...args], folder, { HELIOTROPE_THREADS: '1', ...environment });
   onTestFinished(() => void provider.child.kill('SIGKILL'));
   let printed = '';
   provider.child.stdout!.on('data', (text) => {

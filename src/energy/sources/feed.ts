@@ -88,15 +88,13 @@ export class Feed<T> {
 
   async #get(fromMs: number, toMs: number): Promise<FeedValue<T>> {
     const nowMs = this.#deps.nowMs();
+    // A home's page, provider and island share the cache, so one request usually serves them all.
+    if (this.#options.stepMs !== undefined && !this.#isFresh(nowMs)) this.#load();
     // A timestamp in the future means that the clock was set back. Fetch again.
     if (this.#cached !== undefined && this.#cached.fetchedMs > nowMs + SKEW_MS) this.#cached = undefined;
     const kept = this.#cached;
-    const { mostMs, stepMs } = this.#options;
-    const isFresh =
-      kept !== undefined &&
-      (stepMs === undefined
-        ? nowMs - kept.fetchedMs < FRESH_MS
-        : Math.floor(nowMs / stepMs) <= Math.floor(kept.fetchedMs / stepMs));
+    const { mostMs } = this.#options;
+    const isFresh = kept !== undefined && this.#isFresh(nowMs);
     if (isFresh && (mostMs === undefined || (kept.fromMs <= fromMs && kept.toMs >= toMs)))
       return { value: this.#options.parse(kept.answer), fetchedMs: kept.fetchedMs };
     // Fetch the union of both ranges, so that alternating callers do not evict each other's data.
@@ -120,6 +118,13 @@ export class Feed<T> {
       if (asked > 0) this.#save({ peace: { untilMs: this.#retryAtMs, what: error.what, remedy: error.remedy } });
       return this.#staleOrThrow(nowMs);
     }
+  }
+
+  #isFresh(nowMs: number): boolean {
+    const [kept, { stepMs }] = [this.#cached, this.#options];
+    if (kept === undefined) return false;
+    if (stepMs === undefined) return nowMs - kept.fetchedMs < FRESH_MS;
+    return Math.floor(nowMs / stepMs) <= Math.floor(kept.fetchedMs / stepMs);
   }
 
   #staleOrThrow(nowMs: number): FeedValue<T> {
@@ -147,10 +152,10 @@ export class Feed<T> {
       if (about !== this.#options.about) return;
       if (peace !== undefined) {
         this.#error = new NoAnswer('HELIO-6201', peace.what, peace.remedy);
-        this.#retryAtMs = peace.untilMs;
+        this.#retryAtMs = Math.max(this.#retryAtMs, peace.untilMs);
       }
       if (kept !== undefined) this.#options.parse(kept.answer);
-      this.#cached = kept;
+      if (kept !== undefined && kept.fetchedMs >= (this.#cached?.fetchedMs ?? kept.fetchedMs)) this.#cached = kept;
     } catch {
       // Ignore a corrupt cache file; the data is fetched again.
     }

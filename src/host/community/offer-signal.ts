@@ -22,8 +22,8 @@ export function kindOf({ terms: { emissions } }: Pick<Offer, 'terms'>): SignalKi
 const hourOf = ({ fromS }: OfferEmissions, atS: number): number => Math.max(0, Math.floor((atS - fromS) / HOUR_S));
 
 /**
- * The rate to schedule by. A price scales the assumed intensity. Without a marginal signal, all solar power counts as
- * free of emissions, not only the curtailed part. Only a marginal rate is therefore also a figure to report.
+ * The rate to schedule by. A price scales the assumed intensity. Without a marginal signal, all solar power is
+ * preferred, not only the curtailed part. Only a marginal rate is therefore also a figure to report.
  */
 export function signalOf(offer: Offered, nowS: number): GridSignal & { readonly kind: SignalKind } {
   const { emissions } = offer.terms;

@@ -95,18 +95,17 @@ const NO_RATE = {
 /** @param named the basis of the machines in the decision @param all that of all machines that fit the job */
 export function explain(
   { islands, reason, declinedGPerKWh }: Decision,
-  named: WaitingBasis | boolean,
-  all: WaitingBasis | boolean = named,
+  named: WaitingBasis,
+  all: WaitingBasis,
 ): string {
   const machines = count(islands.length, 'machine');
   if (reason === 'at-once' && islands.length > 0) return `The job is assigned to ${machines}.`;
   const what = islands.length === 0 ? 'The job waits' : `The job trains on ${machines}`;
   if (all === 'none') return `${what}${BY_RATE.includes(reason) ? '' : `: ${WHY[reason]}`}. ${WAITING_TEXT.none}`;
   if (all === 'price' || all === 'solar') return `${what}: ${WHY[reason]}. ${NO_RATE[all]}`;
-  // Any other basis is scheduled by a stand-in, which is no emission rate.
+  // These machines are scheduled by a stand-in, which must not be shown as a rate.
   if (named === 'price' || named === 'solar' || named === 'none') return `${what}: ${WHY[reason]}.`;
-  const signal = named === true || named === 'marginal' ? 'marginal' : 'average';
-  const rate = (gPerKWh: number): string => `${integer(gPerKWh)} gCO2e/kWh (${signal})`;
+  const rate = (gPerKWh: number): string => `${integer(gPerKWh)} gCO2e/kWh (${named})`;
   if (islands.length === 0)
     return `${what}: ${WHY[reason]}.${declinedGPerKWh === undefined ? '' : ` The best free machine is at ${rate(declinedGPerKWh)}.`}`;
   const mean = islands.reduce((sum, { machine }) => sum + machine.outlook.nowGPerKWh, 0) / islands.length;

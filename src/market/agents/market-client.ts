@@ -1,7 +1,5 @@
 import { randomBytes } from 'node:crypto';
 import { setTimeout as wait } from 'node:timers/promises';
-import type { JobEmissions } from '../../api-schemas/emissions.ts';
-import type { GridRates, GridRatesQuery } from '../../api-schemas/grid-rates.ts';
 import { isLoopback } from '../../net/address.ts';
 import { type Address, addressOfUrl, type JsonRequest, requestJson } from '../../net/http-client.ts';
 import type { Identity } from '../../protocol/identity.ts';
@@ -175,11 +173,13 @@ export class MarketClient {
     return this.#read('/v1/market/titles');
   }
 
-  jobEmissions(): Promise<JobEmissions> {
+  /** Only a community server has this route. The caller parses the response with `jobEmissionsSchema`. */
+  jobEmissions(): Promise<unknown> {
     return this.#read('/v1/market/emissions');
   }
 
-  gridRates(place: GridRatesQuery): Promise<GridRates> {
+  /** Only a community server has this route. The caller parses the response with `gridRatesSchema`. */
+  gridRates(place: Readonly<Record<string, string | number | undefined>>): Promise<unknown> {
     const query = Object.entries(place).map(([key, value]) => `${key}=${value}`);
     return this.#read(`/v1/market/grid-rates${query.length === 0 ? '' : '?'}${query.join('&')}`, {
       withinMs: LONG_POLL_TIMEOUT_MS,

@@ -7,7 +7,7 @@ import { lacksSignal, writeServerRates } from '../../provider/inputs/server-rate
 import { townsAround } from '../../provider/setup/towns.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 
-/** After a failure, such as on waking before the network does, or before the operator has admitted the machine. */
+/** After a first failure, such as on waking before the network does. It doubles with each further one. */
 const RETRY_MS = 15_000;
 /** A farther town may be on another grid. */
 const MAX_TOWN_DEG = 0.5;
@@ -30,7 +30,7 @@ export class ServerRatesClient {
   readonly #say: (sentence: string) => void;
   #last: { readonly site: Site; readonly atMs: number; readonly done: Promise<void> } | undefined;
   #hasSource = false;
-  #isFailing = false;
+  #failures = 0;
   #said = '';
 
   constructor(ask: AskForRates, folder: string, say: (sentence: string) => void) {
@@ -46,11 +46,11 @@ export class ServerRatesClient {
     const isCurrent =
       last?.site === site &&
       Math.floor(atMs / LIVE_STEP_MS) === Math.floor(last.atMs / LIVE_STEP_MS) &&
-      !(this.#isFailing && atMs - last.atMs >= RETRY_MS);
+      !(this.#failures > 0 && atMs - last.atMs >= RETRY_MS * 2 ** (this.#failures - 1));
     if (isCurrent) return last.done;
     const done = this.#copy(site).catch(() => {
       // The provider reports an unreachable server. A server of an earlier version lacks the route.
-      this.#isFailing = this.#hasSource;
+      if (this.#hasSource) this.#failures++;
     });
     this.#last = { site, atMs, done };
     return done;
@@ -64,7 +64,7 @@ export class ServerRatesClient {
     const { label, ...query } = sharedPlaceOf(site);
     const { hasSource, rates, problem = 'it has no source' } = await ask(query);
     this.#hasSource = hasSource;
-    this.#isFailing = rates === undefined || rates.isStale;
+    this.#failures = hasSource && (rates === undefined || rates.isStale) ? this.#failures + 1 : 0;
     if (rates === undefined) return this.#sayOnce(`the server has no grid rates for ${label}: ${problem}`);
     if (!lacksSignal(site, rates.signal)) return;
     writeServerRates(site, this.#folder, rates);

@@ -2,7 +2,7 @@ import { PassThrough } from 'node:stream';
 import { describe, expect, it } from 'vitest';
 import { parsePlace } from '../../../src/cli/provide/location.ts';
 import { previewOf } from '../../../src/cli/provide/preview.ts';
-import { askAll, type Flags } from '../../../src/cli/provide/questions.ts';
+import { type Answers, askAll, type Flags } from '../../../src/cli/provide/questions.ts';
 import { openTerminal } from '../../../src/cli/provide/terminal.ts';
 import { parseSite } from '../../../src/energy/site/site-file.ts';
 import { siteText } from '../../../src/provider/setup/site-text.ts';
@@ -91,4 +91,31 @@ it.each<[Flags, RegExp]>([
   const { lines, json } = previewOf(parseSite(text, 'site.yaml'), {}, Date.UTC(2026, 11, 21, 22), false);
   expect(lines.find((line) => line.includes('would not have trained'))).toMatch(reason);
   expect(json.last24Hours.whyNot).toMatch(reason);
+});
+
+describe('the grid signal', () => {
+  const intensityOf = (answers: Answers) => parseSite(siteText(answers), 'site.yaml').grid.intensity;
+
+  it.each([
+    [{ town: 'Sacramento' }, { kind: 'midas', region: 'SMUD' }],
+    [
+      { town: 'Sacramento', gridRegion: 'pg&e' },
+      { kind: 'midas', region: 'PGE' },
+    ],
+    [{ town: 'Sacramento', gridRegion: 'none' }, { kind: 'constant' }],
+    [
+      { town: 'Reno', gridRegion: 'NVENERGY' },
+      { kind: 'midas', region: 'NVENERGY' },
+    ],
+    [{ town: 'Cardiff' }, { kind: 'gb-carbon-intensity' }],
+    [{ town: 'Belfast, GB' }, { kind: 'constant' }],
+  ])('follows %j', async (flags, intensity) => {
+    expect(intensityOf(await askAll({ ...flags, roof: 'none' }, undefined))).toMatchObject(intensity);
+  });
+
+  it('is proposed in a question, which is repeated after an unknown region', async () => {
+    const { answers, shown } = await typed(['Fresno', 'CAISO', 'sce', '', '', '', '', '']);
+    expect(shown).toMatch(/probably Pacific Gas & Electric.*CAISO is not a grid region.*SCE \(Southern/s);
+    expect(intensityOf(answers)).toMatchObject({ region: 'SCE' });
+  });
 });

@@ -54,6 +54,16 @@ it('asks once in every five minutes of the clock, and then has the live rate ins
   expect(service.asked).toHaveLength(2);
 });
 
+it("shares a response between a home's processes", async () => {
+  serve(() => 100);
+  const readers = [open(), open()];
+  for (const _ of [1, 2]) {
+    for (const read of readers) await read();
+    service.nowMs += STEP_MS;
+  }
+  expect(service.asked).toHaveLength(2);
+});
+
 it('fills a short gap, leaves a long one unknown, and says both', async () => {
   const special = new Map<number, number | null | undefined>([
     [0, null],

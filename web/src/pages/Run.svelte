@@ -79,20 +79,22 @@
           ]),
     ];
   });
+  /** Leases and roles have location-based figures, which would not add up to a marginal total. */
+  const showsEmissions = $derived(run?.emissions?.method !== 'marginal');
 </script>
 
 {#if run === undefined}
   {#if page.resource.problem !== undefined}<ErrorAlert main problem={page.resource.problem} />{/if}
 {:else}
   <Head {run} formats={model?.formats ?? []} canTry={model?.input != null} changed={() => page.refresh()} />
-  {#if rental.data && awaitsLease}<RentedIslands rental={rental.data} />{/if}
+  {#if rental.data && awaitsLease}<RentedIslands rental={rental.data} {showsEmissions} />{/if}
   <Figures {figures} />
   {#each run.modelNotices ?? [] as notice (notice)}<p class="muted">{notice.replaceAll('`', '')}</p>{/each}
   <Scores {run} />
   {#if model?.input}<TryIt run={run.run} startedAtS={run.startedAtS} input={model.input} trained={model.trained} />{/if}
 
   {#if run.heldOutReward !== undefined}
-    {#await import('./run/rl/RlPanel.svelte') then { default: RlPanel }}<RlPanel run={name} {page} />{/await}
+    {#await import('./run/rl/RlPanel.svelte') then { default: RlPanel }}<RlPanel run={name} {page} {showsEmissions} />{/await}
   {:else if curve.data !== undefined && (hasLoss || isSimulated)}
     {#if hasLoss}<LossChart curve={curve.data} {run} />{/if}
     <div class="main-and-side wide">
@@ -115,7 +117,7 @@
       {/if}
     </div>
   {/if}
-  {#if rental.data && !awaitsLease}<RentedIslands rental={rental.data} />{/if}
+  {#if rental.data && !awaitsLease}<RentedIslands rental={rental.data} {showsEmissions} />{/if}
   {#if verification.data}<Verification run={run.run} verification={verification.data} />{/if}
   {#if checkpoints.data !== undefined && (checkpoints.data.length > 0 || !isSimulated)}<Checkpoints run={run.run} checkpoints={checkpoints.data} />{/if}
   <RunFile run={run.run} model={run.parameters === 0 ? run.model : `${run.model}, ${compact(run.parameters)} parameters`} strategy={run.strategy} />

@@ -7,8 +7,8 @@
   import Scroll from '../../design/Scroll.svelte';
   import Sources, { type BySource } from '../../design/Sources.svelte';
 
-  /** The run's bids and leases on a market, with their status and cost. */
-  const { rental }: { rental: Rental } = $props();
+  /** The run's bids and leases on a market, with their status and cost. Receipts' emissions are location-based. */
+  const { rental, showsEmissions }: { rental: Rental; showsEmissions: boolean } = $props();
   const { deployment, bids, leases } = $derived(rental);
   const spentMicro = $derived(leases.reduce((sum, { billedMicro }) => sum + billedMicro, 0));
   const pendingMicro = $derived(leases.reduce((sum, each) => sum + (each.verification?.method === 'steps' ? (each.pendingMicro ?? 0) : 0), 0));
@@ -32,7 +32,7 @@
             <th scope="col" class="number">Tokens</th>
             <th scope="col" class="number">Credits</th>
             <th scope="col" class="number">Energy</th>
-            <th scope="col" class="number">Emissions, location-based</th>
+            {#if showsEmissions}<th scope="col" class="number">Emissions</th>{/if}
           </tr>
         </thead>
         <tbody>
@@ -45,7 +45,7 @@
               <td class="number">
                 {#if energy === null}–{:else}{watthours(sumOf(energy.computeWh))}<Sources wh={energy.computeWh} small />{/if}
               </td>
-              <td class="number">{energy === null ? `${integer(gPerKWh)} g/kWh` : gramsCO2e(energy.gCO2e)}</td>
+              {#if showsEmissions}<td class="number">{energy === null ? `${integer(gPerKWh)} g/kWh` : gramsCO2e(energy.gCO2e)}</td>{/if}
             </tr>
           {/each}
           {#each bids as { id, name, perMTokensMicro, gPerKWh } (id)}

@@ -10,7 +10,7 @@
   import StepChart from '../../../charts/StepChart.svelte';
 
   /** The charts and tables of a reinforcement learning run. They replace the loss curve. */
-  const { run, page }: { run: string; page: RunPage } = $props();
+  const { run, page, showsEmissions }: { run: string; page: RunPage; showsEmissions: boolean } = $props();
   // svelte-ignore state_referenced_locally
   const view = polled<RlView | null>(page, () => runPath(run, 'rl'));
 
@@ -84,7 +84,7 @@
             <th scope="col" class="number">Islands</th>
             <th scope="col" class="number">Tokens</th>
             <th scope="col" class="number">Energy</th>
-            <th scope="col" class="number">Emissions, location-based</th>
+            {#if showsEmissions}<th scope="col" class="number">Emissions</th>{/if}
           </tr>
         </thead>
         <tbody>
@@ -94,7 +94,7 @@
               <td class="number">{page.over ? integer(role.islands) : `${integer(role.working)} of ${integer(role.islands)} working`}</td>
               <td class="number">{compact(role.tokens)}</td>
               <td class="number">{watthours(role.energyWh)}</td>
-              <td class="number">{gramsCO2e(role.gCO2e)}</td>
+              {#if showsEmissions}<td class="number">{gramsCO2e(role.gCO2e)}</td>{/if}
             </tr>
           {/each}
         </tbody>

@@ -29,7 +29,7 @@ export const quotedVerification = (whyNot: string | null | undefined): Verificat
 
 export const verificationText = ({ reason }: Verification): string =>
   reason === null
-    ? 'Work is verified by recomputation before it is paid. Machines with a version before 0.4.0 may train unverified.'
+    ? 'Work is verified by recomputing a random sample. Machines with a version before 0.4.0 may train unverified.'
     : `Work is not verified: ${reason.replace(/\.?$/, '.')}`;
 
 export type WaitsFor = NonNullable<JobQuote['waitsFor']>;

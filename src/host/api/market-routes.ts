@@ -25,7 +25,7 @@ import { body, ERROR_RESPONSES, get } from './routes.ts';
 
 /**
  * OpenAPI definitions of the market routes. Public data needs no authentication. A participant's data needs a signature
- * (`authorization: Heliotrope KEY.SECONDS.SIGNATURE`, docs/guides/market.md). Operator routes need a host token.
+ * (`authorization: Heliotrope KEY.SECONDS.SIGNATURE`, docs/reference/http-api.md). Operator routes need a host token.
  */
 
 const from = { query: z.object({ after: z.coerce.number().int().min(0).default(0) }) };

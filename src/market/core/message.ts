@@ -113,7 +113,7 @@ export async function readerOf(
     throw new HelioError(
       'HELIO-7005',
       'This request must be signed by a market participant.',
-      'Use `heliotrope market status`, or sign the request as described in docs/guides/market.md.',
+      'Use `heliotrope market status`, or sign the request as described in docs/reference/http-api.md.',
     );
   requireNow(Number(atS), nowS);
   return by;

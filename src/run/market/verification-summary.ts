@@ -27,7 +27,7 @@ const whyNotIn = (folder: string, { flopPerToken }: OrderRequirements): string |
 /** A notice if the work of the run in `folder` cannot be verified; otherwise undefined. */
 export function verificationNotice(folder: string, wants: OrderRequirements): string | undefined {
   const why = whyNotIn(folder, wants);
-  return why && `the work of rented islands is not verified (docs/guides/market.md): ${why}`;
+  return why && `the work of rented islands is not verified (docs/guides/verification.md): ${why}`;
 }
 
 /** The evidence against islands that failed verification, by public key. */

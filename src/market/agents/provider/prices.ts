@@ -55,12 +55,16 @@ export function pricesOf({ price, prices }: { readonly price?: string; readonly 
 
 function readPrices(file: string): Prices {
   const prices = parseYaml(
-    readSource(file, { code: 'HELIO-7001', what: 'price file', where: 'See docs/guides/market.md for an example.' }),
+    readSource(file, {
+      code: 'HELIO-7001',
+      what: 'price file',
+      where: 'See docs/guides/market-provider.md for an example.',
+    }),
     {
       file,
       schema: pricesSchema,
       code: 'HELIO-7001',
-      published: 'docs/guides/market.md',
+      published: 'docs/guides/market-provider.md',
       aliases: aliasesOf('price file'),
     },
   );

@@ -83,7 +83,7 @@ describe('a plan', () => {
   });
 
   it.each([
-    ['training takes years', { device: 'a100', hoursPerDay: 7 }],
+    ['training takes years', { hoursPerDay: 7 }],
     ['a single island reaches a lower loss', {}],
   ])('is impractical where %s, and suggests faster links and host, or a smaller model', (_, islands) => {
     const question = asked(107e9, { count: 20, uplinkMbitPerS: 20, ...islands });

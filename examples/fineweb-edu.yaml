@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schema/run.schema.json
-# Pretrains a 150 M model on 3 B tokens of FineWeb-Edu and FineMath (both ODC-By 1.0), streamed from the Hub.
+# Pretrains a 150 M model on 3 B tokens of FineWeb-Edu and FineMath, streamed from the Hub.
 # It needs islands with GPUs: heliotrope serve examples/fineweb-edu.yaml
 name: fineweb-edu
 model: { layers: 20, hiddenSize: 768, heads: 12, keyValueHeads: 4, intermediateSize: 2048, tieEmbeddings: true }
@@ -23,7 +23,7 @@ data:
 sequenceLength: 2048
 batchSize: 32
 islands: 8
-inner: { schedule: wsd, decayRatio: 0.2 }
+inner: { schedule: wsd, warmupSteps: 200, decayRatio: 0.2 }
 # 46,000 steps of 65,536 tokens, however many islands take part.
 stop: { totalSteps: 46000 }
 evaluation: { tokens: 1048576 }

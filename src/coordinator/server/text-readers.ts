@@ -1,4 +1,5 @@
 import type { DataOffer } from '../../protocol/delivery.ts';
+import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -31,7 +32,7 @@ export function requireTextReader(run: Run, capabilities: readonly string[]): vo
     throw new HelioError(
       'HELIO-4006',
       "The run streams its text, which this island's version of Heliotrope does not support.",
-      'Install the version that the host has. Or the host starts a run on a fixed sample: maxGB in the data set name.',
+      `Install the version that the host has.${isMixture(run.job) ? '' : ' Or the host starts a run on a fixed sample: maxGB in the data set name.'}`,
     );
   if (
     capabilities.includes('files')

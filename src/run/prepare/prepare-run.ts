@@ -103,7 +103,14 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
   const mixture =
     isMixture(assigned) && summary.preparation.kind === 'text' ? planMixture(assigned, summary.preparation) : undefined;
   const settled = mixture?.job ?? assigned;
-  const data = withChosenBatch({ ...summary, preparation: mixture?.preparation ?? summary.preparation }, settled);
+  const data =
+    mixture === undefined
+      ? withChosenBatch(summary, settled)
+      : {
+          ...summary,
+          preparation: mixture.preparation,
+          targets: { ...summary.targets, perStep: mixture.tokensPerStep },
+        };
   const { prompt = data.opening, chat = data.isChat } = asked.sample;
   const sampled = { ...withTask(settled, data.preparation), sample: { ...asked.sample, prompt, chat } };
   const tokenizer = data.preparation.kind === 'text' ? tokenizerOf(data.preparation) : undefined;

@@ -218,6 +218,13 @@ it('plans tokens and epochs, and stores a fraction of the run as tokens', async 
   ]);
 });
 
+it('counts the tokens of a step over all phases', async () => {
+  const sources = RECORDS.sources.map((source, i) => ({ ...source, weight: 1 - i }));
+  const phases = [{ startFraction: 0.5, weights: { short: 0, long: 1 } }];
+  const { targets } = await prepare({ ...RECORDS, sources, phases }, { stop: { totalSteps: 10 } });
+  expect(targets.perStep).toBe((4 * (10 + 30)) / 2);
+});
+
 it('delivers validation batches in which batch i holds only source i mod 2', async () => {
   const run = await prepare(RECORDS, { evaluation: { tokens: 2 * 14 * 32 }, inner: { microBatches: 1 } });
   const { job, preparation } = run;

@@ -22,6 +22,8 @@ import {
 export interface PlannedMixture {
   readonly job: Job;
   readonly preparation: TextPreparation;
+  /** Mean loss targets of a step. Records of different lengths make it depend on the phases. */
+  readonly tokensPerStep: number;
   readonly notices: readonly string[];
 }
 
@@ -39,6 +41,8 @@ export function planMixture(job: Job, preparation: TextPreparation): PlannedMixt
   return {
     job: withPhaseStarts(job, schedule),
     preparation: { ...preparation, sources },
+    tokensPerStep:
+      job.batch * (Number.isFinite(rows) && rows > 0 ? tokensAt(schedule, rows) / rows : schedule[0]!.tokensPerRow),
     notices: Number.isFinite(rows) ? planNotices(schedule, sources, rows, job.batch) : [],
   };
 }

@@ -15,7 +15,7 @@ import { isEndless } from '../../protocol/run-file/endless.ts';
 import { totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { privacyNotices } from '../../report/run-notices.ts';
-import { type MixturePlan, mixturePlanOf } from '../../run/data/mixture/source-results.ts';
+import { type MixturePlan, mixturePlanOf } from '../../run/data/mixture-results.ts';
 import { keyWarnings, runFileText } from '../../run/prepare/key-warnings.ts';
 import { frozenFile, publishedFile } from '../../run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';

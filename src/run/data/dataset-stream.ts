@@ -17,7 +17,7 @@ import type { StreamNotice } from './stream-thread.ts';
 import type { Window, WindowShape } from './stream-windows.ts';
 
 /**
- * Serves the blocks of a streamed Hub data set (stream-windows.ts) or mixture (mixture/mixed-windows.ts) from an LRU
+ * Serves the blocks of a streamed Hub data set (stream-windows.ts) or mixture (mixed-windows.ts) from an LRU
  * cache on disk, and prepares the next window while islands train. The run's store records where windows start, so a
  * resumed run or a standby host seeks instead of replaying. Both are only caches: without them the same blocks are
  * computed from the start of the data.

@@ -7,8 +7,8 @@ import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { preparePrompts, promptTokenizer } from '../../rl/task.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary } from './data-summary.ts';
-import { prepareMixture } from './mixture/prepare-mixture.ts';
 import { prepareExamples } from './prepare-examples.ts';
+import { prepareMixture } from './prepare-mixture.ts';
 import { prepareText, type SettleJob } from './prepare-text.ts';
 
 /**

@@ -15,7 +15,7 @@ import { renamePath } from '../../util/platform/files.ts';
 import { answerCalls, notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { cutExamples, cutText, type PieceSink } from './cut-shard.ts';
-import { mixtureValidation } from './mixture/validation-rows.ts';
+import { mixtureValidation } from './mixture-validation.ts';
 
 /** The worker thread of `DeliveredShards`: writes each part of the run's data as a file of pieces. */
 

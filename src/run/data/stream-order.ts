@@ -3,7 +3,7 @@ import { readingOf, type TextPreparation } from '../../data-loading/preparation.
 import { DEFAULT_CACHE_GB, parseDatasetName } from '../../hub/dataset-name.ts';
 import { isMixture, sourceJobs } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { scheduleOf, sourceKeyOf } from './mixture/schedule.ts';
+import { scheduleOf, sourceKeyOf } from './mixture-schedule.ts';
 import { type WindowShape, windowShapeOf } from './stream-windows.ts';
 
 /** What the caches of a streamed run must know about its data order, without reading any data. */

@@ -3,7 +3,7 @@ import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { answerCalls, notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
-import { MixedWindows } from './mixture/mixed-windows.ts';
+import { MixedWindows } from './mixed-windows.ts';
 import { type Cursor, type Window, WindowReader } from './stream-windows.ts';
 
 /** The worker thread of `DatasetStream`: downloads, tokenizes and shuffles. */

@@ -19,7 +19,7 @@ import { readJson } from '../../util/files.ts';
 import { spillBytes } from '../../util/float-files.ts';
 import { readBestModel } from '../checkpoints/best-model.ts';
 import { openCheckpoint, saveCheckpoint } from '../checkpoints/run-checkpoint.ts';
-import { requireSameMixture } from '../data/mixture/mixture-plan.ts';
+import { requireSameMixture } from '../data/mixture-plan.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { requireSameDataOrder } from '../prepare/work-defaults.ts';

@@ -11,7 +11,7 @@ import { energySummary } from '../../report/energy-text.ts';
 import type { IslandDetail, Summary } from '../../report/summary.ts';
 import type { ValidationCurve } from '../../run-folder/metrics-file.ts';
 import { byName, count } from '../../util/format.ts';
-import { sourceResults } from '../data/mixture/source-results.ts';
+import { sourceResults } from '../data/mixture-results.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { mergedIn, workOf } from '../views/work.ts';
 import { type Costs, meanInitialBytes } from './costs.ts';

@@ -15,7 +15,7 @@ import {
 import { isMixture, sourcesOf } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { type RunKind, runKindOf } from '../../protocol/run-file/run-kind.ts';
-import { mixtureSettingsOf } from '../data/mixture/mixture-plan.ts';
+import { mixtureSettingsOf } from '../data/mixture-plan.ts';
 import type { BuiltinRun, PreparedRun } from './prepare-run.ts';
 
 const BRIEF_GATHER_S = 300;
@@ -155,7 +155,7 @@ function evaluationParts(kind: RunKind, job: Job, heldOutTokens: number): number
     case 'built-in': {
       if (!hasValidationData(job)) return 0;
       const batches = Math.floor(Math.min(job.evaluation.tokens, heldOutTokens) / tokensPerBatch(kind, job));
-      // Each source of a mixture has the same number of parts (`run/data/mixture/validation-rows.ts`).
+      // Each source of a mixture has the same number of parts (`run/data/mixture-validation.ts`).
       const sources = sourcesOf(job).length || 1;
       return sources * Math.max(1, Math.floor(Math.min(MAX_PARTS, job.islands, batches) / sources));
     }

@@ -20,7 +20,7 @@ import { weightingNotices } from '../../report/weighting-text.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSummary, Targets } from '../data/data-summary.ts';
 import { withFolderSplits } from '../data/folder-data.ts';
-import { planMixture } from '../data/mixture/mixture-plan.ts';
+import { planMixture } from '../data/mixture-plan.ts';
 import { prepareData } from '../data/prepare-data.ts';
 import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
 import { validationSizeNotices } from '../data/validation-size.ts';

@@ -1,8 +1,8 @@
 import type { RunQuality } from '../../api-schemas/quality.ts';
 import type { SourceLosses } from '../../coordinator/core/source-losses.ts';
 import { sourcesOf } from '../../protocol/run-file/mixture.ts';
-import { scheduleOf } from '../data/mixture/schedule.ts';
-import { sourceResults } from '../data/mixture/source-results.ts';
+import { sourceResults } from '../data/mixture-results.ts';
+import { scheduleOf } from '../data/mixture-schedule.ts';
 import { storedReaderVersion } from '../prepare/base-model.ts';
 import type { RunSource } from './run-source.ts';
 

@@ -1,17 +1,17 @@
-import { ReadingReport } from '../../../data/reading-report.ts';
-import { streamedDatasetOf } from '../../../data-loading/hub-dataset-files.ts';
-import { runReadOptions, type TextPreparation, tokenizerOf } from '../../../data-loading/preparation.ts';
-import { parseDatasetName } from '../../../hub/dataset-name.ts';
-import type { HubEvents } from '../../../hub/dataset-rows.ts';
-import { sourceJobs } from '../../../protocol/run-file/mixture.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { integer } from '../../../util/format.ts';
-import { type StreamOrder, streamOrderOf } from '../stream-order.ts';
-import { hubGroups, SliceReader } from '../stream-slices.ts';
-import { blocksOf, firstNotices, type Window } from '../stream-windows.ts';
+import { ReadingReport } from '../../data/reading-report.ts';
+import { streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
+import { runReadOptions, type TextPreparation, tokenizerOf } from '../../data-loading/preparation.ts';
+import { parseDatasetName } from '../../hub/dataset-name.ts';
+import type { HubEvents } from '../../hub/dataset-rows.ts';
+import { sourceJobs } from '../../protocol/run-file/mixture.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { integer } from '../../util/format.ts';
 import { localGroups } from './local-groups.ts';
-import { plannedRows, type Schedule, scheduleOf, tokensAt } from './schedule.ts';
+import { plannedRows, type Schedule, scheduleOf, tokensAt } from './mixture-schedule.ts';
 import { SOURCE_START, type SourcePosition, SourceRows } from './source-rows.ts';
+import { type StreamOrder, streamOrderOf } from './stream-order.ts';
+import { hubGroups, SliceReader } from './stream-slices.ts';
+import { blocksOf, firstNotices, type Window } from './stream-windows.ts';
 
 /**
  * Defines the data order of a mixture. **It must never change**, or runs would not resume exactly.

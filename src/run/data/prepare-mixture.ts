@@ -1,9 +1,9 @@
 /** Prepares each source of a mixture like the text of a run, with one tokenizer and one sequence length for all. */
-import { namedTokenizer, type RunTokenizer, withRunTemplate } from '../../../config/run-tokenizer.ts';
-import { type Passages, TEXT_READER_VERSION } from '../../../data/text/corpus.ts';
-import { trustedFiles } from '../../../data-loading/data-files.ts';
-import { streamedDatasetOf } from '../../../data-loading/hub-dataset-files.ts';
-import { isPacked, openJobCorpus } from '../../../data-loading/job-data.ts';
+import { namedTokenizer, type RunTokenizer, withRunTemplate } from '../../config/run-tokenizer.ts';
+import { type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
+import { trustedFiles } from '../../data-loading/data-files.ts';
+import { streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
+import { isPacked, openJobCorpus } from '../../data-loading/job-data.ts';
 import {
   type Preparation,
   type PreparedSource,
@@ -11,14 +11,14 @@ import {
   runReadOptions,
   splitRuleFor,
   withReading,
-} from '../../../data-loading/preparation.ts';
-import { sourceJobs, sourcesOf, type TextData, withSourceJobs } from '../../../protocol/run-file/mixture.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../../util/errors.ts';
-import type { DataSummary } from '../data-summary.ts';
-import { type ReadText, readText, type SettleJob, trainTokenizer } from '../prepare-text.ts';
-import { combineSurveys } from '../record-survey.ts';
-import { firstStage } from './schedule.ts';
+} from '../../data-loading/preparation.ts';
+import { sourceJobs, sourcesOf, type TextData, withSourceJobs } from '../../protocol/run-file/mixture.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import type { DataSummary } from './data-summary.ts';
+import { firstStage } from './mixture-schedule.ts';
+import { type ReadText, readText, type SettleJob, trainTokenizer } from './prepare-text.ts';
+import { combineSurveys } from './record-survey.ts';
 
 /** @throws HelioError that names the source; HELIO-1001 if a resumed run has other sources than it began with */
 export async function prepareMixture(

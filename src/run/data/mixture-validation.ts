@@ -2,14 +2,14 @@
  * Lays out the validation data of a mixture so that islands need not know about sources: of `S` sources, batch `i` holds
  * rows of source `i mod S`. An island evaluates every `parts`-th batch, and `parts` is a multiple of `S`.
  */
-import type { TokenizedText } from '../../../data/text/tokenized-text.ts';
-import { MASKED, streamOf } from '../../../data/token-stream.ts';
-import { trustedFiles, validationFiles } from '../../../data-loading/data-files.ts';
-import { isPacked } from '../../../data-loading/job-data.ts';
-import { type TextPreparation, withReading } from '../../../data-loading/preparation.ts';
-import { openRunText, type TextOptions } from '../../../data-loading/run-data.ts';
-import { sourceJobs, validationShapeOf } from '../../../protocol/run-file/mixture.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
+import type { TokenizedText } from '../../data/text/tokenized-text.ts';
+import { MASKED, streamOf } from '../../data/token-stream.ts';
+import { trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
+import { isPacked } from '../../data-loading/job-data.ts';
+import { type TextPreparation, withReading } from '../../data-loading/preparation.ts';
+import { openRunText, type TextOptions } from '../../data-loading/run-data.ts';
+import { sourceJobs, validationShapeOf } from '../../protocol/run-file/mixture.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 
 /** One document for each row. */
 export async function mixtureValidation(

@@ -1,8 +1,8 @@
-import { permutation } from '../../../data/permutation.ts';
-import type { ReadingReport } from '../../../data/reading-report.ts';
-import { MASKED } from '../../../data/token-stream.ts';
-import { HelioError } from '../../../util/errors.ts';
-import type { Cursor, SliceReader } from '../stream-slices.ts';
+import { permutation } from '../../data/permutation.ts';
+import type { ReadingReport } from '../../data/reading-report.ts';
+import { MASKED } from '../../data/token-stream.ts';
+import { HelioError } from '../../util/errors.ts';
+import type { Cursor, SliceReader } from './stream-slices.ts';
 
 /** A source's next row: the epoch, the number and start of a shuffle buffer in it, and the rows taken from that. */
 export type SourcePosition = readonly [epoch: number, buffer: number, ...start: Cursor, taken: number];

@@ -1,13 +1,12 @@
 /** Completes a mixture once the run's length is known, and guards its order when the run resumes. */
 import { isDeepStrictEqual } from 'node:util';
-import type { MixtureSettings } from '../../../coordinator/core/source-losses.ts';
-import type { RunSettings, RunState } from '../../../coordinator/core/state.ts';
-import type { PreparedSource, TextPreparation } from '../../../data-loading/preparation.ts';
-import { sourceJobs } from '../../../protocol/run-file/mixture.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../../util/errors.ts';
-import { integer } from '../../../util/format.ts';
-import { streamOrderOf } from '../stream-order.ts';
+import type { MixtureSettings } from '../../coordinator/core/source-losses.ts';
+import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
+import type { PreparedSource, TextPreparation } from '../../data-loading/preparation.ts';
+import { sourceJobs } from '../../protocol/run-file/mixture.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { integer } from '../../util/format.ts';
 import {
   plannedRows,
   type Schedule,
@@ -17,7 +16,8 @@ import {
   tokensAt,
   usageOf,
   withPhaseStarts,
-} from './schedule.ts';
+} from './mixture-schedule.ts';
+import { streamOrderOf } from './stream-order.ts';
 
 export interface PlannedMixture {
   readonly job: Job;

@@ -1,10 +1,10 @@
-import { permutation } from '../../../data/permutation.ts';
-import { ReadingReport } from '../../../data/reading-report.ts';
-import type { Corpus, Document, ReadOptions } from '../../../data/text/corpus.ts';
-import { trustedFiles } from '../../../data-loading/data-files.ts';
-import { isPacked, openJobCorpus } from '../../../data-loading/job-data.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { type Group, type Groups, skipInvalid } from '../stream-slices.ts';
+import { permutation } from '../../data/permutation.ts';
+import { ReadingReport } from '../../data/reading-report.ts';
+import type { Corpus, Document, ReadOptions } from '../../data/text/corpus.ts';
+import { trustedFiles } from '../../data-loading/data-files.ts';
+import { isPacked, openJobCorpus } from '../../data-loading/job-data.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { type Group, type Groups, skipInvalid } from './stream-slices.ts';
 
 /** Small sections spread a long book over the epoch. A text file gets an end-of-text token where a section ends. */
 const SECTION_BYTES = 2 ** 18;

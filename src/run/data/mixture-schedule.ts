@@ -2,19 +2,19 @@
  * Converts a mixture's weights, which are shares of tokens, into shares of rows, and its phases into ranges of rows.
  * With DPO, a row stands for a pair. Step `k` of the run reads the rows from `k * batchSize` on.
  */
-import type { SourceUsage } from '../../../api-schemas/sources.ts';
-import type { Stage } from '../../../coordinator/core/source-losses.ts';
-import { allNamedData } from '../../../data-loading/data-access.ts';
-import { isRemoteData } from '../../../data-loading/data-files.ts';
-import { cacheKeyOf, isHubDataset } from '../../../data-loading/hub-dataset-files.ts';
-import type { PreparedSource } from '../../../data-loading/preparation.ts';
-import { parseDatasetName } from '../../../hub/dataset-name.ts';
-import { isEndless } from '../../../protocol/run-file/endless.ts';
-import { heldOutShare, totalStepsOf } from '../../../protocol/run-file/job.ts';
-import { type Phase, phasesOf, sourcesOf, type TextData } from '../../../protocol/run-file/mixture.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../../util/errors.ts';
-import { integer } from '../../../util/format.ts';
+import type { SourceUsage } from '../../api-schemas/sources.ts';
+import type { Stage } from '../../coordinator/core/source-losses.ts';
+import { allNamedData } from '../../data-loading/data-access.ts';
+import { isRemoteData } from '../../data-loading/data-files.ts';
+import { cacheKeyOf, isHubDataset } from '../../data-loading/hub-dataset-files.ts';
+import type { PreparedSource } from '../../data-loading/preparation.ts';
+import { parseDatasetName } from '../../hub/dataset-name.ts';
+import { isEndless } from '../../protocol/run-file/endless.ts';
+import { heldOutShare, totalStepsOf } from '../../protocol/run-file/job.ts';
+import { type Phase, phasesOf, sourcesOf, type TextData } from '../../protocol/run-file/mixture.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { integer } from '../../util/format.ts';
 
 export type Schedule = readonly Stage[];
 type Measured = Pick<PreparedSource, 'name' | 'rows' | 'tokensPerRow'>;

@@ -1,8 +1,8 @@
-import type { SourceResult, SourceUsage } from '../../../api-schemas/sources.ts';
-import type { SourceLosses } from '../../../coordinator/core/source-losses.ts';
-import type { Preparation, PreparedSource } from '../../../data-loading/preparation.ts';
-import type { Job } from '../../../protocol/run-file/run-file.ts';
-import { scheduleOf, usageOf } from './schedule.ts';
+import type { SourceResult, SourceUsage } from '../../api-schemas/sources.ts';
+import type { SourceLosses } from '../../coordinator/core/source-losses.ts';
+import type { Preparation, PreparedSource } from '../../data-loading/preparation.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { scheduleOf, usageOf } from './mixture-schedule.ts';
 
 /** What each source has supplied to the first `steps` batches of the run, and its validation losses. */
 export function sourceResults(

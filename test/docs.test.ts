@@ -16,7 +16,7 @@ const find = (...patterns: string[]): string[] =>
 const read = (file: string): string => readFileSync(path.join(ROOT, file), 'utf8');
 const exists = (file: string): boolean => existsSync(path.join(ROOT, file));
 
-const manual = find('{README,CONTRIBUTING,CHANGELOG}.md', 'docs/**/*.md');
+const manual = find('{README,CONTRIBUTING,CHANGELOG,SECURITY}.md', 'docs/**/*.md');
 const pages = [
   ...manual,
   ...find(

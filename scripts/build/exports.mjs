@@ -12,7 +12,7 @@ import { fileURLToPath } from 'node:url';
 const RELEASES = ['6f310474', '2deab376'];
 /** Shipped files that are not modules of `src/`. */
 const OTHER_FILES = [
-  ...['CHANGELOG.md', 'LICENSE', 'README.md'],
+  ...['CHANGELOG.md', 'LICENSE', 'README.md', 'SECURITY.md'],
   ...['bin', 'data', 'deploy', 'dist/web', 'docs', 'examples', 'python', 'schema'].map((folder) => `${folder}/*`),
 ];
 

@@ -37,7 +37,7 @@ const SLOW: readonly string[] = [
   'test/{simulate,island,meters}/**',
   'test/market/{adversaries,histories}.test.ts',
   'test/ml/{engine,training,inference,rl,gguf,models}/**',
-  'test/{outer/research,privacy/large-sum,energy/sun/package}.test.ts',
+  'test/{outer/research,privacy/large-sum,plan/host-size,energy/sun/package}.test.ts',
   'test/{config,formats,report,run/lifecycle,run/views}/**',
 ];
 

@@ -66,7 +66,7 @@ const BY_KIND: Rules = [
     why: 'on a model for tables or images',
   },
   {
-    names: ['model.config', 'model.tensors', 'model.published'],
+    names: ['model.config', 'model.tensors', 'model.published.format', 'model.published.bytesPerWeight'],
     when: ({ model }) => model.base !== undefined,
     why: 'because the files of model.base define the model',
   },

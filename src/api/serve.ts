@@ -12,7 +12,7 @@ import { lastServed } from '../listener/addresses.ts';
 import type { Summary } from '../report/summary.ts';
 import type { RunOrigin } from '../run/lifecycle/open-run.ts';
 import { findRun } from '../run-folder/run-folder.ts';
-import { readJson } from '../util/files.ts';
+import { isReportedFinished, readStoredSummary } from '../run-folder/summary-file.ts';
 import { abbreviatedList } from '../util/format.ts';
 import type { OperationContext } from './context.ts';
 import { hostOptions, listenAddress, type ServeOptions } from './host-options.ts';
@@ -55,7 +55,7 @@ export function runOriginOf(
   // A standby always resumes an existing run.
   const resumes = options.continue === true || options.standby === true;
   if (!resumes || !existsSync(path.join(folder, 'run.yaml'))) return { kind: 'file', file, runs };
-  if (readJson<Summary>(path.join(folder, 'summary.json'))?.status !== 'finished') {
+  if (!isReportedFinished(folder)) {
     warnOfChanges(
       file,
       folder,
@@ -126,5 +126,5 @@ const isPartOf = (part: unknown, whole: unknown): boolean =>
 /** The result of the finished run that has the name in `file`. */
 export function storedResult(file: string, runs: string): { folder: string; summary: Summary } {
   const folder = path.join(runs, readRunFile(file).job.name);
-  return { folder, summary: readJson<Summary>(path.join(folder, 'summary.json'))! };
+  return { folder, summary: readStoredSummary(folder)! };
 }

@@ -1,9 +1,11 @@
 /** Exchanges an invitation for a token, and keeps the login of the command line in the state folder. */
 import { rmSync } from 'node:fs';
 import path from 'node:path';
+import { z } from 'zod';
 import type { IssuedToken } from '../api-schemas/community.ts';
 import { HelioError } from '../util/errors.ts';
-import { makeFolder, readJson, writeFileAtomic } from '../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../util/files.ts';
+import { readRecord, withFields } from '../util/json-file.ts';
 import { stateFolder } from '../util/state-folder.ts';
 import { Connection, RequestError } from './connection.ts';
 
@@ -59,7 +61,11 @@ export async function acceptInvitation(link: string, name: string): Promise<Logi
 
 const loginFile = (environment: NodeJS.ProcessEnv): string => path.join(stateFolder(environment), 'login.json');
 
-export const savedLogin = (environment: NodeJS.ProcessEnv): Login | undefined => readJson(loginFile(environment));
+const loginSchema = withFields<Login>(z.object({ url: z.url(), token: z.string(), tokenId: z.string().optional() }));
+
+/** @throws DamagedFileError, so that a job meant for the server does not go to a local host */
+export const savedLogin = (environment: NodeJS.ProcessEnv): Login | undefined =>
+  readRecord(loginFile(environment), loginSchema, 'Delete it, then log in again: `heliotrope login LINK`.');
 
 export function saveLogin(environment: NodeJS.ProcessEnv, login: Login): void {
   makeFolder(stateFolder(environment));

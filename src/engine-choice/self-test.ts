@@ -6,7 +6,8 @@ import path from 'node:path';
 import { z } from 'zod';
 import type { Gpu } from '../accelerator/gpus/gpu.ts';
 import { orUndefined } from '../util/attempt.ts';
-import { makeFolder, readJson, writeFileAtomic } from '../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../util/files.ts';
+import { readRebuildable } from '../util/json-file.ts';
 import { VERSION } from '../util/package.ts';
 import { stateFolder } from '../util/state-folder.ts';
 import { type ProbeRequest, type ProbeResult, probeEngine } from './probe.ts';
@@ -49,7 +50,7 @@ export async function selfTest(
   const subject = [task, device, pytorch, gpus, software, task === 'compare' && [cpus()[0]?.model, threads]];
   const key = createHash('sha256').update(JSON.stringify(subject)).digest('hex').slice(0, 24);
   const file = path.join(selfTestFolder(environment), `${key}.json`);
-  const { data: known } = entrySchema.safeParse(orUndefined(() => readJson(file)));
+  const known = readRebuildable(file, entrySchema);
   // A failure of an engine that the user named ends the command, and the user tries again after fixing its cause.
   if (known !== undefined && !retests && (known.failure === undefined || selection.mayFallBack)) {
     const { atMs, ...result } = known;

@@ -11,6 +11,7 @@ import { parseCredits } from '../market/core/ledger/money.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { type Coordinator, coordinatorOf, Rental } from '../run/market/rental.ts';
 import { HelioError } from '../util/errors.ts';
+import { unlessDamaged } from '../util/json-file.ts';
 import { readPlacement, writePlacement } from './new-run/placement-file.ts';
 import { connectAsUser } from './new-run/workspace.ts';
 import type { RunSupervisor } from './run-supervisor.ts';
@@ -58,7 +59,7 @@ export class Placements {
     }
     if (session?.stop.signal.aborted === false) return;
     const { folder, prepared } = stage.life.opened;
-    const placement = readPlacement(folder);
+    const placement = unlessDamaged(() => readPlacement(folder));
     if (placement?.kind === 'local')
       this.#begin(hosted, false, (signal) => this.#train(run, prepared.job, stage.life.invitation, signal));
     if (placement?.kind !== 'market') return;

@@ -23,6 +23,7 @@ import { isRunFolder, latestRun, listRuns } from '../run-folder/run-folder.ts';
 import { lockFolder } from '../run-folder/run-lock.ts';
 import { removeRunFolder } from '../run-folder/run-secrets.ts';
 import { HelioError } from '../util/errors.ts';
+import { ifDamaged } from '../util/json-file.ts';
 import { tenantOfRun } from './auth/visitor.ts';
 import type { Cluster } from './failover/cluster.ts';
 import { HOST_HEARTBEAT_MS } from './failover/failure-detector.ts';
@@ -114,7 +115,10 @@ export class RunRegistry implements Runs {
   async resumeAll(): Promise<void> {
     const { runs, emit } = this.#options;
     const found = listRuns(runs).flatMap((run) => {
-      const hosting = readHosting(path.join(runs, run));
+      const hosting = ifDamaged(
+        () => readHosting(path.join(runs, run)),
+        ({ message }) => void emit(run, { kind: 'notice', sentence: `Could not resume ${run}: ${message}` }),
+      );
       return hosting === undefined || hosting.stage === 'over' ? [] : [{ run, hosting }];
     });
     // Failover resumes runs that are in the cluster database. Runs from before the cluster belong to this host.
@@ -432,7 +436,10 @@ export class RunRegistry implements Runs {
   #isOwn(run: string): boolean {
     const { cluster, runs } = this.#options;
     if (cluster === undefined || cluster.held.has(run)) return true;
-    return readHosting(path.join(runs, run))?.copy === undefined;
+    return ifDamaged(
+      () => readHosting(path.join(runs, run))?.copy === undefined,
+      () => false,
+    );
   }
 
   #inactiveStatus(run: string): Partial<Pick<RunLine, 'state' | 'standing'>> {

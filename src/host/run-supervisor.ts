@@ -1,5 +1,4 @@
 import type { IncomingMessage } from 'node:http';
-import path from 'node:path';
 import { allIslands } from '../coordinator/core/roster.ts';
 import type { HostPort } from '../listener/port.ts';
 import { Refused } from '../listener/refused.ts';
@@ -16,8 +15,8 @@ import { type DescriptionAnswer, requireInvited, takeDescription } from '../run/
 import type { ExternalRun } from '../run/prepare/external/prepare-external.ts';
 import type { PreparedRun } from '../run/prepare/prepare-run.ts';
 import { runIdentity } from '../run-folder/run-identity.ts';
+import { readStoredSummary } from '../run-folder/summary-file.ts';
 import { HelioError } from '../util/errors.ts';
-import { readJson } from '../util/files.ts';
 import { LiveRun } from './live/live-run.ts';
 import { readPlacement } from './new-run/placement-file.ts';
 
@@ -143,8 +142,7 @@ export class RunSupervisor {
       opened?.unlock();
       cpu.end();
       // The previous process finished the run while it was shutting down.
-      if (error instanceof AlreadyFinished)
-        this.#enter({ kind: 'over', summary: readJson<Summary>(path.join(opened!.folder, 'summary.json'))! });
+      if (error instanceof AlreadyFinished) this.#enter({ kind: 'over', summary: readStoredSummary(opened!.folder)! });
       else this.#fail(error);
       throw error;
     }

@@ -8,7 +8,7 @@ import { openRun, type RunOrigin } from '../run/lifecycle/open-run.ts';
 import type { RunHandle } from '../run/lifecycle/run-handle.ts';
 import { keyWarnings, runFileText } from '../run/prepare/key-warnings.ts';
 import { refuseIfHosted } from '../run-folder/run-lock.ts';
-import { readJson } from '../util/files.ts';
+import { readStoredSummary } from '../run-folder/summary-file.ts';
 import { abbreviatedList, count, duration } from '../util/format.ts';
 import { RunHost, type RunHostOptions } from './host.ts';
 
@@ -58,7 +58,7 @@ const openHost = (folder: string, options: HostRunOptions): Promise<RunHost> =>
 
 /** Serves the result of a run that finished earlier, with the address and certificate of its invitations. */
 async function serveFinished(folder: string, options: HostRunOptions): Promise<Summary> {
-  const summary = readJson<Summary>(path.join(folder, 'summary.json'))!;
+  const summary = readStoredSummary(folder)!;
   const host = await openHost(folder, options);
   try {
     options.onSummary?.(summary);

@@ -1,9 +1,11 @@
 import { existsSync, rmSync } from 'node:fs';
 import path from 'node:path';
+import { z } from 'zod';
 import type { DownloadOptions } from '../data-loading/web-files.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 import { isLocked, lockFile } from '../util/file-lock.ts';
-import { makeFolder, readJson, writeFileAtomic } from '../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../util/files.ts';
+import { readRebuildable } from '../util/json-file.ts';
 import { renamePath } from '../util/platform/files.ts';
 import { hubDownloadsFolder } from '../util/state-folder.ts';
 import { assemble, assembleTokenizer, type ModelSource } from './assemble.ts';
@@ -41,7 +43,8 @@ export const isDownloadedModel = (folder: string): boolean =>
 const hashesFileOf = (place: string): string => `${place}#hashes.json`;
 
 /** The SHA-256 under which the Hub listed each large file of a downloaded model. Earlier versions recorded none. */
-export const publishedHashes = (place: string): Readonly<Record<string, string>> => readJson(hashesFileOf(place)) ?? {};
+export const publishedHashes = (place: string): Readonly<Record<string, string>> =>
+  readRebuildable(hashesFileOf(place), z.record(z.string(), z.string())) ?? {};
 
 function recordHashes(place: string, { files }: ModelSource): void {
   const large = files.filter(({ hash }) => hash?.length === 64).map((file) => [file.path, file.hash]);

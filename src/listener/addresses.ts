@@ -1,12 +1,14 @@
 import { randomBytes } from 'node:crypto';
 import { networkInterfaces } from 'node:os';
 import path from 'node:path';
+import { z } from 'zod';
 import { isLoopback } from '../net/address.ts';
 import type { Identity } from '../protocol/identity.ts';
 import { type Invitation, signInvitation, writeLink } from '../protocol/invitation.ts';
 import { defaultInvitation } from '../run-folder/invitations-file.ts';
 import { HelioError } from '../util/errors.ts';
-import { readJson, writeFileAtomic } from '../util/files.ts';
+import { writeFileAtomic } from '../util/files.ts';
+import { readRecord, withFields } from '../util/json-file.ts';
 
 /** The address of a served run, which `invite` reads from the run's folder. */
 export interface Served {
@@ -37,8 +39,15 @@ const fileIn = (folder: string): string => path.join(folder, 'served.json');
 export const writeServed = (folder: string, served: Served): void =>
   writeFileAtomic(fileIn(folder), `${JSON.stringify(served, null, 2)}\n`);
 
-/** Undefined if the run was never served. */
-export const lastServed = (folder: string): Served | undefined => readJson<Served>(fileIn(folder));
+export const listensSchema = z.object({ host: z.string(), port: z.int() });
+const servedSchema = withFields<Served>(
+  z.object({ run: z.string(), addresses: z.array(z.string()), secure: z.boolean(), listens: listensSchema }),
+);
+
+export const SERVE_AGAIN = 'Restore it from a backup, or delete it and serve again with the earlier --host and --port.';
+
+/** Undefined if the run was never served. @throws DamagedFileError, because invitations name the stored address */
+export const lastServed = (folder: string): Served | undefined => readRecord(fileIn(folder), servedSchema, SERVE_AGAIN);
 
 /** A warning if a TLS change has invalidated existing invitations, or undefined if they still work. */
 export function invalidatedLinksNotice(before: Served | undefined, now: Served, name: string): string | undefined {

@@ -1,9 +1,11 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
+import { z } from 'zod';
 import type { Address } from '../net/http-client.ts';
 import { orUndefined } from '../util/attempt.ts';
-import { makeFolder, readJson, writeFileAtomic } from '../util/files.ts';
-import type { Served } from './addresses.ts';
+import { makeFolder, writeFileAtomic } from '../util/files.ts';
+import { readRecord, withFields } from '../util/json-file.ts';
+import { listensSchema, SERVE_AGAIN, type Served } from './addresses.ts';
 
 /** The listening address of the host of a runs directory, for local CLI commands. */
 export type HostAddress = Pick<Served, 'listens' | 'secure' | 'certificate' | 'certificateFile' | 'page'>;
@@ -20,9 +22,11 @@ export function writeHostAddress(folder: string, address: HostAddress): void {
   );
 }
 
-/** Undefined if no host has run here. */
+const addressSchema = withFields<HostAddress>(z.object({ secure: z.boolean(), listens: listensSchema }));
+
+/** Undefined if no host has run here. @throws DamagedFileError */
 export const readHostAddress = (folder: string): HostAddress | undefined =>
-  readJson<HostAddress>(path.join(folder, 'address.json'));
+  readRecord(path.join(folder, 'address.json'), addressSchema, SERVE_AGAIN);
 
 /**
  * The address at which a process on this machine reaches the host. It pins the certificate, because that names only the

@@ -1,4 +1,4 @@
-import { existsSync, lstatSync, readFileSync, type Stats, statSync } from 'node:fs';
+import { existsSync, lstatSync, type Stats, statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { storedJobOf } from '../config/run-file.ts';
@@ -11,6 +11,7 @@ import { isLanguage } from '../ml/models/model.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { requireRunnableModel } from '../run/checkpoints/trained-model.ts';
+import { readPreparationFile } from '../run-folder/preparation-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { count } from '../util/format.ts';
 import { imageFiles, predictImages } from './image-rows.ts';
@@ -66,13 +67,10 @@ async function openPredictor(folder: string, job: Job | undefined, threads: numb
 }
 
 export function readPreparation(folder: string): ExamplePreparation {
-  const file = path.join(folder, 'preparation.json');
-  try {
-    return JSON.parse(readFileSync(file, 'utf8')) as ExamplePreparation;
-  } catch (cause) {
-    const remedy = "It defines how inputs are preprocessed. Copy it from the run's folder.";
-    throw new HelioError('HELIO-3001', `${file} is missing or damaged.`, remedy, { cause });
-  }
+  const remedy = "It defines how inputs are preprocessed. Copy it from the run's folder.";
+  const preparation = readPreparationFile(folder, remedy);
+  if (preparation !== undefined) return preparation as ExamplePreparation;
+  throw new HelioError('HELIO-3001', `${path.join(folder, 'preparation.json')} is missing.`, remedy);
 }
 
 function statOf(file: string, stat: (file: string) => Stats = statSync): Stats | undefined {

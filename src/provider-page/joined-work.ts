@@ -14,7 +14,8 @@ import { saysRunEnded } from '../protocol/refusal.ts';
 import { OWNER_FAULTS, RETRY_MINUTES } from '../provider/service/retry.ts';
 import { tryParseJson } from '../util/attempt.ts';
 import { HelioError } from '../util/errors.ts';
-import { readJson, writeFileAtomic } from '../util/files.ts';
+import { writeFileAtomic } from '../util/files.ts';
+import { ifDamaged, readRecord } from '../util/json-file.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import type { JoinedView } from './types.ts';
 
@@ -99,7 +100,10 @@ export class JoinedWork {
 
   /** Starts the stored run or market again, if there is one. */
   resume(): void {
-    const stored = joinRequestSchema.safeParse(readJson(this.#file)).data;
+    const stored = ifDamaged(
+      () => readRecord(this.#file, joinRequestSchema),
+      ({ what }) => void this.#options.say(`the last run or market was not rejoined: ${what} Paste its link again.`),
+    );
     if (stored === undefined || this.isActive) return;
     try {
       this.join(stored);

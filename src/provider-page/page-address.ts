@@ -2,7 +2,8 @@
 import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import { readJson, writeFileAtomic } from '../util/files.ts';
+import { writeFileAtomic } from '../util/files.ts';
+import { readRebuildable } from '../util/json-file.ts';
 import type { HomeResponse } from './types.ts';
 
 const addressSchema = z.object({ port: z.int().min(1).max(65_535), token: z.string(), isOnNetwork: z.boolean() });
@@ -12,7 +13,7 @@ const TIMEOUT_MS = 10_000;
 const fileIn = (folder: string): string => path.join(folder, 'page.json');
 
 export const readPageAddress = (folder: string): PageAddress | undefined =>
-  addressSchema.safeParse(readJson(fileIn(folder))).data;
+  readRebuildable(fileIn(folder), addressSchema);
 
 /** @param address undefined when the page stops */
 export function writePageAddress(folder: string, address: PageAddress | undefined): void {

@@ -5,6 +5,7 @@ import type { Site } from '../energy/site/site-schema.ts';
 import { installedService, installService, retireService, serviceOf } from '../provider/setup/install-service.ts';
 import { serviceEnvironment } from '../provider/setup/service-environment.ts';
 import { HelioError } from '../util/errors.ts';
+import { ifDamaged } from '../util/json-file.ts';
 import type { StartAtBoot } from './types.ts';
 
 export interface BootOptions {
@@ -19,8 +20,14 @@ export interface BootOptions {
 const NOTICE_S = 60;
 
 export function startAtBootOf(folder: string): StartAtBoot {
-  const installed = installedService(folder);
-  return installed === undefined ? 'off' : installed.isPage ? 'on' : 'other';
+  return ifDamaged(
+    () => {
+      const installed = installedService(folder);
+      return installed === undefined ? 'off' : installed.isPage ? 'on' : 'other';
+    },
+    // The page must not replace a service that it cannot identify.
+    (): StartAtBoot => 'other',
+  );
 }
 
 /**

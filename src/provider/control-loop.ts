@@ -138,7 +138,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
       sun: () => grid.weather().origin,
     },
     (record) => file.keep(record),
-    readBatteryAccount(folder),
+    readBatteryAccount(folder, options.say),
   );
   const { gpuPowerLimit, gpuPowerSearch: searches, trainW: machineW } = site.machine;
   const cap =
@@ -146,7 +146,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
   let isOver = false;
   const saveEnergy = writer('The energy log', options.say);
   const saveStatus = writer('The site status', options.say);
-  const work = new MergedWork(folder, site.location.timeZone);
+  const work = new MergedWork(folder, site.location.timeZone, options.say);
   let island: (() => IslandActivity) | undefined;
   let hasStepped = false;
   let latest: { readonly site: SiteNow; readonly isWaiting: boolean } | undefined;

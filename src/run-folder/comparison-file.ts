@@ -1,6 +1,8 @@
 import { rmSync } from 'node:fs';
 import path from 'node:path';
-import { readJson, writeFileAtomic } from '../util/files.ts';
+import { z } from 'zod';
+import { writeFileAtomic } from '../util/files.ts';
+import { readRebuildable } from '../util/json-file.ts';
 
 /** `comparison.json`: the sentence that compares a scheduled job's emissions with one machine's. The report opens with it. */
 const fileOf = (folder: string): string => path.join(folder, 'comparison.json');
@@ -12,6 +14,5 @@ export function writeComparison(folder: string, text: string | undefined): void 
 }
 
 export function readComparison(folder: string): string | undefined {
-  const text = readJson<{ readonly text?: unknown }>(fileOf(folder))?.text;
-  return typeof text === 'string' ? text : undefined;
+  return readRebuildable(fileOf(folder), z.object({ text: z.string() }))?.text;
 }

@@ -1,7 +1,8 @@
 import path from 'node:path';
 import { z } from 'zod';
 import { ERROR_CODES, type ErrorCode } from '../util/errors.ts';
-import { readJson, writeFileAtomic } from '../util/files.ts';
+import { writeFileAtomic } from '../util/files.ts';
+import { readRecord } from '../util/json-file.ts';
 
 /** `hosting.json`: the stage in which a restarted host restores a run. Only multi-run hosts write this file. */
 export const hostingSchema = z.discriminatedUnion('stage', [
@@ -27,5 +28,6 @@ const fileIn = (folder: string): string => path.join(folder, 'hosting.json');
 export const writeHosting = (folder: string, hosting: HostingFile): void =>
   writeFileAtomic(fileIn(folder), `${JSON.stringify(hosting)}\n`);
 
+/** @returns undefined for a run that no multi-run host has had @throws DamagedFileError */
 export const readHosting = (folder: string): HostingFile | undefined =>
-  fileSchema.safeParse(readJson(fileIn(folder))).data;
+  readRecord(fileIn(folder), fileSchema, 'Restore it from a backup, or delete it and resume the run.');

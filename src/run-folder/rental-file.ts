@@ -1,7 +1,9 @@
+import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { flopPerTokenOf } from '../market/core/model/throughput.ts';
 import { type ParticipantView, type Rental, rentalSchema } from '../market/server/schema.ts';
-import { readJson, writeFileAtomic } from '../util/files.ts';
+import { writeFileAtomic } from '../util/files.ts';
+import { readRebuildable } from '../util/json-file.ts';
 
 /** `rental.json`: the islands that a run rents. The dashboard shows them without querying the market. */
 const fileOf = (folder: string): string => path.join(folder, 'rental.json');
@@ -28,8 +30,10 @@ export function writeRental(
   writeFileAtomic(fileOf(folder), JSON.stringify(rentalSchema.parse(rental)), 0o600);
 }
 
-/** @returns null if the run rents no islands */
+/** Whether the run has rented islands, even if its file is damaged. */
+export const hasRental = (folder: string): boolean => existsSync(fileOf(folder));
+
+/** @returns null if the run rents no islands, or until its order replaces a damaged file */
 export function readRental(folder: string): Rental | null {
-  const { success, data } = rentalSchema.safeParse(readJson(fileOf(folder)));
-  return success ? data : null;
+  return readRebuildable(fileOf(folder), rentalSchema) ?? null;
 }

@@ -1,10 +1,11 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { unlessDamaged } from '../util/json-file.ts';
 import { readHosting } from './hosting-file.ts';
 
 export function resumeCommand(folder: string): string {
   const run = path.basename(folder);
-  const hosting = readHosting(folder);
+  const hosting = unlessDamaged(() => readHosting(folder));
   // A multi-run host resumes its live runs when it restarts.
   if (hosting !== undefined) return hosting.stage === 'live' ? 'heliotrope serve' : `heliotrope runs resume ${run}`;
   // A run with local islands is resumed with `train`, any other with `serve`.
@@ -13,4 +14,4 @@ export function resumeCommand(folder: string): string {
 
 /** The command that makes a run reachable from other machines. */
 export const openingCommand = (folder: string): string =>
-  `heliotrope serve ${readHosting(folder) === undefined ? `--resume ${path.basename(folder)} ` : ''}--host 0.0.0.0`;
+  `heliotrope serve ${unlessDamaged(() => readHosting(folder)) === undefined ? `--resume ${path.basename(folder)} ` : ''}--host 0.0.0.0`;

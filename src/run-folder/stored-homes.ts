@@ -1,11 +1,12 @@
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import { type EnergyInterval, readInterval } from '../energy/accounting/index.ts';
 import { type HomeRecord, type HomeTotals, homeRecordSchema, totalsOf } from '../simulate/homes/home-records.ts';
 import type { HomesFile } from '../simulate/homes/homes-file.ts';
 import { type SiteClock, siteMs } from '../simulate/homes/site-clock.ts';
-import { readJson, writeFileAtomic } from '../util/files.ts';
+import { writeFileAtomic } from '../util/files.ts';
+import { readRebuildable } from '../util/json-file.ts';
 
 /** `homes.json`: the locations and the clock of a run's simulated homes, for the dashboard. */
 
@@ -32,9 +33,11 @@ export function writeStoredHomes(folder: string, clock: SiteClock, { homes }: Ho
   writeFileAtomic(path.join(folder, FILE), `${JSON.stringify(stored)}\n`);
 }
 
-/** Undefined for a run without simulated homes. */
+export const hasStoredHomes = (folder: string): boolean => existsSync(path.join(folder, FILE));
+
+/** Undefined for a run without simulated homes, or if the file is damaged: the dashboard then omits the homes. */
 export const readStoredHomes = (folder: string): StoredHomes | undefined =>
-  storedSchema.safeParse(readJson(path.join(folder, FILE))).data;
+  readRebuildable(path.join(folder, FILE), storedSchema);
 
 /** Maps real time to the simulated homes' clock. The identity function if the homes are real. */
 export function siteClockOf({ folder }: { readonly folder: string }): (atS: number) => number {

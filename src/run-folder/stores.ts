@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { z } from 'zod';
 import { storedJobOf } from '../config/run-file.ts';
 import type { BlobStore } from '../coordinator/store/blobs.ts';
 import type { Transaction } from '../coordinator/store/database.ts';
@@ -12,7 +13,8 @@ import { S3Blobs, s3Options } from '../coordinator/store/s3-blobs.ts';
 import { SqlRunStore } from '../coordinator/store/sql-store.ts';
 import { openSqlite } from '../coordinator/store/sqlite.ts';
 import { HelioError } from '../util/errors.ts';
-import { readJson, writeFileAtomic } from '../util/files.ts';
+import { writeFileAtomic } from '../util/files.ts';
+import { readRecord, withFields } from '../util/json-file.ts';
 import { runIdentity } from './run-identity.ts';
 import { findSecrets, secretFile } from './run-secrets.ts';
 
@@ -35,7 +37,7 @@ export async function openStores(
   retry: Partial<RetryPolicy> = {},
   given?: AssignedRun,
 ): Promise<{ readonly store: RunStore; readonly blobs: BlobStore }> {
-  const known = readJson<StorePlaces>(placesFile(folder));
+  const known = readPlaces(folder);
   const places = { store: named.store ?? withCredentials(known?.store, folder), blobs: named.blobs ?? known?.blobs };
   const blobs = openBlobs(places.blobs, folder, run, retry);
   if (blobs instanceof S3Blobs) await blobs.requireCredentials();
@@ -57,7 +59,7 @@ export async function storedReceipts(
 ): Promise<readonly SignedReceipt[]> {
   const run = runIdentity(storedJobOf(folder).name, folder);
   const select = (query: Transaction['query']) => selectReceipts({ query }, run, null, skip);
-  const place = withCredentials(readJson<StorePlaces>(placesFile(folder))?.store, folder);
+  const place = withCredentials(readPlaces(folder)?.store, folder);
   const file = path.join(folder, 'run.sqlite');
   if (place === undefined && existsSync(file)) {
     const database = openSqlite(file);
@@ -104,8 +106,20 @@ export function openBlobs(
 
 const placesFile = (folder: string): string => path.join(folder, 'stores.json');
 
+const placesSchema = withFields<StorePlaces>(z.object({ store: z.url().optional(), blobs: z.url().optional() }));
+
+/** @returns undefined for a run whose stores are in its folder @throws DamagedFileError */
+const readPlaces = (folder: string): StorePlaces | undefined =>
+  readRecord(
+    placesFile(folder),
+    placesSchema,
+    'Restore it from a backup, or delete it and resume the run with the --store and --blobs that it was started with.',
+  );
+
+const credentialsSchema = z.object({ store: z.string(), parameters: z.record(z.string(), z.string()) });
+
 /** The URL of the blob store of a run whose stores were opened. Undefined for files in its folder. */
-export const blobStoreUrlOf = (folder: string): string | undefined => readJson<StorePlaces>(placesFile(folder))?.blobs;
+export const blobStoreUrlOf = (folder: string): string | undefined => readPlaces(folder)?.blobs;
 
 function writePlaces({ store, blobs }: StorePlaces, folder: string): void {
   saveCredentials(store, folder);
@@ -140,8 +154,10 @@ function saveCredentials(place: string | undefined, folder: string): void {
 
 function withCredentials(place: string | undefined, folder: string): string | undefined {
   if (place === undefined || findSecrets(folder) === undefined) return place;
-  const saved = readJson<{ readonly store: string; readonly parameters: Readonly<Record<string, string>> }>(
+  const saved = readRecord(
     secretFile(folder, 'store-credentials.json'),
+    credentialsSchema,
+    'Restore it from a backup, or delete it and give the full database URL with --store.',
   );
   // Credentials are only ever sent to the database that they were given for.
   if (saved?.store !== place) return place;
@@ -152,6 +168,6 @@ function withCredentials(place: string | undefined, folder: string): string | un
 
 /** Rewrites a `stores.json` of version 0.2.0, which kept credentials in query parameters. */
 export function separateStoreCredentials(folder: string): void {
-  const known = readJson<StorePlaces>(placesFile(folder));
+  const known = readPlaces(folder);
   if (known !== undefined) writePlaces(known, folder);
 }

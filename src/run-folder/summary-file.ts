@@ -5,7 +5,8 @@ import { workSchema } from '../api-schemas/work.ts';
 import { siteQualitySchema } from '../coordinator/core/site-quality.ts';
 import { islandShareSchema, runEnergySchema } from '../coordinator/features/energy/run-energy.ts';
 import { modelMetricsSchema } from '../model-metrics/metrics.ts';
-import { readJson } from '../util/files.ts';
+import type { Summary } from '../report/summary.ts';
+import { readRecord, unlessDamaged, withFields } from '../util/json-file.ts';
 
 /** The displayed fields of `summary.json`. Validated, because the file may be old or from an imported archive. */
 
@@ -67,6 +68,29 @@ const summarySchema = z.object({
 });
 export type EndedSummary = z.output<typeof summarySchema>;
 
-/** @returns undefined if the file is missing or invalid; the run's records then provide the same information */
+/** The fields that every version wrote, and that commands use without a further check. */
+const storedSchema = withFields<Summary>(
+  z.object({
+    status: summarySchema.shape.status,
+    steps: amount.optional(),
+    wallS: amount.optional(),
+    validationLoss: z.object({ after: known.optional() }),
+    islandDetails: z.array(z.object({})).optional(),
+  }),
+);
+
+/** The whole file. @returns undefined if the run has never ended @throws DamagedFileError */
+export const readStoredSummary = (folder: string): Summary | undefined =>
+  readRecord(
+    path.join(folder, 'summary.json'),
+    storedSchema,
+    `Restore it from a backup, or write it again with \`heliotrope train --resume ${path.basename(folder)}\`.`,
+  );
+
+/** Whether the run has finished and reported it. If its summary is damaged, a resume writes that again. */
+export const isReportedFinished = (folder: string): boolean =>
+  unlessDamaged(() => readStoredSummary(folder))?.status === 'finished';
+
+/** @returns undefined if the file is missing or damaged; the run's records then provide the same information */
 export const readSummary = (folder: string): EndedSummary | undefined =>
-  summarySchema.safeParse(readJson(path.join(folder, 'summary.json'))).data;
+  summarySchema.safeParse(unlessDamaged(() => readStoredSummary(folder))).data;

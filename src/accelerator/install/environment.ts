@@ -13,7 +13,8 @@ import { existsSync, readdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import { isLocked, lockFile } from '../../util/file-lock.ts';
-import { makeFolder, readJson } from '../../util/files.ts';
+import { makeFolder } from '../../util/files.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import type { Build } from './builds.ts';
@@ -49,7 +50,7 @@ export const pythonIn = (virtualEnvironment: string): string =>
 
 /** The recorded install, even if its files are damaged. */
 export function recordedPytorch(environment: NodeJS.ProcessEnv): ManagedPytorch | undefined {
-  const { data: installed } = installedSchema.safeParse(readJson(recordFile(environment)));
+  const installed = readRebuildable(recordFile(environment), installedSchema);
   if (installed === undefined) return undefined;
   return { source: 'managed', python: pythonIn(path.join(pytorchFolder(environment), installed.folder)), installed };
 }

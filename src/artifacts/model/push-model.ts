@@ -5,9 +5,9 @@ import { storedJobOf } from '../../config/run-file.ts';
 import { TOKENIZER_FILES } from '../../data/tokenizer/special-tokens.ts';
 import { allNamedData } from '../../data-loading/data-access.ts';
 import { supersededBy, type UploadFile, type UploadTarget, uploadToHub } from '../../hub/upload.ts';
+import { readConfigFile } from '../../ml/models/config-file.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { modelfilePath } from '../../run-folder/modelfile-path.ts';
-import { readJson } from '../../util/files.ts';
 import { markdownCode } from '../../util/markdown.ts';
 import type { ExportFormat } from './export-model.ts';
 import { exportedTokenizer } from './export-tokenizer.ts';
@@ -54,7 +54,7 @@ function exportedFiles(folder: string, format: ExportFormat, out: string): reado
 /** An adapter of a local base names it by an absolute path, which is private and of no use on another machine. */
 function withoutLocalBase(upload: UploadFile, say: Push['say']): UploadFile {
   if (upload.name !== 'adapter_config.json' || !('file' in upload)) return upload;
-  const config = readJson<Readonly<Record<string, unknown>>>(upload.file);
+  const config = readConfigFile(upload.file);
   const base = config?.base_model_name_or_path;
   if (typeof base !== 'string' || !path.isAbsolute(base)) return upload;
   const name = path.basename(base);

@@ -1,8 +1,7 @@
 import path from 'node:path';
 import { type ExportOptions, importRunArchive, writeRunArchive } from '../../artifacts/archive/run-archive.ts';
-import type { Summary } from '../../report/summary.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
-import { readJson } from '../../util/files.ts';
+import { isReportedFinished } from '../../run-folder/summary-file.ts';
 import { count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson } from '../common/context.ts';
@@ -35,7 +34,7 @@ export async function importRun(file: string, options: ImportOptions, context: C
       print(
         `Its run.yaml reads ${sanitized(reads.join(', '))}: the archive names these paths, so check them before you resume.`,
       );
-    const isFinished = readJson<Summary>(path.join(folder, 'summary.json'))?.status === 'finished';
+    const isFinished = isReportedFinished(folder);
     const next = isFinished
       ? `It is finished: heliotrope status ${run}`
       : `To resume it: heliotrope train --resume ${run}, or serve --resume ${run}`;

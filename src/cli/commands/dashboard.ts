@@ -9,6 +9,7 @@ import { EndedRuns } from '../../run/views/ended-runs.ts';
 import { pagesFolder } from '../../run/views/pages-folder.ts';
 import { listRuns } from '../../run-folder/run-folder.ts';
 import { explainSystemError } from '../../util/errors.ts';
+import { unlessDamaged } from '../../util/json-file.ts';
 import { PACKAGE_FOLDER, VERSION } from '../../util/package.ts';
 import { whole } from '../common/arguments.ts';
 import { type CommandContext, print, type Registrar, stopSignal, tell, untilAborted } from '../common/context.ts';
@@ -87,7 +88,9 @@ function hostsOf(runs: string): readonly HostAddress[] {
   const hosted = listRuns(runs)
     .map((run) => path.join(runs, run))
     .filter((folder) => existsSync(path.join(folder, 'run.lock')));
-  return [readHostAddress(hostFolder(runs)), ...hosted.map(lastServed)].filter((address) => address !== undefined);
+  return [readHostAddress(hostFolder(runs)), ...hosted.map((folder) => unlessDamaged(() => lastServed(folder)))].filter(
+    (address) => address !== undefined,
+  );
 }
 
 async function whereShown(

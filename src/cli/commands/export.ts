@@ -5,12 +5,12 @@ import { copyExternal, type ExportFormat, type ExportOptions, writeModel } from 
 import { pushModel } from '../../artifacts/model/push-model.ts';
 import { uploadTarget } from '../../hub/upload.ts';
 import { GGUF_TYPES } from '../../ml/gguf/gguf.ts';
-import { autoClassOf, type JsonObject } from '../../ml/models/text-config.ts';
+import { readConfigFile } from '../../ml/models/config-file.ts';
+import { autoClassOf } from '../../ml/models/text-config.ts';
 import { isExternalRun, whyPartial } from '../../run/checkpoints/trained-model.ts';
 import { findModel } from '../../run-folder/find-model.ts';
 import { modelfilePath } from '../../run-folder/modelfile-path.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readJson } from '../../util/files.ts';
 import { EXPORT_FORMATS } from '../common/choices.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
 
@@ -72,7 +72,7 @@ export const displayPath = (out: string, named: string | undefined): string => n
 /** A one-line usage example for each format. */
 const USE: Readonly<Record<ExportFormat, (out: string) => string>> = {
   transformers: (out) =>
-    `${autoClassOf(readJson<JsonObject>(path.join(out, 'config.json')) ?? {})}.from_pretrained(${JSON.stringify(out)})`,
+    `${autoClassOf(readConfigFile(path.join(out, 'config.json')) ?? {})}.from_pretrained(${JSON.stringify(out)})`,
   onnx: (out) => `onnxruntime.InferenceSession(${JSON.stringify(out)})`,
   gguf: (out) => `llama-cli -m ${out}, or ollama create NAME -f ${modelfilePath(out)}`,
   peft: (out) => `PeftModel.from_pretrained(base, ${JSON.stringify(out)})`,
@@ -80,7 +80,7 @@ const USE: Readonly<Record<ExportFormat, (out: string) => string>> = {
 
 /** PEFT takes the vocabulary and the stop tokens from the base, and ignores those beside the adapter. */
 function furtherPeftSteps(out: string): readonly string[] {
-  const config = (name: string) => readJson<JsonObject>(path.join(out, name)) ?? {};
+  const config = (name: string) => readConfigFile(path.join(out, name)) ?? {};
   const stops = config('generation_config.json').eos_token_id;
   const steps = [
     config('adapter_config.json').trainable_token_indices !== undefined &&
@@ -94,7 +94,7 @@ function furtherPeftSteps(out: string): readonly string[] {
 
 function useInPyTorch(out: string, shown: string): string {
   if (existsSync(path.join(out, 'adapter_config.json'))) return USE.peft(shown);
-  const config = readJson<Readonly<Record<string, unknown>>>(path.join(out, 'config.json'));
+  const config = readConfigFile(path.join(out, 'config.json'));
   if (config?.pretrained_cfg !== undefined && config.model_type === undefined)
     return `timm.create_model(${JSON.stringify(`local-dir:${shown}`)}, pretrained=True)`;
   return existsSync(path.join(out, 'config.json'))

@@ -12,14 +12,13 @@ import {
 } from '../../listener/addresses.ts';
 import { hostFolder } from '../../listener/host-address.ts';
 import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
-import type { Summary } from '../../report/summary.ts';
 import { writeVerifierLink } from '../../run/verification/trusted/wire.ts';
 import { type IssuedInvitation, issuedIn, recordInvitation } from '../../run-folder/invitations-file.ts';
 import { openingCommand } from '../../run-folder/resume-command.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { runKeyOf } from '../../run-folder/run-key.ts';
+import { isReportedFinished } from '../../run-folder/summary-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readJson } from '../../util/files.ts';
 import { integer } from '../../util/format.ts';
 import { duration, whole } from '../common/arguments.ts';
 import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
@@ -104,8 +103,7 @@ export async function invite(
       tell(`No island joined with ${revoke}, and it was not created on this host. Check the ID with --list.`);
     return show([described(taken, issued.get(revoke))], context);
   }
-  if (readJson<Summary>(path.join(folder, 'summary.json'))?.status === 'finished')
-    tell(`${run} is finished: this link works only while the run is served again.`);
+  if (isReportedFinished(folder)) tell(`${run} is finished: this link works only while the run is served again.`);
   const served = readServed(folder);
   const id = newInvitationId();
   const expiresAt = Math.floor(Date.now() / 1000 + expires);

@@ -1,12 +1,12 @@
 import path from 'node:path';
 import type { ExportOptions as ArchiveOptions } from '../../artifacts/archive/run-archive.ts';
-import type { Summary } from '../../report/summary.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { latestRun, listRuns } from '../../run-folder/run-folder.ts';
-import { readJson } from '../../util/files.ts';
+import { readStoredSummary } from '../../run-folder/summary-file.ts';
 import { bytes, duration } from '../../util/format.ts';
+import { ifDamaged } from '../../util/json-file.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
+import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
 import { lazyModule } from '../common/lazy-module.ts';
 import type { ImportOptions } from './archive.ts';
 import { addHostCommands, addJobCommands } from './run.ts';
@@ -53,12 +53,20 @@ export function registerRuns(registrar: Registrar): void {
 export async function runs(context: CommandContext): Promise<number> {
   const latest = latestRun(context.runs);
   const rows = listRuns(context.runs).map((name) => {
-    const summary = readJson<Summary>(path.join(context.runs, name, 'summary.json'));
+    let absence = 'unfinished';
+    const summary = ifDamaged(
+      () => readStoredSummary(path.join(context.runs, name)),
+      (error) => {
+        absence = 'damaged';
+        tell(sanitized(error.message, 1_000));
+        return undefined;
+      },
+    );
     const simulation = simulationOf({ folder: path.join(context.runs, name) }) ?? null;
     return {
       name,
       latest: name === latest,
-      status: sanitized(summary?.status ?? 'unfinished', 12),
+      status: sanitized(summary?.status ?? absence, 12),
       summary,
       simulation,
     };

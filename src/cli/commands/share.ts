@@ -2,16 +2,16 @@ import { constants, copyFileSync, existsSync, readdirSync, realpathSync, rmSync,
 import path from 'node:path';
 import { loadOrCreateIdentity } from '../../config/identity-file.ts';
 import { storedJobOf } from '../../config/run-file.ts';
-import type { TableLayout } from '../../data/tables/layout.ts';
 import { fetchResult } from '../../island/node/federation/fetch-result.ts';
 import { routesOf } from '../../island/node/transport/routes.ts';
 import { readLink, runInvitedTo } from '../../protocol/invitation.ts';
 import { resultFiles, usageOf } from '../../run/result/result-files.ts';
+import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
 import { refuseIfHosted } from '../../run-folder/run-lock.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { makeFolder, readJson, writeFileAtomic } from '../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../common/context.ts';
@@ -62,8 +62,9 @@ export async function shareRun(run: string, options: ShareOptions, context: Comm
 
 /** The category columns of a run on a table, with their number of values. The model needs those values to read new rows. */
 function categoryColumns(folder: string): readonly string[] {
-  const layout = readJson<{ readonly layout?: Partial<TableLayout> }>(path.join(folder, 'preparation.json'))?.layout;
-  return [...(layout?.features ?? []), ...(layout?.targets ?? [])].flatMap((column) =>
+  const preparation = readPreparationFile(folder);
+  if (preparation?.kind !== 'table') return [];
+  return [...preparation.layout.features, ...preparation.layout.targets].flatMap((column) =>
     column.kind === 'category' ? [`${JSON.stringify(column.name)} (${column.values.length})`] : [],
   );
 }

@@ -30,14 +30,15 @@ import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { readHosting } from '../../run-folder/hosting-file.ts';
 import { resumeCommand } from '../../run-folder/resume-command.ts';
 import { findRun, listRuns } from '../../run-folder/run-folder.ts';
+import { readStoredSummary } from '../../run-folder/summary-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readJson } from '../../util/files.ts';
 import { abbreviatedList, count, duration, integer, watthours } from '../../util/format.ts';
+import { unlessDamaged } from '../../util/json-file.ts';
 import { shellWord } from '../../util/platform/shell.ts';
 import { siteFolder } from '../../util/state-folder.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, colorful, print, printJson, type Registrar } from '../common/context.ts';
+import { type CommandContext, colorful, print, printJson, type Registrar, tell } from '../common/context.ts';
 import { askAboutRun, askCoordinator, askHost, askOtherHost, type Status } from '../common/host-client.ts';
 import { overviewLines } from '../provide/overview-text.ts';
 
@@ -72,12 +73,13 @@ export async function status(named: string | undefined, context: CommandContext)
   } catch (missing) {
     return show(await askOtherHost<Run>(missing, context, 'GET', `/v1/runs/${encodeURIComponent(run)}`), context);
   }
-  const summary = readJson<Summary>(path.join(folder, 'summary.json'));
+  // The summary of a run that is being served is outdated, so its damage matters only if no host responds.
+  const summary = unlessDamaged(() => readStoredSummary(folder));
   const isShared = readHosting(folder)?.copy !== undefined;
   const now = await askCoordinator<Status>(folder, 'GET', '/v1/status').catch((error: unknown) => {
     // If no host is serving the run, fall back to its report.
     const isAbsent = error instanceof HelioError && /^HELIO-(4002|1005)$/.test(error.code);
-    if (isAbsent && (summary !== undefined || isExternalRun(folder) || isShared)) return undefined;
+    if (isAbsent && (readStoredSummary(folder) !== undefined || isExternalRun(folder) || isShared)) return undefined;
     throw error;
   });
   if (now === undefined && summary === undefined && isShared)
@@ -311,7 +313,7 @@ export function printUnstartedProviderStatus(
   overview?: HomeOverview,
 ): number {
   const { name, policy } = readSiteFile(siteFile);
-  const override = readOverride(path.dirname(siteFile));
+  const override = readOverride(path.dirname(siteFile), tell);
   const market = readMarketAccount(path.dirname(siteFile))?.link;
   if (json)
     printJson({ site: name, siteFile, mode: policy.mode, standing: null, isRunning: false, override, overview });

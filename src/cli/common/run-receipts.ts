@@ -1,14 +1,12 @@
-import path from 'node:path';
 import { storedJobOf } from '../../config/run-file.ts';
 import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
 import { lastServed } from '../../listener/addresses.ts';
 import type { ReceiptOfFile } from '../../report/receipts-file.ts';
-import type { Summary } from '../../report/summary.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runPublicKeyOf } from '../../run-folder/run-key.ts';
 import { openStores } from '../../run-folder/stores.ts';
+import { isReportedFinished } from '../../run-folder/summary-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readJson } from '../../util/files.ts';
 import { askCoordinator } from './host-client.ts';
 
 /** The signed receipts of a local run, newest first, from its host or from its store. */
@@ -22,7 +20,7 @@ export async function receiptsOf(folder: string, island?: string): Promise<reado
     } catch (error) {
       if (!(error instanceof HelioError)) throw error;
       // A host of many runs stays up after this one has finished.
-      const isFinished = readJson<Summary>(path.join(folder, 'summary.json'))?.status === 'finished';
+      const isFinished = isReportedFinished(folder);
       if (error.code !== 'HELIO-4002' && !(error.code === 'HELIO-1005' && isFinished)) throw error;
     }
   }

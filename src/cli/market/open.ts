@@ -1,11 +1,13 @@
 import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
+import { z } from 'zod';
 import { loadOrCreateIdentity } from '../../config/identity-file.ts';
 import { localAddressOf, readHostAddress } from '../../listener/host-address.ts';
 import { MarketClient } from '../../market/agents/market-client.ts';
 import { marketFolder } from '../../market/server/market-host.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { type CommandContext, tell } from '../common/context.ts';
 
@@ -40,7 +42,7 @@ const RETRY_DELAY_MS = 15_000;
 export async function reopenMarket(options: MarketOptions, context: CommandContext): Promise<MarketClient> {
   const file = path.join(stateFolder(context.environment), 'last-market.json');
   const { market: url = null } = options;
-  const isKnown = readJson<{ readonly url: string | null }>(file)?.url === url;
+  const isKnown = readRebuildable(file, z.object({ url: z.string().nullable() }))?.url === url;
   for (let attempt = 0; ; attempt++)
     try {
       const client = await openMarket(options, context);

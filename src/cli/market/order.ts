@@ -6,7 +6,6 @@ import { describeAccelerators, describeBid } from '../../market/agents/bid-text.
 import { type Conditions, requireRentable, wantsFor } from '../../market/agents/tenant/requirements.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
 import type { QuoteView } from '../../market/server/schema.ts';
-import type { Summary } from '../../report/summary.ts';
 import { invitationTo } from '../../run/market/invitations.ts';
 import { hasStepChecks, verificationLines } from '../../run/market/verification-summary.ts';
 import { workloadOf } from '../../run/market/workload.ts';
@@ -15,9 +14,10 @@ import { verificationPackagesOf, whyHostCannotVerify } from '../../run/verificat
 import { whyUnverifiable } from '../../run/verification/verifiable.ts';
 import { readRunFileAndBase } from '../../run-folder/find-model.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
+import { readStoredSummary } from '../../run-folder/summary-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readJson } from '../../util/files.ts';
 import { count, integer } from '../../util/format.ts';
+import { unlessDamaged } from '../../util/json-file.ts';
 import { type CommandContext, onParentGone, print, printJson, stopSignal, tell } from '../common/context.ts';
 import { askAboutRun } from '../common/host-client.ts';
 import { printMarketResult } from './ledger.ts';
@@ -184,7 +184,8 @@ async function stageOf(folder: string): Promise<'alive' | 'over' | 'stopped'> {
     // The host finishes its step checks after the last merge, and their results decide the last payments.
     return OVER.has(state) && (endedAtS !== null || !hasStepChecks(folder)) ? 'over' : 'alive';
   } catch {
-    const status = readJson<Summary>(path.join(folder, 'summary.json'))?.status;
+    // With a damaged summary the run may still be alive, so its order stays open.
+    const status = unlessDamaged(() => readStoredSummary(folder))?.status;
     return status === undefined ? 'alive' : status === 'finished' ? 'over' : 'stopped';
   }
 }

@@ -11,6 +11,7 @@ import { type Coordinator, Rental, type RentalTerms } from '../../run/market/ren
 import { listRuns } from '../../run-folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
+import { unlessDamaged } from '../../util/json-file.ts';
 import type { CommandContext } from '../common/context.ts';
 import { askCoordinator, type Status } from '../common/host-client.ts';
 
@@ -33,7 +34,7 @@ export async function rentFor(
 export function folderOfRun(id: string, { runs }: CommandContext): string {
   const folder = listRuns(runs)
     .map((name) => path.join(runs, name))
-    .find((each) => lastServed(each)?.run === id);
+    .find((each) => unlessDamaged(() => lastServed(each))?.run === id);
   if (folder !== undefined) return folder;
   throw new HelioError(
     'HELIO-1005',

@@ -7,7 +7,8 @@ import path from 'node:path';
 import { z } from 'zod';
 import type { Pieces } from '../../coordinator/store/blobs.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { makeFolder, readJson, syncFolder, writeFileAtomic } from '../../util/files.ts';
+import { makeFolder, syncFolder, writeFileAtomic } from '../../util/files.ts';
+import { readRecord, unlessDamaged } from '../../util/json-file.ts';
 import { VERSION } from '../../util/package.ts';
 
 const FORMAT = 1;
@@ -107,7 +108,7 @@ export const placeOf = (folder: string, name: string): string => path.join(folde
 
 /** @throws HelioError HELIO-3001 unless the folder has a complete backup, HELIO-3007 if a newer version wrote it */
 export function readManifest(folder: string): Manifest {
-  const read = readJson<{ readonly format?: unknown } | null>(path.join(folder, MANIFEST));
+  const read = unlessDamaged(() => readRecord(path.join(folder, MANIFEST), z.looseObject({})));
   if (Number(read?.format) > FORMAT)
     throw new HelioError(
       'HELIO-3007',

@@ -15,6 +15,7 @@ import { orUndefined } from '../../util/attempt.ts';
 import { requireDiskSpace } from '../../util/disk-space.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, syncFolder, writeFileAtomic } from '../../util/files.ts';
+import { unlessDamaged } from '../../util/json-file.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { markRestored } from '../community/after-restore.ts';
 import { communityFolder } from '../community/community.ts';
@@ -64,7 +65,9 @@ export async function backUpHost(
   signal: AbortSignal,
 ): Promise<Manifest> {
   // A server that has moved to PostgreSQL may have left its old database behind.
-  const isInCluster = listRuns(runs).some((run) => readHosting(path.join(runs, run))?.copy !== undefined);
+  const isInCluster = listRuns(runs).some(
+    (run) => unlessDamaged(() => readHosting(path.join(runs, run)))?.copy !== undefined,
+  );
   if (isInCluster || !existsSync(databaseIn(runs)))
     throw new HelioError(
       'HELIO-1005',

@@ -22,6 +22,7 @@ import { lockFolder, refuseIfHosted } from '../../run-folder/run-lock.ts';
 import { findSecrets, isRunSecret, secretFile, separateSecrets } from '../../run-folder/run-secrets.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
+import { unlessDamaged } from '../../util/json-file.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import type { SharedRun } from './tables.ts';
 
@@ -184,7 +185,8 @@ export async function restoreFolder(
       `The database has an incomplete copy of ${path.basename(folder)}: its host exited while the run was starting.`,
       'Submit the run again.',
     );
-  const before = existsSync(folder) ? readHosting(folder) : undefined;
+  // A folder whose hosting.json is damaged is moved aside, and restored from the database.
+  const before = unlessDamaged(() => readHosting(folder));
   if (existsSync(folder)) refuseIfHosted(folder);
   if (before?.copy === copy && before.host === host && findSecrets(folder) !== undefined) return new Map();
   if (existsSync(folder) && before?.copy !== copy) moveAside(folder);

@@ -6,6 +6,7 @@ import { lockFolder } from '../../run-folder/run-lock.ts';
 import { removeRunFolder } from '../../run-folder/run-secrets.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import { makeFolder } from '../../util/files.ts';
+import { unlessDamaged } from '../../util/json-file.ts';
 import type { Cluster } from './cluster.ts';
 import type { ClusterSnapshot } from './presence.ts';
 import { removedOf } from './tables.ts';
@@ -33,7 +34,7 @@ export class MovedRuns {
     this.#cluster = cluster;
     const { runs } = cluster.options;
     for (const name of listRuns(runs)) {
-      const { copy, stage } = readHosting(path.join(runs, name)) ?? {};
+      const { copy, stage } = unlessDamaged(() => readHosting(path.join(runs, name))) ?? {};
       if (copy !== undefined && stage === 'over') this.#copied.set(name, copy);
       else if (copy !== undefined) this.add(name);
     }
@@ -96,7 +97,7 @@ export class MovedRuns {
       if (!removed.has(copy)) continue;
       this.#copied.delete(name);
       const folder = path.join(options.runs, name);
-      if (held.has(name) || readHosting(folder)?.copy !== copy) continue;
+      if (held.has(name) || unlessDamaged(() => readHosting(folder))?.copy !== copy) continue;
       try {
         const unlock = lockFolder(folder);
         removeRunFolder(folder, unlock);
@@ -112,7 +113,7 @@ export class MovedRuns {
   async #fetchResults(name: string): Promise<boolean> {
     const { held, options } = this.#cluster;
     const folder = path.join(options.runs, name);
-    const own = readHosting(folder);
+    const own = unlessDamaged(() => readHosting(folder));
     if (held.has(name) || own?.copy === undefined) return true;
     const run = await this.#cluster.find(name);
     if (run?.copy !== own.copy) {

@@ -1,7 +1,5 @@
-import path from 'node:path';
-import type { Summary } from '../../report/summary.ts';
+import { isReportedFinished } from '../../run-folder/summary-file.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
-import { readJson } from '../../util/files.ts';
 import type { Cluster } from './cluster.ts';
 import { PartitionDetector } from './failure-detector.ts';
 import type { OwnedRun } from './owned-run.ts';
@@ -181,8 +179,7 @@ export class RunFailover {
       if (run.hosting.stage === 'preparing') return await this.#cluster.drop(run);
       const held = await this.#cluster.take(run);
       if (held === undefined) return;
-      const { status } = readJson<Summary>(path.join(held.folder, 'summary.json')) ?? {};
-      if (status === 'finished') return held.enter({ stage: 'over' });
+      if (isReportedFinished(held.folder)) return held.enter({ stage: 'over' });
       const nowMs = performance.now();
       const sinceMs = this.#seen.get(run.copy)?.sinceMs ?? nowMs;
       if (await this.#local.begin(held))

@@ -3,15 +3,15 @@ import { mkdir, rm, writeFile } from 'node:fs/promises';
 import path from 'node:path';
 import type { DownloadFormat, Inference, InputColumn } from '../../api-schemas/inference.ts';
 import type { Column } from '../../data/tables/layout.ts';
-import type { ExamplePreparation } from '../../data-loading/run-data.ts';
 import { runKindOf, trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
-import type { Summary } from '../../report/summary.ts';
 import { weightBlobs } from '../../run/checkpoints/run-checkpoint.ts';
 import { descriptionOf } from '../../run/checkpoints/run-description.ts';
 import { hasModel } from '../../run/checkpoints/trained-model.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
+import { readPreparationFile } from '../../run-folder/preparation-file.ts';
+import { readStoredSummary } from '../../run-folder/summary-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readJson } from '../../util/files.ts';
+import { unlessDamaged } from '../../util/json-file.ts';
 import { BLOBS, type Weights } from './tasks.ts';
 
 /** What the host knows about a run's model without loading it: its input, its newest weights and its formats. */
@@ -37,7 +37,7 @@ export function inputOf(source: RunSource): Inference['input'] {
     const { chat, prompt = '' } = job.sample;
     return { kind: chat === true ? 'chat' : 'text', prompt, isPretrained: job.model.base !== undefined };
   }
-  const preparation = readJson<ExamplePreparation>(path.join(folder, 'preparation.json'));
+  const preparation = readPreparationFile(folder);
   if (preparation?.kind === 'table') return { kind: 'table', columns: preparation.layout.features.flatMap(columnOf) };
   return preparation?.kind === 'images' ? { kind: 'images' } : null;
 }
@@ -77,7 +77,7 @@ interface Newest {
 /** A run that was resumed and has not ended again is ahead of the model in its folder. */
 function savedStepOf(source: RunSource): number {
   const { state, runStep } = source.now();
-  const summary = readJson<Summary>(path.join(source.folder, 'summary.json'));
+  const summary = unlessDamaged(() => readStoredSummary(source.folder));
   const lastStep = state === 'finished' || state === 'interrupted' ? runStep : (summary?.steps ?? runStep);
   return summary?.diverged?.keptStep ?? summary?.best?.step ?? lastStep;
 }

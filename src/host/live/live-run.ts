@@ -33,6 +33,7 @@ import { readRental } from '../../run-folder/rental-file.ts';
 import { openingCommand } from '../../run-folder/resume-command.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
+import { unlessDamaged } from '../../util/json-file.ts';
 import { readPlacement } from '../new-run/placement-file.ts';
 import { emptyView, fold, islandThroughput, remainingS, stepsDone, type View } from './progress.ts';
 
@@ -332,7 +333,7 @@ export class LiveRun implements RunSource {
       return { state: phase, reason: `run-${phase}`, next: rental.next, fix: null };
     if (verifying !== undefined) return verifying;
     // Nobody needs to invite the islands that the host itself starts or rents.
-    const placement = phase === 'gathering' ? readPlacement(this.folder) : undefined;
+    const placement = phase === 'gathering' ? unlessDamaged(() => readPlacement(this.folder)) : undefined;
     if (placement !== undefined)
       return { state: phase, reason: `run-${phase}`, next: { what: PLACING[placement.kind], atS: null }, fix: null };
     const { waiting } = this.#handle.server;

@@ -15,6 +15,7 @@ import { readHosting } from '../../run-folder/hosting-file.ts';
 import { listRuns } from '../../run-folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
+import { unlessDamaged } from '../../util/json-file.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { runCommandProcess } from './child-command.ts';
@@ -116,7 +117,8 @@ export class Workspace {
   /** Whether an unfinished run reads `file`, a file inside it, or a folder that contains it. */
   #needs(run: string, file: string): boolean {
     const folder = path.join(this.#runs, run);
-    if ((readHosting(folder)?.stage ?? 'over') === 'over') return false;
+    // A run whose stage is unknown may still need its files.
+    if (unlessDamaged(() => readHosting(folder)?.stage ?? 'over') === 'over') return false;
     const isWithin = (inner: string, outer: string): boolean => `${inner}${path.sep}`.startsWith(outer + path.sep);
     let isNeeded = false;
     movePaths(storedJobOf(folder), (named) => {

@@ -3,8 +3,8 @@
 import path from 'node:path';
 import { z } from 'zod';
 import type { HomeAccount } from '../../energy/accounting/index.ts';
-import { orUndefined } from '../../util/attempt.ts';
-import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 
 const charge = z.object({ energyWh: z.number().min(0) });
 const savedSchema = z.object({
@@ -21,8 +21,8 @@ export interface SavedBattery {
 
 const fileOf = (siteFolder: string): string => path.join(siteFolder, 'energy', 'battery.json');
 
-export const readBatteryAccount = (siteFolder: string): SavedBattery | undefined =>
-  savedSchema.safeParse(orUndefined(() => readJson(fileOf(siteFolder)))).data;
+export const readBatteryAccount = (siteFolder: string, say?: (notice: string) => void): SavedBattery | undefined =>
+  readRebuildable(fileOf(siteFolder), savedSchema, say);
 
 /** @throws file system errors */
 export function saveBatteryAccount(siteFolder: string, saved: SavedBattery | undefined): void {

@@ -2,7 +2,8 @@
 import path from 'node:path';
 import { z } from 'zod';
 import { orUndefined } from '../../util/attempt.ts';
-import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 
 /** Without a deadline, a power limit may cost a tenth of the speed. */
 const DEFAULT_SHARE = 0.9;
@@ -11,7 +12,7 @@ const [RENEW_MS, VALID_MS] = [300_000, 3_600_000];
 
 const fileSchema = z.object({ share: z.number().min(0).max(1).optional(), atMs: z.number() });
 const fileOf = (siteFolder: string): string => path.join(siteFolder, 'needed-speed.json');
-const read = (siteFolder: string) => fileSchema.safeParse(readJson(fileOf(siteFolder))).data;
+const read = (siteFolder: string) => readRebuildable(fileOf(siteFolder), fileSchema);
 
 /** @param share of the machine's full speed; undefined if it has no job with a deadline */
 export function noteNeededSpeed(siteFolder: string, share: number | undefined, nowMs: number): void {

@@ -5,7 +5,8 @@
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 
 const requestIn = (folder: string): string => path.join(folder, 'idle.request');
 const answerIn = (folder: string): string => path.join(folder, 'idle.json');
@@ -17,7 +18,7 @@ const MAX_ANSWER_AGE_MS = 45_000;
 /** Requests a new measurement. @returns the idle time at the last one; undefined if there is no recent one */
 export function relayedIdleMs(folder: string, nowMs: number): number | undefined {
   writeFileSync(requestIn(folder), '');
-  const answer = answerSchema.safeParse(readJson(answerIn(folder))).data;
+  const answer = readRebuildable(answerIn(folder), answerSchema);
   return answer !== undefined && Math.abs(nowMs - answer.atMs) < MAX_ANSWER_AGE_MS ? answer.idleMs : undefined;
 }
 

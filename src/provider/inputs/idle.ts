@@ -1,6 +1,8 @@
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { z } from 'zod';
+import { writeFileAtomic } from '../../util/files.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 import { childPids } from '../../util/process-usage.ts';
 import { desktopIdleMs, thisDesktop } from './desktop-idle.ts';
 import { relayedIdleMs } from './idle-relay.ts';
@@ -227,8 +229,7 @@ export function systemSources(siteFolder?: string): IdleSources {
     ownPid: process.pid,
     childPids,
     wokeAtMs() {
-      const atMs = siteFolder === undefined ? undefined : readJson<unknown>(wakeUpFile(siteFolder));
-      return typeof atMs === 'number' ? atMs : undefined;
+      return siteFolder === undefined ? undefined : readRebuildable(wakeUpFile(siteFolder), z.number());
     },
   };
 }

@@ -1,8 +1,9 @@
-import { readFileSync, rmSync } from 'node:fs';
+import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import type { Override } from '../../energy/policy/index.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 
 /** The owner's manual override. As a file, it survives restarts and the owner's other programs can write it. */
 
@@ -14,13 +15,8 @@ const overrideSchema = z.strictObject({
 const fileIn = (folder: string): string => path.join(folder, 'control.json');
 
 /** @returns null if there is no valid override */
-export function readOverride(folder: string): Override | null {
-  try {
-    const result = overrideSchema.safeParse(JSON.parse(readFileSync(fileIn(folder), 'utf8')));
-    return result.success ? result.data : null;
-  } catch {
-    return null;
-  }
+export function readOverride(folder: string, say?: (notice: string) => void): Override | null {
+  return readRebuildable(fileIn(folder), overrideSchema, say) ?? null;
 }
 
 /** @param override null clears the override */

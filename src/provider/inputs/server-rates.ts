@@ -12,7 +12,8 @@ import { STALE_MS } from '../../energy/sources/feed.ts';
 import type { IntensityFigures } from '../../energy/sources/index.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
-import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 
 const fileSchema = z.object({ place: z.string(), rates: gridRatesSchema.shape.rates.unwrap() });
 
@@ -45,7 +46,7 @@ export function withServerRates(site: Site, folder: string, own: () => Intensity
 }
 
 function figuresIn(site: Site, folder: string): IntensityFigures {
-  const { place, rates } = fileSchema.safeParse(orUndefined(() => readJson(fileOf(folder)))).data ?? {};
+  const { place, rates } = readRebuildable(fileOf(folder), fileSchema) ?? {};
   if (rates === undefined || place !== placeOf(site) || !lacksSignal(site, rates.signal)) return {};
   const series = seriesOf(
     1000 * rates.fromS,

@@ -2,7 +2,8 @@
 import path from 'node:path';
 import { z } from 'zod';
 import type { Receipt } from '../../protocol/receipts.ts';
-import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
+import { readOrSetAside, readRebuildable } from '../../util/json-file.ts';
 
 const formats = new Map<string, Intl.DateTimeFormat>();
 
@@ -26,8 +27,10 @@ function save(file: string, days: Readonly<Record<string, unknown>>): void {
   writeFileAtomic(file, `${JSON.stringify(Object.fromEntries(latest.slice(-MAX_DAYS)))}\n`);
 }
 
+const workFile = (folder: string): string => path.join(folder, 'merged-work.json');
+
 export const readMergedWork = (folder: string): z.output<typeof workSchema> =>
-  workSchema.safeParse(readJson(path.join(folder, 'merged-work.json'))).data ?? {};
+  readRebuildable(workFile(folder), workSchema) ?? {};
 
 /** Counts the updates that hosts have merged. The receipts themselves are deleted with their lease or run. */
 export class MergedWork {
@@ -36,10 +39,10 @@ export class MergedWork {
   readonly #days: z.output<typeof workSchema>;
   #isSaved = true;
 
-  constructor(folder: string, timeZone: string) {
+  constructor(folder: string, timeZone: string, say?: (notice: string) => void) {
     this.#folder = folder;
     this.#timeZone = timeZone;
-    this.#days = readMergedWork(folder);
+    this.#days = readOrSetAside(workFile(folder), workSchema, say) ?? {};
   }
 
   add({ fragment, steps }: Pick<Receipt, 'fragment' | 'steps'>, nowMs: number): void {
@@ -52,14 +55,14 @@ export class MergedWork {
 
   /** @throws HelioError HELIO-3002 to 3004 */
   save(): void {
-    if (!this.#isSaved) save(path.join(this.#folder, 'merged-work.json'), this.#days);
+    if (!this.#isSaved) save(workFile(this.#folder), this.#days);
     this.#isSaved = true;
   }
 }
 
 /** Micro-credits per day; undefined if this home has never been on a market. */
 export const readEarnings = (folder: string): z.output<typeof earningsSchema> | undefined =>
-  earningsSchema.safeParse(readJson(path.join(folder, 'earnings.json'))).data;
+  readRebuildable(path.join(folder, 'earnings.json'), earningsSchema);
 
 /** Replaces the stored earnings with the income in a market's statement. @throws HelioError HELIO-3002 to 3004 */
 export function writeEarnings(

@@ -8,7 +8,8 @@ import { isIncome } from '../../market/core/ledger/statement.ts';
 import { amountOf } from '../../market/core/model/state.ts';
 import type { ParticipantView } from '../../market/server/schema.ts';
 import { jobTitlesSchema } from '../../market/server/schema.ts';
-import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { writeEarnings } from './daily-counts.ts';
 
@@ -44,7 +45,7 @@ const fileOf = (folder: string): string => path.join(folder, 'market-account.jso
 
 /** Undefined if this home has never been on a market. */
 export const readMarketAccount = (folder: string): MarketAccount | undefined =>
-  accountSchema.safeParse(readJson(fileOf(folder))).data;
+  readRebuildable(fileOf(folder), accountSchema);
 
 function barredBy(
   { admission, health }: Pick<ParticipantView, 'admission' | 'health'>,

@@ -1,12 +1,14 @@
 /** Today's and this month's energy, merged work and earnings, in the site's time zone. */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
+import { z } from 'zod';
 import { type Emissions, emissionsOf, marginalTotalG } from '../../energy/accounting/emissions.ts';
 import { type EnergyInterval, readInterval, totalsOfRecord } from '../../energy/accounting/index.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
-import { bytesOf, readJson } from '../../util/files.ts';
+import { bytesOf } from '../../util/files.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 import { localDate, readEarnings, readMergedWork } from './daily-counts.ts';
 import { readSleep, type SleepTotals } from './sleep-log.ts';
 
@@ -102,7 +104,9 @@ export class TotalsReader {
 
   #savedRecord(): EnergyInterval | undefined {
     const file = path.join(this.#folder, 'energy', 'open.json');
-    return orUndefined(() => readInterval(JSON.stringify(readJson<{ record: unknown }>(file)!.record), file));
+    return orUndefined(() =>
+      readInterval(JSON.stringify(readRebuildable(file, z.object({ record: z.unknown() }))!.record), file),
+    );
   }
 
   #readLog(month: string): { readonly bytes: number; readonly entries: readonly Entry[] } {

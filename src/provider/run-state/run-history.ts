@@ -3,7 +3,8 @@ import path from 'node:path';
 import { z } from 'zod';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
-import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
+import { readOrSetAside, readRebuildable } from '../../util/json-file.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 
 const recordSchema = z.object({
@@ -25,15 +26,17 @@ const recordSchema = z.object({
 });
 export type RunRecord = z.output<typeof recordSchema>;
 
+const historySchema = z.array(recordSchema);
+
 const MAX_RUNS = 200;
 const fileOf = (folder: string): string => path.join(folder, 'runs.json');
 
 export const readRunHistory = (folder: string): readonly RunRecord[] =>
-  z.array(recordSchema).safeParse(readJson(fileOf(folder))).data ?? [];
+  readRebuildable(fileOf(folder), historySchema) ?? [];
 
 /** Adds a run, or replaces its record. @throws HelioError HELIO-3002 to 3004 */
 export function saveRunRecord(folder: string, record: RunRecord): void {
-  const others = readRunHistory(folder).filter(({ run }) => run !== record.run);
+  const others = (readOrSetAside(fileOf(folder), historySchema) ?? []).filter(({ run }) => run !== record.run);
   writeFileAtomic(fileOf(folder), `${JSON.stringify([record, ...others].slice(0, MAX_RUNS))}\n`);
 }
 

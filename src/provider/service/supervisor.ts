@@ -13,7 +13,8 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { isLocked, lockFile } from '../../util/file-lock.ts';
-import { bytesOf, readJson } from '../../util/files.ts';
+import { bytesOf } from '../../util/files.ts';
+import { readRecord, unlessDamaged } from '../../util/json-file.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { FINAL_STATUSES, RESTART_S, SUPERVISOR_FILES } from './definition.ts';
 
@@ -55,7 +56,7 @@ export async function supervise(folder: string, options: SupervisorOptions): Pro
       const waitUntil = async (isDone: () => boolean): Promise<void> => {
         while (version() === started && !isDone()) await sleep(pollMs);
       };
-      const command = commandSchema.safeParse(readJson(file)).data;
+      const command = readCommand(file);
       if (command === undefined) {
         note(log, `${file} is damaged. Run \`heliotrope provide LINK --install\` again`);
         await waitUntil(() => false);
@@ -78,11 +79,14 @@ export async function supervise(folder: string, options: SupervisorOptions): Pro
   }
 }
 
+/** @returns undefined if the file is damaged, or was just deleted */
+const readCommand = (file: string) => unlessDamaged(() => readRecord(file, commandSchema));
+
 /** Asks the supervisors of a site to exit, and blocks until the island has stopped or its timeout has passed. */
 export function stopSupervisors(folder: string): void {
   const file = path.join(folder, SUPERVISOR_FILES.command);
   if (!existsSync(file)) return;
-  const timeoutS = commandSchema.safeParse(readJson(file)).data?.stopTimeoutS ?? 0;
+  const timeoutS = readCommand(file)?.stopTimeoutS ?? 0;
   rmSync(file);
   const deadlineMs = performance.now() + 1_000 * timeoutS + 5 * POLL_MS;
   // No sleep is needed in this loop, because each attempt waits up to a second for the lock.

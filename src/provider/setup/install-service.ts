@@ -4,7 +4,8 @@ import path from 'node:path';
 import { z } from 'zod';
 import { ENTRY } from '../../util/cli-entry.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
+import { readRecord } from '../../util/json-file.ts';
 import { shellCommand } from '../../util/platform/shell.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type BootStart, type ServiceCommand, SUPERVISOR_FILES } from '../service/definition.ts';
@@ -48,8 +49,13 @@ const installedSchema = z.object({
 });
 type Installed = z.output<typeof installedSchema>;
 
+/** @throws DamagedFileError, because the service may still be running */
 export const installedService = (folder: string): Installed | undefined =>
-  installedSchema.safeParse(readJson(path.join(folder, 'service.json'))).data;
+  readRecord(
+    path.join(folder, 'service.json'),
+    installedSchema,
+    'Delete it, then install the service again: `heliotrope provide LINK --install`.',
+  );
 
 const COMMAND_TIMEOUT_MS = 30_000;
 /** systemctl waits for the island to stop. The unit's own timeout, which includes a lease's notice, ends that wait. */

@@ -3,11 +3,13 @@ import { execFile } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import path from 'node:path';
+import { z } from 'zod';
 import { clockTime } from '../../energy/policy/local-time.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import { orUndefined } from '../../util/attempt.ts';
-import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { duration } from '../../util/format.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 import { inhibitorCommands, keepAwakeWhile } from '../../util/platform/sleep-inhibitor.ts';
 import { IdleWatch, noteWakeUp, systemSources } from '../inputs/idle.ts';
 import { logSleep } from '../overview/sleep-log.ts';
@@ -32,8 +34,7 @@ const problemFile = (folder: string): string => path.join(folder, 'sleep-problem
 
 /** Why the running provider cannot suspend the machine. */
 export function readSleepProblem(folder: string): string | undefined {
-  const problem = readJson<unknown>(problemFile(folder));
-  return typeof problem === 'string' ? problem : undefined;
+  return readRebuildable(problemFile(folder), z.string());
 }
 
 /**

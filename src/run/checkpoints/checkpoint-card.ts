@@ -1,10 +1,10 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { hubNameOf } from '../../hub/model.ts';
+import { readConfigFile } from '../../ml/models/config-file.ts';
 import { autoClassOf } from '../../ml/models/text-config.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { readJson } from '../../util/files.ts';
 import { integer } from '../../util/format.ts';
 import { markdownText } from '../../util/markdown.ts';
 
@@ -27,7 +27,7 @@ export const publicBaseOf = ({ model }: Job): string | undefined => hubNameOf(mo
 export function checkpointCard(folder: string, job: Job, facts: CardFacts, source = '.'): string {
   const { parameters, runStep, validationLoss, ending } = facts;
   const base = publicBaseOf(job);
-  const config = readJson<Parameters<typeof autoClassOf>[0]>(path.join(folder, 'config.json'));
+  const config = readConfigFile(path.join(folder, 'config.json'));
   const isLanguage = config !== undefined && job.model.architecture !== 'external' && hasTokenizer(folder);
   const goal = job.publish?.page?.goal;
   const at = stepText(runStep, job.stop.steps);

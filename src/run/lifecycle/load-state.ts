@@ -1,4 +1,3 @@
-import path from 'node:path';
 import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkResumedSettings } from '../../config/checks/outer-checks.ts';
 import { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
@@ -13,10 +12,10 @@ import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { exchangeFitsInMemory } from '../../island/core/memory-need.ts';
 import { spareMemoryBytes } from '../../ml/engine/machine-memory.ts';
 import { isEndless, stepText } from '../../protocol/run-file/endless.ts';
-import type { Summary } from '../../report/summary.ts';
+import { readStoredSummary } from '../../run-folder/summary-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readJson } from '../../util/files.ts';
 import { spillBytes } from '../../util/float-files.ts';
+import { ifDamaged } from '../../util/json-file.ts';
 import { readBestModel } from '../checkpoints/best-model.ts';
 import { openCheckpoint, saveCheckpoint } from '../checkpoints/run-checkpoint.ts';
 import { requireSameMixture } from '../data/mixture-plan.ts';
@@ -66,7 +65,12 @@ export async function loadRunState({
 }: LoadRunStateOptions): Promise<LoadedRunState> {
   const history = await store.history();
   const recovery = recover(history);
-  if (recovery !== undefined && isFinished(settings, recovery) && isReported(folder)) {
+  // A finished run that was killed before it wrote its summary, or whose summary is damaged, writes it on resume.
+  const summary = ifDamaged(
+    () => readStoredSummary(folder),
+    ({ what }) => void say(`${what} It is written again when the run ends.`),
+  );
+  if (recovery !== undefined && isFinished(settings, recovery) && summary?.status === 'finished') {
     throw new AlreadyFinished(
       'HELIO-1005',
       `${folder} is finished: it is at ${stepText(runStepOf(recovery.state), settings.steps)}.`,
@@ -97,7 +101,7 @@ export async function loadRunState({
     !isRecovering(settings, recovery.state);
   // Without work left, a rollback would report the best weights as the result of a run that finished.
   const isRolledBack = hasDiverged && hasWorkLeft(settings, recovery.state);
-  if (hasDiverged && !isRolledBack && summaryOf(folder)?.diverged !== undefined) {
+  if (hasDiverged && !isRolledBack && summary?.diverged !== undefined) {
     throw new HelioError(
       'HELIO-1001',
       `${folder} diverged at ${stepText(runStepOf(recovery.state), settings.steps)}, and has nothing left to train.`,
@@ -155,11 +159,6 @@ function stopKeysOf({ steps, stop }: RunSettings): string {
     .flatMap(([name, value]) => (value === undefined ? [] : [`stop.${name}`]))
     .join(' or ');
 }
-
-/** Whether a finished run has written its summary. A run that was killed before that writes it on resume. */
-const isReported = (folder: string): boolean => summaryOf(folder)?.status === 'finished';
-
-const summaryOf = (folder: string): Summary | undefined => readJson<Summary>(path.join(folder, 'summary.json'));
 
 const hasWorkLeft = (
   { steps, stop: { tokens = Infinity, minutes = Infinity } }: RunSettings,

@@ -1,4 +1,4 @@
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
@@ -10,6 +10,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { withCheckedReward } from '../../rl/task.ts';
 import { readRunFileAndBase } from '../../run-folder/find-model.ts';
+import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { createRunFolder, holdsRunOrModel, type NewRunFolder } from '../../run-folder/run-folder.ts';
 import { lockRun } from '../../run-folder/run-lock.ts';
 import { separateSecretsOnResume } from '../../run-folder/run-secrets.ts';
@@ -195,12 +196,7 @@ function storedPreparation(folder: string, text: boolean): Preparation {
   const file = path.join(folder, text ? 'tokenizer.json' : 'preparation.json');
   const remedy = 'Restore the folder from a backup, or start the run again.';
   if (!existsSync(file)) throw new HelioError('HELIO-3001', `${folder} has no ${path.basename(file)}.`, remedy);
-  if (text) return folderPreparation(folder);
-  try {
-    return JSON.parse(readFileSync(file, 'utf8')) as Preparation;
-  } catch {
-    throw new HelioError('HELIO-3001', `${file} is not JSON.`, remedy);
-  }
+  return text ? folderPreparation(folder) : readPreparationFile(folder, remedy)!;
 }
 
 const isIn = (folder: string, file: string): boolean => `${file}${path.sep}`.startsWith(folder + path.sep);

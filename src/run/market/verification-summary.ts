@@ -7,7 +7,7 @@ import { flopPerTokenOf } from '../../market/core/model/throughput.ts';
 import { describeIslandVerification, MAX_REASON_CHARS } from '../../market/core/model/verification.ts';
 import type { RunVerification } from '../../market/server/schema.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { readRental } from '../../run-folder/rental-file.ts';
+import { hasRental, readRental } from '../../run-folder/rental-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type Finding, type Findings, findingsIn } from '../verification/findings-file.ts';
@@ -77,7 +77,7 @@ function shownFindings(folder: string): Omit<Findings, 'basis'> & { readonly dam
 
 function hasRented(folder: string): boolean {
   const { islands, damage } = shownFindings(folder);
-  return readRental(folder) !== null || damage !== undefined || Object.keys(islands).length > 0;
+  return hasRental(folder) || damage !== undefined || Object.keys(islands).length > 0;
 }
 
 /** Null if the run has rented no islands. */

@@ -1,5 +1,3 @@
-import path from 'node:path';
-import type { Preparation } from '../../data-loading/preparation.ts';
 import { BENCHMARK_PARAMETERS, BENCHMARK_TRAINING, measureSpeed } from '../../engine-choice/benchmark.ts';
 import { trainingOf } from '../../island/core/layout.ts';
 import { flopPerStep, forwardFlop, positionsPerStep, type Training } from '../../island/core/step-flop.ts';
@@ -10,7 +8,7 @@ import { codecFor } from '../../outer/codecs/index.ts';
 import { bytesPerRound } from '../../outer/shared-momentum.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
-import { readJson } from '../../util/files.ts';
+import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { type BuiltinRun, folderPreparation, prepareRun } from '../prepare/prepare-run.ts';
 
 /** A run's cost per paid token, and the speed of a provider's machine in the same unit. */
@@ -53,8 +51,7 @@ export function workloadOf(run: BuiltinRun): Workload {
 /** The workload of a hosted run; undefined for federated analytics and external models. */
 export async function hostedWorkloadOf(job: Job, folder: string): Promise<Workload | undefined> {
   if (!trainsBuiltinModel(job)) return undefined;
-  const preparation =
-    'paths' in job.data ? folderPreparation(folder) : readJson<Preparation>(path.join(folder, 'preparation.json'));
+  const preparation = 'paths' in job.data ? folderPreparation(folder) : readPreparationFile(folder);
   return workloadOf(await prepareRun(job, folder, preparation));
 }
 

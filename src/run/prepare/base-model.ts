@@ -16,6 +16,7 @@ import { publishedForm } from '../../ml/models/published.ts';
 import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import type { LazyArrays } from '../../ml/tensor/tensor-source.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { resolveLora } from './lora-settings.ts';
 
@@ -101,13 +102,7 @@ export function folderPreparation(folder: string): TextPreparation {
 
 /** The text reader version, split rule and epoch size that the run started with. Version 1 runs recorded none. */
 export function storedReaderVersion(folder: string): Reading {
-  const file = path.join(folder, 'preparation.json');
-  if (!existsSync(file)) return {};
-  try {
-    return readingOf(JSON.parse(readFileSync(file, 'utf8')) as Reading);
-  } catch (error) {
-    throw new HelioError('HELIO-3001', `${file} is not JSON.`, 'Restore the folder from a backup.', { cause: error });
-  }
+  return readingOf((readPreparationFile(folder) ?? {}) as Reading);
 }
 
 /** @throws HelioError HELIO-1002 if the job contradicts the base */

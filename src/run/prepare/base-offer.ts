@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { deflateRawSync } from 'node:zlib';
+import { z } from 'zod';
 import { modelChain } from '../../config/model-chain.ts';
 import { hubNameOf, placeOfModel, publishedHashes } from '../../hub/model.ts';
 import type { TensorSource } from '../../ml/tensor/tensor-source.ts';
@@ -9,7 +10,8 @@ import { type BaseOffer, type HubSource, isValidHubSource } from '../../protocol
 import type { Payload } from '../../protocol/frame.ts';
 import { contentHash, HASH_PATTERN } from '../../protocol/hash.ts';
 import { orUndefined } from '../../util/attempt.ts';
-import { bytesOf, readJson, writeFileAtomic } from '../../util/files.ts';
+import { bytesOf, writeFileAtomic } from '../../util/files.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 import { VERSION } from '../../util/package.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { frozenFile, publishedFile } from './parameters.ts';
@@ -54,9 +56,9 @@ export async function offerBase(prepared: PreparedRun, frozen: BasePayload, sign
   const folder = placeOfModel(prepared.job.model.base!, prepared.dataFolder);
   const hub = orUndefined(() => hubSourceOf(prepared, folder, frozen));
   const file = frozen.length < MIN_STORED_BYTES ? undefined : orUndefined(() => hashFileOf(folder, frozen));
-  const stored = file === undefined ? undefined : readJson<unknown>(file);
+  const stored = file === undefined ? undefined : readRebuildable(file, z.string().regex(HASH_PATTERN));
   const offer = { bytes: frozen.length, ...(hub && { hub }) };
-  if (typeof stored === 'string' && HASH_PATTERN.test(stored)) return { ...offer, hash: stored };
+  if (stored !== undefined) return { ...offer, hash: stored };
   const subarray = (begin: number, end: number): Uint8Array => {
     signal.throwIfAborted();
     return frozen.subarray(begin, end);

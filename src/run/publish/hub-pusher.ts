@@ -9,8 +9,9 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Summary } from '../../report/summary.ts';
 import { inBackgroundProcess } from '../../util/background-process.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { duration, integer } from '../../util/format.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 import { type CardFacts, checkpointCard } from '../checkpoints/checkpoint-card.ts';
 import type { Checkpoints } from '../checkpoints/live-checkpoints.ts';
 import { publicFilesOf } from './public-files.ts';
@@ -59,7 +60,7 @@ export class HubPusher {
     this.#options = options;
     this.#hub = options.job.publish!.hub!;
     this.#pollMs = options.pollMs ?? Math.min(POLL_MS, Math.max(1_000, 60_000 * this.#hub.everyMinutes));
-    const earlier = pushedSchema.safeParse(readJson(path.join(options.folder, FILE))).data;
+    const earlier = readRebuildable(path.join(options.folder, FILE), pushedSchema, options.say);
     this.#pushed = earlier?.repo === this.#hub.repo ? earlier : undefined;
     this.#loop = this.#pushAtIntervals();
   }

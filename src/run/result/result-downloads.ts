@@ -5,6 +5,7 @@ import path from 'node:path';
 import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { z } from 'zod';
 import { storedJobOf } from '../../config/run-file.ts';
 import { joinRejection, totalProgress } from '../../coordinator/core/membership.ts';
 import { allIslands } from '../../coordinator/core/roster.ts';
@@ -13,7 +14,8 @@ import { Refused } from '../../listener/refused.ts';
 import { RESULT_FILE, resultSigner } from '../../protocol/result.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readJson, writeFileAtomic } from '../../util/files.ts';
+import { writeFileAtomic } from '../../util/files.ts';
+import { ifDamaged, readRecord } from '../../util/json-file.ts';
 import { type ResultFile, resultFiles } from './result-files.ts';
 
 /** The public keys that may download a run's result. They are in a file because the coordinator has ended by then. */
@@ -28,10 +30,9 @@ export function writeRecipients(folder: string, state: RunState): void {
   writeFileAtomic(fileIn(folder), `${JSON.stringify([...new Set(keys)])}\n`);
 }
 
-/** Undefined for a run that has not ended, or whose data are not private. */
+/** Undefined for a run that has not ended, or whose data are not private. @throws DamagedFileError */
 export function readRecipients(folder: string): readonly string[] | undefined {
-  const keys = readJson<readonly string[]>(fileIn(folder));
-  return Array.isArray(keys) ? keys : undefined;
+  return readRecord(fileIn(folder), z.array(z.string()));
 }
 
 export interface ResultDownloadsOptions {
@@ -122,7 +123,13 @@ export class ResultDownloads {
       );
     if (this.#options.isRunning(run) || !existsSync(path.join(folder, 'summary.json')))
       throw new Refused(503, 'HELIO-1005', `The run ${run} has not ended yet.`, 'Try again when it has.', 1);
-    const recipients = readRecipients(folder);
+    const recipients = ifDamaged(
+      () => readRecipients(folder),
+      () => {
+        const remedy = `Ask the host to send the result: \`heliotrope runs share ${run}\`.`;
+        throw new Refused(404, 'HELIO-3001', `The list of the sites of ${run} (recipients.json) is damaged.`, remedy);
+      },
+    );
     if (recipients === undefined)
       throw new Refused(
         404,

@@ -15,24 +15,17 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts';
 import { savedModelNotices } from '../../report/saved-model-text.ts';
+import { readStoredCosts, type StoredCosts } from '../../run-folder/costs-file.ts';
 import { resumeCommand } from '../../run-folder/resume-command.ts';
 import { isHosted } from '../../run-folder/run-lock.ts';
 import { type EndedSummary, readSummary } from '../../run-folder/summary-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { readJson } from '../../util/files.ts';
 import { checkpointsIn } from '../checkpoints/live-checkpoints.ts';
 import { hasModel } from '../checkpoints/trained-model.ts';
 import { homeOf } from './home-days.ts';
 import { machineOf, publicProfilesOf } from './islands.ts';
 import { type Replayed, type ReplayedIsland, replayMetricsLog } from './replay-metrics.ts';
 import type { IslandHome, RunNow, RunSource } from './run-source.ts';
-
-interface Costs {
-  readonly startedAt?: string;
-  readonly cpuS?: number;
-  readonly machines?: readonly (readonly [string, Machine])[];
-  readonly traffic?: readonly (readonly [string, { readonly sentBytes: number; readonly receivedBytes: number }])[];
-}
 
 /** Opens a run's folder read-only. @param hosted whether another process is hosting the run */
 export async function openEndedRun(
@@ -43,7 +36,7 @@ export async function openEndedRun(
   const job = storedJobOf(folder);
   // If another process has resumed the run, its summary is outdated.
   const summary = hosted ? undefined : readSummary(folder);
-  const costs = readJson<Costs>(path.join(folder, 'costs.json')) ?? {};
+  const costs = readStoredCosts<Machine>(folder);
   const startedAt = summary?.startedAt ?? costs.startedAt;
   const startedAtS = startedAt === undefined ? changedAtS(path.join(folder, 'run.yaml')) : Date.parse(startedAt) / 1000;
   const stored = await withTotals(readStore(path.join(folder, 'run.sqlite')));
@@ -255,7 +248,7 @@ function islandsOf(
   { islands }: Replayed,
   job: Job,
   machines: ReadonlyMap<string, Machine>,
-  { traffic = [] }: Costs,
+  { traffic = [] }: StoredCosts<Machine>,
   hosted: boolean,
 ): readonly IslandView[] {
   const bytes = new Map(traffic);

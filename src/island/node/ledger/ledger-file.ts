@@ -10,7 +10,8 @@ import { entrySchema, type LedgerEntry } from '../../../privacy/ledger/entries.t
 import { tryParseJson } from '../../../util/attempt.ts';
 import { explainSystemError, HelioError } from '../../../util/errors.ts';
 import { isLocked, lockFile } from '../../../util/file-lock.ts';
-import { bytesOf, makeFolder, readJson, syncFolder, writeFileAtomic } from '../../../util/files.ts';
+import { bytesOf, makeFolder, syncFolder, writeFileAtomic } from '../../../util/files.ts';
+import { readRecord, unlessDamaged } from '../../../util/json-file.ts';
 
 const headSchema = z.object({ bytes: z.int().min(0), sha256: z.string() });
 /** Each attempt waits a second. */
@@ -55,7 +56,7 @@ export class LedgerFile {
   /** The entries added since the last call. @throws HelioError HELIO-3001 if the ledger is damaged */
   readNew(): readonly LedgerEntry[] {
     if (this.#bytes === 0 && !existsSync(this.#head) && !existsSync(this.file)) return [];
-    const head = headSchema.safeParse(readJson(this.#head)).data;
+    const head = unlessDamaged(() => readRecord(this.#head, headSchema));
     if (head === undefined) throw this.#damaged('ledger.head is missing or unreadable');
     const size = bytesOf(this.file);
     const committed = Math.max(head.bytes, this.#bytes);

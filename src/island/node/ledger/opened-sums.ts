@@ -1,9 +1,8 @@
 import { createHash } from 'node:crypto';
-import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import { HelioError } from '../../../util/errors.ts';
-import { readJson, syncFolder, writeFileAtomic } from '../../../util/files.ts';
+import { syncFolder, writeFileAtomic } from '../../../util/files.ts';
+import { readRecord } from '../../../util/json-file.ts';
 import type { OpenedSumsStore } from '../../core/platform.ts';
 
 const openedSchema = z.object({ rounds: z.record(z.string(), z.int().min(0)), answering: z.string().nullable() });
@@ -15,14 +14,10 @@ export function openedSumsIn(keyFolder: string, key: string): OpenedSumsStore {
     path.join(folder, `${createHash('sha256').update(`${run} ${key}`).digest('hex').slice(0, 32)}.json`);
   return {
     read(run) {
-      const file = fileOf(run);
-      if (!existsSync(file)) return undefined;
-      const opened = openedSchema.safeParse(readJson(file)).data;
-      if (opened !== undefined) return opened;
-      throw new HelioError(
-        'HELIO-3001',
-        `${file}, the record of the secure sums that this site helped to open, is damaged.`,
-        'Restore it from a backup, or join as a new site, with another --name and --state.',
+      return readRecord(
+        fileOf(run),
+        openedSchema,
+        'It records the secure sums that this site helped to open. Restore it from a backup, or join as a new site, with another --name and --state.',
       );
     },
     write(run, opened) {

@@ -1,10 +1,12 @@
 import { randomUUID } from 'node:crypto';
 import { existsSync, readdirSync, rmSync, statSync, utimesSync } from 'node:fs';
 import path from 'node:path';
+import { z } from 'zod';
 import { orUndefined } from '../../../util/attempt.ts';
 import { explainSystemError } from '../../../util/errors.ts';
 import { isLocked, lockFile } from '../../../util/file-lock.ts';
-import { makeFolder, readJson, writeFileAtomic } from '../../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../../util/files.ts';
+import { readRecord } from '../../../util/json-file.ts';
 import { renamePath } from '../../../util/platform/files.ts';
 import { fingerprintOf, VerifiedBases } from './verified-bases.ts';
 
@@ -57,8 +59,9 @@ export class BaseCache {
   }
 
   get #ownersLimit(): number | undefined {
-    const maxBytes = readJson<{ readonly maxBytes?: unknown } | null>(path.join(this.folder, SETTINGS))?.maxBytes;
-    return typeof maxBytes === 'number' && maxBytes >= 0 ? maxBytes : undefined;
+    const remedy = 'Delete it, then set the limit again with `heliotrope cache`.';
+    const schema = z.object({ maxBytes: z.number().min(0).nullish() });
+    return readRecord(path.join(this.folder, SETTINGS), schema, remedy)?.maxBytes ?? undefined;
   }
 
   /** Stores a new limit for all islands that use the folder, and evicts what no longer fits. */

@@ -6,8 +6,9 @@ import type { HeldBytes } from '../../../protocol/cached-base.ts';
 import type { Sink } from '../../../protocol/frame.ts';
 import { contentHash, HASH_PATTERN, PIECE_BYTES } from '../../../protocol/hash.ts';
 import { orUndefined } from '../../../util/attempt.ts';
-import { readJson, streamPiecesAtomic, writeFileAtomic } from '../../../util/files.ts';
+import { streamPiecesAtomic, writeFileAtomic } from '../../../util/files.ts';
 import type { Bytes } from '../../../util/floats.ts';
+import { readRebuildable } from '../../../util/json-file.ts';
 import type { PausedStore } from '../../core/paused-store.ts';
 
 const hash = z.string().regex(HASH_PATTERN);
@@ -76,7 +77,7 @@ export class PausedFiles implements PausedStore {
   }
 
   get #index(): z.output<typeof indexSchema> | undefined {
-    return indexSchema.safeParse(readJson(this.#file(INDEX))).data;
+    return readRebuildable(this.#file(INDEX), indexSchema);
   }
 
   #file(name: string): string {

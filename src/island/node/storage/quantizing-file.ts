@@ -5,7 +5,8 @@ import type { BaseQuantization } from '../../../ml/pytorch/engine-choice.ts';
 import { PIECE_BYTES } from '../../../protocol/hash.ts';
 import { orUndefined } from '../../../util/attempt.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { readJson, writeFileAtomic } from '../../../util/files.ts';
+import { writeFileAtomic } from '../../../util/files.ts';
+import { readRebuildable } from '../../../util/json-file.ts';
 import { journalOf } from './base-cache.ts';
 import { BaseFile, type BaseFileOptions, removeFile } from './base-sink.ts';
 import { BaseQuantizer, headerLengthOf } from './quantized-base.ts';
@@ -61,7 +62,7 @@ export class QuantizingFile extends BaseFile {
 
   /** Continues after the journal's last piece if the file matches it, and otherwise starts again. */
   async resume(signal: AbortSignal): Promise<void> {
-    const sealed = sealedSchema.safeParse(readJson(this.#journal)).data;
+    const sealed = readRebuildable(this.#journal, sealedSchema);
     const isIntact = sealed !== undefined && crc32(sealed.text) === sealed.checksum;
     const journal = isIntact ? journalSchema.safeParse(JSON.parse(sealed.text)).data : undefined;
     const header = Buffer.from(journal?.header ?? '', 'base64');

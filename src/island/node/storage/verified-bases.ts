@@ -4,7 +4,8 @@ import { open } from 'node:fs/promises';
 import path from 'node:path';
 import { z } from 'zod';
 import { orUndefined } from '../../../util/attempt.ts';
-import { readJson, writeFileAtomic } from '../../../util/files.ts';
+import { writeFileAtomic } from '../../../util/files.ts';
+import { readRebuildable } from '../../../util/json-file.ts';
 
 /** A smaller base is hashed in a fraction of a second. */
 const MIN_BYTES = 2 ** 24;
@@ -64,7 +65,7 @@ export class VerifiedBases {
   }
 
   #validRecord(file: string): z.output<typeof recordSchema> | undefined {
-    const record = recordSchema.safeParse(readJson(this.#recordFile(file))).data;
+    const record = readRebuildable(this.#recordFile(file), recordSchema);
     const isRecent = record !== undefined && Math.abs(Date.now() - record.verifiedAtMs) < MAX_AGE_MS;
     return isRecent && record.fingerprint === fingerprintOf(file) ? record : undefined;
   }

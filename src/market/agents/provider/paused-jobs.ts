@@ -12,7 +12,8 @@ import { deliverPausedState } from '../../../island/node/deliver-paused.ts';
 import { PausedFiles, pausedIn } from '../../../island/node/storage/paused-files.ts';
 import type { SendScheduler } from '../../../protocol/channel.ts';
 import { orUndefined } from '../../../util/attempt.ts';
-import { makeFolder, readJson, writeFileAtomic } from '../../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../../util/files.ts';
+import { readRebuildable } from '../../../util/json-file.ts';
 import type { LeasedIslandSpec } from './leased-island.ts';
 
 const PREFIX = 'paused-';
@@ -86,7 +87,7 @@ export class PausedJobs {
 
   async #deliver(folder: string): Promise<void> {
     const { say, signal, openLink } = this.#options;
-    const writer = writerSchema.safeParse(readJson(writerFile(folder))).data;
+    const writer = readRebuildable(writerFile(folder), writerSchema);
     if (writer === undefined || this.#uploading.has(folder)) return;
     this.#tried.add(folder);
     this.#uploading.add(folder);

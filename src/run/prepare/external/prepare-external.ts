@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { z } from 'zod';
 import { combinationNotices } from '../../../config/checks/combination-checks.ts';
 import { checkEnergyPlan } from '../../../config/checks/energy-plan-checks.ts';
 import { checkOuter } from '../../../config/checks/outer-checks.ts';
@@ -13,7 +14,7 @@ import { MAX_WELCOME_BYTES } from '../../../protocol/messages.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { weightingNotices } from '../../../report/weighting-text.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { readJson } from '../../../util/files.ts';
+import { readRecord, withFields } from '../../../util/json-file.ts';
 import type { PreparedRun } from '../prepare-run.ts';
 import { openDescribed } from './described-model.ts';
 import type { Origin } from './exchanged-tensors.ts';
@@ -88,9 +89,7 @@ export function reopenDescribed(job: Job, folder: string, dataFolder: string = f
   const [given, matched] = [uploadedModelIn(folder), matchedModelIn(folder)];
   if (!existsSync(given) || !existsSync(matched)) return undefined;
   checkExternal(job);
-  const model = readJson<MatchedModel>(matched);
-  if (model === undefined)
-    throw new HelioError('HELIO-3001', `${matched} is not JSON.`, 'Restore the folder from a backup.');
+  const model = readRecord(matched, withFields<MatchedModel>(z.object({ saved: z.array(z.object({})) })))!;
   const { weights } = job.model;
   const opened = weights === undefined ? undefined : openWeightFiles(placeOfModel(weights, dataFolder));
   return prepareDescribed(job, dataFolder, model, openSafetensors(given), opened);

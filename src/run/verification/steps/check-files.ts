@@ -1,8 +1,10 @@
 import { constants, existsSync, rmSync } from 'node:fs';
 import { open, readFile } from 'node:fs/promises';
 import path from 'node:path';
+import { z } from 'zod';
 import type { Commitment } from '../../../protocol/step-checks.ts';
-import { makeFolder, readJson, writeFileAtomic } from '../../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../../util/files.ts';
+import { readRecord, withFields } from '../../../util/json-file.ts';
 import { renamePathAsync } from '../../../util/platform/files.ts';
 
 /** Everything that a check needs besides the island's answer. */
@@ -20,6 +22,8 @@ export interface Challenge {
   };
 }
 
+const challengeSchema = withFields<Challenge>(z.object({ id: z.string(), key: z.string(), commitment: z.object({}) }));
+
 type Name = Pick<Challenge, 'key' | 'id'>;
 
 /** Challenges and their answers on disk, so that a long queue needs no memory and survives a restart. */
@@ -36,7 +40,7 @@ export class CheckFiles {
   }
 
   read(name: Name): Challenge | undefined {
-    return readJson<Challenge>(this.#fileOf(name, 'json'));
+    return readRecord(this.#fileOf(name, 'json'), challengeSchema);
   }
 
   /** @param totalBytes set for the part that completes the answer, which is then synced */

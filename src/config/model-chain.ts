@@ -20,18 +20,26 @@ const MAX_ADAPTERS = 8;
 /** Throws HELIO-1007 if a local path must not be read. */
 type PathGuard = (folder: string) => void;
 
+/** An error whose remedy already says where an adapter names its base. */
+class BaseReferenceError extends HelioError {}
+
+function unusableBase(file: string, problem: string, remedy: string): BaseReferenceError {
+  const { code, what } = unusableModel(file, problem, remedy);
+  return new BaseReferenceError(code, what, remedy);
+}
+
 /** The `hf://` name or absolute folder of an adapter's base. */
 function baseOf(adapter: string, depth: number, guard?: PathGuard): string {
   const file = path.join(adapter, ADAPTER_CONFIG);
   const remedy = 'Set base_model_name_or_path to the folder of the base model, or to its Hub name OWNER/NAME.';
   if (depth >= MAX_ADAPTERS)
-    throw unusableModel(file, `its base lies below more than ${MAX_ADAPTERS} adapters, or they form a cycle`, remedy);
+    throw unusableBase(file, `its base lies below more than ${MAX_ADAPTERS} adapters, or they form a cycle`, remedy);
   const { base, revision } = readAdapterConfig(adapter);
   const onHub = (): string | undefined => hubModelOf(revision === undefined ? base : `${base}@${revision}`);
   if (isDownloadedModel(adapter)) {
     const found = onHub();
     if (found !== undefined) return found;
-    throw unusableModel(
+    throw unusableBase(
       file,
       `its base is ${JSON.stringify(base)}, but an adapter from the Hub must not select a local folder`,
       `Copy the adapter to another folder. ${remedy}`,
@@ -51,7 +59,7 @@ function baseOf(adapter: string, depth: number, guard?: PathGuard): string {
   const local = localBaseOf(adapter, base);
   const found = local ?? onHub();
   if (found === local) permit(local);
-  if (found === undefined) throw unusableModel(file, `its base model ${JSON.stringify(base)} was not found`, remedy);
+  if (found === undefined) throw unusableBase(file, `its base model ${JSON.stringify(base)} was not found`, remedy);
   return found;
 }
 
@@ -109,10 +117,10 @@ export async function fetchModel(named: string, folder: string, guard?: PathGuar
 /** The user did not name an adapter's base, so the remedy says which file does. */
 function asBaseOf(adapter: string | undefined, error: unknown): unknown {
   const isUnusable = error instanceof HelioError && error.code === 'HELIO-3001';
-  if (adapter === undefined || !isUnusable || error.remedy.includes('base_model_name_or_path')) return error;
+  if (adapter === undefined || !isUnusable || error instanceof BaseReferenceError) return error;
   const copy = isDownloadedModel(adapter) ? ', in a copy of that folder' : '';
   const where = `To change the adapter's base, set base_model_name_or_path in ${path.join(adapter, ADAPTER_CONFIG)}${copy}.`;
-  return new HelioError(error.code, error.what, `${error.remedy} ${where}`, { cause: error });
+  return new BaseReferenceError(error.code, error.what, `${error.remedy} ${where}`, { cause: error });
 }
 
 /** Like `openWeights`, but an adapter is merged into its base, which {@link fetchModel} must have downloaded. */

@@ -36,6 +36,9 @@ export interface YamlKind<S extends z.ZodType> {
   readonly withDefaults?: (value: unknown) => unknown;
 }
 
+/** A key that takes one number or boolean has a list. */
+export class ListForScalarError extends HelioError {}
+
 /** Maximum nesting depth, because parsing and validation recurse once per level. */
 const MAX_DEPTH = 100;
 
@@ -72,8 +75,8 @@ function parseExactly<S extends z.ZodType>(
     const { line, col } = lines.linePos(offset);
     return `${file}:${line}:${col}`;
   };
-  const refuse = (offset: number, what: string, how: string): never => {
-    throw new HelioError(code, `${where(offset)}: ${what}.`, how);
+  const refuse = (offset: number, what: string, how: string, Kind = HelioError): never => {
+    throw new Kind(code, `${where(offset)}: ${what}.`, how);
   };
   const tooDeep = (offset: number): never =>
     refuse(offset, `values are nested more than ${MAX_DEPTH} levels deep`, 'Check that it is the right file.');
@@ -131,11 +134,13 @@ function parseExactly<S extends z.ZodType>(
     issue.code === 'unrecognized_keys' && known.keysAt(issue.path).length > 0
       ? unknownKeyRemedy(String(key.at(-1)), issue.path, known, explainUnknown?.(key, key.reduce(within, written)))
       : `See ${key[0] === undefined ? 'the list of keys' : `"${String(key[0])}"`} in ${published}.${example === undefined ? '' : ` Example: ${example}`}`;
+  const wantsScalar = issue.code === 'invalid_type' && ['number', 'int', 'boolean'].includes(issue.expected);
   const others = otherUnknown.map((each) => each.key.join('.')).join(', ');
   return refuse(
     node?.offset ?? 0,
     describeFault(fault, node?.value),
     `${spellingRemedy(fault, node?.value) ?? mappingRemedy(fault, node?.value) ?? remedy}${others && ` Other unknown keys include ${others}.`}`,
+    wantsScalar && Array.isArray(key.reduce(within, written)) ? ListForScalarError : HelioError,
   );
 }
 
@@ -201,6 +206,7 @@ function rank(issue: Issue): number {
 const keyOf = (issue: Issue): readonly PropertyKey[] =>
   issue.code === 'unrecognized_keys' ? [...issue.path, ...issue.keys.slice(0, 1)] : issue.path;
 
+/** Zod omits the input from an issue, so only its message tells a missing key from a wrong type. */
 const isMissing = ({ message }: Issue): boolean => message.endsWith('received undefined');
 
 const BOUNDS = { '>=': 'at least', '>': 'more than', '<=': 'at most', '<': 'less than' } as const;

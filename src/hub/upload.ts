@@ -29,6 +29,9 @@ export interface Upload {
 
 /** The Hub's naming rule (`validate_repo_id` in huggingface_hub). */
 const REPO = /^\w(?:[\w.-]*\w)?\/\w(?:[\w.-]{0,94}\w)?$/;
+/** The token is missing, refused or cannot be sent safely, so no retry helps until the user acts. */
+export class HubTokenError extends HelioError {}
+
 const LOG_IN = 'Log in with `hf auth login`, or set HF_TOKEN, with a token that has write access.';
 
 /** `OWNER/NAME` of a repository's name or URL; undefined if it is invalid. */
@@ -66,10 +69,11 @@ export function uploadTarget(name: string, environment: NodeJS.ProcessEnv): Uplo
   const url = URL.parse(hubUrl);
   const isLoopback = url?.protocol === 'http:' && ['localhost', '127.0.0.1', '[::1]'].includes(url.hostname);
   if (url?.protocol !== 'https:' && !isLoopback)
-    throw refusal(`HF_ENDPOINT ${hubUrl} is not an https:// URL.`, 'Correct it: the upload sends your token there.');
+    throw new HubTokenError('HELIO-1006', `HF_ENDPOINT ${hubUrl} is not an https:// URL.`, 'Correct it: the upload sends your token there.');
   const accessToken = tokenOf(environment)?.value;
   if (accessToken?.startsWith('hf_') !== true)
-    throw refusal(
+    throw new HubTokenError(
+      'HELIO-1006',
       accessToken === undefined ? 'No Hub token was found.' : 'The Hub token is invalid: it does not start with "hf_".',
       LOG_IN,
     );
@@ -124,13 +128,13 @@ function uploadFailure({ repo }: UploadTarget, error: unknown, status: number | 
   const { message, cause } = error as Error;
   // The client appends the request's URL, which for large files carries a signature.
   const why = (cause instanceof Error ? cause.message : message).replace(/\.* URL: .*/s, '');
-  const remedy =
-    status === 401 || status === 403
-      ? `${LOG_IN} Check that you may write to ${repo.split('/')[0]}.`
-      : status === undefined
+  const what = `The upload to ${repo} failed: ${why}.`;
+  if (status === 401 || status === 403)
+    return new HubTokenError('HELIO-3008', what, `${LOG_IN} Check that you may write to ${repo.split('/')[0]}.`);
+  const remedy = status === undefined
         ? 'Check the connection, HTTPS_PROXY and HF_ENDPOINT, and run the command again.'
         : status < 500 && status !== 408 && status !== 429
           ? 'The Hub refused the request: correct what it names, and run the command again.'
           : 'Run the command again later; large files that have arrived are not sent again.';
-  return new HelioError('HELIO-3008', `The upload to ${repo} failed: ${why}.`, remedy);
+  return new HelioError('HELIO-3008', what, remedy);
 }

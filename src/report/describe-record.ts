@@ -10,6 +10,7 @@ import { sanitized } from '../util/terminal-text.ts';
 import { describeLimitedLoss } from './model-quality.ts';
 import type { LiveRecord } from './records.ts';
 import { describeRlRecord } from './rl-text.ts';
+import { RESTORED } from '../coordinator/core/events.ts';
 
 /** One log sentence for a record; undefined if only charts use it. Sanitized, as it quotes untrusted island text. */
 export function describeRecord(record: LiveRecord): string | undefined {
@@ -25,7 +26,8 @@ function sentenceOf(record: LiveRecord): string | undefined {
       // Before the run starts, a ready island waits for the others.
       if (record.reason === 'ready') return `${record.island} is ready`;
       if (record.reason === 'back') return `${record.island} is rejoining`;
-      if (record.reason.startsWith('restored '))
+      // These reasons are values of the released record format, which stored logs and `serve --jsonl` contain.
+      if (record.reason.startsWith(RESTORED))
         return `${record.island} ${record.reason.replace(' ', ' checkpoint ')}`;
       if (record.reason === LEFT_AFTER_REVIEW) return `${record.island} has reviewed the run, and has not joined yet`;
       return `${record.island} is ${record.status}${record.reason === 'new' ? '' : `: ${record.reason}`}`;

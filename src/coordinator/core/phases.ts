@@ -27,6 +27,7 @@ import {
 import { NEVER_MS, type Transition } from './transition.ts';
 import { reportExamples } from './weights.ts';
 import { newWork } from './work-ledger.ts';
+import { RESTORED } from './events.ts';
 
 /**
  * The phases of a run: gathering → measuring (initial validation) → training ⇄ paused → concluding → finished.
@@ -107,7 +108,7 @@ export function islandReady(tx: Transition, name: string, claimed: string | null
   if (tx.state.phase !== 'gathering' || joins === 1 || isFirstBack) tx.update({ aloneSinceMs: null });
   wakeEvaluation(tx);
   const entered = expected.some(Boolean) ? 'continues where it left off' : 'joined; contributes from the next merge';
-  const reason = restored === null ? (midway ? entered : 'ready') : `restored ${restored}`;
+  const reason = restored === null ? (midway ? entered : 'ready') : `${RESTORED}${restored}`;
   if (tx.features.some((feature) => feature.holdsBack?.(tx, name))) return;
   tx.record({ kind: 'island', island: name, status: 'training', reason });
   if (tx.state.phase !== 'training' && tx.state.phase !== 'paused') return;

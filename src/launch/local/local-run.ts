@@ -17,6 +17,7 @@ import { LogFile } from '../../util/log-file.ts';
 import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { mayBeKilled } from '../../util/platform/processes.ts';
 import { isIslandNotice } from './island-notices.ts';
+import { printedErrors } from './printed-errors.ts';
 
 type Serving = ServeLine & { readonly kind: 'serving' };
 
@@ -43,10 +44,8 @@ export interface LocalRunOptions {
   readonly signal: AbortSignal;
 }
 
-/** Errors that a restart would not fix: all except unexpected, engine, connection and timeout errors. */
-const FATAL_ERROR = /error HELIO-(?!0000|2001|4002|4004|5001)/;
-const DIVERGED = /error HELIO-2002/;
-const DISK_FULL = /error HELIO-3002 (.+)/;
+/** The errors that a restart may fix: unexpected, engine, connection and timeout errors. */
+const TRANSIENT_CODES = ['HELIO-0000', 'HELIO-2001', 'HELIO-4002', 'HELIO-4004', 'HELIO-5001'];
 const MAX_RESTARTS = 20;
 /** Maximum size of an island's log file. Rotation keeps at most three files. */
 const ISLAND_LOG_BYTES = 4 * 2 ** 20;
@@ -333,15 +332,16 @@ export class IslandSupervisor {
       if (!this.#restarting || code === 0) return;
       const how = signal === null ? `exit status ${code}` : `signal ${signal}`;
       const giveUp = (why: string): void => this.#giveUp(name, `${why}: ${stderrTail.trim()}`, folder);
-      const full = DISK_FULL.exec(stderrTail)?.[1];
+      const errors = printedErrors(stderrTail);
+      const full = errors.find(({ code }) => code === 'HELIO-3002')?.what;
       if (full !== undefined) return this.#fatalError.resolve(diskFull(`${name} cannot run: ${full}`, folder));
-      if (DIVERGED.test(stderrTail)) {
+      if (errors.some(({ code }) => code === 'HELIO-2002')) {
         this.#notice(`${name} stopped because its training diverged`);
         // The coordinator ends a run whose islands have all diverged, and saves its best model.
         if (this.#running.size === 0) setTimeout(() => this.#restarting && giveUp(`${how})`), SHUTDOWN_MS).unref();
         return;
       }
-      if (FATAL_ERROR.test(stderrTail)) return giveUp(`${how})`);
+      if (errors.some(({ code }) => !TRANSIENT_CODES.includes(code))) return giveUp(`${how})`);
       if (this.#repeated(name, stderrTail.trim()) >= MAX_SAME_ERRORS)
         return giveUp(`${how}, ${MAX_SAME_ERRORS} times)`);
       if (++this.#restarts > MAX_RESTARTS) return giveUp(`${how}) after ${MAX_RESTARTS} restarts`);
@@ -355,7 +355,7 @@ export class IslandSupervisor {
   /** Counts an island's consecutive exits with the same error. Returns 0 if it printed none, as when it was killed. */
   #repeated(name: string, words: string): number {
     const before = this.#lastErrors.get(name);
-    const times = !words.includes('error HELIO-') ? 0 : before?.words === words ? before.times + 1 : 1;
+    const times = printedErrors(words).length === 0 ? 0 : before?.words === words ? before.times + 1 : 1;
     this.#lastErrors.set(name, { words, times });
     return times;
   }

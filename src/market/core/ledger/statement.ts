@@ -45,9 +45,12 @@ export function statementOf(account: string, records: readonly JournalRecord[]):
   return lines;
 }
 
-/** Whether a line is a provider's income from a lease, or the market's fee on it. `handlers/escrow.ts` names them. */
-export const isIncome = ({ what, amountMicro }: StatementLine): boolean =>
-  amountMicro > 0 ? /^(work|hours) of | still had to get$/.test(what) : what.startsWith("the market's share of ");
+/** A transfer's ID starts with its kind, in the journals of every release. */
+const INCOME_KINDS = ['work', 'hours', 'owed', 'settle', 'settled'];
+
+/** Whether a line is a provider's income from a lease, or the market's fee on it. `handlers/escrow.ts` sets the IDs. */
+export const isIncome = ({ transfer, amountMicro }: StatementLine): boolean =>
+  (amountMicro > 0 ? INCOME_KINDS : ['fee']).includes(transfer.split(':')[0]!);
 
 export const statementCsv = (lines: readonly StatementLine[]): string =>
   csvOf(

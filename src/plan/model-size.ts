@@ -47,7 +47,7 @@ const MAX_SHARDS = 1_024;
 const [OWN_LOOP_BYTES, OWN_LOOP_SHARE] = [16, 0.8];
 
 /** How the GPUs of one island hold a model. */
-export interface Placement {
+export interface DeviceLayout {
   readonly devices: number;
   readonly fits: boolean;
   /** Of each GPU: the least memory with this plan or, if it does not fit, with any. */
@@ -69,18 +69,18 @@ const typicalWorkload = (parameters: number): Workload => ({
 });
 
 /** A search evaluates thousands of plans with the same few placements. */
-const placements = new WeakMap<ModelSize, Map<string, Placement>>();
+const placements = new WeakMap<ModelSize, Map<string, DeviceLayout>>();
 
 /** @param devices default: the fewest that fit the model, as a power of two */
-export function placementOf(model: ModelSize, device: Memory, devices?: number): Placement {
-  const known = placements.get(model) ?? new Map<string, Placement>();
+export function placementOf(model: ModelSize, device: Memory, devices?: number): DeviceLayout {
+  const known = placements.get(model) ?? new Map<string, DeviceLayout>();
   const key = `${device.memoryBytes} ${device.hostMemoryBytes} ${device.isConsumer} ${devices}`;
   const placement = known.get(key) ?? place(model, device, devices);
   placements.set(model, known.set(key, placement));
   return placement;
 }
 
-function place(model: ModelSize, device: Memory, given: number | undefined): Placement {
+function place(model: ModelSize, device: Memory, given: number | undefined): DeviceLayout {
   const { memoryBytes, hostMemoryBytes: hostBytes = SERVER_HOST_BYTES, isConsumer } = device;
   const { adapter, parameters } = model;
   if (adapter !== undefined && model.workload === undefined)

@@ -9,7 +9,7 @@ import {
   batchTokens,
   flopPerToken,
   type ModelSize,
-  type Placement,
+  type DeviceLayout,
   placementOf,
   trainedParameters,
 } from './model-size.ts';
@@ -203,7 +203,7 @@ export function planWith(
 const supportsButterfly = (model: ModelSize, group: IslandGroup): boolean =>
   group.isReached === true && devicesOf(model, group) === 1;
 
-const placementIn = (model: ModelSize, { device, devices }: IslandGroup): Placement =>
+const placementIn = (model: ModelSize, { device, devices }: IslandGroup): DeviceLayout =>
   placementOf(model, device, devices);
 
 export const devicesOf = (model: ModelSize, group: IslandGroup): number => placementIn(model, group).devices;

@@ -7,7 +7,7 @@ import { Grants } from '../../src/host/auth/grants.ts';
 import { RunHost } from '../../src/host/host.ts';
 import { generateText } from '../../src/ml/inference/generate.ts';
 import { loadAdapter } from '../../src/ml/models/adapter.ts';
-import { type Placement, PyTorchInference } from '../../src/ml/pytorch/pytorch-inference.ts';
+import { type InferencePlacement, PyTorchInference } from '../../src/ml/pytorch/pytorch-inference.ts';
 import { joinArrays } from '../../src/ml/tensor/tensor-source.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { loadLanguageModel } from '../../src/run/checkpoints/trained-model.ts';
@@ -118,7 +118,7 @@ describe.skipIf(PYTHON === undefined)('inference agrees with transformers', { ti
     );
   });
 
-  it.each<[string, Placement['storage'], string, number]>([
+  it.each<[string, InferencePlacement['storage'], string, number]>([
     ['qwen3_5_text', 'stored', 'adapter', 5],
     ['llama', 'bfloat16', 'llama in bfloat16', 5],
     ['llama', 'int8', 'llama', 2],

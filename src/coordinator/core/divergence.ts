@@ -2,7 +2,7 @@ import { reportedLoss } from '../../protocol/messages.ts';
 import type { Divergence, DivergenceWatch, ValidatedModel } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
-import { progressOf } from './rollback.ts';
+import { trainingProgressOf } from './rollback.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
 import { evaluatorLosses } from './source-losses.ts';
 import { type RunSettings, type RunState, runStepOf } from './state.ts';
@@ -54,7 +54,7 @@ export function saveCandidate(tx: Transition): void {
   if (interval === undefined || evaluation === null) return;
   if (merges - (watchOf(tx).savedMerges ?? 0) < interval) return;
   change(tx, { savedMerges: merges });
-  tx.effect({ kind: 'save-candidate', merges, ...(divergence?.maxRollbacks && { progress: progressOf(tx.state) }) });
+  tx.effect({ kind: 'save-candidate', merges, ...(divergence?.maxRollbacks && { progress: trainingProgressOf(tx.state) }) });
 }
 
 /** Whether most evaluators have reported a loss that is not finite or too large, so that asking more is futile. */

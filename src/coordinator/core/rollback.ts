@@ -32,7 +32,7 @@ const PROGRESS = [
 /** The part of a run's state that a restore point saves. */
 export type TrainingProgress = Pick<RunState, (typeof PROGRESS)[number]>;
 
-export const progressOf = (state: TrainingProgress): TrainingProgress =>
+export const trainingProgressOf = (state: TrainingProgress): TrainingProgress =>
   Object.fromEntries(PROGRESS.map((key) => [key, state[key]])) as TrainingProgress;
 
 const MAX_ROLLBACKS = 100;
@@ -52,7 +52,7 @@ export function returnedTo(
   const { first = point.divergence?.first } = state.divergence ?? {};
   const returned: RunState = {
     ...state,
-    ...progressOf(point),
+    ...trainingProgressOf(point),
     phase: state.phase === 'finished' ? 'interrupted' : state.phase,
     merges,
     means: (state.means ?? 0) + skippedMerges,

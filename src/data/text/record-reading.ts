@@ -18,7 +18,7 @@ export interface RecordOptions {
   readonly report?: ReadingReport;
 }
 
-/** One record being read, with the field names of the reader's version. */
+/** The context for reading one record: its fields, its location, and the field names that this reader version knows. */
 export interface Reading extends RecordOptions, Readonly<typeof NAMES> {
   readonly fields: RecordFields;
   readonly source: string;

@@ -4,7 +4,7 @@
  * A job trains on one island, unless enough cleaner hours are expected before its deadline. It gets further islands
  * only when one is too slow for the deadline. Machines are handed out in this order:
  *
- * 1. jobs that have been denied a machine for `MAX_DENIED_S`, which may take any;
+ * 1. jobs that have been denied a machine for `MAX_STARVATION_S`, which may take any;
  * 2. jobs that cannot wait any longer, which may take those of jobs that can;
  * 3. their further islands;
  * 4. jobs without a deadline, which take only free machines and spare islands;
@@ -51,7 +51,8 @@ export interface Decision {
   readonly pausedOn?: string | undefined;
 }
 
-export const MAX_DENIED_S = 6 * HOUR_S;
+/** After this long without a machine, a job that needs one may take any. */
+export const MAX_STARVATION_S = 6 * HOUR_S;
 /** At this load, other jobs would use the clean hours anyway, so a wait only adds its overhead. */
 const FULL_LOAD = 0.75;
 /** A further island must add this share of its own speed. */
@@ -179,7 +180,7 @@ class Round {
     const { tokensLeft, deadlineS, deniedSinceS, uncertainty, minIslands } = job;
     const { margin, reserveS } = this.#tuning;
     const fits = affordable(job);
-    const isOverdue = deniedSinceS !== null && this.#nowS - deniedSinceS >= MAX_DENIED_S;
+    const isOverdue = deniedSinceS !== null && this.#nowS - deniedSinceS >= MAX_STARVATION_S;
     if (deadlineS === null || fits.length === 0)
       return { job, fits, isOverdue, islands: [], neededPerS: 0, pace: Number.MAX_VALUE, isUrgent: false };
     const openS = Math.max(1, openSeconds(fits, this.#nowS, deadlineS));
@@ -338,7 +339,7 @@ class Round {
     if (user.islands.length > user.job.minIslands && user.job.mayMove) return 1;
     // The job that has trained the longest gives way, after a turn as long as the other's wait.
     const heldS = this.#nowS - Math.min(this.#nowS, ...user.job.holds.map(({ sinceS }) => sinceS));
-    return claim.isOverdue && heldS >= MAX_DENIED_S ? 2 + 1 / heldS : never;
+    return claim.isOverdue && heldS >= MAX_STARVATION_S ? 2 + 1 / heldS : never;
   }
 
   #isSettling({ job, islands }: Claim): boolean {

@@ -99,7 +99,7 @@ export const addedKWhPerToken = (fit: Fit): number =>
   kWhPerToken(fit) * (1 - Math.min(MAX_STANDBY_SHARE, (fit.machine.standbyWatts ?? 0) / fit.machine.watts));
 
 /** The sum of an hourly rate, which is given per second, from now until `untilS`. */
-export function totalUntil(perS: ArrayLike<number>, nowS: number, untilS: number): number {
+export function integrateHourlyRate(perS: ArrayLike<number>, nowS: number, untilS: number): number {
   let total = 0;
   const firstS = nowS - (nowS % HOUR_S);
   for (let hour = 0, fromS = nowS; fromS < untilS; hour++) {
@@ -117,7 +117,7 @@ export function openSeconds(fits: readonly Fit[], nowS: number, untilS: number):
     { length: OUTLOOK_HOURS },
     (_, hour) => 1 - fits.reduce((closed, { chances }) => closed * (1 - chances![hour]!), 1),
   );
-  return totalUntil(open, nowS, untilS);
+  return integrateHourlyRate(open, nowS, untilS);
 }
 
 /** The tokens per second of all islands that fit, on average over the hours in which they are open and closed. */

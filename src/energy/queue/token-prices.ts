@@ -9,7 +9,7 @@ import {
   isSuspect,
   type Machine,
   type QueuedJob,
-  totalUntil,
+  integrateHourlyRate,
 } from './supply.ts';
 import type { Tuning } from './tuning.ts';
 
@@ -74,7 +74,7 @@ export class TokenPrices {
 
   /** Whether the job is expected to finish by `byS` at these speeds. */
   covers({ minIslands, tokensLeft }: QueuedJob, speeds: readonly number[], byS: number): boolean {
-    return minIslands * totalUntil(speeds, this.#nowS, byS - this.#tuning.reserveS) >= tokensLeft;
+    return minIslands * integrateHourlyRate(speeds, this.#nowS, byS - this.#tuning.reserveS) >= tokensLeft;
   }
 
   /** The price above which the job waits, up to that of three times the mean rate. */

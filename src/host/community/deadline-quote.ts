@@ -3,7 +3,7 @@ import { MAX_DEADLINE_S } from '../../api-schemas/community.ts';
 import { networkEnergy, SUSTAINABLE_WEB_DESIGN } from '../../energy/accounting/index.ts';
 import { HOUR_S, meanRate, OUTLOOK_HOURS } from '../../energy/queue/outlook.ts';
 import { TUNING } from '../../energy/queue/place-jobs.ts';
-import { kWhPerToken, totalUntil } from '../../energy/queue/supply.ts';
+import { kWhPerToken, integrateHourlyRate } from '../../energy/queue/supply.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 import type { Placeable } from '../new-run/placeable.ts';
 import type { OfferFit } from './fleet.ts';
@@ -29,7 +29,7 @@ function oneMachineG(fit: OfferFit, tokens: number, isMarginal: boolean, nowS: n
     isMarginal ? meanRate(outlook, hour) : locationBasedRate(offer, (Math.floor(nowS / HOUR_S) + hour) * HOUR_S),
   );
   const spanS = Math.max(1, Math.min(tokens / fit.tokensPerS, MAX_DEADLINE_S));
-  return (tokens * kWhPerToken(fit) * totalUntil(rates, nowS, nowS + spanS)) / spanS;
+  return (tokens * kWhPerToken(fit) * integrateHourlyRate(rates, nowS, nowS + spanS)) / spanS;
 }
 
 /** A job's report counts its traffic at the same assumed intensity. */

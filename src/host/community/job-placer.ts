@@ -19,7 +19,7 @@ import { type JobRecord, sharingOf } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
 import { MachinePlans } from './machine-plans.ts';
 import { waitingBasisOf } from './offer-signal.ts';
-import { explain, type Placement, providersOf } from './placement.ts';
+import { explain, type JobPlacement, providersOf } from './placement.ts';
 import type { PlacerMemory } from './placer-memory.ts';
 import { type QueueState, queueOf, requirementsOf, tokensLeftOf } from './queue.ts';
 import { MAX_QUEUED, RunningLimits } from './running-limits.ts';
@@ -41,7 +41,7 @@ const networkWh = (bytes: number): number => networkEnergy(bytes, SUSTAINABLE_WE
 
 export interface Schedule {
   /** Every job's machines, or why it has none. */
-  readonly placements: ReadonlyMap<string, Placement>;
+  readonly placements: ReadonlyMap<string, JobPlacement>;
   /** The queued and parked jobs that have got machines, and the queued ones that are about to. */
   readonly starting: readonly JobRecord[];
   /** The running jobs that cannot train now, and whose places on the server others need. */
@@ -77,7 +77,7 @@ export class JobPlacer {
   }
 
   /** The last decision for a job. */
-  placementOf(id: string): Placement | undefined {
+  placementOf(id: string): JobPlacement | undefined {
     return this.#placements.get(id);
   }
 
@@ -94,7 +94,7 @@ export class JobPlacer {
     this.#meter.sample(market, supply, [...running, ...queue.slice(0, MAX_QUEUED)], nowS);
     const limits = new RunningLimits({ ...state, jobs }, supply, nowS);
     const candidates = [...running, ...queue].map((job) => this.#candidateOf(market, supply, limits, job, nowS));
-    const placements = new Map<string, Placement>();
+    const placements = new Map<string, JobPlacement>();
     for (const [fits, alike] of Map.groupBy(candidates, (each) => each.fits)) {
       const noFit = fits.length === 0 ? whyNoFit(market, requirementsOf(alike[0]!.job), nowS) : undefined;
       for (const each of alike) {
@@ -403,7 +403,7 @@ function headOf(candidates: readonly Candidate[]): Candidate[] {
 const unrented = (fits: readonly OfferFit[]): readonly OfferFit[] =>
   fits.every(({ machine }) => machine.islands > 0) ? fits : fits.filter(({ machine }) => machine.islands > 0);
 
-function placementOf({ fits, queued, health }: Candidate, decision: Decision, nowS: number): Placement {
+function placementOf({ fits, queued, health }: Candidate, decision: Decision, nowS: number): JobPlacement {
   const islands = decision.islands
     .map(({ machine: { id } }) => ({
       provider: id,

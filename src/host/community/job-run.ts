@@ -66,7 +66,7 @@ function lengthen(folder: string, steps: number): void {
   writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile({ ...job, stop: stopAfter(job, steps) }));
 }
 
-export function progressOf(source: RunSource, before: Progress): Progress {
+export function jobProgressOf(source: RunSource, before: Progress): Progress {
   const { state, standing, runStep, trainedStep, tokens, validationLoss, energy, endsAtS, islands, work } =
     source.now();
   const isWorking = islands.training > 0 || state === 'concluding';

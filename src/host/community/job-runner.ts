@@ -16,7 +16,7 @@ import { JobLog } from './job-log.ts';
 import { titleRun } from './job-names.ts';
 import { JobOrder, type OrderOptions } from './job-order.ts';
 import { failure, isOutage, type JobRecord, MAX_ATTEMPTS, type Outcome } from './job-record.ts';
-import { type HostedRun, type HostRuns, progressOf, resumeRun, submitRun } from './job-run.ts';
+import { type HostedRun, type HostRuns, jobProgressOf, resumeRun, submitRun } from './job-run.ts';
 import { settleJob } from './job-settlement.ts';
 import type { LogLevel } from './job-store.ts';
 import { comparisonFor } from './placement.ts';
@@ -220,7 +220,7 @@ export class JobRunner {
       needsStart: false,
       attempts: 0,
       startedAtS: startedAtS ?? Math.floor(Date.now() / 1000),
-      ...(needsStart && { progress: progressOf(source, progress) }),
+      ...(needsStart && { progress: jobProgressOf(source, progress) }),
     }));
     // A run that only awaits its last checks has no rental.
     source.live?.revoke(job.revokedInvitations ?? []);
@@ -286,7 +286,7 @@ export class JobRunner {
   async #report({ id }: JobRecord, source: RunSource): Promise<void> {
     const { coordinatorWh = 0, networkWh = 0 } = source.now().energy?.parts ?? {};
     await this.#services.store.update(id, ({ progress, overheadWh = 0 }) => ({
-      progress: progressOf(source, progress),
+      progress: jobProgressOf(source, progress),
       rolloutProviders: this.#orders.get(id)?.rolloutProviders,
       overheadWh: Math.max(overheadWh, coordinatorWh + networkWh),
     }));
@@ -316,7 +316,7 @@ export class JobRunner {
       outcome,
       needsStart: false,
       progress: {
-        ...(source === undefined ? progress : progressOf(source, progress)),
+        ...(source === undefined ? progress : jobProgressOf(source, progress)),
         hasModel,
         endsAtS: null,
         waiting: null,

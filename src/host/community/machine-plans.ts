@@ -9,7 +9,7 @@ import type { OfferTerms } from '../../market/core/model/terms.ts';
 import type { MachinePlan } from '../../market/server/schema.ts';
 import type { Fleet, Provided } from './fleet.ts';
 import { openLeasesOf } from './footprint-meter.ts';
-import type { Placement } from './placement.ts';
+import type { JobPlacement } from './placement.ts';
 
 /** For this long after a job without a deadline, machines keep asking for work regularly. */
 const RUSH_S = 3 * DAY_HOURS * HOUR_S;
@@ -22,7 +22,7 @@ export interface PlanRequest extends Pick<WakeRequest, 'decisions'> {
   readonly machines: readonly Provided[];
   readonly jobs: readonly QueuedJob[];
   /** By the job's account. */
-  readonly placements: ReadonlyMap<string, Placement>;
+  readonly placements: ReadonlyMap<string, JobPlacement>;
 }
 
 /** A slower GPU would spend too many of the hours that the job was to skip. */

@@ -8,7 +8,7 @@ import type { WaitingBasis } from './offer-signal.ts';
 
 /** What is stored about the scheduler's decisions for a job, and how they read. */
 
-export interface Placement {
+export interface JobPlacement {
   /** One entry per island. */
   readonly islands: readonly { readonly provider: string; readonly sinceS: number }[];
   /** A `Reason` of `placeJobs`, or why the job could not be placed at all. */
@@ -30,7 +30,7 @@ export interface Scheduling {
   readonly isParked?: boolean;
   /** Set if the job is scheduled by emissions. */
   readonly placeable?: Placeable;
-  readonly placement?: Placement | undefined;
+  readonly placement?: JobPlacement | undefined;
   readonly footprint?: Footprint;
   /** In reinforcement learning: the providers that have only rollout islands, and so can be replaced at any time. */
   readonly rolloutProviders?: readonly string[] | undefined;
@@ -52,14 +52,14 @@ export function comparisonFor(
     : comparisonOf(footprint, overheadWh, progress?.emissions);
 }
 
-export interface ForDeadline {
+export interface DeadlineScheduling {
   readonly placeable?: Placeable;
   /** Says how the job is run. */
   readonly notice?: string;
 }
 
 /** A deadline changes when and where a job trains, never what it trains. */
-export function forDeadline(placeable: Placeable | string, basis?: WaitingBasis): ForDeadline {
+export function deadlineSchedulingOf(placeable: Placeable | string, basis?: WaitingBasis): DeadlineScheduling {
   if (typeof placeable === 'string')
     return { notice: `The job starts as soon as it can, and is not scheduled by emissions: ${placeable}.` };
   const { minIslands, maxIslands, handsOver } = placeable;

@@ -10,7 +10,7 @@ import { quoteEmissions } from './deadline-quote.ts';
 import { type JobRecord, NO_PROGRESS } from './job-record.ts';
 import { checkedDeadline, DEFAULT_DEADLINE_S, RESPONSE_MS } from './jobs.ts';
 import { waitingBasisOf } from './offer-signal.ts';
-import { type ForDeadline, forDeadline } from './placement.ts';
+import { type DeadlineScheduling, deadlineSchedulingOf } from './placement.ts';
 import { requirementsOf } from './queue.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { Services } from './services.ts';
@@ -69,7 +69,7 @@ export class Quotes {
     const prospect = await this.#market.look((market) => this.#scheduler.placer.forecast(market, queued, ids, nowS));
     const { fits, jobsAhead } = prospect;
     const waitsFor = waitingBasisOf(fits.map(({ machine }) => machine.offer));
-    const { notice }: ForDeadline = deadlineS === undefined ? {} : forDeadline(plan.placeable!, waitsFor);
+    const { notice }: DeadlineScheduling = deadlineS === undefined ? {} : deadlineSchedulingOf(plan.placeable!, waitsFor);
     const { forecast, figures } = quoteEmissions(prospect, plan.tokens, waitsFor, limits, deadlineS, nowS);
     const islands = forecast?.islands ?? plan.order.islands;
     const costMicro = this.#isFree ? 0 : (forecast?.costMicro ?? null);

@@ -18,7 +18,7 @@ import {
   type Outcome,
   statusOf,
 } from './job-record.ts';
-import { comparisonFor, forDeadline } from './placement.ts';
+import { comparisonFor, deadlineSchedulingOf } from './placement.ts';
 import { loadPlacerMemory, savePlacerMemory } from './placer-memory.ts';
 import type { QueueState } from './queue.ts';
 import type { Services } from './services.ts';
@@ -199,7 +199,7 @@ export class Scheduler {
       // The tenant may have cancelled and deleted the job meanwhile.
       if (await this.#hasLeftValidation(id)) return;
       const notice =
-        job.hasDeadline === true && typeof plan.placeable === 'string' ? [forDeadline(plan.placeable).notice!] : [];
+        job.hasDeadline === true && typeof plan.placeable === 'string' ? [deadlineSchedulingOf(plan.placeable).notice!] : [];
       for (const each of [...notices, ...notice]) await store.log(id, 'info', each);
       await store.log(id, 'info', 'The job is queued.');
       await store.update(id, ({ stage }) =>
@@ -270,7 +270,7 @@ export class Scheduler {
     }
     // Without `sharing`, the run was planned without the hand-over that moves need.
     if (!hasDeadline || job.placeable || typeof plan!.placeable !== 'object' || plan!.sharing === undefined) return job;
-    const { notice, ...scheduled } = forDeadline(plan!.placeable);
+    const { notice, ...scheduled } = deadlineSchedulingOf(plan!.placeable);
     await store.log(id, 'info', notice!);
     return store.update(id, () => ({ ...scheduled, ...(startedAtS !== null && { wasExtended: true }) }));
   }

@@ -8,15 +8,15 @@ import { hoursOfJob, hoursText, missedHoursText, missesAllWindows, rangeAt } fro
 import type { OfferFit } from './fleet.ts';
 import type { JobHealth } from './fleet-health.ts';
 import type { JobRecord } from './job-record.ts';
-import type { Placement } from './placement.ts';
+import type { JobPlacement } from './placement.ts';
 
-export const waiting = (reason: string, what: string, nextS: number | null = null): Placement => ({
+export const waiting = (reason: string, what: string, nextS: number | null = null): JobPlacement => ({
   ...{ islands: [], reason, what },
   nextS: Number.isFinite(nextS) ? nextS : null,
 });
 
 /** Which requirements exclude the offers, at any time of day. */
-export function whyNoFit(market: Market, wants: OrderRequirements, nowS: number): Placement {
+export function whyNoFit(market: Market, wants: OrderRequirements, nowS: number): JobPlacement {
   const screening = screenAll(market, { ...wants, hours: { fromS: nowS, untilS: Number.MAX_SAFE_INTEGER } }, nowS);
   const held = [...market.heldOffers.entries()].length;
   const unapproved = held === 0 ? '' : ` It cannot use ${count(held, 'machine')} without the operator's approval.`;
@@ -38,7 +38,7 @@ export interface Candidate {
 }
 
 /** Why a job that fits some machine could not train now even if it were the only one. */
-export function whyNotReady({ job, fits, queued, health }: Candidate, nowS: number): Placement | undefined {
+export function whyNotReady({ job, fits, queued, health }: Candidate, nowS: number): JobPlacement | undefined {
   if (missesAllWindows(job, fits, nowS)) return waiting('nobody-fits', missedHoursText(job));
   const { fromS } = rangeAt(hoursOfJob(job, nowS), nowS)!;
   if (fromS > nowS) return waiting('hours', `The job waits for its hours, ${hoursText(job)}.`, fromS);

@@ -16,7 +16,7 @@ import { sendTensors } from './tensor-transfer.ts';
 /** How the weights can be held, most precise first. */
 const STORAGES = ['stored', 'bfloat16', 'int8', 'nf4'] as const;
 
-export interface Placement {
+export interface InferencePlacement {
   readonly deviceName: string;
   readonly storage: (typeof STORAGES)[number];
   /** The layers that are read from a file at each use; absent if all are in memory. */
@@ -30,7 +30,7 @@ export interface PyTorchInferenceOptions {
   /** Decode in float32 also on a GPU. Likelihoods are always computed in float32. */
   readonly isExact: boolean;
   /** The first of these that fits in memory is used. Default: all. */
-  readonly storages?: readonly Placement['storage'][];
+  readonly storages?: readonly InferencePlacement['storage'][];
   /** Where layers that do not fit in memory are kept, in the last of `storages`. Without it, all must fit. */
   readonly streamFolder?: string;
   /** Called for each piece of the weights that is loaded. */
@@ -42,11 +42,11 @@ const BATCH_TOKENS = 2_048;
 
 /** Inference in a PyTorch process (python/src/heliotrope/engine/inference.py), on one device. */
 export class PyTorchInference implements InferenceEngine {
-  readonly placement: Placement;
+  readonly placement: InferencePlacement;
   readonly #channel: EngineChannel;
   readonly #contextLength: number;
 
-  private constructor(channel: EngineChannel, contextLength: number, placement: Placement) {
+  private constructor(channel: EngineChannel, contextLength: number, placement: InferencePlacement) {
     this.placement = placement;
     this.#channel = channel;
     this.#contextLength = contextLength;
@@ -89,7 +89,7 @@ export class PyTorchInference implements InferenceEngine {
         threads,
         isExact,
       });
-      const placement = header.placement as Placement;
+      const placement = header.placement as InferencePlacement;
       const file = placement.storage === 'bfloat16' ? layOutSafetensors(sources(frozen, in16Bits)) : stored;
       let reply = await channel.request({ op: 'load' });
       while (reply.header.read !== undefined) {

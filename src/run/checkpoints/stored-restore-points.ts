@@ -1,5 +1,5 @@
 import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
-import { progressOf, returnedTo, type TrainingProgress } from '../../coordinator/core/rollback.ts';
+import { trainingProgressOf, returnedTo, type TrainingProgress } from '../../coordinator/core/rollback.ts';
 import type { RollbackRecord } from '../../coordinator/core/rollback-state.ts';
 import { progressAtBest, returnedFromSpike } from '../../coordinator/core/spike-recovery.ts';
 import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
@@ -107,7 +107,7 @@ export class StoredRestorePoints implements RestorePoints {
     const { store, blobs, aggregation } = this.#options;
     const twin = this.#newest?.merges === state.merges ? await store.restorePoint(this.#newest.id) : undefined;
     await store.saveRestorePoint(id, {
-      progress: progressOf(state),
+      progress: trainingProgressOf(state),
       blobs: twin?.blobs ?? (await saveCheckpoint(blobs, aggregation)),
       best: await store.pinned('best'),
       optimizer: await store.pinned('optimizer'),

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import type { Event } from '../../../src/coordinator/core/events.ts';
 import { entriesOf } from '../../../src/coordinator/core/persistent-map.ts';
 import { initialState } from '../../../src/coordinator/core/phases.ts';
-import { progressOf } from '../../../src/coordinator/core/rollback.ts';
+import { trainingProgressOf } from '../../../src/coordinator/core/rollback.ts';
 import { islandOf } from '../../../src/coordinator/core/roster.ts';
 import { recover } from '../../../src/coordinator/recovery.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
@@ -43,7 +43,7 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
       blobs: { parameters: `best-${merges}` },
     });
     const point = (merges: number) => ({
-      progress: progressOf(at(merges)),
+      progress: trainingProgressOf(at(merges)),
       blobs: { parameters: `weights-${merges}` },
       best: best(merges),
       optimizer: undefined,

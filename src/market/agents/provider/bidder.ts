@@ -35,9 +35,9 @@ interface Attempts {
 /** Decides on which orders a provider bids, and at what price. */
 export class Bidder {
   readonly #options: BidderOptions;
-  /** By call for bids. */
+  /** This provider's bids, for backoff. The key is {@link callOf} of the order. */
   readonly #bids = new Map<string, Attempts>();
-  /** By run. */
+  /** Leases that failed on this machine, for backoff. The key is the run's ID. */
   readonly #failures = new Map<string, Attempts>();
 
   constructor(options: BidderOptions) {

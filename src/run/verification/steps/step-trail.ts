@@ -74,8 +74,9 @@ export class StepTrail {
   #mayInheritCodecState: boolean;
 
   /**
-   * @param mayInherit whether the island took part before the host restarted, which forgets the chain
-   * @param roundSteps its {@link roundSteps} at that time; unknown after a crash
+   * @param mayInherit whether the island may be in a round that began before the host restarted. The host keeps the
+   *   round's commitments only in memory, so it cannot check the earlier steps.
+   * @param roundSteps the island's {@link roundSteps} when the host stopped; unknown after a crash
    */
   constructor(limits: TrailLimits, mayInherit: boolean, roundSteps = Number.POSITIVE_INFINITY) {
     this.#limits = limits;

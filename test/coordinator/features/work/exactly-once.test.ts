@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { progressOf } from '../../../../src/coordinator/core/rollback.ts';
+import { trainingProgressOf } from '../../../../src/coordinator/core/rollback.ts';
 import { returnedFromSpike } from '../../../../src/coordinator/core/spike-recovery.ts';
 import type { RunSettings } from '../../../../src/coordinator/core/state.ts';
 import { trainedWorkOf } from '../../../../src/coordinator/core/trained-work.ts';
@@ -115,7 +115,7 @@ describe('with crashes, pauses, late joins and restarts, each record is merged o
         while (counter.merged.length < batches || !world.isSettled) world.run(world.nowMs + 10);
       };
       runTo(50);
-      const [point, kept] = [JSON.parse(JSON.stringify(progressOf(world.state))), [...counter.merged]];
+      const [point, kept] = [JSON.parse(JSON.stringify(trainingProgressOf(world.state))), [...counter.merged]];
       runTo(200);
       world.rollBack(point);
       counter.merged = kept;
@@ -132,7 +132,7 @@ it.each(['overlap', 'hand-over'])('a run trains its planned steps without the ba
       while (counter.merged.length < batches || !world.isSettled) world.run(world.nowMs + 10);
     };
     runTo(50);
-    const [point, kept] = [progressOf(world.state), counter.merged.length];
+    const [point, kept] = [trainingProgressOf(world.state), counter.merged.length];
     runTo(200);
     const suspect = counter.merged.length - kept;
     world.rollBack(point, returnedFromSpike(world.options.settings, world.state, point));

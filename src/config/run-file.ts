@@ -1,6 +1,6 @@
 import path from 'node:path';
 import { stringify } from 'yaml';
-import {ListForScalarError, parseYaml } from '../formats/yaml-document.ts';
+import { ListForScalarError, parseYaml } from '../formats/yaml-document.ts';
 import { placeOfModel, resolveModelName } from '../hub/model.ts';
 import { isLanguage, type LanguageConfig } from '../ml/models/model.ts';
 import { AVERAGINGS } from '../outer/average.ts';
@@ -152,8 +152,7 @@ function refuseSweep(document: unknown, file: string): unknown {
 }
 
 function withSweepHint(error: unknown): unknown {
-  if (!(error instanceof ListForScalarError))
-    return error;
+  if (!(error instanceof ListForScalarError)) return error;
   return new HelioError(
     error.code,
     error.what,

@@ -69,7 +69,11 @@ export function uploadTarget(name: string, environment: NodeJS.ProcessEnv): Uplo
   const url = URL.parse(hubUrl);
   const isLoopback = url?.protocol === 'http:' && ['localhost', '127.0.0.1', '[::1]'].includes(url.hostname);
   if (url?.protocol !== 'https:' && !isLoopback)
-    throw new HubTokenError('HELIO-1006', `HF_ENDPOINT ${hubUrl} is not an https:// URL.`, 'Correct it: the upload sends your token there.');
+    throw new HubTokenError(
+      'HELIO-1006',
+      `HF_ENDPOINT ${hubUrl} is not an https:// URL.`,
+      'Correct it: the upload sends your token there.',
+    );
   const accessToken = tokenOf(environment)?.value;
   if (accessToken?.startsWith('hf_') !== true)
     throw new HubTokenError(
@@ -131,10 +135,11 @@ function uploadFailure({ repo }: UploadTarget, error: unknown, status: number | 
   const what = `The upload to ${repo} failed: ${why}.`;
   if (status === 401 || status === 403)
     return new HubTokenError('HELIO-3008', what, `${LOG_IN} Check that you may write to ${repo.split('/')[0]}.`);
-  const remedy = status === undefined
-        ? 'Check the connection, HTTPS_PROXY and HF_ENDPOINT, and run the command again.'
-        : status < 500 && status !== 408 && status !== 429
-          ? 'The Hub refused the request: correct what it names, and run the command again.'
-          : 'Run the command again later; large files that have arrived are not sent again.';
+  const remedy =
+    status === undefined
+      ? 'Check the connection, HTTPS_PROXY and HF_ENDPOINT, and run the command again.'
+      : status < 500 && status !== 408 && status !== 429
+        ? 'The Hub refused the request: correct what it names, and run the command again.'
+        : 'Run the command again later; large files that have arrived are not sent again.';
   return new HelioError('HELIO-3008', what, remedy);
 }

@@ -7,9 +7,9 @@ import { hostDiskBytes, hostMemoryBytes } from './host-size.ts';
 import { clusterLoss, type Gap, gapOf, tokensFor } from './loss.ts';
 import {
   batchTokens,
+  type DeviceLayout,
   flopPerToken,
   type ModelSize,
-  type DeviceLayout,
   placementOf,
   trainedParameters,
 } from './model-size.ts';

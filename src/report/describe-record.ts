@@ -1,4 +1,5 @@
 import { sourceLossesText } from '../api-schemas/source-text.ts';
+import { RESTORED } from '../coordinator/core/events.ts';
 import type { ScheduleRecord } from '../coordinator/core/schedule-state.ts';
 import type { CodeTried } from '../net/lan/opaque-server.ts';
 import { epsilonText } from '../privacy/ledger/totals.ts';
@@ -10,7 +11,6 @@ import { sanitized } from '../util/terminal-text.ts';
 import { describeLimitedLoss } from './model-quality.ts';
 import type { LiveRecord } from './records.ts';
 import { describeRlRecord } from './rl-text.ts';
-import { RESTORED } from '../coordinator/core/events.ts';
 
 /** One log sentence for a record; undefined if only charts use it. Sanitized, as it quotes untrusted island text. */
 export function describeRecord(record: LiveRecord): string | undefined {
@@ -27,8 +27,7 @@ function sentenceOf(record: LiveRecord): string | undefined {
       if (record.reason === 'ready') return `${record.island} is ready`;
       if (record.reason === 'back') return `${record.island} is rejoining`;
       // These reasons are values of the released record format, which stored logs and `serve --jsonl` contain.
-      if (record.reason.startsWith(RESTORED))
-        return `${record.island} ${record.reason.replace(' ', ' checkpoint ')}`;
+      if (record.reason.startsWith(RESTORED)) return `${record.island} ${record.reason.replace(' ', ' checkpoint ')}`;
       if (record.reason === LEFT_AFTER_REVIEW) return `${record.island} has reviewed the run, and has not joined yet`;
       return `${record.island} is ${record.status}${record.reason === 'new' ? '' : `: ${record.reason}`}`;
     case 'examples':

@@ -54,7 +54,11 @@ export function saveCandidate(tx: Transition): void {
   if (interval === undefined || evaluation === null) return;
   if (merges - (watchOf(tx).savedMerges ?? 0) < interval) return;
   change(tx, { savedMerges: merges });
-  tx.effect({ kind: 'save-candidate', merges, ...(divergence?.maxRollbacks && { progress: trainingProgressOf(tx.state) }) });
+  tx.effect({
+    kind: 'save-candidate',
+    merges,
+    ...(divergence?.maxRollbacks && { progress: trainingProgressOf(tx.state) }),
+  });
 }
 
 /** Whether most evaluators have reported a loss that is not finite or too large, so that asking more is futile. */

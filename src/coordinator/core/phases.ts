@@ -4,6 +4,7 @@ import { beginCheckpoint, waitsForIslands } from './checkpoint.ts';
 import { startingAt, UNKNOWN_PACE } from './claims.ts';
 import { describeDivergence } from './divergence.ts';
 import { advanceEvaluation, beginEvaluation, overtakeEvaluation, wakeEvaluation } from './evaluation.ts';
+import { RESTORED } from './events.ts';
 import { isResumedAfterStop, isStillWaiting } from './gathering.ts';
 import { isCheckpointDue, isValidationDue, noteBeginning, noteCheckpointTime } from './intervals.ts';
 import { connectedIslands } from './membership.ts';
@@ -27,7 +28,6 @@ import {
 import { NEVER_MS, type Transition } from './transition.ts';
 import { reportExamples } from './weights.ts';
 import { newWork } from './work-ledger.ts';
-import { RESTORED } from './events.ts';
 
 /**
  * The phases of a run: gathering → measuring (initial validation) → training ⇄ paused → concluding → finished.

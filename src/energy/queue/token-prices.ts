@@ -5,11 +5,11 @@ import {
   BASE_G_PER_KWH,
   cleanerSpeeds,
   type Fit,
+  integrateHourlyRate,
   isHeld,
   isSuspect,
   type Machine,
   type QueuedJob,
-  integrateHourlyRate,
 } from './supply.ts';
 import type { Tuning } from './tuning.ts';
 

@@ -3,7 +3,7 @@ import { MAX_DEADLINE_S } from '../../api-schemas/community.ts';
 import { networkEnergy, SUSTAINABLE_WEB_DESIGN } from '../../energy/accounting/index.ts';
 import { HOUR_S, meanRate, OUTLOOK_HOURS } from '../../energy/queue/outlook.ts';
 import { TUNING } from '../../energy/queue/place-jobs.ts';
-import { kWhPerToken, integrateHourlyRate } from '../../energy/queue/supply.ts';
+import { integrateHourlyRate, kWhPerToken } from '../../energy/queue/supply.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 import type { Placeable } from '../new-run/placeable.ts';
 import type { OfferFit } from './fleet.ts';
@@ -78,8 +78,7 @@ export function quoteEmissions(
     });
   const forecast = rows.find(({ byS }) => byS === deadlineS)?.plan ?? soonest;
   const isMarginal =
-    first.machine.isMarginal &&
-    [forecast, ...rows.map(({ plan }) => plan)].every((plan) => plan?.isMarginal !== false);
+    first.machine.isMarginal && [forecast, ...rows.map(({ plan }) => plan)].every((plan) => plan?.isMarginal !== false);
   const gramsOf = (plan: Forecast): number => (isMarginal ? plan.gCO2e : plan.attributionalG);
   return {
     forecast,

@@ -69,7 +69,8 @@ export class Quotes {
     const prospect = await this.#market.look((market) => this.#scheduler.placer.forecast(market, queued, ids, nowS));
     const { fits, jobsAhead } = prospect;
     const waitsFor = waitingBasisOf(fits.map(({ machine }) => machine.offer));
-    const { notice }: DeadlineScheduling = deadlineS === undefined ? {} : deadlineSchedulingOf(plan.placeable!, waitsFor);
+    const { notice }: DeadlineScheduling =
+      deadlineS === undefined ? {} : deadlineSchedulingOf(plan.placeable!, waitsFor);
     const { forecast, figures } = quoteEmissions(prospect, plan.tokens, waitsFor, limits, deadlineS, nowS);
     const islands = forecast?.islands ?? plan.order.islands;
     const costMicro = this.#isFree ? 0 : (forecast?.costMicro ?? null);

@@ -199,7 +199,9 @@ export class Scheduler {
       // The tenant may have cancelled and deleted the job meanwhile.
       if (await this.#hasLeftValidation(id)) return;
       const notice =
-        job.hasDeadline === true && typeof plan.placeable === 'string' ? [deadlineSchedulingOf(plan.placeable).notice!] : [];
+        job.hasDeadline === true && typeof plan.placeable === 'string'
+          ? [deadlineSchedulingOf(plan.placeable).notice!]
+          : [];
       for (const each of [...notices, ...notice]) await store.log(id, 'info', each);
       await store.log(id, 'info', 'The job is queued.');
       await store.update(id, ({ stage }) =>

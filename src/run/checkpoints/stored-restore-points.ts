@@ -1,5 +1,5 @@
 import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
-import { trainingProgressOf, returnedTo, type TrainingProgress } from '../../coordinator/core/rollback.ts';
+import { returnedTo, type TrainingProgress, trainingProgressOf } from '../../coordinator/core/rollback.ts';
 import type { RollbackRecord } from '../../coordinator/core/rollback-state.ts';
 import { progressAtBest, returnedFromSpike } from '../../coordinator/core/spike-recovery.ts';
 import type { RunSettings, RunState } from '../../coordinator/core/state.ts';

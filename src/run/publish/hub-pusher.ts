@@ -4,7 +4,7 @@ import { statSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
-import {HubTokenError, uploadTarget } from '../../hub/upload.ts';
+import { HubTokenError, uploadTarget } from '../../hub/upload.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Summary } from '../../report/summary.ts';
 import { inBackgroundProcess } from '../../util/background-process.ts';
@@ -106,7 +106,8 @@ export class HubPusher {
     if (signal.aborted) return;
     const delayMs = Math.min(MAX_RETRY_MS, this.#pollMs * 2 ** (failures - 1));
     // Other remedies tell the user of `export --push` to repeat the command.
-    const why = error instanceof HelioError ? `${error.what} ${error instanceof HubTokenError ? error.remedy : ''}` : error;
+    const why =
+      error instanceof HelioError ? `${error.what} ${error instanceof HubTokenError ? error.remedy : ''}` : error;
     this.#options.say(`The push to the Hub is repeated in ${duration(delayMs / 1000)}: ${String(why).trim()}`);
     await pause(delayMs, signal);
   }

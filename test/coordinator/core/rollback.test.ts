@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { has } from '../../../src/coordinator/core/persistent-map.ts';
 import { initialState } from '../../../src/coordinator/core/phases.ts';
-import { isDiscarded, trainingProgressOf, returnedTo } from '../../../src/coordinator/core/rollback.ts';
+import { isDiscarded, returnedTo, trainingProgressOf } from '../../../src/coordinator/core/rollback.ts';
 import { settingsFor } from '../world.ts';
 import { Driver } from './driver.ts';
 
@@ -14,7 +14,12 @@ function training(outer: Parameters<typeof settingsFor>[0] = {}): Driver {
 }
 
 function rollBack(driver: Driver): void {
-  driver.state = returnedTo(driver.settings, driver.state, trainingProgressOf(initialState(driver.settings)), 'false work');
+  driver.state = returnedTo(
+    driver.settings,
+    driver.state,
+    trainingProgressOf(initialState(driver.settings)),
+    'false work',
+  );
   driver.take({ kind: 'recovered', trainedMs: 0 });
 }
 
@@ -41,7 +46,12 @@ it('makes an island download the weights after a rollback, even in a run that ac
 
 it('knows which models a rollback has discarded', () => {
   const { settings, state } = training();
-  const after = returnedTo(settings, { ...state, merges: 4 }, trainingProgressOf({ ...state, merges: 2 }), 'false work');
+  const after = returnedTo(
+    settings,
+    { ...state, merges: 4 },
+    trainingProgressOf({ ...state, merges: 2 }),
+    'false work',
+  );
   expect([2, 3, 4, 5].filter((merges) => isDiscarded(after, merges))).toEqual([3, 4]);
 });
 

@@ -48,7 +48,7 @@ export interface Verdict {
   readonly why?: string;
   /** The tokens that were recomputed. */
   readonly tokens?: number;
-  /** The distance between the island's gradient and the recomputed one, as a share, capped at 1. */
+  /** The relative L2 error of the island's gradient (see `gradientDistance`), capped at 1. */
   readonly distance?: number;
   /** See `GradientJudgement`. */
   readonly roundingShare?: number | undefined;

@@ -105,8 +105,9 @@ describe('a damaged file', () => {
       ]),
     );
     await expect(json(['status', 'finished'])).rejects.toThrow('summary.json is damaged');
-    const { child } = warm(['train', '--resume', 'finished']);
-    expect(await new Promise((resolve) => child.once('exit', resolve))).toBe(0);
+    const resumed = warm(['train', '--resume', 'finished']);
+    await resumed.done;
+    expect(resumed.stderr()).toContain('summary.json is damaged: it is not JSON. It is written again');
     expect(readStoredSummary(at('runs/finished'))).toMatchObject({ status: 'finished', steps });
   });
 });

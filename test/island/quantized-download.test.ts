@@ -172,6 +172,8 @@ it('is discarded if the bytes do not have the hash of the original', async () =>
 it.each([
   ['a changed bit', (file: string) => damage(file, statSync(file).size - 5)],
   ['a lost end', (file: string) => truncateSync(file, statSync(file).size - 5)],
+  ["a changed tensor's name", (file: string) => damage(file, readFileSync(file).indexOf('"norm"') + 1)],
+  ['a changed format', (file: string) => damage(file, readFileSync(file).indexOf('"nf4"') + 1)],
 ])('is downloaded again after %s', async (_, harm) => {
   await join();
   harm(cache.list()[0]!.file);

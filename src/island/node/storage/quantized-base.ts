@@ -14,7 +14,7 @@ import { orUndefined } from '../../../util/attempt.ts';
 /**
  * The file of a quantized base, which `models/base_file.py` reads. It is safetensors: a quantized tensor NAME has its
  * codes, NAME:scales has its scales, and other tensors are copied. The metadata has the format, the content hash of
- * the original, and a CRC-32 of each tensor, because that hash cannot be computed from this file.
+ * the original, and a CRC-32 of each tensor and of the layout, because that hash cannot be computed from this file.
  */
 
 const READ_BYTES = 2 ** 23;
@@ -84,6 +84,12 @@ const layoutOf = (header: Uint8Array, length: number): Safetensors =>
 const checksumText = (checksums: readonly number[]): string =>
   checksums.map((each) => each.toString(16).padStart(8, '0')).join('');
 
+/** Covers what decides how the bytes are read: the format, and each tensor's name, type and shape. */
+const layoutChecksum = (format: string | undefined, tensors: ReadonlyMap<string, TensorSource>): string => {
+  const rows = [...tensors].map(([name, each]) => [name, inStoredPrecision(each).stored?.type ?? 'F32', each.shape]);
+  return checksumText([crc32(JSON.stringify([format, rows.map(String).sort()]))]);
+};
+
 /** Converts the bytes of a base, in order, into writes to the quantized file. It holds at most one row. */
 export class BaseQuantizer {
   /** Of the quantized file. */
@@ -139,7 +145,8 @@ export class BaseQuantizer {
   }
 
   #layout(original: string, checksums: readonly number[]): { readonly header: Uint8Array; readonly length: number } {
-    const metadata = { format: 'pt', quantization: this.#format, original, checksums: checksumText(checksums) };
+    const sums = { checksums: checksumText(checksums), layout: layoutChecksum(this.#format, this.#tensors) };
+    const metadata = { format: 'pt', quantization: this.#format, original, ...sums };
     const file = layOutSafetensors(this.#tensors, metadata);
     return { header: file.subarray(0, headerLengthOf(file.subarray(0, 8))), length: file.length };
   }
@@ -221,6 +228,7 @@ export async function isQuantizedFrom(file: string, hash: string, signal: AbortS
   const opened = orUndefined(() => openSafetensors(file));
   try {
     if (opened?.metadata.original !== hash) return false;
+    if (opened.metadata.layout !== layoutChecksum(opened.metadata.quantization, opened.tensors)) return false;
     const checksums: number[] = [];
     for (const tensor of opened.tensors.values()) {
       const read: ReadBytes =

@@ -214,12 +214,18 @@ const BOUNDS = { '>=': 'at least', '>': 'more than', '<=': 'at most', '<': 'less
 const WITHOUT_UNIT = 'it must be a plain number, in the unit that the key or its reference names';
 const hasUnit = (value: unknown): boolean => typeof value === 'string' && /^[\d.]+\s*°?[a-z/]+$/i.test(value);
 
+/** Messages reach logs, so they quote no credential, and no URL with a user, a query or a fragment. */
+const mayBeSecret = (key: Fault['key'], value: unknown): boolean =>
+  /^(token|password|clientSecret)$/.test(String(key.at(-1))) ||
+  /\bhttps?:\/\/(?:[^\s/]*@|\S*[?#]\S*=)/i.test(String(value));
+
 /** One sentence without a final period. @param value the offending value, if it is a scalar */
 export function describeFault({ key, issue }: Fault, value?: unknown): string {
   const name = key.join('.') || 'the file';
   if (issue.code === 'unrecognized_keys') return `unknown key ${name}`;
   if (isMissing(issue)) return `${name} is missing`;
-  const shown = value === undefined ? '' : ` is ${typeof value === 'number' ? value : JSON.stringify(value)}`;
+  const isHidden = value === undefined || mayBeSecret(key, value);
+  const shown = isHidden ? '' : ` is ${typeof value === 'number' ? value : JSON.stringify(value)}`;
   const message = issue.message
     .replace(/^Invalid [a-z ]+[:.] [Ee]xpected/, 'expected')
     .replace(/^Too/, 'too')

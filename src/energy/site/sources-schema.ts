@@ -21,7 +21,7 @@ const seed = z
   .default(1)
   .describe('Random seed. Another seed gives another series with the same statistics.');
 export const baseUrl = z
-  .url({ protocol: /^https?$/ })
+  .url({ protocol: /^https?$/, abort: true, error: 'it must be a URL that begins with https:// or http://' })
   .max(300)
   .refine((text) => {
     const { username, password, search, hash } = new URL(text);

@@ -1,5 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { z } from 'zod';
+import { decodeText } from '../../formats/text-encoding.ts';
+import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { HOUR_MS } from '../series.ts';
 import type { IntensityConfig } from '../site/sources-schema.ts';
@@ -31,40 +33,72 @@ export function parseResponse<T>(name: string, schema: z.ZodType<T>, answer: unk
   );
 }
 
-/** Reads a secret from an environment variable or a file. Throws HELIO-6203 if it is missing. */
+/** A token is sent as it is, in a header or a query. A password is encoded first. */
+const SECRET_FORMS = {
+  token: { pattern: /^[\x21-\x7e]{1,4096}$/, fault: 'has a space or a character that is not ASCII' },
+  password: { pattern: /^\P{Cc}{1,4096}$/u, fault: 'has a control character' },
+} as const;
+
+/** The first line that is not blank. Windows PowerShell writes UTF-16. */
+const firstLineOf = (file: string): string | undefined =>
+  orUndefined(
+    () =>
+      decodeText(readFileSync(file), { name: file, code: 'HELIO-6203' })
+        .text.trim()
+        .split(/[\r\n]/, 1)[0],
+  );
+
+/** Reads a secret from an environment variable or a file. Throws HELIO-6203 if it is missing or malformed. */
 export function secret(
   from: { env?: string | undefined; file?: string | undefined },
   deps: Pick<SourceDeps, 'env'>,
   key = 'token',
+  form: keyof typeof SECRET_FORMS = 'token',
 ): string {
-  let found = from.env === undefined ? undefined : deps.env[from.env];
-  if (found === undefined && from.file !== undefined)
-    try {
-      found = readFileSync(from.file, 'utf8').split(/\r?\n/, 1)[0];
-    } catch {
-      found = undefined;
-    }
-  const token = found?.trim();
-  if (token !== undefined && /^[\x21-\x7e]{1,4096}$/.test(token)) return token;
-  const where = [from.env === undefined ? [] : `the variable ${from.env}`, from.file ?? []].flat().join(' nor ');
+  const { env, file } = from;
+  const inVariable = env === undefined ? undefined : deps.env[env];
+  const token = (inVariable ?? (file === undefined ? undefined : firstLineOf(file)))?.trim();
+  const { pattern, fault } = SECRET_FORMS[form];
+  if (token && pattern.test(token)) return token;
+  if (token)
+    throw new HelioError(
+      'HELIO-6203',
+      `The ${key} in ${inVariable === undefined ? file : `the variable ${env}`} ${fault}, or is too long.`,
+      'Store only the secret there, without a label or a comment.',
+    );
+  // Any other text under `env` may be the secret itself, which must not reach a log.
+  const isName = inVariable !== undefined || /^[A-Z_][A-Z0-9_]*$/.test(env ?? '');
+  const variable = isName ? `the variable ${env}` : 'the variable that `env` names';
+  const where = [env === undefined ? [] : variable, file ?? []].flat().join(' nor ');
   throw new HelioError(
     'HELIO-6203',
     where === '' ? 'A token is needed, and neither env nor file is given.' : `There is no ${key} in ${where}.`,
-    `Set it, or name another under \`${key}\`.`,
+    env === undefined || isName
+      ? `Set it, or name another under \`${key}\`.`
+      : 'Set that variable. `env` takes its name without $, such as GRID_TOKEN, and not the secret itself.',
   );
 }
 
-/** Rejects a response that ends before the requested range. */
+/** No service publishes only values that begin later than this. */
+const MAX_LEAD_MS = 24 * HOUR_MS;
+
+/** Rejects a response that has no values, ends before the requested range, or begins long after now. */
 export function checkNotStale(name: string, points: Points, fromMs: number, nowMs: number): void {
-  const last = points.points.reduce(
-    (most, [atMs, value]) => (Number.isNaN(value) ? most : Math.max(most, atMs + points.stepMs)),
-    Number.NEGATIVE_INFINITY,
-  );
-  if (last + (points.latest === undefined ? 0 : HOLD_MS) > fromMs) return;
-  const until = Number.isFinite(last) ? `ends at ${iso(last)}` : 'is empty';
+  const times = points.points.flatMap(([atMs, value]) => (Number.isNaN(value) ? [] : [atMs]));
+  if (times.length === 0)
+    throw new NoAnswer(
+      'HELIO-6202',
+      `${name}: the response is stale: it is empty, or has no valid value.`,
+      'The service may be having an outage. The request is retried later.',
+    );
+  const first = times.reduce((a, b) => Math.min(a, b));
+  const last = times.reduce((a, b) => Math.max(a, b)) + points.stepMs;
+  const isEarly = first > Math.max(fromMs, nowMs) + MAX_LEAD_MS;
+  if (!isEarly && last + (points.latest === undefined ? 0 : HOLD_MS) > fromMs) return;
+  const fault = isEarly ? `begins at ${iso(first)}` : `is stale: it ends at ${iso(last)}`;
   throw new NoAnswer(
     'HELIO-6202',
-    `${name}: the response is stale: it ${until}, but the local time is ${iso(nowMs)}.`,
+    `${name}: the response ${fault}, but the local time is ${iso(nowMs)}.`,
     'Check the system clock. The request is retried later.',
   );
 }
@@ -242,7 +276,7 @@ function wattTimeSession(
   const get = (path: string, authorization: string): Promise<unknown> =>
     fetchJson(name, serviceUrl(baseUrl, path), { headers: { authorization }, timeoutMs, nowMs: deps.nowMs });
   const logIn = async (): Promise<string> => {
-    const pair = Buffer.from(`${user}:${secret(password, deps)}`).toString('base64');
+    const pair = Buffer.from(`${user}:${secret(password, deps, 'token', 'password')}`).toString('base64');
     return parseResponse(name, wtLogin, await get('/login', `Basic ${pair}`)).token;
   };
   let token: string | undefined;

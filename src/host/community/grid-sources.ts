@@ -48,8 +48,8 @@ const EXAMPLE = 'sources: [{ kind: watttime, user: NAME, token: { env: WATTTIME_
 export function readGridSources(file: string, exposed: readonly string[], env: SourceDeps['env']): GridSource[] {
   const code = 'HELIO-6203';
   const text = readSource(file, { code, what: 'file of grid sources', where: `Example: ${EXAMPLE}` });
-  // The parser's own message would quote the value.
-  if (/\btoken["']?[ \t]*:[ \t]*[^\s{#]/.test(text))
+  // The parser's own message could quote the key, for example as an unknown alias.
+  if (/\btoken["']?[ \t]*:[ \t]*[^\s{#]/.test(text.replace(/(^|\s)#.*/g, '')))
     throw new HelioError(
       code,
       `${file}: \`token\` must name where the key is, and not contain the key.`,
@@ -69,7 +69,7 @@ export function readGridSources(file: string, exposed: readonly string[], env: S
         'Move the key to another folder, or pass it in an environment variable.',
       );
     const token = { ...source.token, file: keyFile };
-    secret(token, { env });
+    secret(token, { env }, 'token', source.kind === 'watttime' ? 'password' : 'token');
     return { ...source, token };
   });
 }

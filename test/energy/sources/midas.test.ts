@@ -103,6 +103,8 @@ it.each([
   ['another region', midasResponse('SCE', NOW, () => 1), /MOER-SCE, but USCA-SGIP-MOER-PGE was requested/],
   ['rates that end before now', midasResponse('PGE', NOW, (atMs) => (atMs < NOW ? 1 : undefined)), /stale: it ends at/],
   ['no rates', { ...VALID, ValueInformation: [] }, /stale: it is empty/],
+  ['only impossible rates', midasResponse('PGE', NOW, () => -4), /no valid value\. The service may/],
+  ['rates of next week', midasResponse('PGE', NOW + 7 * 24 * HOUR_MS, () => 1), /begins at 2026-03-17.*system clock/],
 ])('refuses %s', async (_, response, message) => {
   service.reply = json(response);
   expect(await open()()).toEqual({});

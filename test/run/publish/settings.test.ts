@@ -49,7 +49,7 @@ it('refuses a missing login, a wrong repository and a secret in the text before 
   expect(() => checkHubLogin(wrong, environment)).toThrow(/not the name of a Hub repository/);
   const link = 'https://example.org/join#fingerprint=ab&invitation=cd';
   expect(() => jobOf(`data: a.txt\npublish: { page: { join: "Open ${link}" } }`)).toThrow(
-    /publish.page.join .*contains an invitation/,
+    /publish.page.join: contains an invitation/,
   );
 });
 

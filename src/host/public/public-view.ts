@@ -92,14 +92,20 @@ function thinned<Point extends { readonly loss: number }>(points: readonly Point
   return [...kept, points.at(-1)!];
 }
 
-function contributorsOf(
+/** An operator copies a name from the page, which collapses spaces, or types it in another case. */
+const folded = (name: string): string => name.normalize('NFKC').trim().replace(/\s+/g, ' ').toLowerCase();
+
+export function contributorsOf(
   work: RunNow['work'],
   profiles: ReadonlyMap<string, PublicProfile>,
   anonymous: readonly string[],
 ): PublicRun['contributors'] {
   const contributors = new Map<string, PublicRun['contributors'][number]>();
+  const hidden = new Set(anonymous.map(folded));
   for (const { island, tokens } of work?.islands ?? []) {
-    const { name = null, region = null } = (anonymous.includes(island) ? undefined : profiles.get(island)) ?? {};
+    const profile = profiles.get(island);
+    const isShown = profile !== undefined && !hidden.has(island) && !hidden.has(folded(profile.name));
+    const { name = null, region = null } = isShown ? profile : {};
     const key = name === null ? island : JSON.stringify([name, region]);
     contributors.set(key, { name, region, tokens: tokens + (contributors.get(key)?.tokens ?? 0) });
   }

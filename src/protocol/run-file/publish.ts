@@ -10,7 +10,7 @@ const pageSchema = z.strictObject({
     .array(z.string().max(63))
     .max(1_000)
     .optional()
-    .describe('Islands whose public name is not shown, by their island name.'),
+    .describe('Islands whose public name is not shown, by their island name or that public name.'),
   checkpoints: z.boolean().default(true).describe('Let visitors download a recent checkpoint from the host.'),
 });
 

@@ -122,5 +122,7 @@ esac
     process.env.PATH = folder;
     expect(await open()).toBeUndefined();
     expect(said).toEqual([expect.stringMatching(/reports no GPU/)]);
+    await GpuPower.open({ folder, machineW: 450, searches: true, say: (sentence) => said.push(sentence) });
+    expect(said[1]).toContain('machine.gpuPowerSearch has no effect');
   });
 });

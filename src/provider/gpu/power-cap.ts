@@ -139,7 +139,8 @@ export class GpuPower {
     const options = { system: thisSystem, searches: false, ...given };
     const found = await query(options.system);
     if (found.length === 0) {
-      options.say('nvidia-smi reports no GPU with a power limit: power is limited by pausing between steps');
+      const search = options.searches ? ', and machine.gpuPowerSearch has no effect' : '';
+      options.say(`nvidia-smi reports no GPU with a power limit: power is limited by pausing between steps${search}`);
       return undefined;
     }
     const before = readSaved(options.folder);

@@ -160,6 +160,9 @@ function withSweepHint(error: unknown): unknown {
   );
 }
 
+const PHASES_ADVICE =
+  'Phases change the weights of a mixture: list the data under data.sources, or remove data.phases.';
+
 /** @param source YAML text; @param file the file name, for error messages */
 export function parseRunFile(
   source: string,
@@ -174,7 +177,8 @@ export function parseRunFile(
       code: 'HELIO-1001',
       published: 'schema/run.schema.json',
       aliases: aliasesOf('run file'),
-      explainUnknown: foreignKeyAdvice,
+      explainUnknown: (path, value) =>
+        path.join('.') === 'data.phases' ? PHASES_ADVICE : foreignKeyAdvice(path, value),
       withDefaults: (document) => withKindDefaults(expand(refuseSweep(document, file))),
     });
   try {

@@ -19,6 +19,7 @@ import type { DataSummary } from './data-summary.ts';
 import { firstStage } from './mixture-schedule.ts';
 import { type ReadText, readText, type SettleJob, trainTokenizer } from './prepare-text.ts';
 import { combineSurveys } from './record-survey.ts';
+import { sharedFileNotices } from './repeated-records.ts';
 
 /** @throws HelioError that names the source; HELIO-1001 if a resumed run has other sources than it began with */
 export async function prepareMixture(
@@ -62,6 +63,7 @@ export async function prepareMixture(
   const total = (of: (summary: DataSummary) => number): number => summaries.reduce((sum, each) => sum + of(each), 0);
   const first = summaries.find(({ isChat }) => isChat === true) ?? summaries[0]!;
   const readers = sources.flatMap(({ reader }) => reader ?? []);
+  const files = texts.map((text) => text.files);
   return {
     ...first,
     preparation: withReading(first.preparation, {
@@ -80,6 +82,7 @@ export async function prepareMixture(
     answeredRecords: summaries.flatMap(({ answeredRecords = [] }) => answeredRecords),
     notices: [
       ...tokenizer.notices,
+      ...(isNew ? sharedFileNotices(names, files) : []),
       ...summaries.flatMap(({ notices }, i) => notices.map((notice) => `Source ${names[i]}: ${notice}`)),
     ],
   };

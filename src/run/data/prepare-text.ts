@@ -36,7 +36,7 @@ import {
 } from './epoch-size.ts';
 import { MAX_SCANNED_BYTES } from './record-sample.ts';
 import { kindOf, type RecordSurvey, surveyRecords, targetsOf, tokensOf, truncationNotices } from './record-survey.ts';
-import { copyNotices, needsGrouping, overlapNotices } from './repeated-records.ts';
+import { copyNotices, needsGrouping, overlapNotices, type SplitFiles } from './repeated-records.ts';
 import { trainingHash } from './training-files.ts';
 import { layoutNotices, validationHash } from './validation-files.ts';
 import { withValidationFraction } from './validation-size.ts';
@@ -75,6 +75,7 @@ export interface ReadText {
   /** With the validation fraction that suits the text. */
   readonly job: Job;
   readonly records: RecordSurvey | undefined;
+  readonly files: SplitFiles;
   summarize(settled: Job): DataSummary & { readonly preparation: TextPreparation };
 }
 
@@ -183,7 +184,8 @@ export async function readText(
       ],
     };
   };
-  return { job, records, summarize };
+  const validated = heldOutShare(job) > 0 ? files : validation;
+  return { job, records, files: { trained: files, validated }, summarize };
 }
 
 const withNotices = <T extends DataSummary>(first: readonly string[], summary: T): T => ({

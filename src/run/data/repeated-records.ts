@@ -1,4 +1,5 @@
 /** Reports text that occurs in both the training and the validation data, where validation rewards memorizing it. */
+import path from 'node:path';
 import type { SplitRule } from '../../data/row-order.ts';
 import type { Corpus } from '../../data/text/corpus.ts';
 import { digestOf } from '../../data/text/record-index.ts';
@@ -32,4 +33,23 @@ export function overlapNotices({ training, validation }: Corpus): readonly strin
   return [
     `The training data also have ${integer(seen.length)} of ${count(held.length, 'validation record')}, such as ${seen[0]!.source}. The validation loss is then too low, and favors an overfitted model: remove them from one side.`,
   ];
+}
+
+/** The files from which a source takes its training and its validation data. */
+export interface SplitFiles {
+  readonly trained: readonly string[];
+  readonly validated: readonly string[];
+}
+
+/** For a mixture, whose sources are split independently. */
+export function sharedFileNotices(names: readonly string[], sources: readonly SplitFiles[]): readonly string[] {
+  const trainedBy = sources.map(({ trained }) => new Set(trained));
+  return sources.flatMap(({ validated }, i) => {
+    const other = trainedBy.findIndex((trained, j) => j !== i && validated.some((file) => trained.has(file)));
+    if (other < 0) return [];
+    const file = path.basename(validated.find((each) => trainedBy[other]!.has(each))!);
+    return [
+      `The source ${names[i]} takes validation data from ${file}, which the source ${names[other]} trains on. The validation loss may then be too low: list each file in one source only, or give ${names[i]} separate validation data.`,
+    ];
+  });
 }

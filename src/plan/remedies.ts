@@ -11,8 +11,8 @@ export interface Remedies {
 
 /** Speedups are searched in powers of two, up to 1,024. */
 const MAX_DOUBLINGS = 10;
-/** Model sizes are searched in 1, 2, 5 steps. */
-const SIZES = [5, 2, 1] as const;
+/** Model sizes are searched to one significant digit. */
+const SIZES = [9, 8, 7, 6, 5, 4, 3, 2, 1] as const;
 /** The smallest model size to suggest is 10⁶ parameters. */
 const MIN_EXPONENT = 6;
 

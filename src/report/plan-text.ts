@@ -19,7 +19,7 @@ export function planLines(question: Question, plan: FoundPlan, verdict: Verdict)
   const { gap } = plan;
   const islands = islandsIn(plan.islands);
   const range = lossRangeOf(question.model, plan.tokens);
-  const warning = lossWarning(range);
+  const warning = lossWarning(range, islandsIn(question.groups) > 1);
   return [
     verdictLine(question, plan, verdict),
     ...verdict.obstacles.flatMap((obstacle) => {
@@ -60,11 +60,13 @@ export function planLines(question: Question, plan: FoundPlan, verdict: Verdict)
 export const FITTED_RANGE = `models of ${FITTED.parameters.map(large).join(' to ')} parameters on ${FITTED.tokens.map(large).join(' to ')} tokens`;
 
 /** @returns undefined within the range that the scaling law was fitted to */
-export function lossWarning(range: LossRange): string | undefined {
+export function lossWarning(range: LossRange, hasComparisons = true): string | undefined {
   if (range === 'fitted') return undefined;
-  return range === 'extrapolated'
-    ? `Extrapolated: the scaling law was fitted to ${FITTED_RANGE}.`
-    : `This run is far outside the scaling law's range (${FITTED_RANGE}). The comparisons of loss in this answer are extrapolated: measure them with a short run.`;
+  if (range === 'extrapolated') return `Extrapolated: the scaling law was fitted to ${FITTED_RANGE}.`;
+  const outside = `This run is far outside the scaling law's range (${FITTED_RANGE}).`;
+  return hasComparisons
+    ? `${outside} The comparisons of loss in this answer are extrapolated: measure them with a short run.`
+    : outside;
 }
 
 const fact = (name: string, text: string): string => `  ${name.padEnd(14)}${text}`;

@@ -55,12 +55,12 @@ it('mentions a faster alternative, with its deadline and its cost', () => {
 });
 
 it('starts with a negative verdict if training takes years, then suggests remedies', () => {
-  const [first, second, third] = large({ device: 'rtx-4090', uplinkMbitPerS: 20, hoursPerDay: 7 });
-  expect(first).toMatch(/^Not in practice: .* take 5 islands \(128 RTX 4090 each\) 3\.6 years at the soonest, /);
+  const [first, second, third] = large({ uplinkMbitPerS: 20, hoursPerDay: 7 });
+  expect(first).toMatch(/^Not in practice: .* take 2 islands \(32 H100 each\) 6\.1 years at the soonest, /);
   expect(second).toMatch(
-    /^ {2}would work +with links 4 times as fast and a coordinator 4 times as fast .*: 19 islands/,
+    /^ {2}would work +with links 4 times as fast and a coordinator 4 times as fast .*: 13 islands/,
   );
-  expect(third).toMatch(/^ +with a model of 10 B parameters on the same devices: 20 islands/);
+  expect(third).toMatch(/^ +with a model of 10 B parameters on the same devices: 16 islands/);
 });
 
 it('says that a faster coordinator would lower the loss, if it would not shorten the run', () => {
@@ -70,4 +70,22 @@ it('says that a faster coordinator would lower the loss, if it would not shorten
   const lines = planLines(asked, found, judge(asked, found)).join('\n');
   expect(lines).toMatch(/sooner +20 islands 22 days .* 6\.9 % above/);
   expect(lines).toMatch(/19 islands would take 24 days, and end 4\.2 % above .*, instead of 6\.9 % without\./);
+});
+
+function linesFor(parameters: number, islands: Parameters<typeof groupOf>[0]): string {
+  const until = { tokens: 20 * parameters };
+  const asked = { ...question, model: { parameters }, until, groups: [groupOf(islands, {}, 0)] };
+  const found = findPlan(asked)!;
+  return planLines(asked, found, judge(asked, found)).join('\n');
+}
+
+it('suggests the next smaller size for a model that barely exceeds the cards', () => {
+  const islands = { count: 8, device: 'rtx-4090' } as const;
+  expect(linesFor(9e9, islands)).toMatch(/^Yes/);
+  expect(linesFor(10e9, islands)).toMatch(/^No: .*would work +with a model of 9 B parameters/s);
+});
+
+it('warns about comparisons of loss only if there are several islands to compare', () => {
+  expect(linesFor(1e6, { count: 1 })).toMatch(/far outside the scaling law's range \(.*\)\.\n/);
+  expect(linesFor(1e6, { count: 4 })).toContain('The comparisons of loss');
 });

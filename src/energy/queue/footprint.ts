@@ -6,6 +6,7 @@
 import { gramsCO2e, percent } from '../../util/format.ts';
 import type { Emissions } from '../accounting/emissions.ts';
 import { HOUR_S } from './outlook.ts';
+import { TUNING } from './tuning.ts';
 
 /** From the submission on: the time, the emissions of 1 kW at the fleet's mean rate, and the time with a known rate. */
 type Point = readonly [elapsedS: number, gPerKW: number, knownS: number];
@@ -119,10 +120,13 @@ export function comparisonOf(footprint: Footprint, overheadWh: number, reported?
       : saving === null
         ? `${lost ?? `The job emitted ${both} for one machine that starts at once`}, ${why}. No marginal saving is claimed.`
         : `The job emitted ${percent(Math.abs(saving))} ${saving < 0 ? 'more' : 'less'} ${than}: ${both}, ${why}.`;
-  return { signal: isMarginal ? 'marginal' : 'average', gCO2e, oneMachineGCO2e, saving, text: `${text} ${METHOD}` };
+  const isShortLoss = lost !== undefined && footprint.hasNoSignal !== true && aloneS <= TUNING.minStayS;
+  const method = isShortLoss ? `${SHORT_JOB} ${METHOD}` : METHOD;
+  return { signal: isMarginal ? 'marginal' : 'average', gCO2e, oneMachineGCO2e, saving, text: `${text} ${method}` };
 }
 
 const NO_SIGNAL = 'Waiting buys nothing: no machine has had a grid signal, a varying price or solar surplus.';
+const SHORT_JOB = 'The baseline omits start-up and the coordinator, which are a large part of so short a job.';
 const METHOD = 'Modelled, without the idle power of waiting machines.';
 
 function pointAt(points: readonly Point[], elapsedS: number): Point {

@@ -50,6 +50,7 @@ type Figures = Pick<JobQuote, 'gCO2e' | 'emissionsMethod' | 'locationBasedGCO2e'
 /**
  * @param placeable undefined if the job is not scheduled by emissions
  * @returns the forecast for the job's own deadline, and the figures. They have no table if waiting cannot help.
+ *   `isShort` is set if the scheduler would not let so little work wait.
  */
 export function quoteEmissions(
   { fits, forecast: soonest, by }: Prospect,
@@ -58,12 +59,13 @@ export function quoteEmissions(
   placeable: Placeable | undefined,
   deadlineS: number | undefined,
   nowS: number,
-): { readonly forecast: Forecast | undefined; readonly figures: Figures } {
+): { readonly forecast: Forecast | undefined; readonly figures: Figures; readonly isShort?: boolean } {
   // The machine that the job would get without a deadline, so that the table shows only what a deadline changes.
   const first = soonest?.first ?? fits[0];
   if (first === undefined) return { forecast: undefined, figures: { gCO2e: null } };
   const aloneS = tokens / first.tokensPerS;
-  const hasTable = placeable?.handsOver === true && aloneS > TUNING.minStayS && waitsFor !== 'none';
+  const isShort = aloneS <= TUNING.minStayS;
+  const hasTable = placeable?.handsOver === true && !isShort && waitsFor !== 'none';
   const transfers = hasTable ? 1 + aloneS * (TRANSFERS_PER_HOUR / HOUR_S) : 0;
   const networkWh = networkEnergy(transfers * (placeable?.handOverBytes ?? 0), SUSTAINABLE_WEB_DESIGN).wh;
   const usual = (hasTable ? DEADLINES : []).map(({ times, minHours }) =>
@@ -82,6 +84,7 @@ export function quoteEmissions(
   const gramsOf = (plan: Forecast): number => (isMarginal ? plan.gCO2e : plan.attributionalG);
   return {
     forecast,
+    isShort,
     figures: {
       gCO2e: forecast === undefined ? null : gramsOf(forecast),
       emissionsMethod: isMarginal ? 'marginal' : 'location-based',

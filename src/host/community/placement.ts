@@ -2,6 +2,7 @@ import { WAITING_TEXT } from '../../api-schemas/quote-text.ts';
 import type { Emissions } from '../../energy/accounting/emissions.ts';
 import { type Comparison, comparisonOf, type Footprint } from '../../energy/queue/footprint.ts';
 import type { Decision, Reason } from '../../energy/queue/place-jobs.ts';
+import { TUNING } from '../../energy/queue/tuning.ts';
 import { count, integer } from '../../util/format.ts';
 import type { Placeable } from '../new-run/placeable.ts';
 import type { WaitingBasis } from './offer-signal.ts';
@@ -59,12 +60,21 @@ export interface DeadlineScheduling {
 }
 
 /** A deadline changes when and where a job trains, never what it trains. */
-export function deadlineSchedulingOf(placeable: Placeable | string, basis?: WaitingBasis): DeadlineScheduling {
+export function deadlineSchedulingOf(
+  placeable: Placeable | string,
+  basis?: WaitingBasis,
+  isShort = false,
+): DeadlineScheduling {
   if (typeof placeable === 'string')
     return { notice: `The job starts as soon as it can, and is not scheduled by emissions: ${placeable}.` };
   const { minIslands, maxIslands, handsOver } = placeable;
   const more = maxIslands > minIslands ? `, or on up to ${maxIslands} if the deadline needs them` : '';
   if (basis === 'none') return { placeable, notice: `The job trains on ${count(minIslands, 'machine')}${more}.` };
+  if (isShort)
+    return {
+      placeable,
+      notice: `This job needs at most ${TUNING.minStayS / 60} minutes, so it does not wait for cleaner hours.`,
+    };
   const when = handsOver
     ? 'trains in the cleanest hours before its deadline,'
     : 'waits for a clean hour, then moves its rollouts to the cleanest machines, and trains';

@@ -69,9 +69,9 @@ export class Quotes {
     const prospect = await this.#market.look((market) => this.#scheduler.placer.forecast(market, queued, ids, nowS));
     const { fits, jobsAhead } = prospect;
     const waitsFor = waitingBasisOf(fits.map(({ machine }) => machine.offer));
+    const { forecast, figures, isShort } = quoteEmissions(prospect, plan.tokens, waitsFor, limits, deadlineS, nowS);
     const { notice }: DeadlineScheduling =
-      deadlineS === undefined ? {} : deadlineSchedulingOf(plan.placeable!, waitsFor);
-    const { forecast, figures } = quoteEmissions(prospect, plan.tokens, waitsFor, limits, deadlineS, nowS);
+      deadlineS === undefined ? {} : deadlineSchedulingOf(plan.placeable!, waitsFor, isShort);
     const islands = forecast?.islands ?? plan.order.islands;
     const costMicro = this.#isFree ? 0 : (forecast?.costMicro ?? null);
     const notices = [...read.notices, ...(notice === undefined ? [] : [notice])];

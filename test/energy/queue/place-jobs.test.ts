@@ -233,6 +233,11 @@ describe('the comparison with one machine', () => {
     expect(compared([0, 1], 500).text).toMatch(/^The job emitted 25 % more than one machine/);
   });
 
+  it('names start-up as a cause of the loss only for a short job', () => {
+    expect(compared([0], 0, { speedup: 0.25 }).text).toContain('The baseline omits start-up');
+    expect(compared([0, 1], 500).text).not.toContain('start-up');
+  });
+
   it('claims no saving from average rates, or from a time that was not observed', () => {
     for (const { saving, text } of [compared([8, 9], 0, { isMarginal: false }), compared([8, 9], 0, {}, HOUR_S)])
       expect([saving, text]).toEqual([null, expect.stringContaining('No marginal saving is claimed')]);

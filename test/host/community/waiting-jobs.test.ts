@@ -66,6 +66,22 @@ it('validates a job again after a full disk, and schedules it by a deadline that
   expect(endsAtS).toBeLessThan(nowS + 96 * 3_600);
 });
 
+it('promises the cleanest hours only to a job that is long enough to wait', SLOW, async () => {
+  const nowS = Math.floor(Date.now() / 1000);
+  const gPerKWh = Array.from({ length: 48 }, (_, hour) => (hour < 12 ? 400 : 20));
+  await offer({
+    flopPerS: 2e7,
+    emissions: { signal: 'marginal', nowGPerKWh: 400, fromS: nowS - (nowS % 3_600), curtailedShare: [], gPerKWh },
+  });
+  const deadlineS = nowS + 96 * 3_600;
+  const short = await quoteOf({ file: runFile(20), deadlineS });
+  expect(short.startsAtS).toBeLessThan(nowS + 3_600);
+  expect(short.notices.join('\n')).toContain('does not wait for cleaner hours');
+  const long = await quoteOf({ file: runFile(500_000), deadlineS });
+  expect(long.startsAtS).toBeGreaterThan(nowS + 3_600);
+  expect(long.notices.join('\n')).toContain('in the cleanest hours');
+});
+
 it("quotes all emissions by one method, and a job's hours in its tenant's time zone", SLOW, async () => {
   await offer({ flopPerS: 2e7, gPerKWh: 41, perHourMicro: 1 });
   await offer({ flopPerS: 2e7, gPerKWh: 400, watts: 3 * OFFER.watts });

@@ -35,6 +35,7 @@ export const verificationText = ({ reason }: Verification): string =>
 export type WaitsFor = NonNullable<JobQuote['waitsFor']>;
 
 const NO_CLAIM = 'No marginal saving is claimed.';
+const MIXED_FLEET = 'Some machines have no marginal signal. If one of them trains the job, no saving is claimed.';
 
 export const WAITING_TEXT: Readonly<Record<WaitsFor, string>> = {
   marginal:
@@ -46,7 +47,8 @@ export const WAITING_TEXT: Readonly<Record<WaitsFor, string>> = {
 };
 
 /** Undefined if a quote of an earlier version says nothing about waiting. */
-export function waitingText({ waitsFor, emissions }: JobQuote): string | undefined {
+export function waitingText({ waitsFor, emissions, emissionsMethod }: JobQuote): string | undefined {
   const basis = waitsFor ?? emissions?.signal;
+  if (basis === 'average' && emissionsMethod === 'marginal') return `${WAITING_TEXT.marginal} ${MIXED_FLEET}`;
   return basis && WAITING_TEXT[basis];
 }

@@ -19,6 +19,8 @@ const DEADLINES = [
   { times: 4, minHours: 24 },
   { times: 7, minHours: 72 },
 ] as const;
+/** A client counts its deadline from before the upload, so it differs a little from the same duration counted here. */
+const SAME_DEADLINE_S = HOUR_S / 2;
 /** Traffic per hour of training, in hand-overs: three rounds with backups are 1.45, and a job moves every three hours. */
 const TRANSFERS_PER_HOUR = 1.8;
 
@@ -72,7 +74,8 @@ export function quoteEmissions(
     Math.ceil(nowS + Math.min(MAX_DEADLINE_S, Math.max(times * aloneS, minHours * HOUR_S))),
   );
   const own = deadlineS === undefined || placeable === undefined ? [] : [deadlineS];
-  const rows = [...new Set([...usual, ...own])]
+  const others = usual.filter((byS) => own.every((ownS) => Math.abs(byS - ownS) > SAME_DEADLINE_S));
+  const rows = [...new Set([...others, ...own])]
     .sort((a, b) => a - b)
     .flatMap((byS) => {
       const plan = withTraffic(by(byS), networkWh);

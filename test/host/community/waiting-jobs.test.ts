@@ -1,5 +1,6 @@
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest';
 import type { JobEvents, JobQuote } from '../../../src/api-schemas/community.ts';
+import { waitingText } from '../../../src/api-schemas/quote-text.ts';
 import { TenantWorkspace } from '../../../src/host/community/tenant-files.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { Provider } from '../../../src/market/agents/provider/provider.ts';
@@ -80,6 +81,19 @@ it('promises the cleanest hours only to a job that is long enough to wait', SLOW
   const long = await quoteOf({ file: runFile(500_000), deadlineS });
   expect(long.startsAtS).toBeGreaterThan(nowS + 3_600);
   expect(long.notices.join('\n')).toContain('in the cleanest hours');
+
+  // A deadline that nearly equals one of the table replaces that row.
+  const deadlinesOf = ({ emissions }: JobQuote): number[] => emissions!.byDeadline.map((row) => row.deadlineS);
+  const usual = deadlinesOf(await quoteOf({ file: runFile(500_000) }));
+  const ownS = usual.at(-1)! - 20;
+  const withOwn = deadlinesOf(await quoteOf({ file: runFile(500_000), deadlineS: ownS }));
+  expect([withOwn.length, withOwn.at(-1)]).toEqual([usual.length, ownS]);
+
+  // A machine without a signal, which the forecast does not use, must not contradict the quoted saving.
+  await offer({ flopPerS: 1e7, gPerKWh: 900 });
+  const mixed = await quoteOf({ file: runFile(500_000), deadlineS });
+  expect(mixed).toMatchObject({ waitsFor: 'average', emissionsMethod: 'marginal' });
+  expect(waitingText(mixed)).toContain('If one of them trains the job, no saving is claimed');
 });
 
 it("quotes all emissions by one method, and a job's hours in its tenant's time zone", SLOW, async () => {

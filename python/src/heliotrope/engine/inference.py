@@ -47,7 +47,7 @@ def place_weights(
 ) -> tuple[torch.device, str]:
     """The first storage of `sizes` (bytes) that fits on the preferred device, or else on the CPU.
 
-    :param streamed_bytes: the memory for the last storage if all layers are streamed, which a device tries last
+    :param streamed_bytes: the memory of the last storage with all layers streamed; a device tries it last
     :raises HelioError: HELIO-2003 if none fits
     """
     for device in (preferred, torch.device("cpu")):

@@ -78,7 +78,9 @@ export function deadlineSchedulingOf(
   const when = handsOver
     ? 'trains in the cleanest hours before its deadline,'
     : 'waits for a clean hour, then moves its rollouts to the cleanest machines, and trains';
-  return { placeable, notice: `The job ${when} on ${count(minIslands, 'machine')}${more}.` };
+  // The job's log gets this notice before any machine's signal is known.
+  const unless = basis === undefined ? ' If waiting would buy nothing, it starts at once.' : '';
+  return { placeable, notice: `The job ${when} on ${count(minIslands, 'machine')}${more}.${unless}` };
 }
 
 const WHY: Readonly<Record<Reason, string>> = {

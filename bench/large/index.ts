@@ -47,7 +47,6 @@ export async function large({ short, json }: BenchOptions): Promise<boolean> {
     baseBytes,
     islandBytes: short ? 1.5e9 : 4e9,
     rank: short ? 4 : 16,
-    steps: short ? 4 : 2,
     variables,
   };
   const cache = new FigureCache(`${folder}.jsonl`);

@@ -19,6 +19,8 @@ import { type MockHub, PART_BYTES } from './mock-hub.ts';
 export const BASE = 'synthetic/qwen3';
 const RUN = 'large';
 const TIMEOUT_MS = 3_600_000;
+/** An island saves a checkpoint only after its next step, so the restart follows the third step. */
+const [STEPS, CHECKPOINT_STEP] = [4, 2];
 const MAX_HOST_GB = 2;
 
 export interface Setup {
@@ -29,8 +31,6 @@ export interface Setup {
   /** The limit of the island's cgroup. */
   readonly islandBytes: number;
   readonly rank: number;
-  /** One step comes before the restart. A small model needs more, so that its run is not over by then. */
-  readonly steps: number;
   /** The environment of every command. */
   readonly variables: NodeJS.ProcessEnv;
 }
@@ -147,9 +147,9 @@ const failure = (done: Promise<Ended>): Promise<never> =>
     (_, reject) => void done.then(({ status }) => status !== 0 && reject(new Error(`Exit status ${status}.`))),
   );
 
-/** From empty caches to the checkpoint of the first step. Then both processes are killed, as in a power cut. */
+/** From empty caches to the first checkpoint. Then both processes are killed, as in a power cut. */
 export function start(setup: Setup): Promise<readonly Figure[]> {
-  const { folder, steps, hub } = setup;
+  const { folder, hub } = setup;
   for (const role of ['host', 'island']) mkdirSync(path.join(folder, role));
   const job = {
     name: RUN,
@@ -160,9 +160,9 @@ export function start(setup: Setup): Promise<readonly Figure[]> {
     islands: 1,
     outer: { innerSteps: 1, fragments: 1 },
     inner: { warmUpSteps: 0 },
-    stop: { steps },
-    evaluation: { tokens: 16, everyMerges: steps },
-    checkpoints: { everyMerges: 1, keepBest: false },
+    stop: { steps: STEPS },
+    evaluation: { tokens: 16, everyMerges: STEPS },
+    checkpoints: { everyMerges: CHECKPOINT_STEP, keepBest: false },
     sample: { tokens: 2 },
   };
   // JSON is valid YAML.

@@ -27,6 +27,8 @@ export function overviewLines({
   const state = joined === null || joined.state === 'running' ? undefined : joined.state;
   const message = state === undefined && activity.isStopped ? undefined : joined?.message;
   const work = [run ?? joined?.run, joined?.address, state, message].filter(Boolean).join(' · ');
+  // After an upgrade, the provider that answers may still run an earlier version.
+  const { emissions }: Partial<typeof month> = month;
   const accountAgeS = account ? (Date.now() - account.atMs) / 1000 : 0;
   return [
     ...(flow === null ? [] : [row('Power', flowText(flow))]),
@@ -35,7 +37,7 @@ export function overviewLines({
     ...(device === null ? [] : [row('Device', device)]),
     row('Today', totalsText(today)),
     row('This month', totalsText(month)),
-    ...(month.emissions.gCO2e === 0 ? [] : [row('Emissions', `${emissionsText(month.emissions)} this month`)]),
+    ...(emissions?.gCO2e ? [row('Emissions', `${emissionsText(emissions)} this month`)] : []),
     ...(account?.unverifiedMicro
       ? [row('Pending', `${formatCredits(account.unverifiedMicro)} credits wait for verification`)]
       : []),

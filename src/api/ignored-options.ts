@@ -132,7 +132,7 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
       ...['terminal', 'name', 'town', 'lat', 'lon', 'timeZone', 'roof', 'tilt', 'facing', 'exportLimit', 'battery'],
       ...['reserve', 'quiet', 'power', 'mode', 'idleOnly', 'meter', 'homeAssistant', 'evcc', 'tokenFile', 'market'],
       ...['price', 'prices', 'notice', 'threads', 'region', 'uplink', 'attribute', 'parent', 'device', 'engine'],
-      ...['force', 'install'],
+      ...['force', 'install', 'gridRegion'],
     ]),
     needs('uninstall', ['keepKey']),
     { names: ['region', 'uplink', 'attribute'], when: (call) => !isForRent(call), why: 'without --market' },

@@ -22,7 +22,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   serve: `${ADDRESS} resume wait lease lan store blobs maxUp dataRoot withMarket standby config jsonl parent localIslands`,
   run: 'host name local budget deadline follow upload yes shareName',
   login: 'showToken browser',
-  community: `${ADDRESS} free operator maxJobs dataRoot store blobs peerAddress log parent credits addCredits storageGb
+  community: `${ADDRESS} free operator maxJobs gridSources dataRoot store blobs peerAddress log parent credits addCredits storageGb
     maxRunning shares suspend yes providers group uses days name retry requireStepChecks displayName email resultsGb
     memoryGb maxChats new dryRun removeCredits remove replace`,
   join: 'selected simulatedHome siteClock runFolder config priority service',

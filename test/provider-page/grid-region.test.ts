@@ -24,7 +24,7 @@ it('leaves an existing Californian home without a signal until its owner chooses
 });
 
 it("changes or removes a region, and keeps an owner's own source", async () => {
-  const midas = `${FRESNO}grid:\n  intensity: { kind: midas, region: PGE, fallback: [{ kind: constant, gPerKWh: 200 }] }\n`;
+  const midas = `${FRESNO}grid:\n  intensity: { kind: midas, region: PGE, fallback: [ { kind: constant, gPerKWh: 200 } ] }\n`;
   expect((await saved(midas, { gridRegion: 'SCE' })).text).toBe(midas.replace('PGE', 'SCE'));
   expect((await saved(midas, { gridRegion: 'GB' })).intensity.kind).toBe('gb-carbon-intensity');
   expect((await saved(midas, { gridRegion: 'none' })).intensity).toEqual({ kind: 'constant', gPerKWh: 475 });

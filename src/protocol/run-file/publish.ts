@@ -20,7 +20,7 @@ const hubSchema = z.strictObject({
   public: z.boolean().default(false).describe('Create the repository as public. An existing one keeps its visibility.'),
 });
 
-/** An invitation admits whoever reads it, and a sign-in link opens the dashboard. `none` only asks the host. */
+/** An invitation admits any holder, and a sign-in link opens the dashboard. `none` only asks the host. */
 const SECRET_LINK = /[#&](?:invitation=(?!none\b)|open=)|\bhf_[A-Za-z0-9]{30}/;
 
 export const publishSchema = z

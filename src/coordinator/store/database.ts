@@ -28,6 +28,13 @@ export interface Database {
 /** Whether an error means that another process owns the run. */
 export const isHeld = (error: unknown): boolean => error instanceof HelioError && error.code === 'HELIO-3005';
 
+/** A request has reached a run's store after its session closed it. The run's folder or next session answers soon. */
+export class StoreClosedError extends HelioError {
+  constructor() {
+    super('HELIO-3006', 'The run is being saved by its host.', 'Try again in a moment.');
+  }
+}
+
 /** Rows per statement. More would save round trips, but SQLite parses many numbered parameters slowly. */
 const MAX_ROWS = 128;
 

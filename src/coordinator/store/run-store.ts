@@ -65,6 +65,7 @@ export interface RunStore {
   blobs(): Promise<readonly string[]>;
   /** @throws HelioError within a few seconds if the store is unavailable */
   ping(): Promise<void>;
+  /** Completes the calls that have begun. Later reads and writes reject with a `StoreClosedError`. */
   close(): Promise<void>;
 }
 

@@ -1,7 +1,7 @@
 import { HelioError } from '../../util/errors.ts';
 import type { Event } from '../core/events.ts';
 import type { RunSettings, RunState } from '../core/state.ts';
-import { type Database, insertRows, type Row, type Transaction } from './database.ts';
+import { type Database, insertRows, type Row, StoreClosedError, type Transaction } from './database.ts';
 import type { Bucket } from './downsample.ts';
 import { migrate } from './migrations.ts';
 import {
@@ -59,6 +59,7 @@ export class SqlRunStore implements RunStore {
   #pending: LoggedEvent[] = [];
   /** The tail of the queue; transactions run one at a time. */
   #last: Promise<unknown> = Promise.resolve();
+  #isClosed = false;
 
   private constructor(database: Database, run: string, { seq, records }: { seq: number; records: number }) {
     this.#database = database;
@@ -348,8 +349,11 @@ export class SqlRunStore implements RunStore {
   }
 
   async close(): Promise<void> {
+    const flushed = this.flush();
+    // Set before the wait, so that no transaction is still running when the database closes.
+    this.#isClosed = true;
     try {
-      await this.flush();
+      await flushed;
     } finally {
       await this.#database.close();
     }
@@ -357,6 +361,7 @@ export class SqlRunStore implements RunStore {
 
   /** Runs one transaction that writes all buffered events, and then does `work`. */
   #transact<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
+    if (this.#isClosed) return Promise.reject(new StoreClosedError());
     const mine = this.#last.then(async () => {
       const events = this.#pending;
       this.#pending = [];

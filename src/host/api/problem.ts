@@ -1,6 +1,7 @@
 import type { Context } from 'hono';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';
 import type { Problem } from '../../api-schemas/access.ts';
+import { StoreClosedError } from '../../coordinator/store/database.ts';
 import type { ErrorCode, HelioError } from '../../util/errors.ts';
 import { TooManyRequests } from '../inference/model-runner.ts';
 
@@ -59,5 +60,6 @@ export function problemOf(c: Context, error: HelioError): Response {
     c.header('retry-after', '5');
     return problem(c, 429, what, { code, remedy });
   }
+  if (error instanceof StoreClosedError) c.header('retry-after', '1');
   return problem(c, STATUS[code] ?? 500, what, { code, remedy });
 }

@@ -7,6 +7,7 @@ import { gzipSync } from 'node:zlib';
 import { publicRunSchema } from '../../api-schemas/public-run.ts';
 import { involves, refusalsOf } from '../../combinations/lookup.ts';
 import { storedJobOf } from '../../config/run-file.ts';
+import { StoreClosedError } from '../../coordinator/store/database.ts';
 import { within } from '../../coordinator/store/retry.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { checkpointCard } from '../../run/checkpoints/checkpoint-card.ts';
@@ -76,6 +77,7 @@ export class PublicRuns {
     if (entry.view !== undefined && beganMs < entry.untilMs) return entry.view;
     entry.untilMs = Number.POSITIVE_INFINITY;
     entry.view = within(this.#build(run, entry.page), BUILD_TIMEOUT_MS).catch((error: unknown) => {
+      if (error instanceof StoreClosedError) return 'unavailable' as const;
       if (!this.#failing.has(run)) this.#onFault(error, `the public page of ${run}`);
       this.#failing.add(run);
       return 'unavailable' as const;

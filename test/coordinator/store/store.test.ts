@@ -7,6 +7,7 @@ import { trainingProgressOf } from '../../../src/coordinator/core/rollback.ts';
 import { islandOf } from '../../../src/coordinator/core/roster.ts';
 import { recover } from '../../../src/coordinator/recovery.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
+import { StoreClosedError } from '../../../src/coordinator/store/database.ts';
 import type { SignedReceipt } from '../../../src/coordinator/store/receipts.ts';
 import type { MergeRecord } from '../../../src/coordinator/store/run-store.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
@@ -89,6 +90,15 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
     expect(sessions).toEqual([{ seq: 0, settings }]);
     expect(again.append(0, left('a'))).toBe(12_346);
     await again.close();
+  });
+
+  it('completes the reads that began before it closed, and refuses later ones', async () => {
+    const { store } = await opened();
+    const [before, closed] = [store.blobs(), store.close()];
+    await expect(store.blobs()).rejects.toThrow(StoreClosedError);
+    await closed;
+    expect(await before).toEqual([]);
+    await expect(store.blobs()).rejects.toThrow(StoreClosedError);
   });
 
   describe('deletes receipts', () => {

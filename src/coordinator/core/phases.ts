@@ -212,10 +212,12 @@ export function afterMerge(tx: Transition): void {
     noteBeginning(tx, 'validation');
     beginEvaluation(tx, 'during');
   }
-  if (isCheckpointDue(tx) && !tx.state.stopRequested) {
-    noteBeginning(tx, 'checkpoint');
-    beginCheckpoint(tx, false);
-  }
+  if (!isCheckpointDue(tx) || tx.state.stopRequested) return;
+  // Replacing a pending checkpoint could keep all from completing. The skipped one still takes its number, so that an
+  // ID means the same merge when the log of an earlier release is replayed.
+  if (tx.state.checkpoint !== null) return tx.update({ checkpoints: tx.state.checkpoints + 1 });
+  noteBeginning(tx, 'checkpoint');
+  beginCheckpoint(tx, false);
 }
 
 const hasValidation = ({ settings }: Transition): boolean => settings.evaluation.parts > 0;

@@ -4,7 +4,8 @@ import { initialState } from '../../../src/coordinator/core/phases.ts';
 import type { RunState } from '../../../src/coordinator/core/state.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import { describeRecord } from '../../../src/report/describe-record.ts';
-import { settingsFor } from '../world.ts';
+import { seededRandom } from '../../../src/util/random.ts';
+import { settingsFor, World } from '../world.ts';
 
 const settings = settingsFor({}, { expectedIslands: 3, leaseMs: 10_000 });
 
@@ -57,6 +58,23 @@ describe('a checkpoint', () => {
     )[0]!;
     expect(record.missing).toEqual(['b', 'c']);
     expect(describeRecord({ ...record, atS: 0 })).toBe('checkpoint 000001 is complete at step 0; without b, c');
+  });
+
+  it('completes although saving takes longer than the interval, and is not replaced meanwhile', () => {
+    const everyMerge = settingsFor({}, { steps: 100, expectedIslands: 1, checkpointEveryMerges: 1 });
+    const world = new World({ settings: everyMerge, islands: 1, random: seededRandom(1), stepMs: () => 20 });
+    const dispatch = world.dispatch.bind(world);
+    // The island answers two merges later.
+    const saving: Event[][] = [];
+    world.dispatch = (event) => {
+      if (event.kind === 'saved' && world.state.phase === 'training') saving[world.state.merges + 2] = [event];
+      else dispatch(event);
+      for (const saved of saving[world.state.merges]?.splice(0) ?? []) dispatch(saved);
+    };
+    const completed = world.run().records.flatMap((record) => (record.kind === 'checkpoint' ? [record] : []));
+    expect(completed.map(({ checkpoint, missing }) => [Number(checkpoint), missing])).toEqual(
+      [1, 4, 7, 10].map((number) => [number, []]),
+    );
   });
 
   it('completes at once when all islands have answered', () => {

@@ -16,6 +16,7 @@ import path from 'node:path';
 import { loadOrCreateIdentity } from '../config/identity-file.ts';
 import { runWithFallback } from '../engine-choice/run-with-fallback.ts';
 import { withoutRepeats } from '../engine-choice/select-engine.ts';
+import { runWithRejoins } from '../island/node/rejoin.ts';
 import type { SessionStatus } from '../island/node/run-island.ts';
 import { routesOf } from '../island/node/transport/routes.ts';
 import { openIslandLink } from '../provider/bandwidth-limits.ts';
@@ -107,7 +108,7 @@ export async function joinRun(
 
   let joinedRun: string | undefined;
   const left = new AbortController();
-  const ending = await runWithFallback(selection, {
+  const settings: Parameters<typeof runWithFallback>[1] = {
     ...joining,
     ...federation.island,
     ...laterSelections(selection, options, selecting, home, left.signal),
@@ -137,7 +138,8 @@ export async function joinRun(
     role: options.role,
     traceFile: options.trace,
     listen: options.listen === false ? undefined : (options.listen ?? 0),
-  })
+  };
+  const ending = await runWithFallback(selection, settings, runWithRejoins)
     .catch((error: unknown) => {
       provided?.end(error);
       throw error;

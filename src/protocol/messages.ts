@@ -330,6 +330,8 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     checked: z.literal(true).optional(),
     /** Instead of `checked`: the island commits to each step (`step-checks.ts`). */
     commits: z.literal(true).optional(),
+    /** The run rolls back after a loss spike, so an island whose loss is not finite should leave and then rejoin. */
+    rollsBack: z.literal(true).optional(),
     /** The island's role in a reinforcement learning run. */
     role: roleSchema.optional(),
     /** The checkpoint to restore, if the run was resumed from one. */

@@ -182,11 +182,11 @@ const SPIKY = {
 };
 
 /** Makes the merges overshoot while `isSpiking`, as corrupt updates would. */
-function injectSpike(isSpiking: () => boolean): void {
+function injectSpike(isSpiking: () => boolean, rate = 40): void {
   const { merge } = WorkerAggregation.prototype;
   vi.spyOn(WorkerAggregation.prototype, 'merge').mockImplementation(function (this: WorkerAggregation, ...given) {
     const [fragment, weights, later, rates] = given;
-    return merge.call(this, fragment, weights, later, isSpiking() ? { rate: 40, momentum: 0 } : rates);
+    return merge.call(this, fragment, weights, later, isSpiking() ? { rate, momentum: 0 } : rates);
   });
 }
 
@@ -213,6 +213,23 @@ it(
     expect(summary.validationLoss.after).toBeLessThan((before as { loss: number }).loss);
     expect(run.stage).toMatchObject({ summary: { steps: 260 } });
     expect(String(read('events.log'))).toContain(`the run returns from step ${fromStep} to step 80`);
+  },
+  WAIT.timeout,
+);
+
+it(
+  'keeps its only island through a spike that makes the training loss infinite',
+  async () => {
+    const { records, atStep, join, until, read } = await hostedRun({ ...SPIKY, stop: { totalSteps: 120 } });
+    let isSpiking = false;
+    atStep.set(40, () => (isSpiking = true));
+    atStep.set(60, () => (isSpiking = false));
+    injectSpike(() => isSpiking, 1e15);
+    join();
+    await until('over');
+    const { status, steps, rollbacks } = JSON.parse(String(read('summary.json')));
+    expect([status, steps, rollbacks]).toMatchObject(['finished', 120, [{ fromStep: 60, toStep: 40 }]]);
+    expect(records).toContainEqual(expect.objectContaining({ reason: expect.stringContaining('(HELIO-2002)') }));
   },
   WAIT.timeout,
 );

@@ -2,6 +2,7 @@ import { reportedLoss } from '../../protocol/messages.ts';
 import type { Divergence, DivergenceWatch, ValidatedModel } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
+import { has } from './persistent-map.ts';
 import { trainingProgressOf } from './rollback.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
 import { evaluatorLosses } from './source-losses.ts';
@@ -151,12 +152,21 @@ function hasPersisted(tx: Transition, runStep: number, loss: number): boolean {
 /** Every island release names this error code when it leaves because its loss or gradient is not finite. */
 const NOT_FINITE = '(HELIO-2002)';
 
-/** Ends the run when its last training island leaves with a non-finite loss, if it is the only one or not the first. */
+/** Limits the state of a run with very many islands. */
+const MAX_FAILED_ISLANDS = 1_000;
+
+/**
+ * Gives the verdict when the last training island leaves with a non-finite loss, if it is the only one or not the first.
+ * In a run that can roll back, such islands rejoin, and do not count as training until a validation is good.
+ */
 export function judgeDeparture(tx: Transition, island: string, reason: string): void {
   if (tx.settings.divergence === undefined || !reason.includes(NOT_FINITE)) return;
-  const failedIslands = [...new Set([...(watchOf(tx).failedIslands ?? []), island])].slice(0, 2);
+  const rejoins = tx.settings.divergence.maxRollbacks !== undefined;
+  const failed = new Set([...(watchOf(tx).failedIslands ?? []), island]);
+  const failedIslands = [...failed].slice(0, rejoins ? MAX_FAILED_ISLANDS : 2);
   change(tx, { failedIslands });
-  if (countTraining(tx.state) === 0 && failedIslands.length >= Math.min(2, tx.state.islands.all.size))
+  const back = rejoins ? failedIslands.filter((name) => has(tx.state.islands.training, name)).length : 0;
+  if (countTraining(tx.state) === back && failedIslands.length >= Math.min(2, tx.state.islands.all.size))
     change(tx, { diverged: { runStep: runStepOf(tx.state), loss: null }, isFatal: true });
 }
 

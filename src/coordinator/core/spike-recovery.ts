@@ -30,9 +30,7 @@ export function recoverFromSpike(tx: Transition): boolean {
   const { maxRollbacks = 0 } = settings.divergence ?? {};
   // If training has never improved the model, the settings are at fault, and other data will not help.
   const hasImproved = (watch.best?.merges ?? 0) > 0;
-  // Islands exit when their own loss is not finite.
-  const hasIslands = state.islands.training.size > 0 || settings.waitsForIslands === true;
-  if (!hasImproved || !hasIslands || failedRecoveries(state).length >= maxRollbacks) return false;
+  if (!hasImproved || failedRecoveries(state).length >= maxRollbacks) return false;
   tx.update({ divergence: { ...watch, recovery: 'running' } });
   tx.effect({ kind: 'recover' });
   return true;

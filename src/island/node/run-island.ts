@@ -97,6 +97,7 @@ export interface NodeIslandOptions {
   /** Called before connecting, with a function that returns the island's current state. */
   readonly onSession?: ((state: () => SessionStatus) => void) | undefined;
   readonly onJob?: IslandPlatform['onJob'];
+  readonly onWelcome?: ((welcome: { readonly rollsBack?: true | undefined }) => void) | undefined;
   readonly onReceipt?: ((receipt: Receipt) => void) | undefined;
   /** Port for butterfly exchange with other islands; 0 for any, undefined to go through the coordinator only. */
   readonly listen?: number | undefined;
@@ -296,6 +297,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     up: link?.up,
     sink,
     onWelcome(message) {
+      options.onWelcome?.(message);
       isVerified = message.checked === true;
       // The session reports an invalid message.
       minStoredBytes ??= orUndefined(() =>

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { isBetter } from '../../../src/coordinator/core/divergence.ts';
 import type { Effect, Event } from '../../../src/coordinator/core/events.ts';
+import { islandOf } from '../../../src/coordinator/core/roster.ts';
 import type { RunSettings } from '../../../src/coordinator/core/state.ts';
 import { LoggedStateMachine } from '../../../src/coordinator/logged-state-machine.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
@@ -123,6 +124,25 @@ describe('a run that diverges', () => {
       false,
       false,
     ]);
+  });
+
+  it('asks for a rollback once every island has failed, although some have rejoined', () => {
+    const divergence = { saveEveryMerges: 1, isNoisy: false, maxRollbacks: 3 };
+    const w = world([6, 4, 3], { settings: { divergence } }).run(4_000);
+    const failed = 'its training diverged (HELIO-2002); its log has the details';
+    let { state } = w;
+    const take = (event: Event): boolean => {
+      const next = transition(w.options.settings, state, event, w.nowMs);
+      ({ state } = next);
+      return next.effects.some(({ kind }) => kind === 'recover');
+    };
+    const recovers = ['island-1', 'island-2', 'island-1', 'island-3'].map((island) => {
+      const isRecovering = take({ kind: 'left', island, reason: failed });
+      take({ kind: 'joined', island, key: islandOf(state.islands, island)!.key, invitation: null, holds: [] });
+      take({ kind: 'ready', island, restored: null });
+      return isRecovering;
+    });
+    expect([recovers, state.islands.training.size]).toEqual([[false, false, false, true], 3]);
   });
 
   it('continues under the settings of an earlier release, with no new state', () => {

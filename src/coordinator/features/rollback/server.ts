@@ -88,6 +88,7 @@ export function rollbackFeature(
       },
     },
     effects: { verify, recover },
+    welcome: (welcome) => (options.settings.divergence?.maxRollbacks ? { ...welcome, rollsBack: true } : welcome),
     onRunEnded: () => verifying.abort(),
     close: () => verifying.abort(),
   };

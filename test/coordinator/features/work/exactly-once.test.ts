@@ -125,23 +125,26 @@ describe('with crashes, pauses, late joins and restarts, each record is merged o
   });
 });
 
-it.each(['overlap', 'hand-over'])('a run trains its planned steps without the batches of a loss spike: %s', (name) => {
-  for (const seed of seeds(100)) {
-    const { world, counter } = runOf(seed, SCENARIOS[name]!);
-    const runTo = (batches: number): void => {
-      while (counter.merged.length < batches || !world.isSettled) world.run(world.nowMs + 10);
-    };
-    runTo(50);
-    const [point, kept] = [trainingProgressOf(world.state), counter.merged.length];
-    runTo(200);
-    const suspect = counter.merged.length - kept;
-    world.rollBack(point, returnedFromSpike(world.options.settings, world.state, point));
-    world.run();
-    const batches = counter.merged.map(({ batch }) => batch).toSorted((a, b) => a - b);
-    expect(batches, `HELIOTROPE_SEED=${seed}`).toEqual(Array.from({ length: TOTAL_STEPS + suspect }, (_, i) => i));
-    expect(trainedWorkOf(world.state)).toMatchObject({ steps: TOTAL_STEPS, order: { skippedSteps: suspect } });
-  }
-});
+it.each(['overlap', 'hand-over', 'relays'])(
+  'a run trains its steps without the batches of a loss spike: %s',
+  (name) => {
+    for (const seed of seeds(100)) {
+      const { world, counter } = runOf(seed, SCENARIOS[name]!);
+      const runTo = (batches: number): void => {
+        while (counter.merged.length < batches || !world.isSettled) world.run(world.nowMs + 10);
+      };
+      runTo(50);
+      const [point, kept] = [trainingProgressOf(world.state), counter.merged.length];
+      runTo(200);
+      const suspect = counter.merged.length - kept;
+      world.rollBack(point, returnedFromSpike(world.options.settings, world.state, point));
+      world.run();
+      const batches = counter.merged.map(({ batch }) => batch).toSorted((a, b) => a - b);
+      expect(batches, `HELIOTROPE_SEED=${seed}`).toEqual(Array.from({ length: TOTAL_STEPS + suspect }, (_, i) => i));
+      expect(trainedWorkOf(world.state)).toMatchObject({ steps: TOTAL_STEPS, order: { skippedSteps: suspect } });
+    }
+  },
+);
 
 describe('islands of earlier releases', () => {
   it.each(['overlap', 'hand-over'])('that read from an offset skip no record, and repeats are reported: %s', (name) => {

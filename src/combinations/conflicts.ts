@@ -616,7 +616,6 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       USE_PATHS,
     ),
     refuses('rl', 'reinforcement learning draws its prompts from one set, not from data.sources', USE_PATHS),
-    refuses('simulation', 'a simulation partitions one fixed data set, not the stream of data.sources', USE_PATHS),
   ],
 
   streaming: [

@@ -10,10 +10,12 @@ import { validationFiles } from '../../data-loading/data-files.ts';
 import { type ExampleSubset, openRunExamples, openRunText } from '../../data-loading/run-data.ts';
 import { exampleBatches, heldOutBatches, textBatches } from '../../island/node/data/island-data.ts';
 import { assignsWork } from '../../protocol/run-file/job.ts';
+import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { BuiltinRun } from '../../run/prepare/prepare-run.ts';
 import type { LearningContext } from '../../simulate/learning/learner.ts';
 import { partitionRows as deal, type Partitioning } from '../../simulate/learning/partition.ts';
 import { HelioError } from '../../util/errors.ts';
+import { mixtureData } from './mixture-data.ts';
 
 export interface SimulatedData {
   readonly dataOf: LearningContext['dataOf'];
@@ -42,11 +44,11 @@ export async function clientData(
         'Remove `partition`.',
       );
     const cache = path.join(tmpdir(), 'heliotrope-simulated-tokens');
-    const text = await openRunText(job, preparation, files, {
-      cache,
-      onProgress: () => {},
-      validationFiles: validationFiles(job, dataFolder),
-    });
+    const options = { cache, onProgress: () => {}, validationFiles: validationFiles(job, dataFolder) };
+    // The shards of a mixture are equal parts of one endless stream.
+    if (isMixture(job))
+      return { dataOf: await mixtureData(job, preparation, dataFolder, options), examplesOf: () => 1 };
+    const text = await openRunText(job, preparation, files, options);
     const heldOut = heldOutBatches(job, text.heldOut(), job.evaluation.tokens);
     const shards = new Map<number, TokenizedText>();
     const dataOf = (index: number, seed: number) => {

@@ -2,6 +2,7 @@ import { rmSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { refusalIn, whyOff } from '../../combinations/lookup.ts';
+import { checkCombinations } from '../../config/checks/combination-checks.ts';
 import { checkLocalRunMemory } from '../../config/checks/memory-checks.ts';
 import { refuseRl } from '../../config/checks/rl-checks.ts';
 import { SpillBuffer } from '../../coordinator/aggregation/spill-buffer.ts';
@@ -111,10 +112,12 @@ export async function openLearning(
     dataOf,
     examplesOf: (shard) => counts?.[shard],
   };
-  const { stop, evaluation, seed, tokensPerStep, measured, work, elasticFineTune } = settingsOf(prepared, {
+  const { stop, evaluation, seed, tokensPerStep, measured, work, elasticFineTune, mixture } = settingsOf(prepared, {
     gatherS: 0,
     leaseS: leaseMs / 1_000,
   });
+  // All islands would compute the same validation loss, so it is computed once for each source.
+  const parts = mixture?.sources.length ?? 1;
   return {
     learning: new Learning(lessons, initial, () => new SpillBuffer(WAITING_BYTES)),
     prepared: read.data.private ? { ...prepared, notices: [...prepared.notices, HOST_DATA_NOTICE] } : prepared,
@@ -124,8 +127,14 @@ export async function openLearning(
       parameters: prepared.trainedCount,
       tokensPerStep: tokensPerStep!,
       leaseMs,
-      // All islands would compute the same validation loss, so it is computed once.
-      more: { stop, evaluation: { ...evaluation, parts: 1 }, seed: seed!, work, elasticFineTune },
+      more: {
+        stop,
+        evaluation: { ...evaluation, parts },
+        seed: seed!,
+        work,
+        elasticFineTune,
+        ...(mixture && { mixture }),
+      },
     },
     measured: measured && { ...measured, warmUpMs: 0 },
     close: async () => {
@@ -160,6 +169,8 @@ const VALIDATION_BATCH = 250;
  * partitioned like other data, with one common held-out set and the encoding of the real run.
  */
 function simulated(job: Job, islands: number): Job {
+  // Private data are dropped below, but the real run would be refused.
+  checkCombinations(job, 'mixture');
   const refusal = refusalIn('simulation', job);
   if (refusal !== undefined)
     throw new HelioError('HELIO-1011', `The run cannot be simulated: ${refusal.reason}.`, refusal.remedy);

@@ -1,4 +1,4 @@
-import type { BatchList, BatchSource } from '../../data/batches.ts';
+import type { Batch, BatchList, BatchSource } from '../../data/batches.ts';
 import { FragmentExchange } from '../../island/core/fragment-exchange.ts';
 import type { LeasePosition } from '../../island/core/leases.ts';
 import type { IslandEffect, Keep, Merged } from '../../island/core/state.ts';
@@ -11,11 +11,12 @@ import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { SharedTrainer } from './shared-trainer.ts';
 
-/** A client's training batches and the run's validation batches, both in memory. */
-export interface ClientData {
-  readonly batches: BatchSource;
-  readonly heldOut: BatchList;
-}
+/** A client's training batches and the run's validation batches. */
+export type ClientData = { readonly heldOut: BatchList } & (
+  | { readonly batches: BatchSource; readonly tokensPerStep?: undefined }
+  /** Batches that are built on demand. A step then counts as their mean number of scored tokens. */
+  | { readonly batches: (number: number) => Promise<Batch>; readonly tokensPerStep: number }
+);
 
 /** Resources shared by all learners of a run. */
 export interface LearningContext {
@@ -102,9 +103,11 @@ export class Learner {
     const { data, batch, inner } = this.#context.job;
     // Only text has tokens that do not count toward the loss (prompts and padding).
     if (!('paths' in data)) return batch;
+    const own = this.#data!;
+    if (own.tokensPerStep !== undefined) return own.tokensPerStep;
     let tokens = 0;
     for (let i = 0; i < inner.microBatches; i++)
-      tokens += this.#data!.batches((place + dataLead) * inner.microBatches + i).count;
+      tokens += own.batches((place + dataLead) * inner.microBatches + i).count;
     return tokens;
   }
 

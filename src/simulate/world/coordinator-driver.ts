@@ -258,8 +258,9 @@ export class CoordinatorDriver implements Upstream {
     const { timeline, settings, onMeasured, onRecord } = this.#parts;
     onRecord?.(record);
     if (record.kind === 'evaluation') {
-      const { runStep, loss, accuracy } = record;
-      const point = { merges: this.#state.merges, atMs: timeline.nowMs, runStep, loss, accuracy };
+      const { runStep, loss, accuracy, sourceLosses } = record;
+      const scores = { loss, accuracy, ...(sourceLosses && { sourceLosses }) };
+      const point = { merges: this.#state.merges, atMs: timeline.nowMs, runStep, ...scores };
       this.curve.push(point);
       onMeasured?.(point);
     }

@@ -37,7 +37,7 @@ export interface SimulatedRun {
   readonly leaseMs: number;
   /** Overrides for the stop conditions, the evaluation schedule, the sampling seed and the measured schedule. */
   readonly more?:
-    | Partial<Pick<RunSettings, 'stop' | 'evaluation' | 'seed' | 'measured' | 'work' | 'elasticFineTune'>>
+    | Partial<Pick<RunSettings, 'stop' | 'evaluation' | 'seed' | 'measured' | 'work' | 'elasticFineTune' | 'mixture'>>
     | undefined;
 }
 
@@ -85,6 +85,8 @@ export interface CurvePoint {
   readonly loss: number;
   /** Validation accuracy; only for classifiers. */
   readonly accuracy?: number | undefined;
+  /** Of a data mixture: the loss of each source. */
+  readonly sourceLosses?: Readonly<Record<string, number>>;
 }
 
 export type IslandOutcome = WorldOutcome['islands'][number];

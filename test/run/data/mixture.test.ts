@@ -1,4 +1,4 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { getCACertificates, setDefaultCACertificates } from 'node:tls';
@@ -6,11 +6,16 @@ import { gunzipSync } from 'node:zlib';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { bundleRun } from '../../../src/client/run-bundle.ts';
 import { readRunFile, resolveRunFile, writeRunFile } from '../../../src/config/run-file.ts';
+import { submittedJob } from '../../../src/config/submitted-run.ts';
 import { initialState } from '../../../src/coordinator/core/phases.ts';
+import { requireTextReader } from '../../../src/coordinator/server/text-readers.ts';
 import { decodeTokens, isMasked } from '../../../src/data/token-stream.ts';
 import { openValidationText } from '../../../src/data-loading/job-data.ts';
 import { runReadOptions, type TextPreparation } from '../../../src/data-loading/preparation.ts';
 import { openDelivered } from '../../../src/island/data/delivered-data.ts';
+import { clientData } from '../../../src/launch/simulated/client-data.ts';
+import { trainInWorld } from '../../../src/launch/simulated/train-in-world.ts';
+import { assignsWork } from '../../../src/protocol/run-file/job.ts';
 import { sourceJobs } from '../../../src/protocol/run-file/mixture.ts';
 import { DatasetStream } from '../../../src/run/data/dataset-stream.ts';
 import { DeliveredShards } from '../../../src/run/data/delivered-shards.ts';
@@ -21,6 +26,9 @@ import type { CursorStore } from '../../../src/run/data/stream-cursors.ts';
 import { settingsOf } from '../../../src/run/prepare/coordinator-settings.ts';
 import { type BuiltinRun, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
+import { batchesOfStep } from '../../../src/run/verification/steps/step-data.ts';
+import { canRepeatRounds, whyUnverifiable } from '../../../src/run/verification/verifiable.ts';
+import { type LearningWorld, parseWorld } from '../../../src/simulate/world-file.ts';
 import type { Thread } from '../../../src/util/remote-calls.ts';
 import { ROOT } from '../../e2e/command.ts';
 import { type DatasetHub, parquetOf, startDatasetHub } from '../../hub/dataset-hub.ts';
@@ -389,6 +397,72 @@ it('uploads the local files of every source with a community job', async () => {
   const { files, text } = await bundleRun(path.join(home, 'job.yaml'));
   expect(files).toHaveLength(7);
   expect(text).toMatch(/paths: \.\/a-\w+\n[\s\S]*validation: \.\/short-\w+\/short.jsonl[\s\S]*hf:\/\/datasets\/a\/b/);
+});
+
+it('trains a submitted job on the uploaded files of its sources, and on no files outside them', async () => {
+  const uploads = path.join(home, 'uploads');
+  const sources = [{ ...RECORDS.sources[0], validation: './answers.jsonl' }, RECORDS.sources[1]];
+  const file = { data: { ...RECORDS, sources }, sequenceLength: 32, tokenizer: { vocabularySize: 257 } };
+  writeFileSync(path.join(home, 'submitted.yaml'), JSON.stringify(file));
+  const { files, text } = await bundleRun(path.join(home, 'submitted.yaml'));
+  for (const each of files) cpSync(each.file, path.join(uploads, each.name));
+  const submit = (runFile: string) => submittedJob({ file: runFile, name: 'job' }, [uploads]);
+  const job = await submit(text);
+  const rows = await rowsOf(await prepareRun(job, '/'), 100);
+  expect(rows).toEqual(
+    await rowsOf(await prepareRun(resolveRunFile(JSON.stringify(file), 'run.yaml', home), home), 100),
+  );
+  for (const name of [/\.\/long-\w+/, /\.\/answers-\w+/])
+    await expect(submit(text.replace(name, home))).rejects.toMatchObject({ code: 'HELIO-1007' });
+});
+
+it.each([
+  ['ranges', withPhase({ startTokens: 70_000 }), {}],
+  ['fixed shards', RECORDS, { outer: { dataAssignment: 'shards' }, inner: { microBatches: 2 } }],
+])('gives verification and a simulation the same batches, and refuses old islands: %s', async (name, data, more) => {
+  const run = await prepare(data, { stop: { steps: 1_000 }, ...more });
+  const { job, preparation } = run;
+  const options = { job, preparation, dataFolder: home, folder: path.join(home, name, 'delivery') };
+  const delivered = new DeliveredShards(options, () => {});
+  onTestFinished(() => delivered.close(true));
+  const { batches } = (await clientData(run, [], undefined)).dataOf(1, 0);
+  const { microBatches } = job.inner;
+  // The first step is in the second window.
+  for (const position of [700, 0, 31]) {
+    const simulated = Array.from({ length: microBatches }, (_, i) => batches(position * microBatches + i));
+    expect(await batchesOfStep(delivered, job, { shard: 1, seed: 0, position })).toEqual(await Promise.all(simulated));
+  }
+  expect(assignsWork(job)).toBe(name === 'ranges');
+  expect([whyUnverifiable(job, 1_000), canRepeatRounds(job, 1_000)]).toEqual([undefined, false]);
+  const hosted = { job, preparation: JSON.stringify(preparation), data: delivered };
+  expect(() => requireTextReader(hosted, ['text'])).toThrow(
+    /streams its text.*Install the version that the host has\.$/s,
+  );
+  expect(() => requireTextReader(hosted, ['stream'])).not.toThrow();
+});
+
+it('simulates the phases, and weights the loss of each source', async () => {
+  const sources = BOOKS.sources.map((source, i) => ({ ...source, weight: 1 - i }));
+  const train = {
+    data: { sources, phases: [{ startFraction: 0.75, weights: { a: 0, b: 1 } }] },
+    ...{ model: { layers: 1, hiddenSize: 16, heads: 1 }, tokenizer: { vocabularySize: 257 }, sequenceLength: 32 },
+    ...{
+      batchSize: 4,
+      inner: { learningRate: 0.05, schedule: 'constant' },
+      outer: { strategy: 'fedavg', innerSteps: 5 },
+    },
+    ...{ stop: { totalSteps: 80 }, evaluation: { everyMerges: 1, tokens: 256 } },
+  };
+  const islands = [{ name: 'home', count: 2, tokensPerS: 200 }];
+  const world = parseWorld(JSON.stringify({ train, islands }), 'world.yaml') as LearningWorld;
+  const hooks = { notify: () => {}, onEvaluation: undefined };
+  const { status, curve } = await trainInWorld(world, path.join(home, 'world.yaml'), undefined, hooks);
+  expect(status).toBe('finished');
+  for (const { loss, sourceLosses } of curve!)
+    expect(loss).toBeCloseTo((3 * sourceLosses!.a! + sourceLosses!.b!) / 4, 6);
+  const [before, last] = [curve!.findLast(({ runStep }) => runStep <= 30)!.sourceLosses!, curve!.at(-1)!.sourceLosses!];
+  expect(before.a).toBeLessThan(before.b! / 2);
+  expect(last.b).toBeLessThan(before.b! / 2);
 });
 
 it('reads the example of a pretraining run', () => {

@@ -332,11 +332,15 @@ export class IslandSupervisor {
       if (!this.#restarting || code === 0) return;
       const how = signal === null ? `exit status ${code}` : `signal ${signal}`;
       const giveUp = (why: string): void => this.#giveUp(name, `${why}: ${stderrTail.trim()}`, folder);
+      const restart = (): void =>
+        void setTimeout(() => this.#restarting && this.#launch(name, serving, threads, extraArguments), RESTART_MS);
       const errors = printedErrors(stderrTail);
       const full = errors.find(({ code }) => code === 'HELIO-3002')?.what;
       if (full !== undefined) return this.#fatalError.resolve(diskFull(`${name} cannot run: ${full}`, folder));
       if (errors.some(({ code }) => code === 'HELIO-2002')) {
         this.#notice(`${name} stopped because its training diverged`);
+        // A Python island does not rejoin by itself, and the run may roll back.
+        if (extraArguments === undefined && ++this.#restarts <= MAX_RESTARTS) return restart();
         // The coordinator ends a run whose islands have all diverged, and saves its best model.
         if (this.#running.size === 0) setTimeout(() => this.#restarting && giveUp(`${how})`), SHUTDOWN_MS).unref();
         return;
@@ -346,9 +350,7 @@ export class IslandSupervisor {
         return giveUp(`${how}, ${MAX_SAME_ERRORS} times)`);
       if (++this.#restarts > MAX_RESTARTS) return giveUp(`${how}) after ${MAX_RESTARTS} restarts`);
       this.#notice(`${name} crashed (${how}); restarting it while the run continues`);
-      setTimeout(() => {
-        if (this.#restarting) this.#launch(name, serving, threads, extraArguments);
-      }, RESTART_MS);
+      restart();
     });
   }
 

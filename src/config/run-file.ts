@@ -17,7 +17,13 @@ import { HelioError } from '../util/errors.ts';
 import { isFineTune, withFineTuneOptimizer } from './defaults/fine-tune-defaults.ts';
 import { withImageShorthand } from './defaults/image-shorthand.ts';
 import { resolveInner } from './defaults/inner-defaults.ts';
-import { resolveOuter, shortRoundIntervals, suitsTwoBits, withTimeShares } from './defaults/outer-defaults.ts';
+import {
+  followsDefaultRule,
+  resolveOuter,
+  shortRoundIntervals,
+  suitsTwoBits,
+  withTimeShares,
+} from './defaults/outer-defaults.ts';
 import { explicitSettings, markProvisional } from './defaults/provisional.ts';
 import { withRlDefaults } from './defaults/rl-defaults.ts';
 import { withTableDefaults } from './defaults/table-defaults.ts';
@@ -247,13 +253,14 @@ export const resolveAgain = (file: RunFile, baseWidth: number | undefined): Job 
 function withDefaults(given: RunFile, name: string, { baseWidth, twoBits = suitsTwoBits(given) }: ModelHints): Job {
   const file = withTimeShares(withFineTuneOptimizer(given, baseWidth));
   const outer = resolveOuter(file, twoBits);
+  const pretraining = twoBits || followsDefaultRule(given) ? { twoBits, innerSteps: outer.innerSteps } : undefined;
   return jobSchema.parse({
     ...file,
     ...(twoBits ? shortRoundIntervals(file, outer.innerSteps) : {}),
     data: file.data ?? { private: true },
     name: file.name ?? name,
     context: file.context ?? FRESH_CONTEXT,
-    inner: resolveInner(file, twoBits ? outer : undefined, baseWidth),
+    inner: resolveInner(file, pretraining, baseWidth),
     outer,
   });
 }

@@ -80,10 +80,6 @@ describe('a run file without outer settings', () => {
     ['an overlap', { outer: { overlapSteps: 7 } }],
     ['sampling', { outer: { sampling: { sites: 2 } } }],
     ['masks', { outer: { secureAggregation: {} } }],
-    ['an untied embedding', { model: { tied: false } }],
-    ['a wider model than was measured', { model: { layers: 1, width: 320 } }],
-    ['a deeper model than was measured', { model: { layers: 9 } }],
-    ['a larger model than was measured, at the default depth', { model: { width: 256 } }],
     ['adapters', { model: { base: 'b', lora: {} } }],
     ['a model for tables', { model: { architecture: 'mlp' } }],
     ['noise', { inner: { differentialPrivacy: { epsilon: 3 } } }],
@@ -92,6 +88,25 @@ describe('a run file without outer settings', () => {
     expect(outer).toMatchObject({ downCodec: 'int4', innerSteps: 10 });
     expect(outer.errorFeedback).not.toBe(false);
     expect(inner).toMatchObject({ muonMomentum: 0.8, weightDecay: 0.1, warmUpSteps: 20 });
+  });
+
+  it.each<[string, object]>([
+    ['an untied embedding', { tied: false }],
+    ['a wider model than was measured', { layers: 1, width: 320 }],
+    ['a deeper model than was measured', { layers: 9 }],
+    ['a larger model than was measured, at the default depth', { width: 256 }],
+  ])('keeps 4-bit updates with %s, and allows for outer momentum in weight decay and β₂', (_, model) => {
+    const { outer, inner } = jobOf({ model });
+    expect(outer).toMatchObject({ upCodec: 'int4', downCodec: 'int4', innerSteps: 10 });
+    expect(outer.errorFeedback).not.toBe(false);
+    expect(inner).toMatchObject({ muonMomentum: 0.8, warmUpSteps: 20, betas: [0.9, 0.987] });
+    expect(inner.weightDecay).toMatchObject({ matrix: 0.025, embedding: 0 });
+    expect(jobOf({ model, islands: 1 }).inner.weightDecay).toMatchObject({ matrix: 0.05, embedding: 0 });
+  });
+
+  it("halves AdamW's learning rate for untied embeddings", () => {
+    const rateOf = (tied: boolean) => jobOf({ model: { width: 512, tied }, inner: { rate: 0.01 } }).inner.adamRate;
+    expect([rateOf(true), rateOf(false)]).toEqual([0.008, 0.004]);
   });
 
   it.each([{ layers: 2, width: 256 }, { layers: 8 }])('uses 2-bit updates up to the measured size: %o', (model) => {

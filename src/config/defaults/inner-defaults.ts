@@ -5,6 +5,11 @@ import { fineTuneRate, isFineTune, wholeModuleRate } from './fine-tune-defaults.
 
 type Optimizer = Job['inner']['optimizer'];
 
+interface Pretraining {
+  readonly twoBits: boolean;
+  readonly innerSteps: number;
+}
+
 /**
  * Muon by default. Full fine-tuning uses AdamW, as the base model did, because a Muon step on a large model costs as
  * much as thousands of tokens.
@@ -17,10 +22,10 @@ export function optimizerOf(file: RunFile): Optimizer {
 
 /**
  * Fills in the `inner` settings that depend on the rest of the run.
- * @param twoBits the inner steps of a run with 2-bit updates, which has its own tuned defaults; otherwise undefined
+ * @param pretraining for a new language model under the default rule, which has its own tuned defaults
  * @param baseWidth width of the base model, if there is a readable one
  */
-export function resolveInner(file: RunFile, twoBits: { readonly innerSteps: number } | undefined, baseWidth = NARROW) {
+export function resolveInner(file: RunFile, pretraining: Pretraining | undefined, baseWidth = NARROW) {
   const { steps } = file.stop;
   const optimizer = optimizerOf(file);
   const usualRate = defaultRate(optimizer, file, baseWidth);
@@ -38,11 +43,25 @@ export function resolveInner(file: RunFile, twoBits: { readonly innerSteps: numb
     // SGD's learning rate is so high that the usual weight decay would shrink the weights too fast.
     ...(optimizer === 'sgd' ? { weightDecay: 0 } : {}),
     ...(file.outer.strategy === 'scaffold' ? SCAFFOLD_INNER : {}),
-    ...(twoBits === undefined ? {} : twoBitInnerDefaults(file, twoBits.innerSteps, usualRate)),
+    ...(pretraining && pretrainingDefaults(file, rate)),
+    ...(pretraining?.twoBits && twoBitInnerDefaults(file, pretraining.innerSteps, usualRate)),
     ...file.inner,
     optimizer,
   };
 }
+
+/** Inner settings that allow for the outer optimizer (docs/design/decisions.md, "Default rule"). */
+function pretrainingDefaults({ islands, model }: RunFile, rate: number) {
+  return {
+    // Average AdamW's second moment over as many tokens as data-parallel training does with its larger batch.
+    betas: [0.9, Number(Math.min(MAX_BETA_2, 0.95 ** (1 / islands)).toFixed(3))],
+    // Outer momentum amplifies weight decay, as it does any change that all islands' updates have in common. Several
+    // islands have about twice the amplification of one.
+    weightDecay: { matrix: islands === 1 ? 0.05 : 0.025, embedding: 0 },
+    ...(model.tied === false && { adamRate: UNTIED_ADAM_SHARE * rate }),
+  };
+}
+const UNTIED_ADAM_SHARE = 0.4;
 
 /** Inner settings for 2-bit updates, tuned at widths of 64 and 128 (docs/design/decisions.md). */
 function twoBitInnerDefaults(file: RunFile, innerSteps: number, lengthRate: number) {
@@ -61,9 +80,6 @@ function twoBitInnerDefaults(file: RunFile, innerSteps: number, lengthRate: numb
     adamRate: Number(Math.max(ADAM_SHARE * rate, byWidth).toPrecision(3)),
     // Keep Muon's momentum short: beyond one round of inner steps it mostly carries the island's own noise.
     muonMomentum: innerSteps < 10 ? 0.7 : 0.8,
-    // Average AdamW's second moment over as many tokens as data-parallel training does with its larger batch.
-    betas: [0.9, Number(Math.min(MAX_BETA_2, 0.95 ** (1 / file.islands)).toFixed(3))],
-    // Outer momentum amplifies weight decay, as it does any change that all islands' updates have in common.
     weightDecay: { matrix: 0.05, embedding: 0 },
     // Outer momentum takes several rounds to build up, which already acts as a warm-up.
     warmUpSteps: Math.min(WARM_UP_STEPS / 2, Math.floor(stop.steps / 2)),

@@ -150,7 +150,7 @@ const MAX_TWO_BIT = { layers: 2, width: 256 } as const;
  * rounds. Without error feedback, 2-bit updates shrink and coarsen an update, so a file that sets a codec, averaging
  * rule or outer optimizer gets 4 bits, where those settings behave as specified.
  */
-function followsDefaultRule(file: RunFile): boolean {
+export function followsDefaultRule(file: RunFile): boolean {
   const shape = shapeOf(file);
   const { model, inner } = file;
   const { strategy, ...given } = file.outer;

@@ -64,7 +64,7 @@ export const innerSchema = z
       .max(10)
       .optional()
       .describe(
-        "With Muon: AdamW's peak learning rate for embeddings, biases and norms. Default: 0.8 times Muon's rate; with 2-bit updates, 3.2 / width if that is larger, up to 0.05.",
+        "With Muon: AdamW's peak learning rate for embeddings, biases and norms. Default: 0.8 times Muon's rate, or 0.4 times for a new model with untied embeddings and the default outer settings; with 2-bit updates, 3.2 / width if that is larger, up to 0.05.",
       ),
     muonMomentum: momentum
       .optional()
@@ -89,7 +89,7 @@ export const innerSchema = z
     betas: betas
       .optional()
       .describe(
-        'AdamW decay rates [β₁, β₂] of the first and second moments. Default [0.9, 0.95]; with 2-bit updates, β₂ is 0.95^(1/islands), at most 0.995.',
+        'AdamW decay rates [β₁, β₂] of the first and second moments. Default [0.9, 0.95]; for a new language model with Muon and the default outer settings, β₂ is 0.95^(1/islands), at most 0.995.',
       ),
     epsilon: positive.default(1e-8).describe('AdamW epsilon, added to the denominator of the update.'),
     sgdMomentum: momentum
@@ -98,7 +98,7 @@ export const innerSchema = z
     weightDecay: weightDecay
       .optional()
       .describe(
-        'Decoupled weight decay: one value for all parameters except biases and norms, or one per parameter group. Default: 0.1, or 0 with sgd. With 2-bit updates: 0.05 on matrices only, or 0.025 without a step limit.',
+        'Decoupled weight decay: one value for all parameters except biases and norms, or one per parameter group. Default: 0.1, or 0 with sgd. A new language model with Muon and the default outer settings decays matrices only: by 0.025, or by 0.05 with one island or 2-bit updates (0.025 with 2-bit updates and no step limit).',
       ),
     schedule: schedule
       .optional()

@@ -5,7 +5,7 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { readRunFile } from '../../src/config/run-file.ts';
+import { resolveRunFile } from '../../src/config/run-file.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import { readSummary } from '../../src/run-folder/summary-file.ts';
 import { ENTRY } from '../../src/util/cli-entry.ts';
@@ -15,7 +15,7 @@ import { commitOf } from '../common/figure-cache.ts';
 import type { Figure } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
 import { type BenchOptions, runSections, type Section } from '../common/sections.ts';
-import { tune } from '../scaling/search.ts';
+import { type Tuning, tune } from '../scaling/search.ts';
 import { shardedMemory } from '../sharding/memory.ts';
 import { tenBillionTraced } from '../sharding/trace.ts';
 import { compareRows, mergedRows, readActivity, trainedRows } from './audit.ts';
@@ -23,12 +23,19 @@ import { pretrainingChart } from './chart.ts';
 import { fileOf, prepareCorpus, SOURCES } from './corpus.ts';
 import { historyOf } from './history.ts';
 import { activityFileIn, islandName, runFolderIn, trainOpenRun } from './open-run.ts';
-import { BATCH_SIZE, FULL, ONE_MACHINE, runFileOf, SHORT, type Training, VOLUNTEERS } from './workload.ts';
+import {
+  BATCH_SIZE,
+  FULL,
+  meanIslandsOf,
+  ONE_MACHINE,
+  runFileOf,
+  SHORT,
+  type Training,
+  VOLUNTEERS,
+} from './workload.ts';
 
 const HOME = path.join(PACKAGE_FOLDER, '.heliotrope', 'bench', 'pretraining');
 const CORPUS = path.join(HOME, 'corpus');
-/** The baseline's learning rate is tuned on runs of this share of the tokens. */
-const TUNING_SHARE = 1 / 4;
 const [MAX_GAP_PERCENT, MIN_GOODPUT_PERCENT] = [2, 95];
 const [MIN_PARAMETERS, MIN_TOKENS] = [10e6, 5e6];
 
@@ -53,18 +60,33 @@ async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[
   const home = path.join(HOME, `${short ? 'short' : 'full'}-${commit?.slice(0, 8) ?? 'uncommitted'}`);
   if (commit === undefined) rmSync(home, { recursive: true, force: true });
   await prepareCorpus(CORPUS);
-  const train = async (name: string, training: Training): Promise<string> => {
+  const train = async (name: string, training: Training, model = workload.model): Promise<string> => {
     const folder = path.join(home, name);
     const isAlone = training.islands === 1;
     console.error(`  ${folder}`);
     await trainOpenRun({
-      ...{ folder, runFile: runFileOf(workload, CORPUS, training), tokens: training.rows * sequenceLength },
+      ...{ folder, runFile: runFileOf({ ...workload, model }, CORPUS, training), tokens: rows * sequenceLength },
       ...{ fleet: isAlone ? ONE_MACHINE : VOLUNTEERS, minStepMs: isAlone ? 0 : workload.minStepMs },
     });
     return folder;
   };
+  const volunteers = { islands: VOLUNTEERS.stages[0]!.present.length, batchSize: BATCH_SIZE };
+  const runFile = runFileOf(workload, CORPUS, volunteers);
+  const start = {
+    learningRate: resolveRunFile(JSON.stringify(runFile), path.join(home, 'run.yaml'), home).inner.rate,
+    batchSize: Math.floor(meanIslandsOf(VOLUNTEERS) * BATCH_SIZE),
+  };
+  const trainBaseline = async (): Promise<{ readonly tuned: Tuning; readonly alone: string }> => {
+    const lossOf = async (tuning: Tuning): Promise<number> => {
+      const folder = await train(`tuning-${tuning.learningRate}`, { ...tuning, islands: 1 }, workload.tuningModel);
+      return readSummary(runFolderIn(folder))!.validationLoss.after!;
+    };
+    const tuned = await tune(start, lossOf, () => false);
+    return { tuned, alone: await train('baseline', { ...tuned, islands: 1 }) };
+  };
 
-  const open = await train('islands', { islands: VOLUNTEERS.stages[0]!.present.length, batchSize: BATCH_SIZE, rows });
+  // No figure is a time, so the baseline may use the CPU while slow islands sleep.
+  const [open, { tuned, alone }] = await Promise.all([train('islands', volunteers), trainBaseline()]);
   const history = await historyOf(runFolderIn(open));
   const rounds = history.merges.flatMap((merge) => merge.rounds);
   const meanIslands = history.merges.reduce(
@@ -72,20 +94,6 @@ async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[
       sum + (rounds.length * (tokens - (history.merges[i - 1]?.tokens ?? 0))) / history.merges.at(-1)!.tokens,
     0,
   );
-  const start = {
-    learningRate: readRunFile(path.join(runFolderIn(open), 'run.yaml')).job.inner.rate,
-    batchSize: Math.round(meanIslands * BATCH_SIZE),
-  };
-  const tuned = await tune(
-    start,
-    async (tuning) => {
-      const folder = await train(`tuning-${tuning.learningRate}`, { ...tuning, islands: 1, rows: TUNING_SHARE * rows });
-      return readSummary(runFolderIn(folder))!.validationLoss.after!;
-    },
-    () => false,
-  );
-  const alone = await train('baseline', { ...tuned, islands: 1, rows });
-
   const activity = new Map(
     VOLUNTEERS.islands.map((_, i) => [islandName(i), readActivity(activityFileIn(open, islandName(i)))]),
   );
@@ -101,10 +109,7 @@ async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[
   const gap = 100 * (ours / theirs - 1);
   const { parameters } = readSummary(runFolderIn(open))!;
   const tokens = rows * sequenceLength;
-  const distinct = Math.min(
-    tokens,
-    distinctTokens(open, runFileOf(workload, CORPUS, { ...start, islands: 1, rows }), tokens),
-  );
+  const distinct = Math.min(tokens, distinctTokens(open, runFile, tokens));
 
   const chart = short ? path.join(home, 'pretraining.svg') : path.join(PACKAGE_FOLDER, 'docs/images/pretraining.svg');
   const title = `Pretraining a model of ${(parameters / 1e6).toPrecision(3)} M parameters`;
@@ -125,7 +130,7 @@ async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[
       '%',
       `≤ ${MAX_GAP_PERCENT}`,
       gap <= MAX_GAP_PERCENT,
-      `${ours.toFixed(4)} against ${theirs.toFixed(4)} at learning rate ${tuned.learningRate} (default: ${start.learningRate}) and batch size ${tuned.batchSize}; one seed`,
+      `${ours.toFixed(4)} against ${theirs.toFixed(4)} at learning rate ${tuned.learningRate} (default: ${start.learningRate}) and batch size ${tuned.batchSize} (islands' mean: ${(meanIslands * BATCH_SIZE).toFixed(1)}); one seed`,
     ),
     figure(
       'goodput',

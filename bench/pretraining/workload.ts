@@ -1,9 +1,17 @@
 import type { Link } from '../common/throttle.ts';
 import { fileOf, SOURCES } from './corpus.ts';
 
-export interface Workload {
-  readonly model: { readonly layers: number; readonly hiddenSize: number; readonly heads: number };
+interface Model {
+  readonly layers: number;
+  readonly hiddenSize: number;
+  readonly heads: number;
   readonly vocabularySize: number;
+}
+
+export interface Workload {
+  readonly model: Model;
+  /** A smaller model, on which the baseline's learning rate is tuned with the same steps and batch size. */
+  readonly tuningModel: Model;
   readonly sequenceLength: number;
   /** Sequences of all islands together. */
   readonly rows: number;
@@ -15,12 +23,14 @@ export interface Workload {
 export const BATCH_SIZE = 8;
 
 export const FULL: Workload = {
-  model: { layers: 5, hiddenSize: 384, heads: 6 },
-  ...{ vocabularySize: 4_096, sequenceLength: 256, rows: 20_000, minStepMs: 0 },
+  model: { layers: 4, hiddenSize: 320, heads: 5, vocabularySize: 8_192 },
+  tuningModel: { layers: 2, hiddenSize: 64, heads: 1, vocabularySize: 1_024 },
+  ...{ sequenceLength: 256, rows: 19_584, minStepMs: 0 },
 };
 export const SHORT: Workload = {
-  model: { layers: 1, hiddenSize: 64, heads: 2 },
-  ...{ vocabularySize: 512, sequenceLength: 32, rows: 12_800, minStepMs: 150 },
+  model: { layers: 1, hiddenSize: 64, heads: 2, vocabularySize: 512 },
+  tuningModel: { layers: 1, hiddenSize: 32, heads: 1, vocabularySize: 512 },
+  ...{ sequenceLength: 32, rows: 12_800, minStepMs: 150 },
 };
 
 export interface Island {
@@ -70,20 +80,25 @@ export const VOLUNTEERS: Fleet = {
   threads: 1,
 };
 
+/** The islands that the stages plan, as a mean over the run's tokens. */
+export const meanIslandsOf = ({ stages }: Fleet): number =>
+  stages.reduce((sum, { from, present }, i) => sum + present.length * ((stages[i + 1]?.from ?? 1) - from), 0);
+
 export const ONE_MACHINE: Fleet = { islands: [{ slowdown: 1 }], stages: [{ from: 0, present: [0] }] };
 
 export interface Training {
   readonly islands: number;
   readonly batchSize: number;
-  readonly rows: number;
   /** Default: the product's. */
   readonly learningRate?: number;
 }
 
 /** The run anneals on more speeches in its last fifth, as the learning rate decays. It sets no `outer` key. */
-export function runFileOf(workload: Workload, corpus: string, { islands, batchSize, rows, learningRate }: Training) {
-  const { model, vocabularySize, sequenceLength } = workload;
-  const weights = { speeches: 0.45, dictionary: 0.55 };
+export function runFileOf(workload: Workload, corpus: string, { islands, batchSize, learningRate }: Training) {
+  const { rows, sequenceLength } = workload;
+  const { vocabularySize, ...size } = workload.model;
+  const model = { ...size, tieEmbeddings: false };
+  const weights = { speeches: 0.39, dictionary: 0.61 };
   return {
     ...{ model, tokenizer: { vocabularySize }, sequenceLength, batchSize, islands },
     data: {
@@ -91,7 +106,7 @@ export function runFileOf(workload: Workload, corpus: string, { islands, batchSi
         ...{ name, weight: weights[name] },
         ...{ paths: fileOf(corpus, name, 'train'), validation: fileOf(corpus, name, 'validation') },
       })),
-      phases: [{ startTokens: 0.8 * rows * sequenceLength, weights: { speeches: 0.55, dictionary: 0.45 } }],
+      phases: [{ startTokens: Math.round(0.8 * rows) * sequenceLength, weights: { speeches: 0.5, dictionary: 0.5 } }],
     },
     inner: { schedule: 'wsd', learningRate },
     stop: { totalSteps: Math.ceil(rows / batchSize) },

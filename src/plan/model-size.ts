@@ -34,6 +34,9 @@ export const flopPerToken = ({ parameters, activeParameters = parameters, attent
 
 /** Assumed for a model of which only the size is known. */
 export const TYPICAL_CONTEXT = 2_048;
+/** The sequences of a batch of `tokens`. Each GPU computes whole sequences, so further GPUs would be idle. */
+export const sequencesIn = ({ attention }: ModelSize, tokens: number): number =>
+  Math.ceil(tokens / (attention?.context ?? TYPICAL_CONTEXT));
 /** The most GPUs of common servers. */
 export const MAX_DEVICES_PER_MACHINE = 8;
 /** As in a DGX H100. */
@@ -96,6 +99,9 @@ function place(model: ModelSize, device: Memory, given: number | undefined): Dev
   }
   let devices = given ?? 1;
   while (given === undefined && devices < maxShards && minBytes(devices) > memoryBytes) devices *= 2;
+  // Further gaming cards are in another machine, which holds no shards for this one.
+  if (isConsumer === true && devices > maxShards && minBytes(maxShards) > memoryBytes)
+    return { devices, fits: false, deviceBytes: minBytes(maxShards) };
   const plan = planOn(workload, { count: devices, memoryBytes, hostBytes });
   if (plan === undefined) return { devices, fits: false, deviceBytes: minBytes(devices) };
   const offloads =

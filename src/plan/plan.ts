@@ -11,6 +11,7 @@ import {
   flopPerToken,
   type ModelSize,
   placementOf,
+  sequencesIn,
   trainedParameters,
 } from './model-size.ts';
 
@@ -130,7 +131,7 @@ export function planWith(
   const tokens = 'tokens' in until ? until.tokens : tokensFor(parameters, until.loss / (1 + gap.likely));
   if (!Number.isFinite(tokens)) return undefined;
 
-  const speeds = groups.map((group) => speedOf(model, group));
+  const speeds = groups.map((group) => speedOf(model, group) * busyShare(model, group, batch));
   const roundS = (innerSteps * batch * count) / sum(groups, (group, i) => group.count * speeds[i]!);
   const timesOf = (way: Exchange): readonly number[] =>
     groups.map(({ link }) => exchangeTime(trained, count, way, link, host).allS);
@@ -197,6 +198,12 @@ export function planWith(
     hostMemoryBytes: hostMemoryBytes(trained, count, stored),
     hostDiskBytes: hostDiskBytes(trained, count, stored),
   };
+}
+
+/** The share of an island's GPUs that get a sequence. A measured speed includes it, and a user's loop splits sequences. */
+function busyShare(model: ModelSize, group: IslandGroup, batchTokens: number): number {
+  const { devices, needsOwnLoop } = placementIn(model, group);
+  return group.tokensPerS !== undefined || needsOwnLoop ? 1 : Math.min(1, sequencesIn(model, batchTokens) / devices);
 }
 
 /** Multi-GPU islands train with PyTorch and upload only to the coordinator. */

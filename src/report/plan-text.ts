@@ -11,6 +11,7 @@ import {
   TYPICAL_CONTEXT,
   type Verdict,
 } from '../plan/index.ts';
+import { sequencesIn } from '../plan/model-size.ts';
 import { dollars } from '../util/dollars.ts';
 import { abbreviatedList, bytes, count, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
 
@@ -37,7 +38,7 @@ export function planLines(question: Question, plan: FoundPlan, verdict: Verdict)
         island.name.slice(0, 13),
         `${islands === 1 ? '' : `${integer(island.count)} × `}${integer(island.devices)} ${island.device}, ${bytes(island.stateBytesPerDevice)} of memory on each; ${integer(island.tokensPerS)} tokens/s, ${percent(island.usefulShare)} of them merged`,
       ),
-      ...memoryNotes(question, island).map((note) => fact('', note)),
+      ...memoryNotes(question, island, plan.batchTokens).map((note) => fact('', note)),
     ]),
     ...(plan.exchange.kind === 'alone' ? [] : exchangeLines(plan)),
     fact(
@@ -96,9 +97,11 @@ const BASE_FORMATS = { 16: 'as published', 8: 'in int8', 4: 'in NF4' } as const;
 function memoryNotes(
   { model }: Question,
   { devices, gpuPlan, hostBytes }: FoundPlan['islands'][number],
+  batchTokens: number,
 ): readonly string[] {
   if (gpuPlan === undefined) return [];
   const { bits, sharded, streamedLayers, streamedBytes } = gpuPlan;
+  const sequences = sequencesIn(model, batchTokens);
   const machine =
     devices > MAX_DEVICES_PER_MACHINE
       ? 'each island is a cluster with a fast interconnect, and needs the Python island under torchrun, not `join`'
@@ -108,6 +111,9 @@ function memoryNotes(
     streamedLayers > 0 &&
       `${count(streamedLayers, 'layer')} (${bytes(streamedBytes)}) are streamed; their effect on the speed is modelled`,
     sharded && `the GPUs shard the model: ${machine}`,
+    !sharded && devices > MAX_DEVICES_PER_MACHINE && machine,
+    sequences < devices &&
+      `a batch has ${count(sequences, 'sequence')}, so only ${integer(sequences)} of the GPUs can compute`,
     hostBytes !== undefined && `assumes ${bytes(hostBytes)} of RAM per GPU`,
     model.workload === undefined &&
       `assumes the proportions of Llama, and ${integer(TYPICAL_CONTEXT)} tokens per sequence`,
@@ -259,7 +265,7 @@ function obstacleText(obstacle: Obstacle, { model, groups, deadlineS }: Question
       const remedy =
         model.adapter !== undefined
           ? 'Use a shorter --sequence-length or a larger device.'
-          : devices !== undefined
+          : devices !== undefined && !(device.isConsumer === true && devices >= MAX_DEVICES_PER_MACHINE)
             ? 'Omit --devices to see how many devices it needs.'
             : `An island of these cards is one machine, with at most ${MAX_DEVICES_PER_MACHINE} of them. Use a larger device or a smaller model.`;
       return `The model does not fit: it needs ${bytes(needs)} on each device, which has ${bytes(has)}. ${remedy}`;

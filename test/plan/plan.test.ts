@@ -153,10 +153,19 @@ describe('a plan', () => {
       return planLines(question, plan, judge(question, plan)).join('\n');
     };
     expect(linesOf(10e9, {})).toMatch(/^No.*does not fit.*at most 8/s);
+    expect(linesOf(10e9, { devices: 16 })).toMatch(/^No.*does not fit.*at most 8/s);
     // Muon's state alone takes 12 bytes per parameter.
     expect(linesOf(3e9, { devices: 1 })).toMatch(/^No.*does not fit/s);
     expect(linesOf(3e9, {})).toMatch(/^Yes.*shard the model: each island is one machine with [24] GPUs/s);
     expect(linesOf(107e9, { device: 'h100' })).toMatch(/a cluster.*the Python island under torchrun/);
+  });
+
+  it('gains no speed from more GPUs than a batch has sequences', () => {
+    const [many, more] = [512, 1_024].map((devices) => asked(150e6, { count: 1, devices })) as [Question, Question];
+    const plan = findPlan(more)!;
+    expect(plan.calendarS).toBeCloseTo(findPlan(many)!.calendarS, 6);
+    // 312 k tokens in sequences of 2,048.
+    expect(planLines(more, plan, judge(more, plan)).join()).toMatch(/under torchrun.*only 153 of the GPUs/);
   });
 
   it("says so where only the user's own loop can train the model", () => {

@@ -9,7 +9,11 @@ const corpus = corpusSchema.shape;
 const MAX_SOURCES = 64;
 const HUB_SCHEME = 'hf://datasets/';
 
-const weight = z.number().min(0).max(1e15);
+const PLAIN_WEIGHT = 'must be a plain number; weights are relative, so write 70 and 30 for 70% and 30%';
+const weight = z
+  .number({ error: ({ input }) => (typeof input === 'string' ? PLAIN_WEIGHT : undefined) })
+  .min(0)
+  .max(1e15);
 
 const sourceSchema = z.strictObject({
   name: z

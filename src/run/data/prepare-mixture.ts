@@ -82,11 +82,18 @@ export async function prepareMixture(
     answeredRecords: summaries.flatMap(({ answeredRecords = [] }) => answeredRecords),
     notices: [
       ...tokenizer.notices,
-      ...(isNew ? sharedFileNotices(names, files) : []),
+      ...(isNew ? [...sharedFileNotices(names, files), ...unusedFractionNotices(asked)] : []),
       ...summaries.flatMap(({ notices }, i) => notices.map((notice) => `Source ${names[i]}: ${notice}`)),
     ],
   };
 }
+
+const unusedFractionNotices = (job: Job): readonly string[] =>
+  sourcesOf(job).flatMap(({ name, validation, validationFraction }) =>
+    validation !== undefined && validationFraction !== undefined
+      ? [`Source ${name}: validationFraction has no effect because the source has its own validation data. Remove it.`]
+      : [],
+  );
 
 async function forEachSource<T>(job: Job, read: (source: Job, index: number) => T | Promise<T>): Promise<readonly T[]> {
   const results: T[] = [];

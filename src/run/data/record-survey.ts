@@ -204,6 +204,6 @@ export function truncationNotices(survey: RecordSurvey, context: number): readon
   return [
     `${some(cut)} are truncated to the context of ${integer(context)} tokens, so ${integer(lostTokens(all, context))} of ${integer(tokensOf(all))} tokens are never read. ${longest}. Raise sequenceLength if the model allows it, or ${remedy}.`,
     ...(empty.length === 0 ? [] : [`${some(empty)} have ${filled}, so that their answers are not used at all.`]),
-    ...(areEmpty(heldOut) ? ['No held-out answer fits the context, so the run has no validation loss.'] : []),
+    ...(areEmpty(heldOut) ? ['No held-out answer fits the context, so these data give no validation loss.'] : []),
   ];
 }

@@ -7,6 +7,7 @@ import { cachedShareOf } from '../../data-loading/hub-dataset-files.ts';
 import type { LanguageConfig } from '../../ml/models/model.ts';
 import { ENDLESS_STEPS, isEndless } from '../../protocol/run-file/endless.ts';
 import { assignsWork, hasValidationData, sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
+import { sourcesOf } from '../../protocol/run-file/mixture.ts';
 import { DEFAULT_DPO_BETA, type Job, type RunFile } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
@@ -36,7 +37,9 @@ export function withRecordDefaults(job: Job, records: RecordSurvey | undefined, 
   const limit = isProvisional(job, 'context') ? base.contextLength : job.context;
   const packing = isProvisional(job, 'data', 'packing') ? !keepsWhole(records, limit) : job.data.packing;
   const fitting = Math.max(contextFor(records, limit), job.data.private ? Math.min(limit, MIN_PRIVATE_CONTEXT) : 0);
-  const context = isProvisional(job, 'context') && !packing ? fitting : job.context;
+  // Short records must not shorten the windows of running text that is mixed with them.
+  const minContext = sourcesOf(job).some((source) => source.packing === true) ? job.context : 0;
+  const context = isProvisional(job, 'context') && !packing ? Math.max(fitting, minContext) : job.context;
   // The file of a stored run has nothing provisional, and its tokens are already converted.
   const isConverted = packing || job.provisional === undefined;
   return {

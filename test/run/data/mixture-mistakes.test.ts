@@ -4,6 +4,8 @@ import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
 import { prepareMixture } from '../../../src/run/data/prepare-mixture.ts';
+import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
+import { writeTinyBase } from '../../host/new-run/fixtures.ts';
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-mixture-'));
 afterAll(() => rmSync(home, { recursive: true }));
@@ -36,4 +38,32 @@ it('says that phases need sources', () => {
   expect(() => jobOf({ paths: ['c.txt'], phases: [{ startTokens: 5, weights: { c: 1 } }] })).toThrow(
     /list the data under data\.sources/,
   );
+});
+
+it('says how to write a weight that is given in percent, and still reads a quoted number', () => {
+  const withWeight = (weight: string) => jobOf({ sources: [{ name: 'c', paths: 'c.txt', weight }] });
+  expect(() => withWeight('70%')).toThrow(/weight is "70%": .*write 70 and 30/);
+  expect(withWeight('70').data).toMatchObject({ sources: [{ weight: 70 }] });
+});
+
+it('says that a source with validation data holds out no fraction', async () => {
+  const job = jobOf({ sources: [{ name: 'c', paths: 'c.txt', validation: 'd.txt', validationFraction: 0.2 }] });
+  const { notices } = await prepareMixture(job, home, undefined, true);
+  expect(notices.join()).toMatch(/Source c: validationFraction has no effect/);
+});
+
+it('gives running text the same windows beside short records as alone', async () => {
+  writeTinyBase(path.join(home, 'base'));
+  writeFileSync(
+    path.join(home, 'short.jsonl'),
+    Array.from({ length: 40 }, (_, i) => `{"prompt":"${i}","completion":"a"}\n`).join(''),
+  );
+  const contextOf = async (...files: string[]): Promise<number> => {
+    const sources = files.map((paths) => ({ name: paths, paths }));
+    const job = resolveRunFile(JSON.stringify({ model: 'base', data: { sources } }), 'run.yaml', home);
+    return (await prepareRun(job, home)).job.context;
+  };
+  const ofText = await contextOf('c.txt');
+  expect(await contextOf('short.jsonl')).toBeLessThan(ofText);
+  expect(await contextOf('short.jsonl', 'c.txt')).toBe(ofText);
 });

@@ -99,6 +99,12 @@ const BY_KIND: Rules = [
     when: ({ data }) => data.private,
     why: 'because rented islands have no data of their own',
   },
+  {
+    names: ['publish'],
+    when: ({ publish }) => (publish?.page ?? publish?.hub) === undefined,
+    why: 'without publish.page or publish.hub',
+    or: 'write `publish: { page: {} }` for a public page',
+  },
 ];
 
 const IN_RL: Rules = [

@@ -217,6 +217,7 @@ const hasUnit = (value: unknown): boolean => typeof value === 'string' && /^[\d.
 /** Messages reach logs, so they quote no credential, and no URL with a user, a query or a fragment. */
 const mayBeSecret = (key: Fault['key'], value: unknown): boolean =>
   /^(token|password|clientSecret)$/.test(String(key.at(-1))) ||
+  /\b(?:hf_\w{30}|helio_[\w-]{30}|eyJ[\w-]{20})/.test(String(value)) ||
   /\bhttps?:\/\/(?:[^\s/]*@|\S*[?#]\S*=)/i.test(String(value));
 
 /** One sentence without a final period. @param value the offending value, if it is a scalar */

@@ -187,6 +187,7 @@ export class RunHost implements Runs {
         toHost: this.#router?.toHost,
         pages: pagesFolder(PACKAGE_FOLDER),
         onFault,
+        say,
         onKnown: (socket) => this.#port.listener.guard.letIn(socket),
         visitors: {
           pass: (socket) => this.#port.listener.guard.pass(socket),

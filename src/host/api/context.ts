@@ -45,6 +45,8 @@ export interface ApiOptions {
   /** Directory of the built dashboard. */
   readonly pages: string;
   readonly onFault: (error: unknown, place: string) => void;
+  /** Tells the operator about a mistake of theirs that a visitor's request has revealed. */
+  readonly say?: ((sentence: string) => void) | undefined;
   /** Called when a connection is authenticated, to lift the limits on unauthenticated connections. */
   readonly onKnown?: (socket: IncomingMessage['socket']) => void;
   /** The limits on downloads from a public page. */

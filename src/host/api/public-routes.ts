@@ -45,7 +45,7 @@ const ROUTES = {
 const outgoingOf = (c: Context): ServerResponse => (c.env as { readonly outgoing: ServerResponse }).outgoing;
 
 export function addPublicRoutes(app: Api, options: ApiOptions): void {
-  const runs = new PublicRuns(options.runs, options.folder, options.onFault);
+  const runs = new PublicRuns(options.runs, options.folder, options.onFault, undefined, options.say);
   const downloads = new VisitorDownloads(options.visitors);
   const ownerOf = async (c: Context, name: string): Promise<RequestProxy | undefined> =>
     isProxied(incomingOf(c)) ? undefined : options.elsewhere?.(name);

@@ -9,12 +9,14 @@ import { involves, refusalsOf } from '../../combinations/lookup.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { StoreClosedError } from '../../coordinator/store/database.ts';
 import { within } from '../../coordinator/store/retry.ts';
+import type { HubSettings } from '../../protocol/run-file/publish.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { checkpointCard } from '../../run/checkpoints/checkpoint-card.ts';
 import type { OfferedModel, OpenedOffer } from '../../run/publish/offered-checkpoints.ts';
 import { publicFilesOf } from '../../run/publish/public-files.ts';
 import type { RunSource, Runs } from '../../run/views/run-source.ts';
 import { orUndefined } from '../../util/attempt.ts';
+import { HelioError } from '../../util/errors.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
 import { TarArchive } from '../downloads/tar-archive.ts';
 import { type PageSettings, publicViewOf } from './public-view.ts';
@@ -42,9 +44,11 @@ const MAX_ENTRIES = 1_000;
 const RUN_NAME = /^(?!latest$)[A-Za-z0-9][A-Za-z0-9._-]{0,95}$/;
 
 interface Entry {
-  /** Identifies the version of run.yaml that `page` was read from. */
+  /** Identifies the version of run.yaml that `publish` was read from. */
   readonly stamp: string;
-  readonly page: PageSettings | undefined;
+  readonly publish: Job['publish'];
+  /** Whether a mistake in run.yaml has turned the page off. */
+  readonly isBroken?: boolean;
   view?: Promise<CachedView | 'none' | 'unavailable'>;
   untilMs: number;
 }
@@ -54,6 +58,7 @@ export class PublicRuns {
   readonly #folder: string;
   readonly #onFault: (error: unknown, place: string) => void;
   readonly #nowMs: () => number;
+  readonly #say: (sentence: string) => void;
   readonly #entries = new Map<string, Entry>();
   readonly #failing = new Set<string>();
 
@@ -62,26 +67,30 @@ export class PublicRuns {
     folder: string,
     onFault: (error: unknown, place: string) => void,
     nowMs: () => number = () => performance.now(),
+    say: (sentence: string) => void = () => {},
   ) {
     this.#runs = runs;
     this.#folder = folder;
     this.#onFault = onFault;
     this.#nowMs = nowMs;
+    this.#say = say;
   }
 
   /** `none` for a missing run and a private one alike. It never rejects, because an error may name a path. */
   async view(run: string): Promise<CachedView | 'none' | 'unavailable'> {
     const entry = this.#entryOf(run);
-    if (entry?.page === undefined) return 'none';
+    if (entry?.publish?.page === undefined) return 'none';
     const beganMs = this.#nowMs();
     if (entry.view !== undefined && beganMs < entry.untilMs) return entry.view;
     entry.untilMs = Number.POSITIVE_INFINITY;
-    entry.view = within(this.#build(run, entry.page), BUILD_TIMEOUT_MS).catch((error: unknown) => {
-      if (error instanceof StoreClosedError) return 'unavailable' as const;
-      if (!this.#failing.has(run)) this.#onFault(error, `the public page of ${run}`);
-      this.#failing.add(run);
-      return 'unavailable' as const;
-    });
+    entry.view = within(this.#build(run, entry.publish.page, entry.publish.hub), BUILD_TIMEOUT_MS).catch(
+      (error: unknown) => {
+        if (error instanceof StoreClosedError) return 'unavailable' as const;
+        if (!this.#failing.has(run)) this.#onFault(error, `the public page of ${run}`);
+        this.#failing.add(run);
+        return 'unavailable' as const;
+      },
+    );
     const view = await entry.view;
     if (view !== 'unavailable') this.#failing.delete(run);
     const nowMs = this.#nowMs();
@@ -99,21 +108,23 @@ export class PublicRuns {
     const known = this.#entries.get(run);
     if (known?.stamp === stamp) return known;
     if (this.#entries.size >= MAX_ENTRIES) this.#entries.delete(this.#entries.keys().next().value!);
-    const entry = { stamp, page: this.#pageIn(folder, known?.page !== undefined), untilMs: 0 };
+    const entry = { stamp, ...this.#settingsIn(folder, known), untilMs: 0 };
     this.#entries.set(run, entry);
     return entry;
   }
 
-  #pageIn(folder: string, wasPublic: boolean): PageSettings | undefined {
+  #settingsIn(folder: string, before: Entry | undefined): Pick<Entry, 'publish' | 'isBroken'> {
     try {
-      return storedJobOf(folder).publish?.page;
+      return { publish: storedJobOf(folder).publish };
     } catch (error) {
-      if (wasPublic) this.#onFault(error, `the public page of ${path.basename(folder)}`);
-      return undefined;
+      const isBroken = before?.publish?.page !== undefined || before?.isBroken === true;
+      const why = error instanceof HelioError ? `${error.what} ${error.remedy}` : String(error);
+      if (isBroken) this.#say(`The public page of ${path.basename(folder)} is off until its run file is valid: ${why}`);
+      return { publish: undefined, isBroken };
     }
   }
 
-  async #build(run: string, page: PageSettings): Promise<CachedView | 'none'> {
+  async #build(run: string, page: PageSettings, hub: HubSettings | undefined): Promise<CachedView | 'none'> {
     const source = await this.#runs.find(run);
     if (source === undefined || !mayPublish({ ...source.job, publish: { page } })) return 'none';
     const { offered } = source.live ?? {};
@@ -122,7 +133,11 @@ export class PublicRuns {
     const archiveOf = (model: OfferedModel): Pick<PublicDownload, 'name' | 'archive'> => {
       const facts = { ...model, parameters: source.parameters, ending: final && source.now().state };
       const name = `${source.job.name}-step-${model.runStep}`;
-      const files = publicFilesOf(model.folder, checkpointCard(model.folder, source.job, facts));
+      // Without the goal, which can be edited: `curl -C -` resumes without checking that the archive is the same.
+      const files = publicFilesOf(
+        model.folder,
+        checkpointCard(model.folder, { ...source.job, publish: undefined }, facts),
+      );
       return { name, archive: new TarArchive(name, files) };
     };
     const checkpoint = newest && {
@@ -133,7 +148,7 @@ export class PublicRuns {
       isFinal: final !== undefined,
     };
     // Parsing drops any field that the schema does not list.
-    const view = publicRunSchema.parse(await publicViewOf(source, page, checkpoint ?? null));
+    const view = publicRunSchema.parse(await publicViewOf(source, page, hub, checkpoint ?? null));
     const json = new TextEncoder().encode(JSON.stringify(view));
     return {
       json,

@@ -7,6 +7,7 @@ import { repoNameOf } from '../../hub/upload.ts';
 import type { PublicProfile } from '../../protocol/public-profile.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
+import type { HubSettings } from '../../protocol/run-file/publish.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { publicBaseOf } from '../../run/checkpoints/checkpoint-card.ts';
 import { validationsOf } from '../../run/views/quality.ts';
@@ -21,6 +22,7 @@ const MAX_ROLLBACKS = 10;
 export async function publicViewOf(
   source: RunSource,
   page: PageSettings,
+  hub: HubSettings | undefined,
   checkpoint: PublicRun['checkpoint'],
 ): Promise<PublicRun> {
   const { job } = source;
@@ -32,7 +34,6 @@ export async function publicViewOf(
   const points = thinned(validations.filter(({ step }) => step <= now.runStep));
   const contributors = contributorsOf(work, source.publicProfiles?.() ?? new Map(), page.anonymous ?? []);
   const listedTokens = (work?.islands ?? []).reduce((sum, { tokens }) => sum + tokens, 0);
-  const { hub } = job.publish ?? {};
   return {
     name: job.name,
     goal: page.goal ?? null,

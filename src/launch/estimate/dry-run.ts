@@ -20,8 +20,10 @@ import { keyWarnings, runFileText } from '../../run/prepare/key-warnings.ts';
 import { frozenFile, publishedFile } from '../../run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
 import { plannedInnerSteps } from '../../run/prepare/work-defaults.ts';
+import { checkHubLogin } from '../../run/publish/hub-pusher.ts';
 import { previewRecord, type RecordPreview } from '../../run/views/record-preview.ts';
 import { readRunFileAndBase } from '../../run-folder/find-model.ts';
+import { HelioError } from '../../util/errors.ts';
 import { bytes, integer } from '../../util/format.ts';
 import { runTrial, type TrialOptions } from './trial-run.ts';
 
@@ -182,9 +184,21 @@ export async function planRun(
     chosen: prepared.chosen,
     warnings: [
       ...keyWarnings(runFileText(file), prepared, 'local'),
+      ...hubWarnings(job),
       ...warningsOf(prepared, tokens, job.islands * memoryPerIslandBytes + coordinatorMemoryBytes, cores),
     ],
   };
+}
+
+/** An estimate needs no Hub login, but the run does. */
+function hubWarnings(job: Job): readonly string[] {
+  try {
+    checkHubLogin(job);
+    return [];
+  } catch (error) {
+    if (!(error instanceof HelioError)) throw error;
+    return [`The run would not start. ${error.what} ${error.remedy}`];
+  }
 }
 
 function downloadBytes(prepared: BuiltinRun): number {

@@ -20,15 +20,19 @@ const hubSchema = z.strictObject({
   public: z.boolean().default(false).describe('Create the repository as public. An existing one keeps its visibility.'),
 });
 
+export type HubSettings = z.output<typeof hubSchema>;
+
 /** An invitation admits any holder, and a sign-in link opens the dashboard. `none` only asks the host. */
-const SECRET_LINK = /[#&](?:invitation=(?!none\b)|open=)|\bhf_[A-Za-z0-9]{30}/;
+const SECRET_LINK = /[#&](?:invitation=(?!none\b)|open=)/;
+/** A Hub token, an API token, or an invitation without its link. */
+const TOKEN = /\b(?:hf_[A-Za-z0-9]{30}|helio_\w+_[\w-]{30}|eyJ[\w-]{20,}\.[\w-]{20})/;
 
 export const publishSchema = z
   .strictObject({
     page: pageSchema
       .superRefine((page, context) => {
         for (const key of ['goal', 'join'] as const)
-          if (SECRET_LINK.test(page[key] ?? ''))
+          if ([SECRET_LINK, TOKEN].some((secret) => secret.test(page[key] ?? '')))
             context.addIssue({
               code: 'custom',
               path: [key],

@@ -4,6 +4,7 @@
  */
 
 import path from 'node:path';
+import { storedJobOf } from '../../config/run-file.ts';
 import type { Totals } from '../../coordinator/api/run-totals.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import { allIslands } from '../../coordinator/core/roster.ts';
@@ -384,7 +385,9 @@ async function openParts(
   const publish = options.isJob ? undefined : job.publish;
   if (publish?.page !== undefined)
     say(`public page: ${originOf(served.addresses[0]!, hasSecureLinks(served))}/public/${name}`);
-  const pusher = publish?.hub && new HubPusher({ folder, job, parameters: prepared.parameterCount, checkpoints, say });
+  const readPublish = () => storedJobOf(folder).publish;
+  const pusher =
+    publish?.hub && new HubPusher({ folder, job, readPublish, parameters: prepared.parameterCount, checkpoints, say });
   return {
     opened,
     server,

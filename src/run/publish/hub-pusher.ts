@@ -5,6 +5,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { HubTokenError, uploadTarget } from '../../hub/upload.ts';
+import type { HubSettings } from '../../protocol/run-file/publish.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Summary } from '../../report/summary.ts';
 import { inBackgroundProcess } from '../../util/background-process.ts';
@@ -20,6 +21,8 @@ import type { PushRequest } from './push-process.ts';
 export interface HubPusherOptions {
   readonly folder: string;
   readonly job: Job;
+  /** The `publish` section of the run's run.yaml, which the operator may edit at any time. Default: that of `job`. */
+  readonly readPublish?: () => Job['publish'];
   readonly parameters: number;
   readonly checkpoints: Pick<Checkpoints, 'list' | 'model'>;
   readonly say: (sentence: string) => void;
@@ -48,7 +51,9 @@ export function checkHubLogin({ publish }: Job, environment: NodeJS.ProcessEnv =
 
 export class HubPusher {
   readonly #options: HubPusherOptions;
-  readonly #hub: NonNullable<NonNullable<Job['publish']>['hub']>;
+  /** The latest settings that had a repository. */
+  #hub: HubSettings;
+  #publish: Job['publish'];
   readonly #pollMs: number;
   readonly #stopped = new AbortController();
   /** One loop makes every push of a checkpoint, so that none overlap. */
@@ -58,10 +63,10 @@ export class HubPusher {
   /** @param options of a job with `publish.hub` */
   constructor(options: HubPusherOptions) {
     this.#options = options;
+    this.#publish = options.job.publish;
     this.#hub = options.job.publish!.hub!;
     this.#pollMs = options.pollMs ?? Math.min(POLL_MS, Math.max(1_000, 60_000 * this.#hub.everyMinutes));
-    const earlier = readRebuildable(path.join(options.folder, FILE), pushedSchema, options.say);
-    this.#pushed = earlier?.repo === this.#hub.repo ? earlier : undefined;
+    this.#pushed = readRebuildable(path.join(options.folder, FILE), pushedSchema, options.say);
     this.#loop = this.#pushAtIntervals();
   }
 
@@ -76,9 +81,10 @@ export class HubPusher {
     const { folder, say } = this.#options;
     const runStep = summary.best?.step ?? summary.steps;
     const facts = { runStep, validationLoss: summary.validationLoss.after, ending: summary.status };
-    say(`pushing the trained model to ${this.#hub.repo}`);
     for (let failures = 1; !signal.aborted; failures++) {
       try {
+        if (!this.#isStillWanted()) return;
+        if (failures === 1) say(`pushing the trained model to ${this.#hub.repo}`);
         return say(`pushed the trained model to ${await this.#upload(folder, facts, signal)}`);
       } catch (error) {
         if (failures === FINAL_ATTEMPTS) break;
@@ -87,6 +93,17 @@ export class HubPusher {
     }
     const command = `heliotrope export ${path.basename(folder)} --push ${this.#hub.repo}`;
     say(`The trained model was not pushed. To push it: \`${command}\`.`);
+  }
+
+  /** Adopts the current settings. @throws HelioError if run.yaml is invalid, so that nothing is pushed by old ones */
+  #isStillWanted(): boolean {
+    const { job, readPublish = () => job.publish, say } = this.#options;
+    const publish = readPublish();
+    if (publish?.hub === undefined && this.#publish?.hub !== undefined)
+      say(`Pushes to ${this.#hub.repo} have stopped, because run.yaml no longer has publish.hub.`);
+    this.#publish = publish;
+    this.#hub = publish?.hub ?? this.#hub;
+    return publish?.hub !== undefined;
   }
 
   async #pushAtIntervals(): Promise<void> {
@@ -114,6 +131,8 @@ export class HubPusher {
 
   async #pushIfDue(): Promise<void> {
     const { folder, checkpoints, say } = this.#options;
+    if (!this.#isStillWanted()) return;
+    if (this.#pushed?.repo !== this.#hub.repo) this.#pushed = undefined;
     const listed = await checkpoints.list();
     const newest = listed.find(({ formats }) => formats.length > 0);
     if (newest === undefined || newest.id === this.#pushed?.checkpoint) return;
@@ -129,7 +148,8 @@ export class HubPusher {
   }
 
   async #upload(folder: string, facts: Omit<CardFacts, 'parameters'>, signal: AbortSignal): Promise<string> {
-    const { job, parameters } = this.#options;
+    const { parameters } = this.#options;
+    const job = { ...this.#options.job, publish: this.#publish };
     const { repo } = uploadTarget(this.#hub.repo, process.env);
     const files = publicFilesOf(folder, checkpointCard(folder, job, { ...facts, parameters }, repo));
     const title = `${facts.ending === undefined ? 'Checkpoint' : 'Trained model'} of ${job.name} at step ${facts.runStep}`;

@@ -121,6 +121,24 @@ it('serves the view with a validator, and the model as an archive that resumes a
   expect((await fetch(url, { method: 'HEAD' })).headers.get('content-length')).toBe(String(length));
 });
 
+it('follows edits of run.yaml without changing the archive, and reports each invalid one', async () => {
+  const runs = newRuns();
+  const file = path.join(await publicRun(runs, 'sun', '{ goal: Old }, hub: { repo: a/b, public: true }'), 'run.yaml');
+  const said: string[] = [];
+  const { origin, url } = await served(runs, { say: (sentence) => void said.push(sentence) });
+  const source = readFileSync(file, 'utf8');
+  const viewWith = (publish: string): Promise<Response> => {
+    writeFileSync(file, source.replace(/^publish: .*/m, `publish: ${publish}`));
+    return fetch(`${origin}/v1/public/sun`);
+  };
+  expect(await (await fetch(url)).text()).not.toContain('Old');
+  expect(await (await viewWith('{ page: { goal: New } }')).json()).toMatchObject({ goal: 'New', hubRepo: null });
+  for (const key of ['gaol', 'anonymus']) {
+    expect((await viewWith(`{ page: { ${key}: a } }`)).status).toBe(404);
+    expect(said.at(-1)).toMatch(new RegExp(`page of sun is off .*run.yaml:\\d+:\\d+: unknown key publish.page.${key}`));
+  }
+});
+
 it('lays out long names and files above 8 GiB as GNU tar reads them', async () => {
   const file = path.join(newRuns(), 'large');
   writeFileSync(file, '');

@@ -1,8 +1,10 @@
 /** Periodic pushes through the real @huggingface/hub client, against a mock of the Hub. */
 import { once } from 'node:events';
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
+import { storedJobOf } from '../../../src/config/run-file.ts';
+import type { Summary } from '../../../src/report/summary.ts';
 import { Snapshots } from '../../../src/run/checkpoints/snapshots.ts';
 import { HubPusher } from '../../../src/run/publish/hub-pusher.ts';
 import { endpoint, hub, resetHub, server } from '../../hub/upload-hub.ts';
@@ -74,4 +76,25 @@ it('pushes after an outage, keeps its interval across a restart, and replaces a 
   expect([run.maxHeld, run.held]).toEqual([1, 0]);
   expect(readdirSync(folder).toSorted()).toEqual(['blobs', 'hub-push.json']);
   expect(readFileSync(path.join(folder, 'hub-push.json'), 'utf8') + said.join()).not.toMatch(/hf_right|sig=/);
+});
+
+it('pushes nothing while run.yaml is invalid, or once it has no publish.hub', async () => {
+  const { folder, prepared } = await preparedIn({ publish: { hub: { repo: 'ada/tiny' } } });
+  const file = path.join(folder, 'run.yaml');
+  writeFileSync(file, 'data: a.txt\npublish: { hup: {} }');
+  const said: string[] = [];
+  const checkpoints = { list: vi.fn(async () => []), model: vi.fn() };
+  const pusher = new HubPusher({
+    ...{ folder, job: prepared.job, parameters: 9, checkpoints, pollMs: 10 },
+    readPublish: () => storedJobOf(folder).publish,
+    say: (sentence) => void said.push(sentence),
+  });
+  onTestFinished(() => pusher.stop());
+  await expect.poll(() => said[0], WAIT).toMatch(/run.yaml:2:\d+: unknown key publish.hup/);
+  writeFileSync(file, 'data: a.txt');
+  const stopped = expect.stringMatching(/^Pushes to ada\/tiny have stopped/);
+  await expect.poll(() => said.at(-1), WAIT).toEqual(stopped);
+  await pusher.stop();
+  await pusher.pushResult({ steps: 1, validationLoss: {} } as Summary, new AbortController().signal);
+  expect([said.at(-1), checkpoints.list.mock.calls]).toEqual([stopped, []]);
 });

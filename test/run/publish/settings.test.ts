@@ -3,6 +3,7 @@ import path from 'node:path';
 import { expect, it } from 'vitest';
 import { JOIN_DEFAULTS, publicProfileOf } from '../../../src/api/join/options.ts';
 import { checkCombinations } from '../../../src/config/checks/combination-checks.ts';
+import { ignoredKeyWarnings } from '../../../src/config/ignored-keys.ts';
 import { disableUntrustedSettings } from '../../../src/config/imported-run.ts';
 import { resolveRunFile, storedJobOf, writeRunFile } from '../../../src/config/run-file.ts';
 import { submittedJob } from '../../../src/config/submitted-run.ts';
@@ -61,4 +62,20 @@ it('an island is anonymous unless its owner gives a name, in an option or in the
   expect(() => profile({ publicRegion: 'Kent' })).toThrow(/needs --public-name/);
   for (const publicName of ['', 'a'.repeat(61), 'a\nb', 'a\u202eb'])
     expect(() => profile({ publicName })).toThrow(/--public-name must/);
+});
+
+it.each([
+  `hf_${'a'.repeat(34)}`,
+  `helio_0frurrgqjc_${'s-gd'.repeat(8)}`,
+  `eyJ${'ydW4'.repeat(30)}.${'K9_1'.repeat(20)}`,
+])('refuses a bare token in the text, without quoting it: %s', (token) =>
+  expect(() => jobOf(`data: a.txt\npublish: { page: { join: "Use ${token}" } }`)).toThrow(
+    /publish.page.join: contains an invitation/,
+  ),
+);
+
+it('says that an empty section publishes nothing', () => {
+  const warningsOf = (keys: string) => ignoredKeyWarnings(`data: a.txt\n${keys}`, jobOf(`data: a.txt\n${keys}`));
+  expect(warningsOf('publish: {}').join()).toMatch(/^publish has no effect .*page: \{\}/);
+  expect([PAGE, HUB].flatMap(warningsOf)).toEqual([]);
 });

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { fineTuneRate } from '../../src/config/defaults/fine-tune-defaults.ts';
 import { parseRunFile } from '../../src/config/run-file.ts';
 
-// docs/guides/fine-tune.md: below 72 steps of all islands together, 0.005 × √(72 / steps), up to twice.
+// docs/reference/run-file.md: below 72 steps of all islands together, 0.005 × √(72 / steps), up to twice.
 it.each([
   [576, 1, 8, 0.01],
   [576, 1, 32, 0.0075],

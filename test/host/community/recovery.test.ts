@@ -39,7 +39,7 @@ async function setUp(offer: Partial<OfferTerms> = {}) {
       const { leases, payments } = await provider.client.mine();
       const { merges } = await alice.ask<Run>('GET', `/v1/runs/${job.id}`);
       expect(leases.reduce((sum, { billedMicro }) => sum + billedMicro, 0)).toBe(job.spentMicro);
-      // A restore can lose the answer to a check. The payment for that work is held until the objection is decided.
+      // A folder that is copied back loses answers to challenges, whose pay is withheld (restored-balance.test.ts).
       const held = payments.filter(({ standing }) => ['objected', 'disputed'].includes(standing.state));
       const heldMicro = held.reduce((sum, { coveredMicro }) => sum + coveredMicro, 0);
       const { availableMicro, reservedMicro } = await alice.ask<TenantAccount>('GET', '/v1/tenant');

@@ -1,5 +1,5 @@
 /**
- * Reads the JSON files of run folders and state folders. Each such file has one function that names its schema and
+ * Reads the JSON and one-line files of run folders and state folders. Each such file has one function that names its schema and
  * decides what damage means: an error for a record ({@link readRecord}), or a new start for a cache or status file
  * ({@link readRebuildable}).
  */
@@ -25,22 +25,41 @@ export const withFields = <T>(required: z.ZodType): z.ZodType<T> =>
       context.addIssue({ code: 'custom', path, message });
   });
 
+/** The error never quotes the content, which may be secret. */
+export const damagedFile = (file: string, problem: string, remedy = RESTORE): DamagedFileError =>
+  new DamagedFileError('HELIO-3001', `${file} is damaged: ${problem}.`, remedy);
+
 /**
- * Reads a file whose content cannot be rebuilt. The error never quotes the content, which may be secret.
  * @returns undefined only if the file does not exist
- * @throws DamagedFileError HELIO-3001, or HELIO-3003 or HELIO-3004 if the file cannot be read
+ * @throws DamagedFileError HELIO-3003 or HELIO-3004 if the file cannot be read
  */
-export function readRecord<T>(file: string, schema: z.ZodType<T>, remedy = RESTORE): T | undefined {
-  const damaged = (problem: string) => new DamagedFileError('HELIO-3001', `${file} is damaged: ${problem}.`, remedy);
-  let text: string;
+export function readStoredText(file: string): string | undefined {
   try {
-    text = readFileSync(file, 'utf8');
+    return readFileSync(file, 'utf8');
   } catch (cause) {
     // The second test covers a folder that this user may not enter, such as the home folder in some containers.
     if ((cause as NodeJS.ErrnoException).code === 'ENOENT' || !existsSync(file)) return undefined;
     const error = explainSystemError(cause, `read ${file}`);
     throw new DamagedFileError(error.code, error.what, error.remedy, { cause });
   }
+}
+
+/** Like {@link readRecord}, for a file that holds one ID, token or public key. */
+export function readIdentifier(file: string, pattern: RegExp, remedy = RESTORE): string | undefined {
+  const text = readStoredText(file)?.trim();
+  if (text === undefined || pattern.test(text)) return text;
+  throw damagedFile(file, text === '' ? 'it is empty' : 'its content has the wrong form', remedy);
+}
+
+/**
+ * Reads a file whose content cannot be rebuilt.
+ * @returns undefined only if the file does not exist
+ * @throws DamagedFileError HELIO-3001, or HELIO-3003 or HELIO-3004 if the file cannot be read
+ */
+export function readRecord<T>(file: string, schema: z.ZodType<T>, remedy = RESTORE): T | undefined {
+  const damaged = (problem: string) => damagedFile(file, problem, remedy);
+  const text = readStoredText(file);
+  if (text === undefined) return undefined;
   // Some Windows editors add a byte order mark.
   const value: unknown = orUndefined(() => JSON.parse(text.replace(/^\ufeff/, '')));
   if (value === undefined) throw damaged(text === '' ? 'it is empty' : 'it is not JSON');
@@ -65,24 +84,47 @@ export const unlessDamaged = <T>(read: () => T): T | undefined => ifDamaged(read
 
 type Say = (notice: string) => void;
 
-/** Reads a cache or status file, which its writer replaces. @returns undefined if it is missing or damaged */
-export const readRebuildable = <T>(file: string, schema: z.ZodType<T>, say?: Say): T | undefined =>
+/**
+ * Reads a cache or status file, which its writer replaces.
+ * @param consequence the sentence of the notice that says what is lost
+ * @returns undefined if it is missing or damaged
+ */
+export const readRebuildable = <T>(
+  file: string,
+  schema: z.ZodType<T>,
+  say?: Say,
+  consequence = 'It is ignored until it is written again.',
+): T | undefined =>
   ifDamaged(
     () => readRecord(file, schema),
-    ({ what }) => void say?.(`${what} It is ignored until it is written again.`),
+    ({ what }) => void say?.(`${what} ${consequence}`),
   );
 
 /**
  * Reads a history in order to extend it. Its loss is no reason to stop, so a damaged file is renamed to
  * `NAME.damaged`, where the next write does not replace it.
  */
-export const readOrSetAside = <T>(file: string, schema: z.ZodType<T>, say?: Say): T | undefined =>
+export const readOrSetAside = <T>(
+  file: string,
+  schema: z.ZodType<T>,
+  say?: Say,
+  consequence = 'It starts again.',
+): T | undefined =>
   ifDamaged(
     () => readRecord(file, schema),
     ({ what }) => {
       const kept = `${file}.damaged`;
       orUndefined(() => renamePath(file, kept));
-      say?.(`${what} It starts again${existsSync(file) ? '' : `, and the old file is now ${kept}`}.`);
+      say?.(`${what} ${consequence}${existsSync(file) ? '' : ` The old file is now ${kept}.`}`);
       return undefined;
     },
   );
+
+/** For a file that is read again and again: passes on each distinct notice once. */
+export function withoutRepeats(say: Say): Say {
+  const said = new Set<string>();
+  return (notice) => {
+    if (!said.has(notice)) say(notice);
+    said.add(notice);
+  };
+}

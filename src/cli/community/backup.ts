@@ -4,10 +4,12 @@ import type { Command } from 'commander';
 import type { TakenSnapshot } from '../../api-schemas/operations.ts';
 import { type Manifest, totalBytesOf } from '../../host/backup/backup-folder.ts';
 import { backUpCluster, type ClusterStores, restoreCluster } from '../../host/backup/cluster.ts';
+import type { Access } from '../../host/backup/revived-access.ts';
 import { backUpHost, restoreHost } from '../../host/backup/single-host.ts';
 import { snapshotsFolder } from '../../host/community/snapshot.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
+import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, type Registrar, stopSignal } from '../common/context.ts';
 import { ask, show } from './ask.ts';
 
@@ -71,21 +73,28 @@ async function snapshotOf(context: CommandContext): Promise<string> {
 
 async function restore(folder: string, options: RestoreOptions, context: CommandContext): Promise<number> {
   const [stores, signal] = [storesOf(options), stopSignal(['SIGINT', 'SIGTERM'])];
-  const { manifest, replaced } =
+  const { manifest, replaced, revived } =
     stores === undefined
       ? await restoreHost(folder, path.resolve(context.runs), options.replace === true, signal)
-      : { manifest: await restoreCluster(folder, stores, signal), replaced: null };
-  return show(context, { ...summaryOf(folder, manifest), replaced }, [
+      : { manifest: await restoreCluster(folder, stores, signal), replaced: null, revived: null };
+  return show(context, { ...summaryOf(folder, manifest), replaced, revived }, [
     `Restored ${describe(manifest)}.`,
     ...(replaced === null ? [] : [`The earlier contents are in ${replaced}. Delete them when the server works.`]),
     stores === undefined
       ? 'Start the server at its earlier address.'
       : 'Start the hosts with empty runs folders, at their earlier paths and address.',
     'Every machine needs your approval again, on the Machines page or with `heliotrope community machines approve`.',
-    'Other later changes are undone: repeat any removal of a person or token, and record any payout again.',
-    'If you removed any, first start with --host 127.0.0.1 and without a reverse proxy, so that they get no data.',
+    'Other later changes are undone: record any payout again.',
+    'People, tokens, sessions and passwords are as in the backup, so those that you removed or changed since work again.',
+    ...(revived ?? []).map((each) => `  Has access again: ${sanitized(describeAccess(each))}`),
+    'To remove them before they can connect, first start with --host 127.0.0.1 and without a reverse proxy.',
   ]);
 }
+
+const describeAccess = (access: Access): string =>
+  access.kind === 'person'
+    ? `${access.name}, who was removed or suspended`
+    : `the token ${access.id} (${access.name}) of ${access.person ?? 'the host'}`;
 
 const summaryOf = (folder: string, { atS, files }: Manifest): object => ({
   folder,

@@ -1,6 +1,6 @@
 /** Backs up and restores a community server that keeps everything in its runs folder. */
 
-import { createReadStream, existsSync, mkdirSync, readFileSync, realpathSync, rmSync } from 'node:fs';
+import { createReadStream, existsSync, mkdirSync, realpathSync, rmSync } from 'node:fs';
 import { rm, utimes } from 'node:fs/promises';
 import path from 'node:path';
 import { movePaths } from '../../config/job-paths.ts';
@@ -20,7 +20,7 @@ import { renamePath } from '../../util/platform/files.ts';
 import { markRestored } from '../community/after-restore.ts';
 import { communityFolder } from '../community/community.ts';
 import { openDatabase } from '../community/database.ts';
-import { ABANDONED_MS, SNAPSHOT_INDEX, type Snapshot, takeSnapshot } from '../community/snapshot.ts';
+import { ABANDONED_MS, readSnapshot, takeSnapshot } from '../community/snapshot.ts';
 import {
   type AddFile,
   contentsOf,
@@ -32,6 +32,7 @@ import {
   writeBackup,
   writePrivate,
 } from './backup-folder.ts';
+import { type Access, revivedAccess } from './revived-access.ts';
 
 const STAGING = '.restoring';
 const REPLACED = '.replaced-';
@@ -101,7 +102,7 @@ function lockUnlessServed(runs: string): Database | undefined {
 async function moveSnapshot(snapshot: string, folder: string, add: AddFile): Promise<number> {
   const touch = setInterval(() => void utimes(snapshot, new Date(), new Date()).catch(() => {}), ABANDONED_MS / 10);
   try {
-    const { atS, files }: Snapshot = JSON.parse(readFileSync(path.join(snapshot, SNAPSHOT_INDEX), 'utf8'));
+    const { atS, files } = readSnapshot(snapshot);
     requireDiskSpace('the backup', totalBytesOf(files), folder, 'Name a folder on a larger disk.');
     for (const { name, copy, bytes, modifiedMs } of files)
       await add(name, firstBytes(path.join(snapshot, copy), bytes), modifiedMs);
@@ -116,6 +117,13 @@ async function* firstBytes(file: string, bytes: number): AsyncGenerator<Uint8Arr
   if (bytes > 0) yield* createReadStream(file, { end: bytes - 1, highWaterMark: READ_BYTES });
 }
 
+export interface Restored {
+  readonly manifest: Manifest;
+  readonly replaced: string | null;
+  /** The people and tokens that have access again; null if the replaced contents do not tell. */
+  readonly revived: readonly Access[] | null;
+}
+
 /**
  * Restores a backup. The runs folder changes only after every file has been copied and verified.
  * @param mayReplace whether the folder's present contents may be moved aside, to the returned folder `replaced`
@@ -126,7 +134,7 @@ export async function restoreHost(
   runs: string,
   mayReplace: boolean,
   signal: AbortSignal,
-): Promise<{ readonly manifest: Manifest; readonly replaced: string | null }> {
+): Promise<Restored> {
   const manifest = readManifest(folder);
   if (manifest.runs === null)
     throw new HelioError(
@@ -160,7 +168,9 @@ export async function restoreHost(
     for (const name of present) renamePath(path.join(runs, name), path.join(replaced, name));
     for (const name of contentsOf(staging)) renamePath(path.join(staging, name), path.join(runs, name));
     syncFolder(runs);
-    return { manifest, replaced: present.length > 0 ? replaced : null };
+    // A damaged database is a reason to restore.
+    const revived = existsSync(databaseIn(replaced)) ? await revivedAccess(runs, replaced).catch(() => null) : null;
+    return { manifest, replaced: present.length > 0 ? replaced : null, revived };
   } catch (error) {
     throw explainSystemError(error, `restore ${folder} to ${runs}`);
   } finally {

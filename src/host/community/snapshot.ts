@@ -21,12 +21,14 @@ import {
 import { rm } from 'node:fs/promises';
 import path from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import { z } from 'zod';
 import { openDatabases } from '../../coordinator/store/sqlite.ts';
 import { refuseIfLocked } from '../../run-folder/run-lock.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { isDiskFull } from '../../util/disk-space.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { type Writing, writeFileAtomic, writeInBackground, writeNow } from '../../util/files.ts';
+import { readRecord } from '../../util/json-file.ts';
 
 export interface Snapshot {
   readonly atS: number;
@@ -43,6 +45,19 @@ export const SNAPSHOT_INDEX = 'index.json';
 export const snapshotsFolder = (runs: string): string => path.join(runs, '.snapshots');
 /** The command that copies a snapshot touches its folder more often than this. */
 export const ABANDONED_MS = 600_000;
+
+const indexSchema = z.object({
+  atS: z.number(),
+  files: z.array(z.object({ name: z.string(), copy: z.string(), bytes: z.int().min(0), modifiedMs: z.number() })),
+});
+
+/** @throws HelioError HELIO-3001 if the snapshot's index is missing or damaged */
+export function readSnapshot(folder: string): Snapshot {
+  const [file, remedy] = [path.join(folder, SNAPSHOT_INDEX), "Run the backup again, as the server's user."];
+  const snapshot = readRecord(file, indexSchema, remedy);
+  if (snapshot === undefined) throw new HelioError('HELIO-3001', `${file} is missing or unreadable.`, remedy);
+  return snapshot;
+}
 
 const UPLOAD = /^(?:\.community\/uploads|\.data)\//;
 const TRANSIENT =

@@ -7,9 +7,8 @@ import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import type { HostedJob } from '../../src/api-schemas/community.ts';
 import type { ParticipantView } from '../../src/market/server/schema.ts';
-import type { Summary } from '../../src/report/summary.ts';
 import { findingsIn } from '../../src/run/verification/findings-file.ts';
-import { readJson } from '../../src/util/files.ts';
+import { readStoredSummary } from '../../src/run-folder/summary-file.ts';
 import type { Figure } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
 import { Audit } from './audit.ts';
@@ -162,7 +161,7 @@ export async function measureVerification(network: Network, base: World): Promis
     const { funds, leases } = cheatsAccount;
     const isRefuted = findingsOf(cheat, affected).some(({ refuted }) => refuted !== null);
     const withheldMicro = leases.reduce((sum, each) => sum + (each.withheldMicro ?? 0), 0);
-    const { rollbacks = [] } = readJson<Summary>(path.join(folderOf(affected), 'summary.json'))!;
+    const { rollbacks = [] } = readStoredSummary(folderOf(affected))!;
     const undone = rollbacks.map(({ fromStep, toStep }) => `from step ${fromStep} to ${toStep}`).join(', ');
     return {
       id: 'community.verification.cheat',

@@ -11,8 +11,8 @@ import { RunHost } from '../../src/host/host.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
+import { readStoredSummary } from '../../src/run-folder/summary-file.ts';
 import { ENTRY } from '../../src/util/cli-entry.ts';
-import { readJson } from '../../src/util/files.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { descendantsCpuS } from '../sft/cpu-time.ts';
 
@@ -102,7 +102,7 @@ const SUMMARY_TIMEOUT_S = 3_600;
 /** The host writes the summary last, after the model and its sample. */
 async function summaryIn(folder: string): Promise<Summary> {
   for (let waitedS = 0; waitedS < SUMMARY_TIMEOUT_S; waitedS++) {
-    const summary = readJson<Summary>(path.join(folder, 'summary.json'));
+    const summary = readStoredSummary(folder);
     if (summary !== undefined) return summary;
     await sleep(1_000);
   }

@@ -1,7 +1,9 @@
 import { createHash, randomUUID } from 'node:crypto';
 import { mkdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { readJson, writeFileAtomic } from '../../src/util/files.ts';
+import { z } from 'zod';
+import { writeFileAtomic } from '../../src/util/files.ts';
+import { readRebuildable, withFields } from '../../src/util/json-file.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { commitOf } from '../common/figure-cache.ts';
 import { thisMachine } from '../common/machine.ts';
@@ -20,12 +22,13 @@ export async function stored<T extends object>(
   const hash = createHash('sha256').update(JSON.stringify([inputs, thisMachine().cpu]));
   const folder = path.join(CACHE, `${part}-${hash.digest('hex').slice(0, 12)}`);
   const file = path.join(folder, 'result.json');
-  if (readJson(file) === undefined) {
+  const read = (): T | undefined => readRebuildable(file, withFields<T>(z.object({})), console.error);
+  if (read() === undefined) {
     rmSync(folder, { recursive: true, force: true });
     mkdirSync(folder, { recursive: true });
     writeFileAtomic(file, JSON.stringify(await compute(folder)));
   }
-  return { ...(readJson(file) as T), folder };
+  return { ...read()!, folder };
 }
 
 /** An input for the parts that run Heliotrope, which changes with its sources. Prints what can be reused. */

@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto';
-import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import { isMixture, sourceJobs } from '../protocol/run-file/mixture.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { bytesOf } from '../util/files.ts';
+import { readRebuildable } from '../util/json-file.ts';
 import { hubDownloadsFolder } from '../util/state-folder.ts';
 
 /**
@@ -39,13 +39,8 @@ export type DatasetManifest = z.infer<typeof manifestSchema>;
 export const manifestFileOf = (pinned: string, field: string | undefined): string =>
   path.join(datasetCacheFolder(), `${cacheKeyOf(pinned, field ?? null)}.json`);
 
-function readManifest(pinned: string, field: string | undefined): DatasetManifest | undefined {
-  try {
-    return manifestSchema.parse(JSON.parse(readFileSync(manifestFileOf(pinned, field), 'utf8')));
-  } catch {
-    return undefined;
-  }
-}
+const readManifest = (pinned: string, field: string | undefined): DatasetManifest | undefined =>
+  readRebuildable(manifestFileOf(pinned, field), manifestSchema);
 
 /** The estimated fraction of a job's text that its files hold: 1, unless it streams from the Hub. Of a mixture, the lowest. */
 export function cachedShareOf({ data }: Pick<Job, 'data'>): number {

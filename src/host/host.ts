@@ -119,7 +119,9 @@ export class RunHost implements Runs {
         onGone: (run) => this.#placements.release(run),
       },
     );
-    this.#grants = new Grants(options.runs);
+    this.#grants = new Grants(options.runs, undefined, (sentence) =>
+      options.emit(undefined, { kind: 'notice', sentence }),
+    );
     this.#router = options.cluster && new ClusterRouter(options.cluster);
     this.results = new ResultDownloads({
       runs: options.runs,

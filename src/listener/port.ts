@@ -131,7 +131,7 @@ export class HostPort {
       known: { hosts: namesOf(options), origins },
       proxies: proxies.length === 0 ? undefined : new TrustedProxies(proxies),
       limits: options.limits,
-      members: readMembers(folder),
+      members: readMembers(folder, say),
       onMembers: membersWriter(folder, say),
       nowMs: () => performance.now(),
       onFault,

@@ -19,6 +19,7 @@ import { MeterSet, openNamedMeter, type Settings } from '../meters/index.ts';
 import type { Receipt } from '../protocol/receipts.ts';
 import type { ExplainedStatus } from '../protocol/status.ts';
 import { makeFolder } from '../util/files.ts';
+import { withoutRepeats } from '../util/json-file.ts';
 import { SiteEnergyAccounting } from './energy-log/accounting.ts';
 import { readBatteryAccount, saveBatteryAccount } from './energy-log/battery-account.ts';
 import { EnergyLogFile } from './energy-log/log-file.ts';
@@ -124,7 +125,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
           await meters.stop();
           throw error;
         });
-  const file = new EnergyLogFile(folder, embodiedOf(site));
+  const file = new EnergyLogFile(folder, embodiedOf(site), options.say);
   const books = new SiteEnergyAccounting(
     site,
     {
@@ -158,6 +159,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
       (quantity) => meters.value(quantity)?.origin.quality === 'measured',
     );
   let device: HomeAssistantDevice | undefined;
+  const sayOnce = withoutRepeats(options.say);
   const governor = new Governor({
     view: new MeasuredSite(site, meters, {
       ...sunOf(site, grid),
@@ -171,7 +173,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
         ...(signals?.signals(nowMs) ?? []),
         ...(operator?.signals(nowMs, machine, drawsW) ?? []),
       ],
-      override: () => readOverride(folder),
+      override: () => readOverride(folder, sayOnce),
       dataThisMonthBytes: () => data.thisMonthBytes,
     }),
     policy: site.policy,

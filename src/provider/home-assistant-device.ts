@@ -4,15 +4,14 @@
  * does at other times.
  */
 import { randomBytes } from 'node:crypto';
-import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Mode } from '../energy/policy/index.ts';
 import { modeOf } from '../energy/site/mode.ts';
 import type { Site } from '../energy/site/site-schema.ts';
-import { orUndefined } from '../util/attempt.ts';
 import { HelioError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
+import { ifDamaged, readIdentifier } from '../util/json-file.ts';
 import { VERSION } from '../util/package.ts';
 import { ACTIVITY_STATES, type Activity } from './overview/activity.ts';
 import { changeMode, modeObstacles } from './site-file.ts';
@@ -47,7 +46,7 @@ export async function openHomeAssistantDevice(options: DeviceOptions): Promise<H
   const { site, siteFile, say } = options;
   if (site.mqtt === undefined) return undefined;
   const { url, user, password, discoveryPrefix } = site.mqtt;
-  const id = `heliotrope_${deviceId(options.folder)}`;
+  const id = `heliotrope_${deviceId(options)}`;
   const topic = `heliotrope/${id}`;
   const { connect } = (await import('mqtt')).default;
   const client = connect(url, {
@@ -111,10 +110,13 @@ export async function openHomeAssistantDevice(options: DeviceOptions): Promise<H
 }
 
 /** A random, stored id: two machines in one home may both be named `home`. */
-function deviceId(folder: string): string {
+function deviceId({ folder, say }: DeviceOptions): string {
   const file = path.join(folder, 'device-id');
-  const known = orUndefined(() => readFileSync(file, 'utf8').trim());
-  if (known !== undefined && /^[0-9a-f]{12}$/.test(known)) return known;
+  const known = ifDamaged(
+    () => readIdentifier(file, /^[0-9a-f]{12}$/),
+    ({ what }) => void say(`${what} This machine appears in Home Assistant as a new device: delete the old one there.`),
+  );
+  if (known !== undefined) return known;
   const id = randomBytes(6).toString('hex');
   writeFileAtomic(file, `${id}\n`);
   return id;

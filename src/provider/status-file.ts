@@ -1,4 +1,3 @@
-import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import { type PolicyMemory, policyMemorySchema } from '../energy/policy/index.ts';
@@ -6,6 +5,7 @@ import type { GridOperatorStatus } from '../energy/sources/grid-operator.ts';
 import type { Governor } from '../island/features/energy/governor.ts';
 import { explainedStatusSchema } from '../protocol/status.ts';
 import { writeFileAtomic } from '../util/files.ts';
+import { readRebuildable } from '../util/json-file.ts';
 import { islandActivitySchema, isWatched, powerFlowSchema } from './overview/live.ts';
 
 /** Write interval while the status is unchanged, to limit disk writes. */
@@ -48,12 +48,8 @@ export const isRunning = ({ atMs }: Pick<SiteStatus, 'atMs'>, nowMs: number): bo
 const statusPath = (folder: string): string => path.join(folder, 'standing.json');
 
 /** The last status written by this machine's island. @returns undefined if the file is missing or corrupt */
-export function readSiteStatus(folder: string): SiteStatus | undefined {
-  try {
-    return statusSchema.parse(JSON.parse(readFileSync(statusPath(folder), 'utf8')));
-  } catch {
-    return undefined;
-  }
+export function readSiteStatus(folder: string, say?: (sentence: string) => void): SiteStatus | undefined {
+  return readRebuildable(statusPath(folder), statusSchema, say);
 }
 
 /** Persists a site's status, for `heliotrope status` and the run's page, and the policy state, for restarts. */
@@ -97,19 +93,7 @@ export class SiteStatusFile {
 
 /** Reads the saved policy state. @returns undefined if it is missing or corrupt; corruption is logged */
 export function readMemory(folder: string, say: (sentence: string) => void): PolicyMemory | undefined {
-  const file = memoryPath(folder);
-  let text: string;
-  try {
-    text = readFileSync(file, 'utf8');
-  } catch {
-    return undefined;
-  }
-  try {
-    return policyMemorySchema.parse(JSON.parse(text));
-  } catch {
-    say(`${file} is corrupt and was ignored: start delays and minimum on/off times restart.`);
-    return undefined;
-  }
+  return readRebuildable(memoryPath(folder), policyMemorySchema, say, 'Start delays and minimum on/off times restart.');
 }
 
 const memoryPath = (folder: string): string => path.join(folder, 'memory.json');

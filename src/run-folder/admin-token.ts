@@ -5,7 +5,8 @@ import path from 'node:path';
 import { addressOfRequest } from '../net/request-address.ts';
 import { isSameSecret } from '../util/constant-time.ts';
 import { writeFileAtomic } from '../util/files.ts';
-import { LOCAL_TOKEN_PREFIX, secretFile } from './run-secrets.ts';
+import { readIdentifier } from '../util/json-file.ts';
+import { ADMIN_TOKEN_PATTERN, LOCAL_TOKEN_PREFIX, missingSecrets, secretFile } from './run-secrets.ts';
 
 /**
  * Checks a run's operator token.
@@ -15,15 +16,19 @@ import { LOCAL_TOKEN_PREFIX, secretFile } from './run-secrets.ts';
  * therefore holds a derived token that is accepted only from the host's machine, and only while the file exists.
  */
 
-const MIN_TOKEN_CHARS = 32;
 const PROXY_HEADERS = ['forwarded', 'via', 'x-forwarded-for', 'x-real-ip'] as const;
 
 const localFile = (folder: string): string => path.join(folder, 'run.admin');
 const localTokenOf = (token: string): string =>
   LOCAL_TOKEN_PREFIX + createHmac('sha256', token).update('same-machine token').digest('base64url');
 
-/** The run's operator token. @throws when it cannot be read */
-export const readAdminToken = (folder: string): string => readFileSync(secretFile(folder, 'run.admin'), 'utf8').trim();
+/** The run's operator token. @throws HelioError HELIO-3001 if it is missing or damaged */
+export function readAdminToken(folder: string): string {
+  const remedy = 'Delete it and resume the run, which creates a new token.';
+  const token = readIdentifier(secretFile(folder, 'run.admin'), ADMIN_TOKEN_PATTERN, remedy);
+  if (token === undefined) throw missingSecrets(folder, 'run.admin');
+  return token;
+}
 
 /** Writes the same-machine token into the run folder. */
 export function writeLocalToken(folder: string): void {
@@ -45,7 +50,6 @@ export function removeLocalToken(folder: string): void {
 export function isAdminToken(folder: string, token: string, request: IncomingMessage | undefined): boolean {
   try {
     const known = readAdminToken(folder);
-    if (known.length < MIN_TOKEN_CHARS) return false;
     if (isSameSecret(token, known)) return true;
     if (request === undefined || !isFromThisMachine(request)) return false;
     return isSameSecret(token, localTokenOf(known)) && isSameSecret(token, readFileSync(localFile(folder), 'utf8'));
@@ -64,5 +68,5 @@ function isFromThisMachine(request: IncomingMessage): boolean {
 export function adminTokenOf(folder: string): string {
   const file = secretFile(folder, 'run.admin');
   if (!existsSync(file)) writeFileAtomic(file, randomBytes(24).toString('base64url'), 0o600);
-  return readFileSync(file, 'utf8').trim();
+  return readAdminToken(folder);
 }

@@ -1,6 +1,10 @@
 import path from 'node:path';
 import { z } from 'zod';
-import { readRebuildable, withFields } from '../util/json-file.ts';
+import { engineReportSchema } from '../protocol/engine-report.ts';
+import { islandLocationSchema } from '../protocol/location.ts';
+import { publicProfileSchema } from '../protocol/public-profile.ts';
+import { roleSchema } from '../protocol/rl.ts';
+import { readOrSetAside, readRebuildable, withFields } from '../util/json-file.ts';
 
 /** `costs.json` as the views of an ended run read it. A simulation writes only some of the fields. */
 export interface StoredCosts<Machine> {
@@ -11,14 +15,48 @@ export interface StoredCosts<Machine> {
   readonly simulation?: { readonly kind?: unknown } | null;
 }
 
-const byIsland = z.array(z.tuple([z.string(), z.object({})])).optional();
-const fields = z.object({
-  startedAt: z.iso.datetime().optional(),
-  cpuS: z.number().optional(),
-  machines: byIsland,
-  traffic: byIsland,
+const amount = z.number().nonnegative();
+const trafficSchema = z.object({ sentBytes: amount, receivedBytes: amount });
+const costsSchema = z.object({
+  startedAt: z.iso.datetime(),
+  wallS: amount,
+  cpuS: amount,
+  traffic: z.array(z.tuple([z.string(), trafficSchema])),
+  otherTraffic: trafficSchema.default({ sentBytes: 0, receivedBytes: 0 }),
+  initialBytes: z.array(z.tuple([z.string(), amount])).default([]),
+  machines: z
+    .array(
+      z.tuple([
+        z.string(),
+        z.object({
+          host: z.enum(['process', 'tab', 'cluster']),
+          device: z.string(),
+          engine: engineReportSchema.optional(),
+          threads: z.int(),
+          place: islandLocationSchema.optional(),
+          publicProfile: publicProfileSchema.optional(),
+          relay: z.string().optional(),
+          role: roleSchema.optional(),
+        }),
+      ]),
+    )
+    .default([]),
 });
 
-/** Empty if the file is missing or damaged. A resumed run reports the damage, and rebuilds the file from its log. */
+export const costsFileIn = (folder: string): string => path.join(folder, 'costs.json');
+
+/** Empty if the file is missing or damaged. A resumed run reports the damage. */
 export const readStoredCosts = <Machine>(folder: string): StoredCosts<Machine> =>
-  readRebuildable(path.join(folder, 'costs.json'), withFields<StoredCosts<Machine>>(fields)) ?? {};
+  readRebuildable(costsFileIn(folder), withFields<StoredCosts<Machine>>(costsSchema.partial())) ?? {};
+
+/** The totals that a host continues from. @returns undefined if the file is missing, or damaged and now renamed */
+export const readCostsToResume = (
+  folder: string,
+  say: (sentence: string) => void,
+): z.output<typeof costsSchema> | undefined =>
+  readOrSetAside(
+    costsFileIn(folder),
+    costsSchema,
+    say,
+    "The run's earlier time and traffic are estimated from its log.",
+  );

@@ -1,8 +1,10 @@
-import { appendFileSync, readFileSync } from 'node:fs';
+import { appendFileSync } from 'node:fs';
 import { z } from 'zod';
 import type { Invitation } from '../protocol/invitation.ts';
+import { tryParseJson } from '../util/attempt.ts';
 import { explainSystemError } from '../util/errors.ts';
-import { secretFile } from './run-secrets.ts';
+import { damagedFile, readStoredText } from '../util/json-file.ts';
+import { findSecrets, secretFile } from './run-secrets.ts';
 
 /** Each invitation is recorded so that it can be revoked before use. The coordinator knows only the used ones. */
 export interface IssuedInvitation extends Pick<Invitation, 'id' | 'uses' | 'expiresAt'> {
@@ -34,7 +36,10 @@ export function recordInvitation(
 ): void {
   const file = secretFile(folder, FILE);
   try {
-    appendFileSync(file, `${JSON.stringify({ id, uses, expiresAt, by, name, checked, isRevoked })}\n`, { mode: 0o600 });
+    appendFileSync(file, `${JSON.stringify({ id, uses, expiresAt, by, name, checked, isRevoked })}\n`, {
+      mode: 0o600,
+      flush: true,
+    });
   } catch (error) {
     throw explainSystemError(error, `write ${file}`);
   }
@@ -49,24 +54,35 @@ export function recordRevoked(folder: string, ids: readonly string[]): void {
   }
 }
 
-/** The issued invitations by ID. Malformed lines, as left by a killed process, are skipped. */
+const LINE_START = '{"id":';
+const MAX_LINE_CHARS = 1_000;
+
+/** A crash or a full disk leaves the start of a line, or zeros in its place. That invitation was never handed out. */
+const isTorn = (line: string): boolean =>
+  line.length <= MAX_LINE_CHARS && LINE_START.startsWith(line.replaceAll('\0', '').slice(0, LINE_START.length));
+
+/**
+ * The issued invitations by ID; none if the run's secrets are on another machine.
+ * @throws DamagedFileError since a skipped line could readmit a revoked machine, or leave a paid island unverified
+ */
 export function issuedIn(folder: string): ReadonlyMap<string, IssuedInvitation> {
-  let text: string;
-  try {
-    text = readFileSync(secretFile(folder, FILE), 'utf8');
-  } catch {
-    return new Map();
-  }
-  return new Map(
-    text.split('\n').flatMap((line): [string, IssuedInvitation][] => {
-      try {
-        const issued = issuedSchema.parse(JSON.parse(line));
-        return [[issued.id, issued]];
-      } catch {
-        return [];
-      }
-    }),
-  );
+  const issued = new Map<string, IssuedInvitation>();
+  if (findSecrets(folder) === undefined) return issued;
+  const file = secretFile(folder, FILE);
+  // The next record is appended to a torn one, on the same line.
+  for (const [i, line] of (readStoredText(file) ?? '').split('\n').entries())
+    for (const record of line.split(/(?=\{"id":)/)) {
+      const json = tryParseJson(record);
+      const { data } = issuedSchema.safeParse(json);
+      if (data !== undefined) issued.set(data.id, data);
+      else if (json !== undefined || !isTorn(record) || record.endsWith('}'))
+        throw damagedFile(
+          file,
+          `line ${i + 1} is not an invitation`,
+          'Restore it from a backup, or delete that line. The work of an island that was invited by that line is then not verified.',
+        );
+    }
+  return issued;
 }
 
 /** The link that `serve` prints is valid for thirty days, and is renewed during the last ten. */

@@ -1,13 +1,23 @@
 import { randomBytes } from 'node:crypto';
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { writeFileAtomic } from '../util/files.ts';
+import { readIdentifier } from '../util/json-file.ts';
+
+const fileIn = (folder: string): string => path.join(folder, 'run.id');
+
+/** @returns undefined if the run has no ID yet @throws DamagedFileError */
+export const readRunId = (folder: string): string | undefined =>
+  readIdentifier(
+    fileIn(folder),
+    /^[0-9a-f]{8}$/,
+    'Restore it from a backup, or write into it the last 8 characters of "run" in served.json. With another ID, the run would not find its progress.',
+  );
 
 /** The run's name plus a random suffix, so that islands never load checkpoints of an earlier run of that name. */
 export function runIdentity(name: string, folder: string): string {
-  const file = path.join(folder, 'run.id');
-  if (!existsSync(file)) writeFileAtomic(file, randomBytes(4).toString('hex'));
-  return `${name}-${readFileSync(file, 'utf8').trim()}`;
+  if (!existsSync(fileIn(folder))) writeFileAtomic(fileIn(folder), randomBytes(4).toString('hex'));
+  return `${name}-${readRunId(folder)}`;
 }
 
 /** Strips the random suffix from a run identity. */

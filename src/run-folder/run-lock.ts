@@ -1,11 +1,13 @@
-import { existsSync, readFileSync, rmSync, statSync } from 'node:fs';
+import { existsSync, rmSync, statSync } from 'node:fs';
 import { hostname } from 'node:os';
 import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
+import { z } from 'zod';
 import { withReserve } from '../util/disk-reserve.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 import { isLocked, lockFile } from '../util/file-lock.ts';
 import { writeFileAtomic } from '../util/files.ts';
+import { readRebuildable } from '../util/json-file.ts';
 
 /**
  * Ensures that one process at a time hosts a run folder, through a lock on `run.lock.sqlite` (process IDs get reused).
@@ -17,11 +19,8 @@ const lockIn = (folder: string): string => path.join(folder, 'run.lock.sqlite');
 const databaseIn = (folder: string): string => path.join(folder, 'run.sqlite');
 const holderFileIn = (folder: string): string => path.join(folder, 'run.lock');
 
-interface LockHolder {
-  readonly pid: number;
-  readonly host: string;
-  readonly since: string;
-}
+const holderSchema = z.object({ pid: z.int(), host: z.string(), since: z.string() });
+type LockHolder = z.output<typeof holderSchema>;
 
 /** Rejects a folder that another process hosts, to prevent conflicting writes. @throws HelioError HELIO-1005 */
 export function refuseIfHosted(folder: string): void {
@@ -91,11 +90,7 @@ function explainLock(error: unknown, folder: string): HelioError {
 }
 
 function hostOf(folder: string): string {
-  try {
-    const { pid, host, since } = JSON.parse(readFileSync(holderFileIn(folder), 'utf8')) as LockHolder;
-    return `process ${pid} on ${host} since ${since}`;
-  } catch {
-    // The holder has not written `run.lock` yet.
-    return 'another process';
-  }
+  const holder = readRebuildable(holderFileIn(folder), holderSchema);
+  // The holder may not have written `run.lock` yet.
+  return holder === undefined ? 'another process' : `process ${holder.pid} on ${holder.host} since ${holder.since}`;
 }

@@ -1,9 +1,10 @@
 import { randomBytes } from 'node:crypto';
-import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, realpathSync, rmSync, statSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, readdirSync, realpathSync, rmSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../util/files.ts';
+import { readRecord, readStoredText, unlessDamaged } from '../util/json-file.ts';
 import { REMOVE_FOLDER, renamePath, unlockBeforeMove } from '../util/platform/files.ts';
 
 /**
@@ -32,6 +33,7 @@ export const isRunSecret = (name: string): name is (typeof RUN_SECRETS)[number] 
 
 /** Marks a `run.admin` that holds the same-machine token (`admin-token.ts`), which stays in the run folder. */
 export const LOCAL_TOKEN_PREFIX = 'local.';
+export const ADMIN_TOKEN_PATTERN = /^[!-~]{32,}$/;
 
 const pointerSchema = z.object({
   id: z.string().regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/),
@@ -41,20 +43,12 @@ const pointerSchema = z.object({
 type Pointer = z.output<typeof pointerSchema>;
 
 /** @throws HelioError HELIO-3001 when the file is damaged */
-function readPointer(folder: string): Pointer | undefined {
-  const file = path.join(folder, POINTER_FILE);
-  if (!existsSync(file)) return undefined;
-  try {
-    return pointerSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
-  } catch (cause) {
-    throw new HelioError(
-      'HELIO-3001',
-      `${file} is damaged or unreadable, so the run's keys cannot be found.`,
-      `Restore it from a backup, or write {"id": "ID", "runs": ""} with the name of the run's folder in ${SECRETS_FOLDER}/.`,
-      { cause },
-    );
-  }
-}
+const readPointer = (folder: string): Pointer | undefined =>
+  readRecord(
+    path.join(folder, POINTER_FILE),
+    pointerSchema,
+    `The run's keys cannot be found without it. Restore it from a backup, or write {"id": "ID", "runs": ""} with the name of the run's folder in ${SECRETS_FOLDER}/.`,
+  );
 
 const parentOf = (folder: string): string => path.dirname(realpathSync(folder));
 const secretsIn = (runs: string, id: string): string => path.join(runs, SECRETS_FOLDER, id);
@@ -97,11 +91,10 @@ export function secretFile(folder: string, name: SecretName): string {
 function isInFolder(folder: string, name: SecretName): boolean {
   const file = path.join(folder, name);
   if (name !== 'run.admin') return existsSync(file);
-  try {
-    return !readFileSync(file, 'utf8').startsWith(LOCAL_TOKEN_PREFIX);
-  } catch {
-    return false;
-  }
+  const token = unlessDamaged(() => readStoredText(file))?.trim();
+  if (token === undefined || token.startsWith(LOCAL_TOKEN_PREFIX)) return false;
+  // A damaged same-machine token must not replace the real one.
+  return ADMIN_TOKEN_PATTERN.test(token) || !existsSync(path.join(folder, POINTER_FILE));
 }
 
 export function secretsInFolder(folder: string): readonly SecretName[] {

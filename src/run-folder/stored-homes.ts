@@ -1,4 +1,4 @@
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import { type EnergyInterval, readInterval } from '../energy/accounting/index.ts';
@@ -6,7 +6,7 @@ import { type HomeRecord, type HomeTotals, homeRecordSchema, totalsOf } from '..
 import type { HomesFile } from '../simulate/homes/homes-file.ts';
 import { type SiteClock, siteMs } from '../simulate/homes/site-clock.ts';
 import { writeFileAtomic } from '../util/files.ts';
-import { readRebuildable } from '../util/json-file.ts';
+import { readRebuildable, readStoredText } from '../util/json-file.ts';
 
 /** `homes.json`: the locations and the clock of a run's simulated homes, for the dashboard. */
 
@@ -45,6 +45,21 @@ export function siteClockOf({ folder }: { readonly folder: string }): (atS: numb
   return stored === undefined ? (atS) => atS : (atS) => siteMs(stored.clock, atS * 1000) / 1000;
 }
 
+const homeNowSchema = z.object({
+  atMs: z.number(),
+  pvW: z.number(),
+  batteryPercent: z.number().nullable(),
+  powerW: z.number(),
+  state: z.string(),
+  reason: z.string(),
+  what: z.string(),
+});
+export type HomeNow = Readonly<z.output<typeof homeNowSchema>>;
+
+/** A simulated home's current state, which it rewrites ten times a second. */
+export const readHomeNow = (folder: string, home: string): HomeNow | undefined =>
+  readRebuildable(path.join(folder, 'islands', home, 'home.json'), homeNowSchema);
+
 /** A simulated home's activity in 15-minute records. Truncated lines are skipped. */
 export const readHomeRecords = (folder: string, home: string): readonly HomeRecord[] =>
   readLines(folder, home, 'day.jsonl', (line) => homeRecordSchema.parse(JSON.parse(line)));
@@ -66,12 +81,7 @@ function readLines<Line>(
   read: (line: string, where: string) => Line,
 ): readonly Line[] {
   const file = path.join(folder, 'islands', home, name);
-  let text: string;
-  try {
-    text = readFileSync(file, 'utf8');
-  } catch {
-    return [];
-  }
+  const text = readStoredText(file) ?? '';
   return text.split('\n').flatMap((line, i) => {
     try {
       return [read(line, `${file} line ${i + 1}`)];

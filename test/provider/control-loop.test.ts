@@ -60,7 +60,7 @@ describe('saved policy state', () => {
       const [folder, said] = [scratch(), [] as string[]];
       writeFileSync(path.join(folder, 'memory.json'), text);
       await opened(folder, said);
-      expect(said).toContainEqual(expect.stringContaining('memory.json is corrupt and was ignored'));
+      expect(said).toContainEqual(expect.stringContaining('memory.json is damaged'));
       // A valid file has replaced it.
       expect(JSON.parse(readFileSync(path.join(folder, 'memory.json'), 'utf8'))).toMatchObject({ isOn: true });
     },

@@ -71,7 +71,7 @@ describe('monthly data usage', () => {
       const [folder, clock] = [scratch(), new Clock()];
       writeFileSync(path.join(folder, 'data.json'), text);
       expect(clock.meter(folder).thisMonthBytes).toBe(0);
-      expect(clock.said).toEqual([expect.stringContaining('data.json is corrupt')]);
+      expect(clock.said).toEqual([expect.stringContaining('data.json is damaged')]);
     },
   );
 

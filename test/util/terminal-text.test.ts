@@ -168,7 +168,7 @@ it("`status` truncates an island's status text and strips control characters", a
     const run = path.join(folder, 'a');
     mkdirSync(run);
     writeFileSync(path.join(run, 'run.yaml'), 'data: ./texts/*.txt\n');
-    writeFileSync(path.join(run, 'run.admin'), 'token');
+    writeFileSync(path.join(run, 'run.admin'), 't'.repeat(32));
     writeServed(run, {
       run: 'a',
       addresses: [],

@@ -65,3 +65,11 @@ def test_only_bases_that_are_not_in_use_are_evicted(tmp_path: Path) -> None:
     os.utime(cache.entries()[0].file, (0, 0))
     join(tmp_path, b"other")
     assert [each.file.read_bytes() for each in cache.entries()] == [b"other"]
+
+
+@pytest.mark.parametrize("content", ["", '{"maxBytes": 8', '{"maxBytes": "8"}', '{"maxBytes": -1}', "[]"])
+def test_a_damaged_limit_is_not_replaced_by_the_default(tmp_path: Path, content: str) -> None:
+    (tmp_path / "limit.json").write_text(content)
+    with pytest.raises(HelioError, match=r"limit\.json is damaged"):
+        join(tmp_path, b"weights")
+    assert [file.name for file in tmp_path.iterdir()] == ["limit.json"]

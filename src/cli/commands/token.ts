@@ -68,7 +68,7 @@ export function makeToken(options: TokenOptions, context: CommandContext): numbe
 }
 
 export function listTokens(context: CommandContext): number {
-  const grants = new Grants(context.runs).list();
+  const grants = new Grants(context.runs, undefined, tell).list();
   if (context.json) printJson(grants.map(shown));
   else if (grants.length === 0)
     print(

@@ -1,9 +1,7 @@
-import { readFileSync } from 'node:fs';
-import path from 'node:path';
 import pc from 'picocolors';
 import { clockTime } from '../../energy/policy/index.ts';
 import { sunPosition } from '../../energy/sun/index.ts';
-import type { HomeNow } from '../../launch/simulated/simulated-home.ts';
+import { type HomeNow, readHomeNow } from '../../run-folder/stored-homes.ts';
 import type { HomesFile, SimulatedSite } from '../../simulate/homes/homes-file.ts';
 import { type SiteClock, siteMs } from '../../simulate/homes/site-clock.ts';
 import { sanitized } from '../../util/terminal-text.ts';
@@ -83,12 +81,7 @@ export class HomesView {
 
   #read(name: string): HomeNow | undefined {
     const folder = this.#folder();
-    if (folder === undefined) return undefined;
-    try {
-      return JSON.parse(readFileSync(path.join(folder, 'islands', name, 'home.json'), 'utf8')) as HomeNow;
-    } catch {
-      return undefined;
-    }
+    return folder === undefined ? undefined : readHomeNow(folder, name);
   }
 }
 

@@ -6,7 +6,6 @@ import {
   fsyncSync,
   mkdtempSync,
   openSync,
-  readFileSync,
   realpathSync,
   rmSync,
   statSync,
@@ -14,6 +13,7 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { z } from 'zod';
 import { COMMENT, parseJsonRecord, splitJsonRecords, WRAPPER } from '../../formats/json-records.ts';
 import type { Source } from '../../formats/problems.ts';
 import {
@@ -24,7 +24,8 @@ import {
   type TextEncoding,
 } from '../../formats/text-encoding.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { writeFileAtomic } from '../../util/files.ts';
+import { bytesOf, writeFileAtomic } from '../../util/files.ts';
+import { readRebuildable, withFields } from '../../util/json-file.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { foldField, isObject } from '../record-fields.ts';
 import { columnRecords, MESSAGE_LIST, mayHoldColumns } from './column-json.ts';
@@ -53,7 +54,10 @@ export interface NormalizedFile extends TextFile {
 /** Metadata that is cached next to the copy. */
 interface Conversion extends Omit<NormalizedFile, 'file' | 'name'> {
   readonly isCopied: boolean;
+  /** The size of the copy. Absent up to version 0.4.0. */
+  readonly copyBytes?: number;
 }
+const conversionSchema = withFields<Conversion>(z.object({ isCopied: z.boolean(), copyBytes: z.int().optional() }));
 
 const CHUNK_BYTES = ENCODING_SAMPLE_BYTES;
 /** Files up to this size are rescanned each time. For larger ones, the result "needs no conversion" is cached. */
@@ -97,6 +101,7 @@ export function normalizeFile(
     if (isCopied) writeCopy(copy, isLines ? placedRecords(chunks, source, !MESSAGE_LIST.test(start), counts) : chunks);
     const conversion: Conversion = {
       isCopied,
+      copyBytes: bytesOf(copy),
       isWindows1252: encoding === 'windows-1252',
       ...(isLines ? { hasPlaces: isCopied, comments: counts.comments } : counts),
     };
@@ -108,9 +113,10 @@ export function normalizeFile(
 }
 
 function cached(text: TextFile, copy: string, meta: string): NormalizedFile | undefined {
-  if (!existsSync(meta)) return undefined;
-  const { isCopied, ...found } = JSON.parse(readFileSync(meta, 'utf8')) as Conversion;
-  if (isCopied && !existsSync(copy)) return undefined;
+  const conversion = readRebuildable(meta, conversionSchema);
+  if (conversion === undefined) return undefined;
+  const { isCopied, copyBytes = bytesOf(copy), ...found } = conversion;
+  if (isCopied && (!existsSync(copy) || bytesOf(copy) !== copyBytes)) return undefined;
   for (const file of isCopied ? [meta, copy] : [meta]) touchCached(file);
   return isCopied ? { ...text, ...found, file: copy } : text;
 }

@@ -26,6 +26,17 @@ export const digestOf = (document: Document): string =>
   hash('sha1', contentOf(document.conversation === undefined ? document : { ...document, text: '' }), 'base64');
 
 const RECORD_BYTES = 24;
+const CHECKSUM_BYTES = 4;
+
+const checksumOf = (index: Uint8Array): Buffer => hash('sha1', index, 'buffer').subarray(0, CHECKSUM_BYTES);
+
+/** A cached index without its checksum; undefined if it is missing or damaged. A shorter one would drop records. */
+function readIndex(file: string): ArrayBuffer | undefined {
+  if (bytesOf(file) % RECORD_BYTES !== CHECKSUM_BYTES) return undefined;
+  const bytes = readFileSync(file);
+  const index = new Uint8Array(bytes.subarray(0, -CHECKSUM_BYTES));
+  return checksumOf(index).equals(bytes.subarray(-CHECKSUM_BYTES)) ? index.buffer : undefined;
+}
 
 /** Takes 24 bytes of memory for each record, and holds none of their text. */
 export class RecordIndex {
@@ -43,8 +54,8 @@ export class RecordIndex {
    */
   constructor(files: readonly RecordFile[], isDigested = false, cache?: string) {
     this.#files = files;
-    if (cache !== undefined && bytesOf(cache) > 0) {
-      const { buffer } = new Uint8Array(readFileSync(cache));
+    const buffer = cache === undefined ? undefined : readIndex(cache);
+    if (buffer !== undefined) {
       this.keys = new Float64Array(buffer, 0, buffer.byteLength / RECORD_BYTES);
       this.#places = new Uint32Array(buffer, this.keys.byteLength);
       return;
@@ -72,10 +83,8 @@ export class RecordIndex {
     this.keys = hashes.keys().subarray(0, count);
     if (cache === undefined) return;
     const arrays = [this.keys, this.#places.subarray(0, 4 * count)];
-    writeFileAtomic(
-      cache,
-      Buffer.concat(arrays.map(({ buffer, byteLength }) => new Uint8Array(buffer, 0, byteLength))),
-    );
+    const index = Buffer.concat(arrays.map(({ buffer, byteLength }) => new Uint8Array(buffer, 0, byteLength)));
+    writeFileAtomic(cache, Buffer.concat([index, checksumOf(index)]));
   }
 
   *documents(records: Uint32Array): Generator<Document> {

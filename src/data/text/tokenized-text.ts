@@ -1,17 +1,9 @@
-import {
-  closeSync,
-  existsSync,
-  fstatSync,
-  fsyncSync,
-  openSync,
-  readFileSync,
-  readSync,
-  rmSync,
-  writeSync,
-} from 'node:fs';
+import { closeSync, fstatSync, fsyncSync, openSync, readFileSync, readSync, rmSync, writeSync } from 'node:fs';
 import path from 'node:path';
+import { z } from 'zod';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { makeFolder, writeFileAtomic } from '../../util/files.ts';
+import { bytesOf, makeFolder, writeFileAtomic } from '../../util/files.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { chatCounter, withEncodedChats } from '../chat/encode-chat.ts';
 import { bytesPerTokenOf, decodeTokens, encodeTokens, MASKED, streamOf, type TokenStream } from '../token-stream.ts';
@@ -179,6 +171,9 @@ export function countRecords(tokenizer: Tokenizer, documents: Iterable<Document>
   return records;
 }
 
+/** A cache without `documentBytes`, as up to version 0.4.0, cannot be checked and is rebuilt. */
+const metaSchema = z.object({ key: z.string(), length: z.int().min(0), documentBytes: z.int().min(0) });
+
 /** Tokenizes a text; a large one only once, into cached files. @throws HelioError HELIO-3002 when the disk is full */
 export function tokenizePassages(tokenizer: Tokenizer, passages: Passages, options: TokenizeOptions): TokenizedText {
   if (passages.bytes <= (options.memoryBytes ?? MEMORY_BYTES)) return tokenize(tokenizer, passages.documents());
@@ -186,27 +181,23 @@ export function tokenizePassages(tokenizer: Tokenizer, passages: Passages, optio
     path.join(options.folder, name),
   ) as [string, string, string];
   const bytesPerToken = bytesPerTokenOf(tokenizer.vocabularySize);
-  if (!isCurrent(metaFile, options.key)) {
-    // Stale metadata must not survive a crash while the files are rewritten.
-    rmSync(metaFile, { force: true });
-    const length = writeTokens(tokenizer, passages, tokenFile, documentFile, bytesPerToken, options.onProgress);
-    writeFileAtomic(metaFile, JSON.stringify({ key: options.key, length }));
-  }
-  const { length } = JSON.parse(readFileSync(metaFile, 'utf8')) as { length: number };
+  const meta = readRebuildable(metaFile, metaSchema);
+  const isCurrent =
+    meta?.key === options.key &&
+    bytesOf(tokenFile) === meta.length * bytesPerToken &&
+    bytesOf(documentFile) === meta.documentBytes;
+  // Stale metadata must not survive a crash while the files are rewritten.
+  if (!isCurrent) rmSync(metaFile, { force: true });
+  const length = isCurrent
+    ? meta.length
+    : writeTokens(tokenizer, passages, tokenFile, documentFile, bytesPerToken, options.onProgress);
+  if (!isCurrent)
+    writeFileAtomic(metaFile, JSON.stringify({ key: options.key, length, documentBytes: bytesOf(documentFile) }));
   const bytes = readFileSync(documentFile);
   return {
     tokens: new TokenFile(tokenFile, length, bytesPerToken),
     documents: new Float64Array(bytes.buffer.slice(bytes.byteOffset, bytes.byteOffset + bytes.byteLength)),
   };
-}
-
-function isCurrent(metaFile: string, key: string): boolean {
-  if (!existsSync(metaFile)) return false;
-  try {
-    return (JSON.parse(readFileSync(metaFile, 'utf8')) as { key?: unknown }).key === key;
-  } catch {
-    return false;
-  }
 }
 
 /** Writes the token file atomically. @returns the token count */

@@ -1,10 +1,11 @@
 import { createHash } from 'node:crypto';
-import { existsSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
+import { orUndefined } from '../../util/attempt.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writeFileAtomic } from '../../util/files.ts';
+import { bytesOf, writeFileAtomic } from '../../util/files.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 import type { Signal, SiteNow } from '../policy/index.ts';
 import type { GridOperatorConfig } from '../site/grid-operator-schema.ts';
 import type { SourceDeps } from './feed.ts';
@@ -218,17 +219,13 @@ export class GridOperator {
 
   #load(): void {
     const file = this.#file;
-    if (file === undefined || !existsSync(file)) return;
-    try {
-      if (statSync(file).size > 2 * MAX_RESPONSE_BYTES) return;
-      const { about, heardMs, events } = cacheSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
-      if (about !== this.#cacheKey) return;
-      this.#heardMs = heardMs;
-      this.#firstSeen = new Map(events.map(({ id, createdDateTime }) => [id, createdDateTime ?? '']));
-      this.#setEvents(events);
-    } catch {
-      // Ignore a corrupt cache file; the next poll replaces it.
-    }
+    if (file === undefined || (orUndefined(() => bytesOf(file)) ?? 0) > 2 * MAX_RESPONSE_BYTES) return;
+    const consequence = "The grid operator's limits are unknown until its server answers.";
+    const cached = readRebuildable(file, cacheSchema, this.#deps.say, consequence);
+    if (cached?.about !== this.#cacheKey) return;
+    this.#heardMs = cached.heardMs;
+    this.#firstSeen = new Map(cached.events.map(({ id, createdDateTime }) => [id, createdDateTime ?? '']));
+    this.#setEvents(cached.events);
   }
 
   #save(events: readonly AdrEvent[]): void {

@@ -1,5 +1,5 @@
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
-import { chmodSync, readdirSync, readFileSync, rmSync, statSync, unlinkSync } from 'node:fs';
+import { chmodSync, existsSync, readdirSync, rmSync, unlinkSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import { roleSchema } from '../../api-schemas/access.ts';
@@ -7,6 +7,7 @@ import { hostFolder } from '../../listener/host-address.ts';
 import { withReserve } from '../../util/disk-reserve.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
+import { readRebuildable, withoutRepeats } from '../../util/json-file.ts';
 
 /**
  * Access grants, stored as one file each in `runs/.host/`. Write access to that folder amounts to owning the host, so
@@ -18,8 +19,10 @@ export const MAX_NAME_CHARS = 100;
 /** A login that is used is renewed this often. */
 export const RENEWAL_S = 86_400;
 
+const ID = /^[a-z0-9]{10}$/;
+
 const grantSchema = z.object({
-  id: z.string().regex(/^[a-z0-9]{10}$/),
+  id: z.string().regex(ID),
   /** A link signs in one browser once and becomes a session. A token is for programs. A verifier only gets checks. */
   kind: z.enum(['link', 'session', 'token', 'verifier']),
   name: z.string().max(MAX_NAME_CHARS),
@@ -42,11 +45,16 @@ const MAX_GRANTS = 1_000;
 export class Grants {
   readonly #folder: string;
   readonly #nowS: () => number;
+  readonly #say: (notice: string) => void;
 
-  /** @param runs the directory that contains the run folders */
-  constructor(runs: string, nowS: () => number = () => Date.now() / 1000) {
+  /**
+   * @param runs the directory that contains the run folders
+   * @param say reports each damaged grant once
+   */
+  constructor(runs: string, nowS: () => number = () => Date.now() / 1000, say: (notice: string) => void = () => {}) {
     this.#folder = hostFolder(runs);
     this.#nowS = nowS;
+    this.#say = withoutRepeats(say);
   }
 
   /** @returns the grant and its secret, which cannot be recovered later */
@@ -103,7 +111,7 @@ export class Grants {
 
   /** @returns whether the grant existed */
   revoke(id: string): boolean {
-    if (this.#read(id) === undefined) return false;
+    if (!ID.test(id) || !existsSync(this.#fileOf(id))) return false;
     rmSync(this.#fileOf(id), { force: true });
     return true;
   }
@@ -144,14 +152,9 @@ export class Grants {
   }
 
   #read(id: string): Grant | undefined {
-    if (!/^[a-z0-9]{10}$/.test(id)) return undefined;
-    try {
-      const file = this.#fileOf(id);
-      if (statSync(file).size > 10_000) return undefined;
-      return grantSchema.safeParse(JSON.parse(readFileSync(file, 'utf8'))).data;
-    } catch {
-      return undefined;
-    }
+    if (!ID.test(id)) return undefined;
+    const consequence = `That token or session is refused. Remove it with \`heliotrope token revoke ${id}\`, and create another.`;
+    return readRebuildable(this.#fileOf(id), grantSchema, this.#say, consequence);
   }
 
   readonly #fileOf = (id: string): string => path.join(this.#folder, `${id}.json`);

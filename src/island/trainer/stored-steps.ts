@@ -1,11 +1,16 @@
+import { z } from 'zod';
 import { layOutSafetensors } from '../../ml/tensor/safetensors-layout.ts';
 import type { NoisySteps } from '../../privacy/differential/sampled-gaussian.ts';
 import type { StepLedger } from '../../privacy/ledger/site-ledger.ts';
 import { groupSteps } from '../../privacy/ledger/totals.ts';
+import { tryParseJson } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { IslandCheckpointStore } from './checkpoint.ts';
 
 const FILE = 'example-privacy.safetensors';
+const spentSchema = z.array(
+  z.looseObject({ noise: z.number().positive(), rate: z.number().min(0).max(1), steps: z.number().min(0) }),
+);
 
 /**
  * Records DP-SGD steps among an island's checkpoints. This is for a shard of the host's data, whose islands the host
@@ -32,8 +37,8 @@ async function readSpent(store: IslandCheckpointStore | undefined): Promise<read
   if (store === undefined || !(await store.names()).includes(FILE)) return [];
   const file = await store.open(FILE);
   file.close();
-  const spent = JSON.parse(file.metadata.spent ?? 'null') as readonly NoisySteps[] | null;
-  if (spent?.every(({ noise, rate, steps }) => noise > 0 && rate >= 0 && rate <= 1 && steps >= 0)) return spent;
+  const { data: spent } = spentSchema.safeParse(tryParseJson(file.metadata.spent ?? ''));
+  if (spent !== undefined) return spent;
   throw new HelioError(
     'HELIO-3001',
     `${FILE}, the record of this island's spent privacy budget, is corrupt.`,

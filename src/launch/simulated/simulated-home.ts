@@ -5,6 +5,7 @@ import { intervalLine } from '../../energy/accounting/index.ts';
 import type { RunEnergyLog } from '../../island/core/platform.ts';
 import { Governor } from '../../island/features/energy/governor.ts';
 import type { IslandLocation } from '../../protocol/location.ts';
+import type { HomeNow } from '../../run-folder/stored-homes.ts';
 import { HomeRecorder } from '../../simulate/homes/home-records.ts';
 import { MeteredHome } from '../../simulate/homes/metered-home.ts';
 import { type SiteClock, siteMs } from '../../simulate/homes/site-clock.ts';
@@ -14,15 +15,7 @@ import { writeFileAtomic } from '../../util/files.ts';
 /** Real-time interval at which the home's simulation advances and its policy decides. */
 const TICK_MS = 100;
 
-export interface HomeNow {
-  readonly atMs: number;
-  readonly pvW: number;
-  readonly batteryPercent: number | null;
-  readonly powerW: number;
-  readonly state: string;
-  readonly reason: string;
-  readonly what: string;
-}
+export type { HomeNow };
 
 /**
  * A simulated home whose energy policy controls a real island, on the simulated clock. It writes its timeline to

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { appendFileSync, readFileSync, rmSync } from 'node:fs';
+import { appendFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import {
@@ -19,7 +19,11 @@ import {
   energyTotalsSchema,
 } from '../../protocol/energy.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
+import { orUndefined } from '../../util/attempt.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
+import { readOrSetAside, readRebuildable, readStoredText, unlessDamaged } from '../../util/json-file.ts';
+
+type Say = (notice: string) => void;
 
 /** An island's energy totals for one run, the totals released to the host and when, and the last record counted. */
 const accountSchema = z.strictObject({
@@ -31,7 +35,20 @@ const accountSchema = z.strictObject({
 });
 type RunAccount = z.output<typeof accountSchema>;
 
-const openSchema = z.strictObject({ account: z.string().max(200).nullable(), record: z.unknown() });
+const recordSchema = z
+  .unknown()
+  .transform((record) => orUndefined(() => readInterval(JSON.stringify(record), 'open.json')))
+  .pipe(z.custom<EnergyInterval>((record) => record !== undefined));
+const openSchema = z.strictObject({ account: z.string().max(200).nullable(), record: recordSchema });
+
+/** The record in progress, and the account that it counts for. */
+export const readOpenRecord = (siteFolder: string, say?: Say): z.output<typeof openSchema> | undefined =>
+  readRebuildable(
+    path.join(siteFolder, 'energy', 'open.json'),
+    openSchema,
+    say,
+    'Up to 15 minutes are missing from the energy log.',
+  );
 
 /**
  * Minimum interval between totals released to a host. Training uses the household's solar surplus, so 15-minute figures
@@ -51,15 +68,17 @@ const RELEASE_INTERVAL_MS = 6 * 3_600_000;
 export class EnergyLogFile {
   readonly #folder: string;
   readonly #made: MachineFootprint | undefined;
+  readonly #say: Say | undefined;
   /** The energy totals of the island's current run. */
   #account: { readonly name: string; held: RunAccount } | undefined;
 
   /** @throws file system errors */
-  constructor(siteFolder: string, made?: MachineFootprint) {
+  constructor(siteFolder: string, made?: MachineFootprint, say?: Say) {
     this.#folder = path.join(siteFolder, 'energy');
     this.#made = made;
+    this.#say = say;
     makeFolder(this.#folder);
-    this.#recover();
+    this.#recover(readOpenRecord(siteFolder, say));
   }
 
   /** The energy report for the host; undefined while the island is not in a run. */
@@ -121,8 +140,7 @@ export class EnergyLogFile {
   }
 
   /** Completes the record left by a crashed process. */
-  #recover(): void {
-    const open = this.#readOpen();
+  #recover(open: z.output<typeof openSchema> | undefined): void {
     if (open === undefined) return;
     const { account: name, record } = open;
     const held = name === null ? undefined : this.#read(name);
@@ -138,19 +156,10 @@ export class EnergyLogFile {
     return after;
   }
 
-  #readOpen(): { readonly account: string | null; readonly record: EnergyInterval } | undefined {
-    try {
-      const { account, record } = openSchema.parse(JSON.parse(readFileSync(this.#openFile, 'utf8')));
-      return { account, record: readInterval(JSON.stringify(record), this.#openFile) };
-    } catch {
-      return undefined;
-    }
-  }
-
   /** Whether the record is already its month's last line. First ends a truncated line, to protect the next. */
   #isWritten(record: EnergyInterval): boolean {
     const file = this.#monthOf(record);
-    const text = readText(file);
+    const text = unlessDamaged(() => readStoredText(file)) ?? '';
     if (text === '') return false;
     if (!text.endsWith('\n')) appendFileSync(file, '\n');
     const last = text.trimEnd().split('\n').at(-1)!;
@@ -163,11 +172,8 @@ export class EnergyLogFile {
 
   /** Reads a run's energy totals. If unreadable, they restart under a new id, so the host keeps the old totals. */
   #read(name: string): RunAccount | undefined {
-    try {
-      return accountSchema.parse(JSON.parse(readFileSync(this.#accountFile(name), 'utf8')));
-    } catch {
-      return undefined;
-    }
+    const consequence = "This run's energy is counted from zero, and its host keeps the totals that it has received.";
+    return readOrSetAside(this.#accountFile(name), accountSchema, this.#say, consequence);
   }
 
   #write(name: string, account: RunAccount): void {
@@ -195,11 +201,3 @@ const newAccount = (nowMs: number): RunAccount => ({
   releasedMs: nowMs,
   lastStartMs: null,
 });
-
-function readText(file: string): string {
-  try {
-    return readFileSync(file, 'utf8');
-  } catch {
-    return '';
-  }
-}

@@ -1,8 +1,9 @@
-import { existsSync, readFileSync, rmSync } from 'node:fs';
+import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import { type System, thisSystem } from '../../meters/machine/system.ts';
 import { writeFileAtomic } from '../../util/files.ts';
+import { readOrSetAside } from '../../util/json-file.ts';
 import { readNeededSpeed } from './needed-speed.ts';
 import { PowerSearch } from './power-search.ts';
 
@@ -143,7 +144,7 @@ export class GpuPower {
       options.say(`nvidia-smi reports no GPU with a power limit: power is limited by pausing between steps${search}`);
       return undefined;
     }
-    const before = readSaved(options.folder);
+    const before = readOriginalLimits(options.folder, options.say);
     const gpus = found.map((gpu) => ({ ...gpu, usualW: before[gpu.index] ?? gpu.limitW }));
     const power = new GpuPower(
       options,
@@ -263,15 +264,14 @@ export class GpuPower {
 const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
 const savedFile = (folder: string): string => path.join(folder, 'gpu-limits.json');
 
-function readSaved(folder: string): Readonly<Record<string, number>> {
-  const file = savedFile(folder);
-  if (!existsSync(file)) return {};
-  try {
-    return savedSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
-  } catch {
-    return {};
-  }
-}
+/** The limits that a crashed process did not restore. Without them, a limit can stay too low, but never rises. */
+const readOriginalLimits = (folder: string, say: GpuPowerOptions['say']): Readonly<Record<string, number>> =>
+  readOrSetAside(
+    savedFile(folder),
+    savedSchema,
+    say,
+    "The GPUs' original power limits are unknown, so the present ones are kept. If they are too low, restart the computer.",
+  ) ?? {};
 
 /** Parses lines such as `0, 100.00, 350.00, 280.00`. GPUs that do not report limits are skipped. */
 async function query(system: System): Promise<readonly (Omit<GpuRange, 'usualW'> & { readonly limitW: number })[]> {

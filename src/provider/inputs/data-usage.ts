@@ -1,7 +1,7 @@
-import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import { writeFileAtomic } from '../../util/files.ts';
+import { readOrSetAside } from '../../util/json-file.ts';
 
 const storedSchema = z.strictObject({
   /** UTC month, such as 2026-06. */
@@ -30,7 +30,7 @@ export class DataMeter {
     this.#say = say;
     this.#month = monthOf(nowMs());
     this.#savedMs = nowMs();
-    const stored = this.#read();
+    const stored = readOrSetAside(this.#file, storedSchema, say, "This month's data usage restarts from zero.");
     if (stored?.month === this.#month) this.#bytes = this.#savedBytes = stored.bytes;
   }
 
@@ -66,23 +66,6 @@ export class DataMeter {
     this.#month = month;
     this.#bytes = 0;
     this.#savedBytes = Number.NaN;
-  }
-
-  #read(): z.output<typeof storedSchema> | undefined {
-    let text: string;
-    try {
-      text = readFileSync(this.#file, 'utf8');
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'ENOENT')
-        this.#say(`${this.#file} cannot be read (${String(error)}): this month's data usage restarts from zero.`);
-      return undefined;
-    }
-    try {
-      return storedSchema.parse(JSON.parse(text));
-    } catch {
-      this.#say(`${this.#file} is corrupt: this month's data usage restarts from zero.`);
-      return undefined;
-    }
   }
 }
 

@@ -3,7 +3,7 @@ import path from 'node:path';
 import { z } from 'zod';
 import type { Override } from '../../energy/policy/index.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
-import { readRebuildable } from '../../util/json-file.ts';
+import { ifDamaged, readRecord } from '../../util/json-file.ts';
 
 /** The owner's manual override. As a file, it survives restarts and the owner's other programs can write it. */
 
@@ -14,9 +14,18 @@ const overrideSchema = z.strictObject({
 
 const fileIn = (folder: string): string => path.join(folder, 'control.json');
 
-/** @returns null if there is no valid override */
+/**
+ * A damaged file counts as a pause, because it may have been one.
+ * @returns null if there is no override
+ */
 export function readOverride(folder: string, say?: (notice: string) => void): Override | null {
-  return readRebuildable(fileIn(folder), overrideSchema, say) ?? null;
+  return ifDamaged(
+    () => readRecord(fileIn(folder), overrideSchema) ?? null,
+    ({ what }): Override => {
+      say?.(`${what} It may have held a pause, so training is paused until you run \`heliotrope resume\`.`);
+      return { kind: 'pause', untilMs: null };
+    },
+  );
 }
 
 /** @param override null clears the override */

@@ -1,14 +1,13 @@
 /** Today's and this month's energy, merged work and earnings, in the site's time zone. */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { z } from 'zod';
 import { type Emissions, emissionsOf, marginalTotalG } from '../../energy/accounting/emissions.ts';
 import { type EnergyInterval, readInterval, totalsOfRecord } from '../../energy/accounting/index.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 import { bytesOf } from '../../util/files.ts';
-import { readRebuildable } from '../../util/json-file.ts';
+import { readOpenRecord } from '../energy-log/log-file.ts';
 import { localDate, readEarnings, readMergedWork } from './daily-counts.ts';
 import { readSleep, type SleepTotals } from './sleep-log.ts';
 
@@ -63,7 +62,7 @@ export class TotalsReader {
   }
 
   /** @param open the record in progress; by default, the one that the island saved last */
-  read(nowMs: number, open: EnergyInterval | undefined = this.#savedRecord()): HomeTotals {
+  read(nowMs: number, open: EnergyInterval | undefined = readOpenRecord(this.#folder)?.record): HomeTotals {
     const today = localDate(nowMs, this.#timeZone);
     const month = today.slice(0, 7);
     // The log's files are named by UTC month, so a local month reaches into the files before and after it.
@@ -100,13 +99,6 @@ export class TotalsReader {
       const date = new Date(todayMs - (HISTORY_DAYS - 1 - i) * DAY_MS).toISOString().slice(0, 10);
       return { date, energyWh: energyOf(byDate.get(date) ?? []).energyWh };
     });
-  }
-
-  #savedRecord(): EnergyInterval | undefined {
-    const file = path.join(this.#folder, 'energy', 'open.json');
-    return orUndefined(() =>
-      readInterval(JSON.stringify(readRebuildable(file, z.object({ record: z.unknown() }))!.record), file),
-    );
   }
 
   #readLog(month: string): { readonly bytes: number; readonly entries: readonly Entry[] } {

@@ -1,5 +1,5 @@
 import { rmSync } from 'node:fs';
-import { type FileHandle, open, readFile } from 'node:fs/promises';
+import { type FileHandle, open } from 'node:fs/promises';
 import path from 'node:path';
 import {
   type DataIndex,
@@ -16,7 +16,8 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { explainSystemError, type HelioError } from '../../util/errors.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import { DatasetStream } from './dataset-stream.ts';
-import type { PartFile, ThreadOptions } from './shards-thread.ts';
+import { type PartFile, readPartFile } from './part-file.ts';
+import type { ThreadOptions } from './shards-thread.ts';
 import type { CursorStore } from './stream-cursors.ts';
 
 /** Backoff after an error such as a full disk. */
@@ -88,8 +89,11 @@ export class DeliveredShards implements DataSource {
     this.#current = making;
     try {
       this.#thread ??= await this.#startThread();
+      const name = path.join(this.#options.folder, String(part));
+      // The thread replaces a damaged file, but cannot report it.
+      readPartFile(name, this.#say);
       await this.#thread.call('make', [part]);
-      this.#ready.set(part, await OpenPart.open(path.join(this.#options.folder, String(part)), this.#options.job));
+      this.#ready.set(part, await OpenPart.open(name, this.#options.job));
       this.#failed.delete(part);
     } catch (cause) {
       if (this.#isClosed) return;
@@ -129,7 +133,8 @@ class OpenPart implements DataIndex {
   }
 
   static async open(name: string, job: Job): Promise<OpenPart> {
-    const about = JSON.parse(await readFile(`${name}.json`, 'utf8')) as PartFile;
+    const about = readPartFile(name);
+    if (about === undefined) throw new Error(`${name}.json was changed while the data was prepared`);
     const rows = about.index.servesRows === true ? new ThreadedRows(`${name}.arrays`, about.index, job) : undefined;
     return new OpenPart(await open(`${name}.pieces`, 'r'), about, rows);
   }

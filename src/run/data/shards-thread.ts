@@ -1,4 +1,4 @@
-import { closeSync, existsSync, fsyncSync, openSync, readFileSync, rmSync, statSync, writeSync } from 'node:fs';
+import { closeSync, fsyncSync, openSync, rmSync, statSync, writeSync } from 'node:fs';
 import path from 'node:path';
 import type { DataPart, TrainingPart } from '../../coordinator/server/data-source.ts';
 import { trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
@@ -16,21 +16,14 @@ import { answerCalls, notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { cutExamples, cutText, type PieceSink } from './cut-shard.ts';
 import { mixtureValidation } from './mixture-validation.ts';
+import { type PartFile, readPartFile } from './part-file.ts';
 
 /** The worker thread of `DeliveredShards`: writes each part of the run's data as a file of pieces. */
 
 /** Increment when the same data would produce different pieces. */
 const VERSION = 1;
 
-/** Metadata beside a file of concatenated gzipped pieces: their hashes and end offsets. */
-export interface PartFile {
-  readonly key: string;
-  readonly index: ShardIndex;
-  readonly hashes: readonly string[];
-  readonly ends: readonly number[];
-  /** The size of the uncompressed copy, if the part has one. */
-  readonly arrayBytes?: number;
-}
+export type { PartFile };
 
 export interface ThreadOptions {
   readonly job: Job;
@@ -60,8 +53,8 @@ const calls = {
     const { key, cut } = await opened;
     const name = path.join(options.folder, String(part));
     const servesRows = part === 'whole' && assignsWork(options.job);
-    if (existsSync(`${name}.json`)) {
-      const before = JSON.parse(readFileSync(`${name}.json`, 'utf8')) as PartFile;
+    const before = readPartFile(name);
+    if (before !== undefined) {
       const hasRows = !servesRows || sizeOf(`${name}.arrays`) === before.arrayBytes;
       if (before.key === key && sizeOf(`${name}.pieces`) === before.ends.at(-1) && hasRows) return;
     }

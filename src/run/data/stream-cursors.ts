@@ -1,10 +1,16 @@
-import { readFile } from 'node:fs/promises';
 import path from 'node:path';
+import { z } from 'zod';
 import type { Pins, RunStore } from '../../coordinator/store/run-store.ts';
+import { readRebuildable } from '../../util/json-file.ts';
 
 export type CursorStore = Pick<RunStore, 'pin' | 'pinned'>;
 type Cursor = readonly number[];
 type Stored = Pins['stream']['model'];
+
+const fileSchema = z.object({
+  key: z.string(),
+  cursors: z.array(z.tuple([z.int().min(0), z.array(z.number()).min(1)])),
+});
 
 /** Positions are kept for this many latest windows. Older ones thin out: 32 per doubling of age. */
 const DENSE_CURSORS = 64;
@@ -49,9 +55,7 @@ export class StreamCursors {
         if (this.#tagOf === undefined || this.#tagOf(window) === start[0]) this.#cursors.set(window, start);
     };
     // Positions that cannot be read are computed again. Versions up to 0.4.0 kept them in a file.
-    await Promise.allSettled([
-      readFile(path.join(runFolder, 'stream-cursors.json'), 'utf8').then((text) => adopt(JSON.parse(text))),
-      this.#store?.pinned('stream').then((pinned) => adopt(pinned?.model)),
-    ]);
+    adopt(readRebuildable(path.join(runFolder, 'stream-cursors.json'), fileSchema));
+    await Promise.allSettled([this.#store?.pinned('stream').then((pinned) => adopt(pinned?.model))]);
   }
 }

@@ -1,15 +1,9 @@
-import { existsSync, readFileSync } from 'node:fs';
-import path from 'node:path';
-import { z } from 'zod';
+import { existsSync } from 'node:fs';
 import type { RunRecord } from '../../coordinator/core/events.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
 import type { Traffic } from '../../net/traffic-counter.ts';
-import { engineReportSchema } from '../../protocol/engine-report.ts';
-import { islandLocationSchema } from '../../protocol/location.ts';
-import { publicProfileSchema } from '../../protocol/public-profile.ts';
-import { roleSchema } from '../../protocol/rl.ts';
+import { costsFileIn, readCostsToResume } from '../../run-folder/costs-file.ts';
 import { writeFileAtomic } from '../../util/files.ts';
-import { renamePath } from '../../util/platform/files.ts';
 
 /** A run's hosting cost so far, over all its host processes. Islands count their own, in the coordinator's state. */
 export interface Costs {
@@ -28,37 +22,8 @@ export interface Costs {
   readonly initialBytes?: ReadonlyMap<string, number>;
 }
 
-const FILE = 'costs.json';
 /** Save interval. A killed process loses the costs counted since its last save. */
 const SAVE_EVERY_MS = 20_000;
-
-const amount = z.number().nonnegative();
-const trafficSchema = z.object({ sentBytes: amount, receivedBytes: amount });
-const costsSchema = z.object({
-  startedAt: z.iso.datetime(),
-  wallS: amount,
-  cpuS: amount,
-  traffic: z.array(z.tuple([z.string(), trafficSchema])),
-  otherTraffic: trafficSchema.default({ sentBytes: 0, receivedBytes: 0 }),
-  initialBytes: z.array(z.tuple([z.string(), amount])).default([]),
-  machines: z
-    .array(
-      z.tuple([
-        z.string(),
-        z.object({
-          host: z.enum(['process', 'tab', 'cluster']),
-          device: z.string(),
-          engine: engineReportSchema.optional(),
-          threads: z.int(),
-          place: islandLocationSchema.optional(),
-          publicProfile: publicProfileSchema.optional(),
-          relay: z.string().optional(),
-          role: roleSchema.optional(),
-        }),
-      ]),
-    )
-    .default([]),
-});
 
 export interface CostOrigin {
   readonly date: Date;
@@ -153,7 +118,7 @@ export class CostCounter {
     const { traffic, machines, initialBytes = [], ...rest } = costs;
     try {
       writeFileAtomic(
-        path.join(folder, FILE),
+        costsFileIn(folder),
         JSON.stringify({ ...rest, traffic: [...traffic], machines: [...machines], initialBytes: [...initialBytes] }),
       );
       this.#isFailing = false;
@@ -188,23 +153,12 @@ export class InitialTraffic {
 export const meanInitialBytes = ({ initialBytes }: Pick<Costs, 'initialBytes'>, islands: readonly string[]): number =>
   Math.round(islands.reduce((sum, island) => sum + (initialBytes?.get(island) ?? 0), 0) / Math.max(1, islands.length));
 
-export const hasCosts = (folder: string): boolean => existsSync(path.join(folder, FILE));
+export const hasCosts = (folder: string): boolean => existsSync(costsFileIn(folder));
 
 /** The costs saved by earlier processes, or undefined for a new run. A damaged file is renamed and ignored. */
 export function earlierCosts(folder: string, say: (sentence: string) => void): Costs | undefined {
-  const file = path.join(folder, FILE);
-  try {
-    const { traffic, machines, initialBytes, ...rest } = costsSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
-    return { ...rest, traffic: new Map(traffic), machines: new Map(machines), initialBytes: new Map(initialBytes) };
-  } catch (error) {
-    if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return undefined;
-    const omitted = "The run's earlier costs are omitted from its report";
-    try {
-      renamePath(file, `${file}.damaged`);
-      say(`${omitted}: ${FILE} is damaged and was renamed to ${FILE}.damaged.`);
-    } catch {
-      say(`${omitted}: ${FILE} can be neither read nor renamed.`);
-    }
-    return undefined;
-  }
+  const saved = readCostsToResume(folder, say);
+  if (saved === undefined) return undefined;
+  const { traffic, machines, initialBytes, ...rest } = saved;
+  return { ...rest, traffic: new Map(traffic), machines: new Map(machines), initialBytes: new Map(initialBytes) };
 }

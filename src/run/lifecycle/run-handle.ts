@@ -56,7 +56,7 @@ import { OfferedCheckpoints } from '../publish/offered-checkpoints.ts';
 import { openTrackers, type Trackers } from '../trackers/trackers.ts';
 import { startVerification } from '../verification/start-verification.ts';
 import type { Verifiers } from '../verification/trusted/verifiers.ts';
-import { CostCounter, type CostOrigin, earlierCosts, hasCosts, InitialTraffic } from './costs.ts';
+import { CostCounter, type CostOrigin, earlierCosts, InitialTraffic } from './costs.ts';
 import { runUntilEnded, type SessionEnd, type SessionResources } from './end-session.ts';
 import { Journal } from './journal.ts';
 import { loadRunState } from './load-state.ts';
@@ -189,7 +189,7 @@ async function openParts(
   const identity = await runKeyOf(folder);
   const say = (sentence: string): void => options.emit({ kind: 'notice', sentence });
   const rl = await openRlTask(prepared, say);
-  const earlier = hasCosts(folder) ? earlierCosts(folder, say) : await recoverCosts(folder);
+  const earlier = earlierCosts(folder, say) ?? (await recoverCosts(folder));
   if (opened.secretsNotice !== undefined) say(opened.secretsNotice);
   const patience = { forMs: options.storePatienceS * 1000, say, isWorthIt };
   const { store, blobs } = await openStores(options, folder, run, patience, options.given?.());

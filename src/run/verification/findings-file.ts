@@ -1,10 +1,8 @@
-import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import { KEY_PATTERN } from '../../protocol/identity.ts';
-import { orUndefined } from '../../util/attempt.ts';
-import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
+import { readRecord } from '../../util/json-file.ts';
 import { type Finding, findingSchema, type StepFindings } from './steps/finding.ts';
 import { type StepInputs, stepInputsSchema } from './steps/step-inputs.ts';
 
@@ -32,24 +30,9 @@ const NOTHING: Findings = { basis: '', handedInTokens: 0, repeatedTokens: 0, isl
  * @throws HelioError HELIO-3001 if the file is damaged. Starting afresh would forget bans and held payments.
  */
 export function findingsIn(folder: string): Findings {
-  const file = path.join(folder, FILE);
-  let text: string;
-  try {
-    text = readFileSync(file, 'utf8');
-  } catch (error) {
-    if (['ENOENT', 'ENOTDIR'].includes((error as NodeJS.ErrnoException).code!)) return NOTHING;
-    throw explainSystemError(error, `read ${file}`);
-  }
-  const json: unknown = orUndefined(() => JSON.parse(text));
-  const { success, data, error } = findingsSchema.safeParse(json);
-  if (success) return data;
-  const fault =
-    json === undefined ? 'it is not JSON' : `${error.issues[0]!.path.join('.') || 'its content'} is invalid`;
-  throw new HelioError(
-    'HELIO-3001',
-    `${file}, which holds the verification results of rented islands, is damaged: ${fault}.`,
-    'Restore it from a backup. Deleting it forgets all results, so that held work may be paid even if it was false.',
-  );
+  const remedy =
+    'Restore it from a backup. Deleting it forgets all verification results, so that held work may be paid even if it was false.';
+  return readRecord(path.join(folder, FILE), findingsSchema, remedy) ?? NOTHING;
 }
 
 /** @throws HelioError if the file cannot be written */

@@ -195,8 +195,9 @@ function chancesIn(folder: string): (invitation: string) => number | undefined {
   return (invitation) => {
     if (chances.has(invitation)) return chances.get(invitation);
     // Another host's invitation is unknown here. Local ones are recorded before they are handed out.
+    const issued = issuedIn(folder);
     chances.set(invitation, undefined);
-    for (const { id, checked } of issuedIn(folder).values()) chances.set(id, checked);
+    for (const { id, checked } of issued.values()) chances.set(id, checked);
     return chances.get(invitation);
   };
 }

@@ -130,7 +130,7 @@ describe("a run's costs across host processes", () => {
     const damaged = damage(readFileSync(file, 'utf8'));
     writeFileSync(file, damaged);
     const { costs, said } = hosted({ a: 5 });
-    expect(said).toEqual([expect.stringMatching(/costs\.json is damaged and was renamed to costs\.json\.damaged/)]);
+    expect(said).toEqual([expect.stringMatching(/costs\.json is damaged: .* is now .*costs\.json\.damaged/)]);
     expect(readFileSync(`${file}.damaged`, 'utf8')).toBe(damaged);
     expect(costs.traffic.get('a')).toEqual({ sentBytes: 5, receivedBytes: 10 });
     expect(existsSync(file)).toBe(true);

@@ -29,10 +29,10 @@ it('has no findings without a file, and reads those of an earlier release', () =
 });
 
 it.each([
-  ['', 'it is not JSON'],
+  ['', 'it is empty'],
   [RELEASED.slice(0, -9), 'it is not JSON'],
-  ['[]', 'its content is invalid'],
-  [RELEASED.replace('"stood":0', '"stood":null'), `islands.${KEY}.stood is invalid`],
+  ['[]', 'its content has the wrong form'],
+  [RELEASED.replace('"stood":0', '"stood":null'), `islands.${KEY}.stood is missing or invalid`],
 ])('neither resumes nor pays with a damaged file, and says so in the status (%#)', async (text, fault) => {
   writeFileSync(file, text);
   const error = { code: 'HELIO-3001', what: expect.stringContaining(`is damaged: ${fault}`) };

@@ -6,6 +6,7 @@ not synced, because every use verifies the hash again.
 
 import hashlib
 import json
+import os
 import re
 import time
 import uuid
@@ -14,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from heliotrope.errors import HelioError
 from heliotrope.protocol.hashes import HASH_PATTERN
 
 _DEFAULT_MAX_BYTES: Final = 40e9
@@ -45,11 +47,22 @@ class BaseCache:
 
     @property
     def max_bytes(self) -> float:
-        with suppress(OSError, ValueError, KeyError, TypeError):
-            limit = json.loads((self._folder / "limit.json").read_bytes())["maxBytes"]
-            if limit >= 0:
+        """The owner's limit. Raises HELIO-3001 if its file is damaged, since the default may be larger."""
+        file = self._folder / "limit.json"
+        # Unlike Path.exists, this does not raise in a folder that this user may not enter.
+        if not os.path.exists(file):
+            return _DEFAULT_MAX_BYTES
+        with suppress(OSError, ValueError, AttributeError):
+            limit = json.loads(file.read_bytes()).get("maxBytes")
+            if limit is None:
+                return _DEFAULT_MAX_BYTES
+            if type(limit) in (int, float) and limit >= 0:
                 return float(limit)
-        return _DEFAULT_MAX_BYTES
+        raise HelioError(
+            "HELIO-3001",
+            f"{file} is damaged or unreadable.",
+            "Delete it, then set the limit again with `heliotrope cache`.",
+        )
 
     def entries(self) -> list[CachedFile]:
         """Most recently used first."""
@@ -57,6 +70,8 @@ class BaseCache:
 
     def new_download(self) -> Path:
         """Return a path for a new download. It is no cache entry until `admit` renames it."""
+        # A damaged limit is reported before the download, not after it.
+        _ = self.max_bytes
         self._folder.mkdir(parents=True, exist_ok=True)
         for each in self._files(r"[0-9a-f-]+\.part"):
             if time.time() - each.used_at_s > _ABANDONED_S:

@@ -155,7 +155,10 @@ def earlier_epsilon_in(state: Path) -> float:
     file = state / "answered.jsonl"
     try:
         lines = file.read_bytes().splitlines() if file.exists() else []
-        return float(sum(json.loads(line)["epsilon"] or 0 for line in lines if line))
+        spent = [each for line in lines if line and (each := json.loads(line)["epsilon"]) is not None]
+        if not all(type(each) in (int, float) and each >= 0 for each in spent):
+            raise ValueError("an invalid epsilon")
+        return float(sum(spent))
     except (OSError, ValueError, TypeError, KeyError):
         raise HelioError(
             "HELIO-3001",

@@ -1,7 +1,7 @@
-/** Reads the log of answered queries that versions before 0.4.0 kept. The privacy ledger has replaced it. */
-import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { HelioError } from '../../../util/errors.ts';
+import { z } from 'zod';
+import { tryParseJson } from '../../../util/attempt.ts';
+import { damagedFile, readStoredText, withFields } from '../../../util/json-file.ts';
 
 /** A federated analytics query that this site answered. Privacy loss accumulates, so each is logged on one line. */
 export interface Answered {
@@ -13,22 +13,23 @@ export interface Answered {
   readonly epsilon: number | null;
 }
 
+const answeredSchema = withFields<Answered>(z.object({ epsilon: z.number().min(0).nullable() }));
+
 /** The log's path in the folder that holds the site's key. */
 export const answeredIn = (folder: string): string => path.join(folder, 'answered.jsonl');
 
 /** @throws HelioError HELIO-3001 if the log is corrupt, which leaves the spent budget unknown */
 export function readAnswered(file: string): readonly Answered[] {
-  if (!existsSync(file)) return [];
-  try {
-    const lines = readFileSync(file, 'utf8').split('\n');
-    return lines.filter((line) => line !== '').map((line) => JSON.parse(line) as Answered);
-  } catch {
-    throw new HelioError(
-      'HELIO-3001',
-      `${file}, the log of questions that this site has answered, cannot be read.`,
-      'Restore it from a backup, or repair its last line.',
+  return (readStoredText(file) ?? '').split('\n').flatMap((line, i) => {
+    if (line === '') return [];
+    const { data } = answeredSchema.safeParse(tryParseJson(line));
+    if (data !== undefined) return [data];
+    throw damagedFile(
+      file,
+      `line ${i + 1} cannot be read, so the privacy budget that this site has spent is unknown`,
+      'Restore it from a backup, or repair that line.',
     );
-  }
+  });
 }
 
 /** Total ε by basic composition, which is an upper bound. */

@@ -1,9 +1,12 @@
 import { createHash } from 'node:crypto';
-import { appendFileSync, createReadStream, existsSync, readFileSync } from 'node:fs';
+import { appendFileSync, createReadStream } from 'node:fs';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
+import { z } from 'zod';
+import { tryParseJson } from '../../../util/attempt.ts';
 import { explainSystemError, HelioError } from '../../../util/errors.ts';
 import { makeFolder } from '../../../util/files.ts';
+import { damagedFile, readStoredText, withFields } from '../../../util/json-file.ts';
 import type { CoordinatorConnection } from '../../core/platform.ts';
 
 /** One line of the log of all that an island sent. Entries are hash-chained, so a change or removal is detected. */
@@ -25,18 +28,33 @@ const hashOf = (before: string, entry: AuditEntry): string =>
     .update(`${before}\n${JSON.stringify(entry)}`)
     .digest('hex');
 
+const lineSchema = withFields<Line>(
+  z.object({ atS: z.number(), sent: z.object({ kind: z.string() }), bytes: z.number(), hash: z.string() }),
+);
+
+function lastHashIn(file: string): string {
+  const text = readStoredText(file);
+  if (text === undefined) return START;
+  const { data } = lineSchema.safeParse(tryParseJson(text.trimEnd().split('\n').at(-1)!));
+  if (data !== undefined) return data.hash;
+  throw damagedFile(
+    file,
+    text === '' ? 'it is empty' : 'its last line is not a complete entry',
+    'After a crash or a full disk, delete that line: its message was not sent. Or rename the file to begin a new log.',
+  );
+}
+
 export class AuditFile {
   readonly #file: string;
   readonly #nowS: () => number;
   #last: string;
 
-  /** Appends to the log if it exists. */
+  /** Appends to the log if it exists. @throws DamagedFileError if its hash chain cannot be continued */
   constructor(file: string, nowS: () => number) {
     this.#file = file;
     this.#nowS = nowS;
     makeFolder(path.dirname(file));
-    const lines = existsSync(file) ? readFileSync(file, 'utf8').trimEnd().split('\n') : [];
-    this.#last = lines.length === 0 ? START : (JSON.parse(lines.at(-1)!) as Line).hash;
+    this.#last = lastHashIn(file);
   }
 
   /** Call before sending. @throws HelioError HELIO-3002 to 3004 if the write fails; nothing is then sent */
@@ -93,14 +111,11 @@ export async function* readAudit(file: string): AsyncGenerator<Line & { readonly
 }
 
 function lineOf(text: string, file: string): Line {
-  try {
-    return JSON.parse(text) as Line;
-  } catch (error) {
-    throw new HelioError(
-      'HELIO-3001',
-      `${file} is not a site's audit log: ${text.slice(0, 40)} is not JSON.`,
-      "Pass the site's audit.jsonl. `heliotrope join … --contract` prints its path.",
-      { cause: error },
-    );
-  }
+  const { data } = lineSchema.safeParse(tryParseJson(text));
+  if (data !== undefined) return data;
+  throw new HelioError(
+    'HELIO-3001',
+    `${file} is not a site's audit log: ${text.slice(0, 40)} is not an entry.`,
+    "Pass the site's audit.jsonl. `heliotrope join … --contract` prints its path.",
+  );
 }

@@ -1,6 +1,7 @@
 import { appendFileSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { PRINTED } from '../common/printed-phrases.ts';
 import type { IslandEvent } from './activity.ts';
 import { CRASHING_SEED } from './jobs.ts';
 import { Machine, type World } from './machine.ts';
@@ -116,7 +117,9 @@ export class Home {
 
   /** Whether the provider runs, and has finished the speed test with which it starts. */
   get hasBooted(): boolean {
-    return this.machine.servicePid !== undefined && this.machine.log.includes('offered as', this.#logLengthAtBoot);
+    return (
+      this.machine.servicePid !== undefined && this.machine.log.includes(PRINTED.offered.phrase, this.#logLengthAtBoot)
+    );
   }
 
   /** The starts of the machine's islands, and each step that they computed, merged or not. */

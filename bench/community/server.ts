@@ -1,6 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { PRINTED } from '../common/printed-phrases.ts';
 import { Machine, type World, waitFor } from './machine.ts';
 import { type Network, SERVER_ADDRESS } from './network.ts';
 
@@ -56,7 +57,7 @@ export class Server {
     const logged = this.machine.log.length;
     this.#isStarting = true;
     this.machine.start(['community', 'serve', '--announce', SERVER_URL]);
-    if (!(await waitFor(() => this.machine.log.includes('community invite', logged), START_TIMEOUT_MS)))
+    if (!(await waitFor(() => this.machine.log.includes(PRINTED.communityServes.phrase, logged), START_TIMEOUT_MS)))
       throw new Error(`The server did not start:\n${this.machine.log.slice(logged)}`);
     this.#isStarting = false;
   }

@@ -10,6 +10,7 @@ import type { ParticipantView } from '../../src/market/server/schema.ts';
 import { findingsIn } from '../../src/run/verification/findings-file.ts';
 import { readStoredSummary } from '../../src/run-folder/summary-file.ts';
 import type { Figure } from '../common/figures.ts';
+import { PRINTED } from '../common/printed-phrases.ts';
 import { findPyTorch } from '../common/pytorch.ts';
 import { Audit } from './audit.ts';
 import { Machine, type World, waitFor } from './machine.ts';
@@ -123,7 +124,7 @@ export async function measureVerification(network: Network, base: World): Promis
   const tenant = await Tenant.logIn('tenant', server, network, world);
   await prepare(tenant);
   await until('all providers are on offer', () =>
-    [bfloat16, nf4, cheat].every(({ machine }) => machine.log.includes('offered as')),
+    [bfloat16, nf4, cheat].every(({ machine }) => machine.log.includes(PRINTED.offered.phrase)),
   );
   const folderOf = ({ id }: HostedJob): string => path.join(server.runsFolder, id);
   const ended = async (job: HostedJob): Promise<HostedJob> => {

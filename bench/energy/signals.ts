@@ -15,6 +15,7 @@ import { readSiteFile } from '../../src/provider/site-file.ts';
 import type { ServeLine } from '../../src/report/records.ts';
 import { seeded } from '../../test/energy/schedule/islands.ts';
 import { type Figure, median } from '../common/figures.ts';
+import { PRINTED } from '../common/printed-phrases.ts';
 import type { Section } from '../common/sections.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
@@ -64,8 +65,8 @@ async function measure(folder: string, host: Host, events: number): Promise<read
   let port = '';
   let trained = '';
   const log = (text: string): void => {
-    port = /power limit signals at (\S+)/.exec(text)?.[1] ?? port;
-    trained = /trained .* steps? on ([\d,]+) tokens/.exec(text)?.[1] ?? trained;
+    port = new RegExp(`${PRINTED.signalsAddress.phrase}(\\S+)`).exec(text)?.[1] ?? port;
+    trained = new RegExp(`${PRINTED.trainedTokens.phrase}.* ([\\d,]+) tokens`).exec(text)?.[1] ?? trained;
   };
   const site = await openSite({ site: readSiteFile(siteFile), folder: path.join(folder, 'home'), say: log });
   const emitter = new EventEmitter();

@@ -1,4 +1,5 @@
 import type { Figure } from '../common/figures.ts';
+import { PRINTED } from '../common/printed-phrases.ts';
 import type { Outcome } from './islands.ts';
 import { TURNS } from './scenarios.ts';
 
@@ -20,7 +21,7 @@ export function handOverFigures(alone: Outcome, passed: Outcome, isJudged: boole
   const repeated = `the kill repeats ${(100 * (passed.tokens / alone.tokens - 1)).toFixed(0)} % of ${alone.tokens} tokens`;
   const cpu = `${passed.cpuS.toFixed(0)} s and ${alone.cpuS.toFixed(0)} s for ${alone.steps} steps, with the host; ${repeated}`;
   const losses = `${passed.loss.toFixed(5)} and ${alone.loss.toFixed(5)} nats/token; one seed`;
-  const notices = passed.notices.filter((sentence) => sentence.includes('optimizer state'));
+  const notices = passed.notices.filter((sentence) => sentence.includes(PRINTED.lostOptimizerState.phrase));
   return [
     atMost(MAX_ENERGY_RATIO, figure('energy-ratio', passed.cpuS / alone.cpuS, '×', cpu)),
     atMost(

@@ -9,6 +9,7 @@ import type { ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import type { Figure } from '../common/figures.ts';
+import { PRINTED } from '../common/printed-phrases.ts';
 import { ask, begin, type Ended } from '../memory/command.ts';
 import { watchDisk } from './disk-peak.ts';
 import { memoryCap } from './memory-cap.ts';
@@ -93,8 +94,8 @@ async function withBoth(
     const { invitation } = JSON.parse(serving.text) as ServeLine & { readonly kind: 'serving' };
     const hostBytes = hub.sentBytes - sentBefore;
     island = launch(setup, 'island', ['join', invitation, '--name', 'pc', '--engine', 'pytorch'], cap.prefix);
-    const ready = await island.until(/PyTorch uses/);
-    const streamed = Number(/(\d+) layers streamed/.exec(ready.text)?.[1] ?? 0);
+    const ready = await island.until(new RegExp(PRINTED.pyTorchPlan.phrase));
+    const streamed = Number(new RegExp(`(\\d+) layers?${PRINTED.streamedLayers.phrase}`).exec(ready.text)?.[1] ?? 0);
     const copies = (role: string, bytes: number): Figure =>
       figure(`${stage}.${role}-download`, bytes / baseBytes, '× base', 'from the Hub', stage === 'start' ? 1 : 0);
     figures.push(
@@ -116,7 +117,8 @@ async function withBoth(
   }
   const peakGB = async ({ done }: Command): Promise<number> => (await done).peaks.total / 1e9;
   // The download says when it quantizes. Python would do so only for a file of floats.
-  const quantizations = island!.lines.filter(({ text }) => /quantizing the/.test(text)).length + floatBases(folder);
+  const quantizations =
+    island!.lines.filter(({ text }) => text.includes(PRINTED.quantizes.phrase)).length + floatBases(folder);
   return [
     ...figures,
     figure(`${stage}.quantizations`, quantizations, '× base', 'by the island', stage === 'start' ? 1 : 0),

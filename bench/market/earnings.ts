@@ -14,6 +14,7 @@ import type { Summary } from '../../src/report/summary.ts';
 import { measureSpeeds } from '../../src/run/market/workload.ts';
 import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import type { Figure } from '../common/figures.ts';
+import { PRINTED } from '../common/printed-phrases.ts';
 
 /** Whether a provider earns its hourly price, on models of very different sizes. */
 
@@ -88,7 +89,11 @@ export async function earnings(short: boolean): Promise<readonly Figure[]> {
     const url = await commands.until('operator', ['market', 'serve', '--port', '0'], /--market '([^']+)'/);
     const at = ['--market', url];
     const home = ['--yes', '--pv-peak', 'none', '--lat', '48', '--lon', '8', '--mode', 'always', '--threads', '1'];
-    await commands.until('provider', ['provide', ...at, '--price', `${PRICE_MICRO / 1e6}`, ...home], /(offered as)/);
+    await commands.until(
+      'provider',
+      ['provide', ...at, '--price', `${PRICE_MICRO / 1e6}`, ...home],
+      new RegExp(`(${PRINTED.offered.phrase})`),
+    );
     const { key } = await commands.json<ParticipantView>('tenant', ['market', 'status', ...at]);
     await commands.json('operator', ['ledger', 'top-up', `funds:${key}`, '10']);
     const figures: Figure[] = [];

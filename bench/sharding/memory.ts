@@ -15,6 +15,7 @@ import { countParameters, initializeParameters } from '../../src/ml/tensor/param
 import { PIECE_ELEMENTS } from '../../src/util/floats.ts';
 import { childPids } from '../../src/util/process-usage.ts';
 import type { Figure } from '../common/figures.ts';
+import { PRINTED } from '../common/printed-phrases.ts';
 import { CROWDED, crowdedRanks } from './crowded-ranks.ts';
 
 const RANKS = 4;
@@ -74,7 +75,7 @@ async function peaksOf(python: string, model: object, ranks: number, folder: str
       .filter((pid) => ranks === 1 || read(pid, 'cmdline').endsWith('\0rank\0'))
       .map((pid) => 1024 * Number(/VmHWM:\s+(\d+)/.exec(read(pid, 'status'))![1]));
     if (peaks.length !== ranks) throw new Error(`Found ${peaks.length} of ${ranks} ranks.`);
-    if (ranks > 1 && !said.some((sentence) => sentence.includes('sharded')))
+    if (ranks > 1 && !said.some((sentence) => sentence.includes(PRINTED.sharded.phrase)))
       throw new Error(`The ranks did not shard: ${said.join('; ')}`);
     return { peaks, parameters: countParameters(specs), optimizer: job.inner.optimizer };
   } finally {

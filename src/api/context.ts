@@ -1,10 +1,12 @@
+import type { Say } from '../util/notices.ts';
+
 /** What an operation needs from its caller: the runs folder, the environment and a message callback. */
 export interface OperationContext {
   /** Absolute path of the folder that stores runs. */
   readonly runs: string;
   readonly environment: NodeJS.ProcessEnv;
   /** Receives messages for the user. */
-  readonly notify: (message: string) => void;
+  readonly notify: Say;
   /** Asks for consent to a download. Absent if nobody can answer. */
   readonly confirm?: ((question: string) => Promise<boolean>) | undefined;
 }

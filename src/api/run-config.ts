@@ -11,6 +11,7 @@ import type { Job } from '../protocol/run-file/run-file.ts';
 import { readRunFileAndBase } from '../run-folder/find-model.ts';
 import { HelioError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
+import { LocatedError } from '../util/located-error.ts';
 import { scratchFolder } from '../util/scratch-folder.ts';
 import type { RunConfig } from './types.ts';
 
@@ -50,9 +51,9 @@ export async function temporaryRunFile(config: object, islands: number | undefin
     try {
       return resolveRunFile(stringify(config), 'run', folder, { islands, expand });
     } catch (error) {
-      if (!(error instanceof HelioError)) throw error;
+      if (!(error instanceof LocatedError)) throw error;
       // The line and column refer to YAML text that the caller never saw.
-      throw new HelioError(error.code, error.what.replace(/^run:\d+:\d+/, 'run'), error.remedy);
+      throw new HelioError(error.code, `run: ${error.problem}`, error.remedy);
     }
   };
   const portable = parse(portableRunFile(resolve(), folder));

@@ -3,6 +3,7 @@ import pc from 'picocolors';
 import { asHelioError } from '../api/known-error.ts';
 import { withCommandPrefix } from '../util/command-prefix.ts';
 import { HelioError } from '../util/errors.ts';
+import { withoutErrorLabel } from '../util/foreign-errors.ts';
 import { loadPlugins } from '../util/plugins.ts';
 import { json, plain } from '../util/terminal-text.ts';
 import { loadCommands, programWith } from './load-program.ts';
@@ -10,7 +11,7 @@ import { loadCommands, programWith } from './load-program.ts';
 function usageError(error: CommanderError): HelioError {
   if (error instanceof InvalidArgumentError)
     return new HelioError('HELIO-1006', 'An argument of this command is invalid.', error.message);
-  const what = error.code === 'commander.help' ? 'a command is missing' : error.message.replace(/^error: /, '');
+  const what = error.code === 'commander.help' ? 'a command is missing' : withoutErrorLabel(error.message);
   const remedy = 'Correct the command line. `--help` lists the commands and options.';
   return new HelioError('HELIO-1006', what.replaceAll('\n', ' '), remedy);
 }

@@ -14,6 +14,7 @@ import { DEFAULT_STEPS, type Job, jobSchema, type RunFile, runFileSchemaOf } fro
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { aliasesOf } from '../util/aliases.ts';
 import { HelioError } from '../util/errors.ts';
+import { withHint } from '../util/located-error.ts';
 import { isFineTune, withFineTuneOptimizer } from './defaults/fine-tune-defaults.ts';
 import { withImageShorthand } from './defaults/image-shorthand.ts';
 import { resolveInner } from './defaults/inner-defaults.ts';
@@ -153,11 +154,7 @@ function refuseSweep(document: unknown, file: string): unknown {
 
 function withSweepHint(error: unknown): unknown {
   if (!(error instanceof ListForScalarError)) return error;
-  return new HelioError(
-    error.code,
-    error.what,
-    `${error.remedy} To try several values, list them in sweep.parameters.`,
-  );
+  return withHint(error, 'To try several values, list them in sweep.parameters.');
 }
 
 const PHASES_ADVICE =
@@ -190,10 +187,9 @@ export function parseRunFile(
       throw withSweepHint(error);
     }
     // The run file is valid except for an unknown averaging rule or outer optimizer.
-    const { code, what, remedy } = error as HelioError;
     const hint =
       'If a plug-in defines it, load that plug-in with HELIOTROPE_PLUGINS or the `plugins` option of the API.';
-    throw new HelioError(code, what, `${remedy} ${hint}`);
+    throw withHint(error as HelioError, hint);
   }
 }
 

@@ -10,6 +10,7 @@ import type { RunFile } from '../protocol/run-file/run-file.ts';
 import { MAX_TRIALS, sweepSchema } from '../protocol/run-file/sweep.ts';
 import { aliasesOf } from '../util/aliases.ts';
 import { HelioError } from '../util/errors.ts';
+import { problemOf } from '../util/located-error.ts';
 import { isMapping } from './defaults/table-defaults.ts';
 import { keyLabel, withStandardKeys } from './key-names.ts';
 import { parseRunFile } from './run-file.ts';
@@ -90,7 +91,7 @@ export function readSweep(
 /** Names the trial in an error. Line numbers are dropped, because its author has never seen the trial's own file. */
 export function trialError(error: HelioError, index: number, values: TrialFile['values'], label = 'Trial'): HelioError {
   const settings = Object.entries(values).map(([key, value]) => `${key}: ${JSON.stringify(value)}`);
-  const what = error.what.replace(/^(?:trial|run\.yaml)(?::\d+:\d+)?: /, '');
+  const what = problemOf(error);
   return new HelioError(error.code, `${label} ${index + 1} (${settings.join(', ')}): ${what}`, error.remedy);
 }
 

@@ -1,6 +1,7 @@
 /** Opens the files of a job as text or examples, with the job's field, validation share and reader options. */
 
 import path from 'node:path';
+import { DataError } from '../data/data-keys.ts';
 import type { ExampleSet } from '../data/examples.ts';
 import type { ImageFormat } from '../data/images/image-folder.ts';
 import type { ImageListing } from '../data/images/original-listing.ts';
@@ -83,10 +84,7 @@ async function openValidationFiles(job: Job, files: readonly string[], options: 
   try {
     return await openOwnPassages(job, files, { ...options, split: 'stratified' });
   } catch (error) {
-    if (!(error instanceof HelioError)) throw error;
-    throw new HelioError(error.code, error.what, error.remedy.replace('data.paths', 'data.validation'), {
-      cause: error,
-    });
+    throw error instanceof DataError ? error.withKeys((keys) => ({ ...keys, paths: keys.validation })) : error;
   }
 }
 

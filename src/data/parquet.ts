@@ -10,7 +10,7 @@ import {
   type RowGroup,
 } from 'hyparquet';
 import { compressors } from 'hyparquet-compressors';
-import { HelioError } from '../util/errors.ts';
+import { DataError } from './data-keys.ts';
 
 /** Reads Parquet one row group at a time, and only the needed columns, so that a file may be larger than memory. */
 
@@ -61,10 +61,10 @@ export async function* parquetLines(
   const all = parquetSchema(metadata).children.map(({ element }) => element.name);
   const columns = [...select(all)];
   if (columns.length === 0)
-    throw new HelioError(
+    throw new DataError(
       'HELIO-1003',
       `The corpus file ${file} has no column ${wanted.join(', ')}; it has ${all.slice(0, 20).join(', ')}.`,
-      'Set data.field to the text column.',
+      ({ field }) => `Set ${field} to the text column.`,
     );
   let row = 0;
   for (const [number, group] of metadata.row_groups.entries()) {

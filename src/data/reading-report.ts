@@ -24,13 +24,21 @@ export class ReadingReport {
     return [...this.#unread.keys()];
   }
 
-  notices(unreadHeading = 'Fields that are not trained on'): readonly string[] {
+  notices(unreadHeading?: string): readonly string[] {
+    return this.findings(unreadHeading).map(({ notice }) => notice);
+  }
+
+  /** Each notice with its `kind`, which stays the same while the counts and places change. */
+  findings(
+    unreadHeading = 'Fields that are not trained on',
+  ): readonly { readonly kind: string; readonly notice: string }[] {
     const unread = [...this.#unread].map(([name, count]) => `${shownName(name)} (${counted(count, 'record')})`);
     return [
-      ...[...this.#findings].map(
-        ([finding, { first, unit, count }]) => `${finding}: ${counted(count, unit)}, first in ${first}.`,
-      ),
-      ...(unread.length === 0 ? [] : [`${unreadHeading}: ${unread.join(', ')}.`]),
+      ...[...this.#findings].map(([finding, { first, unit, count }]) => ({
+        kind: finding,
+        notice: `${finding}: ${counted(count, unit)}, first in ${first}.`,
+      })),
+      ...(unread.length === 0 ? [] : [{ kind: unreadHeading, notice: `${unreadHeading}: ${unread.join(', ')}.` }]),
     ];
   }
 }

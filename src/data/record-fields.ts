@@ -1,5 +1,5 @@
 import { tryParseJson } from '../util/attempt.ts';
-import { HelioError } from '../util/errors.ts';
+import { DataError } from './data-keys.ts';
 import { shownName } from './reading-report.ts';
 
 export type JsonObject = Readonly<Record<string, unknown>>;
@@ -62,10 +62,10 @@ export class RecordFields {
       }
       const exact = filled.find((field) => field.name === name);
       if (exact === undefined && filled.length > 1)
-        throw new HelioError(
+        throw new DataError(
           'HELIO-1003',
           `${this.#source} has both ${shownName(filled[0]!.name)} and ${shownName(filled[1]!.name)}.`,
-          'Remove one, or set data.field to the exact name of the text field.',
+          ({ field }) => `Remove one, or set ${field} to the exact name of the text field.`,
         );
       if (filled.length > 0) return exact ?? filled[0];
     }

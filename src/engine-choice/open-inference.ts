@@ -112,8 +112,7 @@ export async function openInference(
   const streamFolder = stateFolder(process.env);
   const settings = { model, parameters, threads, isExact, onLoading, streamFolder, ...storages };
   const engine = await PyTorchInference.create(choice, settings);
-  const { deviceName, storage, streamedLayers } = engine.placement;
-  const isOnCpu = deviceName === 'the CPU';
+  const { deviceName, isOnCpu, storage, streamedLayers } = engine.placement;
   if (isOnCpu && choice.device !== 'cpu')
     notify?.("The model does not fit in the GPU's free memory, so it runs on the CPU.");
   if (storage !== 'stored') {

@@ -101,7 +101,7 @@ export async function runWithFallback(
       return engineOf(selection);
     } catch (error) {
       if (!(error instanceof HelioError) || !selection.mayFallBack) throw error;
-      options.log(`${FALLBACK_NOTICE} ${error.what}`);
+      options.log(`${FALLBACK_NOTICE} ${error.what}`, 'engine-fallback');
       selection = EMBEDDED_CPU;
       return { kind: 'embedded' };
     }
@@ -114,7 +114,7 @@ export async function runWithFallback(
     const isEngineError = error instanceof HelioError && ENGINE_ERRORS.includes(error.code);
     const tried = devices === undefined ? selection : best;
     if (!isEngineError || !tried.mayFallBack || isEmbeddedCpu(tried) || options.signal.aborted) throw error;
-    options.log(`${FALLBACK_NOTICE} ${error.what}`);
+    options.log(`${FALLBACK_NOTICE} ${error.what}`, 'engine-fallback');
     return run({ ...options, device: 'cpu', devices: devices && { ...devices, improved: new Promise(() => {}) } });
   }
 }

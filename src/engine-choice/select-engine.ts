@@ -162,6 +162,7 @@ class Selector {
         ? `--device ${device} needs ${NAMED_GPUS[device].what}, but this machine has none.`
         : `--device ${device} cannot train here. ${this.#obstacles.join(' ')}`,
       'Omit --device to use the fastest device that works. `heliotrope doctor` shows what was found.',
+      { subcode: 'engine-unavailable' },
     );
   }
 
@@ -200,7 +201,9 @@ class Selector {
     const selection: Selection = { device: 'webgpu', mayFallBack: false };
     const gpus = await this.#machine.gpus(this.#context.environment);
     if (await this.#passes('check', selection, gpus)) return [selection];
-    throw new HelioError('HELIO-2003', this.#obstacles.join(' '), 'Update the graphics driver, or omit --device.');
+    throw new HelioError('HELIO-2003', this.#obstacles.join(' '), 'Update the graphics driver, or omit --device.', {
+      subcode: 'engine-unavailable',
+    });
   }
 
   async #pytorchOn(found: readonly Gpu[]): Promise<readonly Selection[] | undefined> {
@@ -259,7 +262,7 @@ class Selector {
     const gpus = found.filter(({ problem }) => problem === undefined);
     if (gpus.length === 0 || this.#engine === 'pytorch' || !this.#machine.hasWebGpu()) return undefined;
     // WebGPU picks its own adapter, so it could take a GPU that the owner has hidden.
-    if (found.some(({ problem }) => problem?.includes('VISIBLE_DEVICES'))) return undefined;
+    if (found.some(({ isHidden }) => isHidden)) return undefined;
     // ONNX Runtime asks for the high-performance adapter, but does not tell which one it gets. Only its speed shows that
     // it is not a software adapter.
     const gpu = gpus.find(({ integrated }) => !integrated) ?? gpus[0]!;
@@ -290,6 +293,7 @@ class Selector {
       'HELIO-2003',
       `--engine pytorch cannot train here. ${this.#obstacles.join(' ')}`,
       'Omit --engine to use the fastest engine that works. `heliotrope doctor` shows what was found.',
+      { subcode: 'engine-unavailable' },
     );
   }
 

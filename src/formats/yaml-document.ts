@@ -1,7 +1,8 @@
 import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument } from 'yaml';
 import type { z } from 'zod';
 import type { Alias } from '../util/aliases.ts';
-import { type ErrorCode, HelioError } from '../util/errors.ts';
+import type { ErrorCode } from '../util/errors.ts';
+import { LocatedError } from '../util/located-error.ts';
 import {
   type KeyNames,
   type KeyPath,
@@ -15,6 +16,7 @@ import { knownKeys, type SchemaPart, within } from './schema-parts.ts';
 import { unknownKeyRemedy } from './unknown-key.ts';
 import { tidyYaml } from './yaml-text.ts';
 import { withTypedValues } from './yaml-values.ts';
+import { expectedIn, isMissing, reworded } from './zod-messages.ts';
 
 export { editDistance } from './unknown-key.ts';
 
@@ -37,7 +39,7 @@ export interface YamlKind<S extends z.ZodType> {
 }
 
 /** A key that takes one number or boolean has a list. */
-export class ListForScalarError extends HelioError {}
+export class ListForScalarError extends LocatedError {}
 
 /** Maximum nesting depth, because parsing and validation recurse once per level. */
 const MAX_DEPTH = 100;
@@ -75,8 +77,8 @@ function parseExactly<S extends z.ZodType>(
     const { line, col } = lines.linePos(offset);
     return `${file}:${line}:${col}`;
   };
-  const refuse = (offset: number, what: string, how: string, Kind = HelioError): never => {
-    throw new Kind(code, `${where(offset)}: ${what}.`, how);
+  const refuse = (offset: number, what: string, how: string, Kind = LocatedError): never => {
+    throw new Kind(code, `${where(offset)}: `, `${what}.`, how);
   };
   const tooDeep = (offset: number): never =>
     refuse(offset, `values are nested more than ${MAX_DEPTH} levels deep`, 'Check that it is the right file.');
@@ -97,10 +99,10 @@ function parseExactly<S extends z.ZodType>(
   try {
     value = document.toJS({ maxAliasCount: 50 }) ?? {};
   } catch (cause) {
-    const what = `${file}: ${(cause as Error).message.replace(/\.$/, '')}.`;
-    throw new HelioError(
+    throw new LocatedError(
       code,
-      what,
+      `${file}: `,
+      `${(cause as Error).message.replace(/\.$/, '')}.`,
       'In YAML, * and << refer to other values. Put text that contains them in quotes.',
       {
         cause,
@@ -140,7 +142,7 @@ function parseExactly<S extends z.ZodType>(
     node?.offset ?? 0,
     describeFault(fault, node?.value),
     `${spellingRemedy(fault, node?.value) ?? mappingRemedy(fault, node?.value) ?? remedy}${others && ` Other unknown keys include ${others}.`}`,
-    wantsScalar && Array.isArray(key.reduce(within, written)) ? ListForScalarError : HelioError,
+    wantsScalar && Array.isArray(key.reduce(within, written)) ? ListForScalarError : LocatedError,
   );
 }
 
@@ -194,7 +196,7 @@ function bestIssue(issues: readonly Issue[]): Issue | undefined {
 /** What a union alternative expected, if the value is of a different type altogether. */
 const expectedBy = (issue: Issue): string | undefined =>
   issue.path.length === 0 && !isMissing(issue) && (issue.code === 'invalid_type' || issue.code === 'invalid_value')
-    ? /expected (.+?)(?:, received .*)?$/.exec(issue.message)?.[1]
+    ? expectedIn(issue)
     : undefined;
 
 /** Deeper issues rank higher. At equal depth, a wrong value outranks a missing key, which outranks unknown keys. */
@@ -206,34 +208,23 @@ function rank(issue: Issue): number {
 const keyOf = (issue: Issue): readonly PropertyKey[] =>
   issue.code === 'unrecognized_keys' ? [...issue.path, ...issue.keys.slice(0, 1)] : issue.path;
 
-/** Zod omits the input from an issue, so only its message tells a missing key from a wrong type. */
-const isMissing = ({ message }: Issue): boolean => message.endsWith('received undefined');
-
-const BOUNDS = { '>=': 'at least', '>': 'more than', '<=': 'at most', '<': 'less than' } as const;
-
-const WITHOUT_UNIT = 'it must be a plain number, in the unit that the key or its reference names';
-const hasUnit = (value: unknown): boolean => typeof value === 'string' && /^[\d.]+\s*°?[a-z/]+$/i.test(value);
-
 /** Messages reach logs, so they quote no credential, and no URL with a user, a query or a fragment. */
 const mayBeSecret = (key: Fault['key'], value: unknown): boolean =>
   /^(token|password|clientSecret)$/.test(String(key.at(-1))) ||
   /\bhttps?:\/\/(?:[^\s/]*@|\S*[?#]\S*=)/i.test(String(value));
 
-/** One sentence without a final period. @param value the offending value, if it is a scalar */
-export function describeFault({ key, issue }: Fault, value?: unknown): string {
-  const name = key.join('.') || 'the file';
+/**
+ * One sentence without a final period.
+ * @param value the offending value, if it is a scalar
+ * @param whole what to call the document, if the fault is in no key
+ */
+export function describeFault({ key, issue }: Fault, value?: unknown, whole = 'the file'): string {
+  const name = key.join('.') || whole;
   if (issue.code === 'unrecognized_keys') return `unknown key ${name}`;
   if (isMissing(issue)) return `${name} is missing`;
   const isHidden = value === undefined || mayBeSecret(key, value);
   const shown = isHidden ? '' : ` is ${typeof value === 'number' ? value : JSON.stringify(value)}`;
-  const message = issue.message
-    .replace(/^Invalid [a-z ]+[:.] [Ee]xpected/, 'expected')
-    .replace(/^Too/, 'too')
-    .replace(/^expected number, received (NaN|-?Infinity|number)$/, 'it must be a finite number')
-    .replace(/^expected int, received number$/, 'it must be a whole number')
-    .replace(/^expected (number|int), received string$/, (plain) => (hasUnit(value) ? WITHOUT_UNIT : plain))
-    .replace(/expected number to be ([<>]=?)/, (_, sign: keyof typeof BOUNDS) => `it must be ${BOUNDS[sign]} `);
-  return `${name}${shown}: ${message}`;
+  return `${name}${shown}: ${reworded(issue, value)}`;
 }
 
 /** The source offset and value of a key, or the offset of its nearest existing parent. */

@@ -480,7 +480,7 @@ const hostFullError = (mostRuns: number): HelioError =>
     'HELIO-1006',
     `This host accepts at most ${mostRuns} runs, and no other host has capacity.`,
     mostRuns === 0
-      ? "Check the host's log: its disk is full, or a newer version of Heliotrope has migrated its database."
+      ? "Check the host's log: the disk of --runs is full, or a newer version of Heliotrope has migrated its database."
       : 'Wait for a run to end, raise --max-runs, or start another host.',
   );
 

@@ -3,6 +3,7 @@ import { allIslands } from '../coordinator/core/roster.ts';
 import type { HostPort } from '../listener/port.ts';
 import { Refused } from '../listener/refused.ts';
 import { MODEL_AWAITED, RefusedForNow } from '../protocol/refusal.ts';
+import { runEndedSentence } from '../protocol/released-sentences.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import type { ServeLine } from '../report/records.ts';
 import type { Summary } from '../report/summary.ts';
@@ -271,7 +272,7 @@ export class RunSupervisor {
       case 'over':
         return new HelioError(
           'HELIO-4003',
-          `The run ${this.run} has ended.`,
+          runEndedSentence(this.run),
           "Ask the host's operator for an invitation to another run.",
         );
       case 'live':

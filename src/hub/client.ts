@@ -11,6 +11,7 @@ import {
   type ReadLimits,
 } from '../data-loading/web-files.ts';
 import { HelioError } from '../util/errors.ts';
+import { foreignCode } from '../util/foreign-errors.ts';
 import { type HubToken, type RepoFile, tokenOf } from './local-cache.ts';
 import { HUB, type HubModel } from './names.ts';
 
@@ -184,7 +185,7 @@ export class HubClient {
       const remedy = 'Give a branch, a tag, a commit or refs/pr/NUMBER after the @.';
       return Object.assign(refusal(`has no revision ${revision}`, remedy), { isRevisionMissing: true });
     }
-    if (status === 401 && message.startsWith('Invalid credentials')) {
+    if (status === 401 && foreignCode('hub', message) === 'invalid-token') {
       const error = refusal(
         'cannot be fetched: the Hub rejects your token (HTTP 401)',
         `With a valid token, ${LOG_IN}.`,

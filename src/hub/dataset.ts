@@ -1,6 +1,7 @@
 import { closeSync, existsSync, openSync, readSync, statfsSync } from 'node:fs';
 import path from 'node:path';
 import { whyOff } from '../combinations/lookup.ts';
+import { DataError } from '../data/data-keys.ts';
 import { shownName } from '../data/reading-report.ts';
 import { countLines } from '../data/text/text-file.ts';
 import { prepareCache, touchCached } from '../data/text/unpack.ts';
@@ -102,9 +103,9 @@ export async function fetchHubDatasets(
     fetched.set(named, await fetchDataset(named, { field, heldOut }, need, cannotStream, options));
   for (const named of validationSources(job).filter(isHubDataset)) {
     if (fetched.has(named))
-      throw new HelioError(
+      throw new DataError(
         'HELIO-1001',
-        `data.paths and data.validation both name ${named}.`,
+        ({ paths, validation }) => `${paths} and ${validation} both name ${named}.`,
         'Name another split for validation, such as ?split=validation.',
       );
     const sample = { bytes: MIN_BYTES, rows: 0 };

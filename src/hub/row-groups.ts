@@ -1,4 +1,5 @@
 import { type AsyncBuffer, type FileMetaData, parquetMetadataAsync, parquetSchema } from 'hyparquet';
+import { DataError } from '../data/data-keys.ts';
 import { checkRowGroup, rowGroupLines } from '../data/parquet.ts';
 import { shownName } from '../data/reading-report.ts';
 import { fieldsNamed, MESSAGES, namesOf, TEXT } from '../data/text/field-names.ts';
@@ -89,10 +90,10 @@ async function rowGroupsOf(file: DatasetFile, field: string | undefined, read: R
   const all = parquetSchema(metadata).children.map(({ element }) => element.name);
   const columns = hubColumnsOf(all, field);
   if (columns.length === 0)
-    throw new HelioError(
+    throw new DataError(
       'HELIO-1003',
       `The data set's file ${shownPath(file)} has no ${field === undefined ? 'text column' : `column ${shownName(field)}`}; it has ${all.slice(0, 20).map(shownName).join(', ')}.`,
-      'Set data.field to the text column.',
+      ({ field }) => `Set ${field} to the text column.`,
     );
   const unreadColumns = all.filter((name) => !columns.includes(name));
   const groups = metadata.row_groups.map((group, index) => ({

@@ -261,9 +261,10 @@ export class IslandSession {
   async #dispatch(event: IslandEvent): Promise<void> {
     const context = this.#context;
     const { state, effects } = transitionIsland(context.state, event);
-    // A market provider (`cli/market/provide.ts`) waits for the text "training from step" in an island's log.
-    if (state.training && !context.state.training)
-      context.platform.say(this.isAsked ? 'answering' : `training from step ${state.place}`);
+    if (state.training && !context.state.training) {
+      if (this.isAsked) context.platform.say('answering');
+      else context.platform.say(`training from step ${state.place}`, 'training');
+    }
     context.state = state;
     for (const effect of effects) await this.#perform(effect);
   }

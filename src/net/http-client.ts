@@ -143,15 +143,22 @@ export async function sendToHost(
   return sendRequest(urlOf(host, port, secure), { ...options, ...trust }, body);
 }
 
+/** Nothing answers at an address. The client assumes a coordinator there, and a caller may know better. */
+export class UnreachableError extends HelioError {
+  readonly #address: string;
+
+  constructor(peer: string, address: string, cause: Error, remedy: string) {
+    super('HELIO-4002', `No ${peer} answers at ${address} (${cause.message}).`, remedy, { cause });
+    this.#address = address;
+  }
+
+  naming(peer: string): UnreachableError {
+    return new UnreachableError(peer, this.#address, this.cause as Error, this.remedy);
+  }
+}
+
 const unreachable = (host: string, port: number, error: NodeJS.ErrnoException, remedy: string): HelioError =>
-  new HelioError(
-    'HELIO-4002',
-    `No coordinator answers at ${host}:${port} (${error.message}).`,
-    networkRemedy(error) ?? remedy,
-    {
-      cause: error,
-    },
-  );
+  new UnreachableError('coordinator', `${host}:${port}`, error, networkRemedy(error) ?? remedy);
 
 /** @throws HelioError HELIO-4002 if the host does not answer, also behind a proxy, or the error that the host returns */
 export async function requestJson<T>(

@@ -33,9 +33,5 @@ export const isFinal = ({ code, retryAfterS }: Refusal): boolean =>
 /** Like `isFinal`, for a built-in island, which can never supply the external model that a run waits for. */
 export const isFinalToIsland = (refusal: Refusal): boolean => refusal.code === MODEL_AWAITED || isFinal(refusal);
 
-/** Whether a final refusal says that the run has ended. Released hosts have no code for that, only this sentence. */
-export const saysRunEnded = ({ code, what }: { readonly code: string; readonly what: string }): boolean =>
-  code === 'HELIO-4003' && /^The run \S+ has ended\.$/.test(what);
-
 /** The refusal code while a run waits for its first island to upload the model. */
 export const MODEL_AWAITED = 'HELIO-4010';

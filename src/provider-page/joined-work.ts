@@ -5,17 +5,17 @@
 import type { ChildProcess } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import path from 'node:path';
-import { createInterface } from 'node:readline';
 import { z } from 'zod';
 import { ENGINE_ERRORS } from '../island/node/suspension/engine-suspension.ts';
+import { NOTICES_AS_JSON, readNotices } from '../launch/local/child-notices.ts';
 import { spawnSelf } from '../launch/local/local-run.ts';
 import { readLink } from '../protocol/invitation.ts';
-import { saysRunEnded } from '../protocol/refusal.ts';
 import { OWNER_FAULTS, RETRY_MINUTES } from '../provider/service/retry.ts';
 import { tryParseJson } from '../util/attempt.ts';
 import { HelioError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { ifDamaged, readRecord } from '../util/json-file.ts';
+import { lineOf } from '../util/notices.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import type { JoinedView } from './types.ts';
 
@@ -27,7 +27,12 @@ export const joinRequestSchema = z.strictObject({
 });
 export type JoinRequest = z.output<typeof joinRequestSchema>;
 
-const errorSchema = z.object({ code: z.string(), what: z.string(), remedy: z.string() });
+const errorSchema = z.object({
+  code: z.string(),
+  what: z.string(),
+  remedy: z.string(),
+  subcode: z.string().optional(),
+});
 
 export interface JoinedWorkOptions {
   readonly folder: string;
@@ -168,7 +173,8 @@ export class JoinedWork {
       '--json',
     ];
     // Other users of a machine can see a command line, but not the environment.
-    const child = spawnSelf(args, 'pipe', { ...environment, ...(kind === 'run' && { HELIOTROPE_INVITATION: link }) });
+    const secret = kind === 'run' && { HELIOTROPE_INVITATION: link };
+    const child = spawnSelf(args, 'pipe', { ...environment, ...secret, ...NOTICES_AS_JSON });
     const startedMs = performance.now();
     let output = '';
     child.stdin!.on('error', () => {});
@@ -176,11 +182,12 @@ export class JoinedWork {
     child.stdout!.setEncoding('utf8').on('data', (text: string) => {
       output = (output + text).slice(-MAX_OUTPUT_CHARS);
     });
-    createInterface({ input: child.stderr! }).on('line', (line) => {
-      say(line);
+    readNotices(child, (notice) => {
+      say(lineOf(notice));
       // The overview already has the policy's decisions, which would hide the island's progress.
-      const message = sanitized(kind === 'run' ? line.replace(/^[a-z0-9-]+: /, '') : line, 500);
-      if (!/^((not )?training: |the site file changed|$)/.test(message)) this.#update({ message });
+      if (notice.code === 'policy-decision' || notice.code === 'site-file-changed') return;
+      const message = sanitized(notice.sentence, 500);
+      if (message !== '') this.#update({ message });
     });
     const ended = new Promise<void>((resolve) =>
       child.once('close', (status) => {
@@ -230,7 +237,7 @@ export function afterExit(
   const error = errorSchema.safeParse(result).data;
   const ending = (result as { readonly ending?: unknown } | undefined)?.ending;
   if (error?.code === 'HELIO-4002' || ending === 'interrupted') return { state: 'running', retryMs: RETRY_MS, crashes };
-  if (status === 0 || (error !== undefined && saysRunEnded(error))) return { state: 'finished', crashes };
+  if (status === 0 || error?.subcode === 'run-ended') return { state: 'finished', crashes };
   // A GPU's driver may start after the island, and its memory may be free again later.
   const isTransient = error === undefined || (ENGINE_ERRORS as readonly string[]).includes(error.code);
   if (isTransient && ending === undefined && crashes + 1 < MAX_CRASHES)

@@ -20,6 +20,7 @@ import type { Receipt } from '../protocol/receipts.ts';
 import type { ExplainedStatus } from '../protocol/status.ts';
 import { makeFolder } from '../util/files.ts';
 import { withoutRepeats } from '../util/json-file.ts';
+import type { Say } from '../util/notices.ts';
 import { SiteEnergyAccounting } from './energy-log/accounting.ts';
 import { readBatteryAccount, saveBatteryAccount } from './energy-log/battery-account.ts';
 import { EnergyLogFile } from './energy-log/log-file.ts';
@@ -62,7 +63,7 @@ export interface OpenSiteOptions {
   readonly siteFile?: string;
   /** Folder for the site's override, policy state, status and energy log. */
   readonly folder: string;
-  readonly say: (sentence: string) => void;
+  readonly say: Say;
   /** Returns the new site if its file has changed since the last call. */
   readonly changed?: () => Site | undefined;
 }
@@ -206,6 +207,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     const isMore = fixedPart(now) !== fixedPart(site);
     options.say(
       `the site file changed: the new policy is in effect${isMore ? '; other changes take effect when the island restarts' : ''}`,
+      'site-file-changed',
     );
   };
   const tick = (): void => {
@@ -225,6 +227,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     loggedStatus = status;
     options.say(
       `${standing.state === 'training' ? 'training' : 'not training'}: ${standing.next?.what ?? standing.reason}`,
+      'policy-decision',
     );
   };
   tick();

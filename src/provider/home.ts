@@ -1,5 +1,6 @@
 import path from 'node:path';
 import { type IslandLocation, regionOf } from '../protocol/location.ts';
+import type { Say } from '../util/notices.ts';
 import { siteFolder } from '../util/state-folder.ts';
 import { type OpenSite, openSite } from './control-loop.ts';
 import { followSiteFile, readSiteFile } from './site-file.ts';
@@ -8,11 +9,7 @@ import { lockSite } from './site-lock.ts';
 export type OpenHome = OpenSite & { readonly place: IslandLocation | undefined };
 
 /** Locks and opens a site. Throws HELIO-1011 for an invalid site file, HELIO-1005 if another island uses it. */
-export async function openHomeOf(
-  siteFile: string,
-  environment: NodeJS.ProcessEnv,
-  say: (sentence: string) => void,
-): Promise<OpenHome> {
+export async function openHomeOf(siteFile: string, environment: NodeJS.ProcessEnv, say: Say): Promise<OpenHome> {
   const folder = siteFolder(environment);
   const unlock = lockSite(folder);
   try {

@@ -12,6 +12,8 @@ import { decodeYaml, editYamlBytes } from '../formats/yaml-text.ts';
 import { withAbsolutePaths } from '../meters/setting-files.ts';
 import { HelioError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
+import { problemOf } from '../util/located-error.ts';
+import type { Say } from '../util/notices.ts';
 
 /** @throws HelioError HELIO-1011 if the file is unreadable or invalid, with the line and column */
 export function readSiteFile(file: string): Site {
@@ -46,7 +48,7 @@ export function withMachineLimits<T extends { readonly device?: string; readonly
  * Watches a site file for edits while an island runs.
  * @returns a function to poll, which returns the new site after a change. An invalid file is logged once and ignored.
  */
-export function followSiteFile(file: string, say: (sentence: string) => void): () => Site | undefined {
+export function followSiteFile(file: string, say: Say): () => Site | undefined {
   const changedMs = (): number | undefined => {
     try {
       return statSync(file).mtimeMs;
@@ -63,7 +65,10 @@ export function followSiteFile(file: string, say: (sentence: string) => void): (
       return readSiteFile(file);
     } catch (error) {
       if (!(error instanceof HelioError)) throw error;
-      say(`the site file changed but is invalid, so the previous settings remain: ${error.message}`);
+      say(
+        `the site file changed but is invalid, so the previous settings remain: ${error.message}`,
+        'site-file-changed',
+      );
       return undefined;
     }
   };
@@ -96,7 +101,7 @@ export function modeObstacles(site: Site): Readonly<Record<Mode, string | null>>
       return null;
     } catch (error) {
       if (!(error instanceof HelioError)) throw error;
-      return error.what.replace(/^: policy\.mode is [\w-]+, (?:and|but) /, '');
+      return problemOf(error);
     }
   };
   return Object.fromEntries(MODES.map((mode) => [mode, obstacleOf(mode)])) as Record<Mode, string | null>;

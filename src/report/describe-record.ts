@@ -1,11 +1,10 @@
 import { sourceLossesText } from '../api-schemas/source-text.ts';
-import { RESTORED } from '../coordinator/core/events.ts';
 import type { ScheduleRecord } from '../coordinator/core/schedule-state.ts';
 import type { CodeTried } from '../net/lan/opaque-server.ts';
 import { epsilonText } from '../privacy/ledger/totals.ts';
 import { bitRate } from '../protocol/link-quality.ts';
+import { departureCode, restoredCheckpointOf } from '../protocol/released-sentences.ts';
 import { describeSlowLink } from '../protocol/slow-link.ts';
-import { LEFT_AFTER_REVIEW } from '../protocol/status.ts';
 import { abbreviatedList, count, duration, integer } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { describeLimitedLoss } from './model-quality.ts';
@@ -26,9 +25,10 @@ function sentenceOf(record: LiveRecord): string | undefined {
       // Before the run starts, a ready island waits for the others.
       if (record.reason === 'ready') return `${record.island} is ready`;
       if (record.reason === 'back') return `${record.island} is rejoining`;
-      // These reasons are values of the released record format, which stored logs and `serve --jsonl` contain.
-      if (record.reason.startsWith(RESTORED)) return `${record.island} ${record.reason.replace(' ', ' checkpoint ')}`;
-      if (record.reason === LEFT_AFTER_REVIEW) return `${record.island} has reviewed the run, and has not joined yet`;
+      if (restoredCheckpointOf(record.reason) !== undefined)
+        return `${record.island} restored checkpoint ${restoredCheckpointOf(record.reason)}`;
+      if (departureCode(record.reason) === 'reviewed')
+        return `${record.island} has reviewed the run, and has not joined yet`;
       return `${record.island} is ${record.status}${record.reason === 'new' ? '' : `: ${record.reason}`}`;
     case 'examples':
       if (record.examples !== null) return `${record.island} has ${count(record.examples, 'training example')}`;

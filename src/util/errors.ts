@@ -7,18 +7,21 @@
 export class HelioError extends Error {
   readonly code: ErrorCode;
   readonly remedy: string;
+  /** Set where a caller must tell this error from others with the same code. */
+  declare readonly subcode?: ErrorSubcode;
 
   /**
    * @param code stable identifier, one of {@link ERROR_CODES}
    * @param what the problem: file, line or key, and the offending value
    * @param remedy how the user can fix it
    */
-  constructor(code: ErrorCode, what: string, remedy: string, options?: ErrorOptions) {
+  constructor(code: ErrorCode, what: string, remedy: string, options?: HelioErrorOptions) {
     super(`${what} ${remedy}`, options);
     this.name = 'HelioError';
     this.code = code;
     this.remedy = remedy;
     this.what = what;
+    if (options?.subcode !== undefined) this.subcode = options.subcode;
   }
 
   readonly what: string;
@@ -27,10 +30,30 @@ export class HelioError extends Error {
     return ERROR_CODES[this.code];
   }
 
-  toJSON(): { code: ErrorCode; what: string; remedy: string } {
-    return { code: this.code, what: this.what, remedy: this.remedy };
+  toJSON(): { code: ErrorCode; what: string; remedy: string; subcode?: ErrorSubcode } {
+    const { code, what, remedy, subcode } = this;
+    return { code, what, remedy, ...(subcode !== undefined && { subcode }) };
   }
 }
+
+/** Released codes cannot be split, because scripts test them. A subcode tells their cases apart. */
+export type ErrorSubcode =
+  /** HELIO-2003: an allocation failed during a computation. */
+  | 'out-of-memory'
+  /** The chosen engine or device cannot run the model, and another one might. */
+  | 'engine-unavailable'
+  /** HELIO-4003: the run that the island wanted to join is over. */
+  | 'run-ended';
+
+export interface HelioErrorOptions extends ErrorOptions {
+  readonly subcode?: ErrorSubcode | undefined;
+}
+
+export type ErrorJson = ReturnType<HelioError['toJSON']>;
+
+/** Rebuilds an error that another thread or process has sent. */
+export const errorFromJson = ({ code, what, remedy, subcode }: ErrorJson, options?: ErrorOptions): HelioError =>
+  new HelioError(code, what, remedy, { ...options, subcode });
 
 /** Every error code and its exit status: 1 failed, 2 usage, 3 unreachable, 4 refused, 5 timed out. */
 export const ERROR_CODES = {

@@ -1,4 +1,5 @@
 import { DatabaseSync } from 'node:sqlite';
+import { sqliteCode } from './sqlite-errors.ts';
 
 /** How long to wait for a lock that another process may be probing. */
 const BUSY_TIMEOUT_MS = 1_000;
@@ -24,4 +25,4 @@ export function lockFile(file: string): () => void {
   };
 }
 
-export const isLocked = (error: unknown): boolean => /database is locked/.test(String(error));
+export const isLocked = (error: unknown): boolean => sqliteCode(error) === 'busy';

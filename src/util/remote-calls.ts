@@ -1,4 +1,4 @@
-import { type ErrorCode, HelioError } from './errors.ts';
+import { type ErrorJson, errorFromJson, HelioError } from './errors.ts';
 
 /** A remote procedure call to an object in another Node or browser thread. Calls run sequentially, in arrival order. */
 
@@ -11,7 +11,7 @@ interface Reply {
   readonly id: number;
   readonly result?: unknown;
   readonly error?: {
-    readonly known: { readonly code: ErrorCode; readonly what: string; readonly remedy: string } | undefined;
+    readonly known: ErrorJson | undefined;
     readonly message: string;
   };
 }
@@ -114,5 +114,5 @@ async function answer(target: object, { id, method, args }: Call): Promise<Reply
 }
 
 function revive({ known, message }: NonNullable<Reply['error']>): Error {
-  return known === undefined ? new Error(message) : new HelioError(known.code, known.what, known.remedy);
+  return known === undefined ? new Error(message) : errorFromJson(known);
 }

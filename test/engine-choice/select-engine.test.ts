@@ -151,7 +151,7 @@ describe('--device auto', () => {
   });
 
   it('leaves a GPU alone that its owner has hidden', async () => {
-    const hidden = [{ ...rtx('a'), problem: 'it is hidden by CUDA_VISIBLE_DEVICES' }, rtx('b')];
+    const hidden = [{ ...rtx('a'), problem: 'it is hidden by CUDA_VISIBLE_DEVICES', isHidden: true }, rtx('b')];
     expect(await select({}, { gpus: hidden })).toMatchObject({ chosen: [EMBEDDED], tested: [] });
   });
 

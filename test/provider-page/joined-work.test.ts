@@ -11,7 +11,7 @@ it.each([
   ['a refusal that the host may undo', 4, errorOf('HELIO-4003'), 0, 'failed', QUARTER_HOUR_MS],
   ['a run that failed on its host', 1, { ending: 'failed' }, 0, 'failed', QUARTER_HOUR_MS],
   ['an invalid option', 2, errorOf('HELIO-1006'), 0, 'failed', undefined],
-  ['a run that has ended', 4, errorOf('HELIO-4003', 'The run sun has ended.'), 0, 'finished', undefined],
+  ['a run that has ended', 4, { ...errorOf('HELIO-4003'), subcode: 'run-ended' }, 0, 'finished', undefined],
   ['a finished run', 0, { ending: 'finished' }, 0, 'finished', undefined],
 ])("the provider's page decides whether to try again after %s", (_, status, result, crashes, state, retryMs) => {
   const next = afterExit(status, result, crashes);

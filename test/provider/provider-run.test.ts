@@ -87,7 +87,7 @@ it('cleans up a run that ended while the machine was off, but keeps personalized
   first.end('interrupted');
   put(path.join(folderOf(RUN), 'checkpoint-1.safetensors'));
   writeSafetensors(path.join(folderOf(RUN), 'checkpoint-2.safetensors'), new Map(), { personal: '["head"]' });
-  start().end(new HelioError('HELIO-4003', 'The run novel has ended.', ''));
+  start().end(new HelioError('HELIO-4003', 'The run novel has ended.', '', { subcode: 'run-ended' }));
   expect(files(folderOf(RUN))).toEqual(['checkpoint-2.safetensors']);
   expect(history()[0]!.ending).toBe('finished');
 });

@@ -41,11 +41,13 @@ _PACKAGES: Final = {
 class HelioError(Exception):
     """An error with a stable `code`, a description (`what`), a fix (`remedy`) and an `exit_status`."""
 
-    def __init__(self, code: str, what: str, remedy: str) -> None:
+    def __init__(self, code: str, what: str, remedy: str, subcode: str | None = None) -> None:
         super().__init__(f"{what} {remedy}")
         self.code = code
         self.what = what
         self.remedy = remedy
+        # Tells apart the cases of one code. `ErrorSubcode` in src/util/errors.ts lists the values.
+        self.subcode = subcode
 
     @property
     def exit_status(self) -> int:

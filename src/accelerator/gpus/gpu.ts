@@ -19,6 +19,8 @@ export interface Gpu {
   readonly selector?: string | undefined;
   /** Why the GPU cannot train, as a clause: "it is hidden by CUDA_VISIBLE_DEVICES". */
   readonly problem?: string | undefined;
+  /** Whether that problem is a variable with which the owner or a scheduler withholds the GPU. */
+  readonly isHidden?: boolean | undefined;
 }
 
 export const describeGpu = ({ name, memoryBytes, integrated }: Gpu): string =>

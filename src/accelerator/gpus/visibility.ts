@@ -24,14 +24,16 @@ export function applyVisibility(gpus: readonly Gpu[], { environment, platform }:
     const list = environment[variable];
     if (list === undefined || (!isMappable && !/^(-1)?$/.test(list))) return listed;
     const visible = select(listed, list);
-    for (const gpu of listed) if (!visible.includes(gpu)) changes.set(gpu, { problem: `it is hidden by ${variable}` });
+    for (const gpu of listed)
+      if (!visible.includes(gpu)) changes.set(gpu, { problem: `it is hidden by ${variable}`, isHidden: true });
     return visible;
   };
 
   const nvidia = gpus.filter(({ vendor, selector }) => vendor === 'nvidia' && selector !== undefined);
   if (environment.CUDA_VISIBLE_DEVICES?.startsWith('MIG-')) {
     // A process sees one MIG instance, which has an unknown share of its card's memory.
-    for (const gpu of nvidia) changes.set(gpu, { problem: 'CUDA_VISIBLE_DEVICES names a MIG instance' });
+    for (const gpu of nvidia)
+      changes.set(gpu, { problem: 'CUDA_VISIBLE_DEVICES names a MIG instance', isHidden: true });
     if (nvidia.length > 0) changes.set(nvidia[0]!, { selector: undefined, memoryBytes: undefined });
   } else {
     // CUDA's default order is "fastest first" by an unpublished heuristic; the newest architecture approximates it.

@@ -1,4 +1,5 @@
 import { execFile } from 'node:child_process';
+import { foreignCode } from '../../util/foreign-errors.ts';
 import { type Pytorch, pythonEnvironment } from './environment.ts';
 
 export type Health =
@@ -48,7 +49,8 @@ export function checkPytorch(
       const problem =
         lastLine(stderr).replace(/\.$/, '') || `${python} ended with ${error?.signal ?? error?.code ?? 'no output'}`;
       // Windows does not include the runtime library that PyTorch links to.
-      const hint = /WinError (126|1114)/.test(problem) ? ' (install the Microsoft Visual C++ Redistributable)' : '';
+      const hint =
+        foreignCode('python', problem) === 'missing-dll' ? ' (install the Microsoft Visual C++ Redistributable)' : '';
       resolve({ ok: false, problem: problem + hint });
     });
   });

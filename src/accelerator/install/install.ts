@@ -11,6 +11,7 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { isLocked, lockFile } from '../../util/file-lock.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { bytes } from '../../util/format.ts';
+import { sqliteCode } from '../../util/sqlite-errors.ts';
 import { systemProbe } from '../gpus/probe.ts';
 import { type Build, describeBuild, kernelPackagesFor, PACKAGES } from './builds.ts';
 import { checkPytorch } from './check.ts';
@@ -287,7 +288,7 @@ async function withInstallLock<T>({ environment, say, signal }: InstallContext, 
       makeFolder(root);
       unlock = lockFile(path.join(root, LOCK_FILE));
     } catch (error) {
-      if (/not a database/.test(String(error)))
+      if (sqliteCode(error) === 'not-a-database')
         throw new HelioError(
           'HELIO-3004',
           `The lock file ${path.join(root, LOCK_FILE)} is damaged.`,

@@ -7,6 +7,7 @@ import path from 'node:path';
 import { unzipSync } from 'fflate';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
+import { foreignCode, withoutErrorLabel } from '../../util/foreign-errors.ts';
 import { pytorchFolder } from './environment.ts';
 import { download, failureOf, listFiles } from './index-client.ts';
 import { type IndexSettings, redact } from './index-settings.ts';
@@ -145,15 +146,12 @@ export async function runUv(
     .slice(Math.max(0, text.search(/^\s*(error:|×)/m)))
     .replace(/[\s×╰├│─▶]+/g, ' ')
     .trim();
-  if (/No space left|not enough space|quota exceeded/i.test(message))
+  if (foreignCode('uv', message) === 'disk-full')
     throw new HelioError(
       'HELIO-3002',
       `No space left in ${cwd} to ${doing}.`,
       'Free some space, or set HELIOTROPE_HOME to a folder on another disk.',
     );
-  const detail = message
-    .replace(/^error: /, '')
-    .slice(0, MAX_ERROR_CHARS)
-    .replace(/\.$/, '');
+  const detail = withoutErrorLabel(message).slice(0, MAX_ERROR_CHARS).replace(/\.$/, '');
   throw new HelioError('HELIO-2006', `Could not ${doing}: ${detail || `uv ended with ${status}`}.`, remedy);
 }

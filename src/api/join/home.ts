@@ -6,6 +6,7 @@ import type { IslandLocation } from '../../protocol/location.ts';
 import type { OpenSite } from '../../provider/control-loop.ts';
 import { openHomeOf } from '../../provider/home.ts';
 import { readClock } from '../../simulate/homes/site-clock.ts';
+import type { Say } from '../../util/notices.ts';
 import { siteFolder } from '../../util/state-folder.ts';
 import type { JoinOptions } from './options.ts';
 
@@ -19,7 +20,7 @@ export interface IslandHome
 export async function openHome(
   options: JoinOptions,
   environment: NodeJS.ProcessEnv,
-  notify: (sentence: string) => void,
+  notify: Say,
   signal: AbortSignal,
 ): Promise<IslandHome | undefined> {
   const opening = open(options, environment, notify);
@@ -33,7 +34,7 @@ export async function openHome(
 async function open(
   { site, simulatedHome, siteClock, state }: JoinOptions,
   environment: NodeJS.ProcessEnv,
-  notify: (sentence: string) => void,
+  notify: Say,
 ): Promise<IslandHome | undefined> {
   if (simulatedHome !== undefined)
     return openSimulatedHome(simulatedHome, readClock(siteClock ?? ''), state ?? siteFolder(environment));

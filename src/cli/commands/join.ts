@@ -3,11 +3,11 @@ import { Option } from 'commander';
 import { LAN_SEARCH_S } from '../../api/join/link.ts';
 import { islandNameOf, JOIN_DEFAULTS, type JoinOptions } from '../../api/join/options.ts';
 import { joinRun } from '../../api/join.ts';
-import { isIslandNotice } from '../../launch/local/island-notices.ts';
 import { type FoundRun, findRuns } from '../../net/lan/discovery.ts';
 import { writeLink } from '../../protocol/invitation.ts';
 import { FINISH_LINE } from '../../provider/last-upload.ts';
 import { orUndefined } from '../../util/attempt.ts';
+import { isWarning, type NoticeCode } from '../../util/notices.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import {
   collect,
@@ -28,9 +28,9 @@ import {
   onParentGone,
   print,
   printJson,
+  printNotice,
   type Registrar,
   stopSignal,
-  tell,
 } from '../common/context.ts';
 import { RenamedOption } from '../common/renamed.ts';
 import { joinAsService } from '../provide/link-service.ts';
@@ -138,8 +138,9 @@ export async function join(
     onParentGone(() => parentGone.abort());
   }
   const signal = AbortSignal.any([stopSignal(), parentGone.signal]);
-  const notify = (message: string): void => {
-    if (options.quiet !== true || isIslandNotice(message)) tell(`${name}: ${sanitized(message)}`);
+  const notify = (message: string, code?: NoticeCode): void => {
+    if (options.quiet !== true || isWarning(code))
+      printNotice({ prefix: `${name}: `, sentence: sanitized(message), code });
   };
   // A quiet island cannot show what it would download, so it does not ask.
   const confirm = options.quiet === true && options.yes !== true ? undefined : confirmation(options.yes);

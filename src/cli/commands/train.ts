@@ -35,6 +35,7 @@ import {
   onParentGone,
   print,
   printJson,
+  printNotice,
   type Registrar,
   stopSignal,
   tell,
@@ -179,8 +180,9 @@ async function dryRun(file: string, options: TrainOptions, context: CommandConte
     print('The first record:');
     for (const line of recordLines(record)) print(`  ${line}`);
   };
-  const plan = await withStages(tell, (onStage) =>
-    planRun(file, islands, { engineArguments, selectEngine, environment, signal, onStage, onRecord }),
+  const plan = await withStages(
+    (_line, notice) => printNotice(notice),
+    (onStage) => planRun(file, islands, { engineArguments, selectEngine, environment, signal, onStage, onRecord }),
   );
   if (plan === undefined) return 130;
   if (context.json) printJson(plan);

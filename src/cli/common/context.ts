@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 import type { Command } from 'commander';
 import { withCommandPrefix } from '../../util/command-prefix.ts';
+import { lineOf, type Notice, type NoticeCode } from '../../util/notices.ts';
 import { STOP_SIGNALS } from '../../util/platform/processes.ts';
 import { coloured, json, plain } from '../../util/terminal-text.ts';
 
@@ -35,10 +36,14 @@ export const print = (line: string): void => {
   process.stdout.write(`${coloured(withCommandPrefix(line))}\n`);
 };
 
+/** Prints a notice on stderr: as text, or as JSON for a parent that reads it with `launch/local/child-notices.ts`. */
+export function printNotice(given: Notice): void {
+  const notice = { ...given, sentence: plain(withCommandPrefix(given.sentence)) };
+  process.stderr.write(`${process.env.HELIOTROPE_NOTICES === 'json' ? json({ notice }) : lineOf(notice)}\n`);
+}
+
 /** Prints a message for the user on stderr. */
-export const tell = (sentence: string): void => {
-  process.stderr.write(`${plain(withCommandPrefix(sentence))}\n`);
-};
+export const tell = (sentence: string, code?: NoticeCode): void => printNotice({ sentence, code });
 
 export const colorful = (environment: NodeJS.ProcessEnv): boolean =>
   !environment.NO_COLOR && (process.stdout.isTTY === true || Boolean(environment.FORCE_COLOR));

@@ -7,6 +7,7 @@ import { offeredCapabilities } from '../../engine-choice/offered-capabilities.ts
 import { type EngineOptions, engineArguments } from '../../engine-choice/options.ts';
 import { MACHINE, selectEngine, withoutRepeats } from '../../engine-choice/select-engine.ts';
 import { type Selection, selectionArguments } from '../../engine-choice/selection.ts';
+import { NOTICES_AS_JSON, readNotices } from '../../launch/local/child-notices.ts';
 import { spawnSelf } from '../../launch/local/local-run.ts';
 import { machineCodeIn } from '../../market/agents/machine-link.ts';
 import type { MarketClient } from '../../market/agents/market-client.ts';
@@ -33,6 +34,7 @@ import { OfferedEmissions } from '../../run/market/offer-emissions.ts';
 import { makeFolder } from '../../util/files.ts';
 import { integer } from '../../util/format.ts';
 import { LogFile } from '../../util/log-file.ts';
+import { lineOf } from '../../util/notices.ts';
 import { siteFolder, stateFolder } from '../../util/state-folder.ts';
 import { confirmation } from '../common/confirm.ts';
 import { type CommandContext, onParentGone, stopSignal, tell } from '../common/context.ts';
@@ -304,20 +306,25 @@ const islandStarter =
       '--exit-on-stdin-close',
       ...selectionArguments(selection),
     ];
-    const child = spawnSelf(args, 'pipe', { HELIOTROPE_INVITATION: invitation, HELIOTROPE_SLEEP: 'never' });
+    const variables = { HELIOTROPE_INVITATION: invitation, HELIOTROPE_SLEEP: 'never', ...NOTICES_AS_JSON };
+    const child = spawnSelf(args, 'pipe', variables);
     const { promise: trains, resolve } = Promise.withResolvers<void>();
-    let lastOutput = '';
+    let lastNotice = '';
+    // An error takes several lines, and follows the last notice.
+    let plainText = '';
     // The island may exit just before a write.
     child.stdin!.on('error', () => {});
     child.stdout!.resume();
-    child.stderr!.setEncoding('utf8').on('data', (text: string) => {
-      if (text.includes('training from step')) resolve();
-      log.append(text.trimEnd());
-      lastOutput = text.trim() || lastOutput;
+    readNotices(child, (notice, isPlainText) => {
+      if (notice.code === 'training') resolve();
+      const line = lineOf(notice);
+      log.append(line);
+      if (!isPlainText) lastNotice = line;
+      plainText = isPlainText ? `${plainText}${line}\n`.slice(-4_000) : '';
     });
     return {
       trains,
-      lastOutput: () => lastOutput,
+      lastOutput: () => plainText.trim() || lastNotice,
       // Flush the log first, because the folder may be deleted once this resolves.
       ended: new Promise((settle) => child.once('close', (status) => void log.flush().then(() => settle(status)))),
       isPaused: () => readSiteStatus(statusFolder)?.standing.state === 'away',

@@ -1,4 +1,5 @@
 import { reportedLoss } from '../../protocol/messages.ts';
+import { departureCode } from '../../protocol/released-sentences.ts';
 import type { Divergence, DivergenceWatch, ValidatedModel } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
@@ -148,12 +149,9 @@ function hasPersisted(tx: Transition, runStep: number, loss: number): boolean {
   return isLong && !isFalling;
 }
 
-/** Every island release names this error code when it leaves because its loss or gradient is not finite. */
-const NOT_FINITE = '(HELIO-2002)';
-
 /** Ends the run when its last training island leaves with a non-finite loss, if it is the only one or not the first. */
 export function judgeDeparture(tx: Transition, island: string, reason: string): void {
-  if (tx.settings.divergence === undefined || !reason.includes(NOT_FINITE)) return;
+  if (tx.settings.divergence === undefined || departureCode(reason) !== 'diverged') return;
   const failedIslands = [...new Set([...(watchOf(tx).failedIslands ?? []), island])].slice(0, 2);
   change(tx, { failedIslands });
   if (countTraining(tx.state) === 0 && failedIslands.length >= Math.min(2, tx.state.islands.all.size))

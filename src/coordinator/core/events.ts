@@ -351,6 +351,3 @@ export type RunRecord =
       readonly offences: number;
       readonly banned: boolean;
     };
-
-/** Followed by a checkpoint's ID, the `reason` of the record of an island that restored that checkpoint. */
-export const RESTORED = 'restored ';

@@ -1,10 +1,10 @@
 import { countFragments, isMomentum } from '../../outer/shared-momentum.ts';
+import { restoredReason } from '../../protocol/released-sentences.ts';
 import { joinOpenPulls, waitsWithoutIslands } from './absence.ts';
 import { beginCheckpoint, waitsForIslands } from './checkpoint.ts';
 import { startingAt, UNKNOWN_PACE } from './claims.ts';
 import { describeDivergence } from './divergence.ts';
 import { advanceEvaluation, beginEvaluation, overtakeEvaluation, wakeEvaluation } from './evaluation.ts';
-import { RESTORED } from './events.ts';
 import { isResumedAfterStop, isStillWaiting } from './gathering.ts';
 import { isCheckpointDue, isValidationDue, noteBeginning, noteCheckpointTime } from './intervals.ts';
 import { connectedIslands } from './membership.ts';
@@ -108,7 +108,7 @@ export function islandReady(tx: Transition, name: string, claimed: string | null
   if (tx.state.phase !== 'gathering' || joins === 1 || isFirstBack) tx.update({ aloneSinceMs: null });
   wakeEvaluation(tx);
   const entered = expected.some(Boolean) ? 'continues where it left off' : 'joined; contributes from the next merge';
-  const reason = restored === null ? (midway ? entered : 'ready') : `${RESTORED}${restored}`;
+  const reason = restored === null ? (midway ? entered : 'ready') : restoredReason(restored);
   if (tx.features.some((feature) => feature.holdsBack?.(tx, name))) return;
   tx.record({ kind: 'island', island: name, status: 'training', reason });
   if (tx.state.phase !== 'training' && tx.state.phase !== 'paused') return;

@@ -7,8 +7,8 @@ import { messageLimit } from '../../net/limits.ts';
 import type { Reception } from '../../protocol/frame.ts';
 import { type IslandMessage, MAX_HELLO_BYTES } from '../../protocol/messages.ts';
 import { refusal } from '../../protocol/refusal.ts';
+import { departureCode } from '../../protocol/released-sentences.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
-import { LEFT_AFTER_REVIEW } from '../../protocol/status.ts';
 import { HelioError } from '../../util/errors.ts';
 import { returnDelay } from '../core/absence.ts';
 import type { FeatureContext } from './context.ts';
@@ -171,7 +171,12 @@ export class RunConnections {
         return void effects.fetch(peer, message.hash).catch((error: unknown) => this.refuse(peer, error));
       case 'leaving': {
         const { reason } = message;
-        take({ kind: 'left', island, reason, ...(reason === LEFT_AFTER_REVIEW ? { because: 'reviewed' } : {}) });
+        take({
+          kind: 'left',
+          island,
+          reason,
+          ...(departureCode(reason) === 'reviewed' ? { because: 'reviewed' } : {}),
+        });
         return peer.socket.close(1000);
       }
       default:

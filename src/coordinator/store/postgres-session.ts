@@ -1,4 +1,5 @@
 import pg from 'pg';
+import { foreignCode } from '../../util/foreign-errors.ts';
 import type { Row, Value } from './database.ts';
 import { ResponseTimeoutError, within } from './retry.ts';
 
@@ -107,7 +108,7 @@ const SERVER_SIDE = [
 /** Adds a code to network errors, which the driver reports only as text. Authentication and TLS errors get none. */
 function withCode(error: Error): Error {
   const { code } = error as NodeJS.ErrnoException;
-  const final = /SASL|SSL|password|certificate/i.test(error.message);
+  const final = foreignCode('node-postgres', error.message) === 'authentication-or-tls';
   return code !== undefined || final ? error : Object.assign(error, { code: 'ECONNRESET' });
 }
 

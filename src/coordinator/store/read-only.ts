@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import { DatabaseSync } from 'node:sqlite';
 import { HelioError } from '../../util/errors.ts';
+import { sqliteCode } from '../../util/sqlite-errors.ts';
 import type { Row, Transaction, Value } from './database.ts';
 import type { RunStore } from './run-store.ts';
 import { selectRecords, selectSeries } from './series.ts';
@@ -46,7 +47,7 @@ const readingFrom = (file: string): Transaction => ({
     try {
       return withDatabase(file, (database) => database.prepare(sql.replaceAll('$', '?')).all(...values));
     } catch (error) {
-      if (!/database is locked/.test(String(error))) throw error;
+      if (sqliteCode(error) !== 'busy') throw error;
       throw new HelioError('HELIO-3005', 'The run is being hosted again.', 'Try again in a moment.', { cause: error });
     }
   },

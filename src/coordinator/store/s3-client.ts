@@ -1,5 +1,6 @@
 import { AwsV4Signer } from 'aws4fetch';
 import { HelioError } from '../../util/errors.ts';
+import { foreignCode } from '../../util/foreign-errors.ts';
 import { fetchWithProxy } from '../../util/http/fetch.ts';
 import { type Attempt, DEFAULT_RETRY, ResponseTimeoutError, type RetryPolicy, withRetries } from './retry.ts';
 import type { CredentialSource, S3Credentials } from './s3-credentials.ts';
@@ -225,7 +226,7 @@ function retryReason(error: unknown): string | undefined {
   if (error instanceof HelioError) return undefined;
   if (error instanceof RefusedError) return error.passes ? whyOf(error) : undefined;
   // An invalid URL is permanent; any other fetch error is a network error.
-  return error instanceof TypeError && /Invalid URL|Failed to parse/.test(error.message) ? undefined : whyOf(error);
+  return error instanceof TypeError && foreignCode('fetch', error.message) === 'invalid-url' ? undefined : whyOf(error);
 }
 
 function whyOf(error: unknown): string {

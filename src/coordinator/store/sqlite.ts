@@ -5,6 +5,7 @@ import { orUndefined } from '../../util/attempt.ts';
 import { releaseReserve } from '../../util/disk-reserve.ts';
 import { isDiskFull } from '../../util/disk-space.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { sqliteCode } from '../../util/sqlite-errors.ts';
 import type { Database, Row, Transaction, Value } from './database.ts';
 import { claim, type RunOwnership, takeRun } from './fencing.ts';
 
@@ -128,8 +129,8 @@ const deleted = (file: string): HelioError =>
   );
 
 function explain(error: unknown, file: string, doing: 'open' | 'read' | 'write'): HelioError {
-  const text = String(error);
-  if (/database is locked/.test(text)) {
+  const code = sqliteCode(error);
+  if (code === 'busy') {
     return new HelioError(
       'HELIO-3005',
       `The run's database ${file} is held by another process.`,
@@ -137,16 +138,15 @@ function explain(error: unknown, file: string, doing: 'open' | 'read' | 'write')
       { cause: error },
     );
   }
-  if (/not a database|malformed/.test(text)) {
+  if (code === 'not-a-database' || code === 'corrupt') {
     return new HelioError(
       'HELIO-3001',
-      `${file} is damaged, or is not a run's database (${text.replace(/^Error: /, '')}).`,
+      `${file} is damaged, or is not a run's database (${(error as Error).message}).`,
       'Restore it from a copy (`heliotrope runs import`), or start the run afresh. Nothing was changed.',
       { cause: error },
     );
   }
   if (isDiskFull(error)) return explainSystemError({ code: 'ENOSPC' }, `${doing} the run's database ${file}`);
-  if (/readonly|read-only/.test(text))
-    return explainSystemError({ code: 'EACCES' }, `${doing} the run's database ${file}`);
+  if (code === 'read-only') return explainSystemError({ code: 'EACCES' }, `${doing} the run's database ${file}`);
   return explainSystemError(error, `${doing} the run's database ${file}`);
 }

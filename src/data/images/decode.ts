@@ -5,6 +5,7 @@
  */
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
+import { foreignCode } from '../../util/foreign-errors.ts';
 import { DamagedImage, type ImageHeader, withoutPngMetadata } from './header.ts';
 
 // Node's type definitions lack this global.
@@ -100,9 +101,6 @@ interface MozJpeg {
 let jpegModule: object | undefined;
 let jpegInstance: Promise<Decoder> | undefined;
 
-/** libjpeg fills in missing pixels with gray and only warns. */
-const LOST_PIXELS = /premature end|bad huffman|bad arithmetic|instead of RST/i;
-
 function jpegDecoder(): Promise<Decoder> {
   jpegInstance ??= startMozJpeg();
   return jpegInstance;
@@ -133,7 +131,7 @@ async function startMozJpeg(): Promise<Decoder> {
       jpegInstance = undefined;
       throw error;
     }
-    if (LOST_PIXELS.test(warnings)) throw new Error(warnings);
+    if (foreignCode('libjpeg', warnings) === 'lost-pixels') throw new Error(warnings);
     return image;
   };
 }

@@ -1,6 +1,7 @@
 import { isMissingNumber } from '../../formats/cells.ts';
 import { counted, quoted } from '../../formats/problems.ts';
-import { HelioError } from '../../util/errors.ts';
+import type { HelioError } from '../../util/errors.ts';
+import { LocatedError } from '../../util/located-error.ts';
 import type { ExampleSet } from '../examples.ts';
 import { labelIndexer, labelText, MISSING, UNKNOWN } from './labels.ts';
 import type { Column, TableLayout } from './layout.ts';
@@ -139,9 +140,10 @@ function unknownValue(
   row: number,
 ): HelioError {
   const [part, index] = locate(parts, row);
-  return new HelioError(
+  return new LocatedError(
     'HELIO-1003',
-    `${part.where(index)}: ${column.name} is ${quoted(labelText(cells[row]))}, which the run does not know.`,
+    `${part.where(index)}: `,
+    `${column.name} is ${quoted(labelText(cells[row]))}, which the run does not know.`,
     `The known values are ${listed(column.values, 20)}. Add this value to the host's table, or remove these rows.`,
   );
 }

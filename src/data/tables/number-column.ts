@@ -3,7 +3,8 @@ import { areDayNumbers, type DateOrder, evidentDateOrder, parseDates, SPREADSHEE
 import { type Clock, parseDuration } from '../../formats/durations.ts';
 import { decimalMarkOf, numberReadings, type ParsedColumn, parseNumbers, symbolOf } from '../../formats/numbers.ts';
 import { counted, quoted } from '../../formats/problems.ts';
-import { HelioError } from '../../util/errors.ts';
+import type { HelioError } from '../../util/errors.ts';
+import { LocatedError } from '../../util/located-error.ts';
 import type { Column, TableFormat } from './layout.ts';
 import { requireColumn, type TablePart } from './table-parts.ts';
 
@@ -188,7 +189,12 @@ export function checkNumbers(
   const refuse = (row: number, problem: string, remedy: string): HelioError => {
     const [part, index] = locate(parts, row);
     const cell = quoted(requireColumn(part, column.name)[index]);
-    return new HelioError('HELIO-1003', `${part.where(index)}: ${column.name} is ${cell}, and ${problem}.`, remedy);
+    return new LocatedError(
+      'HELIO-1003',
+      `${part.where(index)}: `,
+      `${column.name} is ${cell}, and ${problem}.`,
+      remedy,
+    );
   };
   const type = column.date ? 'date' : 'number';
   const needed = column.clock === undefined ? type : 'duration';

@@ -2,6 +2,7 @@ import { isUtf8 } from 'node:buffer';
 import { readFileSync } from 'node:fs';
 import { parse } from 'csv-parse/sync';
 import { HelioError } from '../../util/errors.ts';
+import { LocatedError } from '../../util/located-error.ts';
 import { encodingOf } from '../encoding.ts';
 import type { ExampleSet } from '../examples.ts';
 import { parquetRows } from '../parquet.ts';
@@ -112,9 +113,10 @@ function finite(value: unknown, column: string, where: string): number {
 const MAX_VALUE = 3.4e38;
 
 const refused = (value: unknown, column: string, where: string, needed: string): HelioError =>
-  new HelioError(
+  new LocatedError(
     'HELIO-1003',
-    `${where}: ${column} is ${isBlank(value) ? 'missing' : JSON.stringify(String(value))}, and ${needed} is needed.`,
+    `${where}: `,
+    `${column} is ${isBlank(value) ? 'missing' : JSON.stringify(String(value))}, and ${needed} is needed.`,
     'Correct the cell, or remove the row.',
   );
 
@@ -122,9 +124,10 @@ function indexOf(column: Column & { readonly kind: 'category' }, value: unknown,
   if (isBlank(value)) throw refused(value, column.name, where, 'a category');
   const index = column.values.indexOf(String(value));
   if (index !== -1) return index;
-  throw new HelioError(
+  throw new LocatedError(
     'HELIO-1003',
-    `${where}: ${column.name} is ${JSON.stringify(String(value))}, which the run does not know.`,
+    `${where}: `,
+    `${column.name} is ${JSON.stringify(String(value))}, which the run does not know.`,
     `The known values are ${column.values.slice(0, 20).join(', ')}. Add this value to the host's table, or remove these rows.`,
   );
 }

@@ -1,7 +1,7 @@
 import { hash } from 'node:crypto';
 import { statSync } from 'node:fs';
 import path from 'node:path';
-import { HelioError } from '../../util/errors.ts';
+import { DataError } from '../data-keys.ts';
 import { heldOutOfFirst, isHeldOut, shardOfRows } from '../examples.ts';
 import { permutation } from '../permutation.ts';
 import { ReadingReport } from '../reading-report.ts';
@@ -308,13 +308,13 @@ function requireText(parts: readonly FilePart[]): void {
     for (const { text } of readParts(parts, held, 0, Number.MAX_SAFE_INTEGER, report)) if (text.trim() !== '') return;
   }
   const names = parts.map(({ file }) => file.name);
-  throw new HelioError(
+  throw new DataError(
     'HELIO-1003',
     `The corpus ${names.slice(0, 5).join(', ')}${names.length > 5 ? ' …' : ''} holds no text.${report
       .notices()
       .map((notice) => ` ${notice}`)
       .join('')}`,
-    'Point data.paths at files with text in them.',
+    ({ paths }) => `Point ${paths} at files with text in them.`,
   );
 }
 

@@ -16,7 +16,8 @@ export function readPreferences(reading: Reading): Document | undefined {
     throw refusal(
       reading,
       `is a preference pair without ${fields.has(CHOSEN) ? '"rejected"' : '"chosen"'}`,
-      'Give both answers. To fine-tune on one, rename it to "completion", or set data.field if it holds messages.',
+      ({ field }) =>
+        `Give both answers. To fine-tune on one, rename it to "completion", or set ${field} if it holds messages.`,
     );
   const [better, worse] = [fields.take(CHOSEN), fields.take(REJECTED)];
   if (better === undefined || worse === undefined) return leftOut(reading, 'one answer of the pair is empty');
@@ -75,7 +76,8 @@ export function refusePreferences(reading: Reading): void {
   throw refusal(
     reading,
     `is a preference pair (it has ${shownName(field.name)}), and this run does not train on preferences`,
-    'To fine-tune on the preferred answers only: if "chosen" holds messages, set data.field: chosen. If it holds a string, rename it to "completion" and remove "rejected".',
+    ({ field }) =>
+      `To fine-tune on the preferred answers only: if "chosen" holds messages, set ${field} to chosen. If it holds a string, rename it to "completion" and remove "rejected".`,
   );
 }
 

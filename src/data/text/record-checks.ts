@@ -1,4 +1,6 @@
 /** Refuses fields that would change what is learned, but that training cannot honor: media, masks, weights, verdicts. */
+
+import type { KeyedText } from '../data-keys.ts';
 import { shownName } from '../reading-report.ts';
 import type { Field } from '../record-fields.ts';
 import { MASKS, MEDIA, VERDICTS, WEIGHTS } from './field-names.ts';
@@ -29,7 +31,8 @@ export function refuseUnsupported(reading: Reading): void {
 
 /** @returns false for a weight of 0 @throws HelioError for token masks, and for weights other than 0 and 1 */
 export function hasWeight(reading: Reading): boolean {
-  const remedy = 'Remove the field. If it is only metadata of a plain text, set data.field to the text field.';
+  const remedy: KeyedText = ({ field }) =>
+    `Remove the field. If it is only metadata of a plain text, set ${field} to the text field.`;
   const mask = reading.fields.peek(MASKS);
   if (mask !== undefined) throw refusal(reading, `has ${shownName(mask.name)}, and masks are not read`, remedy);
   const weight = reading.fields.take(WEIGHTS);

@@ -1,7 +1,8 @@
 /** What the readers of all record layouts share: the state of one reading, and how a field becomes text or a chat. */
-import { HelioError } from '../../util/errors.ts';
+import type { HelioError } from '../../util/errors.ts';
 import { ASSISTANT, isTrained, textOf } from '../chat/conversation.ts';
 import { readConversation } from '../chat/read-conversation.ts';
+import { DataError, type KeyedText } from '../data-keys.ts';
 import { type ReadingReport, shownName } from '../reading-report.ts';
 import type { Field, RecordFields } from '../record-fields.ts';
 import type { Document } from './document.ts';
@@ -29,8 +30,8 @@ export function leftOut({ report, source }: Reading, reason: string): undefined 
   return undefined;
 }
 
-export const refusal = ({ source }: Reading, what: string, remedy: string): HelioError =>
-  new HelioError('HELIO-1003', `${source} ${what}.`, remedy);
+export const refusal = ({ source }: Reading, what: string, remedy: KeyedText): HelioError =>
+  new DataError('HELIO-1003', `${source} ${what}.`, remedy);
 
 export const turnsIn = (field: Field, role: string, reading: Reading): readonly unknown[] =>
   Array.isArray(field.value) ? field.value : [{ role, content: textIn(field, reading) }];
@@ -58,7 +59,7 @@ export function textIn({ name, value }: Field, reading: Reading): string {
   throw refusal(
     reading,
     `has a ${shownName(name)} that is ${Array.isArray(value) ? 'a list' : 'an object'}, not a string`,
-    'Make it a string, or set data.field to the text field.',
+    ({ field }) => `Make it a string, or set ${field} to the text field.`,
   );
 }
 

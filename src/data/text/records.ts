@@ -7,6 +7,7 @@ import { COMMENT, parseJsonRecord } from '../../formats/json-records.ts';
 import { HelioError } from '../../util/errors.ts';
 import { ASSISTANT } from '../chat/conversation.ts';
 import { asList } from '../chat/read-messages.ts';
+import type { DataKeys } from '../data-keys.ts';
 import { shownName } from '../reading-report.ts';
 import { foldField, isObject, type JsonObject, RecordFields } from '../record-fields.ts';
 import type { Document } from './document.ts';
@@ -118,7 +119,8 @@ export function documentOfRecord(
 
 function readNamedField(reading: Reading, record: JsonObject, name: string): Document | undefined {
   const { fields, source } = reading;
-  if (!fields.has([name])) throw noText(reading, record, `"${name}" that is a string`, 'Correct data.field.');
+  if (!fields.has([name]))
+    throw noText(reading, record, `"${name}" that is a string`, ({ field }) => `Correct ${field}.`);
   const field = fields.take([name]);
   if (field === undefined)
     return record[name] === '' ? { source, text: '' } : leftOut(reading, `${shownName(name)} is empty`);
@@ -165,18 +167,19 @@ function readAnyLayout(reading: Reading, record: JsonObject): Document | undefin
     reading,
     record,
     '"text" that is a string, nor a "prompt" with its "completion", nor an "instruction" with its "output", nor "messages"',
-    `Give each record one of these, or set data.field to the text field.${isClassification(fields) ? ` ${CLASSIFICATION_REMEDY}` : ''}`,
+    ({ field }) =>
+      `Give each record one of these, or set ${field} to the text field.${isClassification(fields) ? ` ${CLASSIFICATION_REMEDY}` : ''}`,
   );
 }
 
 const SHOWN_FIELDS = 12;
 
-function noText(reading: Reading, record: JsonObject, wanted: string, remedy: string): HelioError {
+function noText(reading: Reading, record: JsonObject, wanted: string, remedy: (keys: DataKeys) => string): HelioError {
   const names = Object.keys(record).slice(0, SHOWN_FIELDS).map(shownName).join(', ');
   const nested = Object.entries(record).find(([, value]) => Array.isArray(value) && isObject(value[0]))?.[0];
   const unwrap =
     nested !== undefined && /^\w{1,64}$/.test(nested)
       ? ` If "${nested}" holds the records: jq '.${nested}' OLD > NEW.json.`
       : '';
-  return refusal(reading, `has no ${wanted}; it has ${names || 'nothing'}`, remedy + unwrap);
+  return refusal(reading, `has no ${wanted}; it has ${names || 'nothing'}`, (keys) => remedy(keys) + unwrap);
 }

@@ -1,4 +1,5 @@
-import { HelioError } from '../../util/errors.ts';
+import type { HelioError } from '../../util/errors.ts';
+import { DataError } from '../data-keys.ts';
 import { CLASSIFICATION_REMEDY, columnOf, fieldsNamed, isClassification, NAMES, TEXT } from './field-names.ts';
 import { readRecords } from './record-files.ts';
 import { layoutOfColumns } from './records.ts';
@@ -7,10 +8,11 @@ import { withLabelFlags, withNestedValues } from './table-cells.ts';
 /** Converts a CSV file or a workbook into the JSON Lines that the corpus reader seeks in. */
 
 export const notText = (file: string): HelioError =>
-  new HelioError(
+  new DataError(
     'HELIO-1003',
     `The corpus file ${file} is a table, not text.`,
-    'To predict a column, use data: { table: FILE, target: COLUMN }. To train a language model, name the columns "prompt" and "completion", or set data.field to the text column.',
+    ({ field }) =>
+      `To predict a column, use data: { table: FILE, target: COLUMN }. To train a language model, name the columns "prompt" and "completion", or set ${field} to the text column.`,
   );
 
 /**
@@ -25,10 +27,10 @@ export async function tableLines(file: string, field: string | undefined) {
     layoutOfColumns(columns) !== undefined ||
     (fields.has(NAMES.prompts) && fields.has(NAMES.completions.map(columnOf)));
   if (field === undefined && isClassification(fields) && (!isKnown || fields.has(TEXT)))
-    throw new HelioError(
+    throw new DataError(
       'HELIO-1003',
       `The corpus file ${file} holds texts with labels, and the built-in models do not classify text.`,
-      `${CLASSIFICATION_REMEDY} To train on the texts alone, set data.field.`,
+      ({ field }) => `${CLASSIFICATION_REMEDY} To train on the texts alone, set ${field}.`,
     );
   if (field === undefined && !isKnown && records.length > 0) throw notText(file);
   const lines = records.map(

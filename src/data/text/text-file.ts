@@ -1,5 +1,6 @@
 import { closeSync, openSync, readSync, statSync } from 'node:fs';
-import { HelioError } from '../../util/errors.ts';
+import type { HelioError } from '../../util/errors.ts';
+import { DataError } from '../data-keys.ts';
 import { encodingOf, OTHER_ALPHABET } from '../encoding.ts';
 
 /** A UTF-8 file that is read in pieces at arbitrary offsets, so it may be larger than memory. */
@@ -26,10 +27,10 @@ const isContinuationByte = (byte: number): boolean => (byte & 0xc0) === 0x80;
 export function sizeOf(text: TextFile): number {
   const bytes = statSync(text.file).size;
   if (bytes === 0)
-    throw new HelioError(
+    throw new DataError(
       'HELIO-1003',
       `The corpus file ${text.name} is empty.`,
-      'Add text to it, or remove it from data.paths.',
+      ({ paths }) => `Add text to it, or remove it from ${paths}.`,
     );
   const encoding = encodingOf(readBytes(text, 0, Math.min(bytes, CUT_BYTES)), bytes > CUT_BYTES);
   if (encoding !== undefined) throw notUtf8(text, encoding, 0);
@@ -37,10 +38,10 @@ export function sizeOf(text: TextFile): number {
 }
 
 const notUtf8 = ({ name }: TextFile, encoding: string, at: number): HelioError =>
-  new HelioError(
+  new DataError(
     'HELIO-1003',
     `The corpus file ${name} is not UTF-8: it looks like ${encoding}${at > 0 ? `, from byte ${at} on` : ''}.`,
-    CONVERSIONS[encoding] ?? 'Convert it to UTF-8, or remove it from data.paths.',
+    CONVERSIONS[encoding] ?? (({ paths }) => `Convert it to UTF-8, or remove it from ${paths}.`),
   );
 
 function convertFrom(encoding: string): string {
@@ -88,10 +89,10 @@ export function lineStart(text: TextFile, at: number, end: number): number {
     const newline = readBytes(text, from, Math.min(end, from + CUT_BYTES)).indexOf(NEWLINE);
     if (newline !== -1) return from + newline + 1;
     if (from - at > MAX_LINE_BYTES)
-      throw new HelioError(
+      throw new DataError(
         'HELIO-1003',
         `The corpus file ${text.name} has a line of more than ${MAX_LINE_BYTES / 2 ** 20} MiB: line ${countLines(text, at + 1).lines}.`,
-        'Split the line, or remove the file from data.paths.',
+        ({ paths }) => `Split the line, or remove the file from ${paths}.`,
       );
   }
   return end;
@@ -156,10 +157,10 @@ export function readRanges(
     });
   } catch (error) {
     const code = (error as NodeJS.ErrnoException).code ?? 'unknown error';
-    throw new HelioError(
+    throw new DataError(
       'HELIO-1003',
       `The corpus file ${name} cannot be read (${code}).`,
-      'Check its permissions, or remove it from data.paths.',
+      ({ paths }) => `Check its permissions, or remove it from ${paths}.`,
       { cause: error },
     );
   } finally {

@@ -18,6 +18,7 @@ import { createGunzip, createZstdDecompress } from 'node:zlib';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
+import { DataError } from '../data-keys.ts';
 import { parquetLines, parquetShape } from '../parquet.ts';
 import { shownName } from '../reading-report.ts';
 import { type CorpusCompression, compressionOf, isTableFile, kindOf } from './corpus-files.ts';
@@ -160,10 +161,10 @@ function piecesOf(
 function requireFile(file: string): { readonly size: number; readonly mtimeMs: number } {
   const stat = statSync(file, { throwIfNoEntry: false });
   if (stat?.isFile() === true) return stat;
-  throw new HelioError(
+  throw new DataError(
     'HELIO-1003',
     `The corpus file ${file} is missing or not a regular file.`,
-    'Remove it from data.paths.',
+    ({ paths }) => `Remove it from ${paths}.`,
   );
 }
 
@@ -177,10 +178,10 @@ async function* withSizeLimit(
   for await (const piece of pieces) {
     bytes += piece.length;
     if (bytes > maxBytes)
-      throw new HelioError(
+      throw new DataError(
         'HELIO-1003',
         `The corpus file ${file} decompresses to more than ${Math.round(maxBytes / 2 ** 20)} MiB, which is implausible for text of its size.`,
-        'Decompress it yourself if you trust it, or remove it from data.paths.',
+        ({ paths }) => `Decompress it yourself if you trust it, or remove it from ${paths}.`,
       );
     if (bytes > freeBytes)
       throw new HelioError(
@@ -231,10 +232,10 @@ function explain(error: unknown, file: string, packing: string): HelioError {
   if (error instanceof HelioError) return error;
   const { code, syscall, message } = error as NodeJS.ErrnoException;
   if (syscall !== undefined || code === 'ENOSPC') return explainSystemError(error, `unpack ${file}`);
-  return new HelioError(
+  return new DataError(
     'HELIO-1003',
     `The corpus file ${file} cannot be decoded as ${packing}: ${message.replace(/\.$/, '')}.`,
-    'Download it again, or remove it from data.paths.',
+    ({ paths }) => `Download it again, or remove it from ${paths}.`,
     { cause: error },
   );
 }

@@ -1,5 +1,6 @@
 import { parseYaml } from '../../formats/yaml-document.ts';
 import { HelioError } from '../../util/errors.ts';
+import { LocatedError } from '../../util/located-error.ts';
 import { homeOf, reservePercentOf } from './home.ts';
 import { siteExample } from './site-examples.ts';
 import { metersOf, type Site, siteSchema } from './site-schema.ts';
@@ -36,8 +37,9 @@ export function checkSite(site: Site, file: string, isSimulated = false): void {
 function checkWasteMode(site: Site, file: string, isSimulated: boolean): void {
   if (canBeNegative(site.grid.tariff)) return;
   const refuse = (why: string, remedy: string): HelioError =>
-    invalid(
-      `${file}: policy.mode is waste, but ${why}, and the site has no tariff with negative prices, so it would never train.`,
+    unusableMode(
+      `${file}: policy.mode is waste, but `,
+      `${why}, and the site has no tariff with negative prices, so it would never train.`,
       `${remedy}, add a dynamic grid.tariff, or use another mode.`,
     );
   const { solar, machine } = site;
@@ -63,6 +65,9 @@ function canBeNegative(tariff: Site['grid']['tariff']): boolean {
 }
 
 const invalid = (what: string, remedy: string): HelioError => new HelioError('HELIO-1011', what, remedy);
+/** The provider's page shows `why` alone, beside the mode. */
+const unusableMode = (place: string, why: string, remedy: string): HelioError =>
+  new LocatedError('HELIO-1011', place, why, remedy);
 
 /** Checks beyond the schema: values in kW instead of W, and conflicting settings. */
 const CHECKS: readonly ((site: Site, file: string) => void)[] = [
@@ -109,13 +114,15 @@ const CHECKS: readonly ((site: Site, file: string) => void)[] = [
     // Equipment that a meter reports need not be described in the file.
     const hasNoMeter = meters.length === 0 && evcc === undefined;
     if ((mode === 'sun' || mode === 'sun-and-battery') && solar === undefined && hasNoMeter)
-      throw invalid(
-        `${file}: policy.mode is ${mode}, and the site has no solar panels and no meter.`,
+      throw unusableMode(
+        `${file}: policy.mode is ${mode}, and `,
+        'the site has no solar panels and no meter.',
         `Add \`${siteExample('solar')}\`, or use mode: always (\`${siteExample('policy')}\`) with a rule such as maxIntensityGPerKWh.`,
       );
     if (mode === 'sun-and-battery' && battery === undefined && hasNoMeter)
-      throw invalid(
-        `${file}: policy.mode is sun-and-battery, and the site has no battery and no meter.`,
+      throw unusableMode(
+        `${file}: policy.mode is sun-and-battery, and `,
+        'the site has no battery and no meter.',
         `Add \`${siteExample('battery')}\`, or use mode: sun.`,
       );
     if (batteryStopPercent >= batteryStartPercent)
@@ -161,8 +168,9 @@ const CHECKS: readonly ((site: Site, file: string) => void)[] = [
       reservePercent === 100
         ? 'battery.reservePercent is 100'
         : `battery.outageHours ${outageHours} reserves the whole battery`;
-    throw invalid(
-      `${file}: policy.mode is sun-and-battery, but ${why}, so training can never use the battery.`,
+    throw unusableMode(
+      `${file}: policy.mode is sun-and-battery, but `,
+      `${why}, so training can never use the battery.`,
       'Lower the reserve, or use mode: sun.',
     );
   },

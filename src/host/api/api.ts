@@ -66,7 +66,7 @@ export function hostApi(options: ApiOptions, adapters: readonly ApiAdapter[] = [
         : problem(
             c,
             400,
-            `The request is invalid: ${describeFault(firstFault(result.error)).replace(/^the file/, 'the body')}.`,
+            `The request is invalid: ${describeFault(firstFault(result.error), undefined, 'the body')}.`,
             {
               remedy: 'Correct it, and try again.',
             },

@@ -48,7 +48,11 @@ function redactedProblem(c: Context<ApiEnvironment>, problem: Problem, paths: Se
   const { code = '', detail, remedy = '', status } = problem;
   const isRewritten =
     status !== 429 && (status === 500 || (isTenant(c) ? remedy !== '' : Object.hasOwn(SERVER_FAULTS, code)));
-  const shown = isRewritten ? forTenant({ code, what: detail, remedy }) : { what: detail, remedy };
+  // An error without a code is a bug, and its text refers to the host's log.
+  const what = status === 500 && code === '' ? 'Internal error.' : detail;
+  const shown = isRewritten
+    ? forTenant({ code, what, remedy }, { isOfRunFile: status === 400 })
+    : { what: detail, remedy };
   return {
     ...problem,
     detail: paths.hide(shown.what),

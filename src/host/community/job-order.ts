@@ -151,7 +151,18 @@ export class JobOrder {
           ...assigned,
         };
         const canAfford = (bid: BidView): boolean => this.#budget.canAfford(bid);
-        const terms = { client, wants, budgetMicro, canAfford, prefer: job.market?.prefer, say, signal, onNews };
+        // The agent's commands need the order's key, which the tenant does not have.
+        const terms = {
+          hidesCommands: true,
+          client,
+          wants,
+          budgetMicro,
+          canAfford,
+          prefer: job.market?.prefer,
+          say,
+          signal,
+          onNews,
+        };
         // The last checks need only the islands that did the work.
         const needsIslands = activeIn(mine) !== undefined || source.now().standing.reason !== RUN_VERIFIES;
         if (budgetMicro > 0 && needsIslands && !signal.aborted) {

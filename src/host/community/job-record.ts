@@ -178,10 +178,10 @@ export function sharingOf({ plan, placeable }: Pick<JobRecord, 'plan' | 'placeab
 export const hasRunOut = (outcome: Outcome | null): boolean =>
   outcome?.reason === 'finished' || outcome?.reason === 'incomplete';
 
-export const failure = (error: NonNullable<Outcome['error']>): Outcome => ({
+export const failure = (error: NonNullable<Outcome['error']>, origin?: { readonly isOfRunFile: boolean }): Outcome => ({
   state: 'failed',
   reason: 'error',
-  error: { code: error.code, ...forTenant(error) },
+  error: { code: error.code, ...forTenant(error, origin) },
 });
 
 const ENDINGS: Readonly<Record<Exclude<Outcome['reason'], 'error'>, string>> = {

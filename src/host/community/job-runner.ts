@@ -265,8 +265,7 @@ export class JobRunner {
     return {
       connect,
       coordinator: coordinatorOf(live, this.#services.cluster?.ask),
-      // The agent suggests commands that need the order's key, which the tenant does not have.
-      say: (sentence) => this.#log(id, sentence.replace(/ Try: heliotrope .*/, ''), 'detail'),
+      say: (sentence) => this.#log(id, sentence, 'detail'),
       warn: (sentence) => this.#log(id, sentence),
       // The next lease stores the names again.
       onNames: (machineNames) => void this.#services.store.update(id, () => ({ machineNames })).catch(() => {}),

@@ -221,7 +221,11 @@ export class Scheduler {
         return this.#end(id, 'validating', { state: 'stopped', reason: 'deadline' });
       }
       if (!(error instanceof HelioError)) this.#services.onFault(error, `the validation of ${id}`);
-      await this.#end(id, 'validating', failure(error instanceof HelioError ? error : UNREADABLE));
+      await this.#end(
+        id,
+        'validating',
+        failure(error instanceof HelioError ? error : UNREADABLE, { isOfRunFile: true }),
+      );
     }
   }
 

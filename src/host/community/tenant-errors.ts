@@ -33,15 +33,23 @@ export const SERVER_FAULTS: Readonly<Partial<Record<string, Partial<Explanation>
 /** Stands in if a remedy has only advice for the operator. */
 const TENANT_REMEDIES: Readonly<Partial<Record<string, string>>> = {
   'HELIO-1007': "Correct the path, which starts at the run file's folder. `heliotrope runs files` lists your uploads.",
-  'HELIO-2003': "Choose a smaller model, or ask the server's operator.",
 } satisfies Partial<Record<ErrorCode, string>>;
 
-/** What only the operator can use. A sentence of advice that names one of these is withheld. */
+/** Replaces any remedy: a tenant can neither change the server's memory and engines, nor restore its files. */
+const FIXED_REMEDIES: Readonly<Partial<Record<string, string>>> = {
+  'HELIO-2003': "Choose a smaller model or a shorter input, or ask the server's operator.",
+  'HELIO-3001': REPORT,
+} satisfies Partial<Record<ErrorCode, string>>;
+
+/**
+ * The variables, options, commands and folders that only the operator can use. A sentence that names one is withheld,
+ * like a path of the server. These are released names: no pattern here may depend on how a message is worded.
+ */
 const OPERATOR_TOOLS: readonly RegExp[] = [
   /\b(?:(?:HF|HELIOTROPE|TRANSFORMERS|NODE|AWS)_[A-Z_]+|HTTPS?_PROXY|PGPASSWORD)\b/,
   /--(?:data-root|runs|announce|store|blobs|port|max-runs|resume|keep-open)\b/,
   /`hf |\bheliotrope (?:serve|community|pytorch|cache|token|invite|doctor|ledger|runs (?:import|export|resume))\b/,
-  /\b[Ff]ree (?:some )?(?:disk )?space\b|\bhost's log\b|\bfrom a (?:copy|backup)\b|\bmachine with more memory\b|\.secrets\//,
+  /\.secrets\//,
 ];
 
 const sentencesOf = (text: string): readonly string[] => text.split(/(?<=[.?!]) (?=[A-Z`])/);
@@ -55,11 +63,18 @@ export const tenantNoticeOf = (notice: string): string =>
     .filter((sentence, i) => i === 0 || isForTenant(sentence))
     .join(' ');
 
-/** The error with a remedy that a tenant can follow. {@link ServerPaths} removes its paths. */
-export function forTenant({ code, what, remedy }: Explanation & { readonly code: string }): Explanation {
+/**
+ * The error with a remedy that a tenant can follow. {@link ServerPaths} removes its paths.
+ * @param isOfRunFile whether a damaged file is one that the tenant has named, and not one of the server's
+ */
+export function forTenant(
+  { code, what, remedy }: Explanation & { readonly code: string },
+  { isOfRunFile = false } = {},
+): Explanation {
+  const fixed = isOfRunFile && code === 'HELIO-3001' ? undefined : FIXED_REMEDIES[code];
   return {
     what: tenantNoticeOf(what),
-    remedy: tenantAdviceIn(remedy) || (TENANT_REMEDIES[code] ?? ASK),
+    remedy: fixed ?? (tenantAdviceIn(remedy) || (TENANT_REMEDIES[code] ?? ASK)),
     ...SERVER_FAULTS[code],
   };
 }

@@ -5,6 +5,7 @@ import type { TableLayout } from '../../data/tables/layout.ts';
 import { predictFiles, readPreparation } from '../../predict/predict-files.ts';
 import { interpret, predictedNames } from '../../predict/predictions.ts';
 import { HelioError } from '../../util/errors.ts';
+import { LocatedError } from '../../util/located-error.ts';
 import { modelFolder } from './open-weights.ts';
 import type { Weights } from './tasks.ts';
 
@@ -30,7 +31,8 @@ export async function predictExample(
       if (!(error instanceof HelioError) || error.code !== 'HELIO-1003') throw error;
       if ('image' in example)
         throw new HelioError('HELIO-1003', 'The file is not a readable image.', 'Choose a PNG or JPEG file.');
-      const what = error.what.replaceAll(place, 'The row').replace(/^The row, (?:line|row) \d+[,:] /, 'In the row, ');
+      const what =
+        error instanceof LocatedError ? `In the row, ${error.problem}` : error.what.replaceAll(place, 'The row');
       throw new HelioError('HELIO-1003', what, 'Correct the value, or leave it empty.');
     });
     const { outputs, warning = null } = rows[0] ?? {};

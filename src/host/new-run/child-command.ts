@@ -1,7 +1,8 @@
-import { createInterface } from 'node:readline';
+import { NOTICES_AS_JSON, readNotices } from '../../launch/local/child-notices.ts';
 import { spawnSelf } from '../../launch/local/local-run.ts';
 import { tryParseJson } from '../../util/attempt.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
+import { lineOf, type Notice } from '../../util/notices.ts';
 
 /** How long a stopped command may take to exit before it is killed. */
 const STOP_TIMEOUT_MS = 30_000;
@@ -14,12 +15,12 @@ const STOP_TIMEOUT_MS = 30_000;
  */
 export async function runCommandProcess(
   args: readonly string[],
-  say: (line: string) => void,
+  say: (line: string, notice: Notice) => void,
   signal: AbortSignal,
   environment: NodeJS.ProcessEnv = {},
 ): Promise<object | undefined> {
   if (signal.aborted) return undefined;
-  const child = spawnSelf([...args, '--json', '--exit-on-stdin-close'], 'pipe', environment);
+  const child = spawnSelf([...args, '--json', '--exit-on-stdin-close'], 'pipe', { ...environment, ...NOTICES_AS_JSON });
   let killer: NodeJS.Timeout | undefined;
   const stop = (): void => {
     child.stdin!.end();
@@ -31,9 +32,9 @@ export async function runCommandProcess(
   child.stdout!.setEncoding('utf8').on('data', (text: string) => {
     output += text;
   });
-  createInterface({ input: child.stderr! }).on('line', (line) => {
-    lastLine = line;
-    say(line);
+  readNotices(child, (notice) => {
+    lastLine = lineOf(notice);
+    say(lastLine, notice);
   });
   const status = await new Promise((resolve) => child.once('close', resolve).once('error', resolve));
   signal.removeEventListener('abort', stop);

@@ -16,6 +16,7 @@ import { listRuns } from '../../run-folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
+import type { Notice } from '../../util/notices.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { runCommandProcess } from './child-command.ts';
@@ -29,8 +30,6 @@ import type { Account, DataList, Draft, EstimateLine, Preview } from './schema.t
 
 /** A trial run of a model that is too large for this machine could otherwise run for hours. */
 const ESTIMATE_TIMEOUT_MS = 1_800_000;
-/** A line of `withStages`: the elapsed time, two spaces and the stage. */
-const STAGE_LINE = /^ *\d[^ ]*(?: [^ ]+)* {2}(?!still working)(.+)$/;
 
 export interface RentalMarket {
   readonly url: string;
@@ -103,9 +102,8 @@ export class Workspace {
     this.#scratch ??= scratchFolder(stateFolder(process.env), 'estimate');
     const file = path.join(this.#scratch, 'run.yaml');
     writeFileAtomic(file, text);
-    const say = (line: string): void => {
-      const stage = STAGE_LINE.exec(line)?.[1];
-      if (stage !== undefined) onStage(stage);
+    const say = (_line: string, { code, sentence }: Notice): void => {
+      if (code === 'stage') onStage(sentence);
     };
     return runCommandProcess(['train', file, '--dry-run'], say, signal);
   }

@@ -14,6 +14,7 @@ import type { Receipt } from '../../protocol/receipts.ts';
 import type { Role } from '../../protocol/rl.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
+import type { NoticeCode } from '../../util/notices.ts';
 import type { Terms } from './contract.ts';
 import type { PausedStore } from './paused-store.ts';
 
@@ -79,7 +80,7 @@ export interface IslandPlatform {
   cpuS(): number;
   peakMemoryBytes(): number;
   trace(span: Span): void;
-  say(sentence: string): void;
+  say(sentence: string, code?: NoticeCode): void;
 }
 
 /** Answers to the host's challenges, by their id. They survive a restart of the island. */

@@ -6,7 +6,8 @@
 import { isPlainRounds } from '../../outer/settings.ts';
 import type { Content } from '../../protocol/frame.ts';
 import type { CoordinatorMessage } from '../../protocol/messages.ts';
-import { MODEL_AWAITED, saysRunEnded } from '../../protocol/refusal.ts';
+import { MODEL_AWAITED } from '../../protocol/refusal.ts';
+import { refusalSubcode } from '../../protocol/released-sentences.ts';
 import { onlyPyTorch } from '../../protocol/run-file/external.ts';
 import { HelioError } from '../../util/errors.ts';
 import { holding, holdsUntilMs, isRoundOver, stepped } from './fragment-clock.ts';
@@ -104,7 +105,8 @@ function onMessage(turn: IslandTransition, message: InboundMessage): void {
     case 'refused': {
       const { code, what, remedy } = message;
       if (code === MODEL_AWAITED) throw onlyPyTorch();
-      if (saysRunEnded(message)) throw new HelioError('HELIO-4003', what, remedy);
+      const subcode = refusalSubcode(message);
+      if (subcode !== undefined) throw new HelioError('HELIO-4003', what, remedy, { subcode });
       const known = code === 'HELIO-4005' || code === 'HELIO-4006' ? code : 'HELIO-4003';
       const also = code === known ? '' : ` (${code})`;
       throw new HelioError(known, `The coordinator refused this island${also}: ${what}`, remedy);

@@ -3,6 +3,7 @@ import type { SendScheduler } from '../../protocol/channel.ts';
 import { statePartsOf } from '../../protocol/hand-over.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import { readLink } from '../../protocol/invitation.ts';
+import { refusalSubcode } from '../../protocol/released-sentences.ts';
 import { HelioError } from '../../util/errors.ts';
 import { VERSION } from '../../util/package.ts';
 import { helloOf } from '../core/handshake.ts';
@@ -61,7 +62,8 @@ export async function deliverPausedState({
         connection.send({ ...hello, capabilities: [...hello.capabilities, 'step-checks'] });
       }
       if (message.kind === 'admitted') connection.send({ kind: 'deliver-optimizer', model });
-      if (message.kind === 'refused') throw new HelioError('HELIO-4003', message.what, message.remedy);
+      if (message.kind === 'refused')
+        throw new HelioError('HELIO-4003', message.what, message.remedy, { subcode: refusalSubcode(message) });
       if (message.kind === 'released') return isSent;
       if (message.kind !== 'send-optimizer') continue;
       for await (const part of statePartsOf(message.transfer, state)) await connection.transfer(part, 0);

@@ -14,6 +14,7 @@ import type { IslandLocation } from '../../protocol/location.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { FloatFiles, spillBytes } from '../../util/float-files.ts';
+import type { Say } from '../../util/notices.ts';
 import { keepAwakeWhile } from '../../util/platform/sleep-inhibitor.ts';
 import { totalCpuS, totalPeakMemoryBytes } from '../../util/process-usage.ts';
 import { ThreadClient } from '../../util/threads.ts';
@@ -49,6 +50,7 @@ import { spillThreshold } from './storage/spill-threshold.ts';
 import { TraceFile } from './storage/trace-file.ts';
 import { EngineSuspension } from './suspension/engine-suspension.ts';
 import type { Delivery } from './trainer/platform.ts';
+import { newsReader } from './trainer-news.ts';
 import { openWebSocket } from './transport/web-socket-wire.ts';
 
 export interface NodeIslandOptions {
@@ -81,7 +83,7 @@ export interface NodeIslandOptions {
   readonly evaluates: boolean;
   readonly role?: IslandPlatform['role'];
   readonly patienceS: number;
-  readonly log: (sentence: string) => void;
+  readonly log: Say;
   readonly traceFile: string | undefined;
   /** Location, if the owner chooses to share it. */
   readonly place?: IslandLocation | undefined;
@@ -155,11 +157,9 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
   if (isCapped) options.log('this site has a privacy cap, so it sends no loss and no validation score');
   const trace = options.traceFile === undefined ? undefined : new TraceFile(options.traceFile, options.name);
   let engineReport: EngineReport | undefined;
-  const logNotice = noticeLogger(options.log);
-  const onNotice = (notice: unknown): void => {
-    if (typeof notice === 'object') engineReport = notice as EngineReport;
-    else logNotice(notice);
-  };
+  const onNotice = newsReader(options.log, (report) => {
+    engineReport = report;
+  });
   const engine = new ThreadClient(new URL('./trainer-thread', import.meta.url), 'training', onNotice, THREAD_OPTIONS);
   if (options.gpuMemoryBytes !== undefined) engine.call('useGpuMemory', [options.gpuMemoryBytes]).catch(() => {});
   const delivery: Delivery = {
@@ -378,17 +378,4 @@ function reportWork(
     log(
       `the host signed ${number(receipts.count)} receipt${receipts.count === 1 ? '' : 's'} for this work: ${receipts.file}`,
     );
-}
-
-/** Logs notices from the trainer thread: text lines, and tokenization progress in steps of 10 %. */
-function noticeLogger(log: (sentence: string) => void): (notice: unknown) => void {
-  let logged = 0;
-  return (notice) => {
-    if (typeof notice === 'string') return log(notice);
-    const share = notice as number;
-    if (share < logged) logged = 0;
-    if (share - logged < 0.1 && (share < 1 || logged === 1)) return;
-    logged = share;
-    log(`tokenizing: ${Math.round(share * 100)} %`);
-  };
 }

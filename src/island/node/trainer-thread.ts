@@ -2,6 +2,7 @@ import type { Provider } from '../../ml/engine/session.ts';
 import type { EngineChoice } from '../../ml/pytorch/engine-choice.ts';
 import { nullIfInterrupted } from '../../ml/training/step-interrupted.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
+import type { Say } from '../../util/notices.ts';
 import { notify } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import type { IslandTrainer } from '../core/trainer-interface.ts';
@@ -12,12 +13,14 @@ import { RolloutTrainer } from '../trainer/rollout-trainer.ts';
 import { QuestionTrainer } from './federation/question-trainer.ts';
 import { collectGarbage, EngineHolder, type YieldFlag } from './suspension/engine-holder.ts';
 import { type Delivery, NodeTrainerPlatform } from './trainer/platform.ts';
+import type { TrainerNews } from './trainer-news.ts';
 
 /** Entry point of the training thread. */
 const port = callerPort({ sharesFiles: true });
-const post = (notice: number | string): void => notify(port, notice);
-const platform = new NodeTrainerPlatform(post, post);
-platform.started = (report) => notify(port, report);
+const post = (news: TrainerNews): void => notify(port, news);
+const say: Say = (sentence, code) => post({ kind: 'notice', sentence, code });
+const platform = new NodeTrainerPlatform((share) => post({ kind: 'tokenizing', share }), say);
+platform.started = (report) => post({ kind: 'started', report });
 /** `prepare` replaces this with a `QuestionTrainer` if the run is an analytics query. */
 let trainer: IslandTrainer = new LocalTrainer(platform);
 /** Set on an island that follows its owner's rules. */
@@ -31,7 +34,7 @@ async function resume(device?: Provider): Promise<boolean> {
 }
 const chosen: Required<IslandTrainer> = {
   prepare(assignment, fragments) {
-    if (runKindOf(assignment.job).name === 'analytics') trainer = new QuestionTrainer(post);
+    if (runKindOf(assignment.job).name === 'analytics') trainer = new QuestionTrainer(say);
     if (assignment.role === 'rollout') trainer = new RolloutTrainer(platform);
     if (assignment.role === 'learner') trainer = new LearnerTrainer(platform);
     return trainer.prepare(assignment, fragments);

@@ -12,12 +12,10 @@ import {
 import type { TrainerState } from '../../ml/training/trainer.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Floats, filledLike, isStored } from '../../util/floats.ts';
+import type { Say } from '../../util/notices.ts';
 import type { FragmentClock } from '../core/fragment-clock.ts';
 import type { ExchangeState } from '../core/fragment-exchange.ts';
 import type { Variates } from './control-variates.ts';
-
-/** Starts the message with which an island skips a checkpoint. `train` passes such lines on to the user. */
-export const DAMAGED_CHECKPOINT_NOTICE = 'skipping a damaged checkpoint.';
 
 /** Storage for an island's checkpoints: a folder on disk, or OPFS in a browser. */
 export interface IslandCheckpointStore {
@@ -132,14 +130,18 @@ export async function openIntactCheckpoint(
   store: IslandCheckpointStore,
   run: string,
   name: string | null,
-  { globals, isRequired, say }: { globals: readonly Floats[]; isRequired: boolean; say(sentence: string): void },
+  { globals, isRequired, say }: { globals: readonly Floats[]; isRequired: boolean; say: Say },
 ): Promise<OpenedCheckpoint | undefined> {
   const known = await checkpointsIn(store);
   const damaged: DamagedCheckpoint[] = [];
+  const reportDamage = (replacement: string): void => {
+    for (const { what } of damaged)
+      say(`skipping a damaged checkpoint. ${what} Continuing from ${replacement}.`, 'damaged-checkpoint');
+  };
   for (const id of new Set([...known.filter((each) => each === name), ...known.toReversed()])) {
     try {
       const opened = await openIslandCheckpoint(store, run, id, globals);
-      for (const { what } of damaged) say(`${DAMAGED_CHECKPOINT_NOTICE} ${what} Continuing from checkpoint ${id}.`);
+      reportDamage(`checkpoint ${id}`);
       return opened;
     } catch (error) {
       if (!(error instanceof DamagedCheckpoint)) throw error;
@@ -147,8 +149,7 @@ export async function openIntactCheckpoint(
     }
   }
   if (isRequired && damaged.length > 0) throw damaged[0];
-  for (const { what } of damaged)
-    say(`${DAMAGED_CHECKPOINT_NOTICE} ${what} Continuing from the run’s model with a fresh optimizer state.`);
+  reportDamage('the run’s model with a fresh optimizer state');
   return undefined;
 }
 

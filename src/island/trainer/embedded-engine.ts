@@ -6,10 +6,10 @@ import { fitStep, precisionOn, withFewRows } from '../../ml/training/fit-step.ts
 import { Trainer, type TrainerOptions } from '../../ml/training/trainer.ts';
 import type { EngineReport } from '../../protocol/engine-report.ts';
 import { bytes, count } from '../../util/format.ts';
+import type { NoticeCode } from '../../util/notices.ts';
 import { quantizationOf } from '../core/layout.ts';
 import { islandBytes } from '../core/memory-need.ts';
 import type { Assignment } from '../core/trainer-interface.ts';
-import { PRECISION_NOTICE, UNQUANTIZED_NOTICE } from './notices.ts';
 
 export interface EmbeddedEnginePlatform {
   runtime(device: Provider, threads: number): Promise<Runtime>;
@@ -17,7 +17,7 @@ export interface EmbeddedEnginePlatform {
   memoryBytes?(assignment: Assignment): number;
   /** Called with the engine that trains the run, once it has started. */
   started?(report: EngineReport): void;
-  say(sentence: string): void;
+  say(sentence: string, code?: NoticeCode): void;
 }
 
 interface EmbeddedEngineRequest {
@@ -48,7 +48,10 @@ export async function createEmbeddedEngine(
   const device = runtime.provider === 'webgpu' ? 'WebGPU' : 'CPU';
   const precision = precisionOn(runtime.provider, options.precision);
   if (precision !== (options.precision ?? 'float32'))
-    platform.say(`${PRECISION_NOTICE} the embedded engine has no fast ${options.precision} on the ${device} device`);
+    platform.say(
+      `training in float32: the embedded engine has no fast ${options.precision} on the ${device} device`,
+      'precision-fallback',
+    );
   const specs = parametersOf(options.model);
   const trained = countParameters(trainable(specs));
   const frozen = countParameters(specs) - trained;
@@ -57,7 +60,10 @@ export async function createEmbeddedEngine(
   if (quantization === 'int8')
     platform.say('holding the frozen base in int8, also for held-out losses; exports and `eval` use the original');
   else if (job.model.quantization === 'int8')
-    platform.say(`${UNQUANTIZED_NOTICE} ${checked === true ? 'the host verifies this work' : 'WebGPU has no int8'}`);
+    platform.say(
+      `not quantizing the base: ${checked === true ? 'the host verifies this work' : 'WebGPU has no int8'}`,
+      'base-not-quantized',
+    );
   const memoryBytes = platform.memoryBytes?.(assignment) ?? Number.POSITIVE_INFINITY;
   // Dropout masks depend on the micro-batches, and the host recomputes verified work with the run's.
   const maySplit = (checked !== true && options.recording === undefined) || (options.dropout ?? 0) === 0;

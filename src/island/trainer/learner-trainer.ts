@@ -52,7 +52,7 @@ export class LearnerTrainer extends LocalTrainer {
       runtime: (device, threads) => platform.runtime(device, threads),
       openBase: (base) => platform.openBase(base),
       checkpoints: (assignment) => platform.checkpoints(assignment),
-      say: (sentence) => platform.say(sentence),
+      say: (sentence, code) => platform.say(sentence, code),
       close: () => platform.close(),
     });
     this.#engine = engine;

@@ -369,7 +369,7 @@ export class LocalTrainer implements IslandTrainer {
     const saved = await openIntactCheckpoint(checkpoints, assignment.run, checkpoint, {
       globals: this.#globals,
       isRequired: personal.length > 0,
-      say: (sentence) => this.#platform.say(sentence),
+      say: (sentence, code) => this.#platform.say(sentence, code),
     });
     if (saved === undefined) return null;
     try {

@@ -14,9 +14,10 @@ import { ENTRY } from '../../util/cli-entry.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import { LogFile } from '../../util/log-file.ts';
+import { isWarning, lineOf } from '../../util/notices.ts';
 import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { mayBeKilled } from '../../util/platform/processes.ts';
-import { isIslandNotice } from './island-notices.ts';
+import { NOTICES_AS_JSON, readNotices } from './child-notices.ts';
 import { printedErrors } from './printed-errors.ts';
 
 type Serving = ServeLine & { readonly kind: 'serving' };
@@ -316,15 +317,16 @@ export class IslandSupervisor {
               ...extraArguments,
             ],
             'pipe',
-            { ...this.#variables, ...secret },
+            { ...this.#variables, ...secret, ...NOTICES_AS_JSON },
           );
     this.#running.set(name, child);
     const log = new LogFile(state, 'island.log', ISLAND_LOG_BYTES, (sentence) => this.#notice(sentence));
     let stderrTail = '';
-    child.stderr!.on('data', (data: Buffer) => {
-      stderrTail = (stderrTail + data.toString()).slice(-4_000);
-      log.append(data.toString().trimEnd());
-      for (const line of data.toString().split('\n')) if (isIslandNotice(line)) this.#notice(line);
+    readNotices(child, (notice) => {
+      const line = lineOf(notice);
+      stderrTail = `${stderrTail}${line}\n`.slice(-4_000);
+      log.append(line);
+      if (isWarning(notice.code)) this.#notice(line);
     });
     child.stdout!.resume();
     child.once('exit', (code, signal) => {
@@ -384,7 +386,8 @@ function spawnDetached(
   environment: NodeJS.ProcessEnv = {},
 ): ChildProcess {
   return spawn(program!, args, {
-    env: { ...process.env, ...environment },
+    // Only a parent that reads a child's notices asks for JSON.
+    env: { ...process.env, HELIOTROPE_NOTICES: undefined, ...environment },
     stdio: ['pipe', 'pipe', stderr],
     detached: true,
     windowsHide: true,

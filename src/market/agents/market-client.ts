@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { setTimeout as wait } from 'node:timers/promises';
 import { isLoopback } from '../../net/address.ts';
-import { type Address, addressOfUrl, type JsonRequest, requestJson } from '../../net/http-client.ts';
+import { type Address, addressOfUrl, type JsonRequest, requestJson, UnreachableError } from '../../net/http-client.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import { duration } from '../../util/format.ts';
@@ -239,10 +239,8 @@ export class MarketClient {
   }
 }
 
-/** Rewords "No coordinator" errors to "No market", because the shared HTTP client assumes a coordinator. */
 function nameTheMarket(error: unknown): never {
-  if (!(error instanceof HelioError) || error.code !== 'HELIO-4002') throw error;
-  throw new HelioError(error.code, error.what.replace('No coordinator', 'No market'), error.remedy, { cause: error });
+  throw error instanceof UnreachableError ? error.naming('market') : error;
 }
 
 /** Maximum receipts per message, to stay within the market's request size limit. */

@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { freemem, totalmem } from 'node:os';
 import path from 'node:path';
 import { HelioError } from '../../util/errors.ts';
+import { foreignCode } from '../../util/foreign-errors.ts';
 import type { MemoryNeed } from './session.ts';
 
 /**
@@ -161,10 +162,9 @@ export function requireMemory(need: MemoryNeed, { resident, allocated }: MemoryL
     refuse(need.allocatedBytes, ' in one process', allocated);
 }
 
-/** Explains an allocation failure despite {@link requireMemory}. Matches on text: other threads send stack traces. */
+/** Explains an allocation failure despite {@link requireMemory}. */
 export function explainAllocationFailure(error: unknown): HelioError | undefined {
-  const failed = /Array buffer allocation failed|WebAssembly\.\w+\(\): (?:could not allocate|Out of memory)/;
-  if (!(error instanceof Error) || !failed.test(error.message)) return undefined;
+  if (!(error instanceof Error) || foreignCode('v8', error.message) !== 'out-of-memory') return undefined;
   const { resident, allocated } = memoryLimitsOf({
     platform: process.platform,
     totalBytes: totalmem(),

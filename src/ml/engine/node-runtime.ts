@@ -1,4 +1,5 @@
 import { HelioError } from '../../util/errors.ts';
+import { foreignCode } from '../../util/foreign-errors.ts';
 import type { Graph } from './graph.ts';
 import type { Dialect } from './ir/ir.ts';
 import { isDynamic, sizeOf } from './ir/shape.ts';
@@ -109,7 +110,7 @@ async function openSession(
     });
   } catch (error) {
     const detail = error instanceof Error ? error.message : String(error);
-    if (detail.includes('Failed to get a WebGPU adapter'))
+    if (foreignCode('onnxruntime', detail) === 'no-webgpu-adapter')
       throw new HelioError(
         'HELIO-2003',
         `WebGPU finds no adapter${process.platform === 'linux' ? '; it needs a Vulkan driver and libvulkan.so.1' : ''}.`,

@@ -1,3 +1,4 @@
+import { foreignCode } from '../../util/foreign-errors.ts';
 import { ProtobufWriter } from './protobuf.ts';
 
 /**
@@ -35,7 +36,6 @@ export async function untilCopying(run: Promise<unknown>): Promise<void> {
   try {
     await run;
   } catch (error) {
-    if (!(error instanceof Error && error.message.startsWith('Non tensor type is temporarily not supported')))
-      throw error;
+    if (!(error instanceof Error && foreignCode('onnxruntime', error.message) === 'sequence-output')) throw error;
   }
 }

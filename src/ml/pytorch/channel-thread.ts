@@ -1,5 +1,5 @@
 import { type MessagePort, workerData } from 'node:worker_threads';
-import { HelioError } from '../../util/errors.ts';
+import { type ErrorJson, HelioError } from '../../util/errors.ts';
 import type { PyTorchChoice } from './engine-choice.ts';
 import type { Frame } from './frames.ts';
 import { PythonProcesses } from './python-processes.ts';
@@ -22,7 +22,7 @@ export interface ChannelRequest extends Frame {
 
 export type ChannelReply = { readonly id: number } & (
   | { readonly frame: Frame }
-  | { readonly error: Pick<HelioError, 'code' | 'what' | 'remedy'>; readonly cause: unknown }
+  | { readonly error: ErrorJson; readonly cause: unknown }
 );
 
 const { choice, port, blockingPort, replies } = workerData as ChannelSetup;

@@ -1,5 +1,5 @@
 import { MessageChannel, type MessagePort, receiveMessageOnPort, SHARE_ENV, Worker } from 'node:worker_threads';
-import { HelioError } from '../../util/errors.ts';
+import { errorFromJson, HelioError } from '../../util/errors.ts';
 // Loaded before the worker starts, so that it shares the counters.
 import '../../util/process-usage.ts';
 import { StepInterrupted } from '../training/step-interrupted.ts';
@@ -118,6 +118,5 @@ export class EngineChannel {
 
 function frameOf(reply: ChannelReply): Frame {
   if ('frame' in reply) return reply.frame;
-  const { code, what, remedy } = reply.error;
-  throw new HelioError(code, what, remedy, { cause: reply.cause });
+  throw errorFromJson(reply.error, { cause: reply.cause });
 }

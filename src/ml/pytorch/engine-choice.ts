@@ -26,5 +26,5 @@ export interface BaseQuantization {
   readonly tensors: Readonly<Record<string, RowFormat>>;
 }
 
-/** Starts the message with which an island gives up its engine. `train` passes such lines on to the user. */
+/** Starts the message with which an island gives up its engine. */
 export const FALLBACK_NOTICE = 'using the embedded engine on the CPU.';

@@ -3,7 +3,8 @@ import { randomBytes, timingSafeEqual } from 'node:crypto';
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import path from 'node:path';
-import { type ErrorCode, HelioError } from '../../util/errors.ts';
+import { type ErrorJson, errorFromJson, HelioError } from '../../util/errors.ts';
+import { foreignCode } from '../../util/foreign-errors.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { addChildPid, addChildUsage } from '../../util/process-usage.ts';
 import type { PyTorchChoice } from './engine-choice.ts';
@@ -199,14 +200,14 @@ export class PythonProcesses {
   #receive(rank: number, frame: Frame): void {
     const { usage, error, isReply } = frame.header as {
       readonly usage?: Usage;
-      readonly error?: { readonly code: ErrorCode; readonly what: string; readonly remedy: string };
+      readonly error?: ErrorJson;
       readonly isReply?: boolean;
     };
     if (usage !== undefined) this.#count(rank, usage);
     const isBackground = frame.header.isBackground === true;
     const pending = this.#pending.find((each) => each.isBackground === isBackground && each.waiting.has(rank));
     if (isReply !== true || pending === undefined) return;
-    const failure = error === undefined ? undefined : new HelioError(error.code, error.what, error.remedy);
+    const failure = error === undefined ? undefined : errorFromJson(error);
     // All ranks diverge together and keep their state. After any other error, ranks may wait for each other forever.
     if (failure !== undefined && failure.code !== 'HELIO-2002') return this.#fail(failure);
     this.#shards.learn(rank, frame.header);
@@ -243,17 +244,15 @@ export class PythonProcesses {
       'HELIO-2003',
       `Python could not be started from ${this.#choice.python}: ${cause.message}.`,
       'Run `heliotrope doctor`, or use --engine embedded.',
-      { cause },
+      { cause, subcode: 'engine-unavailable' },
     );
   }
 
   #crashed(how: string): HelioError {
     const lines = this.#output.trim().split(/\r?\n/);
-    const cause =
-      lines.findLast((line) => /^(Fatal Python error|Windows fatal|\w+Error)|\(SIG\w+\)/.test(line.trim())) ??
-      lines.at(-1)!;
+    const cause = lines.findLast((line) => foreignCode('python-output', line.trim()) === 'crash') ?? lines.at(-1)!;
     // Linux and macOS end a process with SIGKILL when the machine runs out of memory.
-    const isKilled = `${how} ${this.#output}`.includes('SIGKILL');
+    const isKilled = foreignCode('process-exit', `${how} ${this.#output}`) === 'killed';
     const why = isKilled
       ? ', probably because the machine ran out of memory'
       : cause === ''

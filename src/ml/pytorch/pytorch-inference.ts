@@ -18,6 +18,7 @@ const STORAGES = ['stored', 'bfloat16', 'int8', 'nf4'] as const;
 
 export interface InferencePlacement {
   readonly deviceName: string;
+  readonly isOnCpu: boolean;
   readonly storage: (typeof STORAGES)[number];
   /** The layers that are read from a file at each use; absent if all are in memory. */
   readonly streamedLayers?: number;
@@ -152,11 +153,14 @@ export class PyTorchInference implements InferenceEngine {
 
 /** Replaces a remedy that names the options of `train` and `join`, which inference does not have. */
 export function forInference(error: unknown): unknown {
-  if (!(error instanceof HelioError) || !/--(engine|device|yes)/.test(error.remedy)) return error;
-  const remedy = /out of memory/.test(error.what)
-    ? 'Close other programs or shorten the input. `heliotrope eval` and `heliotrope sample` also take --device cpu.'
-    : 'Check PyTorch with `heliotrope doctor`, and repair it with `heliotrope pytorch install`.';
-  return new HelioError(error.code, error.what, remedy, { cause: error.cause });
+  if (!(error instanceof HelioError)) return error;
+  const { code, subcode } = error;
+  if (code !== 'HELIO-2005' && subcode !== 'out-of-memory' && subcode !== 'engine-unavailable') return error;
+  const remedy =
+    subcode === 'out-of-memory'
+      ? 'Close other programs or shorten the input. `heliotrope eval` and `heliotrope sample` also take --device cpu.'
+      : 'Check PyTorch with `heliotrope doctor`, and repair it with `heliotrope pytorch install`.';
+  return new HelioError(code, error.what, remedy, { cause: error.cause, subcode });
 }
 
 /** Rounds a float32 matrix to bfloat16: to nearest, ties to even. */

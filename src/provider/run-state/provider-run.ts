@@ -1,7 +1,6 @@
 import type { Site } from '../../energy/site/site-schema.ts';
 import { BaseCache, baseCacheFolder } from '../../island/node/storage/base-cache.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
-import { saysRunEnded } from '../../protocol/refusal.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -99,7 +98,7 @@ export class ProviderRun {
   end(outcome: unknown): void {
     clearInterval(this.#timer);
     // A run often ends while the island sleeps or is switched off, and the host then refuses it.
-    const hasMissedEnd = outcome instanceof HelioError && saysRunEnded(outcome);
+    const hasMissedEnd = outcome instanceof HelioError && outcome.subcode === 'run-ended';
     const record = this.#record ?? (hasMissedEnd ? this.#earlierRecord() : undefined);
     if (record === undefined) return;
     const ending = hasMissedEnd || outcome === 'finished' ? 'finished' : outcome === 'interrupted' ? 'left' : 'failed';

@@ -1,4 +1,6 @@
 /** rtcwake(8) only sets the alarm. logind suspends, so that the screen locks and the GPU driver's hooks run. */
+
+import { foreignCode } from '../../util/foreign-errors.ts';
 import { type Account, asRoot, maySudo, type PowerControl, quoted, type Run, sudoRemedy } from './power-control.ts';
 
 const RTCWAKE = '/usr/sbin/rtcwake';
@@ -41,7 +43,7 @@ export function linuxPowerControl(run: Run, account: Account): PowerControl {
       const inS = Math.round((atMs - nowMs) / 1000);
       const result = await run(asRoot(account, setAlarm(inS)));
       if (!result.isOk)
-        return `The wake timer could not be set (${quoted(result)}).${result.output.startsWith('sudo') ? ` ${remedy}` : ''}`;
+        return `The wake timer could not be set (${quoted(result)}).${foreignCode('sudo', result.output) === 'refused' ? ` ${remedy}` : ''}`;
       const clock = await readClock();
       ownAlarmS = clock?.alarmS;
       const isSet = clock?.alarmS !== undefined && Math.abs(clock.alarmS - clock.nowS - inS) <= ALARM_TOLERANCE_S;
@@ -51,7 +53,7 @@ export function linuxPowerControl(run: Run, account: Account): PowerControl {
       // Without a terminal, systemctl checks neither inhibitors nor other users' sessions unless it is asked to.
       const result = await run(['systemctl', '--no-ask-password', '--check-inhibitors=yes', 'suspend']);
       if (result.isOk) return undefined;
-      return `systemctl did not suspend (${quoted(result)}).${/authentication/i.test(result.output) ? ` ${polkit}` : ''}`;
+      return `systemctl did not suspend (${quoted(result)}).${foreignCode('systemctl', result.output) === 'needs-authentication' ? ` ${polkit}` : ''}`;
     },
     async cancelWakeTimer() {
       if (ownAlarmS === undefined || (await readClock())?.alarmS !== ownAlarmS) return;

@@ -95,7 +95,11 @@ export class DatasetStream implements BlockSource {
       if (block === undefined) {
         const what = "The streamed text does not fit on the host's disk or in its cache.";
         throw this.#report(
-          new HelioError('HELIO-3002', what, 'Free some space, or change cacheGB in run.yaml and resume.'),
+          new HelioError(
+            'HELIO-3002',
+            what,
+            'Free some space in the --runs folder, or change cacheGB in run.yaml and resume.',
+          ),
         );
       }
     }

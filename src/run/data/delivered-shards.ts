@@ -98,7 +98,7 @@ export class DeliveredShards implements DataSource {
     } catch (cause) {
       if (this.#isClosed) return;
       const error = explainSystemError(cause, "prepare the run's data for delivery");
-      if (this.#failed.size === 0) this.#say(`the run's data cannot be delivered to islands: ${error.message}`);
+      if (this.#failed.size === 0) this.#say(`the run's data cannot be delivered to islands: ${error.what}`);
       this.#failed.set(part, { error, atMs: performance.now() });
     } finally {
       this.#current = undefined;

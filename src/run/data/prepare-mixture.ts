@@ -1,5 +1,6 @@
 /** Prepares each source of a mixture like the text of a run, with one tokenizer and one sequence length for all. */
 import { namedTokenizer, type RunTokenizer, withRunTemplate } from '../../config/run-tokenizer.ts';
+import { DataError, dataKeysAt } from '../../data/data-keys.ts';
 import { type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
 import { streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
@@ -95,10 +96,9 @@ async function forEachSource<T>(job: Job, read: (source: Job, index: number) => 
       results.push(await read(source, i));
     } catch (error) {
       if (!(error instanceof HelioError)) throw error;
-      const ofSource = (text: string): string =>
-        text.replace(/data\.(paths|field|validation)/g, `data.sources.${i}.$1`);
-      const what = `Source ${sourcesOf(job)[i]!.name}: ${ofSource(error.what)}`;
-      throw new HelioError(error.code, what, ofSource(error.remedy), { cause: error });
+      const { code, what, remedy } =
+        error instanceof DataError ? error.withKeys(() => dataKeysAt(`data.sources.${i}`)) : error;
+      throw new HelioError(code, `Source ${sourcesOf(job)[i]!.name}: ${what}`, remedy, { cause: error });
     }
   }
   return results;

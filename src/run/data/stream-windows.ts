@@ -61,11 +61,10 @@ export function blocksOf(tokens: Uint32Array, blocks: number, vocabularySize: nu
 /** A filter that passes each kind of notice once. */
 export function firstNotices(): (report: ReadingReport) => readonly string[] {
   const reported = new Set<string>();
-  const kindOf = (notice: string): string => notice.slice(0, notice.indexOf(':'));
   return (report) => {
-    const notices = report.notices().filter((notice) => reported.size < MAX_NOTICES && !reported.has(kindOf(notice)));
-    for (const notice of notices) reported.add(kindOf(notice));
-    return notices;
+    const findings = report.findings().filter(({ kind }) => reported.size < MAX_NOTICES && !reported.has(kind));
+    for (const { kind } of findings) reported.add(kind);
+    return findings.map(({ notice }) => notice);
   };
 }
 

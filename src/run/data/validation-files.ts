@@ -1,11 +1,11 @@
 /** Checks of the files that `data.validation` names. */
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
+import { DataError } from '../../data/data-keys.ts';
 import type { Corpus, Passages } from '../../data/text/corpus.ts';
 import { isRemoteData } from '../../data-loading/data-files.ts';
 import { validationSources } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../util/errors.ts';
 
 /**
  * The SHA-256 of a run's local validation files. Losses on different files cannot be compared, so a resumed run must
@@ -26,9 +26,10 @@ export async function validationHash(
   for (const file of isLocal ? files : []) for await (const chunk of createReadStream(file)) hash.update(chunk);
   const current = isLocal ? hash.digest('hex') : undefined;
   if (stored === undefined || stored === current) return current;
-  throw new HelioError(
+  throw new DataError(
     'HELIO-1003',
-    'The files of data.validation have changed since the run began, so its losses could not be compared.',
+    ({ validation }) =>
+      `The files of ${validation} have changed since the run began, so its losses could not be compared.`,
     'Restore them, or start a new run. `heliotrope eval RUN --data FILE` scores the model on other data.',
   );
 }

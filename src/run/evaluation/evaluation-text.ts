@@ -3,6 +3,7 @@
 import { parseRunFile, resolveJob } from '../../config/run-file.ts';
 import type { Batch } from '../../data/batches.ts';
 import { textOf } from '../../data/chat/conversation.ts';
+import { DataError } from '../../data/data-keys.ts';
 import { type Document, type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
 import { type TokenizedText, tokenizePassages } from '../../data/text/tokenized-text.ts';
 import { isMasked, MASKED, type TokenStream, targetsIn } from '../../data/token-stream.ts';
@@ -12,7 +13,6 @@ import { type Reading, readOptionsOf, runReadOptions } from '../../data-loading/
 import { heldOutBatches } from '../../island/node/data/island-data.ts';
 import { sourceJobs } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 import { stateFolder } from '../../util/state-folder.ts';
@@ -196,10 +196,11 @@ async function openPassages(
     const job = resolveJob(parseRunFile(JSON.stringify({ data: { paths: 'text.txt', field: named } }), 'eval'), 'eval');
     try {
       const passages = await openValidationText(job, '', files, reading);
-      return { passages, notices: [...textNotices(job, passages, reading).map(withOptionNames), ...more] };
+      return { passages, notices: [...textNotices(job, passages, reading), ...more] };
     } catch (error) {
-      if (!(error instanceof HelioError)) throw error;
-      throw new HelioError(error.code, withOptionNames(error.what), withOptionNames(error.remedy));
+      throw error instanceof DataError
+        ? error.withKeys((keys) => ({ ...keys, paths: '--data', field: '--field' }))
+        : error;
     }
   };
   if (field !== undefined || runField === undefined) return open(field);
@@ -212,10 +213,6 @@ async function openPassages(
     ),
   );
 }
-
-/** The reader's messages name keys of the run file. */
-const withOptionNames = (message: string): string =>
-  message.replaceAll(/data\.field:?/g, '--field').replaceAll('data.paths', '--data');
 
 /** A large text is tokenized into scratch files in the state folder, so that it is never fully in memory. */
 function tokenized(

@@ -5,6 +5,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Checkpoint } from '../../api-schemas/history.ts';
+import { HelioError } from '../../util/errors.ts';
 import type { Checkpoints } from '../checkpoints/live-checkpoints.ts';
 import type { HeldModel } from '../checkpoints/snapshots.ts';
 
@@ -111,7 +112,8 @@ export class OfferedCheckpoints {
       this.#nextWriteMs = beganMs + Math.max(isGone ? 0 : RETRY_MS, (this.#nowMs() - beganMs) / WRITING_SHARE);
       if (this.#isFailing || this.#isClosed) return;
       this.#isFailing = true;
-      this.#say(`The public page cannot offer checkpoint ${id}, and tries again later: ${(error as Error).message}`);
+      const why = error instanceof HelioError ? error.what : (error as Error).message;
+      this.#say(`The public page cannot offer checkpoint ${id}, and tries again later: ${why}`);
     }
   }
 

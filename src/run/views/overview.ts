@@ -107,9 +107,13 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null, re
   const { state, runStep, steps, islands, losses, validationLoss, trainingLoss, standing } = line;
   const at = stepText(runStep, steps);
   const measured = validationLoss ?? trainingLoss;
-  const kind = validationLoss === null ? 'training' : 'validation';
-  const lossText = measured === null ? '' : `, ${kind} loss ${measured.toFixed(3)}`;
-  const loss = reward == null ? lossText : `, held-out reward ${reward.toFixed(3)}`;
+  const metric = (validation: string): string | null => {
+    if (reward != null) return `held-out reward ${reward.toFixed(3)}`;
+    return measured === null
+      ? null
+      : `${validationLoss === null ? 'training loss' : validation} ${measured.toFixed(3)}`;
+  };
+  const loss = metric('validation loss') === null ? '' : `, ${metric('validation loss')}`;
   const reason = standing.next?.what ?? '';
   if (runKindOf(job).name === 'analytics')
     return questionSentence(state, islands.training + islands.joining, job.islands, reason);
@@ -142,7 +146,7 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null, re
     case 'finished':
       return (
         shortfallSentence(source) +
-        finishedSentence(line, loss.replace(/^, (validation )?/, ': '), duration(source.now().wallS)) +
+        finishedSentence(line, loss === '' ? '' : `: ${metric('loss')}`, duration(source.now().wallS)) +
         bestSentence(source)
       );
     case 'interrupted':

@@ -26,6 +26,15 @@ it.each(['ENOSPC', 'EDQUOT', 'EACCES', 'EROFS', 'EIO'])('refers a tenant to the 
   expect([paths.hide(what).includes('/'), remedy]).toEqual([false, expect.stringMatching(/the server's operator\.$/)]);
 });
 
+it.each([
+  ['HELIO-2003', false, "Choose a smaller model or a shorter input, or ask the server's operator."],
+  ['HELIO-3001', false, "Report this to the server's operator."],
+  ['HELIO-3001', true, 'Any wording.'],
+  ['HELIO-1003', false, 'Any wording.'],
+])('chooses the remedy of %s by its code (file of the tenant: %s)', (code, isOfRunFile, remedy) =>
+  expect(forTenant({ code, what: 'It failed.', remedy: 'Any wording.' }, { isOfRunFile }).remedy).toBe(remedy),
+);
+
 it("redacts the server's messages, and leaves the tenant's own text alone", () => {
   const text = 'Could not write /tmp/a. Set HELIOTROPE_HOME to another disk. The job continues.';
   const own = { name: text, file: text, metadata: { message: text } };

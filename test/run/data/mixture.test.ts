@@ -373,7 +373,11 @@ describe('an invalid mixture', () => {
       {},
       /p has preference pairs \(as in .*pairs.jsonl:\d+\), but short has text/,
     ],
-    [{ sources: [{ name: 'x', paths: 'long.jsonl', field: 'nope' }] }, {}, /Source x: .*long.jsonl:\d+/],
+    [
+      { sources: [{ name: 'x', paths: 'long.jsonl', field: 'nope' }] },
+      {},
+      /Source x: .*long.jsonl:\d+.* Correct data\.sources\.0\.field\./,
+    ],
     [withPhase({ startFraction: 0.5 }), { stop: { minutes: 5 } }, /startFraction needs the length of the run/],
     [{ ...BOOKS, private: true }, {}, /each island reads its own files/],
   ])('is refused before it starts: %#', (data, more, message) => expect(prepare(data, more)).rejects.toThrow(message));

@@ -32,6 +32,7 @@
       name: names[powerW === 0 ? 0 : powerW > 0 ? 1 : 2],
       value: reading === null ? 'no meter' : `${reading.isMeasured || powerW === 0 ? '' : '≈ '}${power(powerW)}`,
       isKnown: reading !== null,
+      isEstimated: reading !== null && !reading.isMeasured && powerW !== 0,
       path: `M${fromX} ${fromY}C${fromX} ${middleY + 8} ${toX} ${middleY - 8} ${toX} ${toY}`,
       width: 3.5 + 3.5 * Math.min(1, Math.sqrt(Math.abs(powerW) / 6_000)),
     };
@@ -53,7 +54,7 @@
 <section class="card" aria-labelledby="flow-title">
   <div class="spread">
     <h2 id="flow-title">Power now</h2>
-    <span class="muted small">{flow === null ? 'Reading the meters…' : description.includes('≈') ? '≈ estimated, not measured' : 'measured'}</span>
+    <span class="muted small">{flow === null ? 'Reading the meters…' : nodes.some(({ isEstimated }) => isEstimated) ? '≈ estimated, not measured' : 'measured'}</span>
   </div>
   <svg viewBox="0 8 360 346" role="img" aria-label={description} class:moving={isMoving}>
     {#each nodes as { key, path } (key)}<path class="track" d={path} />{/each}

@@ -56,6 +56,7 @@ def select_device(name: str | None) -> torch.device:
             f"PyTorch sees no {kind} device on this machine.",
             f"Install a matching driver and PyTorch build (this is {torch.__version__}), or pass --device "
             "cpu.",
+            subcode="engine-unavailable",
         )
     if kind == "mps" and "PYTORCH_MPS_HIGH_WATERMARK_RATIO" not in os.environ:
         # By default an allocation fails only at 1.7 times Metal's recommended size, long after macOS swaps.

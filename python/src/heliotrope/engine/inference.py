@@ -116,6 +116,7 @@ class InferenceEngine:
     def _on_create(self, _request: Header, _payload: bytearray) -> Reply:
         placement: dict[str, Any] = {
             "deviceName": devices.device_name(self._device),
+            "isOnCpu": self._device.type == "cpu",
             "storage": self._storage,
         }
         if self._holding.streamed_layers:

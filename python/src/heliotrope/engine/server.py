@@ -60,7 +60,8 @@ def _answer_in_background(
 def _failure(error: Exception) -> Header:
     traceback.print_exc()
     known = explain(error)
-    return {"error": {"code": known.code, "what": known.what, "remedy": known.remedy}}
+    subcode = {} if known.subcode is None else {"subcode": known.subcode}
+    return {"error": {"code": known.code, "what": known.what, "remedy": known.remedy, **subcode}}
 
 
 @contextmanager
@@ -116,12 +117,14 @@ def explain(error: Exception) -> HelioError:
             "HELIO-2003",
             f"Python cannot load the PyTorch engine: {detail}.",
             "Install torch, numpy and safetensors for that Python, or use --engine embedded.",
+            subcode="engine-unavailable",
         )
     if _is_out_of_memory(error):
         return HelioError(
             "HELIO-2003",
             f"PyTorch ran out of memory{f': {detail}' if detail else ''}.",
             "Close other programs that use the device, or train on another one with --device.",
+            subcode="out-of-memory",
         )
     return HelioError(
         "HELIO-2005",

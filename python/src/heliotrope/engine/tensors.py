@@ -93,4 +93,5 @@ def require_same(expected: Mapping[str, list[int]], tensors: Mapping[str, Tensor
                 "HELIO-4006",
                 f"Tensor {name} has shape {found.get(name)} in PyTorch, but {expected.get(name)} in the run.",
                 "Use --engine embedded, and report this.",
+                subcode="engine-unavailable",
             )

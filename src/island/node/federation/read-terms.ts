@@ -2,6 +2,7 @@ import { requireMemory } from '../../../ml/engine/machine-memory.ts';
 import { type Fragment, fragmentsIn } from '../../../outer/fragments/fragments.ts';
 import { decodeFloats } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';
+import { refusalSubcode } from '../../../protocol/released-sentences.ts';
 import { hasBaseFile } from '../../../protocol/run-file/requirements.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { LEFT_AFTER_REVIEW } from '../../../protocol/status.ts';
@@ -118,7 +119,8 @@ async function read(
       } else if (message.kind === 'admitted') connection.send({ kind: 'resume', run: null, holds: [], beginnings: [] });
       else if (message.kind === 'welcome') received.welcome = readWelcome(message).welcome;
       else if (message.kind === 'standing' && message.next !== null) host.say(message.next.what);
-      else if (message.kind === 'refused') throw new HelioError('HELIO-4003', message.what, message.remedy);
+      else if (message.kind === 'refused')
+        throw new HelioError('HELIO-4003', message.what, message.remedy, { subcode: refusalSubcode(message) });
     }
   } finally {
     connection.close();

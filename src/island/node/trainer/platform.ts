@@ -28,6 +28,7 @@ import { pyTorchReason } from '../../../protocol/run-file/requirements.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { streamPiecesAtomic, writeFileAtomic } from '../../../util/files.ts';
+import type { NoticeCode, Say } from '../../../util/notices.ts';
 import type { DataSizes } from '../../core/layout.ts';
 import type { Assignment } from '../../core/trainer-interface.ts';
 import type { LoadedData } from '../../data/delivered-data.ts';
@@ -68,7 +69,7 @@ export interface Delivery {
 /** Trainer platform for Node: the file system and native ONNX Runtime. */
 export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
   readonly #onProgress: (share: number) => void;
-  readonly #say: (sentence: string) => void;
+  readonly #say: Say;
   #delivery: Delivery = { routes: [], patienceMs: 0, cacheBytes: 0 };
   #engine: EngineChoice = { kind: 'embedded' };
   #requests: DataRequests | undefined;
@@ -79,7 +80,7 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
   started: (report: EngineReport) => void = () => {};
 
   /** @param onProgress called with the fraction of a large text that has been tokenized */
-  constructor(onProgress: (share: number) => void = () => {}, say: (sentence: string) => void = () => {}) {
+  constructor(onProgress: (share: number) => void = () => {}, say: Say = () => {}) {
     this.#onProgress = onProgress;
     this.#say = say;
   }
@@ -143,7 +144,7 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
       return engine;
     } catch (error) {
       if (this.#engine.fallBack !== true || reason !== undefined || !(error instanceof HelioError)) throw error;
-      this.#say(`${FALLBACK_NOTICE} ${error.what}`);
+      this.#say(`${FALLBACK_NOTICE} ${error.what}`, 'engine-fallback');
       return undefined;
     }
   }
@@ -228,8 +229,8 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
     return saveOwnModel(assignment, model, parameters);
   }
 
-  say(sentence: string): void {
-    this.#say(sentence);
+  say(sentence: string, code?: NoticeCode): void {
+    this.#say(sentence, code);
   }
 
   close(): void {

@@ -1,6 +1,7 @@
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { networkRemedy, PRIVATE_CA_REMEDY, UNKNOWN_AUTHORITY } from '../../../net/http-client.ts';
+import { foreignCode } from '../../../util/foreign-errors.ts';
 import type { Route, RouteError } from '../../transport/route-search.ts';
 
 export const OTHER_CERTIFICATE: RouteError = {
@@ -19,12 +20,12 @@ export function routeErrorOf(error: Error & { readonly code?: string }, { url }:
     };
   if (code === 'CERT_HAS_EXPIRED' || code === 'ERR_TLS_CERT_ALTNAME_INVALID')
     return { why: message, remedy: 'Ask the host to renew its certificate for the name in the link.' };
-  if (isSecure && /wrong version number|packet length too long|unexpected message/i.test(message))
+  if (isSecure && foreignCode('openssl', message) === 'not-tls')
     return {
       why: 'the server does not use TLS',
       remedy: 'Copy the invitation link as the host printed it: it may begin with http:// instead of https://.',
     };
-  if (!isSecure && (code === 'ECONNRESET' || message === 'socket hang up'))
+  if (!isSecure && code === 'ECONNRESET')
     return {
       why: 'the connection was closed without a response',
       remedy: 'Copy the invitation link as the host printed it: it may begin with https:// instead of http://.',

@@ -46,6 +46,8 @@ export interface TenantOptions {
    */
   readonly islands?: () => Promise<((lease: LeaseView) => readonly SeenIsland[]) | undefined>;
   readonly say: (sentence: string) => void;
+  /** Leaves the suggested commands out of its messages, for a reader who cannot run them. */
+  readonly hidesCommands?: boolean;
   /** Called with each new state from the market. */
   readonly onNews?: (deployment: string, mine: ParticipantView) => void;
   /** Aborted when the run is over. */

@@ -279,7 +279,7 @@ export class Tenant {
   #logStatus(what: string, { standing }: Pick<LeaseView, 'standing'>): void {
     if (this.#logged.get(what) === standing.reason) return;
     this.#logged.set(what, standing.reason);
-    const fix = standing.fix === null ? '' : ` Try: ${standing.fix}`;
+    const fix = standing.fix === null || this.#options.hidesCommands ? '' : ` Try: ${standing.fix}`;
     const inS = (standing.next?.atS ?? 0) - this.#options.client.nowS();
     const next = `${sanitized(standing.next?.what ?? '')}${inS > 0 ? ` (in ${duration(inS)})` : ''}`;
     this.#options.say(`${what}: ${standing.reason.replaceAll('-', ' ')}. ${next}${fix}`);

@@ -8,8 +8,8 @@ import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 import type { Placeable } from '../new-run/placeable.ts';
 import type { OfferFit } from './fleet.ts';
 import type { Forecast } from './forecast.ts';
-import type { Prospect } from './job-placer.ts';
 import { locationBasedRate, type WaitingBasis } from './offer-signal.ts';
+import type { Prospect } from './prospect.ts';
 
 /** A quote's emissions, all by one method: for the job itself, for several deadlines, and for one machine at once. Pure. */
 

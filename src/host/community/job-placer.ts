@@ -1,27 +1,21 @@
-import { networkEnergy, SUSTAINABLE_WEB_DESIGN } from '../../energy/accounting/index.ts';
-import { HOUR_S } from '../../energy/queue/outlook.ts';
-import {
-  affordable,
-  type Decision,
-  MEASURED_AFTER_S,
-  placeJobs,
-  uncertaintyOf,
-} from '../../energy/queue/place-jobs.ts';
+import { affordable } from '../../energy/queue/claims.ts';
+import { type Decision, placeJobs } from '../../energy/queue/place-jobs.ts';
 import type { Market } from '../../market/core/model/state.ts';
-import { hoursOfJob } from './daily-hours.ts';
+import { type CandidateContext, candidateOf } from './candidates.ts';
 import { LEAD_S, placedSoon } from './early-start.ts';
 import { Fleet, type OfferFit, type Supply } from './fleet.ts';
 import { FleetHealth } from './fleet-health.ts';
-import { criticalIslandsOf, FootprintMeter, openLeasesOf } from './footprint-meter.ts';
-import { type Forecast, type ForecastJob, forecastOf } from './forecast.ts';
-import { holdsOf, isDone, isOrdering, priceLimitOf } from './job-demand.ts';
-import { type JobRecord, sharingOf } from './job-record.ts';
+import { FootprintMeter, openLeasesOf } from './footprint-meter.ts';
+import { isOrdering } from './job-demand.ts';
+import type { JobRecord } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
+import { LoadedBases } from './loaded-bases.ts';
 import { MachinePlans } from './machine-plans.ts';
 import { waitingBasisOf } from './offer-signal.ts';
 import { explain, type JobPlacement, providersOf } from './placement.ts';
 import type { PlacerMemory } from './placer-memory.ts';
-import { type QueueState, queueOf, requirementsOf, tokensLeftOf } from './queue.ts';
+import { type Prospect, prospectOf } from './prospect.ts';
+import { type QueueState, queueOf, requirementsOf } from './queue.ts';
 import { MAX_QUEUED, RunningLimits } from './running-limits.ts';
 import { type Candidate, waiting, whyNoFit, whyNotReady } from './waiting-reason.ts';
 
@@ -29,15 +23,6 @@ import { type Candidate, waiting, whyNoFit, whyNotReady } from './waiting-reason
 
 /** How often the footprint of a running and of a queued job is stored. */
 const STORE_S = { running: 60, queued: 600 };
-/** The most that an order can name. */
-const MAX_ISLANDS = 100;
-const MAX_BASES = 100;
-/** Assumed time to load a job on a machine that has its base. */
-const LOAD_S = 180;
-/** Assumed until it is measured: generating rollouts takes most of an RL job's time, and offers do not cover it. */
-const RL_SPEED_SHARE = 0.25;
-
-const networkWh = (bytes: number): number => networkEnergy(bytes, SUSTAINABLE_WEB_DESIGN).wh;
 
 export interface Schedule {
   /** Every job's machines, or why it has none. */
@@ -50,15 +35,6 @@ export interface Schedule {
   readonly hopeless: ReadonlyMap<string, string>;
 }
 
-export interface Prospect {
-  readonly fits: readonly OfferFit[];
-  readonly jobsAhead: number;
-  /** If the jobs do not wait for cleaner hours. */
-  readonly forecast: Forecast | undefined;
-  /** If they are scheduled by emissions, from when the jobs ahead let them start. Undefined unless they end in time. */
-  by(deadlineS: number): Forecast | undefined;
-}
-
 export class JobPlacer {
   readonly health = new FleetHealth();
   readonly #fleet = new Fleet();
@@ -68,8 +44,7 @@ export class JobPlacer {
   #deniedSinceS = new Map<string, number>();
   /** Until when a job that has started early keeps its place without a machine. */
   readonly #earlyUntilS = new Map<string, number>();
-  /** The providers that have loaded each base model, for the `MAX_BASES` latest. */
-  readonly #bases = new Map<string, Set<string>>();
+  readonly #bases = new LoadedBases();
 
   /** @param isSilent whether a provider has stopped polling the market */
   constructor(isSilent?: (provider: string) => boolean) {
@@ -93,7 +68,8 @@ export class JobPlacer {
     );
     this.#meter.sample(market, supply, [...running, ...queue.slice(0, MAX_QUEUED)], nowS);
     const limits = new RunningLimits({ ...state, jobs }, supply, nowS);
-    const candidates = [...running, ...queue].map((job) => this.#candidateOf(market, supply, limits, job, nowS));
+    const context = this.#contextOf(market, supply, limits, nowS);
+    const candidates = [...running, ...queue].map((job) => candidateOf(job, context));
     const placements = new Map<string, JobPlacement>();
     for (const [fits, alike] of Map.groupBy(candidates, (each) => each.fits)) {
       const noFit = fits.length === 0 ? whyNoFit(market, requirementsOf(alike[0]!.job), nowS) : undefined;
@@ -205,54 +181,13 @@ export class JobPlacer {
     const supply = this.#fleet.supply(market, nowS);
     const limits = new RunningLimits({ ...state, jobs, isDiskFull: false }, supply, nowS);
     const head = queue.slice(0, queue.findLastIndex(({ id }) => ids.includes(id)) + 1);
-    const all = [...running, ...head].map((job) => this.#candidateOf(market, supply, limits, job, nowS));
-    const own = all.filter(({ job }) => ids.includes(job.id));
-    const fits = this.#quotedFits(own[0]!);
-    const machines = new Set(fits.map(({ machine }) => machine));
-    const reasonOf = ({ job }: Candidate): string | undefined => this.placementOf(job.id)?.reason;
-    const rivals = all
-      .filter((each) => !own.includes(each) && each.health.failures <= 1 && reasonOf(each) !== 'cleaner-later')
-      .filter(({ job }) => isOrdering(market, job, nowS) && limits.obstacleOf(job, []) === undefined)
-      .filter(({ queued }) => queued.fits.some(({ machine }) => machines.has(machine)));
-    // The head of a long queue stands for all of it.
-    const scale = Math.max(1, rivals.length / MAX_QUEUED);
-    const simulated = new Map([...rivals.slice(0, MAX_QUEUED), ...own].map(({ job }) => [job.id, job]));
-    const jobsOf = (placed: ReadonlySet<string>): JobRecord[] => [...placed].map((id) => simulated.get(id)!);
-    const forecastJob = ({ job, queued }: Candidate): ForecastJob => ({
-      ...queued,
-      ...(ids.includes(job.id)
-        ? { isQuoted: true, stopsAtS: Number.POSITIVE_INFINITY, fits }
-        : { isQuoted: false, stopsAtS: job.deadlineS, tokensLeft: scale * queued.tokensLeft }),
-      deadlineS: null,
-      hours: hoursOfJob(job, nowS),
-      // A job that its quota never allows still gets a price.
-      mayStart: (placed) => placed.size === 0 || limits.obstacleOf(job, jobsOf(placed)) === undefined,
-    });
-    const before = new Set(all.slice(0, all.indexOf(own[0]!)));
-    const forecast = forecastOf(all.filter(({ job }) => simulated.has(job.id)).map(forecastJob), nowS);
-    const scheduled = own.flatMap((each) => {
-      const { placeable } = each.job.plan!;
-      if (typeof placeable !== 'object') return [];
-      const { queued } = this.#candidateOf(market, supply, limits, { ...each.job, placeable }, nowS);
-      return [{ ...forecastJob({ ...each, queued }), tokensLeft: each.queued.tokensLeft }];
-    });
-    const { share } = this.#fleet.load;
-    return {
-      fits,
-      forecast,
-      by(deadlineS) {
-        const due = scheduled.map((job) => ({ ...job, deadlineS, finishByS: deadlineS }));
-        return forecast && forecastOf(due, nowS, { fromS: forecast.startsAtS, untilS: deadlineS }, share);
-      },
-      jobsAhead: rivals.filter((each) => before.has(each) && reasonOf(each) !== 'hours').length,
-    };
+    return prospectOf([...running, ...head], ids, this.#contextOf(market, supply, limits, nowS));
   }
 
   save(nowS: number): PlacerMemory {
-    const bases = [...this.#bases].map(([base, providers]): [string, string[]] => [base, [...providers]]);
     return {
       ...this.#fleet.save(nowS),
-      bases,
+      bases: this.#bases.save(),
       rushedAtS: this.plans.rushedAtS,
       accounts: [...this.health.accounts],
       benchings: [...this.health.benchings],
@@ -264,7 +199,7 @@ export class JobPlacer {
     this.plans.rushedAtS = memory.rushedAtS;
     for (const account of memory.accounts) this.health.accounts.add(account);
     for (const [provider, benching] of memory.benchings) this.health.benchings.set(provider, benching);
-    for (const [base, providers] of memory.bases) this.#bases.set(base, new Set(providers));
+    this.#bases.restore(memory.bases);
   }
 
   /** Writes the last decisions to the records of the jobs that run or start. @returns whether a job is to move */
@@ -297,90 +232,29 @@ export class JobPlacer {
     return store.update(job.id, () => ({ footprint, placement: undefined }));
   }
 
-  /** A machine that has been failing gets further tries, but its price is quoted only if no other can train the job. */
-  #quotedFits({ fits, queued }: Candidate): readonly OfferFit[] {
-    const healthy = queued.fits.filter(({ machine }) => this.health.of(machine.id).state === 'healthy');
-    const islands = healthy.reduce((sum, { machine, windows }) => sum + (windows.length > 0 ? machine.islands : 0), 0);
-    if (islands >= queued.minIslands) return healthy;
-    return queued.fits.length > 0 ? queued.fits : fits;
-  }
-
   #observe(market: Market, running: readonly JobRecord[], nowS: number): void {
     this.health.observe(market, running, nowS);
     this.#fleet.observe(market, (provider) => this.health.leasesOf(market, provider), nowS);
     for (const job of running)
       for (const { provider, health } of openLeasesOf(market, job.account, nowS))
-        if (health?.state === 'ready') this.#noteBase(baseOf(job), provider);
+        if (health?.state === 'ready') this.#bases.add(job, provider);
   }
 
-  #candidateOf(market: Market, supply: Supply, limits: RunningLimits, job: JobRecord, nowS: number): Candidate {
-    const { id, placeable, plan } = job;
-    const all = supply.fitsFor(requirementsOf(job), plan!.market?.prefer);
-    const health = this.health.ofJob(
+  #contextOf(market: Market, supply: Supply, limits: RunningLimits, nowS: number): CandidateContext {
+    return {
       market,
-      job,
-      all.map(({ machine }) => machine.id),
+      supply,
+      limits,
       nowS,
-    );
-    const isUsable = ({ machine }: OfferFit): boolean =>
-      this.health.of(machine.id).state !== 'benched' && !health.avoided.has(machine.id);
-    const fits = all.every(isUsable) ? all : all.filter(isUsable);
-    const holds = holdsOf(market, job, nowS);
-    const tokensLeft = Math.max(1, tokensLeftOf(job));
-    const { aloneS, promisedTokens } = this.#meter.of(job);
-    const trainedS = job.progress.step === 0 ? 0 : aloneS;
-    const assumedShare = placeable?.handsOver === false ? RL_SPEED_SHARE : 1;
-    // The round in progress counts too: it can be most of the first hour.
-    const trainedTokens = (plan!.tokens * (job.progress.trainedStep ?? job.progress.step)) / Math.max(1, plan!.steps);
-    const speedShare = trainedS < MEASURED_AFTER_S ? assumedShare : trainedTokens / promisedTokens;
-    // The offer of a version 0.3.0 provider lacks `emissions`, and its island would lose its round in a move.
-    const isOlder = (provider: string): boolean => {
-      const offer = market.offers.get(provider);
-      return offer !== undefined && offer.terms.emissions === undefined;
+      fleet: this.#fleet,
+      health: this.health,
+      meter: this.#meter,
+      bases: this.#bases,
+      placements: this.#placements,
+      deniedSinceS: this.#deniedSinceS,
     };
-    const watts = fits.reduce((sum, { machine }) => sum + machine.watts, 0) / Math.max(1, fits.length);
-    const { handsOver } = sharingOf(job);
-    const minIslands = typeof plan!.placeable === 'object' ? plan!.placeable.minIslands : 1;
-    // The stored placement is up to one decision behind.
-    const { pausedOn } = this.placementOf(id) ?? job.placement ?? {};
-    const loadWh = (watts * LOAD_S) / HOUR_S;
-    const queued = {
-      id,
-      fits,
-      holds,
-      suspects: health.suspects,
-      finishByS: job.hasDeadline ? limits.finishByS(job) : nowS,
-      // A job that is slower than the offers promised counts as a longer one.
-      tokensLeft: tokensLeft / Math.max(0.01, speedShare),
-      uncertainty: uncertaintyOf(trainedS),
-      deadlineS: placeable === undefined ? null : job.deadlineS,
-      // A learner keeps its machine, and so its state, while its rollout island is replaced.
-      minIslands: placeable?.minIslands ?? (holds.length > 0 ? 1 : minIslands),
-      maxIslands: isDone(job) ? holds.length : Math.min(MAX_ISLANDS, placeable?.maxIslands ?? plan!.order.islands),
-      mayMove: handsOver && !isDone(job) && (placeable === undefined || !providersOf(job).some(isOlder)),
-      criticalIslands: criticalIslandsOf(job),
-      maxMicroPerToken: priceLimitOf(market, job, fits),
-      cached: this.#bases.get(baseOf(job)) ?? new Set(),
-      downloadWh: networkWh(placeable?.baseBytes ?? 0),
-      handOverWh: networkWh(placeable?.handOverBytes ?? 0) + loadWh,
-      // A pause uploads one update, which is a quarter of a long run's hand-over.
-      resumeWh: placeable?.handsOver ? networkWh(placeable.handOverBytes / 4) + loadWh : undefined,
-      pausedOn,
-      isStateAsleep: pausedOn !== undefined && this.#fleet.sleepsUntilS(market, pausedOn, nowS) !== undefined,
-      deniedSinceS: this.#deniedSinceS.get(id) ?? null,
-    };
-    return { job, fits: all, queued, health };
-  }
-
-  #noteBase(base: string, provider: string): void {
-    const providers = this.#bases.get(base) ?? new Set<string>();
-    this.#bases.delete(base);
-    this.#bases.set(base, providers.add(provider));
-    if (this.#bases.size > MAX_BASES) this.#bases.delete(this.#bases.keys().next().value!);
   }
 }
-
-const baseOf = ({ plan }: JobRecord): string => `${plan!.base} ${plan!.parameters}`;
 
 const BUSY: Decision = { islands: [], reason: 'busy', isDenied: false };
 const NOT_ORDERING = waiting('not-ordering', 'The job needs no machine now.');

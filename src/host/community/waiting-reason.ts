@@ -1,4 +1,5 @@
-import { affordable, type QueuedJob } from '../../energy/queue/place-jobs.ts';
+import { affordable } from '../../energy/queue/claims.ts';
+import type { QueuedJob } from '../../energy/queue/place-jobs.ts';
 import { describeOpening } from '../../market/core/matching/next-opening.ts';
 import { screenAll, screeningSentences } from '../../market/core/matching/screen.ts';
 import type { Market } from '../../market/core/model/state.ts';

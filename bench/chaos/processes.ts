@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { readJson } from '../../src/util/files.ts';
+import { readStoredSummary } from '../../src/run-folder/summary-file.ts';
 import { CuttableProxy } from './cuttable-proxy.ts';
 import type { TimedRecord } from './uptime.ts';
 
@@ -214,7 +214,7 @@ export class Processes {
         return this.#done.resolve(line.summary);
       case 'error': {
         // A coordinator killed at the very end may have written its summary without printing the result.
-        const summary = readJson<Summary>(path.join(this.runFolder, 'summary.json'));
+        const summary = readStoredSummary(this.runFolder);
         if (summary?.status === 'finished') return this.#done.resolve(summary);
         return this.#done.reject(new Error(`${line.code}: ${line.what}`));
       }

@@ -2,12 +2,14 @@ import { globSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, wr
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { z } from 'zod';
 import { savedLogin } from '../../src/client/login.ts';
 import { normalizeFile } from '../../src/data/text/normalize-file.ts';
 import { RecordIndex } from '../../src/data/text/record-index.ts';
 import type { TextFile } from '../../src/data/text/text-file.ts';
 import { tokenizePassages } from '../../src/data/text/tokenized-text.ts';
 import { gridOperatorSchema } from '../../src/energy/site/grid-operator-schema.ts';
+import { Feed } from '../../src/energy/sources/feed.ts';
 import { GridOperator } from '../../src/energy/sources/grid-operator.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { readPlacement } from '../../src/host/new-run/placement-file.ts';
@@ -94,6 +96,12 @@ describe.each(RECORDS)('%s', (name, read, unusable) => {
 
 type Say = (notice: string) => void;
 const ONE_GPU = { ...thisSystem, run: async () => '0, 100, 350, 350' };
+const PRICES = {
+  name: 'prices',
+  about: 'a',
+  ask: async () => [],
+  parse: (answer: unknown) => z.array(z.number()).parse(answer),
+};
 const OPERATOR = {
   kind: 'openadr-3',
   baseUrl: 'https://vtn.example.org',
@@ -117,6 +125,11 @@ const REPLACEABLE: readonly (readonly [string, (folder: string, say: Say) => unk
   ['energy/battery.json', readBatteryAccount, []],
   ['energy/open.json', (folder, say) => new EnergyLogFile(folder, undefined, say), { account: null, record: {} }],
   ['energy/runs/a-b.json', (folder, say) => new EnergyLogFile(folder, undefined, say).begin('a', 'b', 0), {}],
+  [
+    'prices.json',
+    (cacheFolder, say) => new Feed(PRICES, { cacheFolder, say, env: {}, nowMs: Date.now, random: Math.random }),
+    { about: 'a', kept: { fromMs: 0, toMs: 1, fetchedMs: 0, answer: 'no list' } },
+  ],
   [
     'grid-operator.json',
     (cacheFolder, say) =>

@@ -183,8 +183,10 @@ const isAwaitingTenant = ({ isIslandRunning, isPaused, mode }: HomeOverview, fol
 async function showProvider(context: CommandContext): Promise<number> {
   const folder = siteFolder(context.environment);
   const onPage = (await askPage(folder))?.overview ?? undefined;
-  const shown = readSiteStatus(folder);
+  const shown = readSiteStatus(folder, tell);
   const siteFile = path.join(folder, 'site.yaml');
+  // A damaged override pauses training, which the status alone would not explain.
+  if (shown !== undefined) readOverride(folder, tell);
   const usedFile = shown?.siteFile ?? siteFile;
   const site = orUndefined(() => readSiteFile(usedFile));
   // The page describes only its own site file, and `join --site` may have named another.

@@ -1,9 +1,10 @@
-import { existsSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
+import { orUndefined } from '../../util/attempt.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writeFileAtomic } from '../../util/files.ts';
+import { bytesOf, writeFileAtomic } from '../../util/files.ts';
+import { readRebuildable, withoutRepeats } from '../../util/json-file.ts';
 import { MAX_RESPONSE_BYTES, NoAnswer } from './fetch-json.ts';
 
 export interface SourceDeps {
@@ -64,6 +65,7 @@ const SKEW_MS = 60_000;
 export class Feed<T> {
   readonly #options: FeedOptions<T>;
   readonly #deps: SourceDeps;
+  readonly #sayOnce: SourceDeps['say'];
   #cached: Cached | undefined;
   #failures = 0;
   #retryAtMs = 0;
@@ -74,6 +76,7 @@ export class Feed<T> {
   constructor(options: FeedOptions<T>, deps: SourceDeps) {
     this.#options = options;
     this.#deps = deps;
+    this.#sayOnce = withoutRepeats(deps.say);
     this.#load();
   }
 
@@ -145,10 +148,11 @@ export class Feed<T> {
 
   #load(): void {
     const file = this.#file;
-    if (file === undefined || !existsSync(file)) return;
+    if (file === undefined || (orUndefined(() => bytesOf(file)) ?? 0) > 2 * MAX_RESPONSE_BYTES) return;
+    const cached = readRebuildable(file, feedFileSchema, this.#sayOnce, 'Its data are fetched again.');
+    if (cached === undefined) return;
+    const { about, kept, peace } = cached;
     try {
-      if (statSync(file).size > 2 * MAX_RESPONSE_BYTES) return;
-      const { about, kept, peace } = feedFileSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
       if (about !== this.#options.about) return;
       if (peace !== undefined) {
         this.#error = new NoAnswer('HELIO-6201', peace.what, peace.remedy);
@@ -157,7 +161,7 @@ export class Feed<T> {
       if (kept !== undefined) this.#options.parse(kept.answer);
       if (kept !== undefined && kept.fetchedMs >= (this.#cached?.fetchedMs ?? kept.fetchedMs)) this.#cached = kept;
     } catch {
-      // Ignore a corrupt cache file; the data is fetched again.
+      this.#sayOnce(`${file} is damaged: its response has the wrong form. Its data are fetched again.`);
     }
   }
 

@@ -1,5 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
+import { SERVE_DEFAULTS } from '../../src/api/serve.ts';
+import { storedJobOf } from '../../src/config/run-file.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { type Figure, publish } from '../common/figures.ts';
@@ -10,8 +12,8 @@ import { uptimeMs } from './uptime.ts';
 
 /**
  * `npm run chaos -- [--minutes N] [--seed S] [--json FILE] [--only PART]`: kills, suspends and disconnects real
- * processes during training. There are eleven runs; N is the duration of an undisturbed one. Exits with status 1 if a
- * merge was lost or duplicated.
+ * processes during training with the default settings. There are ten runs; N is the duration of an undisturbed one.
+ * Exits with status 1 if a merge was lost or duplicated.
  */
 const { values } = parseArgs({
   options: {
@@ -25,30 +27,6 @@ const MINUTES = Number(values.minutes);
 const SEED = Number(values.seed);
 const ISLANDS = 4;
 const BYZANTINE = `island-${ISLANDS + 1}`;
-const FRAGMENTS = 2;
-const DECOUPLED = {
-  strategy: 'decoupled',
-  innerSteps: 10,
-  fragments: FRAGMENTS,
-  overlapSteps: 4,
-  // An island that has used up its overlap steps waits for the coordinator to return, so islands do not drift apart.
-  graceS: 5,
-  rate: 0.9,
-  momentum: 0.3,
-  upCodec: 'int4',
-  downCodec: 'int4',
-};
-/** Settings for goodput: steps trained during a merge are kept, and rounds are long relative to a merge. */
-const HIGH_GOODPUT = { ...DECOUPLED, innerSteps: 20, overlapSteps: 10, carryOver: true };
-const ROUNDS = {
-  ...HIGH_GOODPUT,
-  strategy: 'diloco',
-  quorum: 'all',
-  fragments: 1,
-  overlapSteps: 0,
-  carryOver: false,
-  graceS: 600,
-};
 /** Mean time between faults; shorter in short runs so that some occur. */
 const EVERY_MS = Math.min(15_000, MINUTES * 12_000);
 
@@ -61,7 +39,10 @@ const MAX_BYTES = 1_500e6;
 
 type Disturb = (processes: Processes, random: ReturnType<typeof seededRandom>) => Promise<void>;
 
-/** Periodically kills, suspends or disconnects a random island. The faults take turns, so a short run has all. */
+/**
+ * Periodically kills, suspends or disconnects a random island. The faults take turns, so a short run has all. Every
+ * second suspension outlasts the heartbeat timeout.
+ */
 const islands: Disturb = async (processes, random) => {
   let faults = 0;
   while (!processes.over) {
@@ -69,7 +50,7 @@ const islands: Disturb = async (processes, random) => {
     const alive = processes.members;
     if (alive.length === 0 || processes.over) continue;
     const name = alive[random.integer(alive.length)]!;
-    const awayMs = 1_000 + random.integer(5_000);
+    const awayMs = 1_000 + random.integer(5_000) + (faults % 6 === 1 ? 1000 * SERVE_DEFAULTS.lease : 0);
     const kind = ['kill', 'pause', 'cut'][faults++ % 3];
     console.error(`  ${kind} ${name} for ${(awayMs / 1000).toFixed(1)} s`);
     if (kind === 'kill') void processes.killIsland(name, awayMs);
@@ -142,16 +123,20 @@ interface Outcome {
   readonly seconds: number;
 }
 
-async function runScenario(name: string, setup: Partial<Setup>, disturb?: Disturb): Promise<Outcome> {
+/** `steps` is the share of each of the four honest islands. */
+async function runScenario(
+  name: string,
+  { steps, ...setup }: Partial<Setup> & { readonly steps: number },
+  disturb?: Disturb,
+): Promise<Outcome> {
   console.error(`${name} …`);
-  const whole = { name, islands: ISLANDS, steps: 100, outer: DECOUPLED, leaseS: 4, ...setup };
-  const processes = new Processes(whole);
+  const processes = new Processes({ name, islands: ISLANDS, totalSteps: ISLANDS * steps, ...setup });
   const startMs = performance.now();
   const running = processes.run();
   if (disturb !== undefined) void disturb(processes, seededRandom(SEED));
   const summary = await running;
   const seconds = (performance.now() - startMs) / 1000;
-  const books = await auditMerges(processes.runFolder, Number(whole.outer.fragments));
+  const books = await auditMerges(processes.runFolder, storedJobOf(processes.runFolder).outer.fragments);
   console.error(
     `  ${seconds.toFixed(0)} s, loss ${summary.validationLoss.after?.toFixed(4)}, ${books.merges} merges, ${books.wrongVersions} lost or duplicated, ${books.doubledRounds} rounds merged twice`,
   );
@@ -190,7 +175,7 @@ let wrong = 0;
 
 console.error(`seed ${SEED}; target duration of an undisturbed run: ${MINUTES} min`);
 const pace = await runScenario('pace', { steps: 150 });
-const training = pace.summary.islandDetails.reduce((max, island) => Math.max(max, island.computeS), 0) / 150;
+const training = pace.summary.islandDetails.reduce((sum, island) => sum + island.computeS, 0) / (ISLANDS * 150);
 const steps = Math.max(60, Math.round((60 * MINUTES) / training));
 console.error(`${(1000 * training).toFixed(0)} ms per step: ${steps} steps`);
 
@@ -212,9 +197,9 @@ function report(id: string, outcome: Outcome, baseline: Outcome): void {
   wrong += lost;
   const gap = summary.validationLoss.after! / baseline.summary.validationLoss.after! - 1;
   figure(`${id}.lost-or-doubled`, lost, 'merges', lost === 0, '0', `of ${books.merges}`);
-  const isShort = summary.steps < baseline.summary.steps;
+  const { isShort, steps, plannedSteps } = summary.work!;
   const loss = `loss ${summary.validationLoss.after!.toFixed(4)}`;
-  const short = `${loss}; not comparable: the run completed only ${summary.steps} of ${baseline.summary.steps} steps`;
+  const short = `${loss}; not comparable: the run completed only ${steps} of ${plannedSteps} steps`;
   figure(`${id}.loss-gap`, 100 * gap, '%', isShort ? null : gap <= 0.01, '≤ 1 %', isShort ? short : loss);
   const times = processes.recoveriesMs.toSorted((a, b) => a - b);
   if (times.length === 0) return;
@@ -238,7 +223,7 @@ async function hostile(database: Database): Promise<void> {
     await coordinatorAfterMerge(Math.max(10_000, EVERY_MS))(processes, random);
   };
   try {
-    const setup = { steps: hostileSteps, islands: ISLANDS + 1, liars: 1, store: database.url, leaseS: 8 };
+    const setup = { steps: hostileSteps, islands: ISLANDS + 1, liars: 1, store: database.url };
     const outcome = await runScenario('hostile', setup, everything);
     const minutes = outcome.seconds / 60;
     report('hostile', outcome, undisturbed);
@@ -304,13 +289,10 @@ if (wanted('hostile')) {
   else await hostile(database);
 }
 if (wanted('goodput')) {
-  const decoupled = await runScenario('decoupled', { steps, outer: HIGH_GOODPUT, leaseS: 4 }, failures);
-  const rounds = await runScenario('rounds', { steps, outer: ROUNDS, leaseS: 4 }, failures);
-  const [undisturbed, withFailures, inRounds] = [baseline, decoupled, rounds].map((outcome) => goodput(outcome));
-  figure('goodput.undisturbed', 100 * undisturbed!.share, '% of uptime', null, null, undisturbed!.note);
-  const { share, note } = withFailures!;
-  figure('goodput.decoupled', 100 * share, '% of uptime', share >= 0.95, '≥ 95 %', note);
-  figure('goodput.rounds', 100 * inRounds!.share, '% of uptime', null, null, inRounds!.note);
+  const undisturbed = goodput(baseline);
+  figure('goodput.undisturbed', 100 * undisturbed.share, '% of uptime', null, null, undisturbed.note);
+  const { share, note } = goodput(await runScenario('failures', { steps }, failures));
+  figure('goodput.failures', 100 * share, '% of uptime', share >= 0.95, '≥ 95 %', note);
 }
 
 publish('chaos', startedAt, figures, values.json);

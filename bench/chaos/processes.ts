@@ -14,20 +14,13 @@ import type { TimedRecord } from './uptime.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const MAIN = path.join(ROOT, 'src/cli/main.ts');
-/**
- * Reconnect timeout. Repeated kills can keep the coordinator down for minutes on a busy machine, and islands must
- * outlast that.
- */
-const RECONNECT_TIMEOUT_S = '1200';
 const BYZANTINE_ISLAND = path.join(import.meta.dirname, 'liar.ts');
 
 export interface Setup {
   readonly name: string;
   readonly islands: number;
-  readonly steps: number;
-  readonly outer: Readonly<Record<string, unknown>>;
-  /** Heartbeat timeout after which an island is considered gone. */
-  readonly leaseS: number;
+  /** The steps of all islands together, so that the others make up for one that fails. */
+  readonly totalSteps: number;
   /** Number of Byzantine islands; the last islands take this role. */
   readonly liars?: number;
   /** A postgres:// URL to use instead of SQLite. */
@@ -61,20 +54,16 @@ export class Processes {
 
   constructor(setup: Setup) {
     this.#setup = setup;
-    const { name, islands, steps, outer } = setup;
+    const { name, islands, totalSteps } = setup;
+    // Only the size of the job is set. Training, merges, validation, checkpoints and timeouts have their defaults.
     const run = {
       name,
       data: path.join(ROOT, 'data/austen/*.txt'),
-      model: { layers: 2, width: 64, heads: 4 },
+      model: { layers: 2, hiddenSize: 64, heads: 4 },
       tokenizer: { vocabularySize: 512 },
-      inner: { rate: 0.04 },
-      context: 64,
-      batch: 8,
+      sequenceLength: 64,
       islands,
-      outer,
-      stop: { steps },
-      evaluation: { tokens: 65_536, everyMerges: 1_000_000 },
-      checkpoints: { everyMerges: 20 },
+      stop: { totalSteps },
     };
     writeFileSync(path.join(this.folder, 'run.yaml'), JSON.stringify(run));
   }
@@ -175,8 +164,8 @@ export class Processes {
   }
 
   #startServe(args: readonly string[]): void {
-    const { leaseS, store } = this.#setup;
-    const more = ['--jsonl', '--heartbeat-timeout', String(leaseS), ...(store === undefined ? [] : ['--store', store])];
+    const { store } = this.#setup;
+    const more = ['--jsonl', '--no-lan', ...(store === undefined ? [] : ['--store', store])];
     const serve = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', MAIN, 'serve', ...args, ...more], {
       cwd: this.folder,
       stdio: ['ignore', 'pipe', 'inherit'],
@@ -243,9 +232,7 @@ export class Processes {
     mkdirSync(state, { recursive: true });
     const log = openSync(path.join(state, 'island.log'), 'a');
     const args = [link.href, '--name', name, '--state', state];
-    const program = lies
-      ? [BYZANTINE_ISLAND, ...args]
-      : [MAIN, 'join', ...args, '--threads', '1', '--reconnect-timeout', RECONNECT_TIMEOUT_S];
+    const program = lies ? [BYZANTINE_ISLAND, ...args] : [MAIN, 'join', ...args, '--threads', '1'];
     const child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', ...program], {
       cwd: this.folder,
       stdio: ['ignore', 'ignore', log],

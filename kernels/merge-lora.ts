@@ -1,5 +1,5 @@
 /**
- * Adds a low-rank update to bfloat16 weights, in place. The caller lays out the memory from `FREE` on
+ * Adds a low-rank update to bfloat16 or float32 weights, in place. The caller lays out the memory from `FREE` on
  * (src/ml/models/merge-half.ts).
  */
 
@@ -22,14 +22,30 @@ function widened(at: usize): v128 {
   return i32x4.shl(v128.load16x4_u(at), 16);
 }
 
+// @ts-ignore: decorator
+@inline
+function loaded<T>(tile: usize, vector: usize): v128 {
+  return sizeof<T>() == 2 ? widened(tile + 8 * vector) : v128.load(tile + 16 * vector);
+}
+
+// @ts-ignore: decorator
+@inline
+function storePair<T>(tile: usize, vector: usize, first: v128, second: v128): void {
+  if (sizeof<T>() == 2) v128.store(tile + 8 * vector, i16x8.narrow_i32x4_u(rounded(first), rounded(second)));
+  else {
+    v128.store(tile + 16 * vector, first);
+    v128.store(tile + 16 * vector, second, 16);
+  }
+}
+
 /**
  * weights += b · a, summed in float32.
  *
- * @param weights bfloat16 [rows, columns], where columns is a multiple of TILE
+ * @param weights [rows, columns] of bfloat16 if T is u16, and otherwise of float32. Columns is a multiple of TILE.
  * @param a float32 [rank, columns], with `aStride` bytes from one row to the next
  * @param b float32 [rows, rank]
  */
-export function addUpdate(
+function add<T>(
   weights: usize,
   a: usize,
   aStride: usize,
@@ -41,15 +57,15 @@ export function addUpdate(
   // A tile of `a` stays in the first-level cache for all rows.
   for (let column: usize = 0; column < columns; column += TILE) {
     for (let row: usize = 0; row < rows; row++) {
-      const w = weights + 2 * (row * columns + column);
-      let s0 = widened(w);
-      let s1 = widened(w + 8);
-      let s2 = widened(w + 16);
-      let s3 = widened(w + 24);
-      let s4 = widened(w + 32);
-      let s5 = widened(w + 40);
-      let s6 = widened(w + 48);
-      let s7 = widened(w + 56);
+      const w = weights + sizeof<T>() * (row * columns + column);
+      let s0 = loaded<T>(w, 0);
+      let s1 = loaded<T>(w, 1);
+      let s2 = loaded<T>(w, 2);
+      let s3 = loaded<T>(w, 3);
+      let s4 = loaded<T>(w, 4);
+      let s5 = loaded<T>(w, 5);
+      let s6 = loaded<T>(w, 6);
+      let s7 = loaded<T>(w, 7);
       let at = a + 4 * column;
       for (let r: usize = 0; r < rank; r++, at += aStride) {
         const factor = v128.load32_splat(b + 4 * (row * rank + r));
@@ -62,10 +78,18 @@ export function addUpdate(
         s6 = f32x4.add(s6, f32x4.mul(factor, v128.load(at, 96)));
         s7 = f32x4.add(s7, f32x4.mul(factor, v128.load(at, 112)));
       }
-      v128.store(w, i16x8.narrow_i32x4_u(rounded(s0), rounded(s1)));
-      v128.store(w, i16x8.narrow_i32x4_u(rounded(s2), rounded(s3)), 16);
-      v128.store(w, i16x8.narrow_i32x4_u(rounded(s4), rounded(s5)), 32);
-      v128.store(w, i16x8.narrow_i32x4_u(rounded(s6), rounded(s7)), 48);
+      storePair<T>(w, 0, s0, s1);
+      storePair<T>(w, 2, s2, s3);
+      storePair<T>(w, 4, s4, s5);
+      storePair<T>(w, 6, s6, s7);
     }
   }
+}
+
+export function addToBfloat16(w: usize, a: usize, aStride: usize, b: usize, rows: usize, columns: usize, rank: usize): void {
+  add<u16>(w, a, aStride, b, rows, columns, rank);
+}
+
+export function addToFloat32(w: usize, a: usize, aStride: usize, b: usize, rows: usize, columns: usize, rank: usize): void {
+  add<f32>(w, a, aStride, b, rows, columns, rank);
 }

@@ -3,11 +3,13 @@ import type { Node, Value } from '../engine/ir/ir.ts';
 import { inputsOf, reachable } from '../engine/onnx.ts';
 import { type Feeds, floatTensor, type Runtime, type Tensor } from '../engine/session.ts';
 import { elementsOf, type ParameterArrays } from '../tensor/parameters.ts';
+import { readRow } from '../tensor/table-rows.ts';
 import { copyTensor, sourceOf } from '../tensor/tensor-source.ts';
 
 /**
  * Runs a forward pass in float32 with only a few layers in memory. The graph is cut into stages; each stage's weights
- * are read once for a group of inputs, whose activations wait between stages.
+ * are read once for a group of inputs, whose activations wait between stages. Of an embedding table, only the rows of
+ * the inputs are read: that of an 8 B model has 2.5 GB.
  */
 
 export interface StagedOptions {
@@ -27,7 +29,14 @@ export async function* runInStages(
   { runtime, threads, maxBytes = MAX_BYTES }: StagedOptions,
 ): AsyncGenerator<Feeds> {
   const isWeight = new Set(graph.inputs.filter(({ name }) => parameters.has(name)));
-  const stages = stagesOf(graph, isWeight, maxBytes);
+  const nodes = reachable(graph);
+  const lookups = nodes.filter((node) => isLookup(node, graph, isWeight));
+  const stages = stagesOf(
+    graph,
+    nodes.filter((node) => !lookups.includes(node)),
+    isWeight,
+    maxBytes,
+  );
   // One buffer serves all stages, so the peak does not depend on garbage collection.
   const buffer = new Float32Array(Math.max(...stages.map(({ weights }) => bytesOf(weights))) / 4);
   const groupSize = Math.max(1, Math.floor(maxBytes / Math.max(...stages.map(({ live }) => bytesOf(live)))));
@@ -38,7 +47,10 @@ export async function* runInStages(
       const session = await runtime.compile(stage.graph, 'forward stage', { threads });
       try {
         for (const [i, given] of group.entries()) {
-          const known = { ...given, ...waiting[i], ...weights };
+          const rows = lookups.flatMap((node) =>
+            stage.graph.inputs.includes(node.outputs[0]!) ? [lookUp(node, parameters, given)] : [],
+          );
+          const known = { ...given, ...Object.fromEntries(rows), ...waiting[i], ...weights };
           waiting[i] = pick({ ...known, ...(await session.run(pick(known, stage.graph.inputs))) }, stage.live);
         }
       } finally {
@@ -50,6 +62,35 @@ export async function* runInStages(
   }
 }
 
+/** Whether the node selects rows of a weight by one of the graph's inputs. */
+const isLookup = (
+  { op, inputs: [table, ids], attributes }: Node,
+  graph: Graph,
+  isWeight: ReadonlySet<Value>,
+): boolean =>
+  op === 'Gather' &&
+  (attributes.axis ?? 0) === 0 &&
+  isWeight.has(table!) &&
+  table!.shape.length === 2 &&
+  graph.inputs.includes(ids!);
+
+function lookUp(
+  { inputs: [table, ids], outputs: [rows] }: Node,
+  parameters: ParameterArrays,
+  given: Feeds,
+): [string, Tensor] {
+  const source = sourceOf(parameters, table!.name, table!.shape);
+  const [count, width] = table!.shape as readonly [number, number];
+  const { data, dims } = given[ids!.name]!;
+  const found = new Float32Array(data.length * width);
+  for (let i = 0; i < data.length; i++) {
+    const id = Number(data[i]);
+    if (!(id >= 0 && id < count)) throw new RangeError(`${table!.name} has no row ${id}`);
+    found.set(readRow(source, id), i * width);
+  }
+  return [rows!.name, floatTensor(found, [...dims, width])];
+}
+
 interface Stage {
   readonly graph: Graph;
   readonly weights: readonly Value[];
@@ -57,8 +98,13 @@ interface Stage {
   readonly live: readonly Value[];
 }
 
-function stagesOf(whole: Graph, isWeight: ReadonlySet<Value>, maxBytes: number): readonly Stage[] {
-  const runs = cutNodes(reachable(whole), isWeight, maxBytes);
+function stagesOf(
+  whole: Graph,
+  computed: readonly Node[],
+  isWeight: ReadonlySet<Value>,
+  maxBytes: number,
+): readonly Stage[] {
+  const runs = cutNodes(computed, isWeight, maxBytes);
   const reads = runs.map((nodes) => new Set(nodes.flatMap(inputsOf)));
   const constants = new Set(whole.constants.map(({ value }) => value));
   let live: readonly Value[] = [];

@@ -16,15 +16,25 @@ type MergeRows = (first: number, last: number) => Uint16Array<ArrayBuffer>;
 
 /** Like `withUpdate`, but a 16-bit `weight` keeps its type. */
 export function withRoundedUpdate(weight: TensorSource, outFirst: boolean, update: LowRankUpdate): TensorSource {
-  const exact = withUpdate(weight, outFirst, update);
   const { half, shape } = weight;
-  if (half === undefined) return exact;
   const columns = shape[1]!;
+  const suitsKernel = outFirst && columns % TILE === 0;
+  const sumRows = (first: number, last: number): Float32Array => {
+    const { buffer, byteOffset, byteLength } = weight.read(first * columns, last * columns);
+    const bytes = new Uint8Array(buffer, byteOffset, byteLength);
+    return new Float32Array(mergeInKernel('addToFloat32', bytes, update, first, last));
+  };
+  // A dequantized base is float32.
+  const exact = suitsKernel ? byRows(shape, sumRows) : withUpdate(weight, outFirst, update);
+  if (half === undefined) return exact;
   const [round, widen] =
     half.type === 'BF16' ? [float32ToBfloat16, bfloat16ToFloat32] : [float32ToFloat16, float16ToFloat32];
   const mergeRows: MergeRows =
-    half.type === 'BF16' && outFirst && columns % TILE === 0
-      ? (first, last) => mergeInKernel(half.read(2 * first * columns, 2 * last * columns), update, first, last)
+    half.type === 'BF16' && suitsKernel
+      ? (first, last) =>
+          new Uint16Array(
+            mergeInKernel('addToBfloat16', half.read(2 * first * columns, 2 * last * columns), update, first, last),
+          )
       : (first, last) => round(exact.read(first * columns, last * columns));
   const read = (begin: number, end: number): Uint8Array => {
     const first = Math.floor(begin / (2 * columns));
@@ -34,20 +44,32 @@ export function withRoundedUpdate(weight: TensorSource, outFirst: boolean, updat
   return { ...byRows(shape, (first, last) => widen(mergeRows(first, last))), half: { ...half, read } };
 }
 
+type AddUpdate = (
+  w: number,
+  a: number,
+  aStride: number,
+  b: number,
+  rows: number,
+  columns: number,
+  rank: number,
+) => void;
+
 interface Kernel {
   readonly memory: { readonly buffer: ArrayBuffer; grow(pages: number): number };
   readonly FREE: { readonly value: number };
-  addUpdate(w: number, a: number, aStride: number, b: number, rows: number, columns: number, rank: number): void;
+  readonly addToBfloat16: AddUpdate;
+  readonly addToFloat32: AddUpdate;
 }
 let kernel: Kernel | undefined;
 
-/** @param weights rows [first, last) of a bfloat16 matrix [out, in] */
+/** @param weights rows [first, last) of a matrix [out, in] @returns the sums, in the same type */
 function mergeInKernel(
+  add: 'addToBfloat16' | 'addToFloat32',
   weights: Uint8Array,
   update: LowRankUpdate,
   first: number,
   last: number,
-): Uint16Array<ArrayBuffer> {
+): ArrayBuffer {
   kernel ??= loadWasm(KERNELS_BASE64).exports as unknown as Kernel;
   const [rank, rows, columns] = [rankOf(update), last - first, update.a.shape[1]!];
   // Widths are often powers of two. Without padding, all rows of A would compete for the same cache sets.
@@ -63,6 +85,6 @@ function mergeInKernel(
     new Float32Array(buffer, aAt + 4 * r * stride).set(a.subarray(r * columns, (r + 1) * columns));
   new Float32Array(buffer, bAt).set(update.b.read(first * rank, last * rank).map((value) => value * update.scale));
   new Uint8Array(buffer, weightsAt).set(weights);
-  kernel.addUpdate(weightsAt, aAt, 4 * stride, bAt, rows, columns, rank);
-  return new Uint16Array(buffer, weightsAt, rows * columns).slice();
+  kernel[add](weightsAt, aAt, 4 * stride, bAt, rows, columns, rank);
+  return buffer.slice(weightsAt, bAt);
 }

@@ -1,5 +1,8 @@
 /** Quantizes the rows of a frozen matrix to the same bits as the PyTorch engine (`frozen.py` and `nf4.py`). */
 
+import { loadWasm } from '../../util/wasm.ts';
+import { KERNELS_BASE64 } from './nf4-wasm.ts';
+
 export type RowFormat = 'int8' | 'nf4';
 
 export interface QuantizedRows {
@@ -36,14 +39,38 @@ export const quantizeRows = (format: RowFormat, values: Float32Array, columns: n
 
 /** Replaces whole rows by their dequantized values. */
 export function roundRows(format: RowFormat, values: Float32Array, columns: number): void {
-  const { codes, scales } = quantizeRows(format, values, columns);
-  const width = 2 * rowSizes(format, columns).codes;
-  for (let row = 0, i = 0; i < values.length; row++) {
-    if (format === 'int8') for (const end = i + columns; i < end; i++) values[i] = codes[i]! * scales[row]!;
-    else
-      for (let at = row * width, end = i + columns; i < end; i++, at++)
-        values[i] = NF4_LEVELS[(codes[at >> 1]! >> (at & 1 ? 0 : 4)) & 15]! * scales[(at / NF4_BLOCK) | 0]!;
+  if (format === 'nf4') return roundNf4(values, columns);
+  const { codes, scales } = quantizeInt8(values, columns);
+  for (let row = 0, i = 0; i < values.length; row++)
+    for (const end = i + columns; i < end; i++) values[i] = codes[i]! * scales[row]!;
+}
+
+interface Kernel {
+  readonly memory: { readonly buffer: ArrayBuffer };
+  readonly FREE: { readonly value: number };
+  roundBlocks(levels: number, begin: number, end: number): void;
+}
+let kernel: Kernel | undefined;
+/** Whole blocks that fit in the kernel's initial memory. */
+const KERNEL_VALUES = 2 ** 14;
+
+function roundNf4(values: Float32Array, columns: number): void {
+  kernel ??= loadWasm(KERNELS_BASE64).exports as unknown as Kernel;
+  const levelsAt = kernel.FREE.value;
+  const memory = new Float32Array(kernel.memory.buffer, levelsAt);
+  memory.set([...NF4_LEVELS, ...NF4_MIDPOINTS]);
+  const first = 2 * NF4_LEVELS.length;
+  const blocks = padded(values, columns);
+  for (let begin = 0; begin < blocks.length; begin += KERNEL_VALUES) {
+    const piece = blocks.subarray(begin, begin + KERNEL_VALUES);
+    memory.set(piece, first);
+    kernel.roundBlocks(levelsAt, levelsAt + 4 * first, levelsAt + 4 * (first + piece.length));
+    piece.set(memory.subarray(first, first + piece.length));
   }
+  if (blocks === values) return;
+  const width = 2 * rowSizes('nf4', columns).codes;
+  for (let row = 0; row * columns < values.length; row++)
+    values.set(blocks.subarray(row * width, row * width + columns), row * columns);
 }
 
 /** The largest magnitude in each group of `size` values. Comparing their bits is faster, and keeps a NaN. */

@@ -2,9 +2,11 @@ import { describe, expect, it } from 'vitest';
 import { evaluateInStages } from '../../../deprecated/inference.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import type { Runtime } from '../../../src/ml/engine/session.ts';
+import { logLikelihoods } from '../../../src/ml/inference/likelihood.ts';
 import { loadWeights } from '../../../src/ml/models/hugging-face.ts';
-import { type LanguageConfig, withContext } from '../../../src/ml/models/model.ts';
+import { type LanguageConfig, parametersOf, withContext } from '../../../src/ml/models/model.ts';
 import { elementsOf } from '../../../src/ml/tensor/parameters.ts';
+import { inMemory, LazyArrays } from '../../../src/ml/tensor/tensor-source.ts';
 import { expectedOf, folderOf } from '../models/bases.ts';
 
 describe.each(['llama-tied-mqa', 'qwen3-biases', 'gpt2'])('evaluating %s in stages', (name) => {
@@ -37,4 +39,26 @@ describe.each(['llama-tied-mqa', 'qwen3-biases', 'gpt2'])('evaluating %s in stag
     // A matrix and its bias are never separated.
     expect(Math.max(...stageBytes)).toBeLessThanOrEqual(Math.max(maxBytes, 1.5 * Math.max(...sizes)));
   });
+});
+
+it('gives no stage the embedding table, and gives the likelihood of the resident model', async () => {
+  const { model, parameters } = loadWeights(folderOf('qwen3-biases'));
+  const { tokens, targets } = expectedOf('qwen3-biases');
+  const inputs: string[] = [];
+  const runtime: Runtime = {
+    ...nodeRuntime(),
+    compile(graph, ...rest) {
+      inputs.push(...graph.inputs.map(({ name }) => name));
+      return nodeRuntime().compile(graph, ...rest);
+    },
+  };
+  const sources = parametersOf(model).map(({ name, shape }) => [name, inMemory(shape, parameters.get(name)!)] as const);
+  const loaded = { runtime, threads: 1, model: model as LanguageConfig };
+  const sequences = [Uint32Array.from([...tokens, targets.at(-1)!])];
+  const [staged] = await logLikelihoods({ ...loaded, parameters: new LazyArrays(new Map(sources)) }, sequences);
+  expect(inputs).toContain('model.norm.weight');
+  expect(inputs).not.toContain('model.embed_tokens.weight');
+  const [resident] = await logLikelihoods({ ...loaded, parameters: new Map(parameters) }, sequences);
+  expect(inputs).toContain('model.embed_tokens.weight');
+  expect(staged).toBeCloseTo(resident!, 4);
 });

@@ -44,6 +44,7 @@ it.each([
   ['BF16', true, 40],
   ['BF16', false, 96],
   ['F16', true, 96],
+  ['F16', true, 40],
 ] as const)(
   'a %s matrix (out first: %s, %i columns) gets the nearest value to the exact sum',
   (type, outFirst, columns) => {

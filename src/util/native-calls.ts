@@ -9,8 +9,8 @@ import { workerData } from 'node:worker_threads';
 /** Indices into the state that a thread shares with its parent. Each side writes its own, then reads the other. */
 const [CALLS, IS_CLOSED] = [0, 1];
 const POLL_MS = 5;
-/** The exit of a process cannot notice that a thread has died during a call. */
-const EXIT_TIMEOUT_MS = 60_000;
+/** A call may hang, for example in a GPU driver. An exiting process also cannot notice a thread that died in a call. */
+export const NATIVE_CALL_TIMEOUT_MS = 60_000;
 
 const guards = new Set<NativeCallGuard>();
 let hasExitListener = false;
@@ -28,10 +28,18 @@ export class NativeCallGuard {
     hasExitListener = true;
   }
 
-  /** Allows no further call, and resolves when none is in progress. */
-  async close(): Promise<void> {
+  /**
+   * Allows no further call, and waits until none is in progress. Only a wait with a timeout keeps the process alive.
+   * @returns false if a call outlasts the timeout
+   */
+  async close(timeoutMs = Number.POSITIVE_INFINITY): Promise<boolean> {
     Atomics.store(this.#state, IS_CLOSED, 1);
-    while (guards.has(this) && Atomics.load(this.#state, CALLS) > 0) await sleep(POLL_MS);
+    const deadlineMs = performance.now() + timeoutMs;
+    while (guards.has(this) && Atomics.load(this.#state, CALLS) > 0) {
+      if (performance.now() >= deadlineMs) return false;
+      await sleep(POLL_MS, undefined, { ref: Number.isFinite(timeoutMs) });
+    }
+    return true;
   }
 
   /** To be called when the thread has exited. */
@@ -42,7 +50,7 @@ export class NativeCallGuard {
   static #closeAll(): void {
     const states = [...guards].map((guard) => guard.#state);
     for (const state of states) Atomics.store(state, IS_CLOSED, 1);
-    const deadlineMs = performance.now() + EXIT_TIMEOUT_MS;
+    const deadlineMs = performance.now() + NATIVE_CALL_TIMEOUT_MS;
     for (const state of states)
       while (Atomics.load(state, CALLS) > 0 && performance.now() < deadlineMs)
         Atomics.wait(state, IS_CLOSED, 1, POLL_MS);

@@ -1,6 +1,6 @@
 import { type MessagePort, parentPort, SHARE_ENV, Worker } from 'node:worker_threads';
 import { reviveFloatFiles } from './float-files.ts';
-import { NativeCallGuard } from './native-calls.ts';
+import { NATIVE_CALL_TIMEOUT_MS, NativeCallGuard } from './native-calls.ts';
 import { RemoteCalls, type Thread, type ThreadPort } from './remote-calls.ts';
 // Loaded before any worker starts, so that workers share its counters.
 import './process-usage.ts';
@@ -41,9 +41,12 @@ export class ThreadClient implements Thread {
     return this.#calls.call(method, args, handOver);
   }
 
-  async end(): Promise<void> {
-    await this.#nativeCalls.close();
-    await this.#worker.terminate();
+  /** Terminating a thread in a native call would abort the process, so one that outlasts the timeout ends after it. */
+  async end(timeoutMs = NATIVE_CALL_TIMEOUT_MS): Promise<void> {
+    if (await this.#nativeCalls.close(timeoutMs)) return void (await this.#worker.terminate());
+    this.#calls.failAll(new Error(`a native call did not return within ${timeoutMs / 1000} s`));
+    this.#worker.unref();
+    void this.#nativeCalls.close().then(() => this.#worker.terminate());
   }
 }
 

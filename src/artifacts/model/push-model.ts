@@ -5,12 +5,12 @@ import { storedJobOf } from '../../config/run-file.ts';
 import { TOKENIZER_FILES } from '../../data/tokenizer/special-tokens.ts';
 import { allNamedData } from '../../data-loading/data-access.ts';
 import { supersededBy, type UploadFile, type UploadTarget, uploadToHub } from '../../hub/upload.ts';
-import { readConfigFile } from '../../ml/models/config-file.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { modelfilePath } from '../../run-folder/modelfile-path.ts';
 import { markdownCode } from '../../util/markdown.ts';
 import type { ExportFormat } from './export-model.ts';
 import { exportedTokenizer } from './export-tokenizer.ts';
+import { localBaseIn, withoutLocalBase } from './local-base.ts';
 
 export interface Push {
   /** The run's folder. */
@@ -25,7 +25,12 @@ export interface Push {
 /** @returns the repository's URL @throws HelioError HELIO-3008 */
 export function pushModel(target: UploadTarget, { folder, format, out, isPublic, say }: Push): Promise<string> {
   const card = cardFor(folder, format, target.repo, path.basename(out));
-  const files = exportedFiles(folder, format, out).map((each) => withoutLocalBase(each, say));
+  const exported = exportedFiles(folder, format, out);
+  for (const base of exported.flatMap((file) => localBaseIn(file) ?? []))
+    say(
+      `the base model ${base} is not uploaded; the adapter's users need a copy, which its config calls "${path.basename(base)}"`,
+    );
+  const files = exported.map(withoutLocalBase);
   return uploadToHub(target, {
     files: [...files, ...(card === undefined ? [] : [{ name: 'README.md', text: card }])],
     title: `Upload ${path.basename(folder)} (${format})`,
@@ -49,17 +54,6 @@ function exportedFiles(folder: string, format: ExportFormat, out: string): reado
   const isWanted = (name: string): boolean =>
     isModelFile(name) && (format !== 'peft' || name.startsWith('adapter_') || TOKENIZER_FILES.includes(name));
   return existing(readdirSync(out).flatMap((name) => (isWanted(name) ? [path.join(out, name)] : [])));
-}
-
-/** An adapter of a local base names it by an absolute path, which is private and of no use on another machine. */
-function withoutLocalBase(upload: UploadFile, say: Push['say']): UploadFile {
-  if (upload.name !== 'adapter_config.json' || !('file' in upload)) return upload;
-  const config = readConfigFile(upload.file);
-  const base = config?.base_model_name_or_path;
-  if (typeof base !== 'string' || !path.isAbsolute(base)) return upload;
-  const name = path.basename(base);
-  say(`the base model ${base} is not uploaded; the adapter's users need a copy, which its config calls "${name}"`);
-  return { name: upload.name, text: `${JSON.stringify({ ...config, base_model_name_or_path: name }, null, 2)}\n` };
 }
 
 const USAGE: Readonly<Record<Exclude<ExportFormat, 'transformers'>, (repo: string, file: string) => string>> = {

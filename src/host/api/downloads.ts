@@ -1,10 +1,12 @@
-import { createReadStream, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { createReadStream, existsSync, mkdtempSync, readdirSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { downloadStem } from '../../api-schemas/download-name.ts';
 import type { CompanionFormat, DownloadFormat } from '../../api-schemas/inference.ts';
 import { withChatUse } from '../../artifacts/model/export-tokenizer.ts';
+import { localBaseIn, withoutLocalBase } from '../../artifacts/model/local-base.ts';
 import { TOKENIZER_FILES } from '../../data/tokenizer/special-tokens.ts';
+import type { UploadFile } from '../../hub/upload.ts';
 import { encodeGguf } from '../../ml/gguf/gguf.ts';
 import { modelfileOf } from '../../ml/gguf/modelfile.ts';
 import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
@@ -20,6 +22,7 @@ import { tenantOfRun } from '../auth/visitor.ts';
 import { answerRange, type RangeAnswer, TarArchive } from '../downloads/tar-archive.ts';
 import type { ModelRunner } from '../inference/model-runner.ts';
 import { adapterFolder, formatsOf } from '../inference/run-model.ts';
+import { uploadFolderOf } from '../new-run/data-folders.ts';
 
 /** A checkpoint in an export format. It is streamed from its files, or converted in the inference process first. */
 
@@ -90,7 +93,7 @@ export async function download(
     const archive = (root: string, files: readonly string[], stem = root): Download => {
       const tar = new TarArchive(
         root,
-        files.map((file) => ({ name: path.basename(file), file })),
+        files.map((file) => entryOf(file, source)),
       );
       const range = answerRange(tar, requestHeader);
       return { ...sent(`${stem}.tar`, TAR, tar.read(range.begin, range.end)), range };
@@ -140,6 +143,16 @@ export async function download(
     done();
     throw error;
   }
+}
+
+/** An adapter keeps the path of a base that the host's operator has named, so that it loads on the host's machine. */
+function entryOf(file: string, { run, folder }: RunSource): UploadFile {
+  const entry = { name: path.basename(file), file };
+  const base = localBaseIn(entry);
+  if (base === undefined) return entry;
+  const runs = path.dirname(folder);
+  const isUploaded = [runs, realpathSync(runs)].some((each) => base.startsWith(uploadFolderOf(each) + path.sep));
+  return isUploaded || tenantOfRun(run) !== undefined ? withoutLocalBase(entry) : entry;
 }
 
 const canceled = (): HelioError => new HelioError('HELIO-3006', 'The download was canceled.', 'Request it again.');

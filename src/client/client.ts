@@ -13,7 +13,7 @@ import type { Client, ConnectOptions, LogOptions, SubmitOptions, TransferOptions
 const POLL_MS = { min: 1_000, max: 10_000 } as const;
 
 interface FileList {
-  readonly entries: readonly { readonly folder: string; readonly name: string; readonly bytes: number | null }[];
+  readonly entries: readonly (Omit<Upload, 'isComplete'> & { readonly folder: string })[];
   readonly uploads: { readonly folder: string; readonly incomplete?: readonly string[] } | null;
 }
 
@@ -169,7 +169,13 @@ async function listUploads(connection: Connection): Promise<readonly Upload[]> {
   return [
     ...entries
       .filter(({ folder }) => folder === uploads?.folder)
-      .map(({ name, bytes }) => ({ name, bytes, isComplete: true })),
+      .map(({ name, bytes, totalBytes, jobs }) => ({
+        name,
+        bytes,
+        isComplete: true,
+        ...(totalBytes !== undefined && { totalBytes }),
+        ...(jobs && { jobs }),
+      })),
     ...(uploads?.incomplete ?? []).map((name) => ({ name, bytes: null, isComplete: false })),
   ];
 }

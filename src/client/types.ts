@@ -65,6 +65,10 @@ export interface Upload {
   /** Null for a folder or an incomplete upload. */
   readonly bytes: number | null;
   readonly isComplete: boolean;
+  /** The size of the file, or of all files in the folder. Needs a server after 0.4.0. */
+  readonly totalBytes?: number;
+  /** The jobs that read it or have read it, newest first. Needs a server after 0.4.0. */
+  readonly jobs?: readonly { readonly id: string; readonly name: string }[];
 }
 
 /** A tenant's account on a community server. `job` is a job's id, or its name if no other job has that name. */

@@ -1,9 +1,11 @@
 /** A tenant's commands and `connect()`, in this process, against a community server with one real island. */
+
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, expect, it, vi } from 'vitest';
 import type { Invited } from '../../src/api-schemas/community.ts';
 import { runCommand } from '../../src/cli/run-command.ts';
+import { uploadLine } from '../../src/cli/tenant/job-text.ts';
 import { connect } from '../../src/index.ts';
 import {
   Caller,
@@ -136,7 +138,10 @@ it('says what is wrong with a damaged link, a name, and an extension without its
   await carol.until(id, ({ state }) => state === 'queued');
   await client.cancel(name);
   await carol.until(id);
-  await client.removeFile((await client.files())[0]!.name);
+  const [upload] = await client.files();
+  expect(upload).toMatchObject({ totalBytes: statSync(path.join(path.dirname(file), 'text.txt')).size });
+  expect(uploadLine(upload!)).toMatch(new RegExp(`^text-\\w+ +[\\d.]+ [kM]?B {2}.+ \\(${id}\\)$`));
+  await client.removeFile(upload!.name);
   await expect(client.extend(id)).rejects.toThrow(/its upload text-\w+\/text.txt was deleted/);
   await client.quote(file);
   expect(await client.extend(id)).toMatchObject({ state: 'queued', deadlineS: deadline.getTime() / 1000 });

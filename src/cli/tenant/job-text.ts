@@ -5,11 +5,12 @@ import { holderText, INCOMPLETE_HOLDERS_TEXT, restrictionText } from '../../api-
 import type { JobMachines } from '../../api-schemas/machines.ts';
 import { againstOneMachine, quotedWorkText, verificationText, waitingText } from '../../api-schemas/quote-text.ts';
 import { coverageText, savedText, workText } from '../../api-schemas/work-text.ts';
+import type { Upload } from '../../client/types.ts';
 import { type Emissions, shownEmissions } from '../../energy/accounting/emissions.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { emissionsText } from '../../report/energy-text.ts';
 import { workByMachine } from '../../report/machine-work.ts';
-import { bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
+import { abbreviatedList, bytes, count, gramsCO2e, integer, watthours } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';
 
 /** Such as 2026-06-21 14:05. */
@@ -131,3 +132,11 @@ export const holderLines = ({ restrictTo, isComplete, machines }: JobMachines): 
         `${each.id}  ${each.name} (${holderText(each)}): ${timeText(each.fromS)} to ${each.untilS === null ? 'now' : timeText(each.untilS)}`,
     ),
   ].map((line) => plain(line));
+
+/** A line of `runs files`. A server of version 0.4.0 reports no jobs, and no size of a folder. */
+export function uploadLine({ name, isComplete, jobs, ...upload }: Upload): string {
+  const total = upload.totalBytes ?? upload.bytes;
+  const size = !isComplete ? 'incomplete' : total === null ? 'folder' : bytes(total);
+  const readers = jobs && (abbreviatedList(jobs.map((job) => `${job.name} (${job.id})`)) || 'no job');
+  return plain(`${name.padEnd(40)} ${size.padStart(10)}  ${readers ?? ''}`.trimEnd());
+}

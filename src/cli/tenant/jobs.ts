@@ -1,4 +1,5 @@
 /** The subcommands of `runs` for a tenant of a community server, and uploads and downloads for any remote host. */
+
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type HostedJob, jobRequestSchema, MAX_DEADLINE_S, type TenantAccount } from '../../api-schemas/community.ts';
 import type { DownloadFormat } from '../../api-schemas/inference.ts';
@@ -14,7 +15,7 @@ import { bytes, count } from '../../util/format.ts';
 import { json, plain } from '../../util/terminal-text.ts';
 import { confirmation } from '../common/confirm.ts';
 import { type CommandContext, print, printJson, tell } from '../common/context.ts';
-import { eventLine, holderLines, jobLine, jobLines, quoteLines } from './job-text.ts';
+import { eventLine, holderLines, jobLine, jobLines, quoteLines, uploadLine } from './job-text.ts';
 import { sweepLine, sweepLines, trialState } from './sweep-text.ts';
 
 export interface JobOptions {
@@ -248,9 +249,7 @@ export class JobCommands {
   async files({ remove }: JobOptions): Promise<number> {
     if (remove !== undefined) await this.#client.removeFile(remove);
     const files = await this.#client.files();
-    const lines = files.map(({ name, bytes: size, isComplete }) =>
-      plain(`${name.padEnd(40)} ${isComplete ? (size === null ? 'folder' : bytes(size)) : 'incomplete'}`),
-    );
+    const lines = files.map(uploadLine);
     return this.#show(files, lines.length === 0 ? ['You have no uploads.'] : lines);
   }
 

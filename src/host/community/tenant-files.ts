@@ -10,10 +10,10 @@ import { HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import { portablePath } from '../../util/platform/files.ts';
 import type { Cluster } from '../failover/cluster.ts';
-import { DataFolders, UPLOAD_LIMITS } from '../new-run/data-folders.ts';
+import { DataFolders, sizeOfFolder, UPLOAD_LIMITS } from '../new-run/data-folders.ts';
 import type { HostNeeds } from '../new-run/host-needs.ts';
 import type { HostVerification } from '../new-run/host-verification.ts';
-import type { DataList, Draft, DraftRequest, Preview } from '../new-run/schema.ts';
+import type { DataEntry, DataList, Draft, DraftRequest, Preview } from '../new-run/schema.ts';
 import { Workspace } from '../new-run/workspace.ts';
 import { FileMirror } from './file-mirror.ts';
 import type { JobPlan, JobRecord } from './job-record.ts';
@@ -37,6 +37,8 @@ interface FilesOptions {
 
 /** How a tenant names the folder of its uploads, at which the paths of its run files start. */
 const UPLOADS = '.';
+/** The list of uploads names only a tenant's newest jobs. */
+const MAX_SEARCHED_JOBS = 1_000;
 
 const isWithin = (inner: string, outer: string): boolean => `${inner}${path.sep}`.startsWith(outer + path.sep);
 
@@ -64,8 +66,19 @@ export class TenantWorkspace extends Workspace {
 
   override async list(): Promise<DataList> {
     const { entries, uploads } = await super.list();
+    const jobs = await this.#jobs.page(this.#tenant, undefined, MAX_SEARCHED_JOBS);
+    const described = async (entry: DataEntry): Promise<DataEntry> => {
+      if (entry.folder !== uploads?.folder) return entry;
+      const place = path.join(this.folder, entry.name);
+      return {
+        ...entry,
+        folder: UPLOADS,
+        totalBytes: entry.bytes ?? (await sizeOfFolder(place)).bytes,
+        jobs: jobs.filter((job) => this.#reads(job, place)).map(({ id, name }) => ({ id, name })),
+      };
+    };
     return {
-      entries: entries.map((entry) => (entry.folder === uploads?.folder ? { ...entry, folder: UPLOADS } : entry)),
+      entries: await Promise.all(entries.map(described)),
       uploads: uploads && { ...uploads, folder: UPLOADS },
     };
   }
@@ -153,16 +166,14 @@ export class TenantWorkspace extends Workspace {
     return path.join(this.folder, ...(glob < 0 ? parts : parts.slice(0, glob)));
   }
 
+  #reads({ plan }: JobRecord, file: string): boolean {
+    const places = plan?.uploads.map((upload) => this.#placeOf(upload)) ?? [];
+    return places.some((read) => isWithin(read, file) || isWithin(file, read));
+  }
+
   override async removeUpload(name: string): Promise<void> {
     const unfinished = await this.#jobs.inStages(['queued', 'running'], this.#tenant);
-    const reads = (file: string, upload: string): boolean => {
-      const read = this.#placeOf(upload);
-      return isWithin(read, file) || isWithin(file, read);
-    };
-    await this.data.remove(
-      name,
-      (file) => unfinished.find(({ plan }) => plan?.uploads.some((each) => reads(file, each)))?.id,
-    );
+    await this.data.remove(name, (file) => unfinished.find((job) => this.#reads(job, file))?.id);
   }
 }
 

@@ -285,6 +285,10 @@ async function* exactly(length: number, body: AsyncIterable<Uint8Array> | Iterab
 async function usageOf(folder: string): Promise<Usage> {
   await rm(path.join(folder, PARTIAL), { recursive: true, force: true }).catch(() => {});
   await discardExpired(folder, Date.now());
+  return sizeOfFolder(folder);
+}
+
+export async function sizeOfFolder(folder: string): Promise<Usage> {
   const usage = { bytes: 0, files: 0 };
   for (const entry of await readdir(folder, { recursive: true, withFileTypes: true }).catch(() => [])) {
     if (!entry.isFile()) continue;

@@ -19,6 +19,10 @@ const dataEntrySchema = z.object({
   bytes: count.nullable(),
   /** Absent for a folder. */
   modifiedAtS: count.optional(),
+  /** For a tenant's upload: the size of the file, or of all files in the folder. */
+  totalBytes: count.optional(),
+  /** For a tenant's upload: the jobs that read it or have read it, newest first. */
+  jobs: z.array(z.object({ id: z.string(), name: z.string() })).optional(),
 });
 export type DataEntry = z.output<typeof dataEntrySchema>;
 

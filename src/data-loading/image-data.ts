@@ -22,6 +22,8 @@ export interface ImagePreparation {
   readonly format?: ImageFormat;
   /** The files that the run began with, if its images are in folders. */
   readonly listing?: ImageListing | undefined;
+  /** Of the IDX files that the run began with. */
+  readonly trainingSha256?: string;
   readonly split?: SplitRule;
 }
 

@@ -8,10 +8,10 @@ const SHARD_NUMBER = /([-_ ]\d+(-of-\d+.*)?)$/;
 
 export type FolderSplit = 'training' | 'validation' | 'test';
 
-/** @param names paths relative to the folder. If none is left for training, all are training data. */
-export function splitsOfFolder(names: readonly string[]): readonly FolderSplit[] {
+/** The split that each path names, if any. @param names paths relative to the folder */
+export function namedSplitsOf(names: readonly string[]): readonly (FolderSplit | undefined)[] {
   const hasTrainingSplit = names.some((name) => TRAINING.test(name));
-  const splits = names.map((name): FolderSplit => {
+  return names.map((name) => {
     // The file's own name decides before its folders do.
     for (const part of name.split(path.sep).reverse()) {
       if (TRAINING.test(part)) return 'training';
@@ -20,7 +20,12 @@ export function splitsOfFolder(names: readonly string[]): readonly FolderSplit[]
       if (TEST.test(words)) return 'test';
       if (VALIDATION.test(words)) return 'validation';
     }
-    return 'training';
+    return undefined;
   });
+}
+
+/** @param names paths relative to the folder. If none is left for training, all are training data. */
+export function splitsOfFolder(names: readonly string[]): readonly FolderSplit[] {
+  const splits = namedSplitsOf(names).map((split) => split ?? 'training');
   return splits.includes('training') ? splits : names.map(() => 'training');
 }

@@ -1,10 +1,12 @@
-/** Keeps a new run from training on a folder's test and validation splits. The stored run lists the files. */
+/** Keeps a new run from training or validating on the other splits of a folder. The stored run lists the files. */
+
 import path from 'node:path';
 import { isFolder } from '../../data/images/listing.ts';
 import { filesOf } from '../../data/text/corpus-files.ts';
-import { type FolderSplit, splitsOfFolder } from '../../data/text/folder-splits.ts';
+import { type FolderSplit, namedSplitsOf, splitsOfFolder } from '../../data/text/folder-splits.ts';
 import { isRemoteData } from '../../data-loading/data-files.ts';
 import { DEFAULT_VALIDATION_FRACTION } from '../../protocol/run-file/data.ts';
+import { validationSources } from '../../protocol/run-file/job.ts';
 import { isMixture, sourceJobs, withSourceJobs } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 
@@ -13,7 +15,20 @@ const MAX_NAMED = 3;
 const listed = (files: readonly string[]): string =>
   files.slice(0, MAX_NAMED).join(', ') + (files.length > MAX_NAMED ? ` and ${files.length - MAX_NAMED} more` : '');
 
-export function withFolderSplits(job: Job, folder: string): { readonly job: Job; readonly notices: readonly string[] } {
+interface WithNotices {
+  readonly job: Job;
+  readonly notices: readonly string[];
+}
+
+/** The paths of the files in the entry `named`, relative to it. None unless it is a local folder. */
+function filesInFolder(named: string, folder: string): readonly string[] {
+  const place = path.resolve(folder, named);
+  return isRemoteData(named) || !isFolder(place)
+    ? []
+    : filesOf(named, folder).map((file) => path.relative(place, file));
+}
+
+export function withFolderSplits(job: Job, folder: string): WithNotices {
   const { data } = job;
   if (!('paths' in data)) return { job, notices: [] };
   if (isMixture(job)) {
@@ -21,11 +36,48 @@ export function withFolderSplits(job: Job, folder: string): { readonly job: Job;
     const split = parts.map((part) => part.job);
     return { job: withSourceJobs(job, split), notices: parts.flatMap(({ notices }) => notices) };
   }
+  const training = withTrainingSplit(job, folder);
+  const validation = withValidationSplit(training.job, folder);
+  return { job: validation.job, notices: [...training.notices, ...validation.notices] };
+}
+
+/** Of a folder in `data.validation`, uses the validation split, or else the test split, and never training data. */
+function withValidationSplit(job: Job, folder: string): WithNotices {
+  const { data } = job;
+  if (!('paths' in data)) return { job, notices: [] };
+  const skipped: string[] = [];
+  const validation = validationSources(job).flatMap((named) => {
+    const names = filesInFolder(named, folder);
+    if (names.length === 0) return [named];
+    const trained = new Set(
+      data.paths.flatMap((each) => (isRemoteData(each) ? [] : filesOf(each, folder, 'may be none'))),
+    );
+    const splits = namedSplitsOf(names);
+    const files = names.map((name, i) => ({ file: path.join(named, name), split: splits[i] }));
+    const untrained = files.filter(
+      ({ file, split }) => split !== 'training' && !trained.has(path.resolve(folder, file)),
+    );
+    const used = [untrained.filter(({ split }) => split !== 'test'), untrained].find(({ length }) => length > 0);
+    if (used === undefined || used.length === files.length) return [named];
+    const kept = new Set(used);
+    for (const each of files) if (!kept.has(each)) skipped.push(each.file);
+    return used.map(({ file }) => file);
+  });
+  if (skipped.length === 0) return { job, notices: [] };
+  return {
+    job: { ...job, data: { ...data, validation } },
+    notices: [
+      `The validation data are ${listed(validation)}. Left out as a training or test split: ${listed(skipped)}. To validate on a file of those, list it in data.validation.`,
+    ],
+  };
+}
+
+function withTrainingSplit(job: Job, folder: string): WithNotices {
+  const { data } = job;
+  if (!('paths' in data)) return { job, notices: [] };
   const found: Record<FolderSplit, string[]> = { training: [], validation: [], test: [] };
   for (const named of data.paths) {
-    const place = path.resolve(folder, named);
-    const isSplit = !isRemoteData(named) && isFolder(place);
-    const names = isSplit ? filesOf(named, folder).map((file) => path.relative(place, file)) : [];
+    const names = filesInFolder(named, folder);
     const splits = splitsOfFolder(names);
     if (splits.every((split) => split === 'training')) found.training.push(named);
     else for (const [i, name] of names.entries()) found[splits[i]!].push(path.join(named, name));
@@ -48,3 +100,14 @@ export function withFolderSplits(job: Job, folder: string): { readonly job: Job;
     ],
   };
 }
+
+/** For `eval --data`, which scores every file of a folder. */
+export const mixedSplitNotices = (entries: readonly string[], folder: string): readonly string[] =>
+  entries.flatMap((named) => {
+    const splits = [...new Set(namedSplitsOf(filesInFolder(named, folder)))].filter((split) => split !== undefined);
+    return splits.length < 2
+      ? []
+      : [
+          `${named} has several splits (${splits.join(', ')}), and all are scored together. To score one, name its files.`,
+        ];
+  });

@@ -1,4 +1,5 @@
 import { checkExamples, type ExampleSet, measureScaling, measureTargets, type Scaling } from '../../data/examples.ts';
+import { isFolder } from '../../data/images/listing.ts';
 import type { TableLayout } from '../../data/tables/layout.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
 import { readExamples } from '../../data-loading/job-data.ts';
@@ -23,8 +24,9 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
     validation,
   } = await readExamples(job, files, given);
   // A folder of images has a listing instead, which tolerates added files.
-  const storedSha256 = given?.kind === 'table' ? given.trainingSha256 : undefined;
-  const trainingSha256 = layout && (await trainingHash(job, files, given === undefined, storedSha256));
+  const trainingSha256 = files.some(isFolder)
+    ? undefined
+    : await trainingHash(job, files, given === undefined, given?.trainingSha256);
   checkExamples(training, 'The training part');
   // With private data each site holds out its own examples, and the host's file may only describe the columns.
   if (!holdsOutOwn(job) && hasValidationData(job)) checkExamples(validation, 'The held-out part');
@@ -38,7 +40,7 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
   const stored = known?.kind === 'table' ? known.piecewise : undefined;
   const piecewise = isNewTable ? piecewiseFor(job, layout, set, training, scaling) : stored;
   const shape = piecewise === undefined ? set.shape : [set.shape[0]! + piecewise.ramps.length];
-  const common = { scaling, shape, outputs, ...(split && { split }) };
+  const common = { scaling, shape, outputs, ...(split && { split }), ...(trainingSha256 && { trainingSha256 }) };
   // The listing describes the host's folder, and a federation's sites read their own. A begun run keeps what it has.
   const hasListing = given !== undefined || !job.data.private;
   const preparation: Preparation =
@@ -50,7 +52,6 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
           ...common,
           ...targetScalingOf(set, training, known),
           ...(piecewise && { piecewise }),
-          ...(trainingSha256 && { trainingSha256 }),
         };
   return {
     preparation,

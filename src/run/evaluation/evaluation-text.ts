@@ -16,6 +16,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { count, integer } from '../../util/format.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 import { stateFolder } from '../../util/state-folder.ts';
+import { mixedSplitNotices } from '../data/folder-data.ts';
 import { storedReaderVersion } from '../prepare/prepare-run.ts';
 
 /** One sequence, or the chosen and the rejected one of a preference pair. Each has a target. */
@@ -196,7 +197,8 @@ async function openPassages(
     const job = resolveJob(parseRunFile(JSON.stringify({ data: { paths: 'text.txt', field: named } }), 'eval'), 'eval');
     try {
       const passages = await openValidationText(job, '', files, reading);
-      return { passages, notices: [...textNotices(job, passages, reading), ...more] };
+      const read = textNotices(job, passages, reading);
+      return { passages, notices: [...mixedSplitNotices(files, process.cwd()), ...read, ...more] };
     } catch (error) {
       throw error instanceof DataError
         ? error.withKeys((keys) => ({ ...keys, paths: '--data', field: '--field' }))

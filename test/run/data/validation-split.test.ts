@@ -17,6 +17,7 @@ import { openJobCorpus } from '../../../src/data-loading/job-data.ts';
 import { runReadOptions, type TextPreparation } from '../../../src/data-loading/preparation.ts';
 import { savePreparation } from '../../../src/run/checkpoints/save-model.ts';
 import { countRows } from '../../../src/run/data/epoch-size.ts';
+import { mixedSplitNotices } from '../../../src/run/data/folder-data.ts';
 import { folderPreparation, prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 import { folderWith } from '../../fixtures/images/files.ts';
@@ -30,6 +31,12 @@ const folder = folderWith(mkdtempSync(path.join(tmpdir(), 'heliotrope-split-')),
   'once.jsonl': days(40),
   'again.jsonl': days(40).repeat(4),
   'long.jsonl': days(2_000, 0, 200),
+  'pair/train.jsonl': days(80),
+  'pair/test.jsonl': days(15, 200),
+  'held/valid.jsonl': days(12, 100),
+  'held/test.jsonl': days(15, 200),
+  'plain/a.jsonl': days(12, 100),
+  'plain/b.jsonl': days(15, 200),
   'set/train.jsonl': days(80),
   'set/val.jsonl': days(12, 77),
   'set/test.jsonl': days(80, 200),
@@ -98,6 +105,25 @@ describe('a folder with splits', () => {
     expect(notices.join('\n')).toMatch(/Not trained on.*test\.jsonl.*also have 3 of 12 validation records/s);
     const { sets } = await findData(path.join(folder, 'set'), 'runs');
     expect(sets).toMatchObject([{ files: [`${folder}/set/train.jsonl`], validation: [`${folder}/set/val.jsonl`] }]);
+  });
+
+  it.each([
+    ['set', 'set', 12],
+    ['once.jsonl', 'set', 12],
+    ['pair', 'pair', 15],
+    ['once.jsonl', 'held', 12],
+    ['plain/a.jsonl', 'plain', 15],
+    ['once.jsonl', 'plain', 27],
+  ])('with data %s and validation %s, validates on %i records', async (paths, validation, count) => {
+    const { records, notices } = await prepare({ paths, validation });
+    expect(records!.heldOutCount).toBe(count);
+    expect(notices.join().includes('Left out as a training or test split')).toBe(count < 27);
+  });
+
+  it('gets a notice from `eval`, which scores all of it', () => {
+    expect(mixedSplitNotices(['pair', 'plain', 'once.jsonl'], folder)).toEqual([
+      expect.stringContaining('pair has several splits (test, training)'),
+    ]);
   });
 
   it.each([

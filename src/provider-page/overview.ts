@@ -1,13 +1,15 @@
 /** Assembles what the provider's page and `heliotrope status` show. */
 
+import path from 'node:path';
 import { clockTime } from '../energy/policy/local-time.ts';
 import type { Site } from '../energy/site/site-schema.ts';
+import { readSourceFailures } from '../energy/sources/source-failures.ts';
 import { pricesSchema } from '../market/core/matching/pricing.ts';
 import type { ExplainedStatus } from '../protocol/status.ts';
 import { readOverride } from '../provider/inputs/manual-override.ts';
 import { activityOf } from '../provider/overview/activity.ts';
 import { localDate } from '../provider/overview/daily-counts.ts';
-import type { PowerFlow } from '../provider/overview/live.ts';
+import { marketProblemOf, type PowerFlow } from '../provider/overview/live.ts';
 import { readMarketAccount } from '../provider/overview/market-account.ts';
 import { TotalsReader } from '../provider/overview/totals.ts';
 import { readRunHistory, runNameOf } from '../provider/run-state/run-history.ts';
@@ -64,6 +66,7 @@ export class OverviewReader {
       island: status?.island,
       work: status ? 'island' : sought,
       barred: readMarketAccount(this.#folder)?.barred,
+      marketProblem: marketProblemOf(this.#folder, nowMs),
     });
     const isByPolicy = activity.state === 'training' && now?.standing.reason === 'at-work';
     const endMs = isByPolicy && forecast !== null ? expectedEndMs(forecast, nowMs) : undefined;
@@ -102,6 +105,7 @@ export class OverviewReader {
       forecast,
       warnings: [
         ...warnings,
+        ...readSourceFailures(path.join(this.#folder, 'sources'), nowMs),
         ...(status?.mqttProblem === undefined ? [] : [mqttWarning(status.mqttProblem)]),
         ...(sleepProblem === undefined ? [] : [`This machine cannot sleep. ${sleepProblem}`]),
       ],

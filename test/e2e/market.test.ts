@@ -50,3 +50,14 @@ it('rents islands from two homes, trains on them, and pays each for its merged w
   market.child.kill('SIGINT');
   expect((await market.done).status).toBe(0);
 });
+
+it('says in `status` that the market is unreachable', async () => {
+  const { folder, homeOf, market, provide } = await openedMarket();
+  const provider = await provide('attic', '--name', 'attic', ...ALWAYS);
+  const status = async () => (await runWarm(['status'], folder, { HELIOTROPE_HOME: homeOf('attic') })).stdout;
+  await expect.poll(status).toContain('attic: Waiting for a tenant');
+  market.child.kill('SIGKILL');
+  await expect.poll(status).toMatch(/attic: Connecting to the market\n.*127\.0\.0\.1/);
+  provider.child.kill('SIGINT');
+  await provider.done;
+});

@@ -9,7 +9,7 @@ import { stepText } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { readOverride } from '../../provider/inputs/manual-override.ts';
 import { activityOf } from '../../provider/overview/activity.ts';
-import { isOffered } from '../../provider/overview/live.ts';
+import { isOffered, marketProblemOf } from '../../provider/overview/live.ts';
 import { readMarketAccount } from '../../provider/overview/market-account.ts';
 import { readSiteFile } from '../../provider/site-file.ts';
 import { isRunning, readSiteStatus, type SiteStatus } from '../../provider/status-file.ts';
@@ -202,6 +202,7 @@ async function showProvider(context: CommandContext): Promise<number> {
           island: undefined,
           work: 'market',
           barred: readMarketAccount(folder)?.barred,
+          marketProblem: marketProblemOf(folder, Date.now()),
         }),
       }
     : read;

@@ -135,6 +135,8 @@ export async function provideOnMarket(
         known = offerNow(latest);
       })
       .catch((error: unknown) => tell(`the GPU is not offered: ${String(error)}`));
+  let problem: string | undefined;
+  const mark = (): void => markOffered(siteFolder(context.environment), problem);
   const provider = new Provider({
     client,
     name: site.name,
@@ -145,6 +147,10 @@ export async function provideOnMarket(
     restsUntilS: () => restsUntilS(siteFolder(context.environment), Date.now()),
     refresh: () => emissions.fresh(latest),
     onPlan: ({ neededSpeed }) => noteNeededSpeed(siteFolder(context.environment), neededSpeed, Date.now()),
+    onProblem(error) {
+      problem = error?.what;
+      mark();
+    },
     openLink: () => openIslandLink({}, () => linkCapsAt(latest.policy, Date.now(), latest.location.timeZone), tell),
     rules: { noticeS: notice, validS: VALID_S },
     priceFor: priceAsker(prices, client),
@@ -159,6 +165,7 @@ export async function provideOnMarket(
     options.market ?? '',
     siteFolder(context.environment),
     site.location.timeZone,
+    mark,
   );
   const folder = siteFolder(context.environment);
   const stopSleep = watchSleep({
@@ -183,7 +190,13 @@ export async function provideOnMarket(
 }
 
 /** Marks this home as offered, and copies its account for `status` and its page. Returns a function to stop. */
-function recordEarnings(client: MarketClient, link: string, folder: string, timeZone: string): () => Promise<void> {
+function recordEarnings(
+  client: MarketClient,
+  link: string,
+  folder: string,
+  timeZone: string,
+  mark: () => void,
+): () => Promise<void> {
   let readMs = Number.NEGATIVE_INFINITY;
   const record = (): Promise<void> => {
     readMs = performance.now();
@@ -191,9 +204,9 @@ function recordEarnings(client: MarketClient, link: string, folder: string, time
     return copyMarketAccount(client, link, folder, timeZone).catch(() => {});
   };
   void record();
-  markOffered(folder);
+  mark();
   const timer = setInterval(() => {
-    markOffered(folder);
+    mark();
     if (performance.now() - readMs >= EARNINGS_MS || isWatched(folder, Date.now())) void record();
   }, WATCHED_EARNINGS_MS);
   return () => {

@@ -5,7 +5,9 @@ import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytesOf, writeFileAtomic } from '../../util/files.ts';
 import { readRebuildable, withoutRepeats } from '../../util/json-file.ts';
+import { withoutSecrets } from '../../util/secret-text.ts';
 import { MAX_RESPONSE_BYTES, NoAnswer } from './fetch-json.ts';
+import { FailureNote } from './source-failures.ts';
 
 export interface SourceDeps {
   readonly nowMs: () => number;
@@ -66,6 +68,7 @@ export class Feed<T> {
   readonly #options: FeedOptions<T>;
   readonly #deps: SourceDeps;
   readonly #sayOnce: SourceDeps['say'];
+  readonly #note: FailureNote | undefined;
   #cached: Cached | undefined;
   #failures = 0;
   #retryAtMs = 0;
@@ -77,6 +80,7 @@ export class Feed<T> {
     this.#options = options;
     this.#deps = deps;
     this.#sayOnce = withoutRepeats(deps.say);
+    this.#note = deps.cacheFolder === undefined ? undefined : new FailureNote(deps.cacheFolder, options.name);
     this.#load();
   }
 
@@ -108,6 +112,7 @@ export class Feed<T> {
       const answer = await this.#options.ask(fromMs, toMs);
       const value = this.#options.parse(answer);
       this.#failures = 0;
+      this.#note?.clear();
       this.#cached = { fromMs, toMs, fetchedMs: nowMs, answer };
       this.#save({});
       return { value, fetchedMs: nowMs };
@@ -116,9 +121,11 @@ export class Feed<T> {
       const wait = backoffMs(this.#failures, MIN_BACKOFF_MS, MAX_BACKOFF_MS);
       const asked = error instanceof NoAnswer ? (error.retryAfterMs ?? 0) : 0;
       this.#retryAtMs = nowMs + Math.max(asked, wait * (0.5 + this.#deps.random()));
-      if (this.#failures++ === 0) this.#deps.say(error.message);
-      this.#error = error;
-      if (asked > 0) this.#save({ peace: { untilMs: this.#retryAtMs, what: error.what, remedy: error.remedy } });
+      // The error may quote the zone, and a token may have been typed there.
+      const what = withoutSecrets(error.what);
+      this.#error = what === error.what ? error : new HelioError(error.code, what, error.remedy);
+      if (this.#failures++ === 0) this.#deps.say(this.#error.message);
+      if (asked > 0) this.#save({ peace: { untilMs: this.#retryAtMs, what, remedy: error.remedy } });
       return this.#staleOrThrow(nowMs);
     }
   }
@@ -131,6 +138,7 @@ export class Feed<T> {
   }
 
   #staleOrThrow(nowMs: number): FeedValue<T> {
+    this.#note?.write(this.#error!, nowMs);
     const kept = this.#cached;
     if (kept === undefined || nowMs - kept.fetchedMs > STALE_MS) throw this.#error!;
     const minutes = Math.round((nowMs - kept.fetchedMs) / 60_000);

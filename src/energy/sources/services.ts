@@ -3,6 +3,7 @@ import { z } from 'zod';
 import { decodeText } from '../../formats/text-encoding.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
+import { withoutSecrets } from '../../util/secret-text.ts';
 import { HOUR_MS } from '../series.ts';
 import type { IntensityConfig } from '../site/sources-schema.ts';
 import { Feed, type SourceDeps } from './feed.ts';
@@ -66,10 +67,12 @@ export function secret(
       `The ${key} in ${inVariable === undefined ? file : `the variable ${env}`} ${fault}, or is too long.`,
       'Store only the secret there, without a label or a comment.',
     );
-  // Any other text under `env` may be the secret itself, which must not reach a log.
-  const isName = inVariable !== undefined || /^[A-Z_][A-Z0-9_]*$/.test(env ?? '');
+  // Any other text under `env` or `file` may be the secret itself, which must not reach a log.
+  const isName = inVariable !== undefined || /^[A-Z_][A-Z0-9_]*$/.test(withoutSecrets(env ?? ''));
   const variable = isName ? `the variable ${env}` : 'the variable that `env` names';
-  const where = [env === undefined ? [] : variable, file ?? []].flat().join(' nor ');
+  const where = [env === undefined ? [] : variable, file === undefined ? [] : withoutSecrets(file)]
+    .flat()
+    .join(' nor ');
   throw new HelioError(
     'HELIO-6203',
     where === '' ? 'A token is needed, and neither env nor file is given.' : `There is no ${key} in ${where}.`,

@@ -23,6 +23,8 @@ export interface ActivityInput {
   /** `connecting`: the island has not reached its host. `market`: the machine is offered, and has no lease. */
   readonly work: 'none' | 'connecting' | 'market' | 'island';
   readonly barred?: MarketAccount['barred'];
+  /** Why requests to the market fail. */
+  readonly marketProblem?: string | undefined;
 }
 
 const HEADLINES: Readonly<Record<string, string>> = {
@@ -45,12 +47,14 @@ const HEADLINES: Readonly<Record<string, string>> = {
   'too-hot': 'Waiting to cool down',
 } satisfies Partial<Record<Reason, string>>;
 
-export function activityOf({ standing, island, work, barred }: ActivityInput): Activity {
+export function activityOf({ standing, island, work, barred, marketProblem }: ActivityInput): Activity {
   const why = standing?.next?.what ?? '';
   if (standing?.reason === 'paused-by-owner')
     return { state: 'paused', headline: 'Paused', detail: why, isStopped: true };
   if (standing?.reason === 'switched-off')
     return { state: 'off', headline: 'Training is off', detail: why, isStopped: true };
+  if (work === 'market' && marketProblem !== undefined)
+    return waiting('Connecting to the market', `${marketProblem} The provider retries until the market responds.`);
   if (work === 'market' && barred?.state === 'benched')
     return waiting('Jobs keep failing on this machine', barred.text);
   if (work === 'market' && barred !== undefined)

@@ -1,5 +1,5 @@
 /** What a home is doing at this moment: its power flows and the state of its island. */
-import { rmSync, statSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import type { SiteNow } from '../../energy/policy/index.ts';
@@ -74,10 +74,18 @@ export const isWatched = (folder: string, nowMs: number): boolean =>
 const OFFERED_MS = 60_000;
 const offeredFile = (folder: string): string => path.join(folder, 'offered');
 
-/** Records that `provide --market` is running. The mark expires after a minute, in case that process is killed. */
-export const markOffered = (folder: string): void => void orUndefined(() => writeFileSync(offeredFile(folder), ''));
+/**
+ * Records that `provide --market` is running. The mark expires after a minute, in case that process is killed.
+ * @param problem why its requests to the market fail
+ */
+export const markOffered = (folder: string, problem = ''): void =>
+  void orUndefined(() => writeFileSync(offeredFile(folder), problem));
 
 export const unmarkOffered = (folder: string): void => void orUndefined(() => rmSync(offeredFile(folder)));
 
 export const isOffered = (folder: string, nowMs: number): boolean =>
   isWrittenWithin(offeredFile(folder), OFFERED_MS, nowMs);
+
+/** Why the requests of a running `provide --market` fail; undefined if they do not. */
+export const marketProblemOf = (folder: string, nowMs: number): string | undefined =>
+  (isOffered(folder, nowMs) && orUndefined(() => readFileSync(offeredFile(folder), 'utf8'))) || undefined;

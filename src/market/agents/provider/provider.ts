@@ -28,6 +28,8 @@ export interface ProviderOptions extends BidderOptions, EnrollmentOptions, Pick<
   readonly refresh?: () => Promise<void>;
   /** Receives each plan of a community server. */
   readonly onPlan?: (plan: MachinePlan) => void;
+  /** Receives the error of each failed request, and undefined once the market answers again. */
+  readonly onProblem?: (problem: HelioError | undefined) => void;
   /** Unix time until which the energy policy pauses despite the offer; undefined if training or about to. */
   readonly restsUntilS?: () => number | undefined;
   /** Holds the receipts of ended leases. Without it, they are deleted with the leases' state. */
@@ -125,16 +127,19 @@ export class Provider {
             isTidy = true;
             version = (await this.#follow(mine)) ? undefined : mine.version;
             this.#heard = { plan: mine.plan, askedMs };
+            if (problem?.code === 'HELIO-4002') say('the market is reachable again');
+            if (problem !== undefined) this.#options.onProblem?.(undefined);
+            problem = undefined;
           }
-          if (problem?.code === 'HELIO-4002') say('the market is reachable again');
-          problem = undefined;
         } catch (error) {
-          poll = undefined;
+          // Only an answer ends an outage, and a poll without a version gets one at once.
+          poll = version = undefined;
           // Only the owner can fix an invalid offer. Outages, faults of the market and lost races pass.
           const isInvalidOffer = error instanceof HelioError && error.code === 'HELIO-7001' && this.#offered === '';
           if (!(error instanceof HelioError) || isInvalidOffer) throw error;
           if (problem?.code !== error.code) say(`${error.what} Leased islands keep training; retrying`);
           problem = error;
+          this.#options.onProblem?.(error);
           // The market cannot be notified, so keep training for the agreed notice period and then exit.
           if (signal.aborted && (this.#islands.size === 0 || Date.now() / 1000 >= this.#leavesAtS)) return;
           await (signal.aborted

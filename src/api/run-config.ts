@@ -1,4 +1,5 @@
 /** Converts between run files and the plain objects of the public API. */
+
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parse, stringify } from 'yaml';
@@ -7,6 +8,7 @@ import { isMapping } from '../config/defaults/table-defaults.ts';
 import { movePaths, portableTokenizer } from '../config/job-paths.ts';
 import { storedKeyIn } from '../config/key-names.ts';
 import { resolveRunFile, writeRunFile } from '../config/run-file.ts';
+import { GENERATED_HEADER, withSettingLine } from '../config/setting-lines.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { readRunFileAndBase } from '../run-folder/find-model.ts';
 import { HelioError } from '../util/errors.ts';
@@ -23,7 +25,8 @@ function portableRunFile(job: Job, folder: string): string {
 
 export async function loadRunConfig(file: string): Promise<RunConfig> {
   const { job, folder } = await readRunFileAndBase(file);
-  return parse(portableRunFile(job.provisional === undefined ? job : await withDataDefaults(job, folder), folder));
+  const settled = job.provisional === undefined ? job : await withSettingLine(file, withDataDefaults(job, folder));
+  return parse(portableRunFile(settled, folder));
 }
 
 /** The job with the settings that `train` would choose. They stay open if the caller has yet to supply the data. */
@@ -66,7 +69,8 @@ export async function temporaryRunFile(config: object, islands: number | undefin
     return [key, Object.fromEntries(Object.keys(given).map((name) => [name, portable[key][storedKeyIn(key, name)]]))];
   });
   const file = path.join(scratchFolder(tmpdir(), 'heliotrope-run'), 'run.yaml');
-  writeFileAtomic(file, stringify({ ...Object.fromEntries(entries), ...(islands !== undefined && { islands }) }));
+  const text = stringify({ ...Object.fromEntries(entries), ...(islands !== undefined && { islands }) });
+  writeFileAtomic(file, GENERATED_HEADER + text);
   return file;
 }
 

@@ -15,6 +15,8 @@ import { JSON_OPTION, withJson } from './common/arguments.ts';
 import { type Registrar, tell } from './common/context.ts';
 import { warnOfIgnoredOptions } from './common/option-warnings.ts';
 import { isOldCommand, refuseBothNames } from './common/renamed.ts';
+import { explainRunLookup } from './common/run-lookup.ts';
+import { refuseHelpOfUnknownCommands } from './common/unknown-command.ts';
 import { groupCommands } from './help-groups.ts';
 import { groupOptions } from './help-options.ts';
 
@@ -131,6 +133,7 @@ export function programWith(commands: readonly Register[], finish: (status: numb
     .configureOutput({ writeOut: (text) => process.stdout.write(withCommandPrefix(text)) })
     .hook('preAction', refuseBothNames)
     .hook('preAction', useIncludedExamples)
+    .hook('preAction', explainRunLookup)
     .exitOverride();
   const isJson = (): void => void program.setOptionValue('json', true);
   const registrar: Registrar = {
@@ -152,6 +155,7 @@ export function programWith(commands: readonly Register[], finish: (status: numb
   };
   for (const register of commands) register(registrar);
   warnOfIgnoredOptions(program);
+  refuseHelpOfUnknownCommands(program);
   groupOptions(program);
   groupCommands(program);
   return program;

@@ -25,7 +25,7 @@ import { withTableDefaults } from './defaults/table-defaults.ts';
 import { markTableDefaults } from './defaults/table-size-defaults.ts';
 import { readFolderConfig } from './model-chain.ts';
 import { readSource } from './source-file.ts';
-import { foreignKeyAdvice } from './training-arguments.ts';
+import { foreignKeyAdvice, foreignKeyNote } from './training-arguments.ts';
 
 /**
  * Expresses a federated query as a one-round run in which each site uploads its statistics as an update. It is then
@@ -176,6 +176,7 @@ export function parseRunFile(
       aliases: aliasesOf('run file'),
       explainUnknown: (path, value) =>
         path.join('.') === 'data.phases' ? PHASES_ADVICE : foreignKeyAdvice(path, value),
+      noteOn: foreignKeyNote,
       withDefaults: (document) => withKindDefaults(expand(refuseSweep(document, file))),
     });
   try {

@@ -178,3 +178,7 @@ export function foreignKeyAdvice(path: readonly PropertyKey[], value: unknown): 
   if (advice.length === 0) return undefined;
   return `${advice.slice(0, MAX_EXPLAINED).join(' ')} See docs/reference/training-arguments.md.`;
 }
+
+/** How another library's setting `given` differs from the run-file key `meant`, whose name is the same but for its case. */
+export const foreignKeyNote = (given: string, meant: string): string | undefined =>
+  ALL_SETTINGS.find(({ name, key }) => key === meant && foldKey(name) === foldKey(given))?.note;

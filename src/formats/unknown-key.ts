@@ -5,6 +5,8 @@ import { type KeyNames, type KeyPath, standardName, storedPath, writtenPath } fr
 export interface KnownKeys {
   readonly names: KeyNames;
   readonly keysAt: (path: KeyPath) => readonly string[];
+  /** What else to say if `given` is another spelling of the key `meant`, which is dotted and in standard names. */
+  readonly noteOn?: ((given: string, meant: string) => string | undefined) | undefined;
 }
 
 /** Ignores the differences between camelCase, snake_case and kebab-case. */
@@ -20,7 +22,11 @@ export function unknownKeyRemedy(given: string, path: KeyPath, known: KnownKeys,
   const standard = stored.map(standardOf);
   const spellings = [...standard, ...stored];
   const respelled = spellings.find((name) => foldKey(name) === foldKey(given));
-  if (respelled !== undefined && respelled !== given) return `Did you mean ${standardOf(respelled)}?`;
+  if (respelled !== undefined && respelled !== given) {
+    const meant = standardOf(respelled);
+    const note = known.noteOn?.(given, [...writtenPath(known.names, path), meant].join('.'));
+    return `Did you mean ${meant}?${note === undefined ? '' : ` ${note}`}`;
+  }
   if (explain !== undefined) return explain;
   // The manual names a nested key with dots.
   const parts = given.split('.');

@@ -3,6 +3,7 @@ import type { z } from 'zod';
 import type { Alias } from '../util/aliases.ts';
 import type { ErrorCode } from '../util/errors.ts';
 import { LocatedError } from '../util/located-error.ts';
+import { withoutSecrets } from '../util/secret-text.ts';
 import {
   type KeyNames,
   type KeyPath,
@@ -13,7 +14,7 @@ import {
   writtenPath,
 } from './key-names.ts';
 import { knownKeys, type SchemaPart, within } from './schema-parts.ts';
-import { unknownKeyRemedy } from './unknown-key.ts';
+import { type KnownKeys, unknownKeyRemedy } from './unknown-key.ts';
 import { tidyYaml } from './yaml-text.ts';
 import { withTypedValues } from './yaml-values.ts';
 import { expectedIn, isMissing, reworded } from './zod-messages.ts';
@@ -32,6 +33,7 @@ export interface YamlKind<S extends z.ZodType> {
   readonly aliases?: readonly Alias[];
   /** The remedy for an unknown key that has a meaning elsewhere, such as in another tool. */
   readonly explainUnknown?: (path: KeyPath, value: unknown) => string | undefined;
+  readonly noteOn?: KnownKeys['noteOn'];
   /** Valid YAML that sets a top-level key, which an error about that key shows. */
   readonly exampleOf?: (key: string) => string | undefined;
   /** Adds defaults that depend on other keys, before validation. It sees the key names of `schema`. */
@@ -69,7 +71,7 @@ const isDeeperThan = (depth: number, value: unknown): boolean =>
 
 function parseExactly<S extends z.ZodType>(
   source: string,
-  { file, schema, code, published, aliases = [], explainUnknown, exampleOf, withDefaults }: YamlKind<S>,
+  { file, schema, code, published, aliases = [], explainUnknown, noteOn, exampleOf, withDefaults }: YamlKind<S>,
 ): z.output<S> {
   const lines = new LineCounter();
   const document = parseDocument(source, { lineCounter: lines, prettyErrors: false, merge: true });
@@ -78,7 +80,7 @@ function parseExactly<S extends z.ZodType>(
     return `${file}:${line}:${col}`;
   };
   const refuse = (offset: number, what: string, how: string, Kind = LocatedError): never => {
-    throw new Kind(code, `${where(offset)}: `, `${what}.`, how);
+    throw new Kind(code, `${where(offset)}: `, `${withoutSecrets(what)}.`, withoutSecrets(how));
   };
   const tooDeep = (offset: number): never =>
     refuse(offset, `values are nested more than ${MAX_DEPTH} levels deep`, 'Check that it is the right file.');
@@ -102,7 +104,7 @@ function parseExactly<S extends z.ZodType>(
     throw new LocatedError(
       code,
       `${file}: `,
-      `${(cause as Error).message.replace(/\.$/, '')}.`,
+      `${withoutSecrets((cause as Error).message).replace(/\.$/, '')}.`,
       'In YAML, * and << refer to other values. Put text that contains them in quotes.',
       {
         cause,
@@ -129,7 +131,7 @@ function parseExactly<S extends z.ZodType>(
     .map((each) => asWritten(each, names, written))
     .toSorted((a, b) => offsetOf(a.key) - offsetOf(b.key));
   const node = locate(document.contents, fault.key);
-  const known = { names, keysAt: (path: KeyPath) => knownKeys(parts, value, path) };
+  const known = { names, noteOn, keysAt: (path: KeyPath) => knownKeys(parts, value, path) };
   const { key, issue } = fault;
   const example = exampleOf?.(String(key[0]));
   const remedy =
@@ -210,7 +212,8 @@ const keyOf = (issue: Issue): readonly PropertyKey[] =>
 
 /** Messages reach logs, so they quote no credential, and no URL with a user, a query or a fragment. */
 const mayBeSecret = (key: Fault['key'], value: unknown): boolean =>
-  /^(token|password|clientSecret)$/.test(String(key.at(-1))) ||
+  key.some((part) => /^(token|password|clientSecret)$/.test(String(part))) ||
+  withoutSecrets(String(value)) !== String(value) ||
   /\bhttps?:\/\/(?:[^\s/]*@|\S*[?#]\S*=)/i.test(String(value));
 
 /**
@@ -225,6 +228,24 @@ export function describeFault({ key, issue }: Fault, value?: unknown, whole = 't
   const isHidden = value === undefined || mayBeSecret(key, value);
   const shown = isHidden ? '' : ` is ${typeof value === 'number' ? value : JSON.stringify(value)}`;
   return `${name}${shown}: ${reworded(issue, value)}`;
+}
+
+/**
+ * @param keys dotted, under any of their names
+ * @returns LINE:COLUMN of the first of `keys` that valid YAML text sets
+ */
+export function positionOfKey(source: string, keys: readonly string[], aliases: readonly Alias[]): string | undefined {
+  const lines = new LineCounter();
+  const document = parseDocument(source, { lineCounter: lines, merge: true });
+  if (document.errors.length > 0) return undefined;
+  const names = keyNamesOf(aliases);
+  const written: unknown = document.toJS();
+  const key = keys
+    .map((each) => writtenPath(names, storedPath(names, each.split('.')), written))
+    .find((path) => path.reduce(within, written) !== undefined);
+  if (key === undefined) return undefined;
+  const { line, col } = lines.linePos(locate(document.contents, key)!.offset);
+  return `${line}:${col}`;
 }
 
 /** The source offset and value of a key, or the offset of its nearest existing parent. */
@@ -261,6 +282,7 @@ function mappingRemedy({ key, issue }: Fault, value: unknown): string | undefine
 /** For a rejected `name`, suggests a valid spelling: `my-house` for "My House", `muller` for "Müller". */
 function spellingRemedy({ key, issue }: Fault, value: unknown): string | undefined {
   if (key.at(-1) !== 'name' || issue.code !== 'invalid_format' || typeof value !== 'string') return undefined;
+  if (mayBeSecret(key, value)) return undefined;
   const unaccented = value
     .toLowerCase()
     .replaceAll('ß', 'ss')

@@ -12,6 +12,7 @@ import path from 'node:path';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 import { makeFolder } from '../util/files.ts';
 import { isDeviceName, renamePath, unlockBeforeMove } from '../util/platform/files.ts';
+import { holdsOtherFiles, holdsRunOrModel } from './folder-contents.ts';
 import { lockFolder, lockRun } from './run-lock.ts';
 import { separateSecrets } from './run-secrets.ts';
 
@@ -60,6 +61,16 @@ export function createRunFolder(runs: string, name: string, keepAs?: string): Ne
   }
 }
 
+/** Only an earlier run is renamed to make room for a new one. @throws HelioError HELIO-1005 */
+export function refuseOtherFiles(folder: string): void {
+  if (!holdsOtherFiles(folder)) return;
+  throw new HelioError(
+    'HELIO-1005',
+    `The run would be stored in ${folder}, which exists and is not a run.`,
+    'Move it, give the run another name, or choose another folder with --runs.',
+  );
+}
+
 function makeRunsFolder(runs: string): void {
   try {
     makeFolder(runs);
@@ -89,9 +100,6 @@ export function moveAside(folder: string, keepAs?: string): string {
     unlock();
   }
 }
-
-export const holdsRunOrModel = (folder: string): boolean =>
-  ['run.yaml', 'config.json', 'adapter_config.json'].some((name) => existsSync(path.join(folder, name)));
 
 const isLink = (file: string): boolean => lstatSync(file, { throwIfNoEntry: false })?.isSymbolicLink() === true;
 

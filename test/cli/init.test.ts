@@ -5,6 +5,7 @@ import { gzipSync } from 'node:zlib';
 import { parquetWriteBuffer } from 'hyparquet-writer';
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
 import { type InitOptions, init } from '../../src/cli/commands/init.ts';
+import { outerNotices } from '../../src/config/checks/outer-checks.ts';
 import { readRunFile } from '../../src/config/run-file.ts';
 import { trustedFiles } from '../../src/data-loading/data-files.ts';
 import { openJobCorpus } from '../../src/data-loading/job-data.ts';
@@ -234,4 +235,13 @@ describe('init on data that are already split', () => {
   it('uses a file named test when there is no training split', async () => {
     expect((await initIn(folderWith({ 'test.csv': IRIS }))).names).toEqual(['test.csv']);
   });
+});
+
+it.each([
+  ['text', { 'novel.txt': NOVEL.slice(0, 41_000) }],
+  ['a table', { 'iris.csv': IRIS }],
+])('writes steps for %s that get no notice about the length of rounds', async (_, files) => {
+  const { job } = await initIn(folderWith(files));
+  expect(outerNotices({ ...job, stop: { steps: 157 } })).toEqual([]);
+  expect(outerNotices(job)).toEqual([]);
 });

@@ -2,7 +2,7 @@ import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { beforeEach, expect, it } from 'vitest';
-import { createRunFolder, findRun } from '../../src/run-folder/run-folder.ts';
+import { createRunFolder, findRun, refuseOtherFiles } from '../../src/run-folder/run-folder.ts';
 
 let runs: string;
 beforeEach(() => {
@@ -23,4 +23,12 @@ it.each(['link', 'link/below', 'file/below'])('explains a runs folder at %s that
   symlinkSync(path.join(runs, 'unmounted/disk'), path.join(runs, 'link'), 'junction');
   writeFileSync(path.join(runs, 'file'), '');
   expect(() => createRunFolder(path.join(runs, name), 'a')).toThrow(/contains a file, or a link whose target/);
+});
+
+it('takes a run that was killed before it wrote its run file for a run, and a file for none', () => {
+  const { folder, unlock } = createRunFolder(runs, 'a');
+  unlock();
+  expect(() => refuseOtherFiles(folder)).not.toThrow();
+  writeFileSync(path.join(runs, 'b'), '');
+  expect(() => refuseOtherFiles(path.join(runs, 'b'))).toThrow('is not a run');
 });

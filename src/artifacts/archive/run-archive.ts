@@ -32,7 +32,7 @@ import { isGenuine } from '../../protocol/receipts.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { RECEIPTS_FILE, readReceipts, receiptLine } from '../../report/receipts-file.ts';
 import { adminTokenOf } from '../../run-folder/admin-token.ts';
-import { createRunFolder } from '../../run-folder/run-folder.ts';
+import { createRunFolder, refuseOtherFiles } from '../../run-folder/run-folder.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf, runPublicKeyOf } from '../../run-folder/run-key.ts';
 import { refuseIfHosted } from '../../run-folder/run-lock.ts';
@@ -251,6 +251,7 @@ export async function importRunArchive(file: string, runs: string, withKeys: boo
     // Without the host's keys this is a new host, so previously admitted islands must join again.
     const history = withKeys && hasKeys ? read : withoutKeys(read);
     await verifyBlobs(path.join(unpacked, BLOBS), blobsOf(history));
+    refuseOtherFiles(path.join(runs, job.name));
     const made = createRunFolder(runs, job.name);
     const { folder, keptAs } = made;
     unlock = made.unlock;

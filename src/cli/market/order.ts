@@ -2,6 +2,7 @@ import path from 'node:path';
 import { quotedVerification, verificationText } from '../../api-schemas/quote-text.ts';
 import type { Run } from '../../api-schemas/runs.ts';
 import { readRunFile } from '../../config/run-file.ts';
+import { withSettingLine } from '../../config/setting-lines.ts';
 import { describeAccelerators, describeBid } from '../../market/agents/bid-text.ts';
 import { type Conditions, requireRentable, wantsFor } from '../../market/agents/tenant/requirements.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
@@ -37,7 +38,7 @@ async function plannedOrder(file: string, asked: PlanOptions, context: CommandCo
   const { job, folder } = await readRunFileAndBase(file);
   requireRentable(job);
   const { islands = job.islands, prefer = job.market?.prefer } = options;
-  const prepared = await prepareRun({ ...job, islands }, folder);
+  const prepared = await withSettingLine(file, prepareRun({ ...job, islands }, folder));
   const wants = {
     ...wantsFor(prepared.job, islands, prepared.parameterCount, options),
     workload: workloadOf(prepared),

@@ -1,16 +1,18 @@
 /** Applies the table of feature combinations (`src/combinations`) to a run that is about to start. */
-import type { CircumstanceId, FeatureId } from '../../combinations/features.ts';
+
+import { type CircumstanceId, FEATURES, type FeatureId } from '../../combinations/features.ts';
 import {
+  asSentence,
   conflictsOf,
   involves,
   noticeOf,
-  refusalError,
   refusalsOf,
   restrictionsAmong,
 } from '../../combinations/lookup.ts';
 import { isHubDataset } from '../../data-loading/hub-dataset-files.ts';
 import { STRATEGIES } from '../../outer/strategies.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { SettingError } from './rule.ts';
 
 function circumstancesOf({
   data,
@@ -34,7 +36,10 @@ function circumstancesOf({
  */
 export function checkCombinations(job: Job, only?: FeatureId): void {
   const refusal = refusalsOf(job, circumstancesOf(job)).find((each) => only === undefined || involves(each, only));
-  if (refusal !== undefined) throw refusalError('HELIO-1001', refusal);
+  if (refusal === undefined) return;
+  // Most remedies change the other feature.
+  const keys = [FEATURES[refusal.other], FEATURES[refusal.feature]].flatMap((each) => ('key' in each ? each.key : []));
+  throw new SettingError(keys, asSentence(refusal.reason), refusal.remedy);
 }
 
 /** One notice for each feature of the run that another turns off. */

@@ -1,11 +1,11 @@
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../util/errors.ts';
+import { SettingError } from './rule.ts';
 
 /** @throws HelioError HELIO-1001 for an energy plan without a token target */
 export function checkEnergyPlan({ energy: { plan }, stop }: Pick<Job, 'energy' | 'stop'>): void {
   if (plan === undefined || stop.tokens !== undefined) return;
-  throw new HelioError(
-    'HELIO-1001',
+  throw new SettingError(
+    ['energy.plan'],
     'energy.plan schedules a target number of tokens, but stop.tokens is not set.',
     'Set stop.tokens, or remove energy.plan.',
   );

@@ -11,6 +11,7 @@ export function scaffoldRequirements({ outer, inner }: Job): readonly Rule[] {
   return [
     {
       broken: inner.optimizer !== 'sgd' || inner.sgdMomentum > 0,
+      keys: ['outer.strategy', 'inner.optimizer'],
       what: `outer.strategy scaffold estimates an island's mean gradient from plain SGD steps, but inner.optimizer is ${inner.optimizer}${inner.optimizer === 'sgd' ? ` with a momentum of ${inner.sgdMomentum}` : ''}.`,
       remedy:
         'Remove inner.optimizer and inner.sgdMomentum, or choose outer.strategy fedprox, which works with any optimizer.',
@@ -20,6 +21,7 @@ export function scaffoldRequirements({ outer, inner }: Job): readonly Rule[] {
         outer.rate !== 1 ||
         outer.momentum > 0 ||
         !['nesterov', 'delayed-nesterov', 'momentum'].includes(outer.optimizer),
+      keys: ['outer.strategy', 'outer.optimizer'],
       what: `outer.strategy scaffold needs the plain mean of the updates, but outer.optimizer ${outer.optimizer} with learningRate ${outer.rate} and momentum ${outer.momentum} takes a different step.`,
       remedy: 'Remove outer.optimizer, outer.learningRate and outer.momentum.',
     },
@@ -31,6 +33,7 @@ export function personalRequirements({ model, data }: Job): readonly Rule[] {
   return [
     {
       broken: !data.private,
+      keys: ['model.personal'],
       what: `model.personal ${model.personal} adapts to each site's own data, but here all islands train on shards of the same data.`,
       remedy: 'Set data.private to true and have each site join with `--data`, or remove model.personal.',
     },
@@ -47,21 +50,25 @@ export function samplingLimits({ outer, islands }: Job): readonly Rule[] {
   return [
     {
       broken: (sampling.sites ?? 0) > islands,
+      keys: ['outer.sampling'],
       what: `${setting} is more than the ${islands} islands of the run.`,
       remedy: `Choose at most ${islands}, or remove outer.sampling so that all islands train every round.`,
     },
     {
       broken: sampling.by === 'weight' && siteWeights === undefined,
+      keys: ['outer.sampling.by', 'outer.siteWeights'],
       what: 'outer.sampling.by weight samples islands by outer.siteWeights, which is not set.',
       remedy: 'Add outer.siteWeights, such as { north: 2 }, or remove `by`.',
     },
     {
       broken: secureAggregation !== undefined && wanted < secureAggregation.minSites,
+      keys: ['outer.sampling', 'outer.secureAggregation.minSites'],
       what: `${setting} lets ${wanted} islands train per round, but outer.secureAggregation.minSites is ${secureAggregation?.minSites}.`,
       remedy: 'Let more islands train each round, or lower minSites.',
     },
     {
       broken: secureAggregation !== undefined && picked > maxSites,
+      keys: ['outer.sampling', 'outer.secureAggregation'],
       what: `${setting} selects ${picked} islands per round, but outer.secureAggregation can sum at most ${maxSites}.`,
       remedy: 'Let fewer islands train each round.',
     },

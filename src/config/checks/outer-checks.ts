@@ -10,7 +10,7 @@ import { MAX_COMPLETE_SITES, MAX_SUM_SITES } from '../../protocol/secure-sum.ts'
 import { HelioError } from '../../util/errors.ts';
 import { checkCombinations } from './combination-checks.ts';
 import { personalRequirements, samplingLimits, scaffoldRequirements } from './federated-checks.ts';
-import type { Rule } from './rule.ts';
+import { enforce, type Rule } from './rule.ts';
 import { stabilityNotices } from './stability-checks.ts';
 
 /**
@@ -24,11 +24,13 @@ export function muonRequirements({ inner, outer }: Job): readonly Rule[] {
   return [
     ...Object.entries(settings).map(([setting, value]) => ({
       broken: value !== undefined && inner.optimizer !== 'muon',
+      keys: [setting],
       what: `${setting} configures Muon's momentum, but inner.optimizer is ${inner.optimizer}.`,
       remedy: `Set inner.optimizer to muon, or remove ${setting}.`,
     })),
     {
       broken: outer.shareMomentumEvery !== undefined && outer.fragments === 1_000,
+      keys: ['outer.shareMomentumEvery', 'outer.fragments'],
       what: 'outer.shareMomentumEvery needs one extra fragment, but outer.fragments 1000 is already the maximum.',
       remedy: 'Choose fewer fragments.',
     },
@@ -44,46 +46,55 @@ export function checkOuter(job: Job): void {
   const rules: readonly Rule[] = [
     {
       broken: quorum !== 'all' && quorum > islands,
+      keys: ['outer.quorum'],
       what: `outer.quorum ${quorum} is more than the ${islands} islands of the run.`,
       remedy: `Choose at most ${islands}, or all.`,
     },
     {
       broken: overlapSteps >= innerSteps,
+      keys: ['outer.overlapSteps', 'outer.innerSteps'],
       what: `outer.overlapSteps ${overlapSteps} must be less than outer.innerSteps ${innerSteps}, or merges would overtake each other.`,
       remedy: `Choose at most ${innerSteps - 1}.`,
     },
     {
       broken: fragments > innerSteps,
+      keys: ['outer.fragments', 'outer.innerSteps'],
       what: `outer.fragments ${fragments} is more than outer.innerSteps ${innerSteps}: two would be due in one step.`,
       remedy: `Choose at most ${innerSteps} fragments, or more inner steps.`,
     },
     {
       broken: localShare > 0 && overlapSteps === 0 && !exactOverlap,
+      keys: ['outer.mixingAlpha', 'outer.overlapSteps'],
       what: `outer.mixingAlpha ${localShare} mixes in what an island trained during a merge, but outer.overlapSteps is 0.`,
       remedy: 'Set outer.overlapSteps, or outer.mixingAlpha to 0.',
     },
     {
       broken: oneStepDelay && maxStaleness === 0,
+      keys: ['outer.oneStepDelay', 'outer.maxStaleness'],
       what: 'outer.oneStepDelay produces updates that are one merge stale, but outer.maxStaleness 0 excludes them.',
       remedy: 'Set outer.maxStaleness to 1.',
     },
     {
       broken: outer.momentumPeriod > 1 && outer.optimizer !== 'delayed-nesterov',
+      keys: ['outer.momentumPeriod', 'outer.optimizer'],
       what: `outer.momentumPeriod ${outer.momentumPeriod} applies only to delayed-nesterov, but outer.optimizer is ${outer.optimizer}.`,
       remedy: 'Set outer.optimizer to delayed-nesterov, or remove outer.momentumPeriod.',
     },
     {
       broken: outer.averaging === 'heloco' && (outer.optimizer === 'adam' || outer.optimizer === 'yogi'),
+      keys: ['outer.averaging', 'outer.optimizer'],
       what: `outer.averaging heloco compares updates with a momentum buffer that sums them, but outer.optimizer ${outer.optimizer} has none.`,
       remedy: 'Set outer.optimizer to nesterov, or remove outer.averaging.',
     },
     {
       broken: outer.strategy === 'muloco' && inner.optimizer !== 'muon',
+      keys: ['outer.strategy', 'inner.optimizer'],
       what: `outer.strategy muloco uses Muon as its inner optimizer, but inner.optimizer is ${inner.optimizer}.`,
       remedy: 'Remove inner.optimizer, or choose outer.strategy diloco.',
     },
     {
       broken: outer.errorFeedback === false && sparse !== undefined,
+      keys: ['outer.errorFeedback'],
       what: `The codec ${sparse} holds most of an update back for later, but with outer.errorFeedback false that part is never sent.`,
       remedy: 'Remove outer.errorFeedback, or choose a dense codec such as int2.',
     },
@@ -94,8 +105,7 @@ export function checkOuter(job: Job): void {
     ...personalRequirements(job),
     ...muonRequirements(job),
   ];
-  const broken = rules.find((rule) => rule.broken);
-  if (broken !== undefined) throw new HelioError('HELIO-1001', broken.what, broken.remedy);
+  enforce(rules);
 }
 
 const weightRatio = (siteWeights: OuterSettings['siteWeights'] = {}): number => {
@@ -114,6 +124,7 @@ function secureRules(job: Job): readonly Rule[] {
   return [
     {
       broken: islands < minSites || (sampling === undefined && islands > maxSites),
+      keys: ['outer.secureAggregation'],
       what: `outer.secureAggregation${committee === 'all' ? ' with committee all' : ''} needs ${minSites} to ${maxSites} islands, but there are ${islands}.`,
       remedy:
         islands < minSites
@@ -124,11 +135,13 @@ function secureRules(job: Job): readonly Rule[] {
     },
     {
       broken: weightRatio(siteWeights) > MAX_WEIGHT_RATIO && sampling?.by !== 'weight',
+      keys: ['outer.siteWeights', 'outer.secureAggregation'],
       what: `outer.siteWeights differ by a factor of up to ${Number(weightRatio(siteWeights).toPrecision(3))}, so outer.secureAggregation cannot hide a heavy site among light ones.`,
       remedy: `Choose weights within a factor of ${MAX_WEIGHT_RATIO}. Sites that are not listed have weight 1.`,
     },
     {
       broken: kind.name === 'external' && kind.tokensPerStep === undefined,
+      keys: ['outer.secureAggregation', 'model.tokensPerStep'],
       what: "outer.secureAggregation needs an upper bound on an island's weight, but model.tokensPerStep is missing.",
       remedy: 'Set it to the maximum number of tokens or examples per step.',
     },
@@ -142,11 +155,13 @@ function privacyRules({ outer }: Job): readonly Rule[] {
   return [
     {
       broken: secureAggregation === undefined,
+      keys: ['outer.differentialPrivacy'],
       what: 'With outer.differentialPrivacy each island adds only a share of the noise, which protects the sum but not individual updates.',
       remedy: 'Add outer.secureAggregation: {}.',
     },
     {
       broken: epsilonOf(differentialPrivacy, 1) > epsilon,
+      keys: ['outer.differentialPrivacy.noiseMultiplier'],
       what: `outer.differentialPrivacy.noiseMultiplier ${noise} spends ε ${epsilonOf(differentialPrivacy, 1).toFixed(2)} in the first merge, but epsilon is ${epsilon}.`,
       remedy: 'Remove noiseMultiplier, so that it is calibrated to epsilon and the length of the run.',
     },
@@ -224,8 +239,9 @@ export function outerNotices(job: Job): readonly string[] {
       `outer.innerSteps ${innerSteps} is more than stop.steps ${steps}: the islands are merged once, at the last step.`,
     ),
     ...when(
-      // A fine-tune's steps follow from its data, so its default rounds rarely divide them.
+      // A fine-tune's steps follow from its data, so its default rounds rarely divide them. Measured rounds vary.
       !(model.base !== undefined && strategy === 'auto') &&
+        outer.schedule !== 'measured' &&
         !isEndless(steps) &&
         innerSteps < steps &&
         steps % innerSteps !== 0,

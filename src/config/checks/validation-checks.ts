@@ -1,15 +1,19 @@
 import { hasValidationData, validationSources } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../util/errors.ts';
+import { SettingError } from './rule.ts';
 
 /** @throws HelioError HELIO-1001 if the job needs validation data and has none, or names them twice */
 export function checkValidation(job: Job): void {
   const { data, stop, checkpoints, rl } = job;
   if (rl?.heldOut !== undefined && validationSources(job).length > 0)
-    throw new HelioError('HELIO-1001', 'data.validation and rl.validationFile are both set.', 'Remove one of them.');
+    throw new SettingError(
+      ['data.validation'],
+      'data.validation and rl.validationFile are both set.',
+      'Remove one of them.',
+    );
   if (hasValidationData(job) || rl?.heldOut !== undefined) return;
   const refuse = (what: string, remedy: string): never => {
-    throw new HelioError('HELIO-1001', `data.validationFraction is 0, but ${what}.`, remedy);
+    throw new SettingError(['data.validationFraction'], `data.validationFraction is 0, but ${what}.`, remedy);
   };
   if (rl !== undefined)
     refuse('reinforcement learning reports its held-out reward', 'To train on every prompt, set data.validation.');

@@ -7,6 +7,7 @@
 import { isFineTune, usesIslandPerDevice } from '../../config/defaults/fine-tune-defaults.ts';
 import { isProvisional } from '../../config/defaults/provisional.ts';
 import { parseRunFile } from '../../config/run-file.ts';
+import { atSettingLine } from '../../config/setting-lines.ts';
 import { type Sharing, type Submission, submittedJob } from '../../config/submitted-run.ts';
 import { requireRentable } from '../../market/agents/tenant/requirements.ts';
 import { NON_ROBUST_RULES } from '../../outer/up-codecs.ts';
@@ -95,5 +96,8 @@ export async function planJob(submission: Submission, roots: readonly string[]):
     if (!(error instanceof HelioError) || error.code !== 'HELIO-1001') throw error;
     whyNoHandOver = `it cannot pass from island to island (${error.what.replace(/\.$/, '')})`;
   }
-  return { ...(await planWith({ islands, handsOver: false, totalSteps })), whyNoHandOver };
+  const planned = await planWith({ islands, handsOver: false, totalSteps }).catch((error: unknown) =>
+    Promise.reject(atSettingLine(error, `${submission.name}.yaml`, submission.file)),
+  );
+  return { ...planned, whyNoHandOver };
 }

@@ -1,5 +1,6 @@
 /** Reads a job's data with the readers that train on them, and describes the first examples. */
 
+import { atSettingLine } from '../../config/setting-lines.ts';
 import { openTable } from '../../data/tables/table-parts.ts';
 import { tokenize } from '../../data/text/tokenized-text.ts';
 import { MASKED } from '../../data/token-stream.ts';
@@ -45,7 +46,10 @@ export function requireBuiltin(job: Job): void {
  */
 export async function previewOf(submitted: Job, source?: string): Promise<Preview> {
   requireBuiltin(submitted);
-  return previewOfRun(await prepareRun(submitted, '/'), source);
+  const run = await prepareRun(submitted, '/').catch((error) =>
+    Promise.reject(atSettingLine(error, 'run.yaml', source)),
+  );
+  return previewOfRun(run, source);
 }
 
 export async function previewOfRun(run: BuiltinRun, source?: string): Promise<Preview> {

@@ -4,6 +4,7 @@ import { examplePrivacyNotices } from '../../config/checks/example-privacy-check
 import { outerNotices } from '../../config/checks/outer-checks.ts';
 import { refuseRl } from '../../config/checks/rl-checks.ts';
 import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
+import { withSettingLine } from '../../config/setting-lines.ts';
 import type { ColumnReading } from '../../data/tables/infer-layout.ts';
 import { estimateEnergy } from '../../energy/accounting/index.ts';
 import { MAX_ISLAND_CHECKPOINTS } from '../../island/trainer/checkpoint.ts';
@@ -102,7 +103,7 @@ export async function planRun(
   options.onStage?.('loading the model and preparing the data');
   const { job: read, folder } = await readRunFileAndBase(file, islands);
   refuseRl(read, 'The estimate of a dry run', 'Start the run: its first steps show the time that remains.');
-  const prepared = await prepareRun(read, folder);
+  const prepared = await withSettingLine(file, prepareRun(read, folder));
   const { job, model, trainedCount, parameterCount, targets } = prepared;
   const record = await previewRecord(prepared);
   if (record !== undefined) options.onRecord?.(record);

@@ -4,14 +4,16 @@ import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
 import { movePaths, storedTokenizer } from '../../config/job-paths.ts';
 import { readRunFile, writeRunFile } from '../../config/run-file.ts';
+import { withSettingLine } from '../../config/setting-lines.ts';
 import type { Preparation } from '../../data-loading/preparation.ts';
 import { fetchHubModel, placeOfModel } from '../../hub/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { withCheckedReward } from '../../rl/task.ts';
 import { readRunFileAndBase } from '../../run-folder/find-model.ts';
+import { holdsRunOrModel } from '../../run-folder/folder-contents.ts';
 import { readPreparationFile } from '../../run-folder/preparation-file.ts';
-import { createRunFolder, holdsRunOrModel, type NewRunFolder } from '../../run-folder/run-folder.ts';
+import { createRunFolder, type NewRunFolder, refuseOtherFiles } from '../../run-folder/run-folder.ts';
 import { lockRun } from '../../run-folder/run-lock.ts';
 import { separateSecretsOnResume } from '../../run-folder/run-secrets.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -86,8 +88,10 @@ export async function openRun(origin: RunOrigin, islands?: number, isOpen = fals
   checkTrackers(chosen);
   checkHubLogin(chosen);
   refuseToReplaceInput(path.join(origin.runs, chosen.name), chosen, dataFolder);
+  refuseOtherFiles(path.join(origin.runs, chosen.name));
   checkCoordinatorMemory(chosen, dataFolder);
-  const prepared = await prepare(chosen, dataFolder, origin.kind === 'job');
+  const preparing = prepare(chosen, dataFolder, origin.kind === 'job');
+  const prepared = await (origin.kind === 'file' ? withSettingLine(origin.file, preparing) : preparing);
   checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);
   if (prepared !== undefined) requireSpaceForModel(origin.runs, prepared);
   const made = createRunFolder(origin.runs, chosen.name, origin.kind === 'job' ? origin.keepAs : undefined);
@@ -143,7 +147,7 @@ async function reopen(folder: string, awaitedIslands: number | undefined): Promi
   const { job } = readRunFile(path.join(folder, 'run.yaml'));
   // Refuses damaged verification results before anything is changed.
   findingsIn(folder);
-  const opened = await reopenJob(job, folder);
+  const opened = await withSettingLine(path.join(folder, 'run.yaml'), reopenJob(job, folder));
   try {
     // Other readers of a run folder do not open the data, so epochs that the user has added are stored as steps.
     if (job.stop.epochs !== undefined && 'prepared' in opened)
@@ -201,7 +205,7 @@ function storedPreparation(folder: string, text: boolean): Preparation {
 
 const isIn = (folder: string, file: string): boolean => `${file}${path.sep}`.startsWith(folder + path.sep);
 
-/** A folder with the run's name would be renamed like an earlier run, and the run file would then read the output. */
+/** Names the likeliest reason why a folder with the run's name exists. */
 function refuseToReplaceInput(folder: string, job: Job, dataFolder: string): void {
   if (holdsRunOrModel(folder)) return;
   movePaths(job, (file) => {

@@ -2,6 +2,7 @@ import { checkCombinations, combinationNotices } from '../../config/checks/combi
 import { checkEnergyPlan } from '../../config/checks/energy-plan-checks.ts';
 import { checkOuter } from '../../config/checks/outer-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
+import { SettingError } from '../../config/checks/rule.ts';
 import { checkValidation, validationNotices } from '../../config/checks/validation-checks.ts';
 import { isProvisional } from '../../config/defaults/provisional.ts';
 import { checkJobTasks } from '../../config/job-tasks.ts';
@@ -17,7 +18,6 @@ import { ENDLESS_STEPS } from '../../protocol/run-file/endless.ts';
 import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { weightingNotices } from '../../report/weighting-text.ts';
-import { HelioError } from '../../util/errors.ts';
 import type { DataSummary, Targets } from '../data/data-summary.ts';
 import { withFolderSplits } from '../data/folder-data.ts';
 import { planMixture } from '../data/mixture-plan.ts';
@@ -192,8 +192,8 @@ function vocabularyNotices({ tokenizer }: Job, model: ModelConfig): readonly str
 function checkInner({ inner, batch }: Job): void {
   if (batch % inner.microBatches === 0) return;
   const near = [1, 2, 4, 8, 16, 32].filter((n) => batch % n === 0).join(', ');
-  throw new HelioError(
-    'HELIO-1001',
+  throw new SettingError(
+    ['inner.microBatches'],
     `inner.microBatches ${inner.microBatches} does not divide batchSize ${batch}.`,
     `Choose one that does: ${near}.`,
   );

@@ -1,0 +1,28 @@
+/** Says which folder a run's name selects, where the user may have meant another. `findRun` makes the choice. */
+import { realpathSync } from 'node:fs';
+import path from 'node:path';
+import type { Command } from 'commander';
+import { holdsRunOrModel } from '../../run-folder/folder-contents.ts';
+import { tell } from './context.ts';
+
+/** @param isRunsNamed whether the user chose the runs folder */
+function lookupNotice(runs: string, name: string, isRunsNamed: boolean): string | undefined {
+  const [stored, local] = [path.resolve(runs, name), path.resolve(name)];
+  if (path.basename(local) !== name || !holdsRunOrModel(local)) return undefined;
+  if (!holdsRunOrModel(stored))
+    return isRunsNamed ? `There is no run ${name} in ${path.resolve(runs)}. Using the folder ${local}.` : undefined;
+  return realpathSync(stored) === realpathSync(local)
+    ? undefined
+    : `Using the run ${stored}. For the folder of that name here, pass its full path: ${local}`;
+}
+
+/** A `preAction` hook of the program. */
+export function explainRunLookup(program: Command, command: Command): void {
+  // Commands with --host ask a host for the run.
+  if (command.options.some(({ long }) => long === '--host')) return;
+  const name: unknown = command.registeredArguments[0]?.name() === 'run' ? command.args[0] : command.opts().resume;
+  if (typeof name !== 'string') return;
+  const isRunsNamed = program.getOptionValueSource('runs') === 'cli' || process.env.HELIOTROPE_RUNS !== undefined;
+  const notice = lookupNotice(program.opts<{ runs: string }>().runs, name, isRunsNamed);
+  if (notice !== undefined) tell(notice);
+}

@@ -1,0 +1,26 @@
+/** Adds the line of the run file to an error about conflicting settings, which is found after the file is parsed. */
+import { positionOfKey } from '../formats/yaml-document.ts';
+import { aliasesOf } from '../util/aliases.ts';
+import { orUndefined } from '../util/attempt.ts';
+import { SettingError } from './checks/rule.ts';
+import { readSource } from './source-file.ts';
+
+/** Begins a run file that was written for an object of the API. Its lines mean nothing to the caller. */
+export const GENERATED_HEADER = '# Generated from an object.\n';
+
+/** @returns `error` itself, unless it is about a setting that `source` has */
+export function atSettingLine(error: unknown, file: string, source: string | undefined): unknown {
+  if (!(error instanceof SettingError) || source === undefined || source.startsWith(GENERATED_HEADER)) return error;
+  const { keys, what, remedy } = error;
+  // A strategy sets the other keys of `outer`.
+  const candidates = keys.some((key) => key.startsWith('outer.')) ? [...keys, 'outer.strategy'] : keys;
+  const position = positionOfKey(source, candidates, aliasesOf('run file'));
+  return position === undefined ? error : new SettingError([], `${file}:${position}: ${what}`, remedy);
+}
+
+/** @param work checks or prepares the run of `file` */
+export const withSettingLine = <T>(file: string, work: Promise<T>): Promise<T> =>
+  work.catch((error: unknown) => {
+    const source = orUndefined(() => readSource(file, { code: 'HELIO-1001', what: 'run file', where: '' }));
+    throw atSettingLine(error, file, source);
+  });

@@ -1,8 +1,8 @@
 import path from 'node:path';
 import { quotedVerification, verificationText } from '../../api-schemas/quote-text.ts';
 import type { Run } from '../../api-schemas/runs.ts';
+import { withSettingLine } from '../../config/checks/setting-lines.ts';
 import { readRunFile } from '../../config/run-file.ts';
-import { withSettingLine } from '../../config/setting-lines.ts';
 import { describeAccelerators, describeBid } from '../../market/agents/bid-text.ts';
 import { type Conditions, requireRentable, wantsFor } from '../../market/agents/tenant/requirements.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';

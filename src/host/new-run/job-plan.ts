@@ -4,10 +4,10 @@
  * length is a total, and `islands` only limits how many share it.
  */
 
+import { atSettingLine } from '../../config/checks/setting-lines.ts';
 import { isFineTune, usesIslandPerDevice } from '../../config/defaults/fine-tune-defaults.ts';
 import { isProvisional } from '../../config/defaults/provisional.ts';
 import { parseRunFile } from '../../config/run-file.ts';
-import { atSettingLine } from '../../config/setting-lines.ts';
 import { type Sharing, type Submission, submittedJob } from '../../config/submitted-run.ts';
 import { requireRentable } from '../../market/agents/tenant/requirements.ts';
 import { NON_ROBUST_RULES } from '../../outer/up-codecs.ts';

@@ -1,6 +1,6 @@
 /** Reads a job's data with the readers that train on them, and describes the first examples. */
 
-import { atSettingLine } from '../../config/setting-lines.ts';
+import { atSettingLine } from '../../config/checks/setting-lines.ts';
 import { openTable } from '../../data/tables/table-parts.ts';
 import { tokenize } from '../../data/text/tokenized-text.ts';
 import { MASKED } from '../../data/token-stream.ts';

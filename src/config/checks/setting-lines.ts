@@ -1,9 +1,9 @@
 /** Adds the line of the run file to an error about conflicting settings, which is found after the file is parsed. */
-import { positionOfKey } from '../formats/yaml-document.ts';
-import { aliasesOf } from '../util/aliases.ts';
-import { orUndefined } from '../util/attempt.ts';
-import { SettingError } from './checks/rule.ts';
-import { readSource } from './source-file.ts';
+import { positionOfKey } from '../../formats/yaml-document.ts';
+import { aliasesOf } from '../../util/aliases.ts';
+import { orUndefined } from '../../util/attempt.ts';
+import { readSource } from '../source-file.ts';
+import { SettingError } from './rule.ts';
 
 /** Begins a run file that was written for an object of the API. Its lines mean nothing to the caller. */
 export const GENERATED_HEADER = '# Generated from an object.\n';

@@ -2,6 +2,7 @@
 import { positionOfKey } from '../../formats/yaml-document.ts';
 import { aliasesOf } from '../../util/aliases.ts';
 import { orUndefined } from '../../util/attempt.ts';
+import { LocatedError } from '../../util/located-error.ts';
 import { readSource } from '../source-file.ts';
 import { SettingError } from './rule.ts';
 
@@ -11,11 +12,11 @@ export const GENERATED_HEADER = '# Generated from an object.\n';
 /** @returns `error` itself, unless it is about a setting that `source` has */
 export function atSettingLine(error: unknown, file: string, source: string | undefined): unknown {
   if (!(error instanceof SettingError) || source === undefined || source.startsWith(GENERATED_HEADER)) return error;
-  const { keys, what, remedy } = error;
+  const { code, keys, what, remedy } = error;
   // A strategy sets the other keys of `outer`.
   const candidates = keys.some((key) => key.startsWith('outer.')) ? [...keys, 'outer.strategy'] : keys;
   const position = positionOfKey(source, candidates, aliasesOf('run file'));
-  return position === undefined ? error : new SettingError([], `${file}:${position}: ${what}`, remedy);
+  return position === undefined ? error : new LocatedError(code, `${file}:${position}: `, what, remedy);
 }
 
 /** @param work checks or prepares the run of `file` */

@@ -7,10 +7,10 @@ import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import type { HostedJob } from '../../src/api-schemas/community.ts';
 import type { ParticipantView } from '../../src/market/server/schema.ts';
-import type { Summary } from '../../src/report/summary.ts';
 import { findingsIn } from '../../src/run/verification/findings-file.ts';
-import { readJson } from '../../src/util/files.ts';
+import { readStoredSummary } from '../../src/run-folder/summary-file.ts';
 import type { Figure } from '../common/figures.ts';
+import { PRINTED } from '../common/printed-phrases.ts';
 import { findPyTorch } from '../common/pytorch.ts';
 import { Audit } from './audit.ts';
 import { Machine, type World, waitFor } from './machine.ts';
@@ -124,7 +124,7 @@ export async function measureVerification(network: Network, base: World): Promis
   const tenant = await Tenant.logIn('tenant', server, network, world);
   await prepare(tenant);
   await until('all providers are on offer', () =>
-    [bfloat16, nf4, cheat].every(({ machine }) => machine.log.includes('offered as')),
+    [bfloat16, nf4, cheat].every(({ machine }) => machine.log.includes(PRINTED.offered.phrase)),
   );
   const folderOf = ({ id }: HostedJob): string => path.join(server.runsFolder, id);
   const ended = async (job: HostedJob): Promise<HostedJob> => {
@@ -162,7 +162,7 @@ export async function measureVerification(network: Network, base: World): Promis
     const { funds, leases } = cheatsAccount;
     const isRefuted = findingsOf(cheat, affected).some(({ refuted }) => refuted !== null);
     const withheldMicro = leases.reduce((sum, each) => sum + (each.withheldMicro ?? 0), 0);
-    const { rollbacks = [] } = readJson<Summary>(path.join(folderOf(affected), 'summary.json'))!;
+    const { rollbacks = [] } = readStoredSummary(folderOf(affected))!;
     const undone = rollbacks.map(({ fromStep, toStep }) => `from step ${fromStep} to ${toStep}`).join(', ');
     return {
       id: 'community.verification.cheat',

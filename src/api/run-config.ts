@@ -1,7 +1,9 @@
 /** Converts between run files and the plain objects of the public API. */
+
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parse, stringify } from 'yaml';
+import { GENERATED_HEADER, withSettingLine } from '../config/checks/setting-lines.ts';
 import { withImageShorthand } from '../config/defaults/image-shorthand.ts';
 import { isMapping } from '../config/defaults/table-defaults.ts';
 import { movePaths, portableTokenizer } from '../config/job-paths.ts';
@@ -11,6 +13,7 @@ import type { Job } from '../protocol/run-file/run-file.ts';
 import { readRunFileAndBase } from '../run-folder/find-model.ts';
 import { HelioError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
+import { LocatedError } from '../util/located-error.ts';
 import { scratchFolder } from '../util/scratch-folder.ts';
 import type { RunConfig } from './types.ts';
 
@@ -22,7 +25,8 @@ function portableRunFile(job: Job, folder: string): string {
 
 export async function loadRunConfig(file: string): Promise<RunConfig> {
   const { job, folder } = await readRunFileAndBase(file);
-  return parse(portableRunFile(job.provisional === undefined ? job : await withDataDefaults(job, folder), folder));
+  const settled = job.provisional === undefined ? job : await withSettingLine(file, withDataDefaults(job, folder));
+  return parse(portableRunFile(settled, folder));
 }
 
 /** The job with the settings that `train` would choose. They stay open if the caller has yet to supply the data. */
@@ -50,9 +54,9 @@ export async function temporaryRunFile(config: object, islands: number | undefin
     try {
       return resolveRunFile(stringify(config), 'run', folder, { islands, expand });
     } catch (error) {
-      if (!(error instanceof HelioError)) throw error;
+      if (!(error instanceof LocatedError)) throw error;
       // The line and column refer to YAML text that the caller never saw.
-      throw new HelioError(error.code, error.what.replace(/^run:\d+:\d+/, 'run'), error.remedy);
+      throw new HelioError(error.code, `run: ${error.problem}`, error.remedy);
     }
   };
   const portable = parse(portableRunFile(resolve(), folder));
@@ -65,7 +69,8 @@ export async function temporaryRunFile(config: object, islands: number | undefin
     return [key, Object.fromEntries(Object.keys(given).map((name) => [name, portable[key][storedKeyIn(key, name)]]))];
   });
   const file = path.join(scratchFolder(tmpdir(), 'heliotrope-run'), 'run.yaml');
-  writeFileAtomic(file, stringify({ ...Object.fromEntries(entries), ...(islands !== undefined && { islands }) }));
+  const text = stringify({ ...Object.fromEntries(entries), ...(islands !== undefined && { islands }) });
+  writeFileAtomic(file, GENERATED_HEADER + text);
   return file;
 }
 

@@ -14,6 +14,7 @@ import { DEFAULT_STEPS, type Job, jobSchema, type RunFile, runFileSchemaOf } fro
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { aliasesOf } from '../util/aliases.ts';
 import { HelioError } from '../util/errors.ts';
+import { withHint } from '../util/located-error.ts';
 import { isFineTune, withFineTuneOptimizer } from './defaults/fine-tune-defaults.ts';
 import { withImageShorthand } from './defaults/image-shorthand.ts';
 import { resolveInner } from './defaults/inner-defaults.ts';
@@ -30,7 +31,7 @@ import { withTableDefaults } from './defaults/table-defaults.ts';
 import { markTableDefaults } from './defaults/table-size-defaults.ts';
 import { readFolderConfig } from './model-chain.ts';
 import { readSource } from './source-file.ts';
-import { foreignKeyAdvice } from './training-arguments.ts';
+import { foreignKeyAdvice, foreignKeyNote } from './training-arguments.ts';
 
 /**
  * Expresses a federated query as a one-round run in which each site uploads its statistics as an update. It is then
@@ -159,11 +160,7 @@ function refuseSweep(document: unknown, file: string): unknown {
 
 function withSweepHint(error: unknown): unknown {
   if (!(error instanceof ListForScalarError)) return error;
-  return new HelioError(
-    error.code,
-    error.what,
-    `${error.remedy} To try several values, list them in sweep.parameters.`,
-  );
+  return withHint(error, 'To try several values, list them in sweep.parameters.');
 }
 
 const PHASES_ADVICE =
@@ -185,6 +182,7 @@ export function parseRunFile(
       aliases: aliasesOf('run file'),
       explainUnknown: (path, value) =>
         path.join('.') === 'data.phases' ? PHASES_ADVICE : foreignKeyAdvice(path, value),
+      noteOn: foreignKeyNote,
       withDefaults: (document) => withKindDefaults(expand(refuseSweep(document, file))),
     });
   try {
@@ -196,10 +194,9 @@ export function parseRunFile(
       throw withSweepHint(error);
     }
     // The run file is valid except for an unknown averaging rule or outer optimizer.
-    const { code, what, remedy } = error as HelioError;
     const hint =
       'If a plug-in defines it, load that plug-in with HELIOTROPE_PLUGINS or the `plugins` option of the API.';
-    throw new HelioError(code, what, `${remedy} ${hint}`);
+    throw withHint(error as HelioError, hint);
   }
 }
 

@@ -4,6 +4,7 @@ import { pathToFileURL } from 'node:url';
 import type { CommitOperation } from '@huggingface/hub';
 import { HelioError } from '../util/errors.ts';
 import { fetchWithProxy } from '../util/http/fetch.ts';
+import { withoutSecrets } from '../util/secret-text.ts';
 import { isOffline, tokenOf } from './local-cache.ts';
 import { HUB } from './names.ts';
 
@@ -62,7 +63,7 @@ export function uploadTarget(name: string, environment: NodeJS.ProcessEnv): Uplo
   const repo = repoNameOf(name);
   if (repo === undefined)
     throw refusal(
-      `${JSON.stringify(name)} is not the name of a Hub repository.`,
+      `${JSON.stringify(withoutSecrets(name))} is not the name of a Hub repository.`,
       'Give OWNER/NAME, in letters, digits and single "-", "_" or ".".',
     );
   if (isOffline(environment)) throw refusal('Nothing can be uploaded in offline mode.', 'Unset HF_HUB_OFFLINE.');

@@ -19,6 +19,8 @@ import { MeterSet, openNamedMeter, type Settings } from '../meters/index.ts';
 import type { Receipt } from '../protocol/receipts.ts';
 import type { ExplainedStatus } from '../protocol/status.ts';
 import { makeFolder } from '../util/files.ts';
+import { withoutRepeats } from '../util/json-file.ts';
+import type { Say } from '../util/notices.ts';
 import { SiteEnergyAccounting } from './energy-log/accounting.ts';
 import { readBatteryAccount, saveBatteryAccount } from './energy-log/battery-account.ts';
 import { EnergyLogFile } from './energy-log/log-file.ts';
@@ -61,7 +63,7 @@ export interface OpenSiteOptions {
   readonly siteFile?: string;
   /** Folder for the site's override, policy state, status and energy log. */
   readonly folder: string;
-  readonly say: (sentence: string) => void;
+  readonly say: Say;
   /** Returns the new site if its file has changed since the last call. */
   readonly changed?: () => Site | undefined;
 }
@@ -124,7 +126,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
           await meters.stop();
           throw error;
         });
-  const file = new EnergyLogFile(folder, embodiedOf(site));
+  const file = new EnergyLogFile(folder, embodiedOf(site), options.say);
   const books = new SiteEnergyAccounting(
     site,
     {
@@ -158,6 +160,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
       (quantity) => meters.value(quantity)?.origin.quality === 'measured',
     );
   let device: HomeAssistantDevice | undefined;
+  const sayOnce = withoutRepeats(options.say);
   const governor = new Governor({
     view: new MeasuredSite(site, meters, {
       ...sunOf(site, grid),
@@ -171,7 +174,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
         ...(signals?.signals(nowMs) ?? []),
         ...(operator?.signals(nowMs, machine, drawsW) ?? []),
       ],
-      override: () => readOverride(folder),
+      override: () => readOverride(folder, sayOnce),
       dataThisMonthBytes: () => data.thisMonthBytes,
     }),
     policy: site.policy,
@@ -204,6 +207,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     const isMore = fixedPart(now) !== fixedPart(site);
     options.say(
       `the site file changed: the new policy is in effect${isMore ? '; other changes take effect when the island restarts' : ''}`,
+      'site-file-changed',
     );
   };
   const tick = (): void => {
@@ -223,6 +227,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     loggedStatus = status;
     options.say(
       `${standing.state === 'training' ? 'training' : 'not training'}: ${standing.next?.what ?? standing.reason}`,
+      'policy-decision',
     );
   };
   tick();

@@ -9,7 +9,7 @@ import { stepText } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { readOverride } from '../../provider/inputs/manual-override.ts';
 import { activityOf } from '../../provider/overview/activity.ts';
-import { isOffered } from '../../provider/overview/live.ts';
+import { isOffered, marketProblemOf } from '../../provider/overview/live.ts';
 import { readMarketAccount } from '../../provider/overview/market-account.ts';
 import { readSiteFile } from '../../provider/site-file.ts';
 import { isRunning, readSiteStatus, type SiteStatus } from '../../provider/status-file.ts';
@@ -183,8 +183,10 @@ const isAwaitingTenant = ({ isIslandRunning, isPaused, mode }: HomeOverview, fol
 async function showProvider(context: CommandContext): Promise<number> {
   const folder = siteFolder(context.environment);
   const onPage = (await askPage(folder))?.overview ?? undefined;
-  const shown = readSiteStatus(folder);
+  const shown = readSiteStatus(folder, tell);
   const siteFile = path.join(folder, 'site.yaml');
+  // A damaged override pauses training, which the status alone would not explain.
+  if (shown !== undefined) readOverride(folder, tell);
   const usedFile = shown?.siteFile ?? siteFile;
   const site = orUndefined(() => readSiteFile(usedFile));
   // The page describes only its own site file, and `join --site` may have named another.
@@ -200,6 +202,7 @@ async function showProvider(context: CommandContext): Promise<number> {
           island: undefined,
           work: 'market',
           barred: readMarketAccount(folder)?.barred,
+          marketProblem: marketProblemOf(folder, Date.now()),
         }),
       }
     : read;

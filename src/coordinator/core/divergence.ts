@@ -1,4 +1,5 @@
 import { reportedLoss } from '../../protocol/messages.ts';
+import { departureCode } from '../../protocol/released-sentences.ts';
 import type { Divergence, DivergenceWatch, ValidatedModel } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
@@ -149,9 +150,6 @@ function hasPersisted(tx: Transition, runStep: number, loss: number): boolean {
   return isLong && !isFalling;
 }
 
-/** Every island release names this error code when it leaves because its loss or gradient is not finite. */
-const NOT_FINITE = '(HELIO-2002)';
-
 /** Limits the state of a run with very many islands. */
 const MAX_FAILED_ISLANDS = 1_000;
 
@@ -160,7 +158,7 @@ const MAX_FAILED_ISLANDS = 1_000;
  * In a run that can roll back, such islands rejoin, and do not count as training until a validation is good.
  */
 export function judgeDeparture(tx: Transition, island: string, reason: string): void {
-  if (tx.settings.divergence === undefined || !reason.includes(NOT_FINITE)) return;
+  if (tx.settings.divergence === undefined || departureCode(reason) !== 'diverged') return;
   const rejoins = tx.settings.divergence.maxRollbacks !== undefined;
   const failed = new Set([...(watchOf(tx).failedIslands ?? []), island]);
   const failedIslands = [...failed].slice(0, rejoins ? MAX_FAILED_ISLANDS : 2);

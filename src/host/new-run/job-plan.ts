@@ -4,6 +4,7 @@
  * length is a total, and `islands` only limits how many share it.
  */
 
+import { atSettingLine } from '../../config/checks/setting-lines.ts';
 import { isFineTune, usesIslandPerDevice } from '../../config/defaults/fine-tune-defaults.ts';
 import { isProvisional } from '../../config/defaults/provisional.ts';
 import { parseRunFile } from '../../config/run-file.ts';
@@ -95,5 +96,8 @@ export async function planJob(submission: Submission, roots: readonly string[]):
     if (!(error instanceof HelioError) || error.code !== 'HELIO-1001') throw error;
     whyNoHandOver = `it cannot pass from island to island (${error.what.replace(/\.$/, '')})`;
   }
-  return { ...(await planWith({ islands, handsOver: false, totalSteps })), whyNoHandOver };
+  const planned = await planWith({ islands, handsOver: false, totalSteps }).catch((error: unknown) =>
+    Promise.reject(atSettingLine(error, `${submission.name}.yaml`, submission.file)),
+  );
+  return { ...planned, whyNoHandOver };
 }

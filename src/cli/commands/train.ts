@@ -80,7 +80,7 @@ export function registerTrain({ command, finish, context }: Registrar): void {
     .option('--dry-run', 'estimate memory, network traffic, time and energy instead of training')
     .addOption(exitOnStdinCloseOption('with --dry-run: stop when stdin is closed').hideHelp())
     .addOption(new Option('--on <where>', 'host the run on this machine and rent its islands').choices(['market']))
-    .option('--budget <credits>', 'maximum cost of the run')
+    .option('--budget <credits>', 'credits to hold in escrow; work that is not yet billed can exceed them')
     .addOption(keepOpenOption())
     .option('--market <url>', 'address of the market; default: HELIOTROPE_MARKET')
     .action(async (file: string | undefined, options: TrainOptions) => finish(await train(file, options, context())));

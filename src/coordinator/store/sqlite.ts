@@ -28,7 +28,7 @@ export function openSqlite(file: string): Database & { readonly read: Transactio
     database = new DatabaseSync(file, { timeout: BUSY_TIMEOUT_MS });
     database.exec('PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;');
     const [check] = database.prepare('PRAGMA quick_check(1)').all();
-    if (check?.quick_check !== 'ok') throw new Error(`malformed: ${String(check?.quick_check)}`);
+    if (check?.quick_check !== 'ok') throw damaged(file, `malformed: ${String(check?.quick_check)}`);
   } catch (error) {
     throw explain(error, file, 'open');
   }
@@ -128,6 +128,14 @@ const deleted = (file: string): HelioError =>
     'Restore its folder from a copy and restart, or start a new run.',
   );
 
+const damaged = (file: string, detail: string, options?: ErrorOptions): HelioError =>
+  new HelioError(
+    'HELIO-3001',
+    `${file} is damaged, or is not a run's database (${detail}).`,
+    'Restore it from a copy (`heliotrope runs import`), or start the run afresh. Nothing was changed.',
+    options,
+  );
+
 function explain(error: unknown, file: string, doing: 'open' | 'read' | 'write'): HelioError {
   const code = sqliteCode(error);
   if (code === 'busy') {
@@ -138,14 +146,7 @@ function explain(error: unknown, file: string, doing: 'open' | 'read' | 'write')
       { cause: error },
     );
   }
-  if (code === 'not-a-database' || code === 'corrupt') {
-    return new HelioError(
-      'HELIO-3001',
-      `${file} is damaged, or is not a run's database (${(error as Error).message}).`,
-      'Restore it from a copy (`heliotrope runs import`), or start the run afresh. Nothing was changed.',
-      { cause: error },
-    );
-  }
+  if (code === 'not-a-database' || code === 'corrupt') return damaged(file, (error as Error).message, { cause: error });
   if (isDiskFull(error)) return explainSystemError({ code: 'ENOSPC' }, `${doing} the run's database ${file}`);
   if (code === 'read-only') return explainSystemError({ code: 'EACCES' }, `${doing} the run's database ${file}`);
   return explainSystemError(error, `${doing} the run's database ${file}`);

@@ -1,4 +1,5 @@
 import { rmSync, writeFileSync } from 'node:fs';
+import { DatabaseSync } from 'node:sqlite';
 import { describe, expect, it } from 'vitest';
 import type { Event } from '../../../src/coordinator/core/events.ts';
 import { entriesOf } from '../../../src/coordinator/core/persistent-map.ts';
@@ -447,6 +448,16 @@ describe('a damaged SQLite store', () => {
     const foreign = newFile();
     writeFileSync(foreign, 'not a database, certainly not one of SQLite'.repeat(200));
     expect(() => openSqlite(foreign)).toThrow(expect.objectContaining({ code: 'HELIO-3001' }));
+  });
+
+  it('that opens but fails the integrity check is reported as damaged', () => {
+    const file = newFile();
+    const database = new DatabaseSync(file);
+    database.exec('CREATE TABLE t (a CHECK (a > 0)); PRAGMA ignore_check_constraints = ON; INSERT INTO t VALUES (0)');
+    database.close();
+    expect(() => openSqlite(file)).toThrow(
+      expect.objectContaining({ code: 'HELIO-3001', what: expect.stringContaining('CHECK constraint failed') }),
+    );
   });
 
   it('with a torn last record returns all earlier ones', async () => {

@@ -6,7 +6,7 @@
 import { realpathSync } from 'node:fs';
 import path from 'node:path';
 import { orUndefined } from '../../util/attempt.ts';
-import type { ErrorCode, HelioError } from '../../util/errors.ts';
+import { type ErrorCode, explainSystemError, type HelioError } from '../../util/errors.ts';
 
 type Explanation = Pick<HelioError, 'what' | 'remedy'>;
 
@@ -53,7 +53,12 @@ const OPERATOR_TOOLS: readonly RegExp[] = [
 ];
 
 const sentencesOf = (text: string): readonly string[] => text.split(/(?<=[.?!]) (?=[A-Z`])/);
-const isForTenant = (sentence: string): boolean => !OPERATOR_TOOLS.some((tool) => tool.test(sentence));
+
+/** A run's warning may quote a failed write with its remedy, and has no code. Rewording the remedy also changes this. */
+const DISK_FULL_ADVICE = sentencesOf(explainSystemError({ code: 'ENOSPC' }, '').remedy);
+
+const isForTenant = (sentence: string): boolean =>
+  !DISK_FULL_ADVICE.includes(sentence) && !OPERATOR_TOOLS.some((tool) => tool.test(sentence));
 
 export const tenantAdviceIn = (advice: string): string => sentencesOf(advice).filter(isForTenant).join(' ');
 

@@ -2,6 +2,7 @@ import { expect, it } from 'vitest';
 import { redacted } from '../../../src/host/api/tenant-responses.ts';
 import { forTenant, ServerPaths } from '../../../src/host/community/tenant-errors.ts';
 import { explainSystemError } from '../../../src/util/errors.ts';
+import { optionalOutputWarning } from '../../../src/util/optional-output.ts';
 
 const RUNS = '/srv/my school (1)/runs';
 const OWN = `${RUNS}/.community/uploads/0123456789`;
@@ -34,6 +35,13 @@ it.each([
 ])('chooses the remedy of %s by its code (file of the tenant: %s)', (code, isOfRunFile, remedy) =>
   expect(forTenant({ code, what: 'It failed.', remedy: 'Any wording.' }, { isOfRunFile }).remedy).toBe(remedy),
 );
+
+it("does not ask a tenant to free the server's disk in a job's log", () => {
+  const message = optionalOutputWarning('the report', explainSystemError({ code: 'ENOSPC' }, `write ${RUNS}/a`));
+  expect(redacted({ message }, paths)).toEqual({
+    message: expect.stringMatching(/No space left on the disk to write the server's storage\.$/),
+  });
+});
 
 it("redacts the server's messages, and leaves the tenant's own text alone", () => {
   const text = 'Could not write /tmp/a. Set HELIOTROPE_HOME to another disk. The job continues.';

@@ -3,12 +3,13 @@
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parse, stringify } from 'yaml';
-import { GENERATED_HEADER, withSettingLine } from '../config/checks/setting-lines.ts';
+import { withSettingLine } from '../config/checks/setting-lines.ts';
 import { withImageShorthand } from '../config/defaults/image-shorthand.ts';
 import { isMapping } from '../config/defaults/table-defaults.ts';
 import { movePaths, portableTokenizer } from '../config/job-paths.ts';
 import { storedKeyIn } from '../config/key-names.ts';
 import { resolveRunFile, writeRunFile } from '../config/run-file.ts';
+import { GENERATED_HEADER } from '../config/source-file.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { readRunFileAndBase } from '../run-folder/find-model.ts';
 import { HelioError } from '../util/errors.ts';

@@ -23,3 +23,6 @@ export function readSource(file: string, { code, what, where }: SourceKind): str
     throw new HelioError(code, `The ${what} ${file} cannot be read (${why}).`, remedy, { cause });
   }
 }
+
+/** Begins a run file that was written for an object of the API, or for a trial. Its lines mean nothing to the caller. */
+export const GENERATED_HEADER = '# Generated from an object.\n';

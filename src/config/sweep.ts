@@ -14,6 +14,7 @@ import { problemOf } from '../util/located-error.ts';
 import { isMapping } from './defaults/table-defaults.ts';
 import { keyLabel, withStandardKeys } from './key-names.ts';
 import { parseRunFile } from './run-file.ts';
+import { GENERATED_HEADER } from './source-file.ts';
 
 export interface TrialFile {
   /** The swept keys, as the run file spells them, with this trial's values. */
@@ -69,7 +70,9 @@ export function readSweep(
       (changed, [key, value]) => withValue(changed, pathOf(key), value, refuse),
       base,
     );
-    const text = stringify(withStandardKeys(document as object), { lineWidth: 0, aliasDuplicateObjects: false });
+    const text =
+      GENERATED_HEADER +
+      stringify(withStandardKeys(document as object), { lineWidth: 0, aliasDuplicateObjects: false });
     try {
       return { values, text, parsed: parseRunFile(text, 'trial') };
     } catch (error) {

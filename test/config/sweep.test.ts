@@ -3,6 +3,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { bundleRun } from '../../src/client/run-bundle.ts';
+import { SettingError } from '../../src/config/checks/rule.ts';
+import { atSettingLine } from '../../src/config/checks/setting-lines.ts';
 import { parseRunFile, resolveRunFile } from '../../src/config/run-file.ts';
 import { readSweep } from '../../src/config/sweep.ts';
 
@@ -49,6 +51,11 @@ it.each([
   ['stop.minutes: [1, 2]', /neither stop.steps nor stop.epochs/],
 ])('refuses the parameters %s', (parameters, message) => {
   expect(() => read(parameters)).toThrow(message);
+});
+
+it("names no line of a trial's own file when its settings conflict", () => {
+  const error = new SettingError(['seed'], 'The settings conflict.', 'Change one.');
+  expect(atSettingLine(error, 'run.yaml', read('seed: [1, 2]').trials[0]!.text)).toBe(error);
 });
 
 it('is refused wherever one run is expected, and is suggested for a list in place of a number', () => {

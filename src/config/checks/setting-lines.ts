@@ -3,11 +3,8 @@ import { positionOfKey } from '../../formats/yaml-document.ts';
 import { aliasesOf } from '../../util/aliases.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { LocatedError } from '../../util/located-error.ts';
-import { readSource } from '../source-file.ts';
+import { GENERATED_HEADER, readSource } from '../source-file.ts';
 import { SettingError } from './rule.ts';
-
-/** Begins a run file that was written for an object of the API. Its lines mean nothing to the caller. */
-export const GENERATED_HEADER = '# Generated from an object.\n';
 
 /** @returns `error` itself, unless it is about a setting that `source` has */
 export function atSettingLine(error: unknown, file: string, source: string | undefined): unknown {

@@ -5,7 +5,7 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { resolveRunFile } from '../../src/config/run-file.ts';
+import { resolveRunFile, storedJobOf } from '../../src/config/run-file.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import { readSummary } from '../../src/run-folder/summary-file.ts';
 import { ENTRY } from '../../src/util/cli-entry.ts';
@@ -31,6 +31,7 @@ import {
   runFileOf,
   SHORT,
   type Training,
+  transferRates,
   VOLUNTEERS,
 } from './workload.ts';
 
@@ -76,13 +77,14 @@ async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[
     learningRate: resolveRunFile(JSON.stringify(runFile), path.join(home, 'run.yaml'), home).inner.rate,
     batchSize: Math.floor(meanIslandsOf(VOLUNTEERS) * BATCH_SIZE),
   };
-  const trainBaseline = async (): Promise<{ readonly tuned: Tuning; readonly alone: string }> => {
-    const lossOf = async (tuning: Tuning): Promise<number> => {
-      const folder = await train(`tuning-${tuning.learningRate}`, { ...tuning, islands: 1 }, workload.tuningModel);
-      return readSummary(runFolderIn(folder))!.validationLoss.after!;
-    };
-    const tuned = await tune(start, lossOf, () => false);
-    return { tuned, alone: await train('baseline', { ...tuned, islands: 1 }) };
+  const trainBaseline = async (): Promise<{ readonly tuned: Training; readonly alone: string }> => {
+    const trial = async (tuning: Tuning): Promise<string> =>
+      runFolderIn(await train(`tuning-${tuning.learningRate}`, { ...tuning, islands: 1 }, workload.tuningModel));
+    const lossOf = async (tuning: Tuning): Promise<number> => readSummary(await trial(tuning))!.validationLoss.after!;
+    const best = await tune(start, lossOf, () => false);
+    const tuned = { ...best, ...transferRates(workload, storedJobOf(await trial(best)).inner), islands: 1 };
+    // Micro-batches of two sequences fit the CPU's cache, and give the same gradient.
+    return { tuned, alone: await train('baseline', { ...tuned, microBatches: tuned.batchSize / 2 }) };
   };
 
   // No figure is a time, so the baseline may use the CPU while slow islands sleep.

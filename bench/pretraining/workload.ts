@@ -91,10 +91,31 @@ export interface Training {
   readonly batchSize: number;
   /** Default: the product's. */
   readonly learningRate?: number;
+  readonly adamLearningRate?: number;
+  readonly microBatches?: number;
+}
+
+/** Up to this width, Muon's best learning rate falls with the square root of the width (`inner-defaults.ts`). */
+const NARROW = 128;
+
+/**
+ * Carries learning rates over from the tuning model to the full one. AdamW's rate for the output layer is inversely
+ * proportional to the width (μP, Yang et al., arXiv 2203.03466, table 3).
+ */
+export function transferRates(
+  { model, tuningModel }: Workload,
+  { rate, adamRate }: { readonly rate: number; readonly adamRate: number },
+): Required<Pick<Training, 'learningRate' | 'adamLearningRate'>> {
+  const [from, to] = [tuningModel.hiddenSize, model.hiddenSize];
+  const twoDigits = (value: number): number => Number(value.toPrecision(2));
+  return {
+    learningRate: twoDigits(rate * Math.sqrt(Math.min(from, NARROW) / Math.min(to, NARROW))),
+    adamLearningRate: twoDigits((adamRate * from) / to),
+  };
 }
 
 /** The run anneals on more speeches in its last fifth, as the learning rate decays. It sets no `outer` key. */
-export function runFileOf(workload: Workload, corpus: string, { islands, batchSize, learningRate }: Training) {
+export function runFileOf(workload: Workload, corpus: string, { islands, batchSize, ...inner }: Training) {
   const { rows, sequenceLength } = workload;
   const { vocabularySize, ...size } = workload.model;
   const model = { ...size, tieEmbeddings: false };
@@ -108,7 +129,7 @@ export function runFileOf(workload: Workload, corpus: string, { islands, batchSi
       })),
       phases: [{ startTokens: Math.round(0.8 * rows) * sequenceLength, weights: { speeches: 0.5, dictionary: 0.5 } }],
     },
-    inner: { schedule: 'wsd', learningRate },
+    inner: { schedule: 'wsd', ...inner },
     stop: { totalSteps: Math.ceil(rows / batchSize) },
   };
 }

@@ -126,6 +126,7 @@ function isHigh(tx: Transition, loss: number, accuracy: number | null, trainingL
     return false;
   const isNoisy = tx.settings.divergence?.isNoisy === true || trainingLoss === undefined;
   if (isNoisy && loss <= NOISY_FACTOR * initial) return false;
+  if (runStepOf(tx.state) <= (tx.settings.divergence?.firstEpochSteps ?? -1)) return true;
   // Overfitting: the training loss is below the minimum by the factor of the rise or more. A low training loss alone
   // proves nothing, because islands partly repair a diverged model in each round. One batch is noisy, so two count.
   return trainingLoss === undefined || Math.min(trainingLoss, previous!) >= lowest * (lowest / loss);

@@ -64,6 +64,8 @@ export interface RunSettings {
     readonly maxRollbacks?: number;
     /** Whether a loss is high long before it has lost half of the run's progress, and need not have stopped falling. */
     readonly isStrict?: boolean;
+    /** The step at which the data begin to repeat. Before it, a low training loss shows degenerate data, not overfitting. */
+    readonly firstEpochSteps?: number;
   };
   /** Saves every validated model as a candidate for the best, also without `divergence`. */
   readonly keepsBest?: boolean;
@@ -78,6 +80,8 @@ export interface RunSettings {
   readonly resumeGatherMs?: number;
   /** Whether `resumeGatherMs` also applies to a new run, because waiting would keep rented islands idle. */
   readonly rentsIslands?: boolean;
+  /** The same for a public run whose islands share its steps, because its volunteers arrive over days. */
+  readonly isOpen?: boolean;
   /** Seeds client sampling. */
   readonly seed?: number;
   /** Codecs that updates may use, the default first. Empty or absent if the run does not adapt to slow links. */

@@ -48,6 +48,8 @@ export function settingsOf(
   const heldOut = isWhole ? records.heldOutCount * job.context : heldOutTokens;
   const hasLoss = kind.name === 'built-in' || kind.name === 'external';
   const elasticFineTune = elasticFineTuneOf(job, job.outer, job.inner.optimizer);
+  const isPretraining = model !== null && isLanguage(model) && !isFineTune(job);
+  const epochSteps = targets && !job.data.private ? targets.perEpoch / (targets.perStep * job.islands) : undefined;
   return {
     outer: job.outer,
     ...(elasticFineTune && { elasticFineTune }),
@@ -61,9 +63,7 @@ export function settingsOf(
       everyMerges: job.evaluation.everyMerges,
       parts: evaluationParts(kind, job, heldOut),
       own: holdsOutOwn(job),
-      ...(targets &&
-        isFineTune(job) &&
-        !job.data.private && { epochSteps: targets.perEpoch / (targets.perStep * job.islands) }),
+      ...(epochSteps !== undefined && isFineTune(job) && { epochSteps }),
       ...(model !== null && !isLanguage(model) && sendsMetrics(job)
         ? { metrics: { task: isRegression(model) ? 'regression' : 'classification', width: model.outputs } }
         : {}),
@@ -71,13 +71,14 @@ export function settingsOf(
     checkpointEveryMerges: job.checkpoints.everyMerges,
     ...(isScheduleMeasured(job) ? { measured: measuredSettingsOf(job, parameterCount, trainedCount) } : {}),
     ...(hasLoss && job.stop.divergence !== false
-      ? { divergence: divergenceOf(job, trainedCount, model !== null && isLanguage(model) && !isFineTune(job)) }
+      ? { divergence: divergenceOf(job, trainedCount, isPretraining, epochSteps) }
       : {}),
     ...(job.stop.divergence === false ? { skipsOverflow: true } : {}),
     ...(job.checkpoints.keepBest === true ? { keepsBest: true } : {}),
     leaseMs: leaseS * 1000,
     gatherMs: gatherS * 1000,
     ...(rentsIslands === true ? { rentsIslands } : {}),
+    ...(job.publish?.page !== undefined && sharesSteps(job) ? { isOpen: true } : {}),
     ...(waitsForIslands === true ? { waitsForIslands } : {}),
     // No island can replace a site with private data, so a federation waits the full time.
     ...(job.data.private ? {} : { resumeGatherMs: 1000 * briefGatherS }),
@@ -123,10 +124,19 @@ const LARGE_SAVE_MERGES = 10;
 /** A cause that survives this many rollbacks lies in the settings or in an island, not in a few batches. */
 const MAX_SPIKE_ROLLBACKS = 3;
 
-const divergenceOf = (job: Job, trainedCount: number, isPretraining: boolean): RunSettings['divergence'] & {} => ({
+const divergenceOf = (
+  job: Job,
+  trainedCount: number,
+  isPretraining: boolean,
+  epochSteps: number | undefined,
+): RunSettings['divergence'] & {} => ({
   saveEveryMerges: trainedCount <= MAX_SMALL_PARAMETERS ? 1 : LARGE_SAVE_MERGES,
   isNoisy: (job.outer.differentialPrivacy ?? job.inner.differentialPrivacy) !== undefined,
-  ...(whyNoSpikeRecovery(job) === undefined && { maxRollbacks: MAX_SPIKE_ROLLBACKS, isStrict: isPretraining }),
+  ...(whyNoSpikeRecovery(job) === undefined && {
+    maxRollbacks: MAX_SPIKE_ROLLBACKS,
+    isStrict: isPretraining,
+    ...(isPretraining && epochSteps !== undefined && { firstEpochSteps: epochSteps }),
+  }),
 });
 
 export const whyNoSpikeRecovery = (job: Job): string | undefined =>

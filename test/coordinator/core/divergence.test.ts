@@ -93,6 +93,21 @@ describe('a run that diverges', () => {
     expect([w.state.divergence?.recovery, w.end?.status]).toEqual(expected.outcome);
   });
 
+  it.each([
+    { firstEpochSteps: 1e6, outcome: ['impossible', 'failed'] },
+    { firstEpochSteps: 10, outcome: [undefined, 'finished'] },
+  ])('takes a low training loss for overfitting only once data repeat: $firstEpochSteps', (expected) => {
+    // Measured in a run whose text was replaced by random zeros and ones.
+    const [validation, training] = [
+      [6.2, 4.9, 4.51, 6.07, 6.3, 6.5, 6.63, 6.6],
+      [6.2, 4.9, 4.5, 0.73],
+    ];
+    const { firstEpochSteps } = expected;
+    const divergence = { saveEveryMerges: 1, isNoisy: false, maxRollbacks: 3, isStrict: true, firstEpochSteps };
+    const w = world(validation, { training, settings: { divergence } }).run();
+    expect([w.state.divergence?.recovery, w.end?.status]).toEqual(expected.outcome);
+  });
+
   it('stops without a rollback if training has never improved the model', () => {
     const divergence = { saveEveryMerges: 1, isNoisy: false, maxRollbacks: 3 };
     const w = world([6, 20], { settings: { divergence } }).run();

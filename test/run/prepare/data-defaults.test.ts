@@ -239,6 +239,14 @@ it('a run that has begun keeps its settings', async () => {
   expect(readRunFile(stored).job.stop).toEqual({ steps: 45, totalSteps: 45 });
 });
 
+it('a run with a public page does not wait for all planned islands', async () => {
+  const isOpen = async (more: object) => settingsOf(await prepare(more), { gatherS: 1, leaseS: 1 }).isOpen;
+  expect([await isOpen({ islands: 4, publish: { page: {} } }), await isOpen({ islands: 4 })]).toEqual([
+    true,
+    undefined,
+  ]);
+});
+
 describe('the work of a new run', () => {
   const workOf = async (more: object) => settingsOf(await prepare(more), { gatherS: 1, leaseS: 1 }).work;
 

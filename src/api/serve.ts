@@ -64,6 +64,8 @@ export function runOriginOf(
     );
     return { kind: 'resume', folder };
   }
+  // A service that restarts keeps serving the result and the public page.
+  if ((options.linger ?? 0) > 0) return { kind: 'resume', folder };
   notify(`${folder} is finished; nothing to do`);
   return 'finished';
 }

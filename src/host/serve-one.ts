@@ -149,7 +149,7 @@ async function serveResult(
     );
   if (lingerS === 0 || signal.aborted) return;
   say(
-    `serving the result for ${duration(lingerS)}; sites of a federation download it with: heliotrope site fetch LINK (Ctrl-C: exit)`,
+    `serving the result and the run's pages for ${duration(lingerS)}; sites of a federation download it with: heliotrope site fetch LINK (Ctrl-C: exit)`,
   );
   while (!signal.aborted && performance.now() < untilMs)
     await sleep(Math.min(POLL_MS, untilMs - performance.now()), undefined, { signal }).catch(() => {});

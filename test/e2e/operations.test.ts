@@ -116,6 +116,11 @@ describe('a coordinator as a service', () => {
       expect(stderr).not.toContain(secret);
     const again = await runWarm(['serve', file, '--config', 'serve.yaml'], folder);
     expect([again.status, again.stderr]).toEqual([0, expect.stringContaining('is finished; nothing to do')]);
+    const lingering = await runWarm(['serve', file, '--config', 'serve.yaml', '--linger', '1s'], folder);
+    expect([lingering.status, lingering.stdout + lingering.stderr]).toEqual([
+      0,
+      expect.stringContaining('serving the result'),
+    ]);
   });
 
   it('reports the loss of the model that it saves at Ctrl-C, long before a periodic validation is due', async () => {

@@ -253,14 +253,13 @@ export const resolveAgain = (file: RunFile, baseWidth: number | undefined): Job 
 function withDefaults(given: RunFile, name: string, { baseWidth, twoBits = suitsTwoBits(given) }: ModelHints): Job {
   const file = withTimeShares(withFineTuneOptimizer(given, baseWidth));
   const outer = resolveOuter(file, twoBits);
-  const pretraining = twoBits || followsDefaultRule(given) ? { twoBits, innerSteps: outer.innerSteps } : undefined;
   return jobSchema.parse({
     ...file,
     ...(twoBits ? shortRoundIntervals(file, outer.innerSteps) : {}),
     data: file.data ?? { private: true },
     name: file.name ?? name,
     context: file.context ?? FRESH_CONTEXT,
-    inner: resolveInner(file, pretraining, baseWidth),
+    inner: resolveInner(file, twoBits ? outer : undefined, baseWidth, twoBits || followsDefaultRule(given)),
     outer,
   });
 }

@@ -5,11 +5,6 @@ import { fineTuneRate, isFineTune, wholeModuleRate } from './fine-tune-defaults.
 
 type Optimizer = Job['inner']['optimizer'];
 
-interface Pretraining {
-  readonly twoBits: boolean;
-  readonly innerSteps: number;
-}
-
 /**
  * Muon by default. Full fine-tuning uses AdamW, as the base model did, because a Muon step on a large model costs as
  * much as thousands of tokens.
@@ -22,10 +17,16 @@ export function optimizerOf(file: RunFile): Optimizer {
 
 /**
  * Fills in the `inner` settings that depend on the rest of the run.
- * @param pretraining for a new language model under the default rule, which has its own tuned defaults
+ * @param twoBits the inner steps of a run with 2-bit updates, which has its own tuned defaults; otherwise undefined
  * @param baseWidth width of the base model, if there is a readable one
+ * @param isPretraining whether a new language model trains under the default rule, as it always does with 2-bit updates
  */
-export function resolveInner(file: RunFile, pretraining: Pretraining | undefined, baseWidth = NARROW) {
+export function resolveInner(
+  file: RunFile,
+  twoBits: { readonly innerSteps: number } | undefined,
+  baseWidth = NARROW,
+  isPretraining = twoBits !== undefined,
+) {
   const { steps } = file.stop;
   const optimizer = optimizerOf(file);
   const usualRate = defaultRate(optimizer, file, baseWidth);
@@ -43,8 +44,8 @@ export function resolveInner(file: RunFile, pretraining: Pretraining | undefined
     // SGD's learning rate is so high that the usual weight decay would shrink the weights too fast.
     ...(optimizer === 'sgd' ? { weightDecay: 0 } : {}),
     ...(file.outer.strategy === 'scaffold' ? SCAFFOLD_INNER : {}),
-    ...(pretraining && pretrainingDefaults(file, rate)),
-    ...(pretraining?.twoBits && twoBitInnerDefaults(file, pretraining.innerSteps, usualRate)),
+    ...(isPretraining && pretrainingDefaults(file, rate)),
+    ...(twoBits && twoBitInnerDefaults(file, twoBits.innerSteps, usualRate)),
     ...file.inner,
     optimizer,
   };

@@ -22,6 +22,7 @@ import { requireSameMixture } from '../data/mixture-plan.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { requireSameDataOrder } from '../prepare/work-defaults.ts';
+import { storePhaseStarts } from './phase-starts.ts';
 
 export interface LoadRunStateOptions {
   readonly prepared: PreparedRun;
@@ -108,6 +109,8 @@ export async function loadRunState({
       `Raise ${stopKeysOf(settings)} and lower the learning rates in its run.yaml, or start a new run. Nothing was changed.`,
     );
   }
+  // After the checks, because a refused resume must leave run.yaml as it is.
+  if (resume) storePhaseStarts(folder, prepared.job);
   const best = isRolledBack ? await readBestModel(store, blobs, prepared, recovery.state) : undefined;
   const from =
     best !== undefined

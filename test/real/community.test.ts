@@ -2,6 +2,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
+import { IDLE_CAUSES } from '../../bench/community/activity.ts';
 import { canRunCommunity, community } from '../../bench/community/index.ts';
 
 // Merged steps, idle time and costs depend on the machine's speed, so only the benchmark checks their targets.
@@ -19,6 +20,7 @@ it.runIf(canRunCommunity())(
       { id: 'community.merged' },
       { id: 'community.coverage', met: true },
       { id: 'community.idle' },
+      ...Object.keys(IDLE_CAUSES).map((cause) => ({ id: `community.idle.${cause}` })),
       { id: 'community.idle.with-start-up' },
       { id: 'community.quote-error' },
       { id: 'community.mishandled', value: 0 },

@@ -212,7 +212,8 @@ describe.runIf(process.platform === 'linux')('the managed PyTorch install', () =
   });
 
   it("sends uv's requests through the proxy too", async () => {
-    const { server, environment, install, installedVersion } = await setUp();
+    // Requests to this machine use a proxy only if NO_PROXY is set and empty.
+    const { server, environment, install, installedVersion } = await setUp({ NO_PROXY: '' });
     const proxy = await localIndex(server.files);
     environment.PIP_PROXY = proxy.origin;
     await install();

@@ -5,14 +5,14 @@ import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { expect, onTestFinished } from 'vitest';
+import { describe, expect, onTestFinished } from 'vitest';
 import { findProxy } from '../../scripts/install/proxies.mjs';
 import { listen, testProxyClients } from '../net/proxy-clients.ts';
 
 /** `openssl passwd -apr1` of `PROXY_LOGIN`. */
 const USERS = 'pupil:$apr1$35HTtvXB$Z15kDMc/Rlc0xE245qREZ1\n';
 
-testProxyClients(async () => {
+async function startSquid(): Promise<number> {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-squid-'));
   chmodSync(folder, 0o755);
   const placeholder = createServer();
@@ -48,4 +48,6 @@ shutdown_lifetime 0 seconds
   });
   await expect.poll(() => log).toContain('Accepting HTTP');
   return port;
-});
+}
+
+describe.skipIf(findProxy('squid') === undefined)('Squid', () => testProxyClients(startSquid));

@@ -1,5 +1,5 @@
 import { storedJobOf } from '../../config/run-file.ts';
-import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
+import { MAX_RECEIPTS, type SignedReceipt } from '../../coordinator/store/receipts.ts';
 import { lastServed } from '../../listener/addresses.ts';
 import type { ReceiptOfFile } from '../../report/receipts-file.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
@@ -12,10 +12,10 @@ import { askCoordinator } from './host-client.ts';
 /** The signed receipts of a local run, newest first, from its host or from its store. */
 export async function receiptsOf(folder: string, island?: string): Promise<readonly ReceiptOfFile[]> {
   const host = await runPublicKeyOf(folder);
-  const query = island === undefined ? '' : `?island=${encodeURIComponent(island)}`;
+  const filter = island === undefined ? '' : `&island=${encodeURIComponent(island)}`;
   if (lastServed(folder) !== undefined) {
     try {
-      const signed = await askCoordinator<readonly SignedReceipt[]>(folder, 'GET', `/v1/receipts${query}`);
+      const signed = await readPages((skip) => askCoordinator(folder, 'GET', `/v1/receipts?skip=${skip}${filter}`));
       return signed.map((each) => ({ ...each, host }));
     } catch (error) {
       if (!(error instanceof HelioError)) throw error;
@@ -28,8 +28,19 @@ export async function receiptsOf(folder: string, island?: string): Promise<reado
   const run = runIdentity(storedJobOf(folder).name, folder);
   const { store } = await openStores({ store: undefined, blobs: undefined }, folder, run);
   try {
-    return (await store.receipts(island ?? null)).map((each) => ({ ...each, host }));
+    return (await readPages((skip) => store.receipts(island ?? null, skip))).map((each) => ({ ...each, host }));
   } finally {
     await store.close();
+  }
+}
+
+/** Pages overlap if the run merges meanwhile. A host that ignores `skip` repeats its first page, which ends the loop. */
+async function readPages(pageAt: (skip: number) => Promise<readonly SignedReceipt[]>): Promise<SignedReceipt[]> {
+  const all = new Map<string, SignedReceipt>();
+  for (let skip = 0; ; skip += MAX_RECEIPTS) {
+    const known = all.size;
+    const page = await pageAt(skip);
+    for (const each of page) all.set(`${each.receipt.fragment} ${each.receipt.merged} ${each.receipt.island}`, each);
+    if (page.length < MAX_RECEIPTS || all.size === known) return [...all.values()];
   }
 }

@@ -158,13 +158,15 @@ function sentence(
   const [first, last] = [outer.innerSteps, innerStepsAt(outer, s.steps)];
   const interval = `every ${last > first ? `${first} to ${last}` : first} steps`;
   const exchange = `exchanged parameters ${outer.elastic === true ? `in ${count(s.merges, 'merge')}` : interval} (${markdownText(outer.strategy)}, outer learning rate ${outer.rate}, momentum ${outer.momentum}${outer.elastic === true ? ', both adjusted to the islands in each merge' : ''}`;
+  // A job's machine is a new island with each lease, so the number of islands would overstate the machines.
+  const trainers = s.title === undefined ? `${count(s.islands, 'island')} of compute` : 'rented machines';
   if (model === null)
-    return `A model with ${integer(s.parameters)} parameters, trained in PyTorch by ${count(s.islands, 'island')} of compute that ${exchange}).`;
+    return `A model with ${integer(s.parameters)} parameters, trained in PyTorch by ${trainers} that ${exchange}).`;
   const sizes = isLanguage(model)
     ? ` (${count(model.layers, 'layer')}, width ${model.width}, ${count(model.heads, 'head')}, context ${context}, vocabulary ${integer(model.vocabularySize)})`
     : '';
   if (s.personal !== undefined)
-    return `The shared layers of a ${titleOf(model)} of ${integer(s.parameters)} parameters, trained by ${count(s.islands, 'island')} of compute that ${exchange}; inner optimizer ${inner.optimizer}). **The last layer is untrained:** each island trained its own, kept it private, and has a complete model. The figures below are for those models.`;
+    return `The shared layers of a ${titleOf(model)} of ${integer(s.parameters)} parameters, trained by ${trainers} that ${exchange}; inner optimizer ${inner.optimizer}). **The last layer is untrained:** each island trained its own, kept it private, and has a complete model. The figures below are for those models.`;
   const modules = lora?.modulesToSave?.length
     ? ` and whole modules (${lora.modulesToSave.map(markdownCode).join(', ')})`
     : '';
@@ -172,7 +174,7 @@ function sentence(
     lora !== undefined
       ? ` Only low-rank adapters${modules} of ${integer(s.trainedParameters)} parameters were trained, on the base ${markdownCode(publicPath(nameOfModel(base ?? '')))}; they are merged into these weights. Heliotrope exports them separately in the format \`peft\`.`
       : '';
-  return `A ${titleOf(model)} of ${integer(s.parameters)} parameters${sizes}, trained by ${count(s.islands, 'island')} of compute that ${exchange}; inner optimizer ${inner.optimizer}).${adapted}`;
+  return `A ${titleOf(model)} of ${integer(s.parameters)} parameters${sizes}, trained by ${trainers} that ${exchange}; inner optimizer ${inner.optimizer}).${adapted}`;
 }
 
 /** A card may be published or sent to a tenant, and an absolute path reveals a user's name or a server's layout. */

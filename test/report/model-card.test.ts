@@ -107,6 +107,11 @@ it('reports fine-tuning for a base model, and omits unknown fields', () => {
   expect(ofHub).not.toContain('hf://');
 });
 
+it("does not count a job's leases as islands", () => {
+  expect(modelCard(jobOf({}), MODEL, SUMMARY)).toContain('trained by 2 islands of compute that');
+  expect(modelCard(jobOf({}), MODEL, { ...SUMMARY, title: 'irises' })).toContain('trained by rented machines that');
+});
+
 it('groups identical machines', () => {
   const cpu = { host: 'process', device: 'cpu', threads: 4 } as const;
   expect(hardwareOf([cpu, { host: 'tab', device: 'webgpu', threads: 1 }, cpu])).toBe(

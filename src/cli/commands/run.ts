@@ -35,7 +35,7 @@ const { downloadRun, uploadRun } = lazyModule(() => import('../tenant/jobs.ts'))
 
 const DEADLINE = [
   '--deadline <duration>',
-  'stop the job this long from now, such as 3d; default: 14d',
+  'train in the cleanest hours, and stop this long from now, such as 3d; default: start at once, and expire after 14d',
   duration,
 ] as const;
 const YES = ['--yes', 'upload the data and accept the quote without asking'] as const;
@@ -83,7 +83,11 @@ export function addHostCommands(
   subcommand('submit', 'submit a run; a community server gets its local data, and other hosts read their --data-root')
     .argument('<run.yaml>')
     .option('--name <name>', "a job's name, or a run's if its run file sets none; default: the file name")
-    .option('--budget <credits>', "rent islands for at most this amount; default for a tenant: the quote's", credits)
+    .option(
+      '--budget <credits>',
+      "a job's maximum cost (default: the quote's), or the credits that a run holds in escrow",
+      credits,
+    )
     .option(...DEADLINE)
     .option('--share-name', "show the job's name to the owners of the machines that train it")
     .option('--follow', 'print the log until the job ends')

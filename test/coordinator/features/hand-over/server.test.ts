@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto';
 import { expect, it, onTestFinished } from 'vitest';
 import { backupIntervalMs } from '../../../../src/coordinator/features/hand-over/server-uploads.ts';
 import { STATE_PART_BYTES } from '../../../../src/protocol/hand-over.ts';
@@ -6,6 +7,7 @@ import { type Hosted, hosted, Puppet } from '../../hosted.ts';
 /** The state of this many parameters has two parts. */
 const ELEMENTS = 600_000;
 const BYTES = 8 * ELEMENTS;
+const STATE = randomBytes(BYTES);
 
 const UNVALIDATED = { evaluation: { everyMerges: 1_000, parts: 0 } } as const;
 const COPYING = { handOver: true, rate: 1, momentum: 0, upCodec: 'f32', downCodec: 'f32' } as const;
@@ -37,7 +39,10 @@ async function afterFirstMerge() {
   await island.contribute(new Uint8Array(4 * ELEMENTS));
   const { transfer } = await island.hears('send-optimizer');
   const part = (index: number, length: number, change = {}) =>
-    island.transfer({ kind: 'optimizer', transfer, index, bytes: BYTES, ...change }, new Uint8Array(length));
+    island.transfer(
+      { kind: 'optimizer', transfer, index, bytes: BYTES, ...change },
+      STATE.subarray(index * STATE_PART_BYTES).subarray(0, length),
+    );
   return { island, part };
 }
 
@@ -55,7 +60,13 @@ it('the next island gets the stored state in parts', async () => {
   (await withStoredState()).say({ kind: 'leaving', reason: 'done' });
   const next = await ready('barn');
   expect(await next.hears('load-optimizer')).toMatchObject({ bytes: BYTES, ifNewer: false });
-  await next.until(() => next.frames.filter((frame) => frame.includes('"kind":"optimizer"')).length === 5);
+  // A frame is 12 bytes that end with the header's length, the header, and a piece (docs/reference/protocol.md).
+  const pieces = () =>
+    next.frames
+      .filter((frame) => frame.includes('"kind":"optimizer"'))
+      .map((frame) => frame.subarray(12 + frame.readUInt32LE(8)));
+  await next.until(() => pieces().length === 5);
+  expect(Buffer.concat(pieces()).equals(STATE)).toBe(true);
 });
 
 it.each([

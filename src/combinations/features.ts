@@ -230,7 +230,7 @@ export const ISLAND_TYPES = {
 export const CIRCUMSTANCES = {
   'hub-data': { name: 'Hub data set', when: '`data` names `hf://datasets/…`' },
   streaming: { name: 'streamed data', when: 'Automatic for a large Hub data set without `maxGB`' },
-  market: { name: 'rented islands', when: '`train --on market`, `market order`, or the market in the app' },
+  market: { name: 'rented islands', when: '`train --on market`, `market order`, or the market in the dashboard' },
   verification: { name: 'verification', when: 'Automatic for rented islands' },
   'round-verification': {
     name: 'verification of whole rounds',
@@ -260,7 +260,7 @@ export const CIRCUMSTANCES = {
   simulation: { name: 'simulation', when: '`heliotrope simulate` with a `train` entry' },
   'dry-run': { name: 'dry run', when: '`heliotrope train --dry-run`' },
   failover: { name: 'failover', when: 'Several hosts that share one store' },
-  uploads: { name: 'uploaded data', when: 'Files that are uploaded in the app' },
+  uploads: { name: 'uploaded data', when: 'Files that are uploaded in the dashboard' },
 } as const satisfies Readonly<Record<string, Circumstance>>;
 
 export type RunFeatureId = keyof typeof RUN_FEATURES;

@@ -1,9 +1,11 @@
+import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { SERVE_DEFAULTS } from '../../src/api/serve.ts';
 import { storedJobOf } from '../../src/config/run-file.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { seededRandom } from '../../src/util/random.ts';
+import { FigureCache } from '../common/figure-cache.ts';
 import { type Figure, publish } from '../common/figures.ts';
 import { crowd, type Database, databaseBehindProxy, injectDatabaseFaults } from './hostile.ts';
 import { auditMerges, type MergeAudit } from './merge-audit.ts';
@@ -12,8 +14,8 @@ import { uptimeMs } from './uptime.ts';
 
 /**
  * `npm run chaos -- [--minutes N] [--seed S] [--json FILE] [--only PART]`: kills, suspends and disconnects real
- * processes during training with the default settings. There are ten runs; N is the duration of an undisturbed one.
- * Exits with status 1 if a merge was lost or duplicated.
+ * processes during training with the default settings. There are eleven runs; N is the duration of an undisturbed one.
+ * An interrupted benchmark resumes after its last finished run. Exits with status 1 if a merge was lost or duplicated.
  */
 const { values } = parseArgs({
   options: {
@@ -26,7 +28,8 @@ const { values } = parseArgs({
 const MINUTES = Number(values.minutes);
 const SEED = Number(values.seed);
 const ISLANDS = 4;
-const BYZANTINE = `island-${ISLANDS + 1}`;
+const WITH_BYZANTINE = ISLANDS + 1;
+const BYZANTINE = `island-${WITH_BYZANTINE}`;
 /** Mean time between faults; shorter in short runs so that some occur. */
 const EVERY_MS = Math.min(15_000, MINUTES * 12_000);
 
@@ -123,7 +126,7 @@ interface Outcome {
   readonly seconds: number;
 }
 
-/** `steps` is the share of each of the four honest islands. */
+/** The run has `ISLANDS * steps` steps in all, also with a fifth island. */
 async function runScenario(
   name: string,
   { steps, ...setup }: Partial<Setup> & { readonly steps: number },
@@ -135,6 +138,7 @@ async function runScenario(
   const running = processes.run();
   if (disturb !== undefined) void disturb(processes, seededRandom(SEED));
   const summary = await running;
+  if (summary.status !== 'finished') throw new Error(`${name}: ${summary.reason}; see ${processes.runFolder}`);
   const seconds = (performance.now() - startMs) / 1000;
   const books = await auditMerges(processes.runFolder, storedJobOf(processes.runFolder).outer.fragments);
   console.error(
@@ -144,20 +148,6 @@ async function runScenario(
   return { summary, books, processes, seconds };
 }
 
-/** Goodput: the fraction of island uptime spent computing tokens that were merged. */
-function goodput({ processes, summary, books }: Outcome): { readonly share: number; readonly note: string } {
-  const { tokens, computeS } = summary.islandDetails.reduce(
-    (sum, island) => ({ tokens: sum.tokens + island.tokens, computeS: sum.computeS + island.computeS }),
-    { tokens: 0, computeS: 0 },
-  );
-  const merged = books.mergedTokens / tokens;
-  const computing = Math.min(1, (1000 * computeS) / uptimeMs(processes.records));
-  const note = `${(100 * merged).toFixed(1)} % of trained tokens merged; ${(100 * computing).toFixed(1)} % of uptime spent computing`;
-  return { share: merged * computing, note };
-}
-
-const startedAt = new Date();
-const figures: Figure[] = [];
 const figure = (
   id: string,
   value: number,
@@ -165,56 +155,100 @@ const figure = (
   met: boolean | null,
   target: string | null,
   note = '',
-): void => {
-  figures.push({ id: `chaos.${id}`, value, unit, target, met, note });
-  // Print each figure immediately, because a long run may be interrupted.
-  console.error(`  ${id}: ${Number(value.toPrecision(4))} ${unit}${target === null ? '' : ` (${target})`}  ${note}`);
-};
-const wanted = (part: string): boolean => values.only.length === 0 || values.only.includes(part);
-let wrong = 0;
+): Figure => ({ id: `chaos.${id}`, value, unit, target, met, note });
+
+/** Goodput: the percentage of island uptime spent computing tokens that were merged. */
+function goodput(id: string, { processes, summary, books }: Outcome, minPercent?: number): Figure {
+  const merged = books.mergedTokens / summary.tokens;
+  const computing = Math.min(1, (1000 * summary.computeS) / uptimeMs(processes.records));
+  const note = `${(100 * merged).toFixed(1)} % of trained tokens merged; ${(100 * computing).toFixed(1)} % of uptime spent computing`;
+  const percent = 100 * merged * computing;
+  return minPercent === undefined
+    ? figure(`goodput.${id}`, percent, '% of uptime', null, null, note)
+    : figure(`goodput.${id}`, percent, '% of uptime', percent >= minPercent, `≥ ${minPercent} %`, note);
+}
+
+const startedAt = new Date();
+const figures: Figure[] = [];
+const cache = new FigureCache(path.join(import.meta.dirname, '../../.heliotrope/bench-chaos.jsonl'));
+
+/** Adds the figures of one run. Runs of under a minute serve as a test, so they are never cached. */
+async function part(name: string, measure: () => Promise<readonly Figure[]>): Promise<readonly Figure[]> {
+  const own = await (MINUTES < 1 ? measure() : cache.of(`${name}, ${MINUTES} min, seed ${SEED}`, measure));
+  figures.push(...own);
+  return own;
+}
 
 console.error(`seed ${SEED}; target duration of an undisturbed run: ${MINUTES} min`);
-const pace = await runScenario('pace', { steps: 150 });
-const training = pace.summary.islandDetails.reduce((sum, island) => sum + island.computeS, 0) / (ISLANDS * 150);
-const steps = Math.max(60, Math.round((60 * MINUTES) / training));
-console.error(`${(1000 * training).toFixed(0)} ms per step: ${steps} steps`);
+const [pace] = await part('pace', async () => {
+  const { summary } = await runScenario('pace', { steps: 150 });
+  return [figure('pace', (1000 * summary.computeS) / (ISLANDS * 150), 'ms per step', null, null)];
+});
+const steps = Math.max(60, Math.round((60_000 * MINUTES) / pace!.value));
 
-const baseline = await runScenario('undisturbed', { steps });
-figure(
-  'undisturbed.loss',
-  baseline.summary.validationLoss.after!,
-  'nats/token',
-  null,
-  null,
-  `${steps} steps, ${baseline.seconds.toFixed(0)} s`,
-);
+interface Baseline {
+  readonly loss: number;
+  readonly memoryMb: number;
+}
 
-/** @param baseline the undisturbed baseline with the same number of steps */
-function report(id: string, outcome: Outcome, baseline: Outcome): void {
-  const { books, summary, processes } = outcome;
+/** An undisturbed run. The defaults and the loss depend on the number of islands, so a baseline must have as many. */
+async function baselineOf(
+  name: string,
+  setup: { readonly steps: number; readonly islands: number },
+): Promise<Baseline> {
+  const [loss, memory] = await part(name, async () => {
+    const outcome = await runScenario(name, setup);
+    const note = `${setup.islands} islands, ${ISLANDS * setup.steps} steps in all, ${outcome.seconds.toFixed(0)} s`;
+    return [
+      figure(`${name}.loss`, outcome.summary.validationLoss.after!, 'nats/token', null, null, note),
+      figure(`${name}.memory`, outcome.processes.mostBytes / 1e6, 'MB', null, null),
+      goodput(name, outcome),
+    ];
+  });
+  return { loss: loss!.value, memoryMb: memory!.value };
+}
+
+function report(id: string, { books, summary, processes }: Outcome, baseline: Baseline): readonly Figure[] {
   // A merge that the summary counts but the log lacks also counts as lost.
   const lost = books.wrongVersions + books.doubledRounds + Math.abs(books.merges - summary.merges);
-  wrong += lost;
-  const gap = summary.validationLoss.after! / baseline.summary.validationLoss.after! - 1;
-  figure(`${id}.lost-or-doubled`, lost, 'merges', lost === 0, '0', `of ${books.merges}`);
+  const gap = summary.validationLoss.after! / baseline.loss - 1;
   const { isShort, steps, plannedSteps } = summary.work!;
   const loss = `loss ${summary.validationLoss.after!.toFixed(4)}`;
   const short = `${loss}; not comparable: the run completed only ${steps} of ${plannedSteps} steps`;
-  figure(`${id}.loss-gap`, 100 * gap, '%', isShort ? null : gap <= 0.01, '≤ 1 %', isShort ? short : loss);
+  const results = [
+    figure(`${id}.lost-or-doubled`, lost, 'merges', lost === 0, '0', `of ${books.merges}`),
+    figure(`${id}.loss-gap`, 100 * gap, '%', isShort ? null : gap <= 0.01, '≤ 1 %', isShort ? short : loss),
+  ];
   const times = processes.recoveriesMs.toSorted((a, b) => a - b);
-  if (times.length === 0) return;
+  if (times.length === 0) return results;
   const at = (share: number): number => times[Math.min(times.length - 1, Math.floor(share * times.length))]! / 1000;
   const spread = `min ${at(0).toFixed(1)}, p90 ${at(0.9).toFixed(1)}, max ${at(1).toFixed(1)} s`;
-  figure(`${id}.kills`, processes.coordinatorKills, 'coordinator kills', null, null);
-  figure(`${id}.recovery`, at(0.5), 's to the next merge', null, null, spread);
+  return [
+    ...results,
+    figure(`${id}.kills`, processes.coordinatorKills, 'coordinator kills', null, null),
+    figure(`${id}.recovery`, at(0.5), 's to the next merge', null, null, spread),
+  ];
+}
+
+function reportByzantine(id: string, outcome: Outcome): readonly Figure[] {
+  const records = outcome.processes.records.map(({ record }) => record);
+  const honest = records.filter((r) => r.kind === 'offence' && r.island !== BYZANTINE).length;
+  const merged = records.filter((r) => r.kind === 'merge' && r.contributions.some((c) => c.island === BYZANTINE));
+  const out = records.filter((r) => r.kind === 'left-out').length;
+  const doubted = records.filter((r) => r.kind === 'doubted').length;
+  const note = `${out} updates excluded, ${doubted} flagged as suspect`;
+  return [
+    figure(`${id}.honest-offences`, honest, 'offences', honest === 0, '0', note),
+    figure(`${id}.byzantine-merges`, merged.length, 'merges', null, null, `of ${outcome.books.merges}`),
+  ];
 }
 
 /** All faults at once: one Byzantine island in five, unauthenticated clients, database faults and coordinator kills. */
 async function hostile(database: Database): Promise<void> {
   // The connection flood leaves training about a fifth of two cores, so use a shorter run and a baseline of equal
   // length.
-  const hostileSteps = Math.min(steps, Math.max(120, Math.round(steps / 5)));
-  const undisturbed = await runScenario('undisturbed-as-short', { steps: hostileSteps });
+  const size = { steps: Math.min(steps, Math.max(120, Math.round(steps / 5))), islands: WITH_BYZANTINE };
+  const undisturbed = await baselineOf('undisturbed-as-short', size);
   let connectionsOpened = (): number => 0;
   let faults = Promise.resolve(0);
   const everything: Disturb = async (processes, random) => {
@@ -222,78 +256,55 @@ async function hostile(database: Database): Promise<void> {
     connectionsOpened = await crowd(processes, CONNECTIONS_PER_S);
     await coordinatorAfterMerge(Math.max(10_000, EVERY_MS))(processes, random);
   };
-  try {
-    const setup = { steps: hostileSteps, islands: ISLANDS + 1, liars: 1, store: database.url };
-    const outcome = await runScenario('hostile', setup, everything);
-    const minutes = outcome.seconds / 60;
-    report('hostile', outcome, undisturbed);
-    reportByzantine('hostile', outcome);
+  await part('hostile', async () => {
+    const outcome = await runScenario('hostile', { ...size, liars: 1, store: database.url }, everything);
     const { mostBytes } = outcome.processes;
-    const comparison = `${(mostBytes / undisturbed.processes.mostBytes).toFixed(2)} × the undisturbed run`;
-    figure(
-      'hostile.strangers',
-      connectionsOpened() / (60 * minutes),
-      'connections/s',
-      null,
-      null,
-      'unauthenticated, 16 kinds',
-    );
-    figure(
-      'hostile.database-harmed',
-      await faults,
-      'faults',
-      null,
-      null,
-      'reset, close, latency, stall, outage, lost response',
-    );
-    figure('hostile.memory', mostBytes / 1e6, 'MB', mostBytes <= MAX_BYTES, `≤ ${MAX_BYTES / 1e6} MB`, comparison);
-  } finally {
-    await database.stop();
-  }
+    const comparison = `${(mostBytes / 1e6 / undisturbed.memoryMb).toFixed(2)} × the undisturbed run`;
+    const connectionsPerS = connectionsOpened() / outcome.seconds;
+    const kinds = 'reset, close, latency, stall, outage, lost response';
+    return [
+      ...report('hostile', outcome, undisturbed),
+      ...reportByzantine('hostile', outcome),
+      figure('hostile.strangers', connectionsPerS, 'connections/s', null, null, 'unauthenticated, 16 kinds'),
+      figure('hostile.database-harmed', await faults, 'faults', null, null, kinds),
+      figure('hostile.memory', mostBytes / 1e6, 'MB', mostBytes <= MAX_BYTES, `≤ ${MAX_BYTES / 1e6} MB`, comparison),
+    ];
+  });
 }
 
-function reportByzantine(id: string, outcome: Outcome): void {
-  const records = outcome.processes.records.map(({ record }) => record);
-  const honest = records.filter((r) => r.kind === 'offence' && r.island !== BYZANTINE).length;
-  const merged = records.filter((r) => r.kind === 'merge' && r.contributions.some((c) => c.island === BYZANTINE));
-  const out = records.filter((r) => r.kind === 'left-out').length;
-  const doubted = records.filter((r) => r.kind === 'doubted').length;
-  wrong += honest;
-  const note = `${out} updates excluded, ${doubted} flagged as suspect`;
-  figure(`${id}.honest-offences`, honest, 'offences', honest === 0, '0', note);
-  figure(`${id}.byzantine-merges`, merged.length, 'merges', null, null, `of ${outcome.books.merges}`);
-}
+const both: Disturb = async (processes, random) => {
+  // A coordinator needs about 3 s to recover. With much more frequent kills it makes no progress.
+  await Promise.all([islands(processes, random), coordinator(Math.max(10_000, EVERY_MS))(processes, random)]);
+};
 
-// The timing of merges differs between runs, so this shows how much of a loss gap is noise.
-if (wanted('repeat')) report('repeat', await runScenario('repeat', { steps }), baseline);
-if (wanted('islands')) report('islands', await runScenario('islands', { steps }, islands), baseline);
-if (wanted('coordinator'))
-  report('coordinator', await runScenario('coordinator', { steps }, coordinator(MEAN_KILL_MS)), baseline);
-if (wanted('both')) {
-  const both: Disturb = async (processes, random) => {
-    // A coordinator needs about 3 s to recover. With much more frequent kills it makes no progress.
-    await Promise.all([islands(processes, random), coordinator(Math.max(10_000, EVERY_MS))(processes, random)]);
-  };
-  report('both', await runScenario('both', { steps }, both), baseline);
+const wanted = (name: string): boolean => values.only.length === 0 || values.only.includes(name);
+// The timing of merges differs between runs, so `repeat` shows how much of a loss gap is noise.
+const FAULTS = Object.entries({ repeat: undefined, islands, coordinator: coordinator(MEAN_KILL_MS), both }).filter(
+  ([name]) => wanted(name),
+);
+
+if (FAULTS.length > 0 || wanted('goodput')) {
+  const baseline = await baselineOf('undisturbed', { steps, islands: ISLANDS });
+  for (const [name, disturb] of FAULTS)
+    await part(name, async () => report(name, await runScenario(name, { steps }, disturb), baseline));
 }
+if (wanted('goodput'))
+  await part('failures', async () => [goodput('failures', await runScenario('failures', { steps }, failures), 95)]);
 if (wanted('liars')) {
-  // One Byzantine island is added to the four of the undisturbed run.
-  const outcome = await runScenario('liars', { steps, islands: ISLANDS + 1, liars: 1 }, reconnectByzantine);
-  report('liars', outcome, baseline);
-  reportByzantine('liars', outcome);
+  const size = { steps, islands: WITH_BYZANTINE };
+  const baseline = await baselineOf('undisturbed-five', size);
+  await part('liars', async () => {
+    const outcome = await runScenario('liars', { ...size, liars: 1 }, reconnectByzantine);
+    return [...report('liars', outcome, baseline), ...reportByzantine('liars', outcome)];
+  });
 }
 if (wanted('hostile')) {
   const database = await databaseBehindProxy();
   if (database === undefined)
     console.error('hostile: skipped because PostgreSQL is not installed (npm test installs it)');
-  else await hostile(database);
-}
-if (wanted('goodput')) {
-  const undisturbed = goodput(baseline);
-  figure('goodput.undisturbed', 100 * undisturbed.share, '% of uptime', null, null, undisturbed.note);
-  const { share, note } = goodput(await runScenario('failures', { steps }, failures));
-  figure('goodput.failures', 100 * share, '% of uptime', share >= 0.95, '≥ 95 %', note);
+  else await hostile(database).finally(() => database.stop());
 }
 
 publish('chaos', startedAt, figures, values.json);
-process.exitCode = wrong === 0 ? 0 : 1;
+const isWrong = figures.some(({ id, value }) => /\.(lost-or-doubled|honest-offences)$/.test(id) && value !== 0);
+process.exitCode = isWrong ? 1 : 0;

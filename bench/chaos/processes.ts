@@ -15,6 +15,8 @@ import type { TimedRecord } from './uptime.ts';
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const MAIN = path.join(ROOT, 'src/cli/main.ts');
 const BYZANTINE_ISLAND = path.join(import.meta.dirname, 'liar.ts');
+/** A run that goes this long without a merge hangs. The faults delay a merge by a minute or two at most. */
+const STALL_MS = 600_000;
 
 export interface Setup {
   readonly name: string;
@@ -79,13 +81,17 @@ export class Processes {
   /** Resolves with the run's summary when it ends, and kills all processes. */
   async run(): Promise<Summary> {
     this.#startServe(['run.yaml', '--port', '0']);
-    const memoryPoll = setInterval(() => {
+    const startMs = performance.now();
+    const poll = setInterval(() => {
       this.mostBytes = Math.max(this.mostBytes, this.coordinatorBytes);
+      const mergedMs = this.records.findLast(({ record }) => record.kind === 'merge')?.atMs ?? startMs;
+      if (performance.now() - mergedMs > STALL_MS)
+        this.#done.reject(new Error(`no merge for ${STALL_MS / 1000} s; see ${this.runFolder}`));
     }, 250);
     try {
       return await this.#done.promise;
     } finally {
-      clearInterval(memoryPoll);
+      clearInterval(poll);
       this.#over = true;
       for (const { child, proxy } of this.#members) {
         child?.kill('SIGKILL');
@@ -241,6 +247,8 @@ export class Processes {
     member.child = child;
     child.once('exit', (code) => {
       if (this.#over || member.child !== child || code === 0) return;
+      // An island that returns after the end of the run is refused.
+      if (this.records.some(({ record }) => record.kind === 'phase' && record.phase === 'finished')) return;
       if (lies) return void setTimeout(() => this.#over || this.#startIsland(member), 1_000);
       // An unexpected island exit fails the benchmark.
       this.#done.reject(

@@ -160,6 +160,8 @@ export interface IslandDetail {
   /** Computed tokens, and those of them that were merged. */
   readonly tokens: number;
   readonly mergedTokens?: number;
+  /** Set if the island claimed implausibly many tokens. `tokens` then counts only the merged ones. */
+  readonly isTokenClaimRejected?: true;
   readonly skippedSteps: number;
   readonly joins: number;
   readonly computeS: number;

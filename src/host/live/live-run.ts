@@ -5,6 +5,7 @@ import type { IslandDetail, IslandView, Site } from '../../api-schemas/islands.t
 import { islandStatusOf } from '../../coordinator/api/island-status.ts';
 import { dataParallelBytes, meanLoss, workMergesOf } from '../../coordinator/api/run-totals.ts';
 import { RUN_VERIFIES, verificationStatusOf } from '../../coordinator/api/verification-status.ts';
+import { tokenCounter } from '../../coordinator/core/computed-tokens.ts';
 import { totalProgress } from '../../coordinator/core/membership.ts';
 import { allIslands, islandOf } from '../../coordinator/core/roster.ts';
 import { type Island, isOver, nextMergeStepOf, type RunState, runStepOf } from '../../coordinator/core/state.ts';
@@ -180,9 +181,10 @@ export class LiveRun implements RunSource {
     let [tokens, tokensPerS, sent]: [number, number | null, number] = [0, null, 0];
     const trained: string[] = [];
     const all = allIslands(state.islands);
+    const tokensOf = tokenCounter(server.settings, state);
     for (const island of all) {
       counts[island.status]++;
-      const own = totalProgress(island)?.tokens ?? 0;
+      const own = tokensOf(island).tokens;
       tokens += own;
       if (own > 0) trained.push(island.name);
       const { sentBytes, receivedBytes } = server.trafficOf(island.name);
@@ -227,10 +229,11 @@ export class LiveRun implements RunSource {
     const { state } = server;
     const { machines, links } = server;
     const all = allIslands(state.islands);
-    const merged = all.reduce((sum, island) => sum + (totalProgress(island)?.tokens ?? 0), 0);
+    const tokensOf = tokenCounter(server.settings, state);
+    const allTokens = all.reduce((sum, island) => sum + tokensOf(island).tokens, 0);
     return all.map((island) => {
       const link = links.get(island.name);
-      const view = this.#viewOf(island, state, machines.get(island.name), merged);
+      const view = this.#viewOf(island, state, machines.get(island.name), tokensOf(island).tokens, allTokens);
       return link === undefined ? view : { ...view, link };
     });
   }
@@ -349,7 +352,13 @@ export class LiveRun implements RunSource {
     return { state: phase, reason: `run-${phase}`, next: { what, atS: null }, fix };
   }
 
-  #viewOf(island: Island, state: RunState, machine: Machine | undefined, merged: number): IslandView {
+  #viewOf(
+    island: Island,
+    state: RunState,
+    machine: Machine | undefined,
+    tokens: number,
+    allTokens: number,
+  ): IslandView {
     const { server, opened } = this.#handle;
     const total = totalProgress(island) ?? NO_PROGRESS;
     const { sentBytes, receivedBytes } = server.trafficOf(island.name);
@@ -359,9 +368,9 @@ export class LiveRun implements RunSource {
       standing: islandStatusOf(server.settings, state, island, machine?.host),
       ...machineOf(machine),
       step: total.step,
-      tokens: total.tokens,
+      tokens,
       tokensPerS: this.#speedOf(island.name),
-      share: merged === 0 ? 0 : total.tokens / merged,
+      share: allTokens === 0 ? 0 : tokens / allTokens,
       // The coordinator counts traffic from its own side, so swap the directions.
       sentBytes: receivedBytes,
       receivedBytes: sentBytes,

@@ -1,4 +1,5 @@
 import { dataParallelBytes, meanLoss, workMergesOf } from '../../coordinator/api/run-totals.ts';
+import { tokenCounter } from '../../coordinator/core/computed-tokens.ts';
 import { totalProgress } from '../../coordinator/core/membership.ts';
 import { allIslands } from '../../coordinator/core/roster.ts';
 import { type RunState, runStepOf } from '../../coordinator/core/state.ts';
@@ -12,6 +13,7 @@ import type { IslandDetail, Summary } from '../../report/summary.ts';
 import type { ValidationCurve } from '../../run-folder/metrics-file.ts';
 import { byName, count } from '../../util/format.ts';
 import { sourceResults } from '../data/mixture-results.ts';
+import { settingsOf } from '../prepare/coordinator-settings.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { mergedIn, workOf } from '../views/work.ts';
 import { type Costs, meanInitialBytes } from './costs.ts';
@@ -33,6 +35,7 @@ export function summarize(
   const work = workOf(prepared, merged, ending.status);
   const mergedBy = new Map(merged.islands.map((own) => [own.name, own]));
   const islands = allIslands(state.islands).toSorted((a, b) => byName(a.name, b.name));
+  const tokensOf = tokenCounter(settingsOf(prepared, { gatherS: 0, leaseS: 0 }), state);
   const details: readonly IslandDetail[] = islands.map((island) => {
     const total = totalProgress(island);
     const own = mergedBy.get(island.name);
@@ -40,7 +43,7 @@ export function summarize(
     return {
       island: island.name,
       steps: (work === undefined ? total?.step : own?.steps) ?? 0,
-      tokens: total?.tokens ?? 0,
+      ...tokensOf(island),
       ...(work && { mergedTokens: own?.tokens ?? 0 }),
       skippedSteps: total?.skippedSteps ?? 0,
       joins: island.joins,

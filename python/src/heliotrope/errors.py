@@ -53,9 +53,9 @@ class HelioError(Exception):
     def exit_status(self) -> int:
         return _EXIT_STATUS.get(self.code, 1)
 
-    def __reduce__(self) -> tuple[type[HelioError], tuple[str, str, str]]:
+    def __reduce__(self) -> tuple[type[HelioError], tuple[str, str, str, str | None]]:
         # Errors are pickled between the exchange process and the training process.
-        return HelioError, (self.code, self.what, self.remedy)
+        return HelioError, (self.code, self.what, self.remedy, self.subcode)
 
 
 def explain_import_error(error: ImportError | OSError) -> HelioError:

@@ -8,7 +8,7 @@ import { explainedStatus } from '../../src/protocol/status.ts';
 import { openSite } from '../../src/provider/control-loop.ts';
 import { activityOf } from '../../src/provider/overview/activity.ts';
 import { MergedWork, writeEarnings } from '../../src/provider/overview/daily-counts.ts';
-import { powerFlowOf } from '../../src/provider/overview/live.ts';
+import { marketProblemOf, markOffered, powerFlowOf } from '../../src/provider/overview/live.ts';
 import { TotalsReader, totalWhOf } from '../../src/provider/overview/totals.ts';
 import { expectedEndMs, forecastToday } from '../../src/provider/setup/day-forecast.ts';
 import { suggestTowns, townsAround } from '../../src/provider/setup/towns.ts';
@@ -87,6 +87,17 @@ it('does not say "training" while the island waits for its host', () => {
     state: 'waiting',
     headline: 'Connecting to the host',
   });
+});
+
+it.each([
+  [undefined, 'Waiting for a tenant'],
+  [{ what: 'No answer.', isUnreachable: true }, 'Connecting to the market'],
+  [{ what: 'Refused.', isUnreachable: false }, 'Requests to the market fail'],
+])('shows the market problem %o as "%s"', (problem, headline) => {
+  const folder = scratch();
+  markOffered(folder, problem);
+  const marketProblem = marketProblemOf(folder, Date.now());
+  expect(activityOf({ standing: undefined, island: undefined, work: 'market', marketProblem }).headline).toBe(headline);
 });
 
 it.each([

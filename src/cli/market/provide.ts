@@ -22,7 +22,7 @@ import { openIslandLink } from '../../provider/bandwidth-limits.ts';
 import { noteNeededSpeed } from '../../provider/gpu/needed-speed.ts';
 import { readOverride } from '../../provider/inputs/manual-override.ts';
 import { FINISH_LINE } from '../../provider/last-upload.ts';
-import { isWatched, markOffered, unmarkOffered } from '../../provider/overview/live.ts';
+import { isWatched, type MarketProblem, markOffered, unmarkOffered } from '../../provider/overview/live.ts';
 import { copyMarketAccount } from '../../provider/overview/market-account.ts';
 import { followSiteFile } from '../../provider/site-file.ts';
 import { marketWakeMs } from '../../provider/sleep/wake-time.ts';
@@ -135,7 +135,7 @@ export async function provideOnMarket(
         known = offerNow(latest);
       })
       .catch((error: unknown) => tell(`the GPU is not offered: ${String(error)}`));
-  let problem: string | undefined;
+  let problem: MarketProblem | undefined;
   const mark = (): void => markOffered(siteFolder(context.environment), problem);
   const provider = new Provider({
     client,
@@ -148,7 +148,7 @@ export async function provideOnMarket(
     refresh: () => emissions.fresh(latest),
     onPlan: ({ neededSpeed }) => noteNeededSpeed(siteFolder(context.environment), neededSpeed, Date.now()),
     onProblem(error) {
-      problem = error?.what;
+      problem = error && { what: error.what, isUnreachable: error.code === 'HELIO-4002' };
       mark();
     },
     openLink: () => openIslandLink({}, () => linkCapsAt(latest.policy, Date.now(), latest.location.timeZone), tell),

@@ -1,7 +1,7 @@
 /** Says why a home trains or waits. The provider's page, `heliotrope status` and Home Assistant show the same words. */
 
 import type { ExplainedStatus, Reason } from '../../protocol/status.ts';
-import type { IslandActivity } from './live.ts';
+import type { IslandActivity, MarketProblem } from './live.ts';
 import type { MarketAccount } from './market-account.ts';
 
 export const ACTIVITY_STATES = ['training', 'waiting', 'paused', 'off', 'idle'] as const;
@@ -24,7 +24,7 @@ export interface ActivityInput {
   readonly work: 'none' | 'connecting' | 'market' | 'island';
   readonly barred?: MarketAccount['barred'];
   /** Why requests to the market fail. */
-  readonly marketProblem?: string | undefined;
+  readonly marketProblem?: MarketProblem | undefined;
 }
 
 const HEADLINES: Readonly<Record<string, string>> = {
@@ -53,8 +53,8 @@ export function activityOf({ standing, island, work, barred, marketProblem }: Ac
     return { state: 'paused', headline: 'Paused', detail: why, isStopped: true };
   if (standing?.reason === 'switched-off')
     return { state: 'off', headline: 'Training is off', detail: why, isStopped: true };
-  if (work === 'market' && marketProblem !== undefined)
-    return waiting('Connecting to the market', `${marketProblem} The provider retries until the market responds.`);
+  if (work === 'market' && marketProblem?.isUnreachable === true)
+    return waiting('Connecting to the market', `${marketProblem.what} The provider retries until the market responds.`);
   if (work === 'market' && barred?.state === 'benched')
     return waiting('Jobs keep failing on this machine', barred.text);
   if (work === 'market' && barred !== undefined)
@@ -62,6 +62,8 @@ export function activityOf({ standing, island, work, barred, marketProblem }: Ac
       barred.state === 'waiting' ? 'Waiting for approval' : 'The operator has stopped this machine',
       barred.text,
     );
+  if (work === 'market' && marketProblem !== undefined)
+    return waiting('Requests to the market fail', `${marketProblem.what} The provider keeps retrying.`);
   const isAllowed = standing?.state === 'training';
   if (work !== 'island') {
     const mayTrain = isAllowed || standing?.reason === 'starts-soon';

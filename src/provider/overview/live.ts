@@ -74,12 +74,15 @@ export const isWatched = (folder: string, nowMs: number): boolean =>
 const OFFERED_MS = 60_000;
 const offeredFile = (folder: string): string => path.join(folder, 'offered');
 
+const marketProblemSchema = z.object({ what: z.string(), isUnreachable: z.boolean() });
+export type MarketProblem = z.output<typeof marketProblemSchema>;
+
 /**
  * Records that `provide --market` is running. The mark expires after a minute, in case that process is killed.
  * @param problem why its requests to the market fail
  */
-export const markOffered = (folder: string, problem = ''): void =>
-  void orUndefined(() => writeFileSync(offeredFile(folder), problem));
+export const markOffered = (folder: string, problem?: MarketProblem): void =>
+  void orUndefined(() => writeFileSync(offeredFile(folder), problem === undefined ? '' : JSON.stringify(problem)));
 
 export const unmarkOffered = (folder: string): void => void orUndefined(() => rmSync(offeredFile(folder)));
 
@@ -87,5 +90,7 @@ export const isOffered = (folder: string, nowMs: number): boolean =>
   isWrittenWithin(offeredFile(folder), OFFERED_MS, nowMs);
 
 /** Why the requests of a running `provide --market` fail; undefined if they do not. */
-export const marketProblemOf = (folder: string, nowMs: number): string | undefined =>
-  (isOffered(folder, nowMs) && orUndefined(() => readFileSync(offeredFile(folder), 'utf8'))) || undefined;
+export const marketProblemOf = (folder: string, nowMs: number): MarketProblem | undefined =>
+  isOffered(folder, nowMs)
+    ? orUndefined(() => marketProblemSchema.parse(JSON.parse(readFileSync(offeredFile(folder), 'utf8'))))
+    : undefined;

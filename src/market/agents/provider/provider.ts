@@ -28,7 +28,7 @@ export interface ProviderOptions extends BidderOptions, EnrollmentOptions, Pick<
   readonly refresh?: () => Promise<void>;
   /** Receives each plan of a community server. */
   readonly onPlan?: (plan: MachinePlan) => void;
-  /** Receives the error of each failed request, and undefined once the market answers again. */
+  /** Receives the error of an outage or of a failed retry, and undefined once a request succeeds again. */
   readonly onProblem?: (problem: HelioError | undefined) => void;
   /** Unix time until which the energy policy pauses despite the offer; undefined if training or about to. */
   readonly restsUntilS?: () => number | undefined;
@@ -138,8 +138,9 @@ export class Provider {
           const isInvalidOffer = error instanceof HelioError && error.code === 'HELIO-7001' && this.#offered === '';
           if (!(error instanceof HelioError) || isInvalidOffer) throw error;
           if (problem?.code !== error.code) say(`${error.what} Leased islands keep training; retrying`);
+          // A single refusal, such as a lost race for a lease, is no problem for the owner.
+          if (error.code === 'HELIO-4002' || problem !== undefined) this.#options.onProblem?.(error);
           problem = error;
-          this.#options.onProblem?.(error);
           // The market cannot be notified, so keep training for the agreed notice period and then exit.
           if (signal.aborted && (this.#islands.size === 0 || Date.now() / 1000 >= this.#leavesAtS)) return;
           await (signal.aborted

@@ -8,7 +8,7 @@ export const isResumedAfterStop = ({ resumeGatherMs }: RunSettings, { merges, re
   resumeGatherMs !== undefined && merges > 0 && returning.length === 0;
 
 const waitsBriefly = (settings: RunSettings, state: RunState): boolean =>
-  settings.rentsIslands === true || settings.isOpen === true || isResumedAfterStop(settings, state);
+  settings.rentsIslands === true || isResumedAfterStop(settings, state);
 
 /** The timeout, counted from `aloneSinceMs`. The run then trains with the islands that are ready, or fails if none is. */
 export function gatherTimeoutMs(settings: RunSettings, state: RunState): number {

@@ -78,10 +78,11 @@ export interface RunSettings {
   readonly waitsForIslands?: boolean;
   /** How long a run that was stopped and resumed waits for the other islands after the first; absent: `gatherMs`. */
   readonly resumeGatherMs?: number;
-  /** Whether `resumeGatherMs` also applies to a new run, because waiting would keep rented islands idle. */
+  /**
+   * Whether `resumeGatherMs` also applies to a new run: rented islands would be idle, and the volunteers of a public
+   * run arrive over days. Stored logs fix the name.
+   */
   readonly rentsIslands?: boolean;
-  /** The same for a public run whose islands share its steps, because its volunteers arrive over days. */
-  readonly isOpen?: boolean;
   /** Seeds client sampling. */
   readonly seed?: number;
   /** Codecs that updates may use, the default first. Empty or absent if the run does not adapt to slow links. */

@@ -77,8 +77,7 @@ export function settingsOf(
     ...(job.checkpoints.keepBest === true ? { keepsBest: true } : {}),
     leaseMs: leaseS * 1000,
     gatherMs: gatherS * 1000,
-    ...(rentsIslands === true ? { rentsIslands } : {}),
-    ...(job.publish?.page !== undefined && sharesSteps(job) ? { isOpen: true } : {}),
+    ...(rentsIslands === true || (job.publish?.page !== undefined && sharesSteps(job)) ? { rentsIslands: true } : {}),
     ...(waitsForIslands === true ? { waitsForIslands } : {}),
     // No island can replace a site with private data, so a federation waits the full time.
     ...(job.data.private ? {} : { resumeGatherMs: 1000 * briefGatherS }),

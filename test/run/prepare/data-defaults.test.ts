@@ -240,8 +240,8 @@ it('a run that has begun keeps its settings', async () => {
 });
 
 it('a run with a public page does not wait for all planned islands', async () => {
-  const isOpen = async (more: object) => settingsOf(await prepare(more), { gatherS: 1, leaseS: 1 }).isOpen;
-  expect([await isOpen({ islands: 4, publish: { page: {} } }), await isOpen({ islands: 4 })]).toEqual([
+  const waitsBriefly = async (more: object) => settingsOf(await prepare(more), { gatherS: 1, leaseS: 1 }).rentsIslands;
+  expect([await waitsBriefly({ islands: 4, publish: { page: {} } }), await waitsBriefly({ islands: 4 })]).toEqual([
     true,
     undefined,
   ]);

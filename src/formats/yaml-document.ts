@@ -232,19 +232,25 @@ export function describeFault({ key, issue }: Fault, value?: unknown, whole = 't
 
 /**
  * @param keys dotted, under any of their names
+ * @param parent the path of the mapping that holds the keys
  * @returns LINE:COLUMN of the first of `keys` that valid YAML text sets
  */
-export function positionOfKey(source: string, keys: readonly string[], aliases: readonly Alias[]): string | undefined {
+export function positionOfKey(
+  source: string,
+  keys: readonly string[],
+  aliases: readonly Alias[],
+  parent: readonly string[] = [],
+): string | undefined {
   const lines = new LineCounter();
   const document = parseDocument(source, { lineCounter: lines, merge: true });
   if (document.errors.length > 0) return undefined;
   const names = keyNamesOf(aliases);
-  const written: unknown = document.toJS();
+  const written = parent.reduce<unknown>(within, document.toJS());
   const key = keys
     .map((each) => writtenPath(names, storedPath(names, each.split('.')), written))
     .find((path) => path.reduce(within, written) !== undefined);
   if (key === undefined) return undefined;
-  const { line, col } = lines.linePos(locate(document.contents, key)!.offset);
+  const { line, col } = lines.linePos(locate(document.contents, [...parent, ...key])!.offset);
   return `${line}:${col}`;
 }
 

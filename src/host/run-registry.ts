@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import path from 'node:path';
 import type { RunLine } from '../api-schemas/runs.ts';
+import { atSettingLine } from '../config/checks/setting-lines.ts';
 import { type Submission, submittedJob } from '../config/submitted-run.ts';
 import type { HostPort } from '../listener/port.ts';
 import { Refused } from '../listener/refused.ts';
@@ -117,7 +118,7 @@ export class RunRegistry implements Runs {
     const found = listRuns(runs).flatMap((run) => {
       const hosting = ifDamaged(
         () => readHosting(path.join(runs, run)),
-        ({ message }) => void emit(run, { kind: 'notice', sentence: `Could not resume ${run}: ${message}` }),
+        ({ message }) => void emit(run, operatorNotice(`Could not resume ${run}: ${message}`)),
       );
       return hosting === undefined || hosting.stage === 'over' ? [] : [{ run, hosting }];
     });
@@ -128,13 +129,13 @@ export class RunRegistry implements Runs {
       await cluster
         ?.add(run)
         .catch((error: unknown) =>
-          emit(run, { kind: 'notice', sentence: `Could not register the local run ${run} in the database: ${error}` }),
+          emit(run, operatorNotice(`Could not register the local run ${run} in the database: ${error}`)),
         );
     for (const { run, hosting } of local) this.#restore(run, hosting);
     for (const { run, hosting } of local)
       if (hosting.stage === 'live')
         await this.#resume(run).catch((error: unknown) =>
-          emit(run, { kind: 'notice', sentence: `Could not resume ${run}: ${String(error)}` }),
+          emit(run, operatorNotice(`Could not resume ${run}: ${String(error)}`)),
         );
   }
 
@@ -178,7 +179,8 @@ export class RunRegistry implements Runs {
         'Start a host that does: `heliotrope serve`, without a run file.',
       );
     const read = await submittedJob(submission, dataRoots);
-    const job = (await check?.(read)) ?? read;
+    const atLine = (error: unknown): unknown => atSettingLine(error, `${submission.name}.yaml`, submission.file);
+    const job = (await check?.(read).catch((error: unknown) => Promise.reject(atLine(error)))) ?? read;
     while (this.#removals.has(job.name)) await this.#removals.get(job.name);
     const before = this.#runs.get(job.name);
     if (before !== undefined && before.stage.kind !== 'over')
@@ -201,7 +203,7 @@ export class RunRegistry implements Runs {
         if (before === undefined) this.#runs.delete(job.name);
         else this.#runs.set(job.name, before);
         await cluster?.remove(job.name, keepAs);
-        throw error;
+        throw atLine(error);
       });
     await this.#currentRun.run(hosted, () => hosted.begin(async () => opened));
     await this.#publishRun(job.name);
@@ -325,7 +327,7 @@ export class RunRegistry implements Runs {
     try {
       writeHosting(folder, { ...hosting, copy: held?.given.copy, host: held?.given.host });
     } catch (error) {
-      emit(run, { kind: 'notice', sentence: `Could not save the stage of ${run} for the next restart: ${error}` });
+      emit(run, operatorNotice(`Could not save the stage of ${run} for the next restart: ${error}`));
     }
   }
 
@@ -361,7 +363,7 @@ export class RunRegistry implements Runs {
   /** Abandons a run that another host took over. Nothing more is written for it. */
   #lose(run: string, why: HelioError): void {
     const hosted = this.#runs.get(run);
-    this.#options.emit(run, { kind: 'notice', sentence: why.message });
+    this.#options.emit(run, operatorNotice(why.message));
     this.#runs.delete(run);
     this.#moved?.add(run);
     hosted?.lose(why);
@@ -489,3 +491,5 @@ function hostingOf(stage: Exclude<Stage, { readonly kind: 'preparing' }>): Hosti
   if (stage.kind === 'failed') return { stage: 'failed', ...stage.error.toJSON() };
   return { stage: stage.kind === 'awaiting' ? 'live' : stage.kind };
 }
+
+const operatorNotice = (sentence: string) => ({ kind: 'notice', sentence, code: 'operator-only' }) as const;

@@ -1,6 +1,7 @@
 import type { RunRecord } from '../coordinator/core/events.ts';
 import type { CodeTried } from '../net/lan/opaque-server.ts';
 import type { Unit } from '../protocol/run-file/job.ts';
+import type { NoticeCode } from '../util/notices.ts';
 import type { Summary } from './summary.ts';
 
 /** A record as it is written to metrics.jsonl and sent to listeners, with a timestamp and traffic totals. */
@@ -53,7 +54,7 @@ export type ServeLine =
   /** An unknown island asks to join. */
   | { readonly kind: 'join-request'; readonly island: string; readonly key: string; readonly address: string }
   /** A notice for the operator, for example that a store is unavailable. A detail concerns only the protocol. */
-  | { readonly kind: 'notice'; readonly sentence: string; readonly isDetail?: boolean }
+  | { readonly kind: 'notice'; readonly sentence: string; readonly isDetail?: boolean; readonly code?: NoticeCode }
   /** An unexpected error on one connection. This is a bug and should be reported. */
   | { readonly kind: 'fault'; readonly place: string; readonly what: string }
   /** An attempt to join with a LAN code. */

@@ -15,7 +15,17 @@ export type NoticeCode =
   /** The site file was read again, whether or not it was valid. */
   | 'site-file-changed'
   /** A long command has begun its next stage. */
-  | 'stage';
+  | 'stage'
+  /** Concerns only the host's machine, such as its disk, database or keys. */
+  | 'operator-only'
+  /** An optional output of a run could not be written. This notice and the next three may quote an error's remedy. */
+  | 'output-failed'
+  /** The host could not score the run's tasks. */
+  | 'scoring-failed'
+  /** The host could not store streamed data. */
+  | 'stream-storage-failed'
+  /** The host could not check rented work. */
+  | 'verification-failed';
 
 export type Say = (sentence: string, code?: NoticeCode) => void;
 

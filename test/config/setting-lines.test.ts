@@ -1,10 +1,13 @@
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { afterAll, expect, it } from 'vitest';
+import { afterAll, expect, it, onTestFinished } from 'vitest';
 import { temporaryRunFile } from '../../src/api/run-config.ts';
+import { simulateSource } from '../../src/api/simulate.ts';
+import { RunHost } from '../../src/host/host.ts';
 import { planJob } from '../../src/host/new-run/job-plan.ts';
 import { openRun } from '../../src/run/lifecycle/open-run.ts';
+import { hostOptions } from '../host/host-options.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-lines-'));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -30,6 +33,26 @@ it.each([
 it('names the line in a submitted run file', async () => {
   const submission = { file: 'data: a.txt\nbatchSize: 8\ninner: { microBatches: 3 }', name: 'run' };
   await expect(planJob(submission, [folder])).rejects.toThrow(/^run\.yaml:3:10: inner\.microBatches 3/);
+});
+
+it('names the line in a run file that a plain host receives', async () => {
+  const host = await RunHost.open(hostOptions(path.join(folder, 'runs'), { dataRoots: [folder] }));
+  onTestFinished(() => host.close());
+  const submission = { file: 'data: a.txt\nbatchSize: 8\ninner: { microBatches: 3 }', name: 'run' };
+  await expect(host.submit(submission)).rejects.toThrow(/^run\.yaml:3:10: inner\.microBatches 3/);
+});
+
+it.each([
+  ['a run file', 'data: a.txt\nbatchSize: 8\ninner: { microBatches: 3 }', '3:10'],
+  [
+    'a world file',
+    'islands: [{ name: a, tokensPerS: 9 }]\ntrain:\n  data: a.txt\n  batchSize: 8\n  inner: { microBatches: 3 }',
+    '5:12',
+  ],
+])('names the line in %s that is simulated', async (_, text, position) => {
+  writeFileSync(file, text);
+  const hooks = { notify() {}, onProgress() {}, onEvaluation: undefined };
+  await expect(simulateSource(text, file, {}, hooks)).rejects.toThrow(`run.yaml:${position}: inner.microBatches 3`);
 });
 
 it('names no line for an object of the API', async () => {

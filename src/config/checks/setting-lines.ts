@@ -6,19 +6,27 @@ import { LocatedError } from '../../util/located-error.ts';
 import { GENERATED_HEADER, readSource } from '../source-file.ts';
 import { SettingError } from './rule.ts';
 
-/** @returns `error` itself, unless it is about a setting that `source` has */
-export function atSettingLine(error: unknown, file: string, source: string | undefined): unknown {
+/**
+ * @param parent the path of the run's settings, if `source` is not a run file
+ * @returns `error` itself, unless it is about a setting that `source` has
+ */
+export function atSettingLine(
+  error: unknown,
+  file: string,
+  source: string | undefined,
+  parent?: readonly string[],
+): unknown {
   if (!(error instanceof SettingError) || source === undefined || source.startsWith(GENERATED_HEADER)) return error;
   const { code, keys, what, remedy } = error;
   // A strategy sets the other keys of `outer`.
   const candidates = keys.some((key) => key.startsWith('outer.')) ? [...keys, 'outer.strategy'] : keys;
-  const position = positionOfKey(source, candidates, aliasesOf('run file'));
+  const position = positionOfKey(source, candidates, aliasesOf('run file'), parent);
   return position === undefined ? error : new LocatedError(code, `${file}:${position}: `, what, remedy);
 }
 
 /** @param work checks or prepares the run of `file` */
-export const withSettingLine = <T>(file: string, work: Promise<T>): Promise<T> =>
+export const withSettingLine = <T>(file: string, work: Promise<T>, parent?: readonly string[]): Promise<T> =>
   work.catch((error: unknown) => {
     const source = orUndefined(() => readSource(file, { code: 'HELIO-1001', what: 'run file', where: '' }));
-    throw atSettingLine(error, file, source);
+    throw atSettingLine(error, file, source, parent);
   });

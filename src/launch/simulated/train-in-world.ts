@@ -1,5 +1,6 @@
 import path from 'node:path';
 import { parseDocument } from 'yaml';
+import { withSettingLine } from '../../config/checks/setting-lines.ts';
 import { resolveRunFile } from '../../config/run-file.ts';
 import { readSource } from '../../config/source-file.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
@@ -38,7 +39,10 @@ export async function trainInWorld(
   const names = world.islands.flatMap((group) => membersOf(group).map(({ name }) => name));
   const { job: written, folder, source, isMeasured } = jobOf(world.train, file, names.length);
   const job = world.seed === 0 ? written : { ...written, seed: combineSeeds(world.seed, written.seed) };
-  const { learning, run, measured, prepared, close } = await openLearning(job, folder, names, world.dealing, LEASE_MS);
+  const opening = openLearning(job, folder, names, world.dealing, LEASE_MS);
+  const { learning, run, measured, prepared, close } = await (typeof world.train === 'string'
+    ? withSettingLine(path.resolve(path.dirname(file), world.train), opening)
+    : withSettingLine(file, opening, ['train']));
   for (const notice of [...prepared.notices, ...keyWarnings(source, prepared, 'simulation')]) notify(notice);
   const { dealing } = world;
   if (dealing?.kind === 'by')

@@ -1,15 +1,20 @@
+import { SettingError } from '../../config/checks/rule.ts';
 import { openBase } from '../../config/model-chain.ts';
 import { tokenizerOf } from '../../data-loading/preparation.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { ThreadClient } from '../../util/threads.ts';
-import type { Prepared } from './preparation-thread.ts';
+import type { Conflict, Prepared } from './preparation-thread.ts';
 import type { BuiltinRun } from './prepare-run.ts';
 
 /** Runs `prepareRun` in a worker thread, so that reading the data does not block other runs. */
 export async function prepareInThread(job: Job, dataFolder: string): Promise<BuiltinRun> {
   const thread = new ThreadClient(new URL('./preparation-thread', import.meta.url), 'preparation');
   try {
-    const prepared = await thread.call<Prepared>('prepare', [job, dataFolder]);
+    const prepared = await thread.call<Prepared | { readonly conflict: Conflict }>('prepare', [job, dataFolder]);
+    if ('conflict' in prepared) {
+      const { keys, what, remedy } = prepared.conflict;
+      throw new SettingError(keys, what, remedy);
+    }
     const { preparation } = prepared;
     const { base } = prepared.job.model;
     return {

@@ -193,7 +193,7 @@ export class Community {
   /** Starts running jobs. Called once the previous process's runs are resumed. */
   start(host: Pick<RunnerOptions, 'runs' | 'connect'>): void {
     if (this.#isStopped) return;
-    this.#runner = new JobRunner(this.#services, { ...host, folder: this.#options.runs });
+    this.#runner = new JobRunner(this.#services, { ...host, folder: this.#options.runs, say: this.#options.say });
     this.#runner.wake();
   }
 

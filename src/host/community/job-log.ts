@@ -4,6 +4,7 @@ import type { LiveRecord, ServeLine } from '../../report/records.ts';
 import { integer } from '../../util/format.ts';
 import type { LogLevel } from './job-store.ts';
 import { type MachineNames, renamedIsland } from './machine-names.ts';
+import { noticeForTenant } from './tenant-errors.ts';
 
 export interface LogEntry {
   readonly level: LogLevel;
@@ -33,9 +34,10 @@ export class JobLog {
     memory.names = names ?? memory.names;
     this.#runs.set(run, memory);
     if (this.#runs.size > MAX_RUNS) this.#runs.delete(this.#runs.keys().next().value!);
-    return line.kind === 'notice'
-      ? [{ level: line.isDetail === true ? 'detail' : 'info', text: withMachineNames(line.sentence, memory) }]
-      : entriesOfRecord(line.record, memory);
+    if (line.kind === 'record') return entriesOfRecord(line.record, memory);
+    const text = noticeForTenant(line);
+    if (text === undefined) return [];
+    return [{ level: line.isDetail === true ? 'detail' : 'info', text: withMachineNames(text, memory) }];
   }
 }
 

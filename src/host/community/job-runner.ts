@@ -35,6 +35,8 @@ export interface RunnerOptions extends Pick<OrderOptions, 'connect'> {
   readonly runs: HostRuns;
   /** The directory of the run folders. */
   readonly folder: string;
+  /** Writes to the server's log. */
+  readonly say: (sentence: string) => void;
 }
 
 /** Every host's background work: starts, watches, stops and deletes the runs of the jobs that are assigned to it. */
@@ -90,7 +92,10 @@ export class JobRunner {
     if (job.placeable === undefined || !existsSync(folder)) return;
     await tryOptionalOutput(
       'the report',
-      (sentence) => this.#log(job.id, sentence),
+      (sentence, code) => {
+        this.#options.say(`${job.id}: ${sentence}`);
+        this.log(job.id, { kind: 'notice', sentence, ...(code && { code }) });
+      },
       async () => {
         writeComparison(folder, comparisonFor(job)?.text);
         if (existsSync(path.join(folder, 'report.html'))) await writeReport(folder);

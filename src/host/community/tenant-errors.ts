@@ -6,7 +6,8 @@
 import { realpathSync } from 'node:fs';
 import path from 'node:path';
 import { orUndefined } from '../../util/attempt.ts';
-import { type ErrorCode, explainSystemError, type HelioError } from '../../util/errors.ts';
+import type { ErrorCode, HelioError } from '../../util/errors.ts';
+import type { Notice, NoticeCode } from '../../util/notices.ts';
 
 type Explanation = Pick<HelioError, 'what' | 'remedy'>;
 
@@ -41,6 +42,18 @@ const FIXED_REMEDIES: Readonly<Partial<Record<string, string>>> = {
   'HELIO-3001': REPORT,
 } satisfies Partial<Record<ErrorCode, string>>;
 
+/** Replaces a notice that may quote an error of the server with its remedy. The server's log has the original. */
+const TENANT_NOTICES: Readonly<Partial<Record<NoticeCode, string>>> = {
+  'output-failed': `The server could not write an optional output, such as the report. The model is not affected. ${REPORT}`,
+  'scoring-failed': `The model is saved, but the server could not score its tasks. ${REPORT}`,
+  'stream-storage-failed': `Streaming is paused, because the server cannot store the data. ${REPORT}`,
+  'verification-failed': `The server cannot verify some rented work, which is paid unchecked. ${REPORT}`,
+};
+
+/** A run's notice as its job's log shows it; undefined if it concerns only the operator. */
+export const noticeForTenant = ({ sentence, code }: Notice): string | undefined =>
+  code === 'operator-only' ? undefined : ((code && TENANT_NOTICES[code]) ?? sentence);
+
 /**
  * The variables, options, commands and folders that only the operator can use. A sentence that names one is withheld,
  * like a path of the server. These are released names: no pattern here may depend on how a message is worded.
@@ -54,11 +67,7 @@ const OPERATOR_TOOLS: readonly RegExp[] = [
 
 const sentencesOf = (text: string): readonly string[] => text.split(/(?<=[.?!]) (?=[A-Z`])/);
 
-/** A run's warning may quote a failed write with its remedy, and has no code. Rewording the remedy also changes this. */
-const DISK_FULL_ADVICE = sentencesOf(explainSystemError({ code: 'ENOSPC' }, '').remedy);
-
-const isForTenant = (sentence: string): boolean =>
-  !DISK_FULL_ADVICE.includes(sentence) && !OPERATOR_TOOLS.some((tool) => tool.test(sentence));
+const isForTenant = (sentence: string): boolean => !OPERATOR_TOOLS.some((tool) => tool.test(sentence));
 
 export const tenantAdviceIn = (advice: string): string => sentencesOf(advice).filter(isForTenant).join(' ');
 

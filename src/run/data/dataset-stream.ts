@@ -8,6 +8,7 @@ import { tokenizerOf } from '../../data-loading/preparation.ts';
 import { PieceFiles } from '../../island/node/data/piece-files.ts';
 import { rowsPerStep, type StreamIndex } from '../../protocol/delivery.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
+import type { Say } from '../../util/notices.ts';
 import type { Thread } from '../../util/remote-calls.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { ThreadOptions } from './shards-thread.ts';
@@ -37,7 +38,7 @@ const startStreamThread = (onNotice: (notice: unknown) => void): Thread =>
 export class DatasetStream implements BlockSource {
   readonly index: DataIndex;
   readonly #options: ThreadOptions;
-  readonly #say: (sentence: string) => void;
+  readonly #say: Say;
   readonly #order: StreamOrder;
   readonly #shape: WindowShape;
   readonly #blocks: PieceFiles;
@@ -51,12 +52,7 @@ export class DatasetStream implements BlockSource {
   #lastFailure = '';
   #isClosed = false;
 
-  constructor(
-    options: ThreadOptions,
-    say: (sentence: string) => void,
-    store?: CursorStore,
-    startThread = startStreamThread,
-  ) {
+  constructor(options: ThreadOptions, say: Say, store?: CursorStore, startThread = startStreamThread) {
     const { job, preparation, folder } = options;
     if (preparation.kind !== 'text') throw new TypeError('only text is streamed');
     this.#order = streamOrderOf(job, preparation);
@@ -184,7 +180,9 @@ export class DatasetStream implements BlockSource {
   }
 
   #report(error: HelioError): HelioError {
-    if (!this.#isClosed && error.what !== this.#lastFailure) this.#say(`streaming is paused: ${error.message}`);
+    // The codes HELIO-3xxx are those of storage. Other errors concern the data.
+    const code = error.code.startsWith('HELIO-3') ? 'stream-storage-failed' : undefined;
+    if (!this.#isClosed && error.what !== this.#lastFailure) this.#say(`streaming is paused: ${error.message}`, code);
     this.#lastFailure = error.what;
     return error;
   }

@@ -14,6 +14,7 @@ import { type RowRequest, rowShapeOf, type ShardIndex } from '../../protocol/del
 import { assignsWork } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { explainSystemError, type HelioError } from '../../util/errors.ts';
+import type { Say } from '../../util/notices.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import { DatasetStream } from './dataset-stream.ts';
 import { type PartFile, readPartFile } from './part-file.ts';
@@ -35,7 +36,7 @@ interface Failure {
 export class DeliveredShards implements DataSource {
   readonly stream: DatasetStream | undefined;
   readonly #options: ThreadOptions;
-  readonly #say: (sentence: string) => void;
+  readonly #say: Say;
   readonly #ready = new Map<DataPart, OpenPart>();
   readonly #failed = new Map<DataPart, Failure>();
   readonly #queue: DataPart[] = [];
@@ -44,7 +45,7 @@ export class DeliveredShards implements DataSource {
   #isClosed = false;
 
   /** @param options `folder` must be used for nothing else: it is deleted when the run is over */
-  constructor(options: ThreadOptions, say: (sentence: string) => void, store?: CursorStore) {
+  constructor(options: ThreadOptions, say: Say, store?: CursorStore) {
     this.#options = options;
     this.#say = say;
     if (isStreamed(options.job)) this.stream = new DatasetStream(options, say, store);

@@ -1,10 +1,12 @@
 /** Waits for the end of a run's session, writes its result, and closes its resources in order. */
+
 import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
 import type { Ending, RunServer } from '../../coordinator/run-server.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import type { Summary } from '../../report/summary.ts';
 import type { OpenRlTask } from '../../rl/task.ts';
 import { removeLocalToken } from '../../run-folder/admin-token.ts';
+import type { Say } from '../../util/notices.ts';
 import { tryOptionalOutput } from '../../util/optional-output.ts';
 import type { BestModel } from '../checkpoints/best-model.ts';
 import type { Checkpoints } from '../checkpoints/live-checkpoints.ts';
@@ -39,7 +41,7 @@ export interface SessionResources {
   readonly rl: OpenRlTask | undefined;
   /** Stops advertising the run on the local network. */
   readonly hide: (() => Promise<void>) | undefined;
-  readonly say: (sentence: string) => void;
+  readonly say: Say;
 }
 
 /** WebSocket close code after which islands reconnect (RFC 6455 registry). */

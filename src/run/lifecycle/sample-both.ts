@@ -12,6 +12,7 @@ import { type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
 import type { Summary } from '../../report/summary.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
+import type { Say } from '../../util/notices.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import { ORIGINAL_BASE } from '../checkpoints/save-model.ts';
 import { initialParameters } from '../prepare/parameters.ts';
@@ -37,14 +38,17 @@ const MIN_THREAD_PARAMETERS = 20e6;
 export async function sampleBoth(
   prepared: PreparedRun,
   after: ParameterArrays,
-  say: (sentence: string) => void = () => {},
+  say: Say = () => {},
   saved: string | undefined = undefined,
   mergedInto: BaseStorage = ORIGINAL_BASE,
 ): Promise<Summary['samples']> {
   const { tokenizer, job, answeredRecords: records = [] } = prepared;
   if (prepared.model === null || !isLanguage(prepared.model) || tokenizer === undefined) return null;
   if (prepared.parameterCount > MAX_PARAMETERS) {
-    say(`the host does not load a model of this size for text samples; try it with \`heliotrope sample ${job.name}\``);
+    say(
+      `the host does not load a model of this size for text samples; try it with \`heliotrope sample ${job.name}\``,
+      'operator-only',
+    );
     return null;
   }
   requireEngineFor(prepared.model, `\`heliotrope sample ${job.name}\``);

@@ -5,6 +5,7 @@ import path from 'node:path';
 import type { TaskScore } from '../../api-schemas/task-scores.ts';
 import type { TaskResult } from '../../ml/inference/score-task.ts';
 import { percent } from '../../util/format.ts';
+import type { Say } from '../../util/notices.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 
 type Result = Omit<TaskResult, 'items'> & { readonly items: number };
@@ -21,16 +22,13 @@ const STALL_TIMEOUT_MS = 30 * 60_000;
 const PROGRESS_INTERVAL_MS = 60_000;
 
 /** Scores the models in a run folder. A failure, or an abort by `signal`, is a warning and omits only those scores. */
-export async function scoreRun(
-  folder: string,
-  say: (sentence: string) => void,
-  signal?: AbortSignal,
-): Promise<readonly TaskScore[]> {
+export async function scoreRun(folder: string, say: Say, signal?: AbortSignal): Promise<readonly TaskScore[]> {
   const failures = new Set<string>();
   const warn = (what: string): void => {
     if (!failures.has(what))
       say(
         `warning: task scores are missing; the model is saved, and \`heliotrope eval ${path.basename(folder)} --task FILE\` scores it. ${sanitized(what, 2_000)}`,
+        'scoring-failed',
       );
     failures.add(what);
   };
@@ -52,7 +50,7 @@ export async function scoreRun(
 }
 
 interface Output {
-  readonly say: (sentence: string) => void;
+  readonly say: Say;
   readonly warn: (what: string) => void;
   readonly signal: AbortSignal | undefined;
 }

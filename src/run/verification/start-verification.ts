@@ -12,6 +12,7 @@ import { pyTorchReason } from '../../protocol/run-file/requirements.ts';
 import { issuedIn } from '../../run-folder/invitations-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { streamPiecesAtomic } from '../../util/files.ts';
+import type { Say } from '../../util/notices.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { RestorePoints } from '../checkpoints/restore-points.ts';
 import { frozenFile, publishedFile } from '../prepare/parameters.ts';
@@ -106,7 +107,7 @@ export interface VerificationOptions {
   readonly run: string;
   readonly prepared: PreparedRun;
   readonly folder: string;
-  readonly say: (sentence: string) => void;
+  readonly say: Say;
   /** The data that islands are sent. Without them, only whole rounds are verified. */
   readonly data?: DataSource | undefined;
   readonly restorePoints?: RestorePoints | undefined;
@@ -145,7 +146,8 @@ export function startVerification(options: VerificationOptions): Verification | 
       const hashes = await hashData(files, closing.signal);
       if (!closing.signal.aborted) findings.keepStepInputs({ ...stepInputs, data: hashes });
     } catch (error) {
-      if (!closing.signal.aborted) say(`could not record a hash of the run's data for verification: ${error}`);
+      if (!closing.signal.aborted)
+        say(`could not record a hash of the run's data for verification: ${error}`, 'verification-failed');
     }
   };
   const checksFolder = path.join(folder, 'checks');

@@ -9,6 +9,7 @@ import { chanceAfter } from '../../market/core/verification-rate.ts';
 import { maxInnerSteps } from '../../outer/settings.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
+import type { Say } from '../../util/notices.ts';
 import type { RestorePoints } from '../checkpoints/restore-points.ts';
 import type { Findings } from './findings-file.ts';
 import type { Judgement } from './judge.ts';
@@ -28,7 +29,7 @@ export interface RunChecksOptions {
   readonly keep: (findings: Findings) => void;
   /** Uniform in [0, 1), and unpredictable to islands. */
   readonly random: () => number;
-  readonly say: (sentence: string) => void;
+  readonly say: Say;
   /** One point per island key, from before the island's first merge. */
   readonly restorePoints?: RestorePoints | undefined;
   /** Verifies the islands that commit to their steps. It keeps its own findings. */
@@ -104,7 +105,9 @@ export class RunChecks implements WorkChecks {
     const pending = work
       .moments()
       .then((moments) => this.#enqueue(() => this.#verify(work, moments)))
-      .catch((error: unknown) => this.#options.say(`could not verify the work of ${work.island}: ${error}`))
+      .catch((error: unknown) =>
+        this.#options.say(`could not verify the work of ${work.island}: ${error}`, 'verification-failed'),
+      )
       .finally(() => {
         this.#waiting.delete(pending);
         this.#first.delete(work.key);

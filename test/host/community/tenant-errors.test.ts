@@ -1,8 +1,10 @@
 import { expect, it } from 'vitest';
 import { redacted } from '../../../src/host/api/tenant-responses.ts';
+import { JobLog } from '../../../src/host/community/job-log.ts';
 import { forTenant, ServerPaths } from '../../../src/host/community/tenant-errors.ts';
 import { explainSystemError } from '../../../src/util/errors.ts';
-import { optionalOutputWarning } from '../../../src/util/optional-output.ts';
+import type { Say } from '../../../src/util/notices.ts';
+import { tryOptionalOutput } from '../../../src/util/optional-output.ts';
 
 const RUNS = '/srv/my school (1)/runs';
 const OWN = `${RUNS}/.community/uploads/0123456789`;
@@ -36,11 +38,28 @@ it.each([
   expect(forTenant({ code, what: 'It failed.', remedy: 'Any wording.' }, { isOfRunFile }).remedy).toBe(remedy),
 );
 
-it("does not ask a tenant to free the server's disk in a job's log", () => {
-  const message = optionalOutputWarning('the report', explainSystemError({ code: 'ENOSPC' }, `write ${RUNS}/a`));
-  expect(redacted({ message }, paths)).toEqual({
-    message: expect.stringMatching(/No space left on the disk to write the server's storage\.$/),
-  });
+function jobLog() {
+  const [log, texts] = [new JobLog(), [] as string[]];
+  const say: Say = (sentence, code) =>
+    void texts.push(
+      ...log.entriesOf('job', { kind: 'notice', sentence, ...(code && { code }) }).map(({ text }) => text),
+    );
+  return { say, texts };
+}
+
+it.each(['ENOSPC', 'EACCES', 'EIO'])("quotes neither the path nor the remedy of %s in a job's log", async (code) => {
+  const { say, texts } = jobLog();
+  const error = explainSystemError({ code }, 'write /mnt/unknown/a');
+  await tryOptionalOutput('the report', say, () => Promise.reject(error));
+  expect(texts).toEqual([expect.stringMatching(/could not write .* server's operator\.$/)]);
+  for (const hidden of ['/mnt', error.remedy]) expect(texts[0]).not.toContain(hidden);
+});
+
+it("withholds a notice for the operator from a job's log by its code", () => {
+  const { say, texts } = jobLog();
+  say('Any wording.', 'operator-only');
+  say('Any wording.');
+  expect(texts).toEqual(['Any wording.']);
 });
 
 it("redacts the server's messages, and leaves the tenant's own text alone", () => {

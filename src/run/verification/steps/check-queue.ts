@@ -1,3 +1,4 @@
+import type { Say } from '../../../util/notices.ts';
 import type { Verdict } from './check-answer.ts';
 
 export interface QueuedCheck {
@@ -11,7 +12,7 @@ export interface CheckQueueOptions {
   readonly onVerdict: (queued: QueuedCheck, verdict: Verdict | 'skipped') => Promise<void>;
   /** Frees the engine, after an error or when the queue has been empty for a while. */
   readonly rest: () => Promise<void>;
-  readonly say: (sentence: string) => void;
+  readonly say: Say;
 }
 
 const MAX_ATTEMPTS = 2;
@@ -67,7 +68,7 @@ export class CheckQueue {
       if (this.#isClosed) return void rest();
       if (verdict !== undefined)
         await onVerdict(next, verdict).catch((error: unknown) =>
-          say(`could not record a verification result: ${error}`),
+          say(`could not record a verification result: ${error}`, 'operator-only'),
         );
       this.#waiting.shift();
       // Islands may have different bases, and the engine holds one at a time.
@@ -89,7 +90,7 @@ export class CheckQueue {
         if (attempt < MAX_ATTEMPTS || this.#isClosed) continue;
         const message = error instanceof Error ? error.message : String(error);
         if (message !== this.#lastError)
-          say(`the host cannot verify some rented work, which is paid unchecked: ${message}`);
+          say(`the host cannot verify some rented work, which is paid unchecked: ${message}`, 'verification-failed');
         this.#lastError = message;
         return 'skipped';
       }

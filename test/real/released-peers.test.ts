@@ -99,7 +99,7 @@ describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit', { tim
 describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit, with tables,', ({ commit, version }) => {
   const readsBins = !['0.2.0', '0.3.0'].includes(version);
   const options = { timeout: 600_000 };
-  function tableRun(islands: number, data: object, outer: object = {}) {
+  function tableRun(islands: number, data: object, outer: object = {}, model?: object) {
     const space = workspace(islands);
     for (const [name, rows] of Object.entries({ host: 600, large: 400, small: 60 })) {
       const row = (i: number): string => {
@@ -110,6 +110,7 @@ describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit, with t
       writeFileSync(path.join(space.folder, `${name}.csv`), `a,b,outcome\n${lines.join('')}`);
     }
     const job = {
+      model,
       data: { table: 'host.csv', target: 'outcome', ...data },
       islands,
       outer: { strategy: 'fedavg', innerSteps: 20, ...outer },
@@ -157,6 +158,17 @@ describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit, with t
       ...['large', 'small'].map((name) => join(ROOT, link, name, '--data', `${name}.csv`)),
     ];
     await Promise.all([host, ...islands].map((each) => each.succeeds()));
+    expect(summary().accuracy!.after).toBeGreaterThan(0.9);
+    expect(host.stdout).not.toMatch(/"kind":"(offence|fault|left-out)"/);
+  });
+
+  it('hosts a masked federation of current sites', options, async () => {
+    // 0.2.0 does not infer the architecture from the data.
+    const { serve, join, summary } = tableRun(3, { private: true }, { secureAggregation: {} }, { architecture: 'mlp' });
+    const host = serve(checkOut(commit));
+    const link = await host.link();
+    const sites = ['host', 'large', 'small'].map((name) => join(ROOT, link, name, '--data', `${name}.csv`));
+    await Promise.all([host, ...sites].map((each) => each.succeeds()));
     expect(summary().accuracy!.after).toBeGreaterThan(0.9);
     expect(host.stdout).not.toMatch(/"kind":"(offence|fault|left-out)"/);
   });

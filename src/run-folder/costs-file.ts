@@ -49,7 +49,11 @@ export const costsFileIn = (folder: string): string => path.join(folder, 'costs.
 export const readStoredCosts = <Machine>(folder: string): StoredCosts<Machine> =>
   readRebuildable(costsFileIn(folder), withFields<StoredCosts<Machine>>(costsSchema.partial())) ?? {};
 
-/** The totals that a host continues from. @returns undefined if the file is missing, or damaged and now renamed */
+/**
+ * The totals that a host continues from.
+ * @returns undefined if the file is missing, or damaged and now renamed
+ * @throws DamagedFileError if it cannot be read
+ */
 export const readCostsToResume = (
   folder: string,
   say: (sentence: string) => void,

@@ -103,6 +103,8 @@ export const readRebuildable = <T>(
 /**
  * Reads a history in order to extend it. Its loss is no reason to stop, so a damaged file is renamed to
  * `NAME.damaged`, where the next write does not replace it.
+ * @throws DamagedFileError HELIO-3003 or HELIO-3004 if the file cannot be read. It may be intact, so the caller must not
+ * replace it.
  */
 export const readOrSetAside = <T>(
   file: string,
@@ -112,7 +114,9 @@ export const readOrSetAside = <T>(
 ): T | undefined =>
   ifDamaged(
     () => readRecord(file, schema),
-    ({ what }) => {
+    (error) => {
+      const { code, what, cause } = error;
+      if (code !== 'HELIO-3001' && (cause as NodeJS.ErrnoException).code !== 'EISDIR') throw error;
       const kept = `${file}.damaged`;
       orUndefined(() => renamePath(file, kept));
       say?.(`${what} ${consequence}${existsSync(file) ? '' : ` The old file is now ${kept}.`}`);

@@ -21,7 +21,7 @@ import {
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
-import { readOrSetAside, readRebuildable, readStoredText, unlessDamaged } from '../../util/json-file.ts';
+import { ifDamaged, readOrSetAside, readRebuildable, readStoredText, unlessDamaged } from '../../util/json-file.ts';
 
 type Say = (notice: string) => void;
 
@@ -71,6 +71,8 @@ export class EnergyLogFile {
   readonly #say: Say | undefined;
   /** The energy totals of the island's current run. */
   #account: { readonly name: string; held: RunAccount } | undefined;
+  /** Takes the place of `#account` while its file cannot be read: the energy since {@link begin}. */
+  #pending: { readonly name: string; totals: EnergyTotals | undefined } | undefined;
 
   /** @throws file system errors */
   constructor(siteFolder: string, made?: MachineFootprint, say?: Say) {
@@ -99,15 +101,20 @@ export class EnergyLogFile {
     return totals && drawnWh(totals);
   }
 
-  /** Attributes subsequent records to this run, continuing the island's existing account if there is one. */
+  /**
+   * Attributes subsequent records to this run, continuing the island's existing account if there is one.
+   * @throws HelioError HELIO-3002 to 3004; an unreadable account is read again with each record
+   */
   begin(run: string, island: string, nowMs: number): void {
     const name = `${run}-${island}`;
-    this.#account = { name, held: this.#read(name) ?? newAccount(nowMs) };
-    this.#write(this.#account.name, this.#account.held);
+    this.#account = undefined;
+    if (this.#pending?.name !== name) this.#pending = { name, totals: undefined };
+    this.#load(nowMs);
   }
 
   /** Stops attributing records to a run. */
   end(): void {
+    this.#pending = undefined;
     this.#account = undefined;
   }
 
@@ -121,8 +128,11 @@ export class EnergyLogFile {
   keep(record: EnergyInterval): void {
     this.remember(record);
     if (this.#account !== undefined) this.#account.held = this.#counted(this.#account.name, this.#account.held, record);
+    if (this.#pending !== undefined)
+      this.#pending.totals = sumOfTotals(this.#pending.totals ?? NO_TOTALS, totalsOfRecord(record, this.#made));
     appendFileSync(this.#monthOf(record), intervalLine(record));
     rmSync(this.#openFile, { force: true });
+    this.#load(record.endMs);
     this.release(record.endMs, undefined);
   }
 
@@ -139,11 +149,24 @@ export class EnergyLogFile {
     this.#write(name, this.#account.held);
   }
 
+  /** Opens the pending account, if there is one. */
+  #load(nowMs: number): void {
+    if (this.#pending === undefined) return;
+    const { name, totals } = this.#pending;
+    const held = this.#read(name) ?? newAccount(nowMs);
+    this.#pending = undefined;
+    this.#account = { name, held: totals === undefined ? held : { ...held, totals: sumOfTotals(held.totals, totals) } };
+    this.#write(name, this.#account.held);
+  }
+
   /** Completes the record left by a crashed process. */
   #recover(open: z.output<typeof openSchema> | undefined): void {
     if (open === undefined) return;
     const { account: name, record } = open;
-    const held = name === null ? undefined : this.#read(name);
+    const held = ifDamaged(
+      () => (name === null ? undefined : this.#read(name)),
+      ({ what }) => void this.#say?.(`${what} Up to 15 minutes are missing from that run's energy.`),
+    );
     if (held !== undefined && held.lastStartMs !== record.startMs) this.#counted(name!, held, record);
     if (!this.#isWritten(record)) appendFileSync(this.#monthOf(record), intervalLine(record));
     rmSync(this.#openFile, { force: true });
@@ -170,7 +193,7 @@ export class EnergyLogFile {
     }
   }
 
-  /** Reads a run's energy totals. If unreadable, they restart under a new id, so the host keeps the old totals. */
+  /** Reads a run's energy totals. If damaged, they restart under a new id, so the host keeps the old totals. */
   #read(name: string): RunAccount | undefined {
     const consequence = "This run's energy is counted from zero, and its host keeps the totals that it has received.";
     return readOrSetAside(this.#accountFile(name), accountSchema, this.#say, consequence);

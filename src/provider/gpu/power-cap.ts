@@ -3,7 +3,7 @@ import path from 'node:path';
 import { z } from 'zod';
 import { type System, thisSystem } from '../../meters/machine/system.ts';
 import { writeFileAtomic } from '../../util/files.ts';
-import { readOrSetAside } from '../../util/json-file.ts';
+import { ifDamaged, readOrSetAside } from '../../util/json-file.ts';
 import { readNeededSpeed } from './needed-speed.ts';
 import { PowerSearch } from './power-search.ts';
 
@@ -135,7 +135,7 @@ export class GpuPower {
       this.#search = new PowerSearch(Math.max(...gpus.map(({ leastW, usualW }) => leastW / usualW)));
   }
 
-  /** @returns undefined if no GPU reports power limits; power is then limited by pausing between steps */
+  /** @returns undefined if the GPUs' original limits are unavailable; power is then limited by pausing between steps */
   static async open(given: GpuPowerOptions): Promise<GpuPower | undefined> {
     const options = { system: thisSystem, searches: false, ...given };
     const found = await query(options.system);
@@ -144,7 +144,12 @@ export class GpuPower {
       options.say(`nvidia-smi reports no GPU with a power limit: power is limited by pausing between steps${search}`);
       return undefined;
     }
-    const before = readOriginalLimits(options.folder, options.say);
+    // A new limit would replace the only record of the original ones.
+    const before = ifDamaged(
+      () => readOriginalLimits(options.folder, options.say),
+      ({ what }) => void options.say(`${what} Power is limited by pausing between steps.`),
+    );
+    if (before === undefined) return undefined;
     const gpus = found.map((gpu) => ({ ...gpu, usualW: before[gpu.index] ?? gpu.limitW }));
     const power = new GpuPower(
       options,

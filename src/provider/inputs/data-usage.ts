@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { z } from 'zod';
 import { writeFileAtomic } from '../../util/files.ts';
-import { readOrSetAside } from '../../util/json-file.ts';
+import { ifDamaged, readOrSetAside } from '../../util/json-file.ts';
 
 const storedSchema = z.strictObject({
   /** UTC month, such as 2026-06. */
@@ -22,6 +22,7 @@ export class DataMeter {
   #savedMs: number;
   #savedBytes = 0;
   #isFailing = false;
+  #isLoaded = false;
 
   /** @param say logs once if the count is reset or cannot be saved */
   constructor(folder: string, nowMs: () => number, say: (sentence: string) => void) {
@@ -30,8 +31,10 @@ export class DataMeter {
     this.#say = say;
     this.#month = monthOf(nowMs());
     this.#savedMs = nowMs();
-    const stored = readOrSetAside(this.#file, storedSchema, say, "This month's data usage restarts from zero.");
-    if (stored?.month === this.#month) this.#bytes = this.#savedBytes = stored.bytes;
+    ifDamaged(
+      () => this.#load(),
+      ({ what }) => say(`${what} This month's earlier data usage is not counted until the file can be read.`),
+    );
   }
 
   add(bytes: number): void {
@@ -51,6 +54,7 @@ export class DataMeter {
     this.#savedMs = this.#nowMs();
     if (this.#bytes === this.#savedBytes) return;
     try {
+      if (!this.#isLoaded) this.#load();
       writeFileAtomic(this.#file, `${JSON.stringify({ month: this.#month, bytes: this.#bytes })}\n`);
       this.#savedBytes = this.#bytes;
       this.#isFailing = false;
@@ -58,6 +62,14 @@ export class DataMeter {
       if (!this.#isFailing) this.#say(`This month's data usage could not be saved: ${String(error)}`);
       this.#isFailing = true;
     }
+  }
+
+  #load(): void {
+    const stored = readOrSetAside(this.#file, storedSchema, this.#say, "This month's data usage restarts from zero.");
+    this.#isLoaded = true;
+    if (stored?.month !== this.#month) return;
+    this.#bytes += stored.bytes;
+    this.#savedBytes = stored.bytes;
   }
 
   #rollOver(): void {

@@ -3,7 +3,8 @@ import path from 'node:path';
 import { z } from 'zod';
 import type { Receipt } from '../../protocol/receipts.ts';
 import { writeFileAtomic } from '../../util/files.ts';
-import { readOrSetAside, readRebuildable } from '../../util/json-file.ts';
+import { readOrSetAside, readRebuildable, unlessDamaged } from '../../util/json-file.ts';
+import type { Say } from '../../util/notices.ts';
 
 const formats = new Map<string, Intl.DateTimeFormat>();
 
@@ -29,40 +30,54 @@ function save(file: string, days: Readonly<Record<string, unknown>>): void {
 
 const workFile = (folder: string): string => path.join(folder, 'merged-work.json');
 
-export const readMergedWork = (folder: string): z.output<typeof workSchema> =>
-  readRebuildable(workFile(folder), workSchema) ?? {};
+export const readMergedWork = (folder: string, say?: Say): z.output<typeof workSchema> =>
+  readRebuildable(workFile(folder), workSchema, say, 'The totals lack the merged work.') ?? {};
 
 /** Counts the updates that hosts have merged. The receipts themselves are deleted with their lease or run. */
 export class MergedWork {
   readonly #folder: string;
   readonly #timeZone: string;
-  readonly #days: z.output<typeof workSchema>;
+  readonly #say: Say | undefined;
+  readonly #days: z.output<typeof workSchema> = {};
+  #isLoaded = false;
   #isSaved = true;
 
   constructor(folder: string, timeZone: string, say?: (notice: string) => void) {
     this.#folder = folder;
     this.#timeZone = timeZone;
-    this.#days = readOrSetAside(workFile(folder), workSchema, say) ?? {};
+    this.#say = say;
+    // If the file cannot be read now, `save` tries again and reports the error.
+    unlessDamaged(() => this.#load());
   }
 
   add({ fragment, steps }: Pick<Receipt, 'fragment' | 'steps'>, nowMs: number): void {
-    const date = localDate(nowMs, this.#timeZone);
-    const day = this.#days[date] ?? { updates: 0, steps: 0 };
     // The receipts of all fragments cover the same steps.
-    this.#days[date] = { updates: day.updates + 1, steps: day.steps + (fragment === 0 ? steps : 0) };
+    this.#count(localDate(nowMs, this.#timeZone), 1, fragment === 0 ? steps : 0);
     this.#isSaved = false;
   }
 
   /** @throws HelioError HELIO-3002 to 3004 */
   save(): void {
+    if (!this.#isLoaded) this.#load();
     if (!this.#isSaved) save(workFile(this.#folder), this.#days);
     this.#isSaved = true;
+  }
+
+  #load(): void {
+    const stored = readOrSetAside(workFile(this.#folder), workSchema, this.#say) ?? {};
+    for (const [date, { updates, steps }] of Object.entries(stored)) this.#count(date, updates, steps);
+    this.#isLoaded = true;
+  }
+
+  #count(date: string, updates: number, steps: number): void {
+    const day = this.#days[date] ?? { updates: 0, steps: 0 };
+    this.#days[date] = { updates: day.updates + updates, steps: day.steps + steps };
   }
 }
 
 /** Micro-credits per day; undefined if this home has never been on a market. */
-export const readEarnings = (folder: string): z.output<typeof earningsSchema> | undefined =>
-  readRebuildable(path.join(folder, 'earnings.json'), earningsSchema);
+export const readEarnings = (folder: string, say?: Say): z.output<typeof earningsSchema> | undefined =>
+  readRebuildable(path.join(folder, 'earnings.json'), earningsSchema, say, 'The totals lack the earnings.');
 
 /** Replaces the stored earnings with the income in a market's statement. @throws HelioError HELIO-3002 to 3004 */
 export function writeEarnings(

@@ -22,7 +22,7 @@ export interface ImagePreparation {
   readonly format?: ImageFormat;
   /** The files that the run began with, if its images are in folders. */
   readonly listing?: ImageListing | undefined;
-  /** Of the IDX files that the run began with. */
+  /** Of the IDX files or the images that the run began with. Absent in runs of earlier versions. */
   readonly trainingSha256?: string;
   readonly split?: SplitRule;
 }
@@ -33,6 +33,8 @@ export interface JobImages extends Split {
   readonly channels: number;
   readonly format: ImageFormat | undefined;
   readonly listing: ImageListing | undefined;
+  /** The file of each example, if the images are in folders. */
+  readonly imageFiles?: readonly string[] | undefined;
   readonly notices: readonly string[];
 }
 
@@ -60,7 +62,7 @@ export async function readImages(
         // Each CNN stage halves the height and width.
         sideMultiple: model.architecture === 'cnn' ? 2 ** (model.stages?.length ?? DEFAULT_STAGES) : 1,
       })
-    : { ...readIdxPair(files, given, size !== undefined), listing: undefined };
+    : { ...readIdxPair(files, given, size !== undefined), listing: undefined, imageFiles: undefined };
   const { set, format } = read;
   const split = splitImages(set, request);
   return {
@@ -69,6 +71,7 @@ export async function readImages(
     channels: format.channels,
     format: given === undefined ? format : given.format,
     listing: (given ?? read).listing,
+    imageFiles: read.imageFiles,
     notices: [...read.notices, ...split.notices, ...(given === undefined ? splitNotices(job, set, split, format) : [])],
   };
 }

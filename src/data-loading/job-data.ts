@@ -121,6 +121,7 @@ export async function readExamples(
     readonly channels?: number;
     readonly format?: ImageFormat | undefined;
     readonly listing?: ImageListing | undefined;
+    readonly imageFiles?: readonly string[] | undefined;
     readonly notices?: readonly string[];
     readonly readings?: readonly ColumnReading[];
   }

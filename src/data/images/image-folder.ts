@@ -33,6 +33,8 @@ export interface ImageFolder {
   readonly set: ExampleSet;
   readonly format: ImageFormat;
   readonly listing: ImageListing;
+  /** The file of each example. */
+  readonly imageFiles: readonly string[];
   /** What was skipped or converted. */
   readonly notices: readonly string[];
 }
@@ -82,6 +84,7 @@ export async function readImageFolders(
     set: { count: ordered.length, shape: [channels, height, width], features, targets, outputs: classes.length },
     format: { channels, height, width, classes },
     listing: listingOf(listed),
+    imageFiles: ordered.map(({ file }) => file),
     notices: [
       ...changes,
       ...roots.flatMap(({ notices }) => notices),

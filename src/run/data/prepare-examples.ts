@@ -1,5 +1,4 @@
 import { checkExamples, type ExampleSet, measureScaling, measureTargets, type Scaling } from '../../data/examples.ts';
-import { isFolder } from '../../data/images/listing.ts';
 import type { TableLayout } from '../../data/tables/layout.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
 import { readExamples } from '../../data-loading/job-data.ts';
@@ -18,15 +17,21 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
     channels,
     format,
     listing,
+    imageFiles,
     notices = [],
     readings,
     training,
     validation,
   } = await readExamples(job, files, given);
-  // A folder of images has a listing instead, which tolerates added files.
-  const trainingSha256 = files.some(isFolder)
-    ? undefined
-    : await trainingHash(job, files, given === undefined, given?.trainingSha256);
+  // Images that were added to a folder since the run began are left out of `imageFiles`, so they change nothing.
+  const labels = imageFiles && set.targets.join();
+  const trainingSha256 = await trainingHash(
+    job,
+    imageFiles ?? files,
+    given === undefined,
+    given?.trainingSha256,
+    labels,
+  );
   checkExamples(training, 'The training part');
   // With private data each site holds out its own examples, and the host's file may only describe the columns.
   if (!holdsOutOwn(job) && hasValidationData(job)) checkExamples(validation, 'The held-out part');

@@ -1,15 +1,20 @@
 /** Keeps a run from resuming on other training data than it began with. */
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
+import { readFile } from 'node:fs/promises';
 import { namedData } from '../../data-loading/data-access.ts';
 import { isRemoteData } from '../../data-loading/data-files.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { bytesOf } from '../../util/files.ts';
+
+const CHUNK_BYTES = 2 ** 20;
 
 /**
  * The SHA-256 of a run's training files, in order. Their names do not count, so they may move.
  *
  * @param stored the hash with which a resumed run began; runs of earlier versions have none, and are not checked
+ * @param labels of images in class folders, whose files do not contain them
  * @returns undefined for private data, and if every path is a URL or Hub data set, which its name pins
  * @throws HelioError HELIO-1003 if the files have changed
  */
@@ -18,9 +23,10 @@ export async function trainingHash(
   files: readonly string[],
   isNew: boolean,
   stored: string | undefined,
+  labels = '',
 ): Promise<string | undefined> {
   if (isNew ? job.data.private || namedData(job).every(isRemoteData) : stored === undefined) return undefined;
-  const all = createHash('sha256');
+  const all = createHash('sha256').update(labels);
   for (const file of files) all.update(await fileHash(file));
   const current = all.digest('hex');
   if (isNew || stored === current) return current;
@@ -35,7 +41,9 @@ export async function trainingHash(
 async function fileHash(file: string): Promise<Buffer> {
   const hash = createHash('sha256');
   try {
-    for await (const chunk of createReadStream(file, { highWaterMark: 2 ** 20 })) hash.update(chunk);
+    // A folder may have a million small images, and a stream allocates a whole chunk for each.
+    if (bytesOf(file) < CHUNK_BYTES) return hash.update(await readFile(file)).digest();
+    for await (const chunk of createReadStream(file, { highWaterMark: CHUNK_BYTES })) hash.update(chunk);
   } catch (error) {
     throw explainSystemError(error, `read ${file}`);
   }

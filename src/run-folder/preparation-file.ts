@@ -6,11 +6,29 @@ import { readRecord, withFields } from '../util/json-file.ts';
 /** `preparation.json`: how a run turns its data into model inputs. A text run's file lacks the tokenizer. */
 
 const columns = z.array(z.object({ name: z.string(), kind: z.string() }));
+const scaling = z.object({ mean: z.array(z.number()), deviation: z.array(z.number()) });
+const sha256 = z.string().regex(/^[0-9a-f]{64}$/);
+const common = {
+  split: z.enum(['stratified', 'grouped', 'independent']).optional(),
+  trainingSha256: sha256.optional(),
+};
+/** Without these, a resumed run would compute them again, and a saved model would get other inputs. */
+const examples = { ...common, scaling, shape: z.array(z.int()), outputs: z.int() };
 const preparationSchema = withFields<Preparation>(
   z.discriminatedUnion('kind', [
-    z.object({ kind: z.literal('text'), reader: z.int().optional() }),
-    z.object({ kind: z.literal('table'), layout: z.object({ features: columns, targets: columns }) }),
-    z.object({ kind: z.literal('images') }),
+    z.object({ kind: z.literal('text'), ...common, reader: z.int().optional(), validationSha256: sha256.optional() }),
+    z.object({
+      kind: z.literal('table'),
+      ...examples,
+      layout: z.object({ features: columns, targets: columns }),
+      targetScaling: scaling.optional(),
+    }),
+    z.object({
+      kind: z.literal('images'),
+      ...examples,
+      format: z.object({ channels: z.int(), height: z.int(), width: z.int(), classes: z.array(z.string()) }).optional(),
+      listing: z.object({ count: z.int(), sha256 }).optional(),
+    }),
   ]),
 );
 

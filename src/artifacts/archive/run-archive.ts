@@ -33,13 +33,14 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { RECEIPTS_FILE, readReceipts, receiptLine } from '../../report/receipts-file.ts';
 import { adminTokenOf } from '../../run-folder/admin-token.ts';
 import { createRunFolder, refuseOtherFiles } from '../../run-folder/run-folder.ts';
-import { runIdentity } from '../../run-folder/run-identity.ts';
+import { readRunId, runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf, runPublicKeyOf } from '../../run-folder/run-key.ts';
 import { refuseIfHosted } from '../../run-folder/run-lock.ts';
 import { isRunSecret, secretFile } from '../../run-folder/run-secrets.ts';
 import { openStores } from '../../run-folder/stores.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
+import { unlessDamaged } from '../../util/json-file.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { BLOBS, HISTORY, isArchivedFile, unpackRun } from './archive-file.ts';
 
@@ -295,7 +296,7 @@ async function verifyBlobs(folder: string, hashes: ReadonlySet<string>): Promise
 
 /** Validates run.id, which becomes part of the paths of islands' checkpoints. */
 function requireIdentity(folder: string, file: string): void {
-  if (/^[0-9a-f]{8}\s*$/.test(readFileSync(path.join(folder, 'run.id'), 'utf8'))) return;
+  if (unlessDamaged(() => readRunId(folder)) !== undefined) return;
   throw new HelioError(
     'HELIO-3001',
     `${file} is not an exported run: its run.id is not valid.`,

@@ -100,16 +100,19 @@ class BuiltinLoop(Loop):
             return None
         with _opened(file) as saved:
             about = saved.metadata()
-            if about["run"] != self._run:
-                return None
-            clocks = tuple(_clock(each) for each in json.loads(about["clocks"]))
+            try:
+                if about["run"] != self._run:
+                    return None
+                clocks = tuple(_clock(each) for each in json.loads(about["clocks"]))
+                numbers = json.loads(about["trainer"])
+            except (KeyError, TypeError, ValueError) as error:
+                raise _damaged(file) from error
             has_moved = tuple(clock.version for clock in clocks) != versions
             for i, array in enumerate(exchange):
                 np.copyto(array, saved.get_tensor(f"exchange/{i}").numpy())
             kinds = ("moment/",) if has_moved else ("moment/", "parameter/")
             stored = set(saved.keys())
             names = [name for name in self._checkpointed() if name.startswith(kinds) and name in stored]
-            numbers = json.loads(about["trainer"])
             self._tell("load", numbers, names)
             self._load(numbers, names, saved.get_tensor)
         return None if has_moved else clocks
@@ -198,11 +201,15 @@ def _opened(file: Path) -> Any:
     try:
         return safe_open(file, "pt")
     except Exception as error:
-        raise HelioError(
-            "HELIO-3001",
-            f"{file} is damaged.",
-            "Delete it. The island then continues with the run's model and a fresh optimizer state.",
-        ) from error
+        raise _damaged(file) from error
+
+
+def _damaged(file: Path) -> HelioError:
+    return HelioError(
+        "HELIO-3001",
+        f"{file} is damaged.",
+        "Delete it. The island then continues with the run's model and a fresh optimizer state.",
+    )
 
 
 def _clock(fields: Mapping[str, Any]) -> Clock:

@@ -21,7 +21,9 @@ class OpenedSums:
         self._file = key_folder / "opened-sums" / f"{name}.json"
         self._rounds: dict[str, int] = {}
         try:
-            self._rounds = {key: int(n) for key, n in json.loads(self._file.read_bytes())["rounds"].items()}
+            self._rounds = json.loads(self._file.read_bytes())["rounds"]
+            if not all(type(n) is int and n >= 0 for n in self._rounds.values()):
+                raise ValueError("an invalid round")
         except FileNotFoundError:
             pass
         except OSError as error:

@@ -75,7 +75,8 @@ export class OverviewReader {
     const flow = now?.flow ?? null;
     const engine = status?.island?.engine;
     const override = readOverride(this.#folder);
-    const totals = this.#totals.read(nowMs);
+    const damage: string[] = [];
+    const totals = this.#totals.read(nowMs, undefined, (notice) => damage.push(notice));
     const program = now?.standing.reason === 'gpu-busy' ? status?.machine?.otherGpuUse?.program : undefined;
     const detail = program ? `Another program is using the GPU: ${program}.` : activity.detail;
     const { feedInPerKWh, tariff } = site.grid;
@@ -105,6 +106,7 @@ export class OverviewReader {
       forecast,
       warnings: [
         ...warnings,
+        ...damage,
         ...readSourceFailures(path.join(this.#folder, 'sources'), nowMs),
         ...(status?.mqttProblem === undefined ? [] : [mqttWarning(status.mqttProblem)]),
         ...(sleepProblem === undefined ? [] : [`This machine cannot sleep. ${sleepProblem}`]),

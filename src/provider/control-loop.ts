@@ -248,7 +248,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     state: () => ({
       activity: activityOf({ standing: governor.decision.standing, island: island?.(), work: 'island' }),
       powerW: flow()?.training.powerW ?? 0,
-      todayWh: totalWhOf(totals.read(Date.now(), books.open).today.energyWh),
+      todayWh: totalWhOf(totals.read(Date.now(), books.open, sayOnce).today.energyWh),
       mode: policy.mode,
     }),
   });
@@ -278,8 +278,8 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
         part = { run, island };
         saveEnergy(() => {
           books.flush();
-          file.begin(run, island, Date.now());
           isOver = false;
+          file.begin(run, island, Date.now());
         });
       },
       trained(tokens) {

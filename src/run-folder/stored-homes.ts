@@ -5,8 +5,11 @@ import { type EnergyInterval, readInterval } from '../energy/accounting/index.ts
 import { type HomeRecord, type HomeTotals, homeRecordSchema, totalsOf } from '../simulate/homes/home-records.ts';
 import type { HomesFile } from '../simulate/homes/homes-file.ts';
 import { type SiteClock, siteMs } from '../simulate/homes/site-clock.ts';
+import { orUndefined } from '../util/attempt.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { readRebuildable, readStoredText } from '../util/json-file.ts';
+import { parseLog, reportDamage } from '../util/json-lines.ts';
+import type { Say } from '../util/notices.ts';
 
 /** `homes.json`: the locations and the clock of a run's simulated homes, for the dashboard. */
 
@@ -60,14 +63,14 @@ export type HomeNow = Readonly<z.output<typeof homeNowSchema>>;
 export const readHomeNow = (folder: string, home: string): HomeNow | undefined =>
   readRebuildable(path.join(folder, 'islands', home, 'home.json'), homeNowSchema);
 
-/** A simulated home's activity in 15-minute records. Truncated lines are skipped. */
-export const readHomeRecords = (folder: string, home: string): readonly HomeRecord[] =>
-  readLines(folder, home, 'day.jsonl', (line) => homeRecordSchema.parse(JSON.parse(line)));
+/** A simulated home's activity in 15-minute records. */
+export const readHomeRecords = (folder: string, home: string, say?: Say): readonly HomeRecord[] =>
+  readLines(folder, home, 'day.jsonl', (line) => homeRecordSchema.parse(JSON.parse(line)), say);
 
-/** A simulated home's energy log. Skips truncated lines, and intervals that overlap because the clock was set back. */
-export function readHomeIntervals(folder: string, home: string): readonly EnergyInterval[] {
+/** A simulated home's energy log. Skips intervals that overlap because the clock was set back. */
+export function readHomeIntervals(folder: string, home: string, say?: Say): readonly EnergyInterval[] {
   let untilMs = 0;
-  return readLines(folder, home, 'energy.jsonl', readInterval).filter(({ startMs, endMs }) => {
+  return readLines(folder, home, 'energy.jsonl', readInterval, say).filter(({ startMs, endMs }) => {
     if (startMs < untilMs) return false;
     untilMs = endMs;
     return true;
@@ -79,18 +82,15 @@ function readLines<Line>(
   home: string,
   name: string,
   read: (line: string, where: string) => Line,
+  say: Say | undefined,
 ): readonly Line[] {
   const file = path.join(folder, 'islands', home, name);
-  const text = readStoredText(file) ?? '';
-  return text.split('\n').flatMap((line, i) => {
-    try {
-      return [read(line, `${file} line ${i + 1}`)];
-    } catch {
-      return [];
-    }
-  });
+  const { records, damaged } = parseLog(readStoredText(file) ?? '', (line) => orUndefined(() => read(line, file)));
+  // The notice may be shown to a viewer of the run, so it has no path of the host.
+  reportDamage(`islands/${home}/${name}`, damaged, "That home's totals are too low.", say);
+  return records;
 }
 
 /** Each home's training time and energy by source. */
-export const totalsOfHomes = (folder: string, { homes }: HomesFile): readonly HomeTotals[] =>
-  homes.map(({ name }) => totalsOf(name, readHomeRecords(folder, name), readHomeIntervals(folder, name)));
+export const totalsOfHomes = (folder: string, { homes }: HomesFile, say?: Say): readonly HomeTotals[] =>
+  homes.map(({ name }) => totalsOf(name, readHomeRecords(folder, name, say), readHomeIntervals(folder, name, say)));

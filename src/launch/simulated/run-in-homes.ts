@@ -44,7 +44,10 @@ export function runInHomes(options: { readonly homes?: string; readonly speed?: 
     },
     /** Adds the homes' energy and emissions to the run's summary and report. */
     async summarized(summary: Summary, of: string, warn: (sentence: string) => void): Promise<Summary> {
-      const totals = totalsOfHomes(of, homes);
+      const damage: string[] = [];
+      const totals = totalsOfHomes(of, homes, (notice) => damage.push(notice));
+      for (const notice of damage) warn(notice);
+      const incomplete = damage.length === 0 ? '' : ' (incomplete, because a log is damaged)';
       const sum = (of: (home: HomeTotals) => number): number => totals.reduce((total, each) => total + of(each), 0);
       const wh = sum(({ computeWh }) => totalOf(computeWh));
       const debtWh = sum(({ storedDebtWh }) => storedDebtWh);
@@ -55,10 +58,10 @@ export function runInHomes(options: { readonly homes?: string; readonly speed?: 
         simulation: simulatedHomes(clock.speed),
         homes: totals,
         energyWh: wh,
-        energyMethod: `simulated homes: ${watthours(wh)} in ${((siteMs(clock, Date.now()) - clock.siteStartMs) / 3_600_000).toFixed(0)} simulated hours; this machine itself: ${summary.energyMethod}`,
+        energyMethod: `simulated homes: ${watthours(wh)} in ${((siteMs(clock, Date.now()) - clock.siteStartMs) / 3_600_000).toFixed(0)} simulated hours${incomplete}; this machine itself: ${summary.energyMethod}`,
         energyQuality: 'assumed',
         gCO2e: sum(({ attributionalG }) => attributionalG),
-        carbonMethod: `each watt-hour by its source, in simulated homes; counterfactual ${sum(({ counterfactualG }) => counterfactualG).toFixed(0)} g${still} (docs/reference/energy-accounting.md)`,
+        carbonMethod: `each watt-hour by its source, in simulated homes${incomplete}; counterfactual ${sum(({ counterfactualG }) => counterfactualG).toFixed(0)} g${still} (docs/reference/energy-accounting.md)`,
       };
       await tryOptionalOutput("the homes' totals in summary.json", warn, () =>
         writeFileAtomic(path.join(of, 'summary.json'), `${JSON.stringify(whole, null, 2)}\n`),

@@ -2,12 +2,15 @@
  * The periods for which Heliotrope suspended the machine, in `energy/sleep/2026-11.jsonl` by local month. They belong to
  * no run. No meter is read while the machine sleeps, so their energy follows from `machine.sleepW`.
  */
-import { appendFileSync, readFileSync } from 'node:fs';
+import { appendFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import type { Site } from '../../energy/site/site-schema.ts';
-import { orUndefined } from '../../util/attempt.ts';
+import { tryParseJson } from '../../util/attempt.ts';
 import { makeFolder } from '../../util/files.ts';
+import { ifDamaged, readStoredText } from '../../util/json-file.ts';
+import { parseLog, reportDamage } from '../../util/json-lines.ts';
+import type { Say } from '../../util/notices.ts';
 import { localDate } from './daily-counts.ts';
 
 const recordSchema = z.object({
@@ -37,11 +40,15 @@ export function logSleep(folder: string, { machine, location }: Site, startMs: n
 }
 
 /** @param period a local month or date, as `2026-12` or `2026-12-26` */
-export function readSleep(folder: string, period: string): SleepTotals {
-  const records = (orUndefined(() => readFileSync(fileOf(folder, period), 'utf8')) ?? '')
-    .split('\n')
-    .filter((line) => line.includes(`"${period}`))
-    .flatMap((line) => orUndefined(() => recordSchema.parse(JSON.parse(line))) ?? []);
+export function readSleep(folder: string, period: string, say?: Say): SleepTotals {
+  const [file, consequence] = [fileOf(folder, period), 'The time and energy of sleep shown are too low.'];
+  const text = ifDamaged(
+    () => readStoredText(file),
+    ({ what }) => void say?.(`${what} ${consequence}`),
+  );
+  const log = parseLog(text ?? '', (line) => recordSchema.safeParse(tryParseJson(line)).data);
+  reportDamage(file, log.damaged, consequence, say);
+  const records = log.records.filter(({ date }) => date.startsWith(period));
   const sum = (of: (record: z.output<typeof recordSchema>) => number): number =>
     records.reduce((total, record) => total + of(record), 0);
   return {

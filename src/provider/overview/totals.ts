@@ -1,5 +1,4 @@
 /** Today's and this month's energy, merged work and earnings, in the site's time zone. */
-import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { type Emissions, emissionsOf, marginalTotalG } from '../../energy/accounting/emissions.ts';
 import { type EnergyInterval, readInterval, totalsOfRecord } from '../../energy/accounting/index.ts';
@@ -7,6 +6,9 @@ import type { EnergyTotals } from '../../protocol/energy.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
 import { bytesOf } from '../../util/files.ts';
+import { ifDamaged, readStoredText } from '../../util/json-file.ts';
+import { type ParsedLog, parseLog, reportDamage } from '../../util/json-lines.ts';
+import type { Say } from '../../util/notices.ts';
 import { readOpenRecord } from '../energy-log/log-file.ts';
 import { localDate, readEarnings, readMergedWork } from './daily-counts.ts';
 import { readSleep, type SleepTotals } from './sleep-log.ts';
@@ -45,15 +47,25 @@ interface Entry
   readonly isMeasured: boolean;
 }
 
+interface MonthLog extends ParsedLog<Entry> {
+  /** The file's size when it was read. */
+  readonly bytes: number;
+  /** The length of the text that `records` cover, if it is undamaged and ends with a line. Otherwise 0. */
+  readonly intactChars: number;
+}
+
+const NO_LOG: MonthLog = { records: [], damaged: [], bytes: 0, intactChars: 0 };
+const TOO_LOW = 'The energy, cost and emissions shown are too low.';
+
 const DAY_MS = 86_400_000;
 /** No more than the shortest month, so that the logs of this month and the last cover it. */
 const HISTORY_DAYS = 28;
 
-/** Reads a site's totals repeatedly. Each line of the energy log is parsed once. */
+/** Reads a site's totals repeatedly. Each line of an intact energy log is parsed once. */
 export class TotalsReader {
   readonly #folder: string;
   readonly #timeZone: string;
-  #logs = new Map<string, { readonly bytes: number; readonly entries: readonly Entry[] }>();
+  #logs = new Map<string, MonthLog>();
   #entries: readonly Entry[] = [];
 
   constructor(folder: string, timeZone: string) {
@@ -61,8 +73,12 @@ export class TotalsReader {
     this.#timeZone = timeZone;
   }
 
-  /** @param open the record in progress; by default, the one that the island saved last */
-  read(nowMs: number, open: EnergyInterval | undefined = readOpenRecord(this.#folder)?.record): HomeTotals {
+  /**
+   * @param inProgress the record in progress; by default, the one that the island saved last
+   * @param say receives the notices of damaged files, on every call
+   */
+  read(nowMs: number, inProgress?: EnergyInterval, say?: Say): HomeTotals {
+    const open = inProgress ?? readOpenRecord(this.#folder, say)?.record;
     const today = localDate(nowMs, this.#timeZone);
     const month = today.slice(0, 7);
     // The log's files are named by UTC month, so a local month reaches into the files before and after it.
@@ -70,12 +86,12 @@ export class TotalsReader {
     const months = [firstMs - DAY_MS, firstMs, firstMs + 32 * DAY_MS].map((ms) =>
       new Date(ms).toISOString().slice(0, 7),
     );
-    this.#logs = new Map(months.map((each) => [each, this.#readLog(each)]));
-    const entries = [...this.#logs.values()].flatMap((log) => log.entries);
+    this.#logs = new Map(months.map((each) => [each, this.#readLog(each, say)]));
+    const entries = [...this.#logs.values()].flatMap((log) => log.records);
     if (open !== undefined && !entries.some(({ startMs }) => startMs === open.startMs))
       entries.push(this.#entryOf(open));
     this.#entries = entries;
-    const [work, earnings] = [readMergedWork(this.#folder), readEarnings(this.#folder)];
+    const [work, earnings] = [readMergedWork(this.#folder, say), readEarnings(this.#folder, say)];
     const totalsOf = (prefix: string): PeriodTotals => {
       const within = <T>(days: Readonly<Record<string, T>>): readonly T[] =>
         Object.entries(days).flatMap(([date, value]) => (date.startsWith(prefix) ? [value] : []));
@@ -85,7 +101,7 @@ export class TotalsReader {
         updates: sum(within(work).map(({ updates }) => updates)),
         steps: sum(within(work).map(({ steps }) => steps)),
         earnedMicro: earnings === undefined ? null : sum(within(earnings)),
-        sleep: readSleep(this.#folder, prefix),
+        sleep: readSleep(this.#folder, prefix, prefix === month ? say : undefined),
       };
     };
     return { today: totalsOf(today), month: totalsOf(month) };
@@ -101,23 +117,29 @@ export class TotalsReader {
     });
   }
 
-  #readLog(month: string): { readonly bytes: number; readonly entries: readonly Entry[] } {
+  #readLog(month: string, say: Say | undefined): MonthLog {
     const file = path.join(this.#folder, 'energy', `${month}.jsonl`);
-    const cached = this.#logs.get(month);
-    const size = bytesOf(file);
-    if (cached?.bytes === size) return cached;
-    const known = cached !== undefined && cached.bytes < size ? cached : { bytes: 0, entries: [] };
-    const added = (orUndefined(() => readFileSync(file)) ?? Buffer.alloc(0)).subarray(known.bytes);
-    // The last line may still be incomplete. A line that a crash has damaged is skipped.
-    const complete = added.subarray(0, added.lastIndexOf('\n') + 1);
-    const records = complete
-      .toString()
-      .split('\n')
-      .flatMap((line) => orUndefined(() => readInterval(line, file)) ?? []);
-    return {
-      bytes: known.bytes + complete.length,
-      entries: [...known.entries, ...records.map((record) => this.#entryOf(record))],
+    const log = ifDamaged(
+      () => this.#updated(file, this.#logs.get(month) ?? NO_LOG),
+      ({ what }) => void say?.(`${what} ${TOO_LOW}`),
+    );
+    reportDamage(file, log?.damaged ?? [], TOO_LOW, say);
+    return log ?? NO_LOG;
+  }
+
+  #updated(file: string, cached: MonthLog): MonthLog {
+    const bytes = bytesOf(file);
+    if (bytes === cached.bytes) return cached;
+    const text = readStoredText(file) ?? '';
+    const parse = (line: string): Entry | undefined => orUndefined(() => this.#entryOf(readInterval(line, file)));
+    const after = (known: MonthLog): MonthLog => {
+      const { records, damaged } = parseLog(text.slice(known.intactChars), parse, isRewritten);
+      const intactChars = damaged.length === 0 && text.endsWith('\n') ? text.length : 0;
+      return { records: [...known.records, ...records], damaged, bytes, intactChars };
     };
+    const extended = cached.intactChars > 0 && bytes > cached.bytes ? after(cached) : undefined;
+    // Damaged lines are numbered from the start of the file.
+    return extended?.damaged.length === 0 ? extended : after(NO_LOG);
   }
 
   #entryOf(record: EnergyInterval): Entry {
@@ -134,6 +156,13 @@ export class TotalsReader {
       isMeasured: energyOrigin.quality === 'measured',
     };
   }
+}
+
+/** After a crash, the next process writes the torn record again. The fields before `endMs` identify a record. */
+function isRewritten(line: string, next: string): boolean {
+  const end = next.indexOf('"endMs"');
+  // After a power failure, a file may have zeros in place of its last bytes.
+  return end > 0 && line.length <= next.length + 1 && next.startsWith(line.replaceAll('\0', '').slice(0, end));
 }
 
 const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);

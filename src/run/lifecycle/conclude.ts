@@ -73,7 +73,7 @@ export async function conclude(
           sampleBoth(prepared, parameters, say, folder, saved.base),
         )
       : null;
-  const validation = await tryOptionalOutput('the lowest validation loss', say, () => readValidation(folder));
+  const validation = await tryOptionalOutput('the lowest validation loss', say, () => readValidation(folder, say));
   const simulation = simulationOf({ folder });
   // Summarized first, so that the run's time and energy exclude scoring.
   const totals = summarize(prepared, server, ending, samples ?? null, costs.now(), validation ?? []);

@@ -40,11 +40,11 @@ class RestartingCounter {
  *
  * @returns undefined when no island has exchanged anything yet
  */
-export async function recoverCosts(folder: string): Promise<Costs | undefined> {
+export async function recoverCosts(folder: string, say?: (sentence: string) => void): Promise<Costs | undefined> {
   const wall = new RestartingCounter(MAX_DISORDER_S);
   const islands = new Map<string, { readonly sent: RestartingCounter; readonly received: RestartingCounter }>();
   let hasEnded = false;
-  for await (const record of streamMetrics(folder)) {
+  for await (const record of streamMetrics(folder, undefined, say)) {
     if (isAmount(record.atS)) wall.read(record.atS);
     if (record.kind === 'phase') hasEnded = ENDED.includes(record.phase);
     if (!('island' in record) || !isAmount(record.sentBytes) || !isAmount(record.receivedBytes)) continue;

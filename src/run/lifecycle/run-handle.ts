@@ -190,7 +190,7 @@ async function openParts(
   const identity = await runKeyOf(folder);
   const say = (sentence: string): void => options.emit({ kind: 'notice', sentence });
   const rl = await openRlTask(prepared, say);
-  const earlier = earlierCosts(folder, say) ?? (await recoverCosts(folder));
+  const earlier = earlierCosts(folder, say) ?? (await recoverCosts(folder, say));
   if (opened.secretsNotice !== undefined) say(opened.secretsNotice);
   const patience = { forMs: options.storePatienceS * 1000, say, isWorthIt };
   const { store, blobs } = await openStores(options, folder, run, patience, options.given?.());

@@ -3,6 +3,8 @@ import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { z } from 'zod';
 import { tryParseJson } from '../../util/attempt.ts';
+import { parseLog, reportDamage } from '../../util/json-lines.ts';
+import type { Say } from '../../util/notices.ts';
 
 export const HISTORY_FILE = 'scalars.jsonl';
 /** Event files hold float32 values. */
@@ -32,12 +34,15 @@ export type Settings = Extract<Entry, { kind: 'settings' }>['settings'];
 export const encodeEntry = (entry: Entry): Uint8Array => Buffer.from(`${JSON.stringify(entry)}\n`);
 
 /** Skips lines that are truncated or invalid: the file may come from an archive. */
-export async function readHistory(folder: string): Promise<Entry[]> {
-  const text = await readFile(path.join(folder, HISTORY_FILE), 'utf8').catch((error: NodeJS.ErrnoException) => {
+export async function readHistory(folder: string, say?: Say): Promise<Entry[]> {
+  const file = path.join(folder, HISTORY_FILE);
+  const text = await readFile(file, 'utf8').catch((error: NodeJS.ErrnoException) => {
     if (error.code !== 'ENOENT') throw error;
     return '';
   });
-  return text.split('\n').flatMap((line) => entrySchema.safeParse(tryParseJson(line)).data ?? []);
+  const { records, damaged } = parseLog(text, (line) => entrySchema.safeParse(tryParseJson(line)).data);
+  reportDamage(file, damaged, 'The trackers of reportTo lack those points.', say);
+  return [...records];
 }
 
 /** The scalars that no rollback has discarded. */

@@ -58,7 +58,7 @@ export function checkTrackers({ reportTo }: Job, environment: NodeJS.ProcessEnv 
 export async function openTrackers(options: TrackerOptions): Promise<Trackers | undefined> {
   const { job, folder, say } = options;
   if (!job.reportTo?.length) return undefined;
-  const entries = await tryOptionalOutput('the metrics for reportTo', say, () => readHistory(folder));
+  const entries = await tryOptionalOutput('the metrics for reportTo', say, () => readHistory(folder, say));
   if (entries === undefined) return undefined;
   const nowS = (): number => Date.now() / 1000;
   // The previous process may have been killed before it logged a rollback.

@@ -75,7 +75,7 @@ export async function openEndedRun(
     folder,
     job,
     parameters: summary?.parameters ?? 0,
-    now: () => now,
+    now: () => ({ ...now, ...(replayed?.damage.length ? { damage: replayed.damage } : {}) }),
     islands: () => islands,
     sites: () => sites,
     publicProfiles: () => publicProfilesOf(machines),

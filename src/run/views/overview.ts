@@ -58,7 +58,7 @@ async function newestLosses({ history }: RunSource): Promise<readonly number[]> 
 export async function runOf(source: RunSource, may: (action: Run['may'][number]) => boolean): Promise<Run> {
   const line = await lineOf(source);
   const { job } = source;
-  const { bestStep: _, ...now } = source.now();
+  const { bestStep: _, damage = [], ...now } = source.now();
   const { energy, joinRequests, invitation } = now;
   const heldOutReward = await heldOutRewardOf(source);
   const comparison = readComparison(source.folder);
@@ -66,7 +66,7 @@ export async function runOf(source: RunSource, may: (action: Run['may'][number])
   return {
     ...now,
     ...line,
-    sentence: sentenceOf(source, line, now.endsAtS, heldOutReward),
+    sentence: [sentenceOf(source, line, now.endsAtS, heldOutReward), ...damage].join(' '),
     ...(heldOutReward === undefined ? {} : { heldOutReward }),
     ...(comparison === undefined ? {} : { comparison }),
     hasPerplexity,

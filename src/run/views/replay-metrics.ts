@@ -30,6 +30,8 @@ export interface Replayed {
   readonly validation: (RunRecord & { readonly kind: 'evaluation' }) | undefined;
   /** Wall time summed over all processes that hosted the run. */
   readonly wallS: number;
+  /** Notices of lines that were skipped. */
+  readonly damage: readonly string[];
 }
 
 export interface ReplayOptions {
@@ -82,7 +84,9 @@ export async function replayMetricsLog(options: ReplayOptions): Promise<Replayed
     await store.keep({ records: records.splice(0), buckets: downsampler.take(Number.MAX_SAFE_INTEGER) });
   };
 
-  for await (const { atS: sinceS, sentBytes, receivedBytes, ...record } of streamMetrics(folder)) {
+  const damage: string[] = [];
+  const logged = streamMetrics(folder, undefined, (notice) => damage.push(notice));
+  for await (const { atS: sinceS, sentBytes, receivedBytes, ...record } of logged) {
     // Each host process's clock starts at zero.
     if (sinceS + offsetS + DISORDER_S < wallS) offsetS = wallS;
     wallS = Math.max(wallS, sinceS + offsetS);
@@ -123,7 +127,7 @@ export async function replayMetricsLog(options: ReplayOptions): Promise<Replayed
   sampleTotals();
   downsampler.closeFinest();
   await flush();
-  return { history: store, islands, runStep, merges, phase, validation, wallS };
+  return { history: store, islands, runStep, merges, phase, validation, wallS, damage };
 }
 
 function withRecord(island: ReplayedIsland, record: RunRecord): ReplayedIsland {

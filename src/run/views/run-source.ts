@@ -93,6 +93,8 @@ export type RunNow = Pick<
 > & {
   /** With `checkpoints.keepBest`, the step of an ended run's model. */
   readonly bestStep?: number | undefined;
+  /** Notices of damaged lines in the logs that these figures come from. */
+  readonly damage?: readonly string[];
 };
 
 export type IslandHome = Pick<IslandDetail, 'timeZone' | 'day' | 'forecast' | 'may' | 'mode'>;

@@ -104,7 +104,10 @@ function overridesFor(source: RunSource, { homes, clock }: StoredHomes) {
   };
 
   return {
-    now: () => ({ ...source.now(), energy: logs().energy }),
+    now: () => {
+      const [now, { energy, damage }] = [source.now(), logs()];
+      return { ...now, energy, damage: [...(now.damage ?? []), ...damage] };
+    },
     islands: () => source.islands().map(viewOf),
     home: async (island: string) => {
       const home = await source.home(island);
@@ -119,15 +122,18 @@ interface EnergyLogs {
   readonly intervals: readonly (readonly EnergyInterval[])[];
   readonly totals: ReadonlyMap<string, EnergyTotals>;
   readonly energy: RunEnergy;
+  readonly damage: readonly string[];
 }
 
 function readEnergyLogs(source: RunSource, homes: StoredHomes['homes']): EnergyLogs {
-  const intervals = homes.map(({ name }) => readHomeIntervals(source.folder, name));
+  const damage: string[] = [];
+  const intervals = homes.map(({ name }) => readHomeIntervals(source.folder, name, (notice) => damage.push(notice)));
   const totals = intervals.map((each) => each.map((one) => totalsOfRecord(one)).reduce(sumOfTotals, NO_TOTALS));
   return {
     intervals,
     totals: new Map(homes.map(({ name }, i) => [name, totals[i]!])),
     energy: energyOf(totals, source),
+    damage,
   };
 }
 

@@ -2,6 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { NO_PROGRESS } from '../../../src/protocol/messages.ts';
 import { recoverCosts } from '../../../src/run/lifecycle/recovered-costs.ts';
 
 function folderWith(...records: readonly object[]): string {
@@ -13,6 +14,7 @@ function folderWith(...records: readonly object[]): string {
 
 const progress = (island: string, atS: number, sentBytes: unknown, receivedBytes: number) => ({
   kind: 'progress',
+  progress: NO_PROGRESS,
   ...{ island, atS, sentBytes, receivedBytes },
 });
 

@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { checkOut, ROOT } from '../compat/releases.ts';
+import { checkOut, RELEASES, ROOT } from '../compat/releases.ts';
 import { PYTHON } from '../pytorch/python.ts';
 import { served } from '../rl/served-run.ts';
 
-/** Reinforcement learning through `serve` and `join`, with a released island. */
+/** Reinforcement learning through `serve` and `join`, with released hosts and islands. */
 
 describe('a reinforcement learning run', { timeout: 600_000 }, () => {
   it('tells an island of release 0.2.0 why it cannot join, and finishes without it', async () => {
@@ -13,5 +13,18 @@ describe('a reinforcement learning run', { timeout: 600_000 }, () => {
     );
     await Promise.all([host, join(ROOT, 'a'), join(ROOT, 'b')].map((each) => each.succeeds()));
     expect(summary().islandDetails.map(({ island }) => island)).toEqual(['a', 'b']);
+  });
+});
+
+describe.each(RELEASES.filter(({ hasFeatureData }) => hasFeatureData))('$commit', ({ commit }) => {
+  it.each(['released', 'current'])('generates and learns when the host is the %s one', async (version) => {
+    const [ofHost, other] = version === 'released' ? [checkOut(commit), ROOT] : [ROOT, checkOut(commit)];
+    const { host, join, summary } = await served(30, undefined, ofHost);
+    const islands = ['learner', 'rollout'].map((role) => join(other, role, '--role', role));
+    await Promise.all([host, ...islands].map((each) => each.succeeds()));
+    expect(summary().rl).toMatchObject({
+      heldOutReward: { before: 0, after: 1 },
+      groups: { accepted: 120, rejected: 0 },
+    });
   });
 });

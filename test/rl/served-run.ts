@@ -8,7 +8,7 @@ import { ROOT } from '../compat/releases.ts';
 import { writeRlRun } from '../real/rl-run.ts';
 
 /** Hosts a tiny reinforcement learning run with `serve`, for islands that join as processes. */
-export async function served(steps: number, python: string | undefined) {
+export async function served(steps: number, python: string | undefined, ofHost = ROOT) {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-rl-'));
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
   writeRlRun(folder, steps);
@@ -17,7 +17,7 @@ export async function served(steps: number, python: string | undefined) {
     onTestFinished(() => started.stop());
     return started;
   };
-  const host = start(ROOT, 'serve', 'rl.yaml', '--port', '0', '--no-lan', '--jsonl');
+  const host = start(ofHost, 'serve', 'rl.yaml', '--port', '0', '--no-lan', '--jsonl');
   const link = await host.link();
   return {
     host,

@@ -162,9 +162,12 @@ describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit, with t
     expect(host.stdout).not.toMatch(/"kind":"(offence|fault|left-out)"/);
   });
 
-  it('hosts a masked federation of current sites', options, async () => {
+  it.each([
+    ['a default run', {}, {}],
+    ['a masked federation', { private: true }, { secureAggregation: {} }],
+  ])('hosts current islands with their own tables in %s', options, async (_, data, outer) => {
     // 0.2.0 does not infer the architecture from the data.
-    const { serve, join, summary } = tableRun(3, { private: true }, { secureAggregation: {} }, { architecture: 'mlp' });
+    const { serve, join, summary } = tableRun(3, data, outer, { architecture: 'mlp' });
     const host = serve(checkOut(commit));
     const link = await host.link();
     const sites = ['host', 'large', 'small'].map((name) => join(ROOT, link, name, '--data', `${name}.csv`));
@@ -174,34 +177,33 @@ describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit, with t
   });
 });
 
+/** The checkouts of the host and of its peer, for a host of the `released` or the `current` version. */
+const hostAndOther = (commit: string, version: string): readonly [string, string] =>
+  version === 'released' ? [checkOut(commit), ROOT] : [ROOT, checkOut(commit)];
+
+describe.each(RELEASES.filter(({ protocol }) => protocol >= 7))('$commit', ({ commit, version: ofRelease }) => {
+  it.each(['released', 'current'])('takes part in a default run when the host is the %s one', async (version) => {
+    const [ofHost, other] = hostAndOther(commit, version);
+    const { folder, serve, join, summary } = workspace(2);
+    const knowsEpochs = version === 'current' || !['0.2.0', '0.3.0'].includes(ofRelease);
+    const file = tinyRunFile(140, 2).replace(/^outer:.*\n/m, '');
+    writeFileSync(path.join(folder, 'mixed.yaml'), knowsEpochs ? file.replace('steps: 140', 'epochs: 1') : file);
+    const host = serve(ofHost);
+    const link = await host.link();
+    await Promise.all([host, join(other, link, 'other'), join(ofHost, link, 'same')].map((each) => each.succeeds()));
+    const { status, validationLoss, islandDetails } = summary();
+    expect(status).toBe('finished');
+    expect(validationLoss.after).toBeLessThan(validationLoss.before! - 1);
+    expect(islandDetails.map(({ tokens }) => tokens > 0)).toEqual([true, true]);
+    expect(host.stdout).not.toMatch(/"kind":"(offence|fault|left-out)"/);
+  });
+});
+
 describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('$commit', ({ commit }) => {
-  const hostAndOther = (version: string): readonly [string, string] =>
-    version === 'released' ? [checkOut(commit), ROOT] : [ROOT, checkOut(commit)];
-
-  it.each(['released', 'current'])(
-    'takes part in a default run of epochs when the host is the %s one',
-    async (version) => {
-      const [ofHost, other] = hostAndOther(version);
-      const { folder, serve, join, summary } = workspace(2);
-      const file = tinyRunFile(1, 2)
-        .replace(/^outer:.*\n/m, '')
-        .replace('steps: 1', 'epochs: 1');
-      writeFileSync(path.join(folder, 'mixed.yaml'), file);
-      const host = serve(ofHost);
-      const link = await host.link();
-      await Promise.all([host, join(other, link, 'other'), join(ofHost, link, 'same')].map((each) => each.succeeds()));
-      const { status, validationLoss, islandDetails } = summary();
-      expect(status).toBe('finished');
-      expect(validationLoss.after).toBeLessThan(validationLoss.before! - 1);
-      expect(islandDetails.map(({ tokens }) => tokens > 0)).toEqual([true, true]);
-      expect(host.stdout).not.toMatch(/"kind":"(offence|fault|left-out)"/);
-    },
-  );
-
   it.each(['released', 'current'])(
     'has a job submitted, verified and paid when the community server is the %s one',
     async (version) => {
-      const [ofServer, other] = hostAndOther(version);
+      const [ofServer, other] = hostAndOther(commit, version);
       const { folder, start } = workspace(1);
       const json = async (checkout: string, ...args: string[]) =>
         JSON.parse(await start(checkout, ...args, '--json').succeeds());

@@ -20,7 +20,7 @@ import { markdownCode, markdownText } from '../util/markdown.ts';
 import { PACKAGE_FOLDER } from '../util/package.ts';
 import { json } from '../util/terminal-text.ts';
 import { emissionsMethodText, emissionsText, energyAccountingLines, summaryEmissions } from './energy-text.ts';
-import { workByMachine } from './machine-work.ts';
+import { machineOf, workByMachine } from './machine-work.ts';
 import { divergenceLines, headlineOf, overfittingNotice, qualityOf } from './model-quality.ts';
 import { rlResultOf } from './rl-text.ts';
 import { savedModelNotices } from './saved-model-text.ts';
@@ -150,6 +150,13 @@ from safetensors.torch import load_file
 model.load_state_dict(load_file("model.safetensors"), strict=False)  # tied weights are stored once; buffers may be absent
 \`\`\``;
 
+/** A job's machine is a new island with each lease, so a job counts machines. */
+function trainersOf({ title, islands, islandDetails }: Summary): string {
+  if (title === undefined) return `${count(islands, 'island')} of compute`;
+  const machines = islandDetails.flatMap(({ island, tokens }) => (tokens > 0 ? [machineOf(island)] : []));
+  return count(new Set(machines).size, 'machine');
+}
+
 function sentence(
   { model: { base, lora }, context, outer, inner }: Job,
   model: ModelConfig | null,
@@ -158,15 +165,13 @@ function sentence(
   const [first, last] = [outer.innerSteps, innerStepsAt(outer, s.steps)];
   const interval = `every ${last > first ? `${first} to ${last}` : first} steps`;
   const exchange = `exchanged parameters ${outer.elastic === true ? `in ${count(s.merges, 'merge')}` : interval} (${markdownText(outer.strategy)}, outer learning rate ${outer.rate}, momentum ${outer.momentum}${outer.elastic === true ? ', both adjusted to the islands in each merge' : ''}`;
-  // A job's machine is a new island with each lease, so the number of islands would overstate the machines.
-  const trainers = s.title === undefined ? `${count(s.islands, 'island')} of compute` : 'rented machines';
   if (model === null)
-    return `A model with ${integer(s.parameters)} parameters, trained in PyTorch by ${trainers} that ${exchange}).`;
+    return `A model with ${integer(s.parameters)} parameters, trained in PyTorch by ${trainersOf(s)} that ${exchange}).`;
   const sizes = isLanguage(model)
     ? ` (${count(model.layers, 'layer')}, width ${model.width}, ${count(model.heads, 'head')}, context ${context}, vocabulary ${integer(model.vocabularySize)})`
     : '';
   if (s.personal !== undefined)
-    return `The shared layers of a ${titleOf(model)} of ${integer(s.parameters)} parameters, trained by ${trainers} that ${exchange}; inner optimizer ${inner.optimizer}). **The last layer is untrained:** each island trained its own, kept it private, and has a complete model. The figures below are for those models.`;
+    return `The shared layers of a ${titleOf(model)} of ${integer(s.parameters)} parameters, trained by ${trainersOf(s)} that ${exchange}; inner optimizer ${inner.optimizer}). **The last layer is untrained:** each island trained its own, kept it private, and has a complete model. The figures below are for those models.`;
   const modules = lora?.modulesToSave?.length
     ? ` and whole modules (${lora.modulesToSave.map(markdownCode).join(', ')})`
     : '';
@@ -174,7 +179,7 @@ function sentence(
     lora !== undefined
       ? ` Only low-rank adapters${modules} of ${integer(s.trainedParameters)} parameters were trained, on the base ${markdownCode(publicPath(nameOfModel(base ?? '')))}; they are merged into these weights. Heliotrope exports them separately in the format \`peft\`.`
       : '';
-  return `A ${titleOf(model)} of ${integer(s.parameters)} parameters${sizes}, trained by ${trainers} that ${exchange}; inner optimizer ${inner.optimizer}).${adapted}`;
+  return `A ${titleOf(model)} of ${integer(s.parameters)} parameters${sizes}, trained by ${trainersOf(s)} that ${exchange}; inner optimizer ${inner.optimizer}).${adapted}`;
 }
 
 /** A card may be published or sent to a tenant, and an absolute path reveals a user's name or a server's layout. */

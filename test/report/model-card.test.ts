@@ -166,7 +166,14 @@ it("adds up the leases of a job's machine", () => {
     epochs: null,
   }));
   const work = { steps: 9, tokens: 30, epochs: null, unit: 'tokens', coverage: null, islands };
-  const card = modelCard(jobOf({}), MODEL, { ...SUMMARY, title: 'Flowers', work } as Summary);
+  const card = modelCard(jobOf({}), MODEL, {
+    ...SUMMARY,
+    title: 'Flowers',
+    work,
+    islands: 3,
+    islandDetails: islands,
+  } as unknown as Summary);
+  expect(card).toContain('trained by 2 machines');
   expect(card).toContain('# Flowers\n');
   expect(card).toContain('  - attic: 20 tokens in 6 steps\n  - lab-pc-2: 10 tokens in 3 steps\n');
 });

@@ -42,6 +42,7 @@ import { issuedIn } from '../../run-folder/invitations-file.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf } from '../../run-folder/run-key.ts';
 import { openStores } from '../../run-folder/stores.ts';
+import type { Say } from '../../util/notices.ts';
 import { VERSION } from '../../util/package.ts';
 import { BestModel } from '../checkpoints/best-model.ts';
 import { Checkpoints } from '../checkpoints/live-checkpoints.ts';
@@ -188,11 +189,12 @@ async function openParts(
   const name = path.basename(folder);
   const run = runIdentity(prepared.job.name, folder);
   const identity = await runKeyOf(folder);
-  const say = (sentence: string): void => options.emit({ kind: 'notice', sentence });
+  const say: Say = (sentence, code) => options.emit({ kind: 'notice', sentence, ...(code && { code }) });
+  const tellOperator = (sentence: string): void => say(sentence, 'operator-only');
   const rl = await openRlTask(prepared, say);
-  const earlier = earlierCosts(folder, say) ?? (await recoverCosts(folder, say));
-  if (opened.secretsNotice !== undefined) say(opened.secretsNotice);
-  const patience = { forMs: options.storePatienceS * 1000, say, isWorthIt };
+  const earlier = earlierCosts(folder, tellOperator) ?? (await recoverCosts(folder, tellOperator));
+  if (opened.secretsNotice !== undefined) tellOperator(opened.secretsNotice);
+  const patience = { forMs: options.storePatienceS * 1000, say: tellOperator, isWorthIt };
   const { store, blobs } = await openStores(options, folder, run, patience, options.given?.());
   const settings = { ...settingsOf(prepared, options), awaitedIslands: rl ? undefined : opened.awaitedIslands };
   // A host on a network may also run one island, as a home does.
@@ -217,7 +219,7 @@ async function openParts(
     trackers?.take(record);
     options.emit({ kind: 'record', record });
   };
-  const journal = await Journal.begin({ folder, store, records, emit, say, nowS });
+  const journal = await Journal.begin({ folder, store, records, emit, say: tellOperator, nowS });
   const served = port.served(run, name);
   const lan =
     options.lan && port.isOnNetwork
@@ -237,7 +239,9 @@ async function openParts(
   if (!port.isLocal) shards?.prepareAll();
   const writeLogs = async (): Promise<void> => {
     await journal.flush();
-    await options.onWritten?.().catch((error: unknown) => say(`Could not replicate the run's logs: ${String(error)}`));
+    await options
+      .onWritten?.()
+      .catch((error: unknown) => tellOperator(`Could not replicate the run's logs: ${String(error)}`));
   };
   const restorePoints = await StoredRestorePoints.open({
     ...{ settings, store, blobs, aggregation },
@@ -336,7 +340,7 @@ async function openParts(
     {
       folder,
       since,
-      say,
+      say: tellOperator,
       traffic: () => server.traffic,
       otherTraffic: () => server.otherTraffic,
       machines: () => server.machines,
@@ -355,7 +359,7 @@ async function openParts(
   journal.watch(totals);
   trackers?.watch(() => server.state, totals);
   const broken = invalidatedLinksNotice(lastServed(folder), served, prepared.job.name);
-  if (broken !== undefined) say(broken);
+  if (broken !== undefined) tellOperator(broken);
   if (port.isAnnounced) removeLocalToken(folder);
   else writeLocalToken(folder);
   if (options.isJob) writeServed(folder, served);

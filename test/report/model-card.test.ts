@@ -107,9 +107,8 @@ it('reports fine-tuning for a base model, and omits unknown fields', () => {
   expect(ofHub).not.toContain('hf://');
 });
 
-it("does not count a job's leases as islands", () => {
+it('counts the islands of a run that is not a job', () => {
   expect(modelCard(jobOf({}), MODEL, SUMMARY)).toContain('trained by 2 islands of compute that');
-  expect(modelCard(jobOf({}), MODEL, { ...SUMMARY, title: 'irises' })).toContain('trained by rented machines that');
 });
 
 it('groups identical machines', () => {

@@ -209,8 +209,8 @@ export function restart(setup: Setup): Promise<readonly Figure[]> {
 
 /** Exports the adapter and the merged model, uploads each, and compares what has arrived with the files. */
 export async function push({ folder, hub, variables }: Setup): Promise<readonly Figure[]> {
-  // The export needs the space.
-  rmSync(path.join(folder, 'island'), { recursive: true, force: true });
+  // The export needs the space of both copies of the base.
+  for (const cache of ['island', 'host/home']) rmSync(path.join(folder, cache), { recursive: true, force: true });
   const figures: Figure[] = [];
   for (const format of ['peft', 'transformers']) {
     const args = ['export', RUN, '--format', format, '--push', `tenant/${format}`];

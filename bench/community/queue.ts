@@ -1,7 +1,7 @@
 /** The server's memory and API latency while jobs are queued and no home is on. */
-import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import type { Figure } from '../common/figures.ts';
+import { residentBytes } from '../memory/process-peaks.ts';
 import { writeJob } from './jobs.ts';
 import { Machine, type World } from './machine.ts';
 import type { Network } from './network.ts';
@@ -10,10 +10,6 @@ import { SERVER_URL, Server } from './server.ts';
 
 const CLIENT = path.join(import.meta.dirname, 'queue-client.ts');
 const FILL_TIMEOUT_MS = 30 * 60_000;
-
-function residentBytes(pid: number): number {
-  return 1024 * Number(/^VmRSS:\s+(\d+) kB/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))![1]);
-}
 
 /** @param lengths the queue lengths to measure at, in ascending order */
 export async function measureQueue(

@@ -8,6 +8,7 @@ import { findPyTorch } from '../common/pytorch.ts';
 import { type BenchOptions, chosen } from '../common/sections.ts';
 import { hasGpu, runBaseline } from './baseline.ts';
 import type { Measurement } from './measurement.ts';
+import { pauseFigures } from './pause.ts';
 import { compareQuantizations } from './quantization.ts';
 import { compareStreaming } from './streaming.ts';
 import { type IslandRun, runIsland } from './whole-island.ts';
@@ -53,7 +54,8 @@ const LENGTHS = {
 
 export async function island(options: BenchOptions): Promise<boolean> {
   const startedAt = new Date();
-  const sections = chosen([...SECTIONS, { id: 'quantization' } as const, { id: 'streaming' } as const], options.only);
+  const others = [{ id: 'quantization' }, { id: 'streaming' }, { id: 'pause' }] as const;
+  const sections = chosen([...SECTIONS, ...others], options.only);
   if (sections === undefined) return false;
   const python = findPyTorch();
   const gpu = python === undefined ? undefined : hasGpu(python);
@@ -68,6 +70,7 @@ export async function island(options: BenchOptions): Promise<boolean> {
   for (const section of sections) {
     if (section.id === 'quantization') figures.push(...(await compareQuantizations(TEXT, python, options.short)));
     else if (section.id === 'streaming') figures.push(...compareStreaming(TEXT, python, options.short));
+    else if (section.id === 'pause') figures.push(...(await pauseFigures(TEXT, python, options.short)));
     else figures.push(...(await compare(section, length, python, gpu)));
   }
   publish('island', startedAt, figures, options.json);

@@ -7,12 +7,14 @@ import { loadTokenizer } from '../../src/data/tokenizer.ts';
 import { type Figure, median } from '../common/figures.ts';
 import { type BenchOptions, runSections, type Section } from '../common/sections.ts';
 import { chatFigures } from './chats.ts';
+import { startUpFigures } from './start-up.ts';
 import { tableFigures } from './table-reading.ts';
 
 const SECTIONS: readonly Section[] = [
   { id: 'text', figures: textFigures },
   { id: 'tables', figures: ({ short }) => tableFigures(short) },
   { id: 'chats', figures: chatFigures },
+  { id: 'start-up', figures: startUpFigures },
 ];
 
 export const data = (options: BenchOptions): Promise<boolean> => runSections('data', SECTIONS, options);

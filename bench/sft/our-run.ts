@@ -20,8 +20,7 @@ export async function trainAndExport(files: Files, changes: object, folder: stri
   const data = { paths: files.train, validation: files.validation };
   writeFileSync(path.join(folder, 'sft.yaml'), JSON.stringify({ model: BASE, data, ...changes }));
   const run = path.join(folder, 'runs/sft');
-  // The package ships the dashboard. A source checkout would build it during the timed run.
-  execFileSync(process.execPath, [path.join(PACKAGE_FOLDER, 'scripts/build/build-web.mjs')]);
+  buildDashboard();
   const startS = descendantsCpuS();
   const curve: Validation[] = [];
   const poll = (): void => {
@@ -40,9 +39,17 @@ export async function trainAndExport(files: Files, changes: object, folder: stri
   return { curve, cpuS, trained: summary.trainedParameters, note: `${optimizer} at ${rate}` };
 }
 
-function validationsOf(run: string) {
+/** The package ships the dashboard. A source checkout would build it during the timed run. */
+export function buildDashboard(): void {
+  execFileSync(process.execPath, [path.join(PACKAGE_FOLDER, 'scripts/build/build-web.mjs')]);
+}
+
+const validationsOf = (run: string) => recordsOf(run).filter((record) => record.kind === 'evaluation');
+
+/** The records that a run has written so far. */
+export function recordsOf(run: string): readonly LiveRecord[] {
   const file = path.join(run, 'metrics.jsonl');
   // The last line is empty or still being written.
   const lines = existsSync(file) ? readFileSync(file, 'utf8').split('\n').slice(0, -1) : [];
-  return lines.map((line) => JSON.parse(line) as LiveRecord).filter((record) => record.kind === 'evaluation');
+  return lines.map((line) => JSON.parse(line) as LiveRecord);
 }

@@ -23,6 +23,7 @@ import { pretrainingChart } from './chart.ts';
 import { fileOf, prepareCorpus, SOURCES } from './corpus.ts';
 import { historyOf } from './history.ts';
 import { activityFileIn, islandName, runFolderIn, trainOpenRun } from './open-run.ts';
+import { tinyGap } from './tiny-gap.ts';
 import {
   BATCH_SIZE,
   FULL,
@@ -43,6 +44,7 @@ const [MIN_PARAMETERS, MIN_TOKENS] = [10e6, 5e6];
 const SECTIONS: readonly Section[] = [
   { id: 'sharded-memory', figures: () => shardedMemory(requirePyTorch()) },
   { id: '10b', figures: () => tenBillionTraced(requirePyTorch()) },
+  { id: 'tiny-gap', figures: ({ short }) => tinyGap(CORPUS, short) },
   { id: 'open-run', figures: openRunFigures },
 ];
 

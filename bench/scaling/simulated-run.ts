@@ -12,7 +12,8 @@ import { trainWorld } from '../../src/simulate/simulation.ts';
 import type { SimulatedIsland } from '../../src/simulate/world/description.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 
-export type Machine = Pick<SimulatedIsland, 'stepMs' | 'failures'>;
+/** Its link is fast, unless it names another. */
+export type Machine = Pick<SimulatedIsland, 'stepMs' | 'failures'> & Partial<typeof LINK>;
 
 export interface Outcome {
   /** Of the final model, on held-out text. */

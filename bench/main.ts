@@ -94,7 +94,7 @@ NAME is one of ${Object.keys(benches).join(', ')}.
 
 Options:
   --only PART    Run only this part; may be repeated. PART is a model for engine and memory, a split seed for
-                 hospital, a table for tables, a section for community, gpu-trace, quality, energy, island, link, network, coordinator, torch, rl, scaling, utilization, verification and market, and
+                 hospital, a table for tables, a section for community, data, flagship, pretraining, gpu-trace, quality, energy, island, link, network, coordinator, torch, rl, scaling, utilization, verification and market, and
                  one of frameworks, iid, shards, skew, stragglers, clients or epsilon for federated.
   --profile      engine: print the time per operator.
   --data FOLDER  energy: use the real traces in this folder.

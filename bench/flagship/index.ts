@@ -1,26 +1,40 @@
 /**
- * `npm run bench flagship`: LoRA on SmolLM2-135M-Instruct, with the conversations of `npm run bench sft`.
+ * `npm run bench flagship`: default LoRA runs of SmolLM2-135M-Instruct on changing islands, each against one island.
  *
- * A default run that passes over five islands is compared with the same run on one.
+ * - `hand-over`: the run passes over five islands, with the conversations of `npm run bench sft`.
+ * - `two-join`: in 18 steps on WordNet definitions, two islands join after the first round.
+ * - `join-and-kill`: in 102 steps on such definitions, one of three islands joins late, and one is killed.
  *
  * Every run is cached, so the same command resumes after an interruption.
  */
 
-import { execFileSync, fork } from 'node:child_process';
+import { fork } from 'node:child_process';
 import path from 'node:path';
-import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { findPyTorch } from '../common/pytorch.ts';
 import { type BenchOptions, runSections } from '../common/sections.ts';
+import { type Definition, writeDefinitions } from '../common/wordnet.ts';
 import { sourceVersion, stored } from '../sft/cache.ts';
 import { BASE, conversations, FULL, SHORT } from '../sft/material.ts';
+import { buildDashboard } from '../sft/our-run.ts';
 import type { Arm } from './arm.ts';
 import type { Outcome } from './islands.ts';
-import { handOverFigures } from './report.ts';
+import { changingFigure, handOverFigures } from './report.ts';
 
 /** The last model is compared, because the best one depends on when a run happens to validate. */
 const RUN = { model: { base: BASE, lora: {} }, checkpoints: { keepBest: false } };
 const UNSAMPLED = { sample: { tokens: 1 } };
 const SHORT_RUN = { ...RUN, batchSize: 1, stop: { steps: 24 } };
+
+const FILES = { paths: 'train.jsonl', validation: 'validation.jsonl' };
+const HELD_OUT = [1_000, 1_128] as const;
+
+/** The definition is the answer, because a category would give each conversation only a few target tokens. */
+const conversationOf = ({ prompt, completion }: Definition): object => ({
+  messages: [
+    { role: 'user', content: `Define a noun of the category${completion}.` },
+    { role: 'assistant', content: prompt.replace(/ Category:$/, '') },
+  ],
+});
 
 /** Trains in a process of its own, whose CPU time is then that of one run. */
 function trainApart(arm: Arm): Promise<Outcome> {
@@ -37,8 +51,7 @@ export async function flagship(options: BenchOptions): Promise<boolean> {
     console.error('This benchmark needs Linux, and transformers for its data: run `npm run pytorch`.');
     return false;
   }
-  // The package ships the dashboard. A source checkout would build it during the timed run.
-  execFileSync(process.execPath, [path.join(PACKAGE_FOLDER, 'scripts/build/build-web.mjs')]);
+  buildDashboard();
   const version = sourceVersion();
   const run = (name: string, runFile: object, data: string, scenario: Arm['scenario']) => {
     console.error(`${name} …`);
@@ -62,5 +75,31 @@ export async function flagship(options: BenchOptions): Promise<boolean> {
     return handOverFigures(alone, passed, !short);
   };
 
-  return runSections('flagship', [{ id: 'hand-over', figures: handOver }], options);
+  const changing = (scenario: Arm['scenario'], count: number, seeds: readonly number[]) => ({
+    id: scenario,
+    async figures() {
+      const { folder } = await stored('flagship-definitions', [version, count], (out) => {
+        writeDefinitions(path.join(out, FILES.paths), [0, count], conversationOf);
+        writeDefinitions(path.join(out, FILES.validation), HELD_OUT, conversationOf);
+        return {};
+      });
+      const data = path.join(folder, FILES.paths);
+      const pairs: (readonly [Outcome, Outcome])[] = [];
+      for (const seed of seeds) {
+        // The best checkpoint is kept, as by default. An overfitted last model would favor the run that learns more slowly.
+        const runFile = { model: BASE, data: FILES, seed, ...UNSAMPLED };
+        pairs.push(await Promise.all([run('alone', runFile, data, 'alone'), run(scenario, runFile, data, scenario)]));
+      }
+      return [changingFigure(scenario, pairs)];
+    },
+  });
+
+  const sections = [
+    { id: 'hand-over', figures: handOver },
+    changing('two-join', 48, [1, 2]),
+    changing('join-and-kill', 272, [1]),
+  ];
+  // Only the hand-over has a short form.
+  const only = options.short && options.only.length === 0 ? ['hand-over'] : options.only;
+  return runSections('flagship', sections, { ...options, only });
 }

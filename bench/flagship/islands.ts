@@ -29,7 +29,7 @@ export interface Stage {
 export type Scenario = (stage: Stage) => (record: LiveRecord) => void;
 
 export interface Outcome {
-  /** The validation loss of the final model, on records that no island trained on. */
+  /** The validation loss of the saved model, on records that no island trained on. */
   readonly loss: number;
   /** Of the host and all islands, from submission to exit. */
   readonly cpuS: number;
@@ -43,7 +43,7 @@ export interface Outcome {
 
 const NAME = 'flagship';
 
-/** @param runFile all keys but `data` and `islands` */
+/** @param runFile all keys but `islands`; its `data` may name further files beside the training file `data` */
 export async function train(runFile: object, data: string, scenario: Scenario, work: string): Promise<Outcome> {
   const startS = cpuS();
   const lines = new EventEmitter();
@@ -55,7 +55,7 @@ export async function train(runFile: object, data: string, scenario: Scenario, w
   const tokens = new Map<string, number>();
   let result: Pick<Outcome, 'loss' | 'steps'> | undefined;
   try {
-    const file = JSON.stringify({ ...runFile, data: path.basename(data), islands: 1 });
+    const file = JSON.stringify({ data: path.basename(data), ...runFile, islands: 1 });
     const { invitation } = await host.submit({ file, name: NAME });
     const { job, live } = (await host.find(NAME))!;
     const onRecord = scenario({

@@ -1,7 +1,7 @@
 import type { Figure } from '../common/figures.ts';
 import { PRINTED } from '../common/printed-phrases.ts';
 import type { Outcome } from './islands.ts';
-import { TURNS } from './scenarios.ts';
+import { CHANGING_ISLANDS, TURNS } from './scenarios.ts';
 
 const MAX_ENERGY_RATIO = 1.15;
 const MAX_LOSS_GAP_PERCENT = 0.5;
@@ -29,4 +29,18 @@ export function handOverFigures(alone: Outcome, passed: Outcome, isJudged: boole
       figure('handover-loss-gap', 100 * (passed.loss / alone.loss - 1), '%', [losses, ...notices].join('; ')),
     ),
   ];
+}
+
+/** @param pairs for each seed, the run on one island and that on changing islands */
+export function changingFigure(id: string, pairs: readonly (readonly [Outcome, Outcome])[]): Figure {
+  for (const [, changing] of pairs)
+    if (islandsOf(changing) !== CHANGING_ISLANDS)
+      throw new Error(`${islandsOf(changing)} islands had steps merged, not ${CHANGING_ISLANDS}`);
+  const sumOf = (side: 0 | 1): number => pairs.reduce((sum, pair) => sum + pair[side].loss, 0);
+  const seeds = pairs.map(([alone, { loss, merges }]) => {
+    const sizes = merges.map((merge) => Object.keys(merge).length).join('');
+    return `${loss.toFixed(4)} against ${alone.loss.toFixed(4)}, islands by merge ${sizes}`;
+  });
+  const note = `best validation loss in ${pairs[0]![0].steps} steps; ${seeds.join('; ')}`;
+  return figure(`${id}.loss-gap`, 100 * (sumOf(1) / sumOf(0) - 1), '%', note);
 }

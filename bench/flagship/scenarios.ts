@@ -2,7 +2,7 @@ import type { Scenario } from './islands.ts';
 
 const nameOf = (number: number): string => `island-${number}`;
 
-export const alone: Scenario = ({ start }) => {
+const alone: Scenario = ({ start }) => {
   start(nameOf(1));
   return () => {};
 };
@@ -15,7 +15,7 @@ export const TURNS = HAND_OVERS + 2;
  * The host relieves three islands in turn, after a ninth of the run each. The fourth is killed without notice in the
  * middle of its second round, which is the mean loss of a crash. Each successor starts during its predecessor's turn.
  */
-export const handOvers: Scenario = ({ job, control, start, stop }) => {
+const handOvers: Scenario = ({ job, control, start, stop }) => {
   control.limit(1);
   start(nameOf(1));
   let [turn, started, runStep, hasMerged] = [1, 1, 0, false];
@@ -38,3 +38,30 @@ export const handOvers: Scenario = ({ job, control, start, stop }) => {
     [turn, hasMerged] = [turn + 1, false];
   };
 };
+
+export const CHANGING_ISLANDS = 3;
+
+/** One island trains the first round alone. Two more wait on standby, and share all later rounds. */
+const twoJoin: Scenario = ({ control, start }) => {
+  control.limit(1);
+  for (let number = 1; number <= CHANGING_ISLANDS; number++) start(nameOf(number));
+  return (record) => {
+    // The limit applies from the next merge on.
+    if (record.kind === 'phase' && record.phase === 'training') control.limit(null);
+  };
+};
+
+/** Two islands begin. A third starts after a quarter of the run, and the first is killed in a round after two thirds. */
+const joinAndKill: Scenario = ({ job, start, stop }) => {
+  for (const number of [1, 2]) start(nameOf(number));
+  let [share, hasStarted, tokensAtMerge, tokens] = [0, false, 0, 0];
+  return (record) => {
+    if (record.kind === 'merge') [share, tokensAtMerge] = [record.runStep / job.stop.steps, tokens];
+    if (record.kind === 'progress' && record.island === nameOf(1)) tokens = record.progress.tokens;
+    if (share >= 1 / 4 && !hasStarted) start(nameOf(CHANGING_ISLANDS));
+    hasStarted ||= share >= 1 / 4;
+    if (share >= 2 / 3 && tokens > tokensAtMerge) stop(nameOf(1), 'SIGKILL');
+  };
+};
+
+export const SCENARIOS = { alone, 'hand-overs': handOvers, 'two-join': twoJoin, 'join-and-kill': joinAndKill } as const;

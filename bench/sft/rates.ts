@@ -1,6 +1,8 @@
 /**
  * `npm run bench rates`: short learning-rate sweeps of `heliotrope train` on published models of several widths.
  * Plain text makes every token a target, which gives the least noise for the CPU time. Each trial is cached.
+ *
+ * The `wordnet` rows check the higher default of short runs on other data than those on which it was chosen.
  */
 
 import { rmSync, writeFileSync } from 'node:fs';
@@ -8,7 +10,9 @@ import path from 'node:path';
 import type { Summary } from '../../src/report/summary.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { type Figure, publish } from '../common/figures.ts';
+import { writeDefinitions } from '../common/wordnet.ts';
 import { sourceVersion, stored } from './cache.ts';
+import { BASE } from './material.ts';
 import { canPinToCore, heliotrope } from './programs.ts';
 
 const BASES = [
@@ -25,7 +29,7 @@ const SWEEPS = [
   { kind: 'full', optimizer: 'adamw', rates: [0.00002, 0.0001, 0.0003], maxWidth: 960 },
 ] as const;
 
-const TRIALS = BASES.flatMap(({ width, base }) =>
+const SWEPT = BASES.flatMap(({ width, base }) =>
   SWEEPS.filter(({ maxWidth }) => width <= maxWidth).flatMap(({ kind, optimizer, rates }) =>
     rates.map((rate) => ({
       id: `rates.${width}.${kind}.${optimizer}.${rate}`,
@@ -48,6 +52,18 @@ const COMMON = {
   sample: { tokens: 1 },
 };
 
+/** A default run of 18 steps, at the learning rates of long and of short runs. */
+const WORDNET = { data: { paths: 'train.jsonl', validation: 'validation.jsonl' }, model: BASE, sample: { tokens: 1 } };
+
+const TRIALS = [
+  ...SWEPT.map(({ id, ...settings }) => ({ id, base: settings.model.base, runFile: { ...COMMON, ...settings } })),
+  ...[0.005, 0.01].map((rate) => ({
+    id: `rates.wordnet.${rate}`,
+    base: BASE,
+    runFile: { ...WORDNET, inner: { rate } },
+  })),
+];
+
 export async function rates(options: {
   readonly short: boolean;
   readonly json: string | undefined;
@@ -63,10 +79,9 @@ export async function rates(options: {
   }
   const version = sourceVersion();
   const figures: Figure[] = [];
-  for (const { id, ...settings } of trials) {
-    const runFile = { ...COMMON, ...settings };
+  for (const { id, base, runFile } of trials) {
     const { before, after } = await stored('rate', [version, runFile], (folder) => train(runFile, folder));
-    const note = `validation loss of ${settings.model.base}, from ${before!.toFixed(3)}`;
+    const note = `validation loss of ${base}, from ${before!.toFixed(3)}`;
     console.error(`${id}: ${after!.toFixed(3)}, ${note}`);
     figures.push({ id, value: after!, unit: 'nats/token', target: null, met: null, note });
   }
@@ -76,6 +91,8 @@ export async function rates(options: {
 
 async function train(runFile: object, folder: string): Promise<Summary['validationLoss']> {
   writeFileSync(path.join(folder, 'trial.yaml'), JSON.stringify(runFile));
+  writeDefinitions(path.join(folder, WORDNET.data.paths), [0, 48]);
+  writeDefinitions(path.join(folder, WORDNET.data.validation), [200, 264]);
   try {
     return (await heliotrope<Summary>(folder, 'train', 'trial.yaml', '--engine', 'embedded', '--device', 'cpu'))
       .validationLoss;

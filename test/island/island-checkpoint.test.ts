@@ -1,10 +1,10 @@
-import { mkdtempSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { globSync, mkdtempSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { decodeSafetensors, encodeSafetensors } from '../../deprecated/safetensors-in-memory.ts';
-import type { FragmentClock } from '../../src/island/core/fragment-clock.ts';
+import { received } from '../../src/island/core/fragment-clock.ts';
 import { checkpointFolder } from '../../src/island/node/trainer/platform.ts';
 import {
   type IslandCheckpoint,
@@ -12,6 +12,8 @@ import {
   openIslandCheckpoint,
   saveIslandCheckpoint,
 } from '../../src/island/trainer/checkpoint.ts';
+import { unpack } from '../compat/release-data.ts';
+import { fixturesOf, RELEASES } from '../compat/releases.ts';
 
 const folder = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-island-'));
 const numbers = fc
@@ -35,7 +37,7 @@ const checkpoint = fc
       run: 'a-run',
       checkpoint: '000001',
       trainer: { step: 12, age: 11, lossScale: 2, goodSteps: 3, parameters, moments },
-      clocks: [{ version: 3 } as FragmentClock],
+      clocks: [{ ...received(3, 4, 10), isResumed: true }],
       exchange: { residuals, memories: [] },
       ...only,
     }),
@@ -78,6 +80,46 @@ describe('an island’s checkpoint', () => {
     );
     writeFileSync(file, 'x');
     await expect(read(place)).rejects.toThrow(/not a valid safetensors file/);
+  });
+
+  async function withMetadata(change: Readonly<Record<string, string | undefined>>): Promise<string> {
+    const place = folder();
+    await saveIslandCheckpoint(checkpointFolder(place), fc.sample(checkpoint, 1)[0]!);
+    const file = path.join(place, readdirSync(place)[0]!);
+    const { tensors, metadata } = decodeSafetensors(readFileSync(file), file);
+    writeFileSync(file, encodeSafetensors(tensors, JSON.parse(JSON.stringify({ ...metadata, ...change }))));
+    return place;
+  }
+
+  it.each([
+    ...[{ step: undefined }, { step: '1x' }, { age: '' }, { age: '-1' }, { lossScale: '0' }, { goodSteps: 'NaN' }],
+    ...[{ clocks: undefined }, { clocks: '{}' }, { clocks: '[{"version":3}]' }, { personal: '"head"' }],
+  ])('is rejected with the metadata %o', async (change) => {
+    await expect(read(await withMetadata(change))).rejects.toMatchObject({
+      code: 'HELIO-3001',
+      what: `checkpoint-000001.safetensors is damaged: ${Object.keys(change)[0]} is missing or invalid.`,
+    });
+  });
+
+  it('opens with the keys of a later version', async () => {
+    const clocks = [{ ...received(3, 4, 10), later: 1 }];
+    expect((await read(await withMetadata({ later: '?', clocks: JSON.stringify(clocks) }))).clocks).toEqual(clocks);
+  });
+
+  it.each(RELEASES)('opens if version $version wrote it', async ({ commit }) => {
+    let checkpoints = 0;
+    for (const archive of globSync('*.tar.gz', { cwd: fixturesOf(commit) })) {
+      const { at } = unpack(commit, archive);
+      for (const file of globSync('**/checkpoint-*.safetensors', { cwd: at('.') })) {
+        const { metadata } = decodeSafetensors(readFileSync(at(file)), file);
+        const store = checkpointFolder(path.dirname(at(file)));
+        const opened = (await openIslandCheckpoint(store, metadata.run!, metadata.checkpoint!))!;
+        opened.close();
+        expect([opened.trainer.step, opened.clocks]).toEqual([Number(metadata.step), JSON.parse(metadata.clocks!)]);
+        checkpoints++;
+      }
+    }
+    expect(checkpoints).toBeGreaterThan(0);
   });
 
   it('is rejected if it belongs to another run', async () => {

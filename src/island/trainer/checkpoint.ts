@@ -1,3 +1,4 @@
+import { z } from 'zod';
 import { elementsOf, type ParameterArrays } from '../../ml/tensor/parameters.ts';
 import type { Safetensors } from '../../ml/tensor/safetensors.ts';
 import { layOutSafetensors, type SafetensorsLayout } from '../../ml/tensor/safetensors-layout.ts';
@@ -10,6 +11,7 @@ import {
   type TensorSource,
 } from '../../ml/tensor/tensor-source.ts';
 import type { TrainerState } from '../../ml/training/trainer.ts';
+import { tryParseJson } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Floats, filledLike, isStored } from '../../util/floats.ts';
 import type { Say } from '../../util/notices.ts';
@@ -105,7 +107,8 @@ export async function openIslandCheckpoint(
   try {
     opened = await store.open(file);
     const { close, metadata } = opened;
-    if (metadata.run === run) return { run, checkpoint, ...contentOf(opened, globals), close: close.bind(opened) };
+    if (metadata.run === run)
+      return { run, checkpoint, ...contentOf(file, opened, globals), close: close.bind(opened) };
   } catch (error) {
     opened?.close();
     // A full disk, for the residuals, is no fault of the file.
@@ -161,10 +164,37 @@ class DamagedCheckpoint extends HelioError {
   }
 }
 
+/** Safetensors metadata values are strings. */
+const inJson = <T>(schema: z.ZodType<T>) => z.string().transform(tryParseJson).pipe(schema);
+const amount = z.number().min(0);
+/** The counters that a restored island continues from. Other fields differ between versions, and pass unchecked. */
+const clockSchema = z.object({
+  version: amount,
+  steps: amount,
+  tokens: amount,
+  lease: z.object({ ranges: z.array(z.tuple([z.number(), z.number()])) }).optional(),
+});
+const metadataSchema = z.object({
+  step: inJson(amount),
+  age: inJson(amount),
+  lossScale: inJson(z.number().positive()),
+  goodSteps: inJson(amount),
+  clocks: inJson(z.array(z.custom<FragmentClock>((clock) => clockSchema.safeParse(clock).success))),
+  personal: inJson(z.array(z.string())).optional(),
+});
+
 function contentOf(
+  file: string,
   { metadata, tensors }: Safetensors,
   globals: readonly Floats[],
 ): Omit<IslandCheckpoint, 'run' | 'checkpoint'> {
+  const { data, error } = metadataSchema.safeParse(metadata);
+  if (error !== undefined)
+    throw new DamagedCheckpoint(
+      `${file} is damaged: ${String(error.issues[0]!.path[0])} is missing or invalid.`,
+      error,
+    );
+  const { clocks, personal, ...counters } = data;
   const arrays = (kind: string): LazyArrays =>
     new LazyArrays(
       new Map(
@@ -181,16 +211,9 @@ function contentOf(
   });
   return {
     exchange: { residuals, memories: [...arrays('memory').values()] },
-    trainer: {
-      step: Number(metadata.step),
-      age: Number(metadata.age),
-      lossScale: Number(metadata.lossScale ?? 1),
-      goodSteps: Number(metadata.goodSteps ?? 0),
-      parameters: arrays('parameter'),
-      moments: arrays('moment'),
-    },
-    clocks: JSON.parse(metadata.clocks ?? '[]') as readonly FragmentClock[],
-    ...(metadata.personal === undefined ? {} : { personal: JSON.parse(metadata.personal) as readonly string[] }),
+    trainer: { ...counters, parameters: arrays('parameter'), moments: arrays('moment') },
+    clocks,
+    ...(personal === undefined ? {} : { personal }),
     ...(variates.size === 0
       ? {}
       : { variates: { mean: variates.get('mean') ?? null, own: variates.get('own') ?? null } }),

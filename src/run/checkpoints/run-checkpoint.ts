@@ -1,3 +1,4 @@
+import { z } from 'zod';
 import {
   STATE_PARTS,
   type StatePart,
@@ -13,8 +14,10 @@ import { readSafetensors } from '../../ml/tensor/safetensors.ts';
 import { layOutSafetensors } from '../../ml/tensor/safetensors-layout.ts';
 import { inMemory, LazyArrays, sourceWithin, type TensorSource } from '../../ml/tensor/tensor-source.ts';
 import { type Fragment, shapeOf, type TensorLayout, unpack } from '../../outer/fragments/fragments.ts';
+import { tryParseJson } from '../../util/attempt.ts';
 import { FloatFile, type FloatFolder } from '../../util/float-files.ts';
 import { freeNow, PIECE_ELEMENTS } from '../../util/floats.ts';
+import { damagedFile } from '../../util/json-file.ts';
 
 /**
  * Checkpoint format. Each part (θ, the outer optimizer's velocity, …) is stored as one or more safetensors files with
@@ -136,6 +139,8 @@ async function sha256(bytes: Uint8Array<ArrayBuffer>): Promise<string> {
 
 const FILE = /^(parameters|velocity|second|residual|tail|fragments)(?:\.(\d+))?$/;
 
+const countsSchema = z.array(z.int());
+
 /** Opens a checkpoint lazily. @throws HelioError HELIO-3001 if a blob is missing, damaged or of another model */
 export async function openCheckpoint(
   blobs: BlobStore,
@@ -143,13 +148,13 @@ export async function openCheckpoint(
   fragments: readonly Fragment[],
 ): Promise<StatePieces> {
   const first = named[FRAGMENTS] ?? named[`${FRAGMENTS}.0`];
-  const { metadata } = first === undefined ? { metadata: {} } : await read(blobs, first);
-  const { steps = '[]', skipped = '[]' } = metadata as Readonly<Record<string, string | undefined>>;
-  return {
-    steps: JSON.parse(steps) as readonly number[],
-    skipped: JSON.parse(skipped) as readonly number[],
-    pieces: piecesIn(blobs, named, fragments),
+  const metadata = first === undefined ? undefined : (await read(blobs, first)).metadata;
+  const countsOf = (key: 'steps' | 'skipped'): readonly number[] => {
+    const { data } = countsSchema.safeParse(tryParseJson(metadata?.[key] ?? '[]'));
+    if (data === undefined) throw damagedFile(`The checkpoint's blob ${first}`, `${key} is invalid`);
+    return data;
   };
+  return { steps: countsOf('steps'), skipped: countsOf('skipped'), pieces: piecesIn(blobs, named, fragments) };
 }
 
 /** The blobs of a checkpoint that its model needs, without the outer optimizer's state. */

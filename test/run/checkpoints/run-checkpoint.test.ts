@@ -160,6 +160,19 @@ describe('the tensors of a run’s checkpoint', () => {
     );
   });
 
+  it.each([{ steps: '[3,' }, { steps: '["3"]' }, { skipped: '{}' }])(
+    'are rejected with the metadata %o',
+    async (change) => {
+      const open = async (metadata: object) => {
+        const bytes = encodeSafetensors(new Map(), { steps: '[3]', later: '?', ...metadata });
+        await blobs.put(hashOf(bytes), bytes);
+        return openCheckpoint(blobs, { fragments: hashOf(bytes) }, FRAGMENTS);
+      };
+      expect(await open({})).toMatchObject({ steps: [3], skipped: [] });
+      await expect(open(change)).rejects.toThrow(`is damaged: ${Object.keys(change)[0]} is invalid`);
+    },
+  );
+
   it('drop optimizer state that changed settings do not use', async () => {
     const saved = trained(FRAGMENTS, settingsOf('diloco'));
     const named = await saveCheckpoint(blobs, faceOf(saved));

@@ -8,9 +8,9 @@ import { FileBlobs } from '../coordinator/store/file-blobs.ts';
 import { type AssignedRun, openPostgres } from '../coordinator/store/postgres.ts';
 import { type SignedReceipt, selectReceipts } from '../coordinator/store/receipts.ts';
 import type { RetryPolicy } from '../coordinator/store/retry.ts';
-import type { RunStore } from '../coordinator/store/run-store.ts';
+import type { History, RunStore } from '../coordinator/store/run-store.ts';
 import { S3Blobs, s3Options } from '../coordinator/store/s3-blobs.ts';
-import { SqlRunStore } from '../coordinator/store/sql-store.ts';
+import { SqlRunStore, selectHistory } from '../coordinator/store/sql-store.ts';
 import { openSqlite } from '../coordinator/store/sqlite.ts';
 import { HelioError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
@@ -57,18 +57,31 @@ export async function storedReceipts(
   skip: number,
   shared?: Transaction['query'],
 ): Promise<readonly SignedReceipt[]> {
+  const select = (transaction: Transaction, run: string) => selectReceipts(transaction, run, null, skip);
+  return (await readStored(folder, shared, select, (store) => store.receipts(null, skip))) ?? [];
+}
+
+/** Like {@link storedReceipts}, for `RunStore.history`. @returns undefined if the run has no store yet */
+export const storedHistory = (folder: string, shared?: Transaction['query']): Promise<History | undefined> =>
+  readStored(folder, shared, selectHistory, (store) => store.history());
+
+async function readStored<T>(
+  folder: string,
+  shared: Transaction['query'] | undefined,
+  select: (transaction: Transaction, run: string) => Promise<T>,
+  read: (store: RunStore) => Promise<T>,
+): Promise<T | undefined> {
   const run = runIdentity(storedJobOf(folder).name, folder);
-  const select = (query: Transaction['query']) => selectReceipts({ query }, run, null, skip);
   const place = withCredentials(readPlaces(folder)?.store, folder);
   const file = path.join(folder, 'run.sqlite');
   if (place === undefined && existsSync(file)) {
     const database = openSqlite(file);
-    return select(database.read).finally(() => database.close());
+    return select({ query: database.read }, run).finally(() => database.close());
   }
-  if (shared !== undefined) return select(shared);
-  if (place === undefined) return [];
+  if (shared !== undefined) return select({ query: shared }, run);
+  if (place === undefined) return undefined;
   const store = await openStore(place, folder, run, {}, undefined);
-  return store.receipts(null, skip).finally(() => store.close());
+  return read(store).finally(() => store.close());
 }
 
 async function openStore(

@@ -224,40 +224,7 @@ export class SqlRunStore implements RunStore {
   }
 
   history(): Promise<History> {
-    const run = this.#run;
-    return this.#transact(async (transaction) => {
-      const [row] = await transaction.query(
-        `SELECT id, seq, state, blobs, islands_saved, missing FROM helio_checkpoints WHERE run = $1 AND committed = 1
-          ORDER BY seq DESC, id DESC LIMIT 1`,
-        [run],
-      );
-      const checkpoint = row === undefined ? undefined : checkpointOf(row);
-      const since = checkpoint?.seq ?? 0;
-      const events = await transaction.query(
-        'SELECT seq, at_ms, event FROM helio_events WHERE run = $1 AND seq > $2 ORDER BY seq',
-        [run, since],
-      );
-      const merges = await transaction.query(
-        'SELECT seq, fragment, version, blob, what FROM helio_merges WHERE run = $1 AND seq > $2 ORDER BY seq, fragment',
-        [run, since],
-      );
-      const sessions = await transaction.query(
-        'SELECT seq, settings FROM helio_sessions WHERE run = $1 ORDER BY number',
-        [run],
-      );
-      return {
-        checkpoint,
-        events: events.map((e) => ({ seq: Number(e.seq), atMs: Number(e.at_ms), event: parse<Event>(e, 'event') })),
-        merges: merges.map((m) => ({
-          seq: Number(m.seq),
-          fragment: Number(m.fragment),
-          version: Number(m.version),
-          blob: String(m.blob),
-          what: m.what === null ? null : parse<MergeRecord>(m, 'what'),
-        })),
-        sessions: sessions.map((s) => ({ seq: Number(s.seq), settings: parse<RunSettings>(s, 'settings') })),
-      };
-    });
+    return this.#transact((transaction) => selectHistory(transaction, this.#run));
   }
 
   checkpoints(): Promise<readonly Pick<Checkpoint, 'id' | 'blobs'>[]> {
@@ -375,6 +342,39 @@ export class SqlRunStore implements RunStore {
     mine.catch(() => {});
     return mine;
   }
+}
+
+export async function selectHistory(transaction: Transaction, run: string): Promise<History> {
+  const [row] = await transaction.query(
+    `SELECT id, seq, state, blobs, islands_saved, missing FROM helio_checkpoints WHERE run = $1 AND committed = 1
+      ORDER BY seq DESC, id DESC LIMIT 1`,
+    [run],
+  );
+  const checkpoint = row === undefined ? undefined : checkpointOf(row);
+  const since = checkpoint?.seq ?? 0;
+  const events = await transaction.query(
+    'SELECT seq, at_ms, event FROM helio_events WHERE run = $1 AND seq > $2 ORDER BY seq',
+    [run, since],
+  );
+  const merges = await transaction.query(
+    'SELECT seq, fragment, version, blob, what FROM helio_merges WHERE run = $1 AND seq > $2 ORDER BY seq, fragment',
+    [run, since],
+  );
+  const sessions = await transaction.query('SELECT seq, settings FROM helio_sessions WHERE run = $1 ORDER BY number', [
+    run,
+  ]);
+  return {
+    checkpoint,
+    events: events.map((e) => ({ seq: Number(e.seq), atMs: Number(e.at_ms), event: parse<Event>(e, 'event') })),
+    merges: merges.map((m) => ({
+      seq: Number(m.seq),
+      fragment: Number(m.fragment),
+      version: Number(m.version),
+      blob: String(m.blob),
+      what: m.what === null ? null : parse<MergeRecord>(m, 'what'),
+    })),
+    sessions: sessions.map((s) => ({ seq: Number(s.seq), settings: parse<RunSettings>(s, 'settings') })),
+  };
 }
 
 async function insert(transaction: Transaction, run: string, events: readonly LoggedEvent[]): Promise<void> {

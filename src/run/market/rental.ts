@@ -11,13 +11,14 @@ import type { TenantOptions } from '../../market/agents/tenant/options.ts';
 import { Tenant } from '../../market/agents/tenant/tenant.ts';
 import type { ParticipantView } from '../../market/server/schema.ts';
 import { recordRevoked } from '../../run-folder/invitations-file.ts';
-import { streamMetrics } from '../../run-folder/metrics-file.ts';
 import { writeRental } from '../../run-folder/rental-file.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runPublicKeyOf } from '../../run-folder/run-key.ts';
 import { storedReceipts } from '../../run-folder/stores.ts';
 import { readSummary } from '../../run-folder/summary-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
+import { withoutRepeats } from '../../util/json-file.ts';
+import { bansAmong, storedBans } from './bans.ts';
 import { invitationTo, islandsOfLease, isOutdated } from './invitations.ts';
 import { refutedIn, verificationNotice, verificationReader } from './verification-summary.ts';
 import { hostedWorkloadOf } from './workload.ts';
@@ -67,6 +68,7 @@ export class Rental extends Tenant {
       wants.workload ?? (signal.aborted ? undefined : await hostedWorkloadOf(storedJobOf(folder), folder));
     const id = runIdentity(storedJobOf(folder).name, folder);
     const revokeBarred = revoker(folder, id, coordinator);
+    const sayOnce = withoutRepeats(say);
     return new Rental({
       ...terms,
       wants: { ...wants, workload },
@@ -78,7 +80,8 @@ export class Rental extends Tenant {
         (await coordinator.receipts(skip).catch(() => undefined)) ?? storedReceipts(folder, skip, coordinator.database),
       refuted: () => refutedIn(folder),
       verification: verificationReader(folder, wants),
-      banned: async () => bansOf(folder, await islands()),
+      banned: () =>
+        islands().then((live) => (live ? bansAmong(live) : storedBans(folder, sayOnce, coordinator.database))),
       energy: async () => energyByIsland((await islands()) ?? readSummary(folder)?.islandDetails ?? []),
       onNews(deployment, mine) {
         revokeBarred(mine);
@@ -102,15 +105,4 @@ function revoker(folder: string, run: string, coordinator: Coordinator): (mine: 
       coordinator.revoke(id).catch(() => done.delete(id));
     }
   };
-}
-
-/** The reason for each ban, by island name. */
-async function bansOf(folder: string, live: readonly RentedIsland[] | undefined): Promise<Map<string, string>> {
-  const bans = new Map<string, string>();
-  for (const { island, standing } of live ?? [])
-    if (standing.state === 'banned') bans.set(island, standing.next?.what ?? standing.reason);
-  if (live === undefined)
-    for await (const record of streamMetrics(folder, ['offence']))
-      if (record.kind === 'offence' && record.banned) bans.set(record.island, record.reason);
-  return bans;
 }

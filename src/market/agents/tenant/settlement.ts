@@ -189,6 +189,8 @@ export class Settlement {
 
   /** Rejects all unpaid and future work of leases whose islands were banned or failed verification. */
   async reject(leases: readonly LeaseView[]): Promise<void> {
+    // Reading bans may open the run's database, which a coordinator that is starting needs.
+    if (leases.length === 0) return;
     const { client, say } = this.#options;
     const refuted = this.#options.refuted();
     const banned = await this.#options.banned();

@@ -27,17 +27,17 @@ export const receiptLine = ({ receipt, signature }: SignedReceipt, host: string)
 
 /**
  * Streams the receipts in a file.
- * @param cutOff called for each truncated line, as left by a killed process or a full disk
+ * @param cutOff called for each line that is not JSON, as left by a killed process or a full disk
  * @throws HelioError HELIO-3001 at a line that is not a receipt
  */
-export async function* readReceipts(file: string, cutOff: () => void): AsyncIterable<ReceiptOfFile> {
+export async function* readReceipts(file: string, cutOff: (line: string) => void): AsyncIterable<ReceiptOfFile> {
   let number = 0;
   try {
     for await (const line of createInterface({ input: createReadStream(file), crlfDelay: Number.POSITIVE_INFINITY })) {
       number++;
       if (line === '') continue;
       const read = parse(line);
-      if (read === 'cut off') cutOff();
+      if (read === 'cut off') cutOff(line);
       else yield read;
     }
   } catch (error) {

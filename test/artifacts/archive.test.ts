@@ -176,6 +176,22 @@ describe('an archive of a run', () => {
     expect(readFileSync(secretFile(folder, 'run.admin'), 'utf8')).not.toBe('known');
   });
 
+  it('keeps and reports receipt lines that are not JSON, and is refused whole for other invalid ones', async () => {
+    const { context, runs } = place();
+    const said = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+    const key = path.join(newFolder(), 'run.key');
+    await loadOrCreateIdentity(key);
+    const importWith = (receipts: string) => {
+      const archive = archiveOf(entriesOf({ 'run.key': readFileSync(key), 'receipts.jsonl': text(receipts) }));
+      return importRun(archive, { withKeys: true }, context);
+    };
+    await expect(importWith('{}\n')).rejects.toMatchObject(foreign('receipts.jsonl:1 is not a valid receipt'));
+    expect(readdirSync(runs)).toEqual([]);
+    expect(await importWith('{"run":"ta\n\nx')).toBe(0);
+    expect(readFileSync(path.join(runs, 'taken/receipts.jsonl'), 'utf8')).toBe('{"run":"ta\nx\n');
+    expect(said.mock.calls.join()).toMatch(/Could not import 2 damaged lines .*taken.receipts\.jsonl/);
+  });
+
   it('is private when exported with keys, and its islands keep their keys', async () => {
     const { context, runs } = place();
     const own = newFolder();

@@ -56,14 +56,17 @@ export async function receiptsOf(store: RunStore, folder: string): Promise<Reada
   );
 }
 
-/** Imports the receipts signed with this run's key into the store. Those of another host stay in the run folder. */
+/**
+ * Imports the receipts signed with this run's key into the store. Those of another host stay in the run folder, and so
+ * do damaged lines.
+ */
 export async function importReceipts(folder: string, store: RunStore): Promise<void> {
   const file = path.join(folder, RECEIPTS_FILE);
   if (!existsSync(file)) return;
   const publicKey = await runPublicKeyOf(folder);
   const others: string[] = [];
   let page: SignedReceipt[] = [];
-  for await (const { receipt, signature, host } of readReceipts(file, () => {})) {
+  for await (const { receipt, signature, host } of readReceipts(file, (line) => others.push(`${line}\n`))) {
     if (host === publicKey && (await isGenuine(receipt, signature, publicKey))) {
       page.push({ receipt, signature });
       if (page.length < RECEIPTS_PAGE) continue;
@@ -77,6 +80,14 @@ export async function importReceipts(folder: string, store: RunStore): Promise<v
 }
 
 const RECEIPTS_PAGE = 1_000;
+
+/** Counts the lines that are not JSON. @throws HelioError HELIO-3001 at any other line that is not a receipt */
+async function countDamagedReceipts(folder: string): Promise<number> {
+  const file = path.join(folder, RECEIPTS_FILE);
+  let lines = 0;
+  if (existsSync(file)) for await (const _ of readReceipts(file, () => lines++));
+  return lines;
+}
 
 // A run's history in an untrusted archive. Its schema is validated, and its events must replay to its merges.
 
@@ -231,6 +242,8 @@ export interface ImportedRun {
   /** Whether the archive has the host's keys, imported or not. */
   readonly hasKeys: boolean;
   readonly skippedFiles: number;
+  /** Lines of the receipt file that could not be imported into the store. Absent without the host's keys. */
+  readonly damagedReceipts?: number | undefined;
   /** Local data and model paths that the imported run would read on this machine. */
   readonly reads: readonly string[];
 }
@@ -250,14 +263,16 @@ export async function importRunArchive(file: string, runs: string, withKeys: boo
     disableUntrustedSettings(job, path.join(unpacked, 'run.yaml'));
     const read = readHistory(path.join(unpacked, HISTORY));
     // Without the host's keys this is a new host, so previously admitted islands must join again.
-    const history = withKeys && hasKeys ? read : withoutKeys(read);
+    const asHost = withKeys && hasKeys;
+    const history = asHost ? read : withoutKeys(read);
     await verifyBlobs(path.join(unpacked, BLOBS), blobsOf(history));
+    const damagedReceipts = asHost ? await countDamagedReceipts(unpacked) : undefined;
     refuseOtherFiles(path.join(runs, job.name));
     const made = createRunFolder(runs, job.name);
     const { folder, keptAs } = made;
     unlock = made.unlock;
-    await moveIntoRunFolder(unpacked, folder, history, { run: job.name, asHost: withKeys && hasKeys });
-    return { run: job.name, folder, keptAs, hasKeys, skippedFiles: others, reads: localPathsOf(job) };
+    await moveIntoRunFolder(unpacked, folder, history, { run: job.name, asHost });
+    return { run: job.name, folder, keptAs, hasKeys, skippedFiles: others, damagedReceipts, reads: localPathsOf(job) };
   } finally {
     unlock();
     rmSync(scratch, { recursive: true, force: true });

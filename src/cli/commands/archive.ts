@@ -1,10 +1,11 @@
 import path from 'node:path';
 import { type ExportOptions, importRunArchive, writeRunArchive } from '../../artifacts/archive/run-archive.ts';
+import { RECEIPTS_FILE } from '../../report/receipts-file.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { isReportedFinished } from '../../run-folder/summary-file.ts';
 import { count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, print, printJson } from '../common/context.ts';
+import { type CommandContext, print, printJson, tell } from '../common/context.ts';
 
 export interface ImportOptions {
   /** Also import the host's keys from the archive. Use this only for the importer's own runs. */
@@ -23,7 +24,12 @@ export async function exportRun(name: string, options: ExportOptions, context: C
 
 export async function importRun(file: string, options: ImportOptions, context: CommandContext): Promise<number> {
   const withKeys = options.withKeys === true;
-  const { run, folder, keptAs, hasKeys, skippedFiles, reads } = await importRunArchive(file, context.runs, withKeys);
+  const imported = await importRunArchive(file, context.runs, withKeys);
+  const { run, folder, keptAs, hasKeys, skippedFiles, damagedReceipts = 0, reads } = imported;
+  if (damagedReceipts > 0)
+    tell(
+      `Could not import ${count(damagedReceipts, 'damaged line')} of receipts, kept in ${path.relative('', path.join(folder, RECEIPTS_FILE))}. Export the run again to get all its receipts.`,
+    );
   if (context.json) printJson({ run, folder, keptAs: keptAs ?? null, keys: withKeys && hasKeys, reads });
   else {
     if (keptAs !== undefined) print(`the earlier run is kept in ${path.relative('', keptAs)}`);

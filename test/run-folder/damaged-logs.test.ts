@@ -3,6 +3,7 @@ import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { intervalLine } from '../../src/energy/accounting/index.ts';
 import { parseSite } from '../../src/energy/site/site-file.ts';
+import { runInHomes } from '../../src/launch/simulated/run-in-homes.ts';
 import { EnergyLogFile } from '../../src/provider/energy-log/log-file.ts';
 import { readSleep } from '../../src/provider/overview/sleep-log.ts';
 import { TotalsReader } from '../../src/provider/overview/totals.ts';
@@ -15,7 +16,7 @@ import { readValidation, streamMetrics } from '../../src/run-folder/metrics-file
 import { readPreparationFile } from '../../src/run-folder/preparation-file.ts';
 import { writeFileAtomic } from '../../src/util/files.ts';
 import { unpack } from '../compat/release-data.ts';
-import { fixturesOf, RELEASES } from '../compat/releases.ts';
+import { fixturesOf, RELEASES, ROOT } from '../compat/releases.ts';
 import { newRuns, writeRun } from '../host/api/fixtures.ts';
 import { JUNE_MS, quarter, scratch } from './energy-records.ts';
 
@@ -118,6 +119,26 @@ it("a run's overview names the damaged logs that its figures come from", async (
     / metrics\.jsonl is damaged: line 6 .* islands\/attic\/energy\.jsonl is damaged: line 1 cannot/,
   );
   expect(sentence).not.toContain(folder);
+});
+
+it("marks the totals of simulated homes as incomplete while a home's log is damaged", async () => {
+  const folder = await writeRun(newRuns(), 'sun', { stored: false, summary: true });
+  const summaryFile = path.join(folder, 'summary.json');
+  const summary = JSON.parse(readFileSync(summaryFile, 'utf8'));
+  const homes = runInHomes({ homes: path.join(ROOT, 'examples/homes.yaml') });
+  homes.begins(folder);
+  const summarize = async (firstLine: string) => {
+    writeFileAtomic(path.join(folder, 'islands/nairobi/energy.jsonl'), firstLine + intervalLine(quarter(1)));
+    const notices = await noticesOf((say) => homes.summarized(summary, folder, say));
+    const { energyWh, energyMethod, carbonMethod } = JSON.parse(readFileSync(summaryFile, 'utf8'));
+    return { notices, energyWh, marks: [energyMethod, carbonMethod].map((text) => text.includes('incomplete')) };
+  };
+  expect(await summarize(intervalLine(quarter(0)))).toEqual({ notices: [], energyWh: 200, marks: [false, false] });
+  expect(await summarize('{"ver\n')).toEqual({
+    notices: [expect.stringContaining('islands/nairobi/energy.jsonl is damaged: line 1 cannot')],
+    energyWh: 100,
+    marks: [true, true],
+  });
 });
 
 it.each<[string, (folder: string, say: (notice: string) => void) => unknown]>([

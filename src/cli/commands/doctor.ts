@@ -79,7 +79,7 @@ export async function doctor({ site, benchmark }: DoctorOptions, context: Comman
   const engines = [...providers(), ...(checked?.findings ?? [])];
   const trained = benchmark === true ? await tryBenchmark(checked?.selection, deadline) : undefined;
   const speeds = trained?.findings ?? (await speed());
-  const findings = [...machine, disk(context), ...engines, ...linkFinding(), ...energy, ...speeds];
+  const findings = [...machine, runsFolderFinding(context), ...engines, ...linkFinding(), ...energy, ...speeds];
   const report = trained && benchmarkReport([...machine, ...engines, ...speeds], trained.figures);
   if (context.json) printJson({ heliotrope: VERSION, findings, ...(report && { training: report.training }) });
   else {
@@ -153,7 +153,7 @@ function memory(): Finding {
   };
 }
 
-function disk(context: CommandContext): Finding {
+export function runsFolderFinding(context: CommandContext): Finding {
   let folder: string;
   try {
     folder = context.runs;

@@ -47,7 +47,7 @@ export class RoundRecomputer {
 
   /** @throws HelioError HELIO-4004 if no training could have produced this optimizer state */
   async repeat(
-    { island, device, shard, steps, tokens, update, work, parameters }: SubmittedWork,
+    { island, device, shard, readsFixedShard, steps, tokens, update, work, parameters }: SubmittedWork,
     moments: Uint8Array,
   ): Promise<Judgement> {
     const { run, prepared, folder, threads } = this.#run;
@@ -55,7 +55,7 @@ export class RoundRecomputer {
     const access = { kind: 'shared', data: job.data, folder: dataFolder } as const;
     const assignment: Assignment = {
       run,
-      job,
+      job: readsFixedShard ? { ...job, outer: { ...job.outer, dataAssignment: 'shards', handOver: false } } : job,
       fragments,
       island,
       data: { access, offer: { kind: 'private' }, shard, evaluates: false },

@@ -30,9 +30,9 @@ export function verificationFeature({ options, state, take }: FeatureContext): S
       const known = islandOf(state().islands, island)!;
       const { invitation } = known;
       if (!checks.isChecked(invitation) || checkMethodOf(checks, peer, invitation) !== 'rounds') return undefined;
-      // An honest island on another version may compute different values.
-      if (work === undefined || peer.isOtherVersion)
-        return "its work is verified by recomputation, which requires the host's version of Heliotrope";
+      // Earlier versions take the same steps on the same data, as resuming their runs requires, so they are verified too.
+      if (work === undefined)
+        return 'its work is verified by recomputation, which requires a full island that commits to each round';
       // Reject an update in another codec: coarser quantization could hide work that was not done.
       if (codec !== settings.outer.upCodec)
         return `its work is verified, which requires the codec ${settings.outer.upCodec}, not ${codec}`;
@@ -49,6 +49,7 @@ export function verificationFeature({ options, state, take }: FeatureContext): S
           key: peer.key,
           device: peer.machine?.device,
           shard: shardOf(known, job.islands),
+          readsFixedShard: known.follows === undefined,
           // The merge is still pending, so the current global parameters are those from which the island trained.
           parameters: aggregation.whole(fragment),
           version,

@@ -5,6 +5,7 @@ import _signal
 import _socket
 import marshal
 import os
+import select
 import sys
 
 FORWARDED = ("SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2")
@@ -19,17 +20,14 @@ rights = b"".join(number.to_bytes(4, sys.byteorder) for number in files)
 server.sendmsg([len(request).to_bytes(4, "little")], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, rights)])
 server.sendall(request)
 
-
-def forward(number: int, _: object) -> None:
-    try:  # noqa: SIM105
-        server.send(bytes([number]))
-    except OSError:
-        # The fork has ended, and its status is on the way.
-        pass
-
-
+# The C handler writes each signal's number to the socket. A Python handler would not run for a signal
+# that arrives just before the wait begins.
+server.setblocking(False)
+_signal.set_wakeup_fd(server.fileno())
 for name in FORWARDED:
-    _signal.signal(getattr(_signal, name), forward)
+    _signal.signal(getattr(_signal, name), lambda *_: None)
+select.select([server], [], [])
+_signal.set_wakeup_fd(-1)
 answer = server.recv(8)
 if not answer:
     sys.exit(f"The fork server has ended. See {os.path.dirname(address)}/log.")

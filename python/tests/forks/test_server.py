@@ -24,7 +24,8 @@ threading.Timer(0.05, print, ["from a thread"]).start() if "thread" in sys.argv 
     __name__, sys.argv, sys.path[:2], os.getcwd(), os.environ["WORD"], "PATH" in os.environ, input()
 )
 """
-WAIT = "import time; print(flush=True); time.sleep(3600)"
+# Python misses a signal that arrives just before a sleep, until that sleep ends.
+WAIT = "import time\nprint(flush=True)\nwhile True: time.sleep(0.05)"
 
 
 def wait_until(condition: Callable[[], bool]) -> None:

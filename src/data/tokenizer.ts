@@ -104,7 +104,7 @@ function explained<T>(source: string, work: () => T): T {
     throw new HelioError(
       'HELIO-1004',
       `${source} is not a tokenizer that can be used: ${error instanceof Error ? error.message : String(error)}.`,
-      'Give a tokenizer.json in Hugging Face format, or leave tokenizer.path out to train one.',
+      'If the file is damaged, restore it from a backup. For a new run, give a tokenizer.json in Hugging Face format, or leave tokenizer.path out to train one.',
       { cause: error },
     );
   }

@@ -5,7 +5,7 @@ import { DatabaseSync } from 'node:sqlite';
 import { z } from 'zod';
 import { withReserve } from '../util/disk-reserve.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
-import { isLocked, lockFile } from '../util/file-lock.ts';
+import { explainDamagedLock, isLocked, lockFile } from '../util/file-lock.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { readRebuildable } from '../util/json-file.ts';
 
@@ -45,7 +45,7 @@ export function refuseIfLocked(file: string, folder: string): void {
     probe = new DatabaseSync(file, { readOnly: true });
     probe.prepare('SELECT COUNT(*) FROM sqlite_master').get();
   } catch (error) {
-    if (file === lockIn(folder) || isLocked(error)) throw explainLock(error, folder);
+    if (file === lockIn(folder) || isLocked(error)) throw explainLock(explainDamagedLock(error, file), folder);
   } finally {
     probe?.close();
   }

@@ -1,4 +1,5 @@
 import { DatabaseSync } from 'node:sqlite';
+import { damagedFile } from './json-file.ts';
 import { sqliteCode } from './sqlite-errors.ts';
 
 /** How long to wait for a lock that another process may be probing. */
@@ -18,11 +19,17 @@ export function lockFile(file: string): () => void {
     lock.exec(`PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS}; BEGIN EXCLUSIVE`);
   } catch (error) {
     lock.close();
-    throw error;
+    throw explainDamagedLock(error, file);
   }
   return () => {
     if (lock.isOpen) lock.close();
   };
 }
+
+/** A lock file holds no data, so deleting it loses nothing. Other errors are returned unchanged. */
+export const explainDamagedLock = (error: unknown, file: string): unknown =>
+  sqliteCode(error) === 'not-a-database' || sqliteCode(error) === 'corrupt'
+    ? damagedFile(file, 'it is not a lock file', 'Stop the Heliotrope processes that use its folder, then delete it.')
+    : error;
 
 export const isLocked = (error: unknown): boolean => sqliteCode(error) === 'busy';

@@ -37,6 +37,8 @@ export function openSafetensors(file: string): Safetensors {
     close: () => closeSync(descriptor),
   };
   try {
+    // POSIX systems open a folder, and fail only at the first read, without naming it.
+    if (fstatSync(descriptor).isDirectory()) throw damaged(file, 'it is a folder');
     return openBytes(source, file);
   } catch (error) {
     source.close();

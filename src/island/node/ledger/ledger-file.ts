@@ -41,9 +41,10 @@ export class LedgerFile {
         return lockFile(path.join(this.#folder, 'ledger.lock'));
       } catch (error) {
         if (isLocked(error) && attempt < MAX_LOCK_ATTEMPTS) continue;
+        const problem = error instanceof HelioError ? error.what : `${(error as Error).message}.`;
         throw new HelioError(
           'HELIO-3004',
-          `The privacy ledger in ${this.#folder} cannot be locked: ${(error as Error).message}.`,
+          `The privacy ledger in ${this.#folder} cannot be locked: ${problem}`,
           isLocked(error)
             ? 'End the process that holds it, and try again.'
             : 'Make that folder writable. If ledger.lock is damaged, delete that file alone.',

@@ -71,8 +71,22 @@ export const questionFile = ({ name, question, islands, energy, seed }: Analytic
  * @param islands overrides the file's number of islands, on which some defaults depend
  * @throws HelioError HELIO-1001 if the file is unreadable or invalid, with line and column
  */
-export const readRunFile = (file: string, islands?: number): { readonly job: Job; readonly folder: string } =>
-  readJob(file, { islands });
+export const readRunFile = (file: string, islands?: number): { readonly job: Job; readonly folder: string } => {
+  try {
+    return readJob(file, { islands });
+  } catch (cause) {
+    if (!(cause instanceof HelioError) || !DATA_FILE.test(file)) throw cause;
+    throw new HelioError(
+      'HELIO-1001',
+      `${file} has the name of a data file, and is not a valid run file.`,
+      'Pass a YAML run file that names it under `data`. `heliotrope init` writes one.',
+      { cause },
+    );
+  }
+};
+
+/** Without .txt, which Notepad appends to the name of a run file. */
+const DATA_FILE = /\.(jsonl|ndjson|csv|tsv|parquet|xlsx)(\.gz)?$/i;
 
 /**
  * The job stored in a run folder. Unknown averaging rules and optimizers are accepted, so that the model is usable

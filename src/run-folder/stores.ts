@@ -15,7 +15,7 @@ import { openSqlite } from '../coordinator/store/sqlite.ts';
 import { HelioError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { readRecord, withFields } from '../util/json-file.ts';
-import { runIdentity } from './run-identity.ts';
+import { readRunId, refuseLostRunId, runIdentity } from './run-identity.ts';
 import { findSecrets, secretFile } from './run-secrets.ts';
 
 /** URLs of a run's database and blob store. Each defaults to the run's folder. */
@@ -49,6 +49,24 @@ export async function openStores(
 }
 
 /**
+ * Opens the stores of a run that is not hosted, in order to read them. A lost ID or database must not be created again,
+ * since the run would then look as if it had never trained.
+ * @throws HelioError as {@link openStores}
+ */
+export async function openStoresToRead(folder: string): ReturnType<typeof openStores> {
+  refuseLostRunId(folder);
+  const file = path.join(folder, 'run.sqlite');
+  const hasEnded = existsSync(path.join(folder, 'summary.json'));
+  if (hasEnded && readPlaces(folder)?.store === undefined && !existsSync(file))
+    throw new HelioError(
+      'HELIO-3001',
+      `The run's database ${file} is missing.`,
+      'Restore it from a backup. To copy only the trained model, use `heliotrope runs share`.',
+    );
+  return openStores({ store: undefined, blobs: undefined }, folder, runIdentity(storedJobOf(folder).name, folder));
+}
+
+/**
  * `RunStore.receipts` of a run without a coordinator. Nothing is written to its folder, whose disk may be full.
  * @param shared the database of a cluster
  */
@@ -71,6 +89,8 @@ async function readStored<T>(
   select: (transaction: Transaction, run: string) => Promise<T>,
   read: (store: RunStore) => Promise<T>,
 ): Promise<T | undefined> {
+  // A new ID would hide that the run's own was lost.
+  if (readRunId(folder) === undefined) return undefined;
   const run = runIdentity(storedJobOf(folder).name, folder);
   const place = withCredentials(readPlaces(folder)?.store, folder);
   const file = path.join(folder, 'run.sqlite');

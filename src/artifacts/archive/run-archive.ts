@@ -37,7 +37,7 @@ import { readRunId, runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf, runPublicKeyOf } from '../../run-folder/run-key.ts';
 import { refuseIfHosted } from '../../run-folder/run-lock.ts';
 import { isRunSecret, secretFile } from '../../run-folder/run-secrets.ts';
-import { openStores } from '../../run-folder/stores.ts';
+import { openStores, openStoresToRead } from '../../run-folder/stores.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
@@ -197,12 +197,17 @@ export async function writeRunArchive(
       },
     });
     if (withKeys) await copyKeys(folder, scratch);
-    const { store, blobs } = await openStores(
-      { store: undefined, blobs: undefined },
-      folder,
-      runIdentity(job.name, folder),
-    );
+    const { store, blobs } = await openStoresToRead(folder);
     const whole = await store.history();
+    // An import refuses such an archive, and by then the original may be gone.
+    if (whole.sessions.length === 0) {
+      await store.close();
+      throw new HelioError(
+        'HELIO-3001',
+        `The store of ${folder} has no history of this run, so there is nothing to export.`,
+        'If the run has trained, restore its store and run.id from a backup. Otherwise copy its run.yaml.',
+      );
+    }
     const history = withKeys ? whole : withoutKeys(whole);
     await pipeline(
       await receiptsOf(store, folder),

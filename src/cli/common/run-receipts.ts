@@ -1,10 +1,8 @@
-import { storedJobOf } from '../../config/run-file.ts';
 import { MAX_RECEIPTS, type SignedReceipt } from '../../coordinator/store/receipts.ts';
 import { lastServed } from '../../listener/addresses.ts';
 import type { ReceiptOfFile } from '../../report/receipts-file.ts';
-import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runPublicKeyOf } from '../../run-folder/run-key.ts';
-import { openStores } from '../../run-folder/stores.ts';
+import { openStoresToRead } from '../../run-folder/stores.ts';
 import { isReportedFinished } from '../../run-folder/summary-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { askCoordinator } from './host-client.ts';
@@ -25,8 +23,7 @@ export async function receiptsOf(folder: string, island?: string): Promise<reado
     }
   }
   // The run is not being served, so its store can be opened.
-  const run = runIdentity(storedJobOf(folder).name, folder);
-  const { store } = await openStores({ store: undefined, blobs: undefined }, folder, run);
+  const { store } = await openStoresToRead(folder);
   try {
     return (await readPages((skip) => store.receipts(island ?? null, skip))).map((each) => ({ ...each, host }));
   } finally {

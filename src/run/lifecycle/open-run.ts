@@ -14,6 +14,7 @@ import { readRunFileAndBase } from '../../run-folder/find-model.ts';
 import { holdsRunOrModel } from '../../run-folder/folder-contents.ts';
 import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { createRunFolder, type NewRunFolder, refuseOtherFiles } from '../../run-folder/run-folder.ts';
+import { refuseLostRunId } from '../../run-folder/run-identity.ts';
 import { lockRun } from '../../run-folder/run-lock.ts';
 import { separateSecretsOnResume } from '../../run-folder/run-secrets.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -149,6 +150,7 @@ async function reopen(folder: string, awaitedIslands: number | undefined): Promi
   findingsIn(folder);
   const opened = await withSettingLine(path.join(folder, 'run.yaml'), reopenJob(job, folder));
   try {
+    refuseLostRunId(folder);
     // Other readers of a run folder do not open the data, so epochs that the user has added are stored as steps.
     if (job.stop.epochs !== undefined && 'prepared' in opened)
       writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile(opened.prepared.job));

@@ -32,12 +32,10 @@ import { firstSelection, laterSelections } from './join/engine.ts';
 import { accessOf, followContract, openFederation, ownDataWarnings } from './join/federation.ts';
 import { openHome } from './join/home.ts';
 import { resolveLink } from './join/link.ts';
-import { islandNameOf, type JoinOptions, publicProfileOf } from './join/options.ts';
+import { islandNameOf, type JoinOptions, publicProfileOf, stoppedNotice } from './join/options.ts';
 import { openStorage } from './join/storage.ts';
 import { showComparison } from './show-comparison.ts';
 import type { JoinResult } from './types.ts';
-
-const STOPPED = 'stopped; run the same command to rejoin';
 
 /**
  * Trains as one island until the run ends or `context.signal` aborts.
@@ -93,7 +91,7 @@ export async function joinRun(
   // Report an invalid site file before connecting.
   const home = await openHome(options, environment, log, signal);
   if (home === undefined && signal.aborted) {
-    if (!revoked.signal.aborted) log(STOPPED);
+    if (!revoked.signal.aborted) log(stoppedNotice(options, name));
     return undefined;
   }
   const ownLink = openIslandLink(options, home?.linkCaps, log);
@@ -156,7 +154,7 @@ export async function joinRun(
   const model = ownModel ?? result;
   if (model !== null) await showComparison(model, { ...options, threads }, log, signal);
   const isStopped = ending === 'interrupted' && signal.aborted;
-  const stopped = revoked.signal.aborted ? 'stopped because the approval was revoked' : STOPPED;
+  const stopped = revoked.signal.aborted ? 'stopped because the approval was revoked' : stoppedNotice(options, name);
   log(isStopped ? stopped : `the run is over for this island: ${ending}`);
   return { island: name, ending, ...(result === null ? {} : { result }), isStopped };
 }

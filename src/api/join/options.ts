@@ -86,3 +86,9 @@ function defaultName({ data, state }: JoinOptions): string {
       .slice(0, 40) || 'island';
   return `${host}-${createHash('sha256').update(`${hostname()} ${own}`).digest('hex').slice(0, 4)}`;
 }
+
+/** Says how to rejoin. A name that {@link defaultName} derives from the process ID differs at the next start. */
+export function stoppedNotice({ name, site, data }: JoinOptions, island: string): string {
+  const keepsName = name !== undefined || site !== undefined || data !== undefined;
+  return `stopped; run the same command to rejoin${keepsName ? '' : `, with --name ${island} to use its checkpoint`}`;
+}

@@ -58,19 +58,23 @@ describe('a run that has lost', () => {
   });
 });
 
-it.each(['model.safetensors', 'config.json', 'preparation.json'])('a truncated %s is not shared', async (name) => {
-  const { runs, at, out } = await newRun();
-  const share = () => shareRun('sun', { out }, { runs, json: true, environment: {} });
-  writeSafetensors(at('model.safetensors'), new Map());
-  // As transformers writes it for Mamba 2.
-  writeFileSync(at('config.json'), '{"time_step_limit": [0.0, Infinity]}');
-  const whole = readFileSync(at(name));
-  truncateSync(at(name), whole.length - 5);
-  await expect(share()).rejects.toMatchObject(naming(at(name)));
-  expect(existsSync(out)).toBe(false);
-  writeFileSync(at(name), whole);
-  expect(await share()).toBe(0);
-});
+it.each(['model.safetensors', 'config.json', 'preparation.json'])(
+  'a truncated %s is neither shared nor exported',
+  async (name) => {
+    const { runs, folder, at, out } = await newRun();
+    const share = () => shareRun('sun', { out }, { runs, json: true, environment: {} });
+    writeSafetensors(at('model.safetensors'), new Map());
+    // As transformers writes it for Mamba 2.
+    writeFileSync(at('config.json'), '{"time_step_limit": [0.0, Infinity]}');
+    const whole = readFileSync(at(name));
+    truncateSync(at(name), whole.length - 5);
+    await expect(share()).rejects.toMatchObject(naming(at(name)));
+    await expect(writeRunArchive(folder, { out })).rejects.toMatchObject(naming(at(name)));
+    expect(existsSync(out)).toBe(false);
+    writeFileSync(at(name), whole);
+    expect(await share()).toBe(0);
+  },
+);
 
 it('a damaged lock file is named, with the advice to delete it', () => {
   const folder = newRuns();

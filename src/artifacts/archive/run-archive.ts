@@ -32,12 +32,14 @@ import { isGenuine } from '../../protocol/receipts.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { RECEIPTS_FILE, readReceipts, receiptLine } from '../../report/receipts-file.ts';
 import { adminTokenOf } from '../../run-folder/admin-token.ts';
+import { isModelFile } from '../../run-folder/model-files.ts';
 import { createRunFolder, refuseOtherFiles } from '../../run-folder/run-folder.ts';
 import { readRunId, runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf, runPublicKeyOf } from '../../run-folder/run-key.ts';
 import { refuseIfHosted } from '../../run-folder/run-lock.ts';
 import { isRunSecret, secretFile } from '../../run-folder/run-secrets.ts';
 import { openStores, openStoresToRead } from '../../run-folder/stores.ts';
+import { refuseTruncated } from '../../run-folder/truncated-files.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
@@ -184,6 +186,8 @@ export async function writeRunArchive(
   const withKeys = options.withKeys === true;
   refuseIfHosted(folder);
   const job = storedJobOf(folder);
+  for (const name of readdirSync(folder))
+    if (isModelFile(name) || name === 'preparation.json') refuseTruncated(path.join(folder, name));
   const out = path.resolve(options.out ?? `${job.name}.heliotrope.tar.gz`);
   const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-export-'));
   try {

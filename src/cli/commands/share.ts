@@ -4,17 +4,15 @@ import { loadOrCreateIdentity } from '../../config/identity-file.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { fetchResult } from '../../island/node/federation/fetch-result.ts';
 import { routesOf } from '../../island/node/transport/routes.ts';
-import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { readLink, runInvitedTo } from '../../protocol/invitation.ts';
 import { resultFiles, usageOf } from '../../run/result/result-files.ts';
 import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
 import { refuseIfHosted } from '../../run-folder/run-lock.ts';
-import { tryParseJson } from '../../util/attempt.ts';
+import { refuseTruncated } from '../../run-folder/truncated-files.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
-import { damagedFile, readStoredText } from '../../util/json-file.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { type CommandContext, print, printJson, stopSignal } from '../common/context.ts';
@@ -36,7 +34,7 @@ export async function shareRun(run: string, options: ShareOptions, context: Comm
   const files = resultFiles(folder);
   // A resumed run still holds the model of its previous session.
   refuseIfHosted(folder);
-  for (const each of files) if ('file' in each) refuseDamaged(each.file);
+  for (const each of files) if ('file' in each) refuseTruncated(each.file);
   const columns = categoryColumns(folder);
   const out = newFolder(options.out ?? `${storedJobOf(folder).name}-result`);
   // A link to an empty folder, such as one on another drive, is filled and not replaced.
@@ -62,15 +60,6 @@ export async function shareRun(run: string, options: ShareOptions, context: Comm
       `preparation.json lists every value of these columns: ${columns.join(', ')}. Check that none is personal before you send it.`,
     );
   return 0;
-}
-
-/** Finds truncated files, which only the recipient would otherwise notice. */
-function refuseDamaged(file: string): void {
-  if (file.endsWith('.safetensors')) openSafetensors(file).close();
-  if (!file.endsWith('.json')) return;
-  // Python writes Infinity and NaN into some configs, and reads them back.
-  const text = (readStoredText(file) ?? '').trim().replace(/Infinity|NaN/g, '0');
-  if (tryParseJson(text) === undefined) throw damagedFile(file, 'it is not JSON');
 }
 
 /** The category columns of a run on a table, with their number of values. The model needs those values to read new rows. */

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { QUALITIES } from '../energy/figure.ts';
 import { isTimeZone } from '../formats/time-zones.ts';
 import { explainedStatusSchema } from '../protocol/status.ts';
 import { creditsSchema, submissionSchema } from './commands.ts';
@@ -255,6 +256,8 @@ export const jobSchema = z.object({
   work: workSchema.optional(),
   validationLoss: known,
   energyWh: known,
+  /** How `energyWh` was obtained. Absent for jobs of earlier versions. */
+  energyQuality: z.enum(QUALITIES).optional(),
   gCO2e: known,
   emissions: reportedEmissionsSchema.optional(),
   /** The emissions of a scheduled job against one machine that starts at once. `saving` is null if none can be claimed. */

@@ -19,7 +19,7 @@ it('ends with a paid job that its link opens, and leaves nothing behind', { time
   const [link] = /http\S+/.exec(printed)!;
   expect((await runWarm(['login', link], folder)).status).toBe(0);
   const jobs = JSON.parse((await runWarm(['runs', 'status', '--json'], folder)).stdout) as HostedJob[];
-  expect(jobs).toMatchObject([{ name: 'quickstart-community', state: 'succeeded' }]);
+  expect(jobs).toMatchObject([{ name: 'quickstart-community', state: 'succeeded', energyQuality: 'assumed' }]);
   expect(jobs[0]!.spentMicro).toBeGreaterThan(0);
 
   quickstart.child.kill('SIGINT');

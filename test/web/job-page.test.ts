@@ -94,6 +94,8 @@ it.skipIf(findChromium() === undefined)(
     expect(written('README.md')).toMatch(/^# Fahrräder .* 自転車$/m);
     expect(written('README.md')).not.toMatch(/adapter\/|job-[0-9a-f]|\.community/);
     expect(jobLines(job)).toContainEqual(expect.stringMatching(/^ +home: .* tokens in 12 steps$/));
+    expect(jobLines(job)).toContainEqual(expect.stringMatching(/^ +emissions .* Wh \(assumed\)$/));
+    expect(await page.locator('[data-figure=Energy] + dd').textContent()).toContain('assumed');
 
     // Islands receive the run file, so the name reaches only the providers of the job's leases.
     expect(written('run.yaml')).not.toContain('Fahrr');

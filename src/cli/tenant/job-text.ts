@@ -21,11 +21,12 @@ const rows = (all: Readonly<Record<string, string | null>>): readonly string[] =
   Object.entries(all).flatMap(([label, text]) => (text === null ? [] : [plain(`  ${label.padEnd(11)}${text}`)]));
 
 function emissionsRow(
-  { energyWh, gCO2e }: Pick<HostedJob, 'energyWh' | 'gCO2e'>,
+  { energyWh, energyQuality, gCO2e }: Pick<HostedJob, 'energyWh' | 'energyQuality' | 'gCO2e'>,
   emissions?: Emissions,
 ): string | null {
   if (energyWh === null) return null;
-  return `${emissions ? emissionsText(emissions) : gCO2e === null ? 'unknown' : gramsCO2e(gCO2e)}, from ${watthours(energyWh)}`;
+  const energy = `${watthours(energyWh)}${energyQuality === undefined ? '' : ` (${energyQuality})`}`;
+  return `${emissions ? emissionsText(emissions) : gCO2e === null ? 'unknown' : gramsCO2e(gCO2e)}, from ${energy}`;
 }
 
 export function accountLines(account: TenantAccount, origin: string): readonly string[] {

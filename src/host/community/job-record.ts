@@ -60,7 +60,16 @@ export interface JobPlan {
 
 export type Progress = Pick<
   HostedJob,
-  'step' | 'tokens' | 'validationLoss' | 'energyWh' | 'gCO2e' | 'emissions' | 'endsAtS' | 'hasModel' | 'work'
+  | 'step'
+  | 'tokens'
+  | 'validationLoss'
+  | 'energyWh'
+  | 'energyQuality'
+  | 'gCO2e'
+  | 'emissions'
+  | 'endsAtS'
+  | 'hasModel'
+  | 'work'
 > & {
   /** The step including the round in progress. */
   readonly trainedStep?: number | undefined;

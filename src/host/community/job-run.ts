@@ -4,6 +4,7 @@ import path from 'node:path';
 import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
 import type { Submission } from '../../config/submitted-run.ts';
 import { emissionsOf } from '../../energy/accounting/emissions.ts';
+import { qualityOfTotal } from '../../energy/figure.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { findingsIn, writeFindings } from '../../run/verification/findings-file.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
@@ -77,6 +78,7 @@ export function jobProgressOf(source: RunSource, before: Progress): Progress {
     work: work ?? before.work,
     validationLoss: validationLoss ?? before.validationLoss,
     energyWh: energy?.totalWh ?? before.energyWh,
+    energyQuality: energy ? qualityOfTotal(energy.qualityWh) : before.energyQuality,
     gCO2e: energy?.attributionalG ?? before.gCO2e,
     emissions: energy ? emissionsOf(energy) : before.emissions,
     endsAtS,

@@ -54,7 +54,7 @@
       { name: 'Steps', value: integer(step), note: steps === 0 || isEndless(steps) ? undefined : `of ${integer(steps)}` },
       ...(work?.epochs == null ? [] : [{ name: work.isEpochEstimated ? 'Epochs, estimated' : 'Epochs', value: epochsFigure(work.epochs), note: work.plannedEpochs === null ? undefined : `of ${epochsFigure(work.plannedEpochs)}` }]),
       ...(budgetMicro === null ? [] : [{ name: 'Credits spent', value: credits(spentMicro), note: `of ${credits(budgetMicro)}` }]),
-      { name: 'Energy', value: energyWh === null ? '–' : watthours(energyWh) },
+      { name: 'Energy', value: energyWh === null ? '–' : watthours(energyWh), quality: job.energyQuality },
       { name: 'Emissions', value: emissions === undefined ? '–' : gramsCO2e(emissions.gCO2e), note: emissions?.method },
     ];
   });

@@ -15,6 +15,8 @@ type IslandRecord = Extract<LiveRecord, { readonly kind: 'island' }>;
 
 interface RunMemory {
   readonly statuses: Map<string, IslandRecord['status']>;
+  /** Islands that have had to wait since they joined, and have not trained yet. */
+  readonly unstarted: Set<string>;
   isEnding: boolean;
   names?: MachineNames | undefined;
 }
@@ -30,7 +32,7 @@ export class JobLog {
   entriesOf(run: string, line: ServeLine, names?: MachineNames): readonly LogEntry[] {
     if (line.kind === 'serving' || line.kind === 'result') this.#runs.delete(run);
     if (line.kind !== 'notice' && line.kind !== 'record') return [];
-    const memory: RunMemory = this.#runs.get(run) ?? { statuses: new Map(), isEnding: false };
+    const memory: RunMemory = this.#runs.get(run) ?? { statuses: new Map(), unstarted: new Set(), isEnding: false };
     memory.names = names ?? memory.names;
     this.#runs.set(run, memory);
     if (this.#runs.size > MAX_RUNS) this.#runs.delete(this.#runs.keys().next().value!);
@@ -58,9 +60,12 @@ function entriesOfRecord(record: LiveRecord, memory: RunMemory): readonly LogEnt
     case 'island': {
       const before = memory.statuses.get(record.island);
       memory.statuses.set(record.island, record.status);
+      if (before === 'joining' && record.status === 'away') memory.unstarted.add(record.island);
+      const isUnstarted = memory.unstarted.has(record.island);
+      if (record.status !== 'away') memory.unstarted.delete(record.island);
       return before === record.status || memory.isEnding
         ? []
-        : withDetail('info', changeText(nameOf(record.island, memory), record, before));
+        : withDetail('info', changeText(nameOf(record.island, memory), record, before, isUnstarted));
     }
     case 'offence':
       return withDetail(
@@ -89,15 +94,16 @@ function changeText(
   name: string,
   { status }: IslandRecord,
   before: IslandRecord['status'] | undefined,
+  isUnstarted: boolean,
 ): string | undefined {
   const machine = `The machine ${name}`;
   switch (status) {
     case 'joining':
       return before === undefined ? `${machine} is loading the model.` : undefined;
     case 'training':
-      return `${machine} is training${before === 'away' ? ' again' : ''}.`;
+      return `${machine} is training${before === 'away' && !isUnstarted ? ' again' : ''}.`;
     case 'away':
-      return `${machine} has paused.`;
+      return isUnstarted ? `${machine} is ready and is waiting to train.` : `${machine} has paused.`;
     case 'gone':
       return before === undefined ? undefined : `${machine} has left the job.`;
     default:

@@ -75,3 +75,18 @@ it("logs a machine's day by its name, and the protocol as details", () => {
     'islands.txt was read by attic.',
   ]);
 });
+
+it('does not log a pause of a machine that starts on standby', () => {
+  const log = new JobLog();
+  const entries = ['joining', 'away', 'training', 'away', 'training'].flatMap((status) => {
+    const record = { kind: 'island', island: 'attic-0a1b2c-1', status, atS: 0, reason: 'why' };
+    return log.entriesOf('job', { kind: 'record', record } as ServeLine);
+  });
+  expect(entries.filter(({ level }) => level !== 'detail').map(({ text }) => text)).toEqual([
+    'The machine attic is loading the model.',
+    'The machine attic is ready and is waiting to train.',
+    'The machine attic is training.',
+    'The machine attic has paused.',
+    'The machine attic is training again.',
+  ]);
+});

@@ -74,6 +74,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
         `${headline.name === 'training loss' ? bold(loss(headline.after)) : change(loss(headline.before), loss(headline.after))} ${headline.of}`,
       ),
     ),
+    ...initialLossLines(s).map((line) => fact('', line)),
     ...(risen === null ? [] : [fact('', risen)]),
     ...(second === null || rl !== undefined || headline.name === 'training loss'
       ? []
@@ -119,7 +120,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     ...(s.privacyNotes ?? []).map((note) => fact('', note)),
     fact(
       'exchanged',
-      `${bold(bytes(s.bytesPerIsland))} per island${ratio < 1 ? ', including the initial download' : ''}; per-step data-parallel in float32: ${bytes(s.bytesPerIslandDataParallel)}${ratio < 2 ? '' : ` (${ratio.toFixed(0)}× more)`}`,
+      `${bold(bytes(s.bytesPerIsland))} per island${downloadText(s)}; per-step data-parallel in float32: ${bytes(s.bytesPerIslandDataParallel)}${ratio < 2 ? '' : ` (${ratio.toFixed(0)}× more)`}`,
     ),
     fact(
       'time per island',
@@ -155,6 +156,21 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       fact('use it', `heliotrope predict ${path.basename(folder)} --data NEW_DATA`),
     ),
   ];
+}
+
+/** Explains an initial loss that differs from the one that the run printed at step 0. */
+function initialLossLines({ validationLoss: { before, onIslands } }: Summary): readonly string[] {
+  const printed = onIslands?.before?.toFixed(4);
+  return printed === undefined || printed === before?.toFixed(4)
+    ? []
+    : [`the initial loss is that of the original base; the islands had measured ${printed} at step 0`];
+}
+
+/** Names the initial download if it dominates the traffic. */
+function downloadText({ bytesPerIsland, bytesPerIslandInitial = 0, bytesPerIslandDataParallel }: Summary): string {
+  if (2 * bytesPerIslandInitial > bytesPerIsland)
+    return `, including the initial download of ${bytes(bytesPerIslandInitial)}`;
+  return bytesPerIslandDataParallel < bytesPerIsland ? ', including the initial download' : '';
 }
 
 const MAX_ISLAND_LINES = 8;

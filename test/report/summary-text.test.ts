@@ -1,0 +1,37 @@
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { expect, it, onTestFinished } from 'vitest';
+import { createReplayFolder, describe as describeWorld } from '../../src/api/simulate.ts';
+import type { Summary } from '../../src/report/summary.ts';
+import { reportLines } from '../../src/report/summary-text.ts';
+import { simulateWorld } from '../../src/simulate/simulation.ts';
+import { parseWorld, type WorldFile } from '../../src/simulate/world-file.ts';
+
+/** The terminal report of a simulated run whose summary has these fields. */
+function reportWith(fields: Partial<Summary>): string {
+  const parent = mkdtempSync(path.join(tmpdir(), 'heliotrope-summary-'));
+  onTestFinished(() => rmSync(parent, { recursive: true, force: true }));
+  const folder = path.join(parent, 'lab');
+  const text = '{ run: { parameters: 1000, steps: 20, tokensPerStep: 10 }, islands: [{ name: lab, tokensPerS: 1 }] }';
+  const world = parseWorld(text, 'lab.yaml') as WorldFile;
+  const witness = createReplayFolder(folder, world, 'lab.yaml');
+  witness.conclude(simulateWorld(describeWorld(world, 'lab.yaml'), { witness }));
+  const summary = JSON.parse(readFileSync(path.join(folder, 'summary.json'), 'utf8')) as Summary;
+  return reportLines({ ...summary, ...fields }, folder, false).join('\n');
+}
+
+it('explains an initial loss that differs from the one printed at step 0', () => {
+  const withLoss = (before: number): string =>
+    reportWith({ validationLoss: { before, after: 0.4268, onIslands: { before: 6.3707, after: 0.4268 } } });
+  expect(withLoss(6.6863)).toContain('the islands had measured 6.3707 at step 0');
+  expect(withLoss(6.3707)).not.toContain('the islands had measured');
+});
+
+it.each([
+  [281e6, '311 MB per island, including the initial download of 281 MB;'],
+  [1e6, '311 MB per island;'],
+])('names an initial download of %d bytes if it dominates the traffic', (bytesPerIslandInitial, expected) => {
+  const traffic = { bytesPerIsland: 311e6, bytesPerIslandInitial, bytesPerIslandDataParallel: 430e6 };
+  expect(reportWith(traffic)).toContain(expected);
+});

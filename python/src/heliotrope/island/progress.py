@@ -93,6 +93,10 @@ class Progress:
     def is_report_due(self) -> bool:
         return time.monotonic() - self._reported_s >= _REPORT_S
 
+    def _step(self, place: int) -> int:
+        """The step of the latest loss. The training loop may be ahead of `place`."""
+        return place + self._board.steps - self._seen.steps
+
     def report(self, place: int) -> dict[str, Any]:
         """The fields of the `progress` message."""
         board = self._board
@@ -100,7 +104,7 @@ class Progress:
         rate = board.learning_rate
         has_rate = board.tokens > 0 and 0 <= rate <= _MAX_LOSS
         return {
-            "step": place + board.steps - self._seen.steps,
+            "step": self._step(place),
             "tokens": board.tokens,
             "loss": max(-_MAX_LOSS, min(_MAX_LOSS, board.loss)),
             "gradNorm": min(_MAX_LOSS, board.grad_norm),
@@ -121,7 +125,7 @@ class Progress:
             return None
         self._logged_s = self._reported_s
         loss = "" if self._board.loss == 0 else f" · loss {self._board.loss:.4f}"
-        return f"step {place}{loss} · {self._tokens_per_s:,.0f} {self._unit}/s"
+        return f"step {self._step(place)}{loss} · {self._tokens_per_s:,.0f} {self._unit}/s"
 
     @property
     def summary(self) -> str | None:

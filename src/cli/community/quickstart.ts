@@ -86,7 +86,8 @@ export async function communityQuickstart(
     }
 
     const { link } = await community.json<{ link: string }>('tenant', ['login', '--browser']);
-    print(`\nThe job, as its tenant sees it:  ${link}\nThe server, as its operator sees it:  ${operatorLink}`);
+    print(`\nThe tenant's jobs:      ${link}\nThe operator's server:  ${operatorLink}`);
+    tell('Each link signs in one browser.');
     tell('Press Ctrl-C to stop the server and the homes. Their files are then deleted.');
     await untilAborted(signal);
     return 0;

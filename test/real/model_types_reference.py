@@ -183,6 +183,13 @@ def check(folder):
     for name, module in linear.items():
         update = job["scale"] * trained.pop(f"{name}.lora_B.weight") @ trained.pop(f"{name}.lora_A.weight")
         module.weight += update if isinstance(module, torch.nn.Linear) else update.T
+    for name, stack in model.named_parameters():
+        owner, _, projection = name.rpartition(".")
+        if owner.endswith(".experts") and stack.ndim == 3:
+            # The experts' transposed factors are column blocks.
+            a, b = (trained.pop(f"{owner}.lora_{each}.{projection}.weight").chunk(len(stack), 1) for each in "AB")
+            update = job["scale"] * torch.stack(a) @ torch.stack(b)
+            stack += update if config.model_type == "gpt_oss" else update.mT
     assert not model.load_state_dict(trained, strict=False).unexpected_keys
     after = model(IDS).logits
     assert (after - before).abs().max() > 0.01

@@ -95,6 +95,11 @@ class Host:
         """The run's saved model."""
         return self.folder / "runs" / "tested" / "model.safetensors"
 
+    def final_model(self) -> Path:
+        """Wait for the host to exit. It logs that the run has finished before it saves the model."""
+        assert self.process.wait(HANG_TIMEOUT_S) == 0, "".join(self.said)
+        return self.model
+
 
 @contextmanager
 def hosting(folder: Path, run: Mapping[str, Any] = TEXT_RUN, *options: str) -> Iterator[Host]:

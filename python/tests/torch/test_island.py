@@ -77,7 +77,7 @@ def ended(process: subprocess.Popen[str]) -> str:
 
 def require_models_equal(trained: Path, host: Host) -> None:
     """The user's final model must equal the run's."""
-    own, run = torch.load(trained, weights_only=True), load_file(host.model)
+    own, run = torch.load(trained, weights_only=True), load_file(host.final_model())
     assert own.keys() == run.keys()
     for name, tensor in run.items():
         torch.testing.assert_close(own[name], tensor.float(), rtol=0, atol=0)

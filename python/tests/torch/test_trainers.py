@@ -33,8 +33,7 @@ def host(tmp_path: Path) -> Iterator[Host]:
 
 
 def require_models_equal(model: nn.Module, host: Host, prefix: str = "") -> None:
-    host.until("finished")
-    run = load_file(host.model)
+    run = load_file(host.final_model())
     own = {name.removeprefix(prefix): parameter for name, parameter in model.named_parameters()}
     assert run.keys() == own.keys()
     for name, tensor in run.items():

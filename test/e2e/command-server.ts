@@ -61,7 +61,9 @@ async function train(source: readonly string[], join: readonly string[]): Promis
     // A resume moves the keys out of the run folder, and one process cannot name a key file for each island.
     const key = `islands/${name}/island.key` as const;
     if (source[0] === '--resume') copyFileSync(secretFile(folder, key), path.join(folder, key));
-    return heliotrope('join', invitation, '--name', name, '--threads', '1', '--quiet', ...places, ...join);
+    // Without a device, each island would time the engines, and the machine's load would decide which one it uses.
+    const engine = ['--device', 'cpu', '--threads', '1'];
+    return heliotrope('join', invitation, '--name', name, ...engine, '--quiet', ...places, ...join);
   });
   const statuses = await Promise.all([host, ...islands]);
   const summary = serveLines().find((each) => each.kind === 'result')?.summary;

@@ -21,8 +21,12 @@ export function refuseLostRunId(folder: string): void {
     throw new HelioError('HELIO-3001', `${fileIn(folder)} is missing.`, RESTORE_ID);
 }
 
-/** The run's name plus a random suffix, so that islands never load checkpoints of an earlier run of that name. */
+/**
+ * The run's name plus a random suffix, so that islands never load checkpoints of an earlier run of that name.
+ * @throws HelioError HELIO-3001 if the run's ID is damaged or lost
+ */
 export function runIdentity(name: string, folder: string): string {
+  refuseLostRunId(folder);
   if (!existsSync(fileIn(folder))) writeFileAtomic(fileIn(folder), randomBytes(4).toString('hex'));
   return `${name}-${readRunId(folder)}`;
 }

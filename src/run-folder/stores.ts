@@ -54,7 +54,6 @@ export async function openStores(
  * @throws HelioError as {@link openStores}
  */
 export async function openStoresToRead(folder: string): ReturnType<typeof openStores> {
-  refuseLostRunId(folder);
   const file = path.join(folder, 'run.sqlite');
   const hasEnded = existsSync(path.join(folder, 'summary.json'));
   if (hasEnded && readPlaces(folder)?.store === undefined && !existsSync(file))
@@ -89,7 +88,7 @@ async function readStored<T>(
   select: (transaction: Transaction, run: string) => Promise<T>,
   read: (store: RunStore) => Promise<T>,
 ): Promise<T | undefined> {
-  // A new ID would hide that the run's own was lost.
+  refuseLostRunId(folder);
   if (readRunId(folder) === undefined) return undefined;
   const run = runIdentity(storedJobOf(folder).name, folder);
   const place = withCredentials(readPlaces(folder)?.store, folder);

@@ -35,7 +35,8 @@ describe('a run that has lost', () => {
   it('its ID is refused, and gets no new one', async () => {
     const { folder, at, out } = await newRun();
     rmSync(at('run.id'));
-    await storedHistory(folder);
+    expect(() => runIdentity('sun', folder)).toThrow(expect.objectContaining(naming(at('run.id'))));
+    await expect(storedHistory(folder)).rejects.toMatchObject(naming(at('run.id')));
     await expect(receiptsOf(folder)).rejects.toMatchObject(naming(at('run.id')));
     await expect(writeRunArchive(folder, { out })).rejects.toMatchObject(naming(at('run.id')));
     await expect(openRun({ kind: 'resume', folder })).rejects.toMatchObject(naming(at('run.id')));

@@ -27,6 +27,8 @@ export const sweepViewSchema = z.object({
   budgetMicro: z.int().nullable(),
   spentMicro: z.int(),
   energyWh: known,
+  /** The lowest quality among the trials that used energy. */
+  energyQuality: jobSchema.shape.energyQuality,
   gCO2e: known,
   emissions: reportedEmissionsSchema.optional(),
   trials: z.array(sweepTrialSchema),

@@ -2,6 +2,7 @@ import type { JobRequest } from '../../api-schemas/community.ts';
 import type { Sweep, SweepCurves, SweepList, SweepTrial } from '../../api-schemas/sweeps.ts';
 import { readSweep, type SweepFile, trialError } from '../../config/sweep.ts';
 import { totalEmissions } from '../../energy/accounting/emissions.ts';
+import { worstQuality } from '../../energy/figure.ts';
 import { newIdentity } from '../../protocol/identity.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
@@ -102,6 +103,7 @@ export class Sweeps {
     const sum = (of: (trial: SweepTrial) => number | null): number | null =>
       trials.every((trial) => of(trial) === null) ? null : trials.reduce((all, trial) => all + (of(trial) ?? 0), 0);
     const isEnded = trials.every(({ endedAtS }) => endedAtS !== null);
+    const qualities = trials.flatMap(({ energyWh, energyQuality = 'assumed' }) => (energyWh ? [energyQuality] : []));
     return {
       id,
       name,
@@ -114,6 +116,7 @@ export class Sweeps {
       budgetMicro: sum(({ budgetMicro }) => budgetMicro),
       spentMicro: sum(({ spentMicro }) => spentMicro)!,
       energyWh: sum(({ energyWh }) => energyWh),
+      energyQuality: qualities.length === 0 ? undefined : worstQuality(qualities),
       gCO2e: sum(({ gCO2e }) => gCO2e),
       emissions: totalEmissions(trials),
       trials,

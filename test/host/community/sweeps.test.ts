@@ -120,8 +120,10 @@ it.runIf(IS_SOAK)(
     const parameters = { 'inner.learningRate': [0.003, 0.000001, 0.02] };
     const file = write('grid.yaml', sweepFile(parameters, 800, { outer: { innerSteps: 50 } }));
     const { status, output } = await runs('submit', file, '--yes', '--budget', '3', '--follow');
-    const { id, trials, best, spentMicro, budgetMicro } = (await alice.ask<SweepList>('GET', '/v1/sweeps')).sweeps[0]!;
+    const { sweeps } = await alice.ask<SweepList>('GET', '/v1/sweeps');
+    const { id, trials, best, spentMicro, budgetMicro, energyQuality } = sweeps[0]!;
     expect(status, output).toBe(0);
+    expect(energyQuality).toBe('assumed');
     expect(trials[1]).toMatchObject({ state: 'stopped', status: { reason: 'pruned' }, hasModel: true });
     expect(trials[1]!.step).toBeLessThan(800);
     const winner = trials.find((trial) => trial.id === best)!;

@@ -121,7 +121,7 @@ const reconnectByzantine: Disturb = async (processes) => {
 
 interface Outcome {
   readonly summary: Summary;
-  readonly books: MergeAudit;
+  readonly audit: MergeAudit;
   readonly processes: Processes;
   readonly seconds: number;
 }
@@ -140,12 +140,12 @@ async function runScenario(
   const summary = await running;
   if (summary.status !== 'finished') throw new Error(`${name}: ${summary.reason}; see ${processes.runFolder}`);
   const seconds = (performance.now() - startMs) / 1000;
-  const books = await auditMerges(processes.runFolder, storedJobOf(processes.runFolder).outer.fragments);
+  const audit = await auditMerges(processes.runFolder, storedJobOf(processes.runFolder).outer.fragments);
   console.error(
-    `  ${seconds.toFixed(0)} s, loss ${summary.validationLoss.after?.toFixed(4)}, ${books.merges} merges, ${books.wrongVersions} lost or duplicated, ${books.doubledRounds} rounds merged twice`,
+    `  ${seconds.toFixed(0)} s, loss ${summary.validationLoss.after?.toFixed(4)}, ${audit.merges} merges, ${audit.wrongVersions} lost or duplicated, ${audit.doubledRounds} rounds merged twice`,
   );
   processes.forget();
-  return { summary, books, processes, seconds };
+  return { summary, audit, processes, seconds };
 }
 
 const figure = (
@@ -158,8 +158,8 @@ const figure = (
 ): Figure => ({ id: `chaos.${id}`, value, unit, target, met, note });
 
 /** Goodput: the percentage of island uptime spent computing tokens that were merged. */
-function goodput(id: string, { processes, summary, books }: Outcome, minPercent?: number): Figure {
-  const merged = books.mergedTokens / summary.tokens;
+function goodput(id: string, { processes, summary, audit }: Outcome, minPercent?: number): Figure {
+  const merged = audit.mergedTokens / summary.tokens;
   const computing = Math.min(1, (1000 * summary.computeS) / uptimeMs(processes.records));
   const note = `${(100 * merged).toFixed(1)} % of trained tokens merged; ${(100 * computing).toFixed(1)} % of uptime spent computing`;
   const percent = 100 * merged * computing;
@@ -167,6 +167,10 @@ function goodput(id: string, { processes, summary, books }: Outcome, minPercent?
     ? figure(`goodput.${id}`, percent, '% of uptime', null, null, note)
     : figure(`goodput.${id}`, percent, '% of uptime', percent >= minPercent, `≥ ${minPercent} %`, note);
 }
+
+/** Fewer islands per merge make better use of the same tokens, so faults can also lower the loss. */
+const mergesText = ({ merges, updates, mergedTokens }: MergeAudit): string =>
+  `${Math.round(mergedTokens)} tokens in ${merges} merges of ${(updates / merges).toFixed(1)} islands`;
 
 const startedAt = new Date();
 const figures: Figure[] = [];
@@ -198,25 +202,25 @@ async function baselineOf(
 ): Promise<Baseline> {
   const [loss, memory] = await part(name, async () => {
     const outcome = await runScenario(name, setup);
-    const note = `${setup.islands} islands, ${ISLANDS * setup.steps} steps in all, ${outcome.seconds.toFixed(0)} s`;
+    const note = `${ISLANDS * setup.steps} steps in all, ${mergesText(outcome.audit)}, ${outcome.seconds.toFixed(0)} s`;
     return [
       figure(`${name}.loss`, outcome.summary.validationLoss.after!, 'nats/token', null, null, note),
-      figure(`${name}.memory`, outcome.processes.mostBytes / 1e6, 'MB', null, null),
+      figure(`${name}.memory`, outcome.processes.peakBytes / 1e6, 'MB', null, null),
       goodput(name, outcome),
     ];
   });
   return { loss: loss!.value, memoryMb: memory!.value };
 }
 
-function report(id: string, { books, summary, processes }: Outcome, baseline: Baseline): readonly Figure[] {
+function report(id: string, { audit, summary, processes }: Outcome, baseline: Baseline): readonly Figure[] {
   // A merge that the summary counts but the log lacks also counts as lost.
-  const lost = books.wrongVersions + books.doubledRounds + Math.abs(books.merges - summary.merges);
+  const lost = audit.wrongVersions + audit.doubledRounds + Math.abs(audit.merges - summary.merges);
   const gap = summary.validationLoss.after! / baseline.loss - 1;
   const { isShort, steps, plannedSteps } = summary.work!;
-  const loss = `loss ${summary.validationLoss.after!.toFixed(4)}`;
+  const loss = `loss ${summary.validationLoss.after!.toFixed(4)}, ${mergesText(audit)}`;
   const short = `${loss}; not comparable: the run completed only ${steps} of ${plannedSteps} steps`;
   const results = [
-    figure(`${id}.lost-or-doubled`, lost, 'merges', lost === 0, '0', `of ${books.merges}`),
+    figure(`${id}.lost-or-doubled`, lost, 'merges', lost === 0, '0', `of ${audit.merges}`),
     figure(`${id}.loss-gap`, 100 * gap, '%', isShort ? null : gap <= 0.01, '≤ 1 %', isShort ? short : loss),
   ];
   const times = processes.recoveriesMs.toSorted((a, b) => a - b);
@@ -239,7 +243,7 @@ function reportByzantine(id: string, outcome: Outcome): readonly Figure[] {
   const note = `${out} updates excluded, ${doubted} flagged as suspect`;
   return [
     figure(`${id}.honest-offences`, honest, 'offences', honest === 0, '0', note),
-    figure(`${id}.byzantine-merges`, merged.length, 'merges', null, null, `of ${outcome.books.merges}`),
+    figure(`${id}.byzantine-merges`, merged.length, 'merges', null, null, `of ${outcome.audit.merges}`),
   ];
 }
 
@@ -258,8 +262,8 @@ async function hostile(database: Database): Promise<void> {
   };
   await part('hostile', async () => {
     const outcome = await runScenario('hostile', { ...size, liars: 1, store: database.url }, everything);
-    const { mostBytes } = outcome.processes;
-    const comparison = `${(mostBytes / 1e6 / undisturbed.memoryMb).toFixed(2)} × the undisturbed run`;
+    const { peakBytes } = outcome.processes;
+    const comparison = `${(peakBytes / 1e6 / undisturbed.memoryMb).toFixed(2)} × the undisturbed run`;
     const connectionsPerS = connectionsOpened() / outcome.seconds;
     const kinds = 'reset, close, latency, stall, outage, lost response';
     return [
@@ -267,7 +271,7 @@ async function hostile(database: Database): Promise<void> {
       ...reportByzantine('hostile', outcome),
       figure('hostile.strangers', connectionsPerS, 'connections/s', null, null, 'unauthenticated, 16 kinds'),
       figure('hostile.database-harmed', await faults, 'faults', null, null, kinds),
-      figure('hostile.memory', mostBytes / 1e6, 'MB', mostBytes <= MAX_BYTES, `≤ ${MAX_BYTES / 1e6} MB`, comparison),
+      figure('hostile.memory', peakBytes / 1e6, 'MB', peakBytes <= MAX_BYTES, `≤ ${MAX_BYTES / 1e6} MB`, comparison),
     ];
   });
 }

@@ -10,6 +10,8 @@ export interface MergeAudit {
   readonly doubledRounds: number;
   /** Merged tokens, averaged over fragments. */
   readonly mergedTokens: number;
+  /** Updates with at least one step, in all merges. */
+  readonly updates: number;
 }
 
 export async function auditMerges(folder: string, fragments: number): Promise<MergeAudit> {
@@ -35,5 +37,6 @@ export async function auditMerges(folder: string, fragments: number): Promise<Me
     for (const merge of own)
       mergedTokens += merge.contributions.reduce((sum, { tokens }) => sum + tokens, 0) / fragments;
   }
-  return { merges: merges.length, wrongVersions, doubledRounds, mergedTokens };
+  const updates = merges.flatMap(({ contributions }) => contributions).filter(({ tokens }) => tokens > 0).length;
+  return { merges: merges.length, wrongVersions, doubledRounds, mergedTokens, updates };
 }

@@ -52,7 +52,7 @@ export class Processes {
   readonly recoveriesMs: number[] = [];
   coordinatorKills = 0;
   /** Peak resident memory of the coordinator. */
-  mostBytes = 0;
+  peakBytes = 0;
 
   constructor(setup: Setup) {
     this.#setup = setup;
@@ -83,7 +83,7 @@ export class Processes {
     this.#startServe(['run.yaml', '--port', '0']);
     const startMs = performance.now();
     const poll = setInterval(() => {
-      this.mostBytes = Math.max(this.mostBytes, this.coordinatorBytes);
+      this.peakBytes = Math.max(this.peakBytes, this.coordinatorBytes);
       const mergedMs = this.records.findLast(({ record }) => record.kind === 'merge')?.atMs ?? startMs;
       if (performance.now() - mergedMs > STALL_MS)
         this.#done.reject(new Error(`no merge for ${STALL_MS / 1000} s; see ${this.runFolder}`));

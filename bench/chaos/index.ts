@@ -33,7 +33,7 @@ const BYZANTINE = `island-${WITH_BYZANTINE}`;
 /** Mean time between faults; shorter in short runs so that some occur. */
 const EVERY_MS = Math.min(15_000, MINUTES * 12_000);
 
-/** Mean time between coordinator kills: about 100 kills in a run of seven minutes or more. */
+/** Mean time between coordinator kills. Each recovery lengthens the run, which then has several hundred. */
 const MEAN_KILL_MS = Math.max(4_000, (60_000 * MINUTES) / 100);
 
 /** Rate of unauthenticated connections, and the coordinator's memory target under that load. */

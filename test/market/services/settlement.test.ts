@@ -22,6 +22,8 @@ function endedRun(merges: number, billed: number, more: Partial<TenantOptions> =
   return {
     market,
     lease,
+    run,
+    stored,
     paidMicro: (): number => market.mine('P').funds.availableMicro,
     /** Each call is a new process. @returns its error */
     async settle(waivesChecks = false): Promise<unknown> {
@@ -63,6 +65,18 @@ it.each(['close-deployment', 'work', 'report-verification', 'confirm'])(
 it('fails if the receipts cannot be read, instead of counting none', async () => {
   const receipts = () => Promise.reject(new HelioError('HELIO-3006', 'The database is down.', ''));
   expect(await endedRun(10, 6, { receipts }).settle()).toMatchObject({ code: 'HELIO-3006' });
+});
+
+it('an order waits for a host that locks its store while it saves the model, and then pays', async () => {
+  const { market, run, stored, paidMicro } = endedRun(10, 6);
+  let isLocked = true;
+  const receipts = async () => (isLocked ? Promise.reject(new HelioError('HELIO-3005', 'It is held.', '')) : stored);
+  const rented = market.rent({}, { run, receipts, signal: AbortSignal.abort() }).catch((error: unknown) => error);
+  await market.pass(45 * 60);
+  expect(market.said.filter((each) => each.includes('last payments wait'))).toHaveLength(1);
+  isLocked = false;
+  await market.pass(30);
+  expect([await rented, paidMicro()]).toMatchObject([{ tokens: 1_000 }, 10]);
 });
 
 it('pays an island whose home lost power before it was registered', async () => {

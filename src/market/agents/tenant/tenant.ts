@@ -1,4 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises';
+import { isHeld as isStoreHeld } from '../../../coordinator/store/database.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { count, duration } from '../../../util/format.ts';
 import { sanitized } from '../../../util/terminal-text.ts';
@@ -38,6 +39,8 @@ const BIDDING_S = 120;
 const RETRY_DELAY_MS = 5_000;
 /** Attempts to settle before `run` gives up. The next order for the run settles what is left. */
 const SETTLE_ATTEMPTS = 3;
+/** After the last merge, a host keeps the run's store locked while it validates, saves, scores and pushes the model. */
+const STORE_LOCK_TIMEOUT_MS = 6 * 3_600_000;
 
 /** Order status reasons that explain why the run is waiting. */
 const WAITING_ORDER: ReadonlySet<string> = new Set(['nobody-fits', 'replacing', 'no-replacement']);
@@ -91,15 +94,25 @@ export class Tenant {
   async run(): Promise<RentalSummary> {
     const deployment = await this.rent();
     if (this.#options.outlastsDeployment === true) await this.#awaitVerification();
-    for (let attempt = 1; ; attempt++)
+    await this.#settle();
+    return this.#conclude(deployment);
+  }
+
+  async #settle(): Promise<void> {
+    let [failures, lockedMs] = [0, 0];
+    for (;;)
       try {
-        await this.settlement.settle();
-        break;
+        return await this.settlement.settle();
       } catch (error) {
-        if (!(error instanceof HelioError) || attempt === SETTLE_ATTEMPTS) throw error;
+        if (isStoreHeld(error) && lockedMs < STORE_LOCK_TIMEOUT_MS) {
+          if (lockedMs === 0)
+            this.#options.say(
+              "the last payments wait until the host has saved the model and closed the run's database",
+            );
+          lockedMs += RETRY_DELAY_MS;
+        } else if (!(error instanceof HelioError) || ++failures === SETTLE_ATTEMPTS) throw error;
         await wait(RETRY_DELAY_MS);
       }
-    return this.#conclude(deployment);
   }
 
   /** Like {@link run}, but leaves the leases open for another process, or for `settlement`. @returns the deployment */

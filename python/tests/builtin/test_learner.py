@@ -180,6 +180,18 @@ def test_automatic_float16_repeats_a_step_whose_gradient_overflows(
     assert (learner.state()["lossScale"], learner.state()["goodSteps"]) == (1, 1)
 
 
+def test_requested_float16_repeats_a_step_whose_gradient_overflows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(loss_scale, "_FIRST", 2.0**24)
+    learner, plain = pair(job_of(precision="float16"), tmp_path)
+    loss, gradient = plain_step(plain)
+    result = learner.step(batch_of())
+    assert (result.skipped, learner.steps, learner.plan.precision) == (False, 1, "float16")
+    assert (result.loss, result.grad_norm) == pytest.approx((loss, gradient.norm().item()), rel=5e-3)
+    assert 2**10 < learner.state()["lossScale"] < 2**24
+
+
 def test_automatic_float16_is_given_up_if_activations_overflow(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -38,14 +38,17 @@ export class LossScaler {
     if (this.#goodSteps % GROWTH_STEPS === 0) this.#scale = Math.min(MAX_LOSS_SCALE, this.#scale * 2);
   }
 
+  /** Halves the scale after an overflow. @returns false if it is already 1 */
+  lower(): boolean {
+    if (this.#scale <= 1) return false;
+    this.#scale /= 2;
+    this.#goodSteps = 0;
+    return true;
+  }
+
   /** @throws HelioError HELIO-2002 after too many consecutive skipped steps */
   recordSkippedStep(step: number, loss: number, gradNorm: number): void {
-    if (this.#scale > 1) {
-      // Overflow is expected in float16: halve the loss scale and continue.
-      this.#scale /= 2;
-      this.#goodSteps = 0;
-      return;
-    }
+    if (this.lower()) return;
     this.#skippedInARow++;
     if (this.#skippedInARow < MAX_SKIPPED) return;
     throw new HelioError(

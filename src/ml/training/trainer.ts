@@ -99,7 +99,8 @@ export class Trainer {
   }
 
   /**
-   * Takes one optimizer step on `microBatches` batches. A step with a non-finite gradient is skipped.
+   * Takes one optimizer step on `microBatches` batches. A step with a non-finite gradient is skipped, unless a lower
+   * loss scale avoids that.
    *
    * @throws HelioError HELIO-2002 after too many consecutive skipped steps
    */
@@ -109,13 +110,21 @@ export class Trainer {
       this.#global.invalidateLocal();
       this.#global.invalidateStaged();
       if (privacy !== undefined) return this.#noisyStep(batches, privacy);
-      const tokens = batches.reduce((sum, batch) => sum + batch.count, 0);
-      const { scale } = this.#scaler;
-      const { lossSum, squares } = await this.#accumulate(batches, scale / Math.max(1, tokens));
-      const measured = { loss: lossSum / Math.max(1, tokens), gradNorm: Math.sqrt(squares) / scale, tokens };
+      const measured = await this.#differentiate(batches);
       const record = recording && { record: await this.#record(recording) };
       return { ...(await this.#optimizerStep(measured, this.#clipFactor(measured.gradNorm))), ...record };
     });
+  }
+
+  /** Repeats the passes while the scaled gradient overflows. Skipping the step would drop its records. */
+  async #differentiate(batches: readonly Batch[]): Promise<Omit<StepResult, 'skipped'>> {
+    const tokens = batches.reduce((sum, batch) => sum + batch.count, 0);
+    for (;;) {
+      const { scale } = this.#scaler;
+      const { lossSum, squares } = await this.#accumulate(batches, scale / Math.max(1, tokens));
+      if (Number.isFinite(squares) || !Number.isFinite(lossSum) || !this.#scaler.lower())
+        return { loss: lossSum / Math.max(1, tokens), gradNorm: Math.sqrt(squares) / scale, tokens };
+    }
   }
 
   /** Records the step whose gradient is in the store. The whole batch counts as one micro-batch. */

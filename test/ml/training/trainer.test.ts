@@ -277,15 +277,17 @@ describe('Trainer', () => {
     expect((await trainer.save()).lossScale).toBe(2 ** 15);
   });
 
-  it('halves the loss scale and skips the update on float16 overflow', async () => {
+  it('lowers the loss scale and repeats the step on float16 overflow', async () => {
     const trainer = await create({ precision: 'float16' });
     const state = await trainer.save();
     await trainer.load({ ...state, lossScale: 2 ** 40 });
-    const before = (await all(trainer)).slice();
-    const result = await trainer.step(batch);
-    expect(result).toMatchObject({ skipped: true, tokens: 0 });
-    expect(await all(trainer)).toEqual(before);
-    expect((await trainer.save()).lossScale).toBe(2 ** 39);
+    const [half, full] = [await trainer.step(batch), await (await create()).step(batch)];
+    expect(half).toMatchObject({ skipped: false, tokens: full.tokens });
+    expect(half.gradNorm / full.gradNorm).toBeCloseTo(1, 1);
+    const { step, age, lossScale } = await trainer.save();
+    expect([step, age]).toEqual([1, 1]);
+    expect(lossScale).toBeGreaterThanOrEqual(2 ** 15);
+    expect(lossScale).toBeLessThan(2 ** 40);
   });
 
   it('skips a step with a non-finite gradient, and fails after ten in a row', async () => {

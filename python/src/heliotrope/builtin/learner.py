@@ -222,21 +222,26 @@ class Learner:
             loss, norm = torch.stack([loss_sum / terms, gradient_norm]).tolist()
             if loss == -math.inf:
                 raise StepInterruptedError
-            if not self._chose_float16 or (math.isfinite(loss) and math.isfinite(norm)):
+            if (math.isfinite(loss) and math.isfinite(norm)) or not self._avoid_overflow(loss):
                 return self.update(loss, norm / self._scale.value, tokens)
-            self._avoid_overflow(loss)
 
     @property
     def _chose_float16(self) -> bool:
-        """Whether float16 is this island's own choice, which must cost the run no step."""
+        """Whether float16 is this island's own choice, which it may give up."""
         return self.plan.precision == "float16" and self._job["inner"]["precision"] != "float16"
 
-    def _avoid_overflow(self, loss: float) -> None:
-        """Lower the loss scale, or give up float16 if the model's own values exceed its range."""
+    def _avoid_overflow(self, loss: float) -> bool:
+        """Lower the loss scale, or give up float16 if the model's own values exceed its range.
+
+        :returns: whether to repeat the step. Skipping it, as `GradScaler` does, would drop its records.
+        """
         if math.isfinite(loss) and self._scale.lower():
-            return
+            return True
+        if not self._chose_float16:
+            return False
         self._scale, self.plan = LossScale(), replace(self.plan, precision="float32")
         self._report(f"float16 overflowed; continuing with {self.plan.describe()}")
+        return True
 
     def differentiate(self, work: Callable[[Plan], Tensor], shape: tuple[int, ...]) -> tuple[Tensor, Tensor]:
         """Replace the gradients by those that `work` accumulates on all ranks.

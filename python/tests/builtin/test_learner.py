@@ -192,6 +192,12 @@ def test_requested_float16_repeats_a_step_whose_gradient_overflows(
     assert 2**10 < learner.state()["lossScale"] < 2**24
 
 
+def test_requested_float16_halves_its_scale_once_if_no_scale_helps(tmp_path: Path) -> None:
+    learner, _ = pair(job_of(precision="float16"), tmp_path)
+    learner.parameters["model.norm.weight"].register_hook(lambda gradient: gradient * torch.nan)
+    assert (learner.step(batch_of()).skipped, learner.state()["lossScale"]) == (True, 2**14)
+
+
 def test_automatic_float16_is_given_up_if_activations_overflow(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -119,11 +119,16 @@ export class Trainer {
   /** Repeats the passes while the scaled gradient overflows. Skipping the step would drop its records. */
   async #differentiate(batches: readonly Batch[]): Promise<Omit<StepResult, 'skipped'>> {
     const tokens = batches.reduce((sum, batch) => sum + batch.count, 0);
+    const before = this.#scaler.save();
     for (;;) {
       const { scale } = this.#scaler;
       const { lossSum, squares } = await this.#accumulate(batches, scale / Math.max(1, tokens));
-      if (Number.isFinite(squares) || !Number.isFinite(lossSum) || !this.#scaler.lower())
-        return { loss: lossSum / Math.max(1, tokens), gradNorm: Math.sqrt(squares) / scale, tokens };
+      if (!Number.isFinite(squares)) {
+        if (Number.isFinite(lossSum) && this.#scaler.lower()) continue;
+        // The scale was not the cause, and a low one would make later gradients underflow.
+        this.#scaler.load(before);
+      }
+      return { loss: lossSum / Math.max(1, tokens), gradNorm: Math.sqrt(squares) / scale, tokens };
     }
   }
 

@@ -290,6 +290,12 @@ describe('Trainer', () => {
     expect(lossScale).toBeLessThan(2 ** 40);
   });
 
+  it('halves the loss scale only once for a batch that overflows at every scale', async () => {
+    const trainer = await create({ precision: 'float16' });
+    const { loss, skipped } = await trainer.step({ ...batch, weights: batch.weights.map((each) => 1e12 * each) });
+    expect([Number.isFinite(loss), skipped, (await trainer.save()).lossScale]).toEqual([true, true, 2 ** 14]);
+  });
+
   it('skips a step with a non-finite gradient, and fails after ten in a row', async () => {
     const trainer = await create();
     await trainer.step(batch);

@@ -216,13 +216,14 @@ class Learner:
                 # No loss has this value. The sum over ranks keeps it, so they all abandon the step.
                 return torch.full((), -math.inf, device=self._device)
 
+        first_scale = self._scale.value
         while True:
             loss_sum, gradient_norm = self.differentiate(accumulate, ())
             # Read both values at once, because each read synchronizes with the device.
             loss, norm = torch.stack([loss_sum / terms, gradient_norm]).tolist()
             if loss == -math.inf:
                 raise StepInterruptedError
-            if (math.isfinite(loss) and math.isfinite(norm)) or not self._avoid_overflow(loss):
+            if (math.isfinite(loss) and math.isfinite(norm)) or not self._avoid_overflow(loss, first_scale):
                 return self.update(loss, norm / self._scale.value, tokens)
 
     @property
@@ -230,7 +231,7 @@ class Learner:
         """Whether float16 is this island's own choice, which it may give up."""
         return self.plan.precision == "float16" and self._job["inner"]["precision"] != "float16"
 
-    def _avoid_overflow(self, loss: float) -> bool:
+    def _avoid_overflow(self, loss: float, first_scale: float) -> bool:
         """Lower the loss scale, or give up float16 if the model's own values exceed its range.
 
         :returns: whether to repeat the step. Skipping it, as `GradScaler` does, would drop its records.
@@ -238,6 +239,9 @@ class Learner:
         if math.isfinite(loss) and self._scale.lower():
             return True
         if not self._chose_float16:
+            if self.plan.precision == "float16":
+                # The scale was not the cause, and a low one would make later gradients underflow.
+                self._scale.value = first_scale
             return False
         self._scale, self.plan = LossScale(), replace(self.plan, precision="float32")
         self._report(f"float16 overflowed; continuing with {self.plan.describe()}")

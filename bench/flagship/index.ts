@@ -86,8 +86,8 @@ export async function flagship(options: BenchOptions): Promise<boolean> {
       const data = path.join(folder, FILES.paths);
       const pairs: (readonly [Outcome, Outcome])[] = [];
       for (const seed of seeds) {
-        // The best checkpoint is kept, as by default. An overfitted last model would favor the run that learns more slowly.
-        const runFile = { model: BASE, data: FILES, seed, ...UNSAMPLED };
+        // Further epochs overfit. Their last model favors slow learning, and their best one can precede the changes.
+        const runFile = { ...RUN, data: FILES, stop: { epochs: 1 }, seed, ...UNSAMPLED };
         pairs.push(await Promise.all([run('alone', runFile, data, 'alone'), run(scenario, runFile, data, scenario)]));
       }
       return [changingFigure(scenario, pairs)];
@@ -96,8 +96,8 @@ export async function flagship(options: BenchOptions): Promise<boolean> {
 
   const sections = [
     { id: 'hand-over', figures: handOver },
-    changing('two-join', 48, [1, 2]),
-    changing('join-and-kill', 272, [1]),
+    changing('two-join', 144, [1, 2]),
+    changing('join-and-kill', 816, [1]),
   ];
   // Only the hand-over has a short form.
   const only = options.short && options.only.length === 0 ? ['hand-over'] : options.only;

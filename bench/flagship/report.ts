@@ -11,7 +11,11 @@ const figure = (id: string, value: number, unit: string, note: string): Figure =
   ...{ value, unit, target: null, met: null, note },
 });
 
-const islandsOf = ({ merges }: Outcome): number => new Set(merges.flatMap(Object.keys)).size;
+/** A merge also lists the islands that had not finished a step. */
+const contributorsOf = (merge: Outcome['merges'][number]): string[] =>
+  Object.keys(merge).filter((island) => merge[island]! > 0);
+
+const islandsOf = ({ merges }: Outcome): number => new Set(merges.flatMap(contributorsOf)).size;
 
 /** @param isJudged false for the short form, in which starting the islands takes longer than training */
 export function handOverFigures(alone: Outcome, passed: Outcome, isJudged: boolean): readonly Figure[] {
@@ -38,9 +42,9 @@ export function changingFigure(id: string, pairs: readonly (readonly [Outcome, O
       throw new Error(`${islandsOf(changing)} islands had steps merged, not ${CHANGING_ISLANDS}`);
   const sumOf = (side: 0 | 1): number => pairs.reduce((sum, pair) => sum + pair[side].loss, 0);
   const seeds = pairs.map(([alone, { loss, merges }]) => {
-    const sizes = merges.map((merge) => Object.keys(merge).length).join('');
+    const sizes = merges.map((merge) => contributorsOf(merge).length).join('');
     return `${loss.toFixed(4)} against ${alone.loss.toFixed(4)}, islands by merge ${sizes}`;
   });
-  const note = `best validation loss in ${pairs[0]![0].steps} steps; ${seeds.join('; ')}`;
+  const note = `validation loss after ${pairs[0]![0].steps} steps; ${seeds.join('; ')}`;
   return figure(`${id}.loss-gap`, 100 * (sumOf(1) / sumOf(0) - 1), '%', note);
 }

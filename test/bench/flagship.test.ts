@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import type { Outcome } from '../../bench/flagship/islands.ts';
-import { handOverFigures } from '../../bench/flagship/report.ts';
+import { changingFigure, handOverFigures } from '../../bench/flagship/report.ts';
 import { searchRate } from '../../bench/sft/search-rate.ts';
 import { readTask } from '../../src/data/tasks/read-task.ts';
 import type { ChoiceTask } from '../../src/data/tasks/task.ts';
@@ -25,6 +25,12 @@ describe('the fine-tuning benchmarks', () => {
     expect(met({ merges, cpuS: 116, loss: 2.009 })).toEqual([false, true]);
     expect(met({ merges, cpuS: 114, loss: 2.011 })).toEqual([true, false]);
     expect(() => met({ merges: merges.slice(1) })).toThrow(/4 islands/);
+  });
+
+  it('counts only the islands that had steps in a merge', () => {
+    const figureOf = (...merges: Outcome['merges']) => changingFigure('x', [[outcome({}), outcome({ merges })]]);
+    expect(figureOf({ a: 6, b: 0, c: 0 }, { a: 0, b: 1, c: 2 }).note).toMatch(/islands by merge 12$/);
+    expect(() => figureOf({ a: 6, b: 0, c: 1 })).toThrow(/2 islands/);
   });
 });
 

@@ -13,8 +13,9 @@ import { Processes, type Setup } from './processes.ts';
 import { uptimeMs } from './uptime.ts';
 
 /**
- * `npm run chaos -- [--minutes N] [--seed S] [--json FILE] [--only PART]`: kills, suspends and disconnects real
- * processes during training with the default settings. There are eleven runs; N is the duration of an undisturbed one.
+ * `npm run chaos -- [--minutes N] [--seed S] [--json FILE] [--only PART] [--strategy NAME]`: kills, suspends and
+ * disconnects real processes during training with the default settings, or those of a strategy. There are eleven runs;
+ * N is the duration of an undisturbed one.
  * An interrupted benchmark resumes after its last finished run. Exits with status 1 if a merge was lost or duplicated.
  */
 const { values } = parseArgs({
@@ -23,10 +24,12 @@ const { values } = parseArgs({
     seed: { type: 'string', default: '1' },
     json: { type: 'string' },
     only: { type: 'string', multiple: true, default: [] },
+    strategy: { type: 'string' },
   },
 });
 const MINUTES = Number(values.minutes);
 const SEED = Number(values.seed);
+const STRATEGY = values.strategy;
 const ISLANDS = 4;
 const WITH_BYZANTINE = ISLANDS + 1;
 const BYZANTINE = `island-${WITH_BYZANTINE}`;
@@ -133,7 +136,7 @@ async function runScenario(
   disturb?: Disturb,
 ): Promise<Outcome> {
   console.error(`${name} …`);
-  const processes = new Processes({ name, islands: ISLANDS, totalSteps: ISLANDS * steps, ...setup });
+  const processes = new Processes({ name, islands: ISLANDS, totalSteps: ISLANDS * steps, strategy: STRATEGY, ...setup });
   const startMs = performance.now();
   const running = processes.run();
   if (disturb !== undefined) void disturb(processes, seededRandom(SEED));
@@ -178,7 +181,8 @@ const cache = new FigureCache(path.join(import.meta.dirname, '../../.heliotrope/
 
 /** Adds the figures of one run. Runs of under a minute serve as a test, so they are never cached. */
 async function part(name: string, measure: () => Promise<readonly Figure[]>): Promise<readonly Figure[]> {
-  const own = await (MINUTES < 1 ? measure() : cache.of(`${name}, ${MINUTES} min, seed ${SEED}`, measure));
+  const key = `${name}, ${MINUTES} min, seed ${SEED}, strategy ${STRATEGY ?? 'auto'}`;
+  const own = await (MINUTES < 1 ? measure() : cache.of(key, measure));
   figures.push(...own);
   return own;
 }

@@ -23,6 +23,8 @@ export interface Setup {
   readonly islands: number;
   /** The steps of all islands together, so that the others make up for one that fails. */
   readonly totalSteps: number;
+  /** A value of `outer.strategy`, in place of the default. */
+  readonly strategy?: string | undefined;
   /** Number of Byzantine islands; the last islands take this role. */
   readonly liars?: number;
   /** A postgres:// URL to use instead of SQLite. */
@@ -56,8 +58,8 @@ export class Processes {
 
   constructor(setup: Setup) {
     this.#setup = setup;
-    const { name, islands, totalSteps } = setup;
-    // Only the size of the job is set. Training, merges, validation, checkpoints and timeouts have their defaults.
+    const { name, islands, totalSteps, strategy } = setup;
+    // Training, merges, validation, checkpoints and timeouts have their defaults.
     const run = {
       name,
       data: path.join(ROOT, 'data/austen/*.txt'),
@@ -66,6 +68,7 @@ export class Processes {
       sequenceLength: 64,
       islands,
       stop: { totalSteps },
+      ...(strategy !== undefined && { outer: { strategy } }),
     };
     writeFileSync(path.join(this.folder, 'run.yaml'), JSON.stringify(run));
   }

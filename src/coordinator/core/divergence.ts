@@ -118,8 +118,9 @@ function isHigh(tx: Transition, loss: number, accuracy: number | null, trainingL
   if (first === undefined || best === undefined) return false;
   // If an earlier release began the run, `first` is not its initial model.
   const [initial, lowest] = [Math.max(first.medianLoss, tx.state.firstLoss ?? 0), best.medianLoss];
-  const halfway = tx.settings.divergence?.isStrict === true ? 0 : (lowest + initial) / 2;
-  if (loss <= Math.max(HIGH_FACTOR * lowest, lowest + HIGH_MARGIN, halfway)) return false;
+  if (loss <= Math.max(HIGH_FACTOR * lowest, lowest + HIGH_MARGIN)) return false;
+  const isModerate = loss <= (lowest + initial) / 2;
+  if (isModerate && tx.settings.divergence?.isStrict !== true) return false;
   if (loss >= Math.min(MAX_LOSS, MAX_OVERFIT_FACTOR * Math.max(1, initial))) return true;
   // An overconfident classifier has a high loss, but keeps most of the accuracy that it gained.
   const [before, reached] = [tx.state.firstAccuracy ?? first.accuracy, best.accuracy];
@@ -128,9 +129,10 @@ function isHigh(tx: Transition, loss: number, accuracy: number | null, trainingL
   const isNoisy = tx.settings.divergence?.isNoisy === true || trainingLoss === undefined;
   if (isNoisy && loss <= NOISY_FACTOR * initial) return false;
   if (runStepOf(tx.state) <= (tx.settings.divergence?.firstEpochSteps ?? -1)) return true;
-  // Overfitting: the training loss is below the minimum by the factor of the rise or more. A low training loss alone
-  // proves nothing, because islands partly repair a diverged model in each round. One batch is noisy, so two count.
-  return trainingLoss === undefined || Math.min(trainingLoss, previous!) >= lowest * (lowest / loss);
+  // Overfitting: the training loss is below the minimum. After a large rise, it must be so by the factor of the rise,
+  // because islands partly repair a diverged model in each round. One batch is noisy, so two count.
+  const overfitLoss = isModerate ? lowest : lowest * (lowest / loss);
+  return trainingLoss === undefined || Math.min(trainingLoss, previous!) >= overfitLoss;
 }
 
 /** Counts a high loss. @returns whether the loss has been high for longer than a spike, and is not recovering */

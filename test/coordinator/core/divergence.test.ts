@@ -194,6 +194,15 @@ describe('a run is not stopped', () => {
     expect(outcome(validation, { training: validation })).toEqual(['failed', 250]);
   });
 
+  it('by overfitting in pretraining, where the entropy of the text bounds the training loss', () => {
+    // Measured in the fifth and sixth epoch of a tiny model.
+    const validation = [5.7, 0.64, 0.87, 1.05, 0.99, 1.25, 1, 1.27];
+    const training = [5.7, 0.56, 0.57, 0.51, 0.49, 0.46, 0.5, 0.51];
+    const divergence = { saveEveryMerges: 1, isNoisy: false, maxRollbacks: 3, isStrict: true, firstEpochSteps: 10 };
+    expect(outcome(validation, { training, settings: { divergence } })).toEqual(FINISHED);
+    expect(outcome(validation, { training: validation, settings: { divergence } })).toEqual(['failed', 300]);
+  });
+
   it('by an overconfident classifier, unless its accuracy is lost too', () => {
     const [validation, training] = [[0.69, 0.4, 2], [0]];
     expect(outcome(validation, { training, accuracy: [0.5, 0.9, 0.85] })).toEqual(FINISHED);

@@ -136,7 +136,13 @@ async function runScenario(
   disturb?: Disturb,
 ): Promise<Outcome> {
   console.error(`${name} …`);
-  const processes = new Processes({ name, islands: ISLANDS, totalSteps: ISLANDS * steps, strategy: STRATEGY, ...setup });
+  const processes = new Processes({
+    name,
+    islands: ISLANDS,
+    totalSteps: ISLANDS * steps,
+    strategy: STRATEGY,
+    ...setup,
+  });
   const startMs = performance.now();
   const running = processes.run();
   if (disturb !== undefined) void disturb(processes, seededRandom(SEED));

@@ -200,7 +200,7 @@ describe('a run is not stopped', () => {
     const training = [5.7, 0.56, 0.57, 0.51, 0.49, 0.46, 0.5, 0.51];
     const divergence = { saveEveryMerges: 1, isNoisy: false, maxRollbacks: 3, isStrict: true, firstEpochSteps: 10 };
     expect(outcome(validation, { training, settings: { divergence } })).toEqual(FINISHED);
-    expect(outcome(validation, { training: validation, settings: { divergence } })).toEqual(['failed', 300]);
+    expect(outcome(validation, { training: validation, settings: { divergence } })).toEqual(['failed', 250]);
   });
 
   it('by an overconfident classifier, unless its accuracy is lost too', () => {

@@ -11,7 +11,7 @@ import type { Candidate } from './waiting-reason.ts';
 export interface Prospect {
   readonly fits: readonly OfferFit[];
   /** Whether the job finds too few healthy machines, so that `fits` includes failing ones. */
-  readonly needsFailing: boolean;
+  readonly hasFailingMachine: boolean;
   readonly jobsAhead: number;
   /** If the jobs do not wait for cleaner hours. */
   readonly forecast: Forecast | undefined;
@@ -60,7 +60,7 @@ export function prospectOf(jobs: readonly JobRecord[], ids: readonly string[], c
   const { share } = context.fleet.load;
   return {
     fits,
-    needsFailing: fits.some(({ machine }) => context.health.of(machine.id).state !== 'healthy'),
+    hasFailingMachine: fits.some(({ machine }) => context.health.of(machine.id).state !== 'healthy'),
     forecast,
     by(deadlineS) {
       const due = scheduled.map((job) => ({ ...job, deadlineS, finishByS: deadlineS }));

@@ -79,7 +79,7 @@ export class Quotes {
       notices.push(`The job trains only in its hours, ${hoursText({ plan, timeZone })}.`);
     if (deadlineS === undefined && forecast !== undefined && forecast.endsAtS > nowS + DEFAULT_DEADLINE_S)
       notices.push(AFTER_DEFAULT_DEADLINE);
-    if (forecast !== undefined && prospect.needsFailing) notices.push(NEEDS_FAILING);
+    if (forecast !== undefined && prospect.hasFailingMachine) notices.push(FAILING_MACHINE);
     const streaming = fits.filter(({ machine }) => streamsBase(machine.offer.terms, plan.order)).length;
     if (streaming > 0) notices.push(`Of the machines that fit the job, ${streaming} ${STREAMING_NOTE}`);
     if (missesAllWindows({ plan, timeZone }, fits, nowS)) notices.push(missedHoursText({ plan, timeZone }));
@@ -148,7 +148,7 @@ function roundedUp(micro: number): number {
 }
 
 const NO_OFFER = 'No offer fits the job now, so its cost and time are unknown.';
-const NEEDS_FAILING =
+const FAILING_MACHINE =
   'This quote relies on a machine whose last job failed, because too few others are on offer. The job may take longer or cost more. Get a new quote later, or give it a higher budget.';
 const TOO_LONG = 'With the current offers and queue, the job would not end within 90 days.';
 const AFTER_DEFAULT_DEADLINE = `The job would be stopped unfinished, because the default deadline is in ${DEFAULT_DEADLINE_S / 86_400} days. Give it a later deadline, or train less.`;

@@ -227,14 +227,14 @@ describe('failures', () => {
     const { fits, forecast } = server.quote();
     expect(fits.map(({ machine }) => server.placer.health.of(machine.id).state)).toEqual(['healthy']);
     expect(forecast!.first.machine).toBe(fits[0]!.machine);
-    expect(server.quote().needsFailing).toBe(false);
+    expect(server.quote().hasFailingMachine).toBe(false);
   });
 
   it('mark a quote that only a broken machine fits', () => {
     const server = serverWith({ P: { fault: 'crashes' } }, {});
-    expect(server.quote().needsFailing).toBe(false);
+    expect(server.quote().hasFailingMachine).toBe(false);
     server.run(200);
-    expect(server.quote()).toMatchObject({ needsFailing: true, forecast: { islands: 1 } });
+    expect(server.quote()).toMatchObject({ hasFailingMachine: true, forecast: { islands: 1 } });
   });
 
   it('take no machine from a job for one that has crashed on it', () => {

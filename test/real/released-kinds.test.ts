@@ -357,19 +357,31 @@ describe.each(KINDS)('$kind', (kind) => {
   });
 });
 
-/** The versions of a market, of its tenant and of its providers. */
-const MARKETS = VERSIONS.flatMap((release): (readonly [string, string, readonly string[]])[] => [
-  [release, CURRENT, [release, CURRENT]],
-  // A tenant up to 0.3.0 discards the work of any other version.
-  [CURRENT, release, ['0.2.0', '0.3.0'].includes(release) ? [release] : [release, CURRENT]],
-  // A run of one island hands over, and so has another data order.
-  [CURRENT, CURRENT, [release]],
-]);
+const MARKET_RUNS = {
+  text: (folder: string): object => textRun(folder),
+  LoRA(folder: string): object {
+    writeTinyBase('llama', path.join(folder, 'base'));
+    const data = writeLines(folder, 'pairs.jsonl', 400, (i) => ({ prompt: `${i} is`, completion: ' sun' }));
+    return { ...FINE_TUNE, inner: undefined, model: { base: 'base', lora: { rank: 4 } }, data };
+  },
+};
+
+/** The versions of a market, of its tenant and of its providers, and the tenant's run. */
+const MARKETS = VERSIONS.flatMap(
+  (release): (readonly [string, string, readonly string[], keyof typeof MARKET_RUNS])[] => [
+    [release, CURRENT, [release, CURRENT], 'text'],
+    [CURRENT, release, [release, CURRENT], 'text'],
+    [CURRENT, release, [CURRENT], 'LoRA'],
+    // A run of one island hands over, and so has another data order.
+    [CURRENT, CURRENT, [release], 'text'],
+  ],
+);
 
 describe('a plain market', () => {
-  it.each(MARKETS)('market %s, tenant %s, providers %j', async (ofMarket, ofTenant, versions) => {
+  it.each(MARKETS)('market %s, tenant %s, providers %j, %s', async (ofMarket, ofTenant, versions, kind) => {
     const { folder, start } = machines();
-    writeFileSync(path.join(folder, 'mixed.yaml'), JSON.stringify(textRun(folder, { islands: versions.length })));
+    const file = { ...MARKET_RUNS[kind](folder), islands: versions.length };
+    writeFileSync(path.join(folder, 'mixed.yaml'), JSON.stringify(file));
     const market = start(ofMarket, 'market', ['market', 'serve', '--port', '0', '--runs', 'market']);
     const atMarket = ['--market', await market.prints(/--market '([^']+)'/)];
     const status = async (version: string, name: string): Promise<ParticipantView> =>
@@ -384,7 +396,8 @@ describe('a plain market', () => {
     await start(ofTenant, 'tenant', ['train', 'mixed.yaml', ...renting]).succeeds();
 
     const { summary, records } = finishedRun(folder);
-    expectLossFell({ summary });
+    if (kind === 'text') expectLossFell({ summary });
+    else expect(summary.validationLoss.after).toBeLessThan(summary.validationLoss.before!);
     expect(contributorsOf(records).size).toBe(versions.length);
     const findings = Object.values(findingsIn(path.join(folder, 'runs/mixed')).islands);
     expect(findings.map(({ refuted, stood }) => [refuted, stood > 0])).toEqual(versions.map(() => [null, true]));

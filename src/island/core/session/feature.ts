@@ -16,6 +16,8 @@ export interface SessionHooks {
   /** The effects that only this feature performs. */
   readonly effects?: Handlers<IslandEffect, [], void | Promise<void>>;
   helloFields?(hello: IslandEffect & { readonly kind: 'hello' }): Promise<Partial<IslandMessage & { kind: 'hello' }>>;
+  /** @param capabilities those that both sides have named */
+  onAdmitted?(capabilities: readonly string[]): void;
   onWelcome?(welcome: Welcome): void;
   /** Called once, before the data and model are loaded. */
   onPrepare?(welcome: Welcome): void;

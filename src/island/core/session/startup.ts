@@ -43,8 +43,9 @@ export class SessionStartup {
   }
 
   /** Starts to check that this island can build and fit the model, if the host describes it. */
-  admitted({ preview }: CoordinatorMessage & { readonly kind: 'admitted' }): void {
+  admitted({ preview, capabilities }: CoordinatorMessage & { readonly kind: 'admitted' }): void {
     const { platform, state } = this.#context;
+    for (const feature of this.#features) feature.onAdmitted?.(capabilities);
     if (preview === undefined || state.prepared || this.#review !== undefined) return;
     const { job } = readJob(preview.job);
     if (platform.contract !== undefined) requireSameTerms(platform.contract, { job: job as unknown as Terms['job'] });

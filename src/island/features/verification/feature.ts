@@ -5,6 +5,7 @@ import type { IslandPlatform } from '../../core/platform.ts';
 
 import type { IslandFeature } from '../../core/session/feature.ts';
 import { CommitmentLog } from './commitment-log.ts';
+import { releasedHostHooks } from './released-hosts.ts';
 
 /** Verification of sampled steps, if the host asks for it in its first welcome. */
 export const stepChecksFeature: IslandFeature = {
@@ -38,6 +39,7 @@ export const verificationFeature: IslandFeature = {
     receipt: (turn, message) => turn.effect({ kind: 'receipt', message }),
   },
   session: (context) => ({
+    ...releasedHostHooks(context),
     // The verification commitment includes a sketch of the update, which would leak a masked update, so omit it.
     planUpload: async ({ masked }) =>
       masked === undefined ? { work: (await context.trainer.account?.()) ?? null } : undefined,

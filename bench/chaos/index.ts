@@ -8,14 +8,15 @@ import { seededRandom } from '../../src/util/random.ts';
 import { FigureCache } from '../common/figure-cache.ts';
 import { type Figure, publish } from '../common/figures.ts';
 import { crowd, type Database, databaseBehindProxy, injectDatabaseFaults } from './hostile.ts';
+import { lossGap, MAX_LOSS_GAP_PERCENT } from './loss-gap.ts';
 import { auditMerges, type MergeAudit } from './merge-audit.ts';
 import { Processes, type Setup } from './processes.ts';
 import { uptimeMs } from './uptime.ts';
 
 /**
- * `npm run chaos -- [--minutes N] [--seed S] [--json FILE] [--only PART] [--strategy NAME]`: kills, suspends and
- * disconnects real processes during training with the default settings, or those of a strategy. There are eleven runs;
- * N is the duration of an undisturbed one.
+ * `npm run chaos -- [--minutes N] [--seed S] [--json FILE] [--only PART] [--strategy NAME] [--inner-steps H]`: kills,
+ * suspends and disconnects real processes during training with the default settings, or with another strategy or round
+ * length. There are eleven runs; N is the duration of an undisturbed one.
  * An interrupted benchmark resumes after its last finished run. Exits with status 1 if a merge was lost or duplicated.
  */
 const { values } = parseArgs({
@@ -25,11 +26,15 @@ const { values } = parseArgs({
     json: { type: 'string' },
     only: { type: 'string', multiple: true, default: [] },
     strategy: { type: 'string' },
+    'inner-steps': { type: 'string' },
   },
 });
 const MINUTES = Number(values.minutes);
 const SEED = Number(values.seed);
-const STRATEGY = values.strategy;
+const OUTER: Setup['outer'] = {
+  ...(values.strategy !== undefined && { strategy: values.strategy }),
+  ...(values['inner-steps'] !== undefined && { innerSteps: Number(values['inner-steps']) }),
+};
 const ISLANDS = 4;
 const WITH_BYZANTINE = ISLANDS + 1;
 const BYZANTINE = `island-${WITH_BYZANTINE}`;
@@ -140,7 +145,7 @@ async function runScenario(
     name,
     islands: ISLANDS,
     totalSteps: ISLANDS * steps,
-    strategy: STRATEGY,
+    outer: OUTER,
     ...setup,
   });
   const startMs = performance.now();
@@ -187,7 +192,7 @@ const cache = new FigureCache(path.join(import.meta.dirname, '../../.heliotrope/
 
 /** Adds the figures of one run. Runs of under a minute serve as a test, so they are never cached. */
 async function part(name: string, measure: () => Promise<readonly Figure[]>): Promise<readonly Figure[]> {
-  const key = `${name}, ${MINUTES} min, seed ${SEED}, strategy ${STRATEGY ?? 'auto'}`;
+  const key = `${name}, ${MINUTES} min, seed ${SEED}, outer ${JSON.stringify(OUTER)}`;
   const own = await (MINUTES < 1 ? measure() : cache.of(key, measure));
   figures.push(...own);
   return own;
@@ -203,6 +208,7 @@ const steps = Math.max(60, Math.round((60_000 * MINUTES) / pace!.value));
 interface Baseline {
   readonly loss: number;
   readonly memoryMb: number;
+  readonly mergedTokens: number;
 }
 
 /** An undisturbed run. The defaults and the loss depend on the number of islands, so a baseline must have as many. */
@@ -210,28 +216,28 @@ async function baselineOf(
   name: string,
   setup: { readonly steps: number; readonly islands: number },
 ): Promise<Baseline> {
-  const [loss, memory] = await part(name, async () => {
+  const [loss, memory, tokens] = await part(name, async () => {
     const outcome = await runScenario(name, setup);
     const note = `${ISLANDS * setup.steps} steps in all, ${mergesText(outcome.audit)}, ${outcome.seconds.toFixed(0)} s`;
     return [
       figure(`${name}.loss`, outcome.summary.validationLoss.after!, 'nats/token', null, null, note),
       figure(`${name}.memory`, outcome.processes.peakBytes / 1e6, 'MB', null, null),
+      figure(`${name}.merged-tokens`, outcome.audit.mergedTokens, 'tokens', null, null),
       goodput(name, outcome),
     ];
   });
-  return { loss: loss!.value, memoryMb: memory!.value };
+  return { loss: loss!.value, memoryMb: memory!.value, mergedTokens: tokens!.value };
 }
 
 function report(id: string, { audit, summary, processes }: Outcome, baseline: Baseline): readonly Figure[] {
   // A merge that the summary counts but the log lacks also counts as lost.
   const lost = audit.wrongVersions + audit.doubledRounds + Math.abs(audit.merges - summary.merges);
-  const gap = summary.validationLoss.after! / baseline.loss - 1;
-  const { isShort, steps, plannedSteps } = summary.work!;
-  const loss = `loss ${summary.validationLoss.after!.toFixed(4)}, ${mergesText(audit)}`;
-  const short = `${loss}; not comparable: the run completed only ${steps} of ${plannedSteps} steps`;
+  const loss = summary.validationLoss.after!;
+  const { percent, isMet, caveat } = lossGap({ loss, mergedTokens: audit.mergedTokens }, baseline);
+  const note = [`loss ${loss.toFixed(4)}, ${mergesText(audit)}`, ...(caveat === undefined ? [] : [caveat])].join('; ');
   const results = [
     figure(`${id}.lost-or-doubled`, lost, 'merges', lost === 0, '0', `of ${audit.merges}`),
-    figure(`${id}.loss-gap`, 100 * gap, '%', isShort ? null : gap <= 0.01, '≤ 1 %', isShort ? short : loss),
+    figure(`${id}.loss-gap`, percent, '%', isMet, `≤ ${MAX_LOSS_GAP_PERCENT} %`, note),
   ];
   const times = processes.recoveriesMs.toSorted((a, b) => a - b);
   if (times.length === 0) return results;

@@ -23,8 +23,8 @@ export interface Setup {
   readonly islands: number;
   /** The steps of all islands together, so that the others make up for one that fails. */
   readonly totalSteps: number;
-  /** A value of `outer.strategy`, in place of the default. */
-  readonly strategy?: string | undefined;
+  /** Keys of the run file's `outer`, in place of their defaults. */
+  readonly outer?: { readonly strategy?: string; readonly innerSteps?: number };
   /** Number of Byzantine islands; the last islands take this role. */
   readonly liars?: number;
   /** A postgres:// URL to use instead of SQLite. */
@@ -58,7 +58,7 @@ export class Processes {
 
   constructor(setup: Setup) {
     this.#setup = setup;
-    const { name, islands, totalSteps, strategy } = setup;
+    const { name, islands, totalSteps, outer } = setup;
     // Training, merges, validation, checkpoints and timeouts have their defaults.
     const run = {
       name,
@@ -68,7 +68,7 @@ export class Processes {
       sequenceLength: 64,
       islands,
       stop: { totalSteps },
-      ...(strategy !== undefined && { outer: { strategy } }),
+      outer,
     };
     writeFileSync(path.join(this.folder, 'run.yaml'), JSON.stringify(run));
   }

@@ -14,6 +14,7 @@ import { DEFAULT_STEPS, type Job, jobSchema, type RunFile, runFileSchemaOf } fro
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { aliasesOf } from '../util/aliases.ts';
 import { HelioError } from '../util/errors.ts';
+import { writeFileAtomic } from '../util/files.ts';
 import { withHint } from '../util/located-error.ts';
 import { isFineTune, withFineTuneOptimizer } from './defaults/fine-tune-defaults.ts';
 import { withImageShorthand } from './defaults/image-shorthand.ts';
@@ -32,6 +33,7 @@ import { markTableDefaults } from './defaults/table-size-defaults.ts';
 import { readFolderConfig } from './model-chain.ts';
 import { readSource } from './source-file.ts';
 import { foreignKeyAdvice, foreignKeyNote } from './training-arguments.ts';
+import { refuseTruncated, withEndMarker } from './truncated-run-file.ts';
 
 /**
  * Expresses a federated query as a one-round run in which each site uploads its statistics as an update. It is then
@@ -102,6 +104,7 @@ function readJob(file: string, overrides: Overrides) {
     what: 'run file',
     where: 'Check the file name. `heliotrope train --help` shows an example file.',
   });
+  refuseTruncated(source, file);
   const folder = path.dirname(path.resolve(file));
   const expand = (document: unknown): unknown => withImageShorthand(document, folder);
   return { job: resolveRunFile(source, file, folder, { ...overrides, expand }), folder };
@@ -297,4 +300,9 @@ export function writeRunFile(job: Job): string {
   // The paths of a mixture follow from its sources.
   const file = isMixture(job) ? { ...settings, data: { ...(settings.data as object), paths: undefined } } : settings;
   return stringify(isEndless(job.stop.steps) ? { ...file, stop: { ...job.stop, steps: 'endless' } } : file);
+}
+
+/** Writes the `run.yaml` of a run folder, which {@link storedJobOf} reads. */
+export function storeJob(folder: string, job: Job): void {
+  writeFileAtomic(path.join(folder, 'run.yaml'), withEndMarker(writeRunFile(job)));
 }

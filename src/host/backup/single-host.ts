@@ -4,7 +4,7 @@ import { createReadStream, existsSync, mkdirSync, realpathSync, rmSync } from 'n
 import { rm, utimes } from 'node:fs/promises';
 import path from 'node:path';
 import { movePaths } from '../../config/job-paths.ts';
-import { readRunFile, writeRunFile } from '../../config/run-file.ts';
+import { readRunFile, storeJob, writeRunFile } from '../../config/run-file.ts';
 import type { Database } from '../../coordinator/store/database.ts';
 import { openSqlite } from '../../coordinator/store/sqlite.ts';
 import { findingsIn, writeFindings } from '../../run/verification/findings-file.ts';
@@ -14,7 +14,7 @@ import { refuseIfHosted } from '../../run-folder/run-lock.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { requireDiskSpace } from '../../util/disk-space.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { makeFolder, syncFolder, writeFileAtomic } from '../../util/files.ts';
+import { makeFolder, syncFolder } from '../../util/files.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { markRestored } from '../community/after-restore.ts';
@@ -212,7 +212,7 @@ function relocate(folder: string, from: string, to: string): void {
     return target === path.resolve(to, run, named) ? named : target;
   });
   if (writeRunFile(moved) === writeRunFile(job)) return;
-  writeFileAtomic(file, writeRunFile(moved));
+  storeJob(folder, moved);
   // The base is the same under its new path, so verification continues.
   if (moved.model.base !== job.model.base) writeFindings(folder, { ...findingsIn(folder), basis: '' });
 }

@@ -1,7 +1,6 @@
 /** A job's run on its host: how it is submitted and resumed, and what the job's row shows of it. */
 
-import path from 'node:path';
-import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
+import { storedJobOf, storeJob } from '../../config/run-file.ts';
 import type { Submission } from '../../config/submitted-run.ts';
 import { emissionsOf } from '../../energy/accounting/emissions.ts';
 import { qualityOfTotal } from '../../energy/figure.ts';
@@ -9,7 +8,6 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { findingsIn, writeFindings } from '../../run/verification/findings-file.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
 import type { HelioError } from '../../util/errors.ts';
-import { writeFileAtomic } from '../../util/files.ts';
 import { type JobRecord, type Progress, sharingOf } from './job-record.ts';
 import type { Services } from './services.ts';
 
@@ -64,7 +62,7 @@ function lengthen(folder: string, steps: number): void {
   const job = storedJobOf(folder);
   // No island that joined with the earlier length is still rented, so verification can continue with the new one.
   writeFindings(folder, { ...findingsIn(folder), basis: '' });
-  writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile({ ...job, stop: stopAfter(job, steps) }));
+  storeJob(folder, { ...job, stop: stopAfter(job, steps) });
 }
 
 export function jobProgressOf(source: RunSource, before: Progress): Progress {

@@ -1,11 +1,10 @@
 import path from 'node:path';
-import { readRunFile, writeRunFile } from '../../config/run-file.ts';
+import { readRunFile, storeJob } from '../../config/run-file.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { totalStepsOf } from '../../protocol/run-file/job.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { lockFolder } from '../../run-folder/run-lock.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writeFileAtomic } from '../../util/files.ts';
 
 /**
  * Raises `stop.steps` in the run file of a run that is not hosted, so that it trains longer once it is resumed.
@@ -24,7 +23,7 @@ export function addSteps(folder: string, steps: number): void {
         `Edit \`stop\` in the run's run.yaml, then run \`heliotrope serve --resume ${path.basename(folder)}\`.`,
       );
     const total = job.stop.totalSteps !== undefined && { totalSteps: totalStepsOf(job) + steps * job.islands };
-    writeFileAtomic(file, writeRunFile({ ...job, stop: { ...job.stop, ...total, steps: job.stop.steps + steps } }));
+    storeJob(folder, { ...job, stop: { ...job.stop, ...total, steps: job.stop.steps + steps } });
   } finally {
     unlock();
   }

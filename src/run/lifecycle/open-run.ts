@@ -4,7 +4,7 @@ import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
 import { withSettingLine } from '../../config/checks/setting-lines.ts';
 import { movePaths, storedTokenizer } from '../../config/job-paths.ts';
-import { readRunFile, writeRunFile } from '../../config/run-file.ts';
+import { readRunFile, storeJob } from '../../config/run-file.ts';
 import type { Preparation } from '../../data-loading/preparation.ts';
 import { fetchHubModel, placeOfModel } from '../../hub/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -18,7 +18,6 @@ import { refuseLostRunId } from '../../run-folder/run-identity.ts';
 import { lockRun } from '../../run-folder/run-lock.ts';
 import { separateSecretsOnResume } from '../../run-folder/run-secrets.ts';
 import { HelioError } from '../../util/errors.ts';
-import { writeFileAtomic } from '../../util/files.ts';
 import { spillBytes } from '../../util/float-files.ts';
 import { portablePath } from '../../util/platform/files.ts';
 import { requireSpaceForModel, savePreparation } from '../checkpoints/save-model.ts';
@@ -105,7 +104,7 @@ export async function openRun(origin: RunOrigin, islands?: number, isOpen = fals
   const moved = (file: string): string => portablePath(path.relative(folder, placeOf(file)));
   try {
     const kept = movePaths(prepared?.job ?? chosen, moved);
-    writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile({ ...kept, tokenizer: storedTokenizer(kept) }));
+    storeJob(folder, { ...kept, tokenizer: storedTokenizer(kept) });
     if (prepared !== undefined) savePreparation(folder, prepared);
   } catch (error) {
     made.unlock();
@@ -152,8 +151,7 @@ async function reopen(folder: string, awaitedIslands: number | undefined): Promi
   try {
     refuseLostRunId(folder);
     // Other readers of a run folder do not open the data, so epochs that the user has added are stored as steps.
-    if (job.stop.epochs !== undefined && 'prepared' in opened)
-      writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile(opened.prepared.job));
+    if (job.stop.epochs !== undefined && 'prepared' in opened) storeJob(folder, opened.prepared.job);
     const secretsNotice = separateSecretsOnResume(folder);
     return 'prepared' in opened ? { ...opened, awaitedIslands, secretsNotice } : opened;
   } catch (error) {

@@ -1,8 +1,6 @@
-import path from 'node:path';
-import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
+import { storedJobOf, storeJob } from '../../config/run-file.ts';
 import { phasesOf, type TextData } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { writeFileAtomic } from '../../util/files.ts';
 
 /**
  * Replaces each `startFraction` that the user has added to a run's run.yaml with its `startTokens`, so that extending
@@ -16,5 +14,5 @@ export function storePhaseStarts(folder: string, prepared: Job): void {
   const stored = storedJobOf(folder);
   if (phasesOf(stored).every(({ startFraction }) => startFraction === undefined)) return;
   const data = { ...(stored.data as TextData), phases };
-  writeFileAtomic(path.join(folder, 'run.yaml'), writeRunFile({ ...stored, data }));
+  storeJob(folder, { ...stored, data });
 }

@@ -115,8 +115,8 @@ export function readLink(text: string): InvitationLink {
     beyond !== null &&
     (invitation === null || INVITATION_PATTERN.test(invitation));
   if (!isLink || !isComplete) {
-    // Redact the part of the URL after `#`: it grants access and must not reach logs.
-    const shown = text.replace(/#.*/s, '#…').slice(0, 200);
+    // Redact the part of the URL after `#`: it grants access and must not reach logs. Mail programs may encode the `#`.
+    const shown = text.replace(/(?:#|%23|[?&]?invitation(?:=|%3D)).*/is, '#…').slice(0, 200);
     throw new HelioError(
       'HELIO-1006',
       isLink

@@ -128,5 +128,9 @@ describe('an invitation', async () => {
     }
     // Error messages redact the secret fragment.
     expect(() => readLink(written.slice(0, -1).replace('/join', '/jion'))).toThrow(/^[^#]*#… is not an invitation/);
+    for (const mangled of ['%23', '%2523', '/'])
+      expect(() => readLink(written.replace('#', mangled).replace('/join', '/jion'))).toThrow(
+        expect.objectContaining({ what: expect.not.stringContaining(written.split('invitation=')[1]!.slice(0, 8)) }),
+      );
   });
 });

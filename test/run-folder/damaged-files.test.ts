@@ -276,7 +276,11 @@ describe('a damaged file', () => {
   it('is kept when a history starts again', () => {
     const folder = folderWith('runs.json', '[{"run": "earlier"');
     const counts = { totalSteps: 1, startedMs: 0, lastMs: 0, updates: 0, steps: 0 };
-    saveRunRecord(folder, { run: 'new', host: 'a:1', purpose: '', ending: null, ...counts });
+    const notices: string[] = [];
+    saveRunRecord(folder, { run: 'new', host: 'a:1', purpose: '', ending: null, ...counts }, (each) =>
+      notices.push(each),
+    );
+    expect(notices).toEqual([expect.stringMatching(/runs\.json is damaged.*is now .*runs\.json\.damaged\.$/)]);
     expect(readRunHistory(folder).map(({ run }) => run)).toEqual(['new']);
     expect(readFileSync(path.join(folder, 'runs.json.damaged'), 'utf8')).toBe('[{"run": "earlier"');
   });

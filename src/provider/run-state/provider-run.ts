@@ -127,6 +127,6 @@ export class ProviderRun {
   #save(record: RunRecord): void {
     this.#savedMs = Date.now();
     this.#record = { ...record, lastMs: this.#savedMs };
-    orUndefined(() => saveRunRecord(siteFolder(this.#options.environment), this.#record!));
+    orUndefined(() => saveRunRecord(siteFolder(this.#options.environment), this.#record!, this.#options.say));
   }
 }

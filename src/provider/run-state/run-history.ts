@@ -35,8 +35,9 @@ export const readRunHistory = (folder: string): readonly RunRecord[] =>
   readRebuildable(fileOf(folder), historySchema) ?? [];
 
 /** Adds a run, or replaces its record. @throws HelioError HELIO-3002 to 3004 */
-export function saveRunRecord(folder: string, record: RunRecord): void {
-  const others = (readOrSetAside(fileOf(folder), historySchema) ?? []).filter(({ run }) => run !== record.run);
+export function saveRunRecord(folder: string, record: RunRecord, say?: (notice: string) => void): void {
+  const known = readOrSetAside(fileOf(folder), historySchema, say, 'The list of runs starts again.') ?? [];
+  const others = known.filter(({ run }) => run !== record.run);
   writeFileAtomic(fileOf(folder), `${JSON.stringify([record, ...others].slice(0, MAX_RUNS))}\n`);
 }
 

@@ -362,7 +362,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
         'without its database',
         (made) =>
           writeFileSync(path.join(made, 'run.sqlite'), 'not a database, certainly not one of SQLite'.repeat(20)),
-        /HELIO-3001.*run\.sqlite is damaged, or is not a run's database/,
+        /HELIO-3001.*run\.sqlite is damaged, or is not a Heliotrope database/,
       ],
       [
         'with a database that has been replaced',

@@ -131,8 +131,8 @@ const deleted = (file: string): HelioError =>
 const damaged = (file: string, detail: string, options?: ErrorOptions): HelioError =>
   new HelioError(
     'HELIO-3001',
-    `${file} is damaged, or is not a run's database (${detail}).`,
-    'Restore it from a copy (`heliotrope runs import`), or start the run afresh. Nothing was changed.',
+    `${file} is damaged, or is not a Heliotrope database (${detail}).`,
+    'Restore it from a backup. `heliotrope runs import` restores a run, and `heliotrope community restore` a server. Nothing was changed.',
     options,
   );
 

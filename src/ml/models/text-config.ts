@@ -67,6 +67,8 @@ export function textConfigOf(config: ConfigReader): JsonObject {
 
 /** Runs before the weights are downloaded. */
 function readableType(name: unknown, file: string, namesCode: boolean): ModelType {
+  if (name === undefined)
+    throw unusableModel(file, 'model_type is missing', 'Restore the file from a backup, or download the model again.');
   const type = MODEL_TYPES.get(String(name));
   if (type !== undefined && type.unreadable === undefined) return type;
   const reason =
@@ -75,6 +77,5 @@ function readableType(name: unknown, file: string, namesCode: boolean): ModelTyp
       : namesCode
         ? 'which needs the custom code that auto_map names, and such code is never run'
         : `which is not a causal language model of transformers ${TRANSFORMERS_VERSION}`;
-  const detail = name === undefined ? 'model_type is missing' : `model_type is ${JSON.stringify(name)}, ${reason}`;
-  throw unusableModel(file, detail, OWN_LOOP);
+  throw unusableModel(file, `model_type is ${JSON.stringify(name)}, ${reason}`, OWN_LOOP);
 }

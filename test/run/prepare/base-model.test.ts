@@ -83,6 +83,7 @@ describe('the config of a base', () => {
     [{ architectures: ['LlamaForSequenceClassification'] }, /classifier.*pytorch\.md/s],
     [{ model_type: 'pegasus' }, /"pegasus".*encoder-decoder/],
     [{ model_type: 'constructor' }, /"constructor", which is not a causal language model of transformers 5/],
+    [{ model_type: undefined }, /model_type is missing.*Restore the file/s],
     [{ model_type: 'chatglm', auto_map: {} }, /"chatglm", which needs the custom code/],
     [{ model_type: 'sarvam_moe' }, /"sarvam_moe".*conversion/],
     [{ quantization_config: { quant_method: 'bitsandbytes', load_in_8bit: true } }, /8-bit bitsandbytes/],

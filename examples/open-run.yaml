@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schema/run.schema.json
-# A small pretraining run with a public page: heliotrope serve examples/open-run.yaml
+# A small pretraining run with a public page: heliotrope serve examples/open-run.yaml --linger 1h
 # Open the invitation link in a browser, or pass it to `heliotrope join`. Add `--host 0.0.0.0` to admit other
 # machines, which share the remaining steps. fineweb-edu.yaml is a run of realistic size.
 name: open-run

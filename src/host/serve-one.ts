@@ -124,6 +124,12 @@ async function hostUntilOver(options: HostRunOptions): Promise<Summary | undefin
     if (summary === undefined) return undefined;
     options.onSummary?.(summary);
     await serveResult(host, run.run, handle?.resultFetchers() ?? [], options);
+    const { publish } = 'awaits' in opened ? opened.awaits : opened.prepared.job;
+    if (publish?.page !== undefined && summary.status === 'finished' && (options.lingerS ?? 0) === 0)
+      options.emit({
+        kind: 'notice',
+        sentence: `the public page closes now; to keep it open: heliotrope serve --resume ${run.run} --linger 24h`,
+      });
     await host.sendFinal(run.run);
     return summary;
   } finally {

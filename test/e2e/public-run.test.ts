@@ -222,3 +222,13 @@ it.skipIf(findChromium() === undefined || PYTHON === undefined)(
   },
   600_000,
 );
+
+it('says how to keep the public page of a finished run open', async () => {
+  const folder = scratch();
+  const file = tinyRun(folder, 'brief', { islands: 1, stop: { steps: 10 }, publish: { page: { goal: 'A test.' } } });
+  const { status, stdout, stderr } = await run(['train', file], folder);
+  expect(status).toBe(0);
+  expect(stdout + stderr).toContain(
+    'the public page closes now; to keep it open: heliotrope serve --resume brief --linger 24h',
+  );
+});

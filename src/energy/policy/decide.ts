@@ -1,4 +1,5 @@
 import { type ExplainedStatus, explainedStatus, type Reason } from '../../protocol/status.ts';
+import { duration } from '../../util/format.ts';
 import { valueAt } from '../series.ts';
 import { clockTime } from './local-time.ts';
 import type { Policy } from './policy-schema.ts';
@@ -226,7 +227,7 @@ function surplusStop(situation: Situation, memory: PolicyMemory, surplus: number
       : '';
   return {
     reason: 'no-sun',
-    what: `${has}${battery}; needs ${watts(neededW)} for ${countdown(1000 * policy.startDelayS)}${expected(untilMs, timeZone)}.`,
+    what: `${has}${battery}; needs ${watts(neededW)} for ${duration(policy.startDelayS)}${expected(untilMs, timeZone)}.`,
     untilMs,
   };
 }

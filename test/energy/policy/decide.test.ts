@@ -84,7 +84,7 @@ describe('mode sun', () => {
     expect(home.decide(surplus(110)(0)).standing).toEqual({
       state: 'away',
       reason: 'no-sun',
-      next: { what: '110 W surplus; needs 150 W for 1:00, expected at 13:45.', atS: (NOON + 105 * MINUTE) / 1000 },
+      next: { what: '110 W surplus; needs 150 W for 60 s, expected at 13:45.', atS: (NOON + 105 * MINUTE) / 1000 },
       fix: null,
     });
   });

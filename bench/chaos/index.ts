@@ -31,7 +31,7 @@ const { values } = parseArgs({
 });
 const MINUTES = Number(values.minutes);
 const SEED = Number(values.seed);
-const OUTER: Setup['outer'] = {
+const OUTER = {
   ...(values.strategy !== undefined && { strategy: values.strategy }),
   ...(values['inner-steps'] !== undefined && { innerSteps: Number(values['inner-steps']) }),
 };

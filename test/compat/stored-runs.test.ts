@@ -1,8 +1,9 @@
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { readLink } from '../../src/protocol/invitation.ts';
 import type { Summary } from '../../src/report/summary.ts';
+import { CliProcess } from './cli-process.ts';
 import { expectSuccess, returningLink, unpack } from './release-data.ts';
-import { RELEASES } from './releases.ts';
+import { checkOut, RELEASES } from './releases.ts';
 
 /** Opens what scripts/generate/write-release-runs.ts wrote. Expected values are those that the release reported. */
 
@@ -32,6 +33,19 @@ const join = (link: string, name: string): string[] => [
 describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('run data written by $version', ({ commit }) => {
   const open = () => unpack<Expected>(commit, 'runs.tar.gz');
 
+  /** Results depend on the CPU's vector instructions, so an exact comparison needs the release's on this machine. */
+  async function resumedByRelease(run: string): Promise<Summary> {
+    const { folder, text } = open();
+    const start = (args: readonly string[]): CliProcess => {
+      const started = new CliProcess(checkOut(commit), folder, args);
+      onTestFinished(() => started.stop());
+      return started;
+    };
+    const host = start(['serve', '--resume', run, '--port', '0', '--no-lan', '--jsonl']);
+    await Promise.all([start(join(await host.link(), 'shed')).succeeds(), host.succeeds()]);
+    return JSON.parse(text(`runs/${run}/summary.json`));
+  }
+
   it('has its default run of epochs resumed by both islands, to the length that it began with', async () => {
     const { warm, serve, text, expected } = open();
     const { link, summary, resumed } = expected.epochs;
@@ -59,7 +73,7 @@ describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('run data wri
     expect(island.stderr()).toContain("continuing with the run's optimizer state");
     const after: Summary = JSON.parse(text('runs/hand-over/summary.json'));
     expect(after).toMatchObject({ status: 'finished', steps: resumed.steps, tokens: resumed.tokens });
-    expect(after.best!.lastLoss).toBeCloseTo(resumed.best!.lastLoss!, 5);
+    expect(after.best!.lastLoss).toBeCloseTo((await resumedByRelease('hand-over')).best!.lastLoss!, 5);
   });
 
   it('has its privacy ledger read, and counted against the cap in a new run', async () => {

@@ -19,6 +19,6 @@ export function refuseTruncated(source: string, file: string): void {
   throw damagedFile(
     file,
     'its end is missing',
-    `Restore it from a backup. If you removed its last settings on purpose, add the line \`${LAST_LINE}\``,
+    `Restore it from a backup. If you removed its last settings on purpose, add \`${LAST_LINE}\` as its last line.`,
   );
 }

@@ -8,6 +8,7 @@ import { type TextPreparation, tokenizerOf } from '../data-loading/preparation.t
 import { filesBeside } from '../ml/models/tokenizer-files.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
+import { ModelSettingError } from '../util/setting-error.ts';
 import { readTemplateSource } from './template-source.ts';
 
 export interface RunTokenizer {
@@ -44,8 +45,8 @@ export function namedTokenizer(job: Job, folder: string): TextPreparation | unde
  */
 export async function baseTokenizer(job: Job, folder: string, own: TextPreparation): Promise<RunTokenizer> {
   if (!('path' in job.tokenizer) && job.tokenizer.vocabularySize !== undefined)
-    throw new HelioError(
-      'HELIO-1002',
+    throw new ModelSettingError(
+      ['tokenizer.vocabularySize'],
       `tokenizer.vocabularySize is set, but the base model ${job.model.base} has its own tokenizer, which its weights depend on.`,
       'Remove tokenizer.vocabularySize.',
     );
@@ -98,8 +99,8 @@ function requireSameIds({ model }: Job, base: Tokenizer, other: Tokenizer): void
     if (own === undefined || own === given) continue;
     const isRenamed = given !== undefined && base.idOf(given) === undefined && other.idOf(own) === undefined;
     if (isRenamed && PLACEHOLDER.test(own)) continue;
-    throw new HelioError(
-      'HELIO-1002',
+    throw new ModelSettingError(
+      ['tokenizer.path'],
       `The tokenizer in tokenizer.path does not fit the base model ${model.base}: id ${id} is ${JSON.stringify(given) ?? 'missing'} there, but ${JSON.stringify(own)} in the base.`,
       "Give the base's tokenizer with new tokens at its end. To take only the chat template, set tokenizer.chatTemplate instead of tokenizer.path.",
     );

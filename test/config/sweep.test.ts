@@ -3,10 +3,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { bundleRun } from '../../src/client/run-bundle.ts';
-import { SettingError } from '../../src/config/checks/rule.ts';
 import { atSettingLine } from '../../src/config/checks/setting-lines.ts';
 import { parseRunFile, resolveRunFile } from '../../src/config/run-file.ts';
 import { readSweep } from '../../src/config/sweep.ts';
+import { SettingError } from '../../src/util/setting-error.ts';
 
 const BASE = 'model: org/base\ndata: chats.jsonl\ninner: { rate: 0.5, warmupSteps: 7 }\n';
 const read = (parameters: string, more = '') =>

@@ -30,6 +30,9 @@ const text = (name: string, content: string): string => {
 
 describe('bad input fails with one clear message and leaves no partial output', () => {
   const words = 'A sentence about a house, a garden and a walk to the sea. '.repeat(40);
+  /** The model's settings begin on line 4. */
+  const withModel = (name: string, ...settings: string[]): string =>
+    text(`${name}.yaml`, `data: ${NOVEL}\ntokenizer: { vocabularySize: 260 }\nmodel:\n  ${settings.join('\n  ')}\n`);
   type Case = [name: string, file: () => string, status: number, message: RegExp];
   const refusedBy =
     (command: (file: string) => Promise<Outcome>) =>
@@ -113,9 +116,15 @@ describe('bad input fails with one clear message and leaves no partial output', 
     ],
     [
       'sizes that do not divide',
-      () => tinyRun(folder, 'sizes', { model: { width: 100, heads: 3 } }),
+      () => withModel('sizes', 'width: 100', 'heads: 3'),
       2,
-      /HELIO-1002.*model\.hiddenSize 100 divided by model\.heads 3 must be an even integer/,
+      /HELIO-1002.*sizes\.yaml:5:3: model\.hiddenSize 100 divided by model\.heads 3 must be an even integer/,
+    ],
+    [
+      'a width, under its old name, that the default heads do not divide',
+      () => withModel('width', 'architecture: gpt2', 'layers: 1', 'width: 101'),
+      2,
+      /HELIO-1002.*width\.yaml:6:3: model\.hiddenSize 101 is not divisible/,
     ],
     [
       'a quorum larger than the number of islands',

@@ -12,7 +12,7 @@ import {
 import { isHubDataset } from '../../data-loading/hub-dataset-files.ts';
 import { STRATEGIES } from '../../outer/strategies.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { SettingError } from './rule.ts';
+import { SettingError } from '../../util/setting-error.ts';
 
 function circumstancesOf({
   data,

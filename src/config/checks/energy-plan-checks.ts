@@ -1,5 +1,5 @@
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { SettingError } from './rule.ts';
+import { SettingError } from '../../util/setting-error.ts';
 
 /** @throws HelioError HELIO-1001 for an energy plan without a token target */
 export function checkEnergyPlan({ energy: { plan }, stop }: Pick<Job, 'energy' | 'stop'>): void {

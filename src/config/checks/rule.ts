@@ -1,4 +1,4 @@
-import { HelioError } from '../../util/errors.ts';
+import { SettingError } from '../../util/setting-error.ts';
 
 /** A rule against conflicting settings: whether it is violated, the problem and the remedy. */
 export interface Rule {
@@ -7,17 +7,6 @@ export interface Rule {
   readonly keys?: readonly string[];
   readonly what: string;
   readonly remedy: string;
-}
-
-/** Settings of a run file that conflict. `setting-lines.ts` adds their line. */
-export class SettingError extends HelioError {
-  readonly keys: readonly string[];
-
-  /** @param keys as in {@link Rule} */
-  constructor(keys: readonly string[], what: string, remedy: string) {
-    super('HELIO-1001', what, remedy);
-    this.keys = keys;
-  }
 }
 
 /** @throws SettingError for the first rule that is violated */

@@ -3,8 +3,8 @@ import { positionOfKey } from '../../formats/yaml-document.ts';
 import { aliasesOf } from '../../util/aliases.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { LocatedError } from '../../util/located-error.ts';
+import { SettingError } from '../../util/setting-error.ts';
 import { GENERATED_HEADER, readSource } from '../source-file.ts';
-import { SettingError } from './rule.ts';
 
 /**
  * @param parent the path of the run's settings, if `source` is not a run file

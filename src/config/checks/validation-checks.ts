@@ -1,6 +1,6 @@
 import { hasValidationData, validationSources } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { SettingError } from './rule.ts';
+import { SettingError } from '../../util/setting-error.ts';
 
 /** @throws HelioError HELIO-1001 if the job needs validation data and has none, or names them twice */
 export function checkValidation(job: Job): void {

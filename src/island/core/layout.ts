@@ -26,6 +26,7 @@ import type { OuterSettings } from '../../outer/settings.ts';
 import { DEFAULT_SIZE } from '../../protocol/run-file/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
+import { ModelSettingError } from '../../util/setting-error.ts';
 
 /** Translates a job into a model configuration and trainer options (`ml/`), and its parameters into fragments. */
 
@@ -51,8 +52,8 @@ function languageModelOf({ model, context }: Job, vocabularySize: number): Langu
     );
   }
   if (context > positionsOf(bare)) {
-    throw new HelioError(
-      'HELIO-1002',
+    throw new ModelSettingError(
+      ['sequenceLength'],
       `sequenceLength is ${context}, but the base model supports only ${positionsOf(bare)} positions.`,
       `Set sequenceLength to ${positionsOf(bare)} or less.`,
     );

@@ -1,4 +1,4 @@
-import { HelioError } from '../../util/errors.ts';
+import { ModelSettingError } from '../../util/setting-error.ts';
 import { globalAveragePool, groupNorm, maxPool2 } from '../engine/ir/functions.ts';
 import type { Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
@@ -30,16 +30,16 @@ const groupsOf = (channels: number): number => Math.max(1, Math.floor(channels /
 export function checkCnn({ height, width, stages }: CnnConfig): void {
   const factor = 2 ** stages.length;
   if (height % factor !== 0 || width % factor !== 0) {
-    throw new HelioError(
-      'HELIO-1002',
+    throw new ModelSettingError(
+      ['model.stages'],
       `Images of ${height} × ${width} cannot be halved ${stages.length} times.`,
       `Use fewer stages in model.stages, or images whose sides are multiples of ${factor}.`,
     );
   }
   const odd = stages.find((channels) => channels % groupsOf(channels) !== 0);
   if (odd !== undefined) {
-    throw new HelioError(
-      'HELIO-1002',
+    throw new ModelSettingError(
+      ['model.stages'],
       `A stage of ${odd} channels does not divide into groups of ${CHANNELS_PER_GROUP}.`,
       `Choose multiples of ${CHANNELS_PER_GROUP} in model.stages.`,
     );

@@ -1,4 +1,5 @@
 import { HelioError } from '../../util/errors.ts';
+import { ModelSettingError } from '../../util/setting-error.ts';
 import { rmsNorm, rotary, swiglu } from '../engine/ir/functions.ts';
 import type { Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
@@ -38,22 +39,22 @@ function checkDecoder(config: DecoderConfig): void {
   const headWidth = headWidthOf(config);
   if (!Number.isInteger(headWidth) || headWidth % 2 !== 0) {
     const near = [1, 2, 4, 8, 16].filter((h) => width % (2 * h) === 0).join(', ');
-    throw new HelioError(
-      'HELIO-1002',
+    throw new ModelSettingError(
+      ['model.heads', 'model.hiddenSize'],
       `model.hiddenSize ${width} divided by model.heads ${heads} must be an even integer for rotary position embeddings.`,
       near === '' ? 'Choose an even model.hiddenSize.' : `Choose heads such as ${near}.`,
     );
   }
   if (heads % keyValueHeads !== 0) {
-    throw new HelioError(
-      'HELIO-1002',
+    throw new ModelSettingError(
+      ['model.keyValueHeads', 'model.heads'],
       `model.heads ${heads} is not a multiple of model.keyValueHeads ${keyValueHeads}.`,
       'Choose keyValueHeads that divide heads.',
     );
   }
   if (slidingWindow !== undefined && contextLength > slidingWindow) {
-    throw new HelioError(
-      'HELIO-1002',
+    throw new ModelSettingError(
+      ['sequenceLength'],
       `sequenceLength ${contextLength} is longer than the model's attention window of ${slidingWindow} tokens, and sliding-window attention is not supported.`,
       `Set sequenceLength to ${slidingWindow} or less.`,
     );

@@ -1,4 +1,4 @@
-import { HelioError } from '../../util/errors.ts';
+import { ModelSettingError } from '../../util/setting-error.ts';
 import { exactGelu, gelu, layerNorm } from '../engine/ir/functions.ts';
 import type { Value } from '../engine/ir/ir.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
@@ -30,8 +30,8 @@ const hiddenWidthOf = ({ hiddenWidth, width }: Gpt2Config): number => hiddenWidt
 export function checkGpt2(config: Gpt2Config): void {
   if (config.width % config.heads !== 0) {
     const near = [1, 2, 4, 8, 16].filter((h) => config.width % h === 0).join(', ');
-    throw new HelioError(
-      'HELIO-1002',
+    throw new ModelSettingError(
+      ['model.heads', 'model.hiddenSize'],
       `model.hiddenSize ${config.width} is not divisible by model.heads ${config.heads}.`,
       `Choose heads that divide the width (${near}).`,
     );

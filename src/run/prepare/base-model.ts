@@ -17,7 +17,7 @@ import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import type { LazyArrays } from '../../ml/tensor/tensor-source.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { readPreparationFile } from '../../run-folder/preparation-file.ts';
-import { HelioError } from '../../util/errors.ts';
+import { ModelSettingError } from '../../util/setting-error.ts';
 import { resolveLora } from './lora-settings.ts';
 
 /** The model that `model.base` names, and the job with what islands need to build it. */
@@ -108,8 +108,8 @@ export function storedReaderVersion(folder: string): Reading {
 /** @throws HelioError HELIO-1002 if the job contradicts the base */
 function matchingModel(job: Job, base: ModelConfig): LanguageConfig {
   if (!isLanguage(base)) {
-    throw new HelioError(
-      'HELIO-1002',
+    throw new ModelSettingError(
+      ['model.base', 'model'],
       `model.base ${job.model.base} is a ${base.architecture}.`,
       'Use a language model as the base.',
     );
@@ -132,9 +132,9 @@ function matchingModel(job: Job, base: ModelConfig): LanguageConfig {
   return base;
 }
 
-const contradictsBase = ({ model }: Job, key: string, own: unknown): HelioError =>
-  new HelioError(
-    'HELIO-1002',
+const contradictsBase = ({ model }: Job, key: string, own: unknown): ModelSettingError =>
+  new ModelSettingError(
+    [`model.${key}`],
     `model.${key} is ${String(model[key as keyof typeof model])}, but the base model ${model.base} has ${String(own)}.`,
     `Remove model.${key}.`,
   );

@@ -2,8 +2,8 @@
 import { expertSpecs, expertStacksOf } from '../../ml/models/expert-lora.ts';
 import { countParameters, type ParameterSpec } from '../../ml/tensor/parameters.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
+import { ModelSettingError } from '../../util/setting-error.ts';
 
 type LoraSettings = NonNullable<Job['model']['lora']>;
 
@@ -52,15 +52,15 @@ export function resolveExperts(
     (name) => Array.isArray(given) && given.includes(name) && !used.includes(name),
   );
   if (idle.length > 0)
-    throw new HelioError(
-      'HELIO-1002',
+    throw new ModelSettingError(
+      ['model.lora.targets'],
       `model.lora.targets ${idle.join(', ')} would adapt nothing: ${isWhole ? 'modulesToSave trains the experts in full' : expertRank === 0 ? 'expertRank is 0' : 'the experts of this model fuse their gate and up projections'}.`,
       isWhole || expertRank === 0 ? 'Remove one of the two settings.' : 'List both gate_proj and up_proj, or neither.',
     );
   if (targets.length === 0) {
     if (expertRank !== undefined && expertRank > 0)
-      throw new HelioError(
-        'HELIO-1002',
+      throw new ModelSettingError(
+        ['model.lora.expertRank'],
         `model.lora.expertRank is set, but ${projections.length === 0 ? 'the base model has no routed experts' : 'the run adapts no experts'}.`,
         `Remove it${projections.length === 0 || isWhole ? '' : ', or add gate_proj, up_proj and down_proj to model.lora.targets'}.`,
       );

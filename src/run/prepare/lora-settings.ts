@@ -3,7 +3,7 @@ import { type LanguageConfig, loraTargetsOf, needsPyTorch, parametersOf } from '
 import { HEAD, TOKEN_EMBEDDING } from '../../ml/models/transformers.ts';
 import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../util/errors.ts';
+import { ModelSettingError } from '../../util/setting-error.ts';
 import { expertTargetsOf, resolveExperts } from './expert-settings.ts';
 
 type LoraSettings = NonNullable<Job['model']['lora']>;
@@ -31,15 +31,15 @@ export function resolveLora(
   const moved = named.filter((name) => tables.includes(name));
   const targets = named.filter((name) => !tables.includes(name));
   if (targets.length === 0)
-    throw new HelioError(
-      'HELIO-1002',
+    throw new ModelSettingError(
+      ['model.lora.targets'],
       'model.lora.targets leaves no linear layer to adapt.',
       `Add some of ${linear.join(', ')}.`,
     );
   const twice = targets.filter((name) => modulesToSave.includes(name));
   if (twice.length > 0)
-    throw new HelioError(
-      'HELIO-1002',
+    throw new ModelSettingError(
+      ['model.lora.modulesToSave'],
       `model.lora lists ${twice.join(', ')} in both targets and modulesToSave.`,
       'Remove each name from one list.',
     );
@@ -74,8 +74,8 @@ export function resolveLora(
 function requireKnown(key: string, names: readonly string[], known: readonly string[]): void {
   const unknown = names.filter((name) => !known.includes(name));
   if (unknown.length === 0) return;
-  throw new HelioError(
-    'HELIO-1002',
+  throw new ModelSettingError(
+    [`model.lora.${key}`],
     `model.lora.${key} ${unknown.join(', ')} matches no layer of the base model that can be trained this way.`,
     `Omit the key, or choose from ${[...new Set(known)].join(', ')}.`,
   );

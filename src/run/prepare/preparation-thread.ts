@@ -1,6 +1,6 @@
-import { SettingError } from '../../config/checks/rule.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { answerCalls } from '../../util/remote-calls.ts';
+import { SettingError } from '../../util/setting-error.ts';
 import { callerPort } from '../../util/threads.ts';
 import { type BuiltinRun, prepareRun } from './prepare-run.ts';
 
@@ -8,7 +8,7 @@ import { type BuiltinRun, prepareRun } from './prepare-run.ts';
 export type Prepared = Omit<BuiltinRun, 'tokenizer' | 'base'>;
 
 /** A thrown error would lose its keys between threads. */
-export type Conflict = Pick<SettingError, 'keys' | 'what' | 'remedy'>;
+export type Conflict = Pick<SettingError, 'keys' | 'what' | 'remedy' | 'code'>;
 
 const calls = {
   async prepare(job: Job, dataFolder: string): Promise<Prepared | { readonly conflict: Conflict }> {
@@ -17,7 +17,7 @@ const calls = {
       return prepared;
     } catch (error) {
       if (!(error instanceof SettingError)) throw error;
-      return { conflict: { keys: error.keys, what: error.what, remedy: error.remedy } };
+      return { conflict: { keys: error.keys, what: error.what, remedy: error.remedy, code: error.code } };
     }
   },
 };

@@ -1,7 +1,7 @@
-import { SettingError } from '../../config/checks/rule.ts';
 import { openBase } from '../../config/model-chain.ts';
 import { tokenizerOf } from '../../data-loading/preparation.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { SettingError } from '../../util/setting-error.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { Conflict, Prepared } from './preparation-thread.ts';
 import type { BuiltinRun } from './prepare-run.ts';
@@ -12,8 +12,8 @@ export async function prepareInThread(job: Job, dataFolder: string): Promise<Bui
   try {
     const prepared = await thread.call<Prepared | { readonly conflict: Conflict }>('prepare', [job, dataFolder]);
     if ('conflict' in prepared) {
-      const { keys, what, remedy } = prepared.conflict;
-      throw new SettingError(keys, what, remedy);
+      const { keys, what, remedy, code } = prepared.conflict;
+      throw new SettingError(keys, what, remedy, code);
     }
     const { preparation } = prepared;
     const { base } = prepared.job.model;

@@ -2,7 +2,6 @@ import { checkCombinations, combinationNotices } from '../../config/checks/combi
 import { checkEnergyPlan } from '../../config/checks/energy-plan-checks.ts';
 import { checkOuter } from '../../config/checks/outer-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
-import { SettingError } from '../../config/checks/rule.ts';
 import { checkValidation, validationNotices } from '../../config/checks/validation-checks.ts';
 import { isProvisional } from '../../config/defaults/provisional.ts';
 import { checkJobTasks } from '../../config/job-tasks.ts';
@@ -18,6 +17,7 @@ import { ENDLESS_STEPS } from '../../protocol/run-file/endless.ts';
 import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { weightingNotices } from '../../report/weighting-text.ts';
+import { SettingError } from '../../util/setting-error.ts';
 import type { DataSummary, Targets } from '../data/data-summary.ts';
 import { withFolderSplits } from '../data/folder-data.ts';
 import { planMixture } from '../data/mixture-plan.ts';

@@ -10,8 +10,8 @@ import { loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { type BaseWeights, tokenTablesOf, untrainedTokens, withVocabulary } from '../../ml/models/vocabulary.ts';
 import { MAX_TRAINABLE_TOKENS } from '../../protocol/run-file/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
+import { ModelSettingError } from '../../util/setting-error.ts';
 import type { DataSummary } from '../data/data-summary.ts';
 
 interface TextData extends Pick<DataSummary, 'preparation'> {
@@ -62,8 +62,8 @@ export function withTrainableTokens(
   const ids = distinct([...added, ...untrained, ...(named ?? [])]);
   if (ids.length === 0) return { job: { ...sized, model: { ...sized.model, lora } }, parameters, notices };
   if (ids.length > MAX_TRAINABLE_TOKENS)
-    throw new HelioError(
-      'HELIO-1002',
+    throw new ModelSettingError(
+      ['model.lora.trainableTokens', 'tokenizer.path'],
       `The run would train the rows of ${integer(ids.length)} new or untrained tokens, and the limit is ${integer(MAX_TRAINABLE_TOKENS)}.`,
       'Resize the model with resize_token_embeddings in transformers, then set model.lora.modulesToSave to [embed_tokens, lm_head] and model.lora.trainableTokens to [].',
     );
@@ -144,8 +144,8 @@ const isPrivate = ({ inner, outer }: Job): boolean =>
 function idOf(token: string | number, tokenizer: Tokenizer, rows: number): number {
   const id = typeof token === 'string' ? tokenizer.idOf(token) : token;
   if (id !== undefined && id < rows) return id;
-  throw new HelioError(
-    'HELIO-1002',
+  throw new ModelSettingError(
+    ['model.lora.trainableTokens'],
     `model.lora.trainableTokens lists ${JSON.stringify(token)}, which is not a token of the model.`,
     `Write a token as tokenizer.json spells it, or give an id below ${rows}.`,
   );

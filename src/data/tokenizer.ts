@@ -8,6 +8,7 @@ import {
   type FilesBeside,
   type SpecialTokens,
   specialTokensOf,
+  TokenizerConfigError,
 } from './tokenizer/special-tokens.ts';
 import { templateOf } from './tokenizer/template.ts';
 import {
@@ -101,6 +102,13 @@ function explained<T>(source: string, work: () => T): T {
     return work();
   } catch (error) {
     if (error instanceof HelioError) throw error;
+    if (error instanceof TokenizerConfigError)
+      throw new HelioError(
+        'HELIO-1004',
+        `${error.file} ${error.problem}. It is in the folder of ${source}.`,
+        `Correct ${error.file}, or restore it from a backup or from the model's repository.`,
+        { cause: error },
+      );
     throw new HelioError(
       'HELIO-1004',
       `${source} is not a tokenizer that can be used: ${error instanceof Error ? error.message : String(error)}.`,
@@ -166,7 +174,10 @@ function withDeclared(json: TokenizerJson, beside: FilesBeside): TokenizerJson {
   for (const [key, token] of Object.entries(declared as Readonly<Record<string, Omit<AddedToken, 'id'>>>)) {
     const id = Number(key);
     if (!isTokenId(id) || typeof token?.content !== 'string' || token.content === '')
-      throw new TypeError(`added_tokens_decoder of its tokenizer_config.json has the entry ${JSON.stringify(key)}`);
+      throw new TokenizerConfigError(
+        'tokenizer_config.json',
+        `has the invalid entry ${JSON.stringify(key)} in added_tokens_decoder`,
+      );
     added.set(token.content, { ...token, id: added.get(token.content)?.id ?? id });
   }
   return { ...json, added_tokens: [...added.values()] };

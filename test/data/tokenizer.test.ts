@@ -50,6 +50,22 @@ describe('byte-pair encoding', () => {
     expect(() => loadTokenizer('not json', 'x.json')).toThrow(/x\.json is not a tokenizer that can be used/);
   });
 
+  it.each([
+    ['tokenizer_config.json', '{"eos_token": "', 'is not JSON'],
+    [
+      'tokenizer_config.json',
+      '{"added_tokens_decoder": {"x": {}}}',
+      'has the invalid entry "x" in added_tokens_decoder',
+    ],
+    ['special_tokens_map.json', '[]', 'is not a JSON object'],
+    ['generation_config.json', '', 'is not JSON'],
+  ])('blames a damaged %s, not the intact tokenizer.json', (name, content, problem) => {
+    const intact = JSON.stringify({ model: { type: 'BPE', vocab: { '<|endoftext|>': 0 }, merges: [] } });
+    expect(() => loadTokenizer(intact, 'base/tokenizer.json', { beside: { [name]: content } })).toThrow(
+      expect.objectContaining({ what: `${name} ${problem}. It is in the folder of base/tokenizer.json.` }),
+    );
+  });
+
   it('concatenates documents with an end-of-text token after each', () => {
     const tokenizer = loadTokenizer(json, 'test');
     const { tokens, documents } = tokenize(tokenizer, [

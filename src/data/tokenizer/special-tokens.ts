@@ -34,7 +34,19 @@ function contentOf(token: unknown): string | undefined {
   return typeof content === 'string' && content !== '' ? content : undefined;
 }
 
-/** Parses one of the files; empty if it is absent. @throws TypeError */
+/** One of the files that accompany a `tokenizer.json` is invalid. */
+export class TokenizerConfigError extends TypeError {
+  readonly file: string;
+  readonly problem: string;
+
+  constructor(file: (typeof BESIDE)[number], problem: string) {
+    super(`its ${file} ${problem}`);
+    this.file = file;
+    this.problem = problem;
+  }
+}
+
+/** Parses one of the files; empty if it is absent. @throws TokenizerConfigError */
 export function configOf(beside: FilesBeside, name: (typeof BESIDE)[number]): Readonly<Record<string, unknown>> {
   const text = beside[name];
   if (text === undefined) return {};
@@ -42,10 +54,10 @@ export function configOf(beside: FilesBeside, name: (typeof BESIDE)[number]): Re
   try {
     parsed = JSON.parse(text);
   } catch {
-    throw new TypeError(`its ${name} is not JSON`);
+    throw new TokenizerConfigError(name, 'is not JSON');
   }
   if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed))
-    throw new TypeError(`its ${name} is not a JSON object`);
+    throw new TokenizerConfigError(name, 'is not a JSON object');
   return parsed as Readonly<Record<string, unknown>>;
 }
 

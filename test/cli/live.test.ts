@@ -60,3 +60,25 @@ describe('the live display of a run with many islands', () => {
     expect(lines.at(-1)).toContain('and 936 more; 1,000 of 1,000 are training');
   });
 });
+
+describe('redirected output within one long round', () => {
+  /** The times at which a line is printed, for one step every ten seconds. */
+  function printedAtS(steps: number): number[] {
+    const times: number[] = [];
+    const out = { write: (text: string) => times.push(10 * Number(/step (\d+) of/.exec(text)?.[1])) };
+    const display = new ProgressDisplay(out as never, { steps, fromStep: 0, unit: 'tokens' }, {});
+    display.take({ kind: 'island', island: 'a', status: 'training', reason: 'ready', atS: 0 });
+    for (let step = 1; step <= steps; step++)
+      display.take({ kind: 'progress', island: 'a', progress: { ...NO_PROGRESS, step }, atS: 10 * step });
+    return times.slice(1);
+  }
+
+  it('reports the step every 30 seconds at first', () => {
+    expect(printedAtS(13)).toEqual([30, 60, 90, 120]);
+  });
+
+  it('reports it every ten minutes after a day', () => {
+    const times = printedAtS(8_640);
+    expect(times.at(-1)! - times.at(-2)!).toBe(600);
+  });
+});

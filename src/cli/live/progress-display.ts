@@ -27,6 +27,8 @@ export class ProgressDisplay {
   #drawnLines = 0;
   #drawnAtMs = 0;
   #printedStep = -1;
+  /** The run's time at the last line of output. */
+  #printedAtS = 0;
 
   constructor(
     out: NodeJS.WriteStream,
@@ -58,6 +60,7 @@ export class ProgressDisplay {
   }
 
   say(sentence: string): void {
+    this.#printedAtS = this.#view.atS;
     this.#erase();
     this.#out.write(
       `${this.#colors.dim(duration(Math.max(this.#view.atS, (performance.now() - this.#startMs) / 1000)).padStart(12))}  ${plain(withCommandPrefix(sentence))}\n`,
@@ -74,7 +77,10 @@ export class ProgressDisplay {
     for (const sentence of this.#panel?.news() ?? []) this.say(sentence);
     if (record.kind === 'phase' || (record.kind === 'island' && this.#panel === undefined))
       this.say(describeRecord(record)!);
-    if (record.kind === 'evaluation') this.say(this.#headline());
+    // Rounds and validations can be hours apart, and a silent log looks like a hung run.
+    const maxSilenceS = Math.min(MAX_PROGRESS_INTERVAL_S, Math.max(MIN_PROGRESS_INTERVAL_S, this.#view.atS / 20));
+    const isDue = record.kind === 'progress' && this.#view.atS - this.#printedAtS >= maxSilenceS;
+    if (record.kind === 'evaluation' || isDue) this.say(this.#headline());
     const { totalSteps } = this.#view;
     const between = isEndless(totalSteps) ? ENDLESS_TABLE_STEPS : totalSteps / 20;
     if (record.kind === 'merge' && record.runStep - this.#printedStep >= between) {
@@ -157,6 +163,8 @@ export interface ProgressPanel {
 const speedText = (perS: number | null): string => (perS === null ? '–' : integer(perS));
 
 const REDRAW_MS = 200;
+/** The time between progress lines in plain output. It grows with the run, so that the log of a long one stays short. */
+const [MIN_PROGRESS_INTERVAL_S, MAX_PROGRESS_INTERVAL_S] = [30, 600];
 /** Maximum rows in the table. Thousands would not fit, and would slow the coordinator down. */
 const MAX_ROWS = 64;
 /** Steps between two tables in plain output, for an endless run. */

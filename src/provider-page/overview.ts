@@ -76,7 +76,9 @@ export class OverviewReader {
     const engine = status?.island?.engine;
     const override = readOverride(this.#folder);
     const damage: string[] = [];
-    const totals = this.#totals.read(nowMs, undefined, (notice) => damage.push(notice));
+    const onDamage = (notice: string): void => void damage.push(notice);
+    const totals = this.#totals.read(nowMs, undefined, onDamage);
+    const work = workOf(this.#folder, status, onDamage);
     const program = now?.standing.reason === 'gpu-busy' ? status?.machine?.otherGpuUse?.program : undefined;
     const detail = program ? `Another program is using the GPU: ${program}.` : activity.detail;
     const { feedInPerKWh, tariff } = site.grid;
@@ -93,7 +95,7 @@ export class OverviewReader {
       mode: site.policy.mode,
       modeObstacles: this.#obstacles,
       device: engine === undefined ? null : describeEngine(engine),
-      ...workOf(this.#folder, status),
+      ...work,
       days: this.#totals.days(nowMs),
       feedIn:
         feedInPerKWh === undefined
@@ -121,13 +123,14 @@ const MAX_SHOWN_RUNS = 50;
 function workOf(
   folder: string,
   status: SiteStatus | undefined,
+  onDamage: (notice: string) => void,
 ): Pick<HomeOverview, 'run' | 'current' | 'history' | 'account'> {
-  const account = readMarketAccount(folder);
+  const account = readMarketAccount(folder, onDamage);
   const nameOf = (run: string): string => {
     const title = account?.runs[run]?.title;
     return title === undefined ? runNameOf(run) : sanitized(title ?? 'A private job');
   };
-  const runs = readRunHistory(folder)
+  const runs = readRunHistory(folder, onDamage)
     .slice(0, MAX_SHOWN_RUNS)
     .map((record) => {
       const { tenant = null, billedMicro = null, title, emissions } = account?.runs[record.run] ?? {};

@@ -77,10 +77,11 @@ describe("a provider's energy log", () => {
       'site.yaml',
     );
     const folder = folderWith(FILE, `x\n${lines[0]}y\n`);
-    writeFileSync(path.join(folder, 'earnings.json'), '{');
+    const others = ['earnings.json', 'market-account.json', 'runs.json'];
+    for (const name of others) writeFileSync(path.join(folder, name), '{');
     expect(new OverviewReader(site, folder).read({ status: undefined }, JUNE_MS).warnings).toEqual([
       expect.stringContaining('line 1 and 1 later line cannot be read'),
-      expect.stringContaining('earnings.json is damaged'),
+      ...others.map((name) => expect.stringContaining(`${name} is damaged`)),
     ]);
   });
 });

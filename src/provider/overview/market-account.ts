@@ -44,8 +44,13 @@ const MAX_RUNS = 500;
 const fileOf = (folder: string): string => path.join(folder, 'market-account.json');
 
 /** Undefined if this home has never been on a market. */
-export const readMarketAccount = (folder: string): MarketAccount | undefined =>
-  readRebuildable(fileOf(folder), accountSchema);
+export const readMarketAccount = (folder: string, say?: (notice: string) => void): MarketAccount | undefined =>
+  readRebuildable(
+    fileOf(folder),
+    accountSchema,
+    say,
+    'The balance is not shown until it is read from the market again.',
+  );
 
 function barredBy(
   { admission, health }: Pick<ParticipantView, 'admission' | 'health'>,

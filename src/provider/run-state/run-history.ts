@@ -31,8 +31,9 @@ const historySchema = z.array(recordSchema);
 const MAX_RUNS = 200;
 const fileOf = (folder: string): string => path.join(folder, 'runs.json');
 
-export const readRunHistory = (folder: string): readonly RunRecord[] =>
-  readRebuildable(fileOf(folder), historySchema) ?? [];
+export const readRunHistory = (folder: string, say?: (notice: string) => void): readonly RunRecord[] =>
+  readRebuildable(fileOf(folder), historySchema, say, 'Earlier runs are not listed; their receipts are unaffected.') ??
+  [];
 
 /** Adds a run, or replaces its record. @throws HelioError HELIO-3002 to 3004 */
 export function saveRunRecord(folder: string, record: RunRecord, say?: (notice: string) => void): void {

@@ -22,6 +22,10 @@ export function workText(work: Work, part: Pick<Work, 'steps' | 'tokens' | 'epoc
   return `${passes}${integer(part.tokens)} ${work.unit} in ${count(part.steps, 'step')}`;
 }
 
+/** A run's last step, which is labelled if it differs from the steps of all islands together. */
+export const runStepsText = ({ steps, work }: { readonly steps: number; readonly work?: Work | undefined }): string =>
+  `${count(steps, 'step')}${work !== undefined && work.steps !== steps ? ' per planned island' : ''}`;
+
 /** Null if no record was skipped or repeated, or if the host cannot count the data. */
 export function coverageText({ coverage }: Work): string | null {
   if (coverage === null) return null;

@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { usageText } from '../api-schemas/source-text.ts';
 import type { TaskScore } from '../api-schemas/task-scores.ts';
-import { coverageText, shortfallText, workText } from '../api-schemas/work-text.ts';
+import { coverageText, runStepsText, shortfallText, workText } from '../api-schemas/work-text.ts';
 import { namedData } from '../data-loading/data-access.ts';
 import { isHubDataset } from '../data-loading/hub-dataset-files.ts';
 import { softwareCarbonIntensity } from '../energy/accounting/index.ts';
@@ -52,7 +52,7 @@ ${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
 | --- | --- | --- |
 | ${rl === undefined ? `${headline.name}, ${headline.of} | ${loss(headline.before)} | ${loss(headline.after)}` : `held-out reward: ${rl.of} | ${rl.before} | ${rl.after}`} |
 ${second === null || rl !== undefined ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}${sourceRows(s)}${metricRows(s)}${(s.tasks ?? []).map(taskRow).join('')}
-${warningItems(s)}${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${count(s.steps, 'step')}${s.work && s.work.steps !== s.steps ? ' per planned island' : ''}, ${integer(s.work?.tokens ?? s.tokens)} ${unit}, ${duration(s.wallS)}.
+${warningItems(s)}${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${runStepsText(s)}, ${integer(s.work?.tokens ?? s.tokens)} ${unit}, ${duration(s.wallS)}.
 ${workItems(s, job.publish === undefined)}${rl === undefined ? '' : `- Reinforcement learning with GRPO, in groups of ${job.rl?.groupSize} completions: ${rl.rollouts}.\n`}- Exchanged: ${trafficText(s)}
 - Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${emissionsText(summaryEmissions(s))}, ${emissionsMethodText(s)}.${s.energyQuality === undefined ? '' : ` Overall, these figures are ${s.energyQuality}.`}
 ${

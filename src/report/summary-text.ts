@@ -4,7 +4,7 @@ import pc from 'picocolors';
 import { simulationIn, simulationNotice } from '../api-schemas/simulation-label.ts';
 import { usageText } from '../api-schemas/source-text.ts';
 import type { Work } from '../api-schemas/work.ts';
-import { coverageText, shortfallText, workText } from '../api-schemas/work-text.ts';
+import { coverageText, runStepsText, shortfallText, workText } from '../api-schemas/work-text.ts';
 import { metricFacts } from '../model-metrics/text.ts';
 import { epsilonText } from '../privacy/ledger/totals.ts';
 import type { HomeTotals } from '../simulate/homes/home-records.ts';
@@ -59,7 +59,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     ...(s.work?.isShort === true ? [yellow(shortfallText(s.work))] : []),
     bold(sanitized(`${s.name}: ${s.status}`)) +
       dim(
-        ` · ${count(s.islands, 'island')} · ${compact(s.parameters)} parameters · ${integer(s.steps)} steps · ${compact(s.work?.tokens ?? s.tokens)} ${counted} · ${duration(s.wallS)}`,
+        ` · ${count(s.islands, 'island')} · ${compact(s.parameters)} parameters · ${runStepsText(s)} · ${compact(s.work?.tokens ?? s.tokens)} ${counted} · ${duration(s.wallS)}`,
       ),
     ...(simulation === undefined ? [] : [simulationNotice(simulation)]),
     ...[...rollbackLines(s), ...divergenceLines(s)].map((line) => sanitized(line, MAX_QUOTED_CHARS)),

@@ -35,3 +35,13 @@ it.each([
   const traffic = { bytesPerIsland: 311e6, bytesPerIslandInitial, bytesPerIslandDataParallel: 430e6 };
   expect(reportWith(traffic)).toContain(expected);
 });
+
+it.each([
+  [2, '· 20 steps per planned island ·', '400 tokens in 40 steps'],
+  [1, '· 20 steps ·', '200 tokens in 20 steps'],
+])('tells the steps of each of %d islands from those of the whole run', (islands, headline, total) => {
+  const merged = { steps: 20 * islands, tokens: 200 * islands, epochs: null, unit: 'tokens', islands: [] };
+  const report = reportWith({ islands, steps: 20, work: { ...merged, coverage: null } as never });
+  expect(report).toContain(headline);
+  expect(report).toContain(total);
+});

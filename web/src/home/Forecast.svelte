@@ -36,7 +36,7 @@
   {:else}
     <p>
       {#if forecast.whyNot === null}
-        <strong>{hours(forecast.trainedHours)} of training</strong> ({times}), using
+        <strong>{hours(forecast.trainedHours)} of training</strong> within {times}, using
         {watthours(forecast.energyWh.pv + forecast.energyWh.battery + forecast.energyWh.grid)}.
       {:else}
         <strong>No training expected:</strong> {forecast.whyNot}.

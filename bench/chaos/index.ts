@@ -1,6 +1,8 @@
+import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
+import { parse } from 'yaml';
 import { SERVE_DEFAULTS } from '../../src/api/serve.ts';
 import { storedJobOf } from '../../src/config/run-file.ts';
 import type { Summary } from '../../src/report/summary.ts';
@@ -14,9 +16,9 @@ import { Processes, type Setup } from './processes.ts';
 import { uptimeMs } from './uptime.ts';
 
 /**
- * `npm run chaos -- [--minutes N] [--seed S] [--json FILE] [--only PART] [--strategy NAME] [--inner-steps H]`: kills,
- * suspends and disconnects real processes during training with the default settings, or with another strategy or round
- * length. There are eleven runs; N is the duration of an undisturbed one.
+ * `npm run chaos -- [--minutes N] [--seed S] [--json FILE] [--only PART] [--strategy NAME] [--settings FILE]`: kills,
+ * suspends and disconnects real processes during training with the default settings, or with another strategy or the
+ * run-file keys in FILE. There are eleven runs; N is the duration of an undisturbed one.
  * An interrupted benchmark resumes after its last finished run. Exits with status 1 if a merge was lost or duplicated.
  */
 const { values } = parseArgs({
@@ -26,15 +28,14 @@ const { values } = parseArgs({
     json: { type: 'string' },
     only: { type: 'string', multiple: true, default: [] },
     strategy: { type: 'string' },
-    'inner-steps': { type: 'string' },
+    settings: { type: 'string' },
   },
 });
 const MINUTES = Number(values.minutes);
 const SEED = Number(values.seed);
-const OUTER = {
-  ...(values.strategy !== undefined && { strategy: values.strategy }),
-  ...(values['inner-steps'] !== undefined && { innerSteps: Number(values['inner-steps']) }),
-};
+const written: { readonly outer?: object } =
+  values.settings === undefined ? {} : parse(readFileSync(values.settings, 'utf8'));
+const SETTINGS = { ...written, outer: { ...written.outer, ...(values.strategy && { strategy: values.strategy }) } };
 const ISLANDS = 4;
 const WITH_BYZANTINE = ISLANDS + 1;
 const BYZANTINE = `island-${WITH_BYZANTINE}`;
@@ -134,7 +135,7 @@ interface Outcome {
   readonly seconds: number;
 }
 
-/** The run has `ISLANDS * steps` steps in all, also with a fifth island. */
+/** The run has `ISLANDS * steps` steps in all, also with a fifth island, unless the settings have a `stop`. */
 async function runScenario(
   name: string,
   { steps, ...setup }: Partial<Setup> & { readonly steps: number },
@@ -145,7 +146,7 @@ async function runScenario(
     name,
     islands: ISLANDS,
     totalSteps: ISLANDS * steps,
-    outer: OUTER,
+    settings: SETTINGS,
     ...setup,
   });
   const startMs = performance.now();
@@ -192,7 +193,7 @@ const cache = new FigureCache(path.join(import.meta.dirname, '../../.heliotrope/
 
 /** Adds the figures of one run. Runs of under a minute serve as a test, so they are never cached. */
 async function part(name: string, measure: () => Promise<readonly Figure[]>): Promise<readonly Figure[]> {
-  const key = `${name}, ${MINUTES} min, seed ${SEED}, outer ${JSON.stringify(OUTER)}`;
+  const key = `${name}, ${MINUTES} min, seed ${SEED}, ${JSON.stringify(SETTINGS)}`;
   const own = await (MINUTES < 1 ? measure() : cache.of(key, measure));
   figures.push(...own);
   return own;
@@ -201,7 +202,7 @@ async function part(name: string, measure: () => Promise<readonly Figure[]>): Pr
 console.error(`seed ${SEED}; target duration of an undisturbed run: ${MINUTES} min`);
 const [pace] = await part('pace', async () => {
   const { summary } = await runScenario('pace', { steps: 150 });
-  return [figure('pace', (1000 * summary.computeS) / (ISLANDS * 150), 'ms per step', null, null)];
+  return [figure('pace', (1000 * summary.computeS) / summary.work!.steps, 'ms per step', null, null)];
 });
 const steps = Math.max(60, Math.round((60_000 * MINUTES) / pace!.value));
 
@@ -218,7 +219,7 @@ async function baselineOf(
 ): Promise<Baseline> {
   const [loss, memory, tokens] = await part(name, async () => {
     const outcome = await runScenario(name, setup);
-    const note = `${ISLANDS * setup.steps} steps in all, ${mergesText(outcome.audit)}, ${outcome.seconds.toFixed(0)} s`;
+    const note = `${outcome.summary.work!.steps} steps in all, ${mergesText(outcome.audit)}, ${outcome.seconds.toFixed(0)} s`;
     return [
       figure(`${name}.loss`, outcome.summary.validationLoss.after!, 'nats/token', null, null, note),
       figure(`${name}.memory`, outcome.processes.peakBytes / 1e6, 'MB', null, null),

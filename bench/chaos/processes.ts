@@ -23,8 +23,8 @@ export interface Setup {
   readonly islands: number;
   /** The steps of all islands together, so that the others make up for one that fails. */
   readonly totalSteps: number;
-  /** Keys of the run file's `outer`, in place of their defaults. */
-  readonly outer?: { readonly strategy?: string; readonly innerSteps?: number };
+  /** Keys of the run file, in place of their defaults. */
+  readonly settings?: object;
   /** Number of Byzantine islands; the last islands take this role. */
   readonly liars?: number;
   /** A postgres:// URL to use instead of SQLite. */
@@ -58,7 +58,7 @@ export class Processes {
 
   constructor(setup: Setup) {
     this.#setup = setup;
-    const { name, islands, totalSteps, outer } = setup;
+    const { name, islands, totalSteps, settings } = setup;
     // Training, merges, validation, checkpoints and timeouts have their defaults.
     const run = {
       name,
@@ -68,7 +68,7 @@ export class Processes {
       sequenceLength: 64,
       islands,
       stop: { totalSteps },
-      outer,
+      ...settings,
     };
     writeFileSync(path.join(this.folder, 'run.yaml'), JSON.stringify(run));
   }

@@ -4,6 +4,7 @@
  * - `hand-over`: the run passes over five islands, with the conversations of `npm run bench sft`.
  * - `two-join`: in 18 steps on WordNet definitions, two islands join after the first round.
  * - `join-and-kill`: in 102 steps on such definitions, one of three islands joins late, and one is killed.
+ * - `two-join-epochs`, `join-and-kill-epochs`: the same steps in the default three epochs, keeping the best model.
  *
  * Every run is cached, so the same command resumes after an interruption.
  */
@@ -20,8 +21,11 @@ import type { Arm } from './arm.ts';
 import type { Outcome } from './islands.ts';
 import { changingFigure, handOverFigures } from './report.ts';
 
+const DEFAULT_RUN = { model: { base: BASE, lora: {} } };
 /** The last model is compared, because the best one depends on when a run happens to validate. */
-const RUN = { model: { base: BASE, lora: {} }, checkpoints: { keepBest: false } };
+const RUN = { ...DEFAULT_RUN, checkpoints: { keepBest: false } };
+/** Further epochs overfit. Their last model favors slow learning, and their best one can precede the changes. */
+const ONE_EPOCH = { ...RUN, stop: { epochs: 1 } };
 const UNSAMPLED = { sample: { tokens: 1 } };
 const SHORT_RUN = { ...RUN, batchSize: 1, stop: { steps: 24 } };
 
@@ -75,8 +79,14 @@ export async function flagship(options: BenchOptions): Promise<boolean> {
     return handOverFigures(alone, passed, !short);
   };
 
-  const changing = (scenario: Arm['scenario'], count: number, seeds: readonly number[]) => ({
-    id: scenario,
+  const changing = (
+    id: string,
+    scenario: Arm['scenario'],
+    settings: object,
+    count: number,
+    seeds: readonly number[],
+  ) => ({
+    id,
     async figures() {
       const { folder } = await stored('flagship-definitions', [version, count], (out) => {
         writeDefinitions(path.join(out, FILES.paths), [0, count], conversationOf);
@@ -86,18 +96,20 @@ export async function flagship(options: BenchOptions): Promise<boolean> {
       const data = path.join(folder, FILES.paths);
       const pairs: (readonly [Outcome, Outcome])[] = [];
       for (const seed of seeds) {
-        // Further epochs overfit. Their last model favors slow learning, and their best one can precede the changes.
-        const runFile = { ...RUN, data: FILES, stop: { epochs: 1 }, seed, ...UNSAMPLED };
+        const runFile = { ...settings, data: FILES, seed, ...UNSAMPLED };
         pairs.push(await Promise.all([run('alone', runFile, data, 'alone'), run(scenario, runFile, data, scenario)]));
       }
-      return [changingFigure(scenario, pairs)];
+      return [changingFigure(id, pairs)];
     },
   });
 
   const sections = [
     { id: 'hand-over', figures: handOver },
-    changing('two-join', 144, [1, 2]),
-    changing('join-and-kill', 816, [1]),
+    changing('two-join', 'two-join', ONE_EPOCH, 144, [1, 2]),
+    changing('join-and-kill', 'join-and-kill', ONE_EPOCH, 816, [1]),
+    // The learning rate of longer runs. At the higher default of so short a run, the best model can precede the joins.
+    changing('two-join-epochs', 'two-join', { ...DEFAULT_RUN, inner: { learningRate: 0.005 } }, 48, [1, 2]),
+    changing('join-and-kill-epochs', 'join-and-kill', DEFAULT_RUN, 272, [1]),
   ];
   // Only the hand-over has a short form.
   const only = options.short && options.only.length === 0 ? ['hand-over'] : options.only;

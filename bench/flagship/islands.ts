@@ -34,6 +34,8 @@ export interface Outcome {
   /** Of the host and all islands, from submission to exit. */
   readonly cpuS: number;
   readonly steps: number;
+  /** The step of the saved model, in a run that keeps its best one. */
+  readonly bestStep?: number | undefined;
   /** Of all islands, including those that a crash lost. */
   readonly tokens: number;
   /** For each merge, the steps by island. */
@@ -53,7 +55,7 @@ export async function train(runFile: object, data: string, scenario: Scenario, w
   const exits: Promise<unknown>[] = [];
   const [merges, notices]: [Record<string, number>[], string[]] = [[], []];
   const tokens = new Map<string, number>();
-  let result: Pick<Outcome, 'loss' | 'steps'> | undefined;
+  let result: Pick<Outcome, 'loss' | 'steps' | 'bestStep'> | undefined;
   try {
     const file = JSON.stringify({ data: path.basename(data), ...runFile, islands: 1 });
     const { invitation } = await host.submit({ file, name: NAME });
@@ -82,9 +84,9 @@ export async function train(runFile: object, data: string, scenario: Scenario, w
         console.error(`step ${line.record.runStep} of ${job.stop.steps}: ${JSON.stringify(merges.at(-1))}`);
       }
       if (line.kind !== 'record' || line.record.kind !== 'phase' || !isOver(line.record.phase)) continue;
-      const { status, reason, validationLoss, steps } = await summaryIn(path.join(work, 'runs', NAME));
+      const { status, reason, validationLoss, steps, best } = await summaryIn(path.join(work, 'runs', NAME));
       if (status !== 'finished' || validationLoss.after === null) throw new Error(`the run ended: ${reason}`);
-      result = { loss: validationLoss.after, steps };
+      result = { loss: validationLoss.after, steps, bestStep: best?.step };
       break;
     }
   } finally {

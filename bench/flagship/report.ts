@@ -35,15 +35,18 @@ export function handOverFigures(alone: Outcome, passed: Outcome, isJudged: boole
   ];
 }
 
+const lossText = ({ loss, bestStep }: Outcome): string =>
+  `${loss.toFixed(4)}${bestStep === undefined ? '' : ` at step ${bestStep}`}`;
+
 /** @param pairs for each seed, the run on one island and that on changing islands */
 export function changingFigure(id: string, pairs: readonly (readonly [Outcome, Outcome])[]): Figure {
   for (const [, changing] of pairs)
     if (islandsOf(changing) !== CHANGING_ISLANDS)
       throw new Error(`${islandsOf(changing)} islands had steps merged, not ${CHANGING_ISLANDS}`);
   const sumOf = (side: 0 | 1): number => pairs.reduce((sum, pair) => sum + pair[side].loss, 0);
-  const seeds = pairs.map(([alone, { loss, merges }]) => {
-    const sizes = merges.map((merge) => contributorsOf(merge).length).join('');
-    return `${loss.toFixed(4)} against ${alone.loss.toFixed(4)}, islands by merge ${sizes}`;
+  const seeds = pairs.map(([alone, changing]) => {
+    const sizes = changing.merges.map((merge) => contributorsOf(merge).length).join('');
+    return `${lossText(changing)} against ${lossText(alone)}, islands by merge ${sizes}`;
   });
   const note = `validation loss after ${pairs[0]![0].steps} steps; ${seeds.join('; ')}`;
   return figure(`${id}.loss-gap`, 100 * (sumOf(1) / sumOf(0) - 1), '%', note);

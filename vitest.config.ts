@@ -10,6 +10,9 @@ process.env.ORT_DISABLE_TELEMETRY ??= '1';
 // A provider's island and a host's inference process would get little CPU time beside the other tests.
 process.env.HELIOTROPE_PRIORITY ??= 'normal';
 
+// PyTorch's threads otherwise spin while they wait for each other, which takes a core from the other tests.
+process.env.OMP_WAIT_POLICY ??= 'PASSIVE';
+
 // No test, and no process that it starts, may suspend the machine or set a wake timer.
 process.env.HELIOTROPE_SLEEP = 'never';
 

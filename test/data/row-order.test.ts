@@ -243,11 +243,21 @@ describe('the split rules', () => {
     );
   });
 
-  it('for DP-SGD change the training set by at most one row when a row is added', () => {
-    const trained = (values: readonly number[]): number[] =>
-      Array.from(splitByContent(keysOf(values), { share: 0.1, rule: 'independent' }).training, (row) => values[row]!);
+  const trained = (values: readonly number[]): number[] =>
+    Array.from(splitByContent(keysOf(values), { share: 0.1, rule: 'independent' }).training, (row) => values[row]!);
+  /** Further rows keep both splits from being empty, so that only the hashes decide. */
+  const allHashIntoValidation = (values: readonly number[]): boolean =>
+    trained([...values, ...range(200).map((i) => 100 + i)]).every((value) => value >= 100);
+
+  it('for DP-SGD can replace the only training row if all rows hash into validation', () => {
+    expect([allHashIntoValidation([28, 28]), allHashIntoValidation([28, 1])]).toEqual([true, false]);
+    expect([trained([28, 28]), trained([0, 28, 28])]).toEqual([[28], [0]]);
+  });
+
+  it('for DP-SGD otherwise change the training set by at most one row when a row is added', () => {
     fc.assert(
       fc.property(fc.array(fc.nat(60), { minLength: 3, maxLength: 200, size: 'max' }), (values) => {
+        fc.pre(!allHashIntoValidation(values.slice(1)));
         const [smaller, larger] = [trained(values.slice(1)), trained(values)];
         const copies = (some: number[], value: number): number => some.filter((each) => each === value).length;
         const changes = range(61).map((value) => Math.abs(copies(larger, value) - copies(smaller, value)));

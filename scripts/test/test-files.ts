@@ -9,8 +9,6 @@ import path from 'node:path';
 export const ISOLATED: readonly string[] = [
   'test/{api/plugins,e2e/hosts,install/intel-mac,pytorch/engine}.test.ts',
   'test/{net/connection-guard,util/scratch-folder,host/inference/model-runner,run/verification/round-recomputer}.test.ts',
-  // Their many buffers trigger full garbage collections, which are slow with the heap of a shared worker.
-  'test/{run/data/delivery,run/data/dataset-stream,bench/quality}.test.ts',
 ];
 
 /** Tests of whole commands. Their workers keep warm processes for the next file (test/e2e/processes.ts). */

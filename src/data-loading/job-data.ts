@@ -141,6 +141,22 @@ export async function readExamples(
   );
 }
 
+/**
+ * DP-SGD's accounting assumes that an added example changes the training set by at most one. The split guarantees that
+ * unless it leaves a single example to train on.
+ *
+ * @param training the number of examples that the validation split leaves
+ * @throws HelioError HELIO-1003 if the job's ε would not hold for such a split
+ */
+export function checkDpSgdSplit(job: Job, training: number): void {
+  if (job.inner.differentialPrivacy === undefined || heldOutShare(job) === 0 || training !== 1) return;
+  throw new HelioError(
+    'HELIO-1003',
+    `The validation split (data.validationFraction: ${heldOutShare(job)}) leaves 1 training example, and the privacy guarantee of DP-SGD needs at least 2.`,
+    "Add more examples, or lower data.validationFraction in the host's run file.",
+  );
+}
+
 /** Whether documents are concatenated instead of taking one row each. */
 export const isPacked = ({ data }: Job): boolean => 'packing' in data && data.packing;
 

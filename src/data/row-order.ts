@@ -114,8 +114,8 @@ export function splitByContent(
   if (rule === 'independent') {
     const rows = indexes(count).sort((a, b) => keys[a]! - keys[b]!);
     const below = keys.reduce((sum, key) => (key < share * KEY_RANGE ? sum + 1 : sum), 0);
-    // Each split keeps at least one row. An added row adds at most one to the training set, unless all rows hash into
-    // validation (probability share^count). The only training row can then be replaced, which is a change of two.
+    // Each split keeps at least one row. An added row adds at most one to a training set of two or more. It can replace
+    // a single training row, which `checkDpSgdSplit` therefore refuses.
     const held = share > 0 ? Math.min(Math.max(1, below), count - 1) : 0;
     return { training: rows.subarray(held), validation: rows.subarray(0, held) };
   }

@@ -17,5 +17,7 @@ it.each([
 it('states the guarantee before the run starts', () => {
   const job = jobOf('model: { architecture: llama }, data: { paths: texts, packing: false }');
   expect(() => checkOuter(job)).not.toThrow();
-  expect(examplePrivacyNotices(job)).toEqual([expect.stringMatching(/at most ε 4 at δ 0.00001/)]);
+  const guarantee = expect.stringMatching(/at most ε 4 at δ 0.00001/);
+  expect(examplePrivacyNotices(job)).toEqual([guarantee, expect.stringMatching(/but not their preparation/)]);
+  expect(examplePrivacyNotices(jobOf('data: { table: t.csv, target: y, private: true }'))).toEqual([guarantee]);
 });

@@ -245,20 +245,22 @@ describe('the split rules', () => {
 
   const trained = (values: readonly number[]): number[] =>
     Array.from(splitByContent(keysOf(values), { share: 0.1, rule: 'independent' }).training, (row) => values[row]!);
-  /** Further rows keep both splits from being empty, so that only the hashes decide. */
-  const allHashIntoValidation = (values: readonly number[]): boolean =>
-    trained([...values, ...range(200).map((i) => 100 + i)]).every((value) => value >= 100);
 
-  it('for DP-SGD can replace the only training row if all rows hash into validation', () => {
-    expect([allHashIntoValidation([28, 28]), allHashIntoValidation([28, 1])]).toEqual([true, false]);
-    expect([trained([28, 28]), trained([0, 28, 28])]).toEqual([[28], [0]]);
+  it.each([
+    [[28, 28], 0],
+    [[1], 2],
+  ])('for DP-SGD can replace a single training row, as in %j', (values, added) => {
+    expect([trained(values), trained([added, ...values])]).toEqual([[values[0]], [added]]);
   });
 
-  it('for DP-SGD otherwise change the training set by at most one row when a row is added', () => {
+  it('for DP-SGD add at most one row to a training set of two or more when a row is added', () => {
+    // Many of these values hash into validation, so the fallbacks for empty splits are reached.
+    const value = fc.oneof(fc.nat(60), fc.constantFrom(9, 28));
+    const rows = fc.oneof(...[6, 200].map((maxLength) => fc.array(value, { minLength: 3, maxLength, size: 'max' })));
     fc.assert(
-      fc.property(fc.array(fc.nat(60), { minLength: 3, maxLength: 200, size: 'max' }), (values) => {
-        fc.pre(!allHashIntoValidation(values.slice(1)));
+      fc.property(rows, (values) => {
         const [smaller, larger] = [trained(values.slice(1)), trained(values)];
+        fc.pre(smaller.length > 1);
         const copies = (some: number[], value: number): number => some.filter((each) => each === value).length;
         const changes = range(61).map((value) => Math.abs(copies(larger, value) - copies(smaller, value)));
         expect(changes.reduce((a, b) => a + b)).toBeLessThanOrEqual(1);

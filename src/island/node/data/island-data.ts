@@ -15,7 +15,7 @@ import type { TokenizedText } from '../../../data/text/tokenized-text.ts';
 import { type DataAccess, dataArePrivate } from '../../../data-loading/data-access.ts';
 import { ownFiles, trustedFiles, validationFiles } from '../../../data-loading/data-files.ts';
 import { isStreamed } from '../../../data-loading/hub-dataset-files.ts';
-import { isPacked } from '../../../data-loading/job-data.ts';
+import { checkDpSgdSplit, isPacked } from '../../../data-loading/job-data.ts';
 import type { Preparation } from '../../../data-loading/preparation.ts';
 import {
   type ExampleSubset,
@@ -87,6 +87,7 @@ export async function openIslandData(
       const files = ownFiles(job, access);
       if ((evaluates || access.holdsOut === true) && offer.kind === 'private' && holdsOutOwn(job)) {
         const data = await openRunData(job, preparation, files, { index: 0, count: 1 }, seed, options, environment.say);
+        checkDpSgdSplit(job, data.examples?.count ?? 0);
         // Without the examples, the island cannot send a score even if the host asks for one.
         return evaluates ? data : { ...data, heldOut: [] };
       }

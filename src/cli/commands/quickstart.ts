@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { availableParallelism, tmpdir } from 'node:os';
 import path from 'node:path';
 import { parse, stringify } from 'yaml';
+import { runStepsText } from '../../api-schemas/work-text.ts';
 import { measureMachine } from '../../engine-choice/benchmark.ts';
 import { secondsPerStep, stepsThatFit } from '../../launch/estimate/quickstart-length.ts';
 import { requireProvider } from '../../ml/engine/node-runtime.ts';
@@ -144,7 +145,7 @@ async function stepsForThisMachine({ islands, stop }: Example, { sun, compare }:
   const time = roughly(steps * stepS * (compare === true ? COMPARE_TIME_FACTOR : 1));
   const full = steps < stop.steps ? `; --steps ${stop.steps} trains the full length` : '';
   tell(
-    `training ${steps} steps${compare === true ? ' three times' : ''}: about ${time} on this machine's ${count(cores, 'core')}${full}`,
+    `training ${steps} steps per island${compare === true ? ' three times' : ''}: about ${time} on this machine's ${count(cores, 'core')}${full}`,
   );
   return steps;
 }
@@ -152,9 +153,9 @@ async function stepsForThisMachine({ islands, stop }: Example, { sun, compare }:
 function printComparison(runs: readonly Compared[], folder: string): void {
   print('\nComparison:');
   for (const { title, summary } of runs) {
-    const { validationLoss: loss, steps, tokens } = summary;
+    const { validationLoss: loss, tokens } = summary;
     print(
-      `  ${title.padEnd(28)}validation loss ${loss.after?.toFixed(4)}  perplexity ${qualityOf(summary).second?.after}  ${count(steps, 'step')}  ${count(tokens, 'token')}`,
+      `  ${title.padEnd(28)}validation loss ${loss.after?.toFixed(4)}  perplexity ${qualityOf(summary).second?.after}  ${runStepsText(summary)}  ${count(tokens, 'token')}`,
     );
   }
   print(`  curves: ${path.join(folder, 'report.html')}`);

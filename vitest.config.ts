@@ -3,6 +3,7 @@ import path from 'node:path';
 import { defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { COLLECTS_GARBAGE, END_TO_END, ISOLATED, REAL, startRank, UNIT } from './scripts/test/test-files.ts';
+import { REUSE_FLAGS } from './test/reuse-flags.ts';
 
 // Tests that use ONNX Runtime without our engine collect no telemetry either.
 process.env.ORT_DISABLE_TELEMETRY ??= '1';
@@ -39,6 +40,8 @@ class SlowFirst extends BaseSequencer {
   }
 }
 
+const SHARED_WORKERS = { isolate: false, execArgv: [...REUSE_FLAGS] };
+
 export default defineConfig({
   test: {
     pool: 'forks',
@@ -56,9 +59,12 @@ export default defineConfig({
     projects: [
       // Set later than the start, --expose-gc now and then crashes V8. It also makes each process and thread recompile
       // Node's own modules, so the files that start their own worker go without it.
-      { extends: true, test: { name: 'unit', include: [...UNIT], isolate: false, execArgv: ['--expose-gc'] } },
+      {
+        extends: true,
+        test: { name: 'unit', include: [...UNIT], isolate: false, execArgv: ['--expose-gc', ...REUSE_FLAGS] },
+      },
       { extends: true, test: { name: 'gc', include: [COLLECTS_GARBAGE], execArgv: ['--expose-gc'] } },
-      { extends: true, test: { name: 'e2e', include: [...END_TO_END], exclude: [...ISOLATED], isolate: false } },
+      { extends: true, test: { name: 'e2e', include: [...END_TO_END], exclude: [...ISOLATED], ...SHARED_WORKERS } },
       { extends: true, test: { name: 'isolated', include: [...ISOLATED] } },
       {
         extends: true,
@@ -66,7 +72,7 @@ export default defineConfig({
           name: 'system',
           include: ['test/**/*.test.ts'],
           exclude: [...UNIT, ...END_TO_END, ...ISOLATED, COLLECTS_GARBAGE, REAL],
-          isolate: false,
+          ...SHARED_WORKERS,
         },
       },
       { extends: true, test: { name: 'real', include: [REAL], fileParallelism: false } },

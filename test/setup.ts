@@ -9,6 +9,7 @@ import { afterAll, vi } from 'vitest';
 import './bundled-entries.ts';
 import { endCommands } from './e2e/processes.ts';
 import './equal-bytes.ts';
+import './reuse-flags.ts';
 
 // Each file gets a default state folder of its own. No test may write to the privacy ledger of the person who runs it,
 // or spend the budget of another test that uses the same data.

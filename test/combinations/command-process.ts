@@ -1,4 +1,5 @@
 /** Runs the CLI commands that its parent sends, all at the same time. Its argument is the CLI's `main` file. */
+import '../reuse-flags.ts';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 

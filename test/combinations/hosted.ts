@@ -15,6 +15,7 @@ import type { Summary } from '../../src/report/summary.ts';
 import { MAIN } from '../e2e/command.ts';
 import { ALWAYS, openedMarket } from '../e2e/on-market.ts';
 import { PYTHON } from '../pytorch/python.ts';
+import { REUSE_FLAGS } from '../reuse-flags.ts';
 import { dataFile } from './material.ts';
 
 const ISLAND_TYPES = ['embedded-engine', 'pytorch-engine', 'python-island', 'market'] as const;
@@ -37,7 +38,7 @@ class Commands {
   stderr = '';
 
   constructor(cwd: string, env: NodeJS.ProcessEnv) {
-    const execArgv = ['--disable-warning=ExperimentalWarning'];
+    const execArgv = ['--disable-warning=ExperimentalWarning', ...REUSE_FLAGS];
     this.#child = fork(path.join(import.meta.dirname, 'command-process.ts'), [MAIN], {
       cwd,
       env,

@@ -2,6 +2,7 @@
  * A worker process that runs CLI commands sequentially, to avoid the startup cost of Node and the program for each one.
  * Its argument is the CLI's `main` file. `command.ts` decides which commands run here.
  */
+import '../reuse-flags.ts';
 import '../reused-threads.ts';
 import { copyFileSync } from 'node:fs';
 import path from 'node:path';

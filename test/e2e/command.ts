@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Readable, Writable } from 'node:stream';
 import type { Saved } from '../../src/run/views/write-report.ts';
+import { REUSE_FLAGS } from '../reuse-flags.ts';
 import type { CommandReply, CommandRequest, Task } from './command-server.ts';
 import { idleServers, running, type Server } from './processes.ts';
 
@@ -106,7 +107,7 @@ function takeServer(command: string, cwd: string, env: NodeJS.ProcessEnv): Serve
   const server = fitting.findLast(({ commands }) => commands.has(command)) ??
     fitting.at(-1) ?? {
       process: fork(path.join(import.meta.dirname, 'command-server.ts'), [MAIN], {
-        execArgv: NODE_FLAGS,
+        execArgv: [...NODE_FLAGS, ...REUSE_FLAGS],
         env: { ...environmentIn(cwd), ...env },
         stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
       }),

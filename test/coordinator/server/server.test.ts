@@ -8,6 +8,7 @@ import { encodeFrames, joined } from '../../../src/protocol/frame.ts';
 import { contentHash } from '../../../src/protocol/hash.ts';
 import { helloText, type Identity, isSignedBy, newIdentity, updateText } from '../../../src/protocol/identity.ts';
 import { isGenuine, receiptText } from '../../../src/protocol/receipts.ts';
+import { heldBytes } from '../../held-bytes.ts';
 import { cases } from '../../soak.ts';
 import { ADMIN, type Hosted, hosted, Puppet, patientLimits, RUN } from '../hosted.ts';
 import { settingsFor } from '../world.ts';
@@ -342,7 +343,7 @@ describe('many joining islands that do not read', () => {
     const elements = 10_000_000;
     const large = await hosted({}, { elements });
     const invitation = large.invite({ uses: 100 });
-    const before = process.memoryUsage().arrayBuffers;
+    const before = await heldBytes();
     const idle = Array.from({ length: 20 }, (_, i) => new Puppet(large.server.port, `idle-${i}`));
     for (const each of idle) {
       await each.hello(invitation);
@@ -350,7 +351,7 @@ describe('many joining islands that do not read', () => {
       each.socket.pause();
     }
     await sleep(500);
-    const models = (process.memoryUsage().arrayBuffers - before) / (4 * elements);
+    const models = ((await heldBytes()) - before) / (4 * elements);
     for (const each of idle) each.close();
     await large.close();
     // One copy, plus at most four frames and the socket buffers per island.

@@ -1,10 +1,10 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, expect, it } from 'vitest';
 import { islandOf } from '../../../src/coordinator/core/roster.ts';
 import type { Peer } from '../../../src/coordinator/server/peer.ts';
 import { UpdateReceiver } from '../../../src/coordinator/server/update-receiver.ts';
 import { type Content, encodeFrames, joined } from '../../../src/protocol/frame.ts';
 import { contentHash } from '../../../src/protocol/hash.ts';
+import { heldBytes } from '../../held-bytes.ts';
 import { FIRST_UPDATE, type Hosted, hosted, Puppet } from '../hosted.ts';
 
 let run: Hosted | undefined;
@@ -19,14 +19,6 @@ afterEach(async () => {
   await run?.close();
   run = undefined;
 });
-/** Bytes held in buffers after garbage collection. */
-const heldBytes = async (): Promise<number> => {
-  await sleep(200);
-  globalThis.gc!();
-  await sleep(50);
-  globalThis.gc!();
-  return process.memoryUsage().arrayBuffers;
-};
 const contribution = (change: object = {}): Content => ({
   ...FIRST_UPDATE,
   signature: 'A'.repeat(86),

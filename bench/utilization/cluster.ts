@@ -63,8 +63,8 @@ export interface Recording {
 
 /** Shared by all runs, so that the base model is downloaded once and the engine is tested once. */
 export const CACHE = path.join(PACKAGE_FOLDER, '.heliotrope/utilization');
-/** How long a run may last beyond `minS`, including its start. */
-const MAX_EXTRA_MS = 3_600_000;
+/** How long a run may last beyond `minS`, including its start. One round of a lone island can last an hour. */
+const MAX_EXTRA_MS = 90 * 60_000;
 
 const nameOf = (island: number): string => `island-${island + 1}`;
 

@@ -50,7 +50,8 @@ outer: { innerSteps: 5 }\nstop: { steps: 1000000 }\nislands: 1\n`,
   const unreached = await run(['run', 'list'], folder);
   expect([unreached.status, unreached.stderr]).toEqual([3, expect.stringMatching(/HELIO-4002.*heliotrope serve/s)]);
   const again = serve(port);
-  await again.said(/irises: waiting for 1 island/);
+  // A host resumes its runs one at a time.
+  for (const name of ['irises', 'others']) await again.said(`${name}: waiting for 1 island`);
   const resumedAt = await step();
   await expect.poll(step).toBeGreaterThan(resumedAt);
 

@@ -16,7 +16,7 @@ export async function loadOrCreateIdentity(file: string): Promise<Identity> {
     throw new HelioError(
       'HELIO-3001',
       `${file} is not a private Ed25519 key.`,
-      'Restore it from a backup. Without it, runs that this machine joined will not recognize it.',
+      'Restore it from a backup. Machines that know this key will not recognize a new one.',
       { cause: error },
     );
   }

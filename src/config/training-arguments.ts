@@ -173,7 +173,8 @@ export function foreignKeyAdvice(path: readonly PropertyKey[], value: unknown): 
   const section = path.length > 1 ? path[0] : undefined;
   if (AMBIGUOUS.includes(given) && section !== 'rl') return undefined;
   const own = adviceFor(given, section);
-  const nested = typeof value === 'object' && value !== null ? Object.keys(value) : [];
+  const keys = typeof value === 'object' && value !== null ? Object.keys(value) : [];
+  const nested = section === 'rl' || /grpo/i.test(given) ? keys : keys.filter((key) => !AMBIGUOUS.includes(key));
   const advice = own === undefined ? nested.flatMap((key) => adviceFor(key, section) ?? []) : [own];
   if (advice.length === 0) return undefined;
   return `${advice.slice(0, MAX_EXPLAINED).join(' ')} See docs/reference/training-arguments.md.`;

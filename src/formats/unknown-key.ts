@@ -28,6 +28,8 @@ export function unknownKeyRemedy(given: string, path: KeyPath, known: KnownKeys,
     return `Did you mean ${meant}?${note === undefined ? '' : ` ${note}`}`;
   }
   if (explain !== undefined) return explain;
+  // Inside braces, YAML reads `steps:5` as a key without a value.
+  if (given.includes(':') && spellings.includes(given.split(':', 1)[0]!)) return 'Put a space after the colon.';
   // The manual names a nested key with dots.
   const parts = given.split('.');
   if (parts.length > 1 && spellings.includes(parts[0]!))

@@ -67,7 +67,7 @@ async function openPredictor(folder: string, job: Job | undefined, threads: numb
 }
 
 export function readPreparation(folder: string): ExamplePreparation {
-  const remedy = "It defines how inputs are preprocessed. Copy it from the run's folder.";
+  const remedy = "It defines how inputs are preprocessed. Copy it from the run's original folder, or from a backup.";
   const preparation = readPreparationFile(folder, remedy);
   if (preparation !== undefined) return preparation as ExamplePreparation;
   throw new HelioError('HELIO-3001', `${path.join(folder, 'preparation.json')} is missing.`, remedy);

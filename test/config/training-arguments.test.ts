@@ -20,6 +20,12 @@ it.each([
   ['rl: { beta: 0.1 }', 'use rl.klWeight.'],
   ['rl: { epsilon: 0.1 }', 'use rl.clip.'],
   ['epsilon: 1', 'There is a key epsilon under inner and under outer.'],
+  [
+    'differentialPrivacy: { epsilon: 1 }',
+    'There is a key differentialPrivacy under analytics and under inner and under outer',
+  ],
+  ['grpo_config: { epsilon: 0.1 }', 'use rl.clip.'],
+  ['stop: {steps:5}', 'Put a space after the colon.'],
   ['logging_steps: 1', 'logging_steps has no equivalent. Every merge is logged'],
   ['training_args: { max_length: 9, save_total_limit: 2 }', /use sequenceLength\. .* use checkpoints\.keep\./],
 ])('suggests the run-file key for %s', (line, message) => {

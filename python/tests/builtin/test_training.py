@@ -24,3 +24,15 @@ def test_losses_match_a_node_island(name: str, tmp_path: Path) -> None:
     assert measured.tokens == held_out["tokens"]
     assert measured.loss_sum / measured.tokens == pytest.approx(held_out["loss"], abs=1e-4)
     assert measured.correct == held_out.get("correct")
+
+
+def test_tied_logits_predict_the_first_class(tmp_path: Path) -> None:
+    run = next(run for run in RUNS.values() if run["job"]["model"]["architecture"] == "mlp")
+    with trainer_of(run, tmp_path) as trainer, torch.no_grad():
+        for parameter in trainer.parameters.values():
+            parameter.zero_()
+        tied = trainer.evaluate(0, 1)
+        *_, output_bias = trainer.parameters.values()
+        output_bias[0] = 1
+        always_first = trainer.evaluate(0, 1)
+    assert 0 < tied.correct == always_first.correct < tied.tokens

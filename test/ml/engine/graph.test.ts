@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { differentiate } from '../../../src/ml/engine/differentiate.ts';
 import { Graph } from '../../../src/ml/engine/graph.ts';
-import { sumAll } from '../../../src/ml/engine/ir/functions.ts';
+import { correctSum, sumAll } from '../../../src/ml/engine/ir/functions.ts';
 import { nodeRuntime } from '../../../src/ml/engine/node-runtime.ts';
 import { toOnnx } from '../../../src/ml/engine/onnx.ts';
 import { floatsOf, floatTensor } from '../../../src/ml/engine/session.ts';
@@ -37,6 +37,23 @@ describe('graph', () => {
     const session = await nodeRuntime().compile(g, 'test', { threads: 1 });
     const { dx: gradient } = await session.run({ x: floatTensor(Float32Array.of(3, -2), [2]) });
     expect([...floatsOf(gradient!)]).toEqual([7, -3]);
+    await session.release();
+  });
+
+  // torch.argmax documents that it returns the first of several maxima.
+  it.each([
+    [[0, 0, 0], 1],
+    [[-1, 5, 5], 10],
+    [[-3, -3, -2], 100],
+    [[Number.NaN, Number.NaN, Number.NaN], 0],
+  ])('counts at most one class as the prediction of the logits %j', async (row, expected) => {
+    const g = new Graph();
+    const weights = g.constant(Float32Array.of(1, 10, 100), [3, 1]);
+    const targets = g.constant(BigInt64Array.of(0n, 1n, 2n), [3]);
+    g.output('correct', correctSum(g, g.input('logits', 'float32', [3, 3]), targets, weights));
+    const session = await nodeRuntime().compile(g, 'test', { threads: 1 });
+    const { correct } = await session.run({ logits: floatTensor(Float32Array.of(...row, ...row, ...row), [3, 3]) });
+    expect([...floatsOf(correct!)]).toEqual([expected]);
     await session.release();
   });
 

@@ -114,7 +114,7 @@ class Passes:
                     outputs = self._model(inputs)
                     sums[0] += loss_of(outputs, targets, weights, smoothing=0)
                     if outputs.ndim == 2 and not targets.is_floating_point():
-                        hits = outputs.gather(1, targets[:, None])[:, 0] == outputs.amax(1)
+                        hits = (outputs.argmax(1) == targets) & ~outputs.isnan().any(1)
                         sums[1] += (hits * weights).sum()
                 elif batch.weights[rows].any():
                     inputs, positions, targets, weights = self._targets(batch, rows, trim=True)

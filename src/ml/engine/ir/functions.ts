@@ -259,11 +259,17 @@ export function squaredErrorSum(g: Builder, outputs: Value, targets: Value, weig
   return g.one('Mul', [sum, g.scalar(1 / outputs.shape[1]!)]);
 }
 
-/** Weighted count of rows whose largest logit is at the target. */
+/** Weighted count of rows whose largest logit is at the target. Of tied classes, the first is the prediction. */
 export function correctSum(g: Builder, logits: Value, targets: Value, weights: Value): Value {
   const column = g.one('Reshape', [targets], { shape: [logits.shape[0]!, 1] });
-  const highest = g.one('ReduceMax', [logits], { axes: [1], keepDims: 1 });
-  const hit = castTo(g, g.one('Equal', [g.one('GatherElements', [logits, column]), highest]), 'float32');
+  const classes = logits.shape[1]!;
+  const maximaOf = (x: Value): Value =>
+    castTo(g, g.one('Equal', [x, g.one('ReduceMax', [x], { axes: [1], keepDims: 1 })]), 'float32');
+  const tied = maximaOf(logits);
+  const descending = Float32Array.from({ length: classes }, (_, i) => classes - i);
+  const first = maximaOf(g.one('Mul', [tied, g.constant(descending, [1, classes])]));
+  // In a row of NaN, `tied` is all zeros and `first` all ones.
+  const hit = g.one('GatherElements', [g.one('Mul', [first, tied]), column]);
   return sumAll(g, g.one('Mul', [hit, weights]));
 }
 

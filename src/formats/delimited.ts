@@ -2,7 +2,7 @@ import { CsvError, parse } from 'csv-parse/sync';
 import { HelioError } from '../util/errors.ts';
 import { isMissingNumber } from './cells.ts';
 import { numberReadings } from './numbers.ts';
-import { type Source, TABLE_LIMITS, unreadable } from './problems.ts';
+import { counted, type Source, TABLE_LIMITS, unreadable } from './problems.ts';
 import {
   checkTableMemory,
   checkTableSize,
@@ -14,6 +14,7 @@ import {
   type TableRecord,
   toRawTable,
 } from './raw-table.ts';
+import { rowsInsideQuotes, STRAY_QUOTE_REMEDY } from './stray-quotes.ts';
 
 /** CSV (RFC 4180) and its relatives with semicolons, tabs, bars or runs of spaces. */
 
@@ -35,7 +36,9 @@ export function parseDelimited(input: string, options: TableOptions): RawTable {
   const read = (standard: string): RawTable => {
     const separator = declared?.index === 0 ? declared[1]! : (options.separator ?? detectSeparator(standard, options));
     checkSize(standard, separator, options);
-    return toRawTable(recordsOf(standard, separator, options.source), options, separator);
+    const { records, notices } = recordsOf(standard, separator, options.source);
+    const table = toRawTable(records, options, separator);
+    return { ...table, notices: [...notices, ...table.notices] };
   };
   const sample = text.slice(0, SAMPLE_CHARACTERS).trim();
   const quotedCells = /(?:^|[,;\t|]) ?"/m.test(sample) ? 0 : (sample.match(SINGLE_QUOTED)?.length ?? 0);
@@ -98,7 +101,7 @@ function detectSeparator(text: string, { source, expected = [] }: TableOptions):
   const sample = end === -1 ? text : text.slice(0, end);
   const score = (separator: string): number => {
     if (!sample.includes(separator)) return 0;
-    const records = recordsOf(sample, separator, source, true).filter((record) => !isBlankRecord(record));
+    const records = recordsOf(sample, separator, source, true).records.filter((record) => !isBlankRecord(record));
     // R's write.table gives the header no cell for the row names.
     if (separator === ' ' && sample[0] === '"' && /^\d+$/.test(String(records[1]?.cells[0]))) records.shift();
     const counts = new Map<number, number>();
@@ -123,14 +126,22 @@ function detectSeparator(text: string, { source, expected = [] }: TableOptions):
   return best === 0 ? ',' : SEPARATORS[scores.indexOf(best)]!;
 }
 
+interface Parsed {
+  readonly records: readonly TableRecord[];
+  readonly notices: readonly string[];
+}
+
 /** @param isSample whether to stop early, and to return what was read before an error */
-function recordsOf(text: string, separator: string, source: Source, isSample = false): readonly TableRecord[] {
+function recordsOf(text: string, separator: string, source: Source, isSample = false): Parsed {
   const records: TableRecord[] = [];
   let [line, cellCount] = [1, 0];
+  let [lostRows, firstSpan] = [0, ''];
   const add = (cells: string[], { lines }: { readonly lines: number }): null => {
     cellCount += cells.length;
     checkTableSize(isSample ? 0 : cells.length, cellCount, source);
     records.push({ line, cells: cells.map((cell) => cell.trim()) });
+    if (lines > line) lostRows += rowsInsideQuotes(cells, separator);
+    if (lostRows > 0) firstSpan ||= `lines ${line} to ${lines}`;
     line = lines + 1;
     return null;
   };
@@ -163,7 +174,8 @@ function recordsOf(text: string, separator: string, source: Source, isSample = f
   } finally {
     Error.stackTraceLimit = stackTraceLimit;
   }
-  return records;
+  const notice = `May have lost ${counted(lostRows, 'row')}: a quoted cell spans ${firstSpan}, which look like rows of their own. ${STRAY_QUOTE_REMEDY}`;
+  return { records, notices: lostRows === 0 ? [] : [notice] };
 }
 
 /** One space between the cells of aligned columns. Quoted cells stay as they are. */

@@ -1,5 +1,6 @@
 import { parse } from 'csv-parse/sync';
 import type { Source } from '../../formats/problems.ts';
+import { rowsInsideQuotes, STRAY_QUOTE_REMEDY } from '../../formats/stray-quotes.ts';
 import { tableMemoryBytes } from '../../formats/table-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
@@ -87,19 +88,19 @@ export function csvRecords(
     cells: record,
   }));
   const table = recordsOfRows(rows, source, named);
-  const notices = delimiter === '\t' ? strayQuoteNotices(rows, source) : [];
+  const notices = strayQuoteNotices(rows, delimiter, source);
   return { ...table, notices: [...table.notices, ...notices], delimiter };
 }
 
-/** Tab-separated files are often written without quoting, so a cell that begins with a quote swallows later rows. */
-function strayQuoteNotices(rows: readonly Row[], { name }: Source): readonly string[] {
-  const suspects = rows.filter(({ cells }) => {
-    const lines = cells.join('\t').split('\n');
-    return lines.length > 1 && lines.every((line) => line.split('\t').length === cells.length);
-  });
+/** Unlike tabs, commas and semicolons occur in prose, so a few of them line up like rows by chance. */
+const MIN_ALIGNED_SEPARATORS = 3;
+
+function strayQuoteNotices(rows: readonly Row[], delimiter: string, { name }: Source): readonly string[] {
+  const minSeparators = delimiter === '\t' ? 1 : MIN_ALIGNED_SEPARATORS;
+  const suspects = rows.filter(({ cells }) => rowsInsideQuotes(cells, delimiter) * (cells.length - 1) >= minSeparators);
   if (suspects.length === 0) return [];
   return [
-    `${name}:${suspects[0]!.line}: a quoted cell spans lines that look like rows of their own (${count(suspects.length, 'record')} in all). If they are, enclose the cell in quotes and double the quotes inside it.`,
+    `${name}:${suspects[0]!.line}: a quoted cell spans lines that look like rows of their own (${count(suspects.length, 'record')} in all). ${STRAY_QUOTE_REMEDY}`,
   ];
 }
 

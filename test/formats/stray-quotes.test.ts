@@ -1,0 +1,36 @@
+import { describe, expect, it } from 'vitest';
+import { csvRecords } from '../../src/data/text/table-records.ts';
+import { parseDelimited } from '../../src/formats/delimited.ts';
+
+const source = { name: 'a.csv', code: 'HELIO-1003' } as const;
+
+describe.each([',', ';', '\t'])('with the separator %j', (separator) => {
+  /** Twelve rows, with `cell` in lines 4 and 9. */
+  function fileWith(cell: string, column: number): string {
+    const rows = Array.from({ length: 12 }, (_, i) => [`${i * i}`, 'Paris', 'well']);
+    rows[2]![column] = rows[7]![column] = cell;
+    return [['age', 'prompt', 'completion'], ...rows].map((row) => `${row.join(separator)}\n`).join('');
+  }
+
+  it.each([
+    ['"Paris', 1],
+    ['"', 0],
+    ['"', 1],
+    ['"', 2],
+  ])('two cells %s in column %i are reported with the rows between them', (cell, column) => {
+    const text = fileWith(cell, column);
+    const { rows, notices } = parseDelimited(text, { source });
+    expect(rows).toHaveLength(12 - 5);
+    expect(notices).toEqual([expect.stringMatching(/lost 5 rows: .* lines 4 to 9,/)]);
+    expect(csvRecords(text, source).notices).toEqual([expect.stringMatching(/^a.csv:4: a quoted cell spans/)]);
+  });
+
+  it('an address of several lines is not reported', () => {
+    const text = fileWith('"1 Main St, Apt 2\nSpringfield\nIL, USA"', 1);
+    expect([parseDelimited(text, { source }).notices, csvRecords(text, source).notices]).toEqual([[], []]);
+  });
+});
+
+it('prose with a comma in its first line is not reported', () => {
+  expect(csvRecords('prompt,completion\n"Hello,\nhow are you?",Fine\n', source).notices).toEqual([]);
+});

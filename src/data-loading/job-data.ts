@@ -157,6 +157,20 @@ export function checkDpSgdSplit(job: Job, training: number): void {
   );
 }
 
+/**
+ * An island whose shard is empty trains on all the data, so several islands would each spend ε on the same example.
+ *
+ * @throws HelioError HELIO-1003 if the job uses DP-SGD
+ */
+export function refuseEmptyDpSgdShard(job: Job, shards: number): void {
+  if (job.inner.differentialPrivacy === undefined || shards === 1) return;
+  throw new HelioError(
+    'HELIO-1003',
+    `The training data are too few to give each of ${shards} islands its own examples, which the privacy guarantee of DP-SGD needs.`,
+    'Add more examples, or start a run with fewer islands.',
+  );
+}
+
 /** Whether documents are concatenated instead of taking one row each. */
 export const isPacked = ({ data }: Job): boolean => 'packing' in data && data.packing;
 

@@ -17,6 +17,7 @@ import {
   openJobCorpus,
   openOwnPassages,
   readExamples,
+  refuseEmptyDpSgdShard,
   textNotices,
   tokensNeeded,
 } from './job-data.ts';
@@ -46,7 +47,7 @@ export interface TextOptions {
 }
 
 export interface RunText {
-  /** Falls back to the whole training text if the shard is too small, as with fewer lines than islands. */
+  /** Without DP-SGD, falls back to the whole training text if the shard is too small for one row. */
   training(shard: Shard): TokenizedText;
   heldOut(): TokenizedText;
   /** Present for a large corpus: the batches of all its training records, without tokenizing them first. */
@@ -73,8 +74,9 @@ export async function openRunText(
     }),
     training(shard) {
       const own = tokensOf(corpus.shard(shard.index, shard.count), 'training', [heldOutShare(job), shard]);
-      const tokens =
-        own.tokens.length < tokensNeeded(job) ? tokensOf(corpus.training, 'whole', heldOutShare(job)) : own;
+      const isTooSmall = own.tokens.length < tokensNeeded(job);
+      if (isTooSmall) refuseEmptyDpSgdShard(job, shard.count);
+      const tokens = isTooSmall ? tokensOf(corpus.training, 'whole', heldOutShare(job)) : own;
       checkText(tokens.tokens.length, job, 'The training text');
       return size !== undefined && shard.count === 1 ? padded(tokens, size, arePairs) : tokens;
     },
@@ -130,7 +132,7 @@ export interface ExampleSubset {
 }
 
 export interface RunExamples {
-  /** Falls back to all training rows if the shard is empty. */
+  /** Without DP-SGD, falls back to all training rows if the shard is empty. */
   training(shard: Shard): ExampleSubset;
   heldOut(): ExampleSubset;
   /** Warnings about data that was skipped, imputed or guessed while reading the files. */
@@ -154,6 +156,7 @@ export async function openRunExamples(
   return {
     training({ index, count }) {
       const part = shardOfRows(training, index, count);
+      if (part.length === 0) refuseEmptyDpSgdShard(job, count);
       return { set, rows: part.length > 0 ? part : training };
     },
     heldOut: () => ({ set, rows: validation }),

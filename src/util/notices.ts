@@ -4,7 +4,13 @@
  */
 
 /** The island trains in another way than it was asked to, which the user must learn even from a quiet island. */
-const WARNING_CODES = ['engine-fallback', 'precision-fallback', 'base-not-quantized', 'damaged-checkpoint'] as const;
+const WARNING_CODES = [
+  'engine-fallback',
+  'precision-fallback',
+  'base-not-quantized',
+  'damaged-checkpoint',
+  'privacy-budget',
+] as const;
 
 export type NoticeCode =
   | (typeof WARNING_CODES)[number]

@@ -12,6 +12,7 @@ import { readSafetensors } from '../../src/ml/tensor/safetensors.ts';
 import { Trainer } from '../../src/ml/training/trainer.ts';
 import type { RandomBytes } from '../../src/privacy/differential/grid-noise.ts';
 import { nearlyExactEpsilon } from '../../src/privacy/differential/loss-distribution.ts';
+import { isWarning } from '../../src/util/notices.ts';
 import { seededRandom } from '../../src/util/random.ts';
 
 const EXAMPLES = 100;
@@ -66,15 +67,19 @@ function memory(): IslandCheckpointStore {
 
 async function opened(privacy: string, place = memory()) {
   const said: string[] = [];
+  const warnings: string[] = [];
   const examples = await PrivateExamples.open({
     job: jobWith(privacy),
     examples: members,
     trained: 1_000,
     place,
     random: seeded(5),
-    say: (sentence) => said.push(sentence),
+    say: (sentence, code) => {
+      said.push(sentence);
+      if (isWarning(code)) warnings.push(sentence);
+    },
   });
-  return { examples, said };
+  return { examples, said, warnings };
 }
 
 describe('DP-SGD on an island', () => {
@@ -97,6 +102,16 @@ describe('DP-SGD on an island', () => {
     expect(nearlyExactEpsilon([{ noise: 2, rate, steps }], 1e-5)).toBeLessThanOrEqual(3);
     expect(nearlyExactEpsilon([{ noise: 2, rate, steps: steps + 1 }], 1e-5)).toBeGreaterThan(3);
     expect(said.at(-1)).toMatch(/will not train on its data/);
+  });
+
+  it.each([
+    ['{ epsilon: 3 }', []],
+    ['{ epsilon: 3, noise: 2 }', ['will stop training early', 'the budget is exhausted']],
+    ['{ epsilon: 3, delta: 0.5 }', ['δ 0.5 is too large']],
+  ])('with %s, a quiet island warns of %j', async (privacy, expected) => {
+    const { examples, warnings } = await opened(privacy);
+    for (let step = 0; step <= STEPS; step++) await examples.draw(step);
+    expect(warnings).toEqual(expected.map((text) => expect.stringContaining(text)));
   });
 
   it('restores the spent budget after a restart, without the steps that were never released', async () => {

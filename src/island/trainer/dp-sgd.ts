@@ -8,6 +8,7 @@ import type { NoisySteps } from '../../privacy/differential/sampled-gaussian.ts'
 import type { StepLedger } from '../../privacy/ledger/site-ledger.ts';
 import { epsilonText } from '../../privacy/ledger/totals.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import type { Say } from '../../util/notices.ts';
 import type { LoadedExamples } from '../data/delivered-data.ts';
 import type { IslandCheckpointStore } from './checkpoint.ts';
 import { storedSteps } from './stored-steps.ts';
@@ -25,7 +26,7 @@ export interface PrivateExamplesOptions {
   /** Without a ledger, the store in which the spent privacy budget persists across restarts. */
   readonly place: IslandCheckpointStore | undefined;
   readonly random: RandomBytes;
-  readonly say: (sentence: string) => void;
+  readonly say: Say;
 }
 
 interface Plan extends NoisePlan {
@@ -95,13 +96,14 @@ export class PrivateExamples {
 
   /** Samples the examples for the run's `step`. Null if the step would exceed ε. */
   async draw(step: number): Promise<readonly Batch[] | null> {
-    const { examples, random, say } = this.#options;
+    const { job, examples, random, say } = this.#options;
     if (this.#isSpent) return null;
     if (this.#needsPlan(step)) await this.#planFrom(step);
     if (this.#plan === undefined || this.#taken === this.#plan.steps) {
       this.#isSpent = true;
       say(
         `${this.#describeSpent()}; the budget is exhausted, so this island will not train on its data for the rest of the run`,
+        step < job.stop.steps ? 'privacy-budget' : undefined,
       );
       return null;
     }
@@ -180,6 +182,7 @@ export class PrivateExamples {
     const end = plan.steps < steps ? `; the run has ${steps} steps, so this island will stop training early` : '';
     say(
       `planned privacy loss per example: ε ${epsilonText(plan.epsilon)} at δ ${delta} after ${plan.steps} steps; noise multiplier ${plan.noise}, ${share}${end}${deltaWarning}`,
+      end === '' && deltaWarning === '' ? undefined : 'privacy-budget',
     );
   }
 }

@@ -9,6 +9,7 @@ import { assignsWork } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Floats } from '../../util/floats.ts';
+import type { Say } from '../../util/notices.ts';
 import { type DataSizes, modelOf, trainingOf } from '../core/layout.ts';
 import type { Assignment } from '../core/trainer-interface.ts';
 import type { LoadedData } from '../data/delivered-data.ts';
@@ -128,7 +129,7 @@ async function privateExamples(
   const trained = countParameters(trainable(parametersOf(model)));
   const random = (into: Uint8Array<ArrayBuffer>): void => void crypto.getRandomValues(into);
   const ledger = await platform.stepLedger?.(assignment);
-  const say = (sentence: string): void => platform.say(sentence);
+  const say: Say = (sentence, code) => platform.say(sentence, code);
   return PrivateExamples.open({ job, examples, trained, ledger, place, random, say });
 }
 

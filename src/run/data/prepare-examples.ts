@@ -1,7 +1,7 @@
 import { checkExamples, type ExampleSet, measureScaling, measureTargets, type Scaling } from '../../data/examples.ts';
 import type { TableLayout } from '../../data/tables/layout.ts';
 import { trustedFiles } from '../../data-loading/data-files.ts';
-import { checkDpSgdSplit, readExamples } from '../../data-loading/job-data.ts';
+import { checkDpSgdSplit, readExamples, refuseEmptyDpSgdShard } from '../../data-loading/job-data.ts';
 import { type Preparation, splitRuleFor } from '../../data-loading/preparation.ts';
 import { hasValidationData, holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -33,7 +33,10 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
     labels,
   );
   checkExamples(training, 'The training part');
-  if (given === undefined && !job.data.private) checkDpSgdSplit(job, training.length);
+  if (given === undefined && !job.data.private) {
+    checkDpSgdSplit(job, training.length);
+    if (training.length < job.islands) refuseEmptyDpSgdShard(job, job.islands);
+  }
   // With private data each site holds out its own examples, and the host's file may only describe the columns.
   if (!holdsOutOwn(job) && hasValidationData(job)) checkExamples(validation, 'The held-out part');
   const known = given !== undefined && given.kind !== 'text' ? given : undefined;

@@ -10,7 +10,14 @@ import { distinctIds, targetsIn } from '../../data/token-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
 import { cachedShareOf, streamedDatasetOf } from '../../data-loading/hub-dataset-files.ts';
-import { checkDpSgdSplit, checkText, isPacked, openJobCorpus, textNotices } from '../../data-loading/job-data.ts';
+import {
+  checkDpSgdSplit,
+  checkText,
+  isPacked,
+  openJobCorpus,
+  refuseEmptyDpSgdShard,
+  textNotices,
+} from '../../data-loading/job-data.ts';
 import {
   type EpochSize,
   type Preparation,
@@ -132,7 +139,13 @@ export async function readText(
       ? 'grouped'
       : usual;
   if (rule !== usual) corpus = await reopen(rule);
-  if (isNew && rule === 'independent' && !job.data.private) checkDpSgdSplit(job, corpus.records?.().count ?? 0);
+  if (isNew && rule === 'independent' && !job.data.private) {
+    const training = corpus.records?.().count ?? 0;
+    checkDpSgdSplit(job, training);
+    // Plain text files are divided by bytes, so their shards are checked when they are read.
+    const isAllRecords = training > 0 && corpus.files.every(({ kind }) => kind === 'lines');
+    if (isAllRecords && training < job.islands) refuseEmptyDpSgdShard(job, job.islands);
+  }
   // The run's folder gets the same files, so that a resumed run has the same preparation.
   const beside = isNew && made.beside !== undefined ? { beside: withStopTokens(made.beside, tokenizer) } : {};
   const split = corpus.files.some(({ kind }) => kind === 'lines') ? rule : undefined;

@@ -23,6 +23,7 @@ import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { requireSameDataOrder } from '../prepare/work-defaults.ts';
 import { storePhaseStarts } from './phase-starts.ts';
+import { checkBudgetToExtend } from './spent-budget.ts';
 
 export interface LoadRunStateOptions {
   readonly prepared: PreparedRun;
@@ -51,7 +52,7 @@ export class AlreadyFinished extends HelioError {}
 /**
  * Builds a run's state and tensors. A resumed run is restored from its latest checkpoint and the merges committed after
  * it, or from its best saved weights if it diverged.
- * @throws HelioError HELIO-1001 if the run file changed incompatibly or leaves a diverged run no steps, HELIO-1005 if
+ * @throws HelioError HELIO-1001 if the run file changed incompatibly or leaves nothing to train, HELIO-1005 if
  * the run is finished, HELIO-3001 if stored data is damaged
  */
 export async function loadRunState({
@@ -75,7 +76,7 @@ export async function loadRunState({
     throw new AlreadyFinished(
       'HELIO-1005',
       `${folder} is finished: it is at ${stepText(runStepOf(recovery.state), settings.steps)}.`,
-      `To train longer, raise ${stopKeysOf(settings)} in its run.yaml and resume again.`,
+      `To train longer, raise ${stopKeysOf(settings)} in its run.yaml and resume again. To rewrite damaged model files, rename its summary.json and resume.`,
     );
   }
   if (recovery === undefined && resume) {
@@ -91,6 +92,8 @@ export async function loadRunState({
     requireSameDataOrder(last.settings, settings);
     if (recovery !== undefined) requireSameMixture(last.settings, settings, recovery.state);
   }
+  if (recovery?.state.phase === 'finished' && !isFinished(settings, recovery))
+    checkBudgetToExtend(prepared.job, recovery.state, say);
   // Checked this late for a resumed run, because a finished run is served without loading its weights.
   checkCoordinatorMemory(prepared.job, prepared.dataFolder, prepared.trainedCount);
   // A checkpoint from before the first merge may predate the model description, and so have different tensors.

@@ -47,10 +47,15 @@ export function workOf({ job, targets }: Planned, merged: MergedSoFar, status?: 
   const { name } = runKindOf(job);
   if (name === 'analytics' || name === 'rl') return undefined;
   const { steps, tokens } = merged;
-  const epochSteps =
-    targets === undefined || job.data.private || merged.isReordered ? null : targets.perEpoch / targets.perStep;
+  const isDpSgd = job.inner.differentialPrivacy !== undefined;
+  const counted = job.data.private || merged.isReordered ? undefined : targets;
+  // A DP-SGD step samples at most its whole shard.
+  const epochSteps = counted ? Math.max(counted.perEpoch / counted.perStep, isDpSgd ? job.islands : 0) : null;
   const epochsIn = (some: number | null): number | null =>
     some === null || epochSteps === null ? null : some / epochSteps;
+  // DP-SGD's samples vary in size, and are empty once the privacy budget is spent.
+  const epochsOf = (part: Pick<Work, 'steps' | 'tokens'>): number | null =>
+    isDpSgd && counted ? part.tokens / counted.perEpoch : epochsIn(part.steps);
   const plannedSteps = isEndless(job.stop.steps) ? null : plannedStepsOf(job);
   const plannedEpochs = epochsIn(plannedSteps);
   const coverage = epochSteps === null ? null : coverageOf(job, merged, epochSteps);
@@ -61,7 +66,7 @@ export function workOf({ job, targets }: Planned, merged: MergedSoFar, status?: 
   return {
     steps,
     tokens,
-    epochs: epochsIn(steps),
+    epochs: epochsOf(merged),
     unit: unitOf(job),
     plannedSteps,
     plannedEpochs,
@@ -74,7 +79,7 @@ export function workOf({ job, targets }: Planned, merged: MergedSoFar, status?: 
     islands: merged.islands
       .toSorted((a, b) => b.steps - a.steps || byName(a.name, b.name))
       .slice(0, MAX_LISTED_ISLANDS)
-      .map(({ name, steps, tokens }) => ({ island: name, steps, tokens, epochs: epochsIn(steps) })),
+      .map(({ name, steps, tokens }) => ({ island: name, steps, tokens, epochs: epochsOf({ steps, tokens }) })),
   };
 }
 

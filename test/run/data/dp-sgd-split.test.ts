@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
+import { openRunExamples, openRunText } from '../../../src/data-loading/run-data.ts';
 import { openIslandData } from '../../../src/island/node/data/island-data.ts';
 import { prepareData } from '../../../src/run/data/prepare-data.ts';
 
@@ -36,8 +37,34 @@ it.each([
   expect(preparation.split).toBe('independent');
 });
 
+it.each([
+  ['2.csv', tableRun],
+  ['2.jsonl', textRun],
+])('DP-SGD never gives an example of %s to two shards', async (name, run) => {
+  const on = (islands: number, privacy: object = DP_SGD) =>
+    jobOf({ ...run(2, { validationFraction: 0 }), ...privacy, islands });
+  const refusal = 'too few to give each of 3 islands its own examples';
+  await expect(prepareData(on(3), folder)).rejects.toThrow(refusal);
+
+  // A stored run, or one of an older host, is checked when its shards are read.
+  const { preparation } = await prepareData(on(2), folder);
+  const readShards = async (job: ReturnType<typeof on>) => {
+    const files = [path.join(folder, name)];
+    const data = await (preparation.kind === 'text'
+      ? openRunText(job, preparation, files, { cache: folder, onProgress: () => {} })
+      : openRunExamples(job, preparation, files));
+    return Array.from({ length: job.islands }, (_, index) => data.training({ index, count: job.islands }));
+  };
+  await expect(readShards(on(3))).rejects.toThrow(refusal);
+  expect(await readShards(on(2))).toHaveLength(2);
+  expect(await readShards(on(3, {}))).toHaveLength(3);
+});
+
 it('a stored run with such a split still opens', async () => {
-  const { preparation } = await prepareData(jobOf({ ...tableRun(2, { validationFraction: 0 }), ...DP_SGD }), folder);
+  const { preparation } = await prepareData(
+    jobOf({ ...tableRun(2, { validationFraction: 0 }), ...DP_SGD, islands: 2 }),
+    folder,
+  );
   expect((await prepareData(jobOf({ ...tableRun(2), ...DP_SGD }), folder, preparation)).training).toBe(1);
 });
 

@@ -90,3 +90,16 @@ it('names the saved step only if it is not the last', () => {
     savedText(withBestModel(summary as never, { validated: { runStep } } as never).work!);
   expect([savedAt(20), savedAt(50)]).toEqual([expect.stringContaining('step 20'), null]);
 });
+
+it('counts the epochs of DP-SGD from the sampled examples, of which a step has at most its shard', () => {
+  const file = { data: { table: 't.csv', target: 'y' }, inner: { differentialPrivacy: { epsilon: 1 } } };
+  const job = resolveRunFile(JSON.stringify({ ...file, islands: 2, stop: { steps: 20 } }), 'run.yaml', '/');
+  // Each shard has 5 examples. The second island's budget ended after 10 steps.
+  const islands = [100, 50].map((tokens, i) => ({ name: String(i), steps: 20, tokens }));
+  const merged = { steps: 40, tokens: 150, islands, runStep: 20, shardOf: Number };
+  expect(workOf({ job, targets: { perEpoch: 10, perStep: 32 } }, merged, 'finished')).toMatchObject({
+    plannedEpochs: 20,
+    epochs: 15,
+    islands: [{ epochs: 10 }, { epochs: 5 }],
+  });
+});

@@ -1,0 +1,39 @@
+import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { afterAll, expect, it } from 'vitest';
+import { resumeInOneProcess, run, scratch, trainInOneProcess } from './command.ts';
+
+const folder = scratch();
+afterAll(() => rmSync(folder, { recursive: true, force: true }));
+const inRun = (name: string) => path.join(folder, 'runs/dp', name);
+const edit = (from: RegExp, to: string) =>
+  writeFileSync(inRun('run.yaml'), readFileSync(inRun('run.yaml'), 'utf8').replace(from, to));
+
+it('a finished DP-SGD run can rewrite its model, and trains longer only with a larger budget', async () => {
+  const rows = Array.from({ length: 10 }, (_, i) => `${(i * i) / 7},${i % 2 ? 'ill' : 'well'}\n`);
+  writeFileSync(path.join(folder, 't.csv'), `dose,outcome\n${rows.join('')}`);
+  writeFileSync(
+    path.join(folder, 'dp.yaml'),
+    `data: { table: t.csv, target: outcome, validationFraction: 0 }
+islands: 1
+stop: { steps: 10 }
+inner: { differentialPrivacy: { epsilon: 1 } }`,
+  );
+  expect(await trainInOneProcess('dp.yaml', folder)).toMatchObject({ status: 0 });
+  const model = readFileSync(inRun('model.safetensors'));
+
+  writeFileSync(inRun('model.safetensors'), '');
+  renameSync(inRun('summary.json'), inRun('summary.old'));
+  expect(await run(['train', '--resume', 'dp'], folder)).toMatchObject({ status: 0 });
+  expect(readFileSync(inRun('model.safetensors'))).toEqual(model);
+
+  edit(/ steps: 10$/m, ' steps: 20');
+  const refused = await resumeInOneProcess('dp', folder);
+  expect(refused.stdout + refused.stderr).toContain('The privacy budget of ε 1 is spent on every island');
+  expect(readFileSync(inRun('model.safetensors'))).toEqual(model);
+
+  edit(/epsilon: 1$/m, 'epsilon: 2');
+  expect(await resumeInOneProcess('dp', folder)).toMatchObject({ status: 0 });
+  // The batch is larger than the table, so each step samples all ten rows.
+  expect(JSON.parse(readFileSync(inRun('summary.json'), 'utf8')).work).toMatchObject({ tokens: 200, epochs: 20 });
+});

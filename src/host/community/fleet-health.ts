@@ -65,6 +65,8 @@ export interface JobHealth {
   /** The failures since the job last trained that may be its own, and a sentence on them. */
   readonly failures: number;
   readonly what: string | undefined;
+  /** The last of those failures that was a crash, and not an island that never started. */
+  readonly crashedLease: string | undefined;
   readonly isHopeless: boolean;
 }
 
@@ -169,6 +171,7 @@ export class FleetHealth {
     return {
       ...{ avoided, suspects, failures: failed.length },
       what: last && `The job failed ${count(failed.length, 'time')} on ${machines}. ${causeOf(last)}`,
+      crashedLease: failed.findLast(hasCrashed)?.id,
       isHopeless: crashes.length >= MAX_CRASHES && hasTriedAll && !leases.some(isOpen) && isConfirmed(),
     };
   }

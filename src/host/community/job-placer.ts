@@ -2,6 +2,7 @@ import { affordable } from '../../energy/queue/claims.ts';
 import { type Decision, placeJobs } from '../../energy/queue/place-jobs.ts';
 import type { Market } from '../../market/core/model/state.ts';
 import { type CandidateContext, candidateOf } from './candidates.ts';
+import { withLastCrash } from './crash-status.ts';
 import { LEAD_S, placedSoon } from './early-start.ts';
 import { Fleet, type OfferFit, type Supply } from './fleet.ts';
 import { FleetHealth } from './fleet-health.ts';
@@ -139,6 +140,8 @@ export class JobPlacer {
         placement.islands.length > 0 && !supply.machines.some((each) => each.id === pausedOn && each.isPresent);
       if (!isLost) placements.set(job.id, { ...placement, pausedOn });
     }
+    for (const each of candidates)
+      placements.set(each.job.id, withLastCrash(placements.get(each.job.id)!, each, market));
     this.#placements = placements;
     const wanting = plannedOf(candidates.filter(({ job }) => isOrdering(market, job, nowS)));
     this.plans.update(

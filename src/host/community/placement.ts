@@ -19,6 +19,15 @@ export interface JobPlacement {
   readonly nextS: number | null;
   /** The provider that keeps the state of a paused job, until the job trains again. */
   readonly pausedOn?: string | undefined;
+  /** Kept until the job trains again. */
+  readonly lastCrash?: JobCrash | undefined;
+}
+
+export interface JobCrash {
+  readonly lease: string;
+  /** The job's merged step at the time. */
+  readonly step: number;
+  readonly what: string;
 }
 
 /** The fields of a `JobRecord` for scheduling. Records of earlier versions have none of them. */

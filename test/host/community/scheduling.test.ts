@@ -271,6 +271,30 @@ describe('failures', () => {
     expect([healthOf(server, 'P').state, healthOf(server, 'Q').state]).toEqual(['healthy', 'healthy']);
   });
 
+  it('keep the crashes of a job in its status while machines are off, until it trains', () => {
+    const server = serverWith({ P: { fault: 'crashes' } }, { seconds: DAY_S });
+    const switchOffFor = (seconds: number) => {
+      server.world.silent.add(keyOf('P'));
+      server.world.pass(seconds, true);
+      server.decide();
+      return server.placer.placementOf('a');
+    };
+    const crashing = {
+      reason: 'crashing',
+      what: expect.stringMatching(/^The job failed 1 time on 1 machine\. Out of memory\. .*The job waits/),
+    };
+    server.run(10);
+    expect(switchOffFor(HOUR_S)).toMatchObject(crashing);
+    // The server restarts, and the market forgets the lease.
+    server.placer = new JobPlacer();
+    expect(switchOffFor(2 * DAY_S)).toMatchObject(crashing);
+    expect(server.leasesOf('a')).toEqual([]);
+
+    const job = server.jobs.get('a')!;
+    server.jobs.set('a', { ...job, progress: { ...job.progress, step: 1 } });
+    expect(switchOffFor(10)!.reason).toBe('no-offers');
+  });
+
   it('end a job on the only machine once another job has shown that the machine works', () => {
     const server = serverWith({ P: {} }, { crashes: true });
     expect(placed(server, 600)).toEqual(['crashing']);

@@ -1,4 +1,4 @@
-import { readFileSync, rmSync } from 'node:fs';
+import { readFileSync, renameSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { gzipSync } from 'node:zlib';
@@ -228,7 +228,9 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
   });
 
   it('suggests the quickstart when no run is left', async () => {
-    for (const name of ['first', 'second', 'latest']) rmSync(path.join(folder, 'runs', name), { recursive: true });
+    // A rename is atomic. A recursive delete fails if the host meanwhile creates SQLite's temporary files.
+    for (const name of ['first', 'second', 'latest'])
+      renameSync(path.join(folder, 'runs', name), path.join(folder, name));
     await show('/');
     expect(await page.textContent('main')).toContain('heliotrope quickstart');
   });

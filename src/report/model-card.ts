@@ -11,6 +11,7 @@ import { isLanguage, type ModelConfig, needsPyTorch, titleOf } from '../ml/model
 import { errorText, shareText, scoreText as unitlessText } from '../model-metrics/format.ts';
 import { metricWarnings } from '../model-metrics/warnings.ts';
 import { innerStepsAt } from '../outer/settings.ts';
+import { epsilonText } from '../privacy/ledger/totals.ts';
 import { heldOutShare, validationSources } from '../protocol/run-file/job.ts';
 import { isMixture, phasesOf, sourceJobs, sourcesOf } from '../protocol/run-file/mixture.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -33,6 +34,9 @@ export function modelCard(job: Job, model: ModelConfig | null, s: Summary, autoC
   const headline = headlineOf(s);
   const rl = s.rl && rlResultOf(s.rl, s.steps);
   const risen = overfittingNotice(s);
+  // Counts by class have no noise, and can reveal the label of a held-out example.
+  const metrics =
+    (job.inner.differentialPrivacy ?? job.outer.differentialPrivacy) === undefined ? s.metrics : undefined;
   const loss = (value: number | null): string => value?.toFixed(4) ?? 'not measured';
   const base = hubNameOf(job.model.base ?? '')?.split('@')[0];
   return `---
@@ -51,8 +55,8 @@ ${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
 | | before | after |
 | --- | --- | --- |
 | ${rl === undefined ? `${headline.name}, ${headline.of} | ${loss(headline.before)} | ${loss(headline.after)}` : `held-out reward: ${rl.of} | ${rl.before} | ${rl.after}`} |
-${second === null || rl !== undefined ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}${sourceRows(s)}${metricRows(s)}${(s.tasks ?? []).map(taskRow).join('')}
-${warningItems(s)}${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${runStepsText(s)}, ${integer(s.work?.tokens ?? s.tokens)} ${unit}, ${duration(s.wallS)}.
+${second === null || rl !== undefined ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}${sourceRows(s)}${metricRows(metrics)}${(s.tasks ?? []).map(taskRow).join('')}
+${warningItems(s, metrics)}${privacyItems(s)}${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${runStepsText(s)}, ${integer(s.work?.tokens ?? s.tokens)} ${unit}, ${duration(s.wallS)}.
 ${workItems(s, job.publish === undefined)}${rl === undefined ? '' : `- Reinforcement learning with GRPO, in groups of ${job.rl?.groupSize} completions: ${rl.rollouts}.\n`}- Exchanged: ${trafficText(s)}
 - Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${emissionsText(summaryEmissions(s))}, ${emissionsMethodText(s)}.${s.energyQuality === undefined ? '' : ` Overall, these figures are ${s.energyQuality}.`}
 ${
@@ -91,7 +95,7 @@ function workItems({ work, title }: Summary, namesIslands: boolean): string {
   ].join('');
 }
 
-function metricRows({ metrics }: Summary): string {
+function metricRows(metrics: Summary['metrics']): string {
   if (metrics === undefined) return '';
   const rows =
     metrics.task === 'regression'
@@ -108,10 +112,21 @@ function metricRows({ metrics }: Summary): string {
   return rows.map(([name, value]) => `| ${markdownText(name!)} | | ${markdownText(value!)} |\n`).join('');
 }
 
-const warningItems = (s: Summary): string =>
-  [...savedModelNotices(s), ...(s.metrics === undefined ? [] : metricWarnings(s.metrics))]
+const warningItems = (s: Summary, metrics: Summary['metrics']): string =>
+  [...savedModelNotices(s), ...(metrics === undefined ? [] : metricWarnings(metrics))]
     .map((warning) => `- ${markdownText(warning)}\n`)
     .join('');
+
+/** The summary's privacy notes can name islands, so the card only refers to them. */
+function privacyItems({ examplePrivacy, privacy, privacyNotes = [] }: Summary): string {
+  const guarantee = (spent: Summary['examplePrivacy'], unit: string): readonly string[] =>
+    spent === undefined ? [] : [`ε ${epsilonText(spent.epsilon)} at δ ${spent.delta} for each ${unit}`];
+  const all = [...guarantee(examplePrivacy, 'training example'), ...guarantee(privacy, "island's whole data set")];
+  if (all.length === 0) return '';
+  const caveat =
+    privacyNotes.length === 0 ? '' : " The host could not determine ε exactly; the run's summary says why.";
+  return `- Differential privacy: ${all.join(', and ')}.${caveat} ε covers the training of this run, but not the preparation of its data or the other figures on this card, which have no noise.\n`;
+}
 
 const taskRow = (score: TaskScore): string =>
   `| ${markdownText(`${score.task}, ${score.metric}`)} ± standard error (${taskSetupText(score)}) | ${scoreText(score.before)} | ${scoreText(score.after)} |\n`;

@@ -176,3 +176,23 @@ it("adds up the leases of a job's machine", () => {
   expect(card).toContain('# Flowers\n');
   expect(card).toContain('  - attic: 20 tokens in 6 steps\n  - lab-pc-2: 10 tokens in 3 steps\n');
 });
+
+it.each([
+  ['inner', { examplePrivacy: { epsilon: 2, delta: 1e-5 } }, 'training example'],
+  ['outer', { privacy: { epsilon: 2, delta: 1e-5, sums: 3 } }, "island's whole data set"],
+] as const)('states the ε of %s.differentialPrivacy, and reveals no held-out label', (level, spent, unit) => {
+  const metrics = {
+    task: 'classification',
+    baseline: { class: 'ill', accuracy: 1 },
+    balancedAccuracy: 1,
+    auc: null,
+    classes: [],
+  };
+  const summary = { ...SUMMARY, metrics } as unknown as Summary;
+  const job = jobOf({});
+  expect(modelCard(job, MODEL, summary)).toContain('Every example is “ill”');
+  const noisy = { ...job, [level]: { ...job[level], differentialPrivacy: { epsilon: 2 } } } as Job;
+  const card = modelCard(noisy, MODEL, { ...summary, ...spent, privacyNotes: ['an upper bound for clinic-a'] });
+  expect(card).toContain(`ε 2.00 at δ 0.00001 for each ${unit}. The host could not determine ε exactly`);
+  expect(card).not.toMatch(/“ill”|majority|clinic-a/);
+});

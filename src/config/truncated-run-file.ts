@@ -14,8 +14,11 @@ export const withEndMarker = (yaml: string): string => `${FIRST_LINE}\n${yaml}${
 
 /** Copies outside a run folder are the user's own. @throws DamagedFileError HELIO-3001 */
 export function refuseTruncated(source: string, file: string): void {
-  if (!source.startsWith(FIRST_LINE) || source.includes(LAST_LINE)) return;
+  // After a power failure, a file can be empty or filled with zeros.
+  const hasNoSettings = FIRST_LINE.startsWith(source.replaceAll('\0', '').trim());
+  if (!(hasNoSettings || source.startsWith(FIRST_LINE)) || source.includes(LAST_LINE)) return;
   if (path.basename(file) !== 'run.yaml' || !existsSync(path.join(path.dirname(file), 'run.id'))) return;
+  if (hasNoSettings) throw damagedFile(file, 'it has no settings');
   throw damagedFile(
     file,
     'its end is missing',

@@ -18,12 +18,22 @@ it('refuses a stored run file that is cut off after any line', () => {
   const { folder, file, text } = storedRun();
   const lines = text.trimEnd().split('\n');
   expect(lines.length).toBeGreaterThan(10);
-  for (let kept = 1; kept < lines.length; kept++) {
+  for (let kept = 2; kept < lines.length; kept++) {
     writeFileSync(file, lines.slice(0, kept).join('\n'));
     for (const read of [() => storedJobOf(folder), () => readRunFile(file)])
       expect(read).toThrow(
         expect.objectContaining({ code: 'HELIO-3001', what: `${file} is damaged: its end is missing.` }),
       );
+  }
+});
+
+it('reports a stored run file without any setting as damaged', () => {
+  const { folder, file, text } = storedRun();
+  for (const rest of ['', '\n', text.slice(0, 20), text.split('\n')[0]!, '\0'.repeat(text.length)]) {
+    writeFileSync(file, rest);
+    expect(() => storedJobOf(folder)).toThrow(
+      expect.objectContaining({ code: 'HELIO-3001', what: `${file} is damaged: it has no settings.` }),
+    );
   }
 });
 

@@ -53,7 +53,7 @@ export function configReader(json: string, file: string): ConfigReader {
   try {
     config = JSON.parse(withTaggedFloats(json)) as Readonly<Record<string, unknown>>;
   } catch {
-    throw unusableModel(file, 'it is not JSON');
+    throw unusableModel(file, 'it is not JSON', 'Correct the file, restore it from a backup, or download it again.');
   }
   return objectReader(config, file);
 }

@@ -21,3 +21,10 @@ it('states the guarantee before the run starts', () => {
   expect(examplePrivacyNotices(job)).toEqual([guarantee, expect.stringMatching(/but not their preparation/)]);
   expect(examplePrivacyNotices(jobOf('data: { table: t.csv, target: y, private: true }'))).toEqual([guarantee]);
 });
+
+it("warns if AdamW's epsilon looks like a privacy budget", () => {
+  const noticesFor = (epsilon: number) =>
+    examplePrivacyNotices(resolveJob(parseRunFile(`{ data: texts, inner: { epsilon: ${epsilon} } }`, 'a.yaml'), 'a'));
+  expect(noticesFor(3)).toEqual([expect.stringContaining('gives no privacy')]);
+  expect(noticesFor(0.001)).toEqual([]);
+});

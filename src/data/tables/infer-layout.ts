@@ -257,8 +257,17 @@ function decideTarget(
     ],
     labels: classes,
     hasValue,
-    notices: [],
+    notices: singleRowNotices(name, classes),
   };
+}
+
+/** In a small table, such as a federation's schema example, a class with one row is ordinary. */
+const MIN_COMMON_CLASS_ROWS = 20;
+
+function singleRowNotices(target: string, classes: readonly Label[]): readonly string[] {
+  const single = classes.filter(({ count }) => count === 1).map(({ name }) => name);
+  if (single.length === 0 || classes.every(({ count }) => count < MIN_COMMON_CLASS_ROWS)) return [];
+  return [`Classes of ${target} with only one row: ${listed(single)}. Check for a typing error or a truncated file.`];
 }
 
 /** @param isNamed whether the run file names the column, which makes it a feature whatever it looks like */

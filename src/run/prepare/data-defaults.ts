@@ -97,9 +97,13 @@ export function withRunLength(
 export const withChosenBatch = <Data extends Amounts>(data: Data, job: Job): Data =>
   'table' in job.data ? { ...data, targets: { ...data.targets, perStep: job.batch } } : data;
 
+/** A DP-SGD step samples at most its whole shard, whatever the batch size. */
+const targetsPerStep = ({ inner, islands }: Job, { targets: { perStep, perEpoch } }: Amounts): number =>
+  inner.differentialPrivacy === undefined ? perStep : Math.min(perStep, perEpoch / islands);
+
 /** Steps per island in one pass over the training data. Usually not a whole number. */
-const stepsPerEpoch = ({ rl, islands }: Job, { targets }: Amounts): number =>
-  targets.perEpoch / (targets.perStep * (rl?.learners ?? islands));
+const stepsPerEpoch = (job: Job, data: Amounts): number =>
+  data.targets.perEpoch / (targetsPerStep(job, data) * (job.rl?.learners ?? job.islands));
 
 /** Whether the run file of a fine-tune has no stop condition. */
 const hasDefaultLength = (job: Job): boolean =>
@@ -115,7 +119,7 @@ function lengthOf(job: Job, data: Amounts, isNew: boolean): Pick<Job['stop'], 's
   const steps = stepsOf(job, data, isNew);
   const epochs = job.stop.epochs ?? (hasDefaultLength(job) && !job.data.private ? defaultEpochs(job, data) : undefined);
   if (epochs === undefined || !(isNew || assignsWork(job))) return { steps };
-  const inEpochs = Math.max(1, Math.ceil((epochs * data.targets.perEpoch) / data.targets.perStep - 1e-6));
+  const inEpochs = Math.max(1, Math.ceil((epochs * data.targets.perEpoch) / targetsPerStep(job, data) - 1e-6));
   const isCutByUser = isNew && !isProvisional(job, 'stop', 'steps') && inEpochs > steps * job.islands;
   return isCutByUser ? { steps } : { steps, totalSteps: Math.min(inEpochs, steps * job.islands) };
 }

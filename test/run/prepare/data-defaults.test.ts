@@ -323,3 +323,29 @@ describe('resuming with another data order', () => {
     expect(runStepOf(resumed({ ...initialState(settings), work: newWork(11) }, settings))).toBe(6);
   });
 });
+
+describe('a table', () => {
+  const table = (file: string) => ({ model: { architecture: 'mlp' }, data: { table: file, target: 'y' } });
+
+  it('takes one DP-SGD step per epoch if the batch exceeds a shard', async () => {
+    const inner = { differentialPrivacy: { epsilon: 4 } };
+    const { job, chosen } = await prepare({
+      ...table('a.csv'),
+      islands: 2,
+      batchSize: 128,
+      stop: { epochs: 10 },
+      inner,
+    });
+    expect([job.stop.steps, chosen]).toEqual([10, expect.stringContaining('(10 epochs)')]);
+  });
+
+  it('that is cut off inside its last label gets a warning', async () => {
+    const text = `x,y\n${lines((i) => `${(7 * i) % 13},${i % 2 ? 'well' : 'ill'}`)}`;
+    const warningsFor = async (content: string) => {
+      writeFileSync(path.join(folder, 'cut.csv'), content);
+      return (await prepare(table('cut.csv'))).notices.filter((notice) => notice.includes('only one row'));
+    };
+    expect(await warningsFor(text)).toEqual([]);
+    expect(await warningsFor(text.slice(0, -3))).toEqual([expect.stringContaining('of y with only one row: we.')]);
+  });
+});

@@ -11,6 +11,7 @@ import { isLanguage } from '../ml/models/model.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { requireRunnableModel } from '../run/checkpoints/trained-model.ts';
+import { modelWarnings } from '../run-folder/model-checks.ts';
 import { readPreparationFile } from '../run-folder/preparation-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { count } from '../util/format.ts';
@@ -42,7 +43,8 @@ export async function predictFiles(
     const predictions = await (preparation.kind === 'table'
       ? predictRows(files, preparation, predictor)
       : predictImages(files, preparation, predictor));
-    return withoutOverflows({ ...predictions, notices: [...notices, ...predictions.notices] });
+    const warnings = await modelWarnings(folder);
+    return withoutOverflows({ ...predictions, notices: [...warnings, ...notices, ...predictions.notices] });
   } finally {
     await predictor.release();
   }

@@ -45,6 +45,8 @@ export interface Summary {
   readonly parameters: number;
   /** Parameters that the islands trained jointly. With adapters, a small fraction. */
   readonly trainedParameters: number;
+  /** The SHA-256 of each saved weight file, by its path in the run folder. Absent in earlier versions. */
+  readonly weightsSha256?: Readonly<Record<string, string>>;
   /** The layer that each island trained privately, and that is untrained in this model. */
   readonly personal?: 'head';
   readonly vocabularySize: number | null;

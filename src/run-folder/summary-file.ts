@@ -76,6 +76,7 @@ const storedSchema = withFields<Summary>(
     wallS: amount.optional(),
     validationLoss: z.object({ after: known.optional() }),
     islandDetails: z.array(z.object({})).optional(),
+    weightsSha256: z.record(z.string(), z.string()).optional(),
   }),
 );
 

@@ -22,9 +22,21 @@ inner: { differentialPrivacy: { epsilon: 1 } }`,
   expect(await trainInOneProcess('dp.yaml', folder)).toMatchObject({ status: 0 });
   const model = readFileSync(inRun('model.safetensors'));
 
-  writeFileSync(inRun('model.safetensors'), '');
+  expect(readFileSync(inRun('README.md'), 'utf8')).toMatch(/privacy: ε (1\.00|0\.99) at δ 0.00001 for each training/);
+
+  const predict = ['predict', 'dp', '--data', 't.csv'];
+  const mismatch = 'model.safetensors does not match its checksum';
+  writeFileSync(inRun('model.safetensors'), Buffer.from(model).fill(0, model.length - 8));
+  for (const command of [
+    predict,
+    ['eval', 'dp', '--data', 't.csv'],
+    ['export', 'dp', '--format', 'onnx'],
+    ['runs', 'share', 'dp'],
+    ['runs', 'export', 'dp'],
+  ])
+    expect(await run(command, folder)).toMatchObject({ status: 0, stderr: expect.stringContaining(mismatch) });
   renameSync(inRun('summary.json'), inRun('summary.old'));
-  expect(await run(['train', '--resume', 'dp'], folder)).toMatchObject({ status: 0 });
+  expect(await run(['train', '--resume', inRun('')], folder)).toMatchObject({ status: 0 });
   expect(readFileSync(inRun('model.safetensors'))).toEqual(model);
 
   edit(/ steps: 10$/m, ' steps: 20');
@@ -34,6 +46,7 @@ inner: { differentialPrivacy: { epsilon: 1 } }`,
 
   edit(/epsilon: 1$/m, 'epsilon: 2');
   expect(await resumeInOneProcess('dp', folder)).toMatchObject({ status: 0 });
+  expect(await run(predict, folder)).toMatchObject({ status: 0, stderr: expect.not.stringContaining(mismatch) });
   // The batch is larger than the table, so each step samples all ten rows.
   expect(JSON.parse(readFileSync(inRun('summary.json'), 'utf8')).work).toMatchObject({ tokens: 200, epochs: 20 });
 });

@@ -1,6 +1,7 @@
 import path from 'node:path';
 import { type ExportOptions, importRunArchive, writeRunArchive } from '../../artifacts/archive/run-archive.ts';
 import { RECEIPTS_FILE } from '../../report/receipts-file.ts';
+import { modelWarnings } from '../../run-folder/model-checks.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { isReportedFinished } from '../../run-folder/summary-file.ts';
 import { count } from '../../util/format.ts';
@@ -13,7 +14,9 @@ export interface ImportOptions {
 }
 
 export async function exportRun(name: string, options: ExportOptions, context: CommandContext): Promise<number> {
-  const { run, file } = await writeRunArchive(findRun(context.runs, name), options);
+  const folder = findRun(context.runs, name);
+  const { run, file } = await writeRunArchive(folder, options);
+  for (const warning of await modelWarnings(folder)) tell(warning);
   if (context.json) printJson({ run, file });
   else
     print(

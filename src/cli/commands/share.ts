@@ -6,6 +6,7 @@ import { fetchResult } from '../../island/node/federation/fetch-result.ts';
 import { routesOf } from '../../island/node/transport/routes.ts';
 import { readLink, runInvitedTo } from '../../protocol/invitation.ts';
 import { resultFiles, usageOf } from '../../run/result/result-files.ts';
+import { modelWarnings } from '../../run-folder/model-checks.ts';
 import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
@@ -15,7 +16,7 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { stateFolder } from '../../util/state-folder.ts';
-import { type CommandContext, print, printJson, stopSignal } from '../common/context.ts';
+import { type CommandContext, print, printJson, stopSignal, tell } from '../common/context.ts';
 
 /** Two ways to distribute a run's result: the host copies it into a folder, or a site downloads it. */
 
@@ -35,6 +36,7 @@ export async function shareRun(run: string, options: ShareOptions, context: Comm
   // A resumed run still holds the model of its previous session.
   refuseIfHosted(folder);
   for (const each of files) if ('file' in each) refuseTruncated(each.file);
+  for (const warning of await modelWarnings(folder)) tell(warning);
   const columns = categoryColumns(folder);
   const out = newFolder(options.out ?? `${storedJobOf(folder).name}-result`);
   // A link to an empty folder, such as one on another drive, is filled and not replaced.

@@ -1,14 +1,10 @@
 /** Keeps a run from resuming on other training data than it began with. */
 import { createHash } from 'node:crypto';
-import { createReadStream } from 'node:fs';
-import { readFile } from 'node:fs/promises';
 import { namedData } from '../../data-loading/data-access.ts';
 import { isRemoteData } from '../../data-loading/data-files.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { bytesOf } from '../../util/files.ts';
-
-const CHUNK_BYTES = 2 ** 20;
+import { HelioError } from '../../util/errors.ts';
+import { fileSha256 } from '../../util/file-hash.ts';
 
 /**
  * The SHA-256 of a run's training files, in order. Their names do not count, so they may move.
@@ -27,7 +23,7 @@ export async function trainingHash(
 ): Promise<string | undefined> {
   if (isNew ? job.data.private || namedData(job).every(isRemoteData) : stored === undefined) return undefined;
   const all = createHash('sha256').update(labels);
-  for (const file of files) all.update(await fileHash(file));
+  for (const file of files) all.update(await fileSha256(file));
   const current = all.digest('hex');
   if (isNew || stored === current) return current;
   const named = namedData(job);
@@ -36,16 +32,4 @@ export async function trainingHash(
     `The training data (${named.slice(0, 3).join(', ')}${named.length > 3 ? ' …' : ''}) have changed since the run began. It would skip or repeat records, and might train on its validation data.`,
     "Restore the files, or start a new run. To continue anyway, delete their trainingSha256 from the run's preparation.json.",
   );
-}
-
-async function fileHash(file: string): Promise<Buffer> {
-  const hash = createHash('sha256');
-  try {
-    // A folder may have a million small images, and a stream allocates a whole chunk for each.
-    if (bytesOf(file) < CHUNK_BYTES) return hash.update(await readFile(file)).digest();
-    for await (const chunk of createReadStream(file, { highWaterMark: CHUNK_BYTES })) hash.update(chunk);
-  } catch (error) {
-    throw explainSystemError(error, `read ${file}`);
-  }
-  return hash.digest();
 }

@@ -16,6 +16,7 @@ import { withRlResult } from '../../rl/summary.ts';
 import { writeAdapterNote } from '../../run-folder/adapter-note.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { readValidation } from '../../run-folder/metrics-file.ts';
+import { weightChecksums } from '../../run-folder/model-checks.ts';
 import { readTitle } from '../../run-folder/title-file.ts';
 import { writeFileAtomic, writeInBackground } from '../../util/files.ts';
 import { optionalOutputWarning, tryOptionalOutput } from '../../util/optional-output.ts';
@@ -67,6 +68,7 @@ export async function conclude(
   // The host's other runs continue meanwhile.
   await writeInBackground(savingTrained(folder, prepared, parameters, say, saved.base));
   // The model is saved. Later outputs are optional: only a failure to write summary.json still fails the run.
+  const weightsSha256 = await tryOptionalOutput("the model's checksums", say, () => weightChecksums(folder));
   const samples =
     ending.status === 'finished'
       ? await tryOptionalOutput('the text samples', say, () =>
@@ -90,6 +92,7 @@ export async function conclude(
   const summary: Summary = {
     ...saved.describe(prepared.job.checkpoints.keepBest === true ? withBestModel(outcome, kept) : outcome),
     ...metrics,
+    ...(weightsSha256 === undefined ? {} : { weightsSha256 }),
     ...(title === undefined ? {} : { title }),
     ...(tasks === undefined ? {} : { tasks }),
     ...(simulation === undefined ? {} : { simulation }),

@@ -1,0 +1,49 @@
+import { mkdirSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { expect, it, onTestFinished } from 'vitest';
+import { modelWarnings, weightChecksums } from '../../src/run-folder/model-checks.ts';
+import { lockRun } from '../../src/run-folder/run-lock.ts';
+import { newRuns } from '../host/api/fixtures.ts';
+
+/** SHA-256 of "abc", from FIPS 180-2, appendix B.1. */
+const ABC = 'ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad';
+const FILES = [
+  'model-00001-of-00002.safetensors',
+  'model-00002-of-00002.safetensors',
+  'adapter/adapter_model.safetensors',
+];
+const weightsSha256 = Object.fromEntries(FILES.map((name) => [name, ABC]));
+
+function endedRun(summary: object = { weightsSha256 }) {
+  const folder = path.join(newRuns(), 'sun');
+  mkdirSync(path.join(folder, 'adapter'), { recursive: true });
+  const write = (name: string, text: string) => writeFileSync(path.join(folder, name), text);
+  for (const name of [...FILES, 'run.yaml', 'mine.safetensors']) write(name, 'abc');
+  write('summary.json', JSON.stringify({ status: 'finished', validationLoss: {}, ...summary }));
+  return { folder, write };
+}
+
+it.each(FILES)('warns if %s changes and keeps its size', async (name) => {
+  const { folder, write } = endedRun();
+  expect([await weightChecksums(folder), await modelWarnings(folder)]).toEqual([weightsSha256, []]);
+  write(name, 'abd');
+  expect(await modelWarnings(folder)).toEqual([expect.stringContaining(`${path.join(folder, name)} does not match`)]);
+});
+
+it("accepts a release's summary, which has no checksums", async () => {
+  expect(await modelWarnings(endedRun({}).folder)).toEqual([]);
+});
+
+it('accepts the new weights of a run that is still writing its outputs', async () => {
+  const { folder, write } = endedRun();
+  onTestFinished(lockRun(folder));
+  write(FILES[0]!, 'abd');
+  expect(await modelWarnings(folder)).toEqual([]);
+});
+
+it('warns of a failed run, and of a damaged summary', async () => {
+  const { folder, write } = endedRun({ status: 'failed' });
+  expect(await modelWarnings(folder)).toEqual([expect.stringContaining('a run that failed')]);
+  write('summary.json', '');
+  expect(await modelWarnings(folder)).toEqual([expect.stringContaining('weights cannot be checked')]);
+});

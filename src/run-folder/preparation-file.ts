@@ -1,6 +1,7 @@
 import path from 'node:path';
 import { z } from 'zod';
 import type { Preparation } from '../data-loading/preparation.ts';
+import type { UploadFile } from '../hub/upload.ts';
 import { readRecord, withFields } from '../util/json-file.ts';
 
 /** `preparation.json`: how a run turns its data into model inputs. A text run's file lacks the tokenizer. */
@@ -35,3 +36,13 @@ const preparationSchema = withFields<Preparation>(
 /** @returns undefined for external models and the text runs of early versions @throws DamagedFileError */
 export const readPreparationFile = (folder: string, remedy?: string): Preparation | undefined =>
   readRecord(path.join(folder, 'preparation.json'), preparationSchema, remedy);
+
+/** Only a resume needs these. With them, a recipient who knows the other records could confirm a guess of one. */
+const DATA_HASHES: ReadonlySet<string> = new Set(['trainingSha256', 'validationSha256', 'listing']);
+
+/** A model's file as others may receive it. @throws DamagedFileError */
+export function withoutDataHashes(file: UploadFile): UploadFile {
+  if (file.name !== 'preparation.json' || !('file' in file)) return file;
+  const omit = (key: string, value: unknown): unknown => (DATA_HASHES.has(key) ? undefined : value);
+  return { name: file.name, text: `${JSON.stringify(readPreparationFile(path.dirname(file.file)), omit, 2)}\n` };
+}

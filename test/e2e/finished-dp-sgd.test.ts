@@ -1,6 +1,7 @@
 import { readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
+import { publicFilesOf } from '../../src/run/publish/public-files.ts';
 import { resumeInOneProcess, run, scratch, trainInOneProcess } from './command.ts';
 
 const folder = scratch();
@@ -35,6 +36,11 @@ inner: { differentialPrivacy: { epsilon: 1 } }`,
     ['runs', 'export', 'dp'],
   ])
     expect(await run(command, folder)).toMatchObject({ status: 0, stderr: expect.stringContaining(mismatch) });
+  const { trainingSha256, ...encoding } = JSON.parse(readFileSync(inRun('preparation.json'), 'utf8'));
+  const shared = readFileSync(path.join(folder, 'dp-result/preparation.json'), 'utf8');
+  expect([trainingSha256.length, JSON.parse(shared)]).toEqual([64, encoding]);
+  expect(publicFilesOf(inRun(''), '')).toContainEqual({ name: 'preparation.json', text: shared });
+
   renameSync(inRun('summary.json'), inRun('summary.old'));
   expect(await run(['train', '--resume', inRun('')], folder)).toMatchObject({ status: 0 });
   expect(readFileSync(inRun('model.safetensors'))).toEqual(model);

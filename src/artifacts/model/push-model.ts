@@ -7,6 +7,7 @@ import { allNamedData } from '../../data-loading/data-access.ts';
 import { supersededBy, type UploadFile, type UploadTarget, uploadToHub } from '../../hub/upload.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { modelfilePath } from '../../run-folder/modelfile-path.ts';
+import { withoutDataHashes } from '../../run-folder/preparation-file.ts';
 import { markdownCode } from '../../util/markdown.ts';
 import type { ExportFormat } from './export-model.ts';
 import { exportedTokenizer } from './export-tokenizer.ts';
@@ -30,7 +31,7 @@ export function pushModel(target: UploadTarget, { folder, format, out, isPublic,
     say(
       `the base model ${base} is not uploaded; the adapter's users need a copy, which its config calls "${path.basename(base)}"`,
     );
-  const files = exported.map(withoutLocalBase);
+  const files = exported.map(withoutLocalBase).map(withoutDataHashes);
   return uploadToHub(target, {
     files: [...files, ...(card === undefined ? [] : [{ name: 'README.md', text: card }])],
     title: `Upload ${path.basename(folder)} (${format})`,

@@ -13,6 +13,7 @@ import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { modelfileText } from '../../run-folder/modelfile-path.ts';
+import { withoutDataHashes } from '../../run-folder/preparation-file.ts';
 import { readTitle } from '../../run-folder/title-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { diskSpaceOf } from '../../util/disk-space.ts';
@@ -147,7 +148,7 @@ export async function download(
 
 /** An adapter keeps the path of a base that the host's operator has named, so that it loads on the host's machine. */
 function entryOf(file: string, { run, folder }: RunSource): UploadFile {
-  const entry = { name: path.basename(file), file };
+  const entry = withoutDataHashes({ name: path.basename(file), file });
   const base = localBaseIn(entry);
   if (base === undefined) return entry;
   const runs = path.dirname(folder);

@@ -4,6 +4,7 @@ import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf, trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
+import { withoutDataHashes } from '../../run-folder/preparation-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { requireWeights, whyPartial } from '../checkpoints/trained-model.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
@@ -19,8 +20,8 @@ export type ResultFile = { readonly name: string; readonly bytes: number } & (
 export function resultFiles(folder: string): readonly ResultFile[] {
   const job = storedJobOf(folder);
   const onDisk = (name: string): ResultFile => {
-    const file = path.join(folder, name);
-    return { name, file, bytes: statSync(file).size };
+    const shared = withoutDataHashes({ name, file: path.join(folder, name) });
+    return { ...shared, bytes: 'file' in shared ? statSync(shared.file).size : Buffer.byteLength(shared.text) };
   };
   if (runKindOf(job).name === 'analytics') {
     const names = ['answer.json', 'answer.csv'].filter((name) => existsSync(path.join(folder, name)));

@@ -9,6 +9,7 @@ import { metricFacts } from '../model-metrics/text.ts';
 import { epsilonText } from '../privacy/ledger/totals.ts';
 import type { HomeTotals } from '../simulate/homes/home-records.ts';
 import { bytes, compact, count, duration, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
+import { runArgument } from '../util/run-argument.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { emissionsText, energyAccountingLines, summaryEmissions } from './energy-text.ts';
 import { divergenceLines, headlineOf, overfittingNotice, qualityOf, rollbackLines } from './model-quality.ts';
@@ -143,17 +144,17 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     ...(statSync(report, { throwIfNoEntry: false })?.isFile() === true ? [fact('open the report', report)] : []),
     ...when(
       hasModel && s.privateData === true && s.personal === undefined,
-      fact('to share it', `heliotrope runs share ${path.basename(folder)} (the run folder has each site's scores)`),
+      fact('to share it', `heliotrope runs share ${runArgument(folder)} (the run folder has each site's scores)`),
     ),
     ...when(
       hasModel,
       s.personal === undefined
-        ? fact('try it', `heliotrope ${commandFor(s)} ${path.basename(folder)}${dataFor(s)}`)
+        ? fact('try it', `heliotrope ${commandFor(s)} ${runArgument(folder)}${dataFor(s)}`)
         : fact('last layer', 'is untrained: each island trained its own and has a complete model'),
     ),
     ...when(
       hasModel && s.personal === undefined && commandFor(s) === 'eval',
-      fact('use it', `heliotrope predict ${path.basename(folder)} --data NEW_DATA`),
+      fact('use it', `heliotrope predict ${runArgument(folder)} --data NEW_DATA`),
     ),
   ];
 }

@@ -6,18 +6,20 @@ import { existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
 import { fileSha256 } from '../util/file-hash.ts';
 import { ifDamaged } from '../util/json-file.ts';
-import { shellWord } from '../util/platform/shell.ts';
+import { runArgument } from '../util/run-argument.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { isModelFile } from './model-files.ts';
 import { isRunFolder } from './run-folder.ts';
 import { isHosted } from './run-lock.ts';
 import { readStoredSummary } from './summary-file.ts';
 
+const weightNames = (folder: string): readonly string[] =>
+  readdirSync(folder).filter((name) => isModelFile(name) && name.endsWith('.safetensors'));
+
 /** The SHA-256 of each weight file in hexadecimal, by its path in the run folder. */
 export async function weightChecksums(folder: string): Promise<Readonly<Record<string, string>>> {
-  const names = readdirSync(folder).filter((name) => isModelFile(name) && name.endsWith('.safetensors'));
   const checksums: Record<string, string> = {};
-  for (const name of [...names.toSorted(), 'adapter/adapter_model.safetensors']) {
+  for (const name of [...weightNames(folder).toSorted(), 'adapter/adapter_model.safetensors']) {
     const file = path.join(folder, name);
     if (existsSync(file)) checksums[name] = (await fileSha256(file)).toString('hex');
   }
@@ -36,13 +38,32 @@ export async function modelWarnings(folder: string): Promise<readonly string[]> 
     () => readStoredSummary(folder),
     ({ what, remedy }) => void warnings.push(`${what} The model's weights cannot be checked. ${remedy}`),
   );
+  if (isSummaryLost(folder))
+    warnings.push(
+      `${folder} has no summary.json, so the model's weights cannot be checked. Restore it, or resume the run.`,
+    );
   if (summary?.status === 'failed')
-    warnings.push(`This model is from a run that failed. For the reason: \`heliotrope status ${shellWord(folder)}\`.`);
+    warnings.push(
+      `This model is from a run that failed. For the reason: \`heliotrope status ${runArgument(folder)}\`.`,
+    );
   const saved = summary?.weightsSha256;
   const current = saved === undefined ? {} : await weightChecksums(folder);
   for (const name of Object.keys(current).filter((each) => current[each] !== saved?.[each]))
     warnings.push(
-      `${path.join(folder, name)} does not match its checksum: it was damaged or replaced, and the run's figures do not describe it. To write it again, rename summary.json in ${folder}, and run \`heliotrope train --resume ${shellWord(folder)}\`.`,
+      `${path.join(folder, name)} does not match its checksum: it was damaged or replaced, and the run's figures do not describe it. ${repairText(folder, summary?.status === 'finished')}`,
     );
   return warnings.map((warning) => sanitized(warning, 2_000));
+}
+
+/** A shared result has no ID, and never had a summary. */
+const isSummaryLost = (folder: string): boolean =>
+  existsSync(path.join(folder, 'run.id')) &&
+  !existsSync(path.join(folder, 'summary.json')) &&
+  weightNames(folder).length > 0;
+
+function repairText(folder: string, isFinished: boolean): string {
+  const resume = `\`heliotrope train --resume ${runArgument(folder)}\``;
+  return isFinished
+    ? `To write it again, rename the run's summary.json, and run ${resume}.`
+    : `Restore it from a backup, or train the remaining steps with ${resume}.`;
 }

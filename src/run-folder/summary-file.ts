@@ -7,6 +7,7 @@ import { islandShareSchema, runEnergySchema } from '../coordinator/features/ener
 import { modelMetricsSchema } from '../model-metrics/metrics.ts';
 import type { Summary } from '../report/summary.ts';
 import { readRecord, unlessDamaged, withFields } from '../util/json-file.ts';
+import { runArgument } from '../util/run-argument.ts';
 
 /** The displayed fields of `summary.json`. Validated, because the file may be old or from an imported archive. */
 
@@ -85,7 +86,7 @@ export const readStoredSummary = (folder: string): Summary | undefined =>
   readRecord(
     path.join(folder, 'summary.json'),
     storedSchema,
-    `Restore it from a backup, or write it again with \`heliotrope train --resume ${path.basename(folder)}\`.`,
+    `Restore it from a backup, or write it again with \`heliotrope train --resume ${runArgument(folder)}\`.`,
   );
 
 /** Whether the run has finished and reported it. If its summary is damaged, a resume writes that again. */

@@ -1,4 +1,4 @@
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { modelWarnings, weightChecksums } from '../../src/run-folder/model-checks.ts';
@@ -46,4 +46,18 @@ it('warns of a failed run, and of a damaged summary', async () => {
   expect(await modelWarnings(folder)).toEqual([expect.stringContaining('a run that failed')]);
   write('summary.json', '');
   expect(await modelWarnings(folder)).toEqual([expect.stringContaining('weights cannot be checked')]);
+});
+
+it('warns of a missing summary in a run, but not in a shared result', async () => {
+  const { folder, write } = endedRun();
+  rmSync(path.join(folder, 'summary.json'));
+  expect(await modelWarnings(folder)).toEqual([]);
+  write('run.id', '0123456789abcdef');
+  expect(await modelWarnings(folder)).toEqual([expect.stringContaining('has no summary.json')]);
+});
+
+it('says that a resume trains further, and names a run outside runs/ by its path', async () => {
+  const { folder, write } = endedRun({ weightsSha256, status: 'interrupted' });
+  write(FILES[0]!, 'abd');
+  expect((await modelWarnings(folder))[0]).toContain(`remaining steps with \`heliotrope train --resume ${folder}\``);
 });

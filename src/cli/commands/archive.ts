@@ -5,6 +5,7 @@ import { modelWarnings } from '../../run-folder/model-checks.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { isReportedFinished } from '../../run-folder/summary-file.ts';
 import { count } from '../../util/format.ts';
+import { runArgument } from '../../util/run-argument.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson, tell } from '../common/context.ts';
 
@@ -44,9 +45,10 @@ export async function importRun(file: string, options: ImportOptions, context: C
         `Its run.yaml reads ${sanitized(reads.join(', '))}: the archive names these paths, so check them before you resume.`,
       );
     const isFinished = isReportedFinished(folder);
+    const named = runArgument(folder);
     const next = isFinished
-      ? `It is finished: heliotrope status ${run}`
-      : `To resume it: heliotrope train --resume ${run}, or serve --resume ${run}`;
+      ? `It is finished: heliotrope status ${named}`
+      : `To resume it: heliotrope train --resume ${named}, or serve --resume ${named}`;
     print(`${run} is in ${path.relative('', folder)}. ${next}`);
   }
   return 0;

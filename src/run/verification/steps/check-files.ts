@@ -39,6 +39,10 @@ export class CheckFiles {
     writeFileAtomic(this.#fileOf(challenge, 'json'), JSON.stringify(challenge));
   }
 
+  has(name: Name): boolean {
+    return existsSync(this.#fileOf(name, 'json'));
+  }
+
   read(name: Name): Challenge | undefined {
     return readRecord(this.#fileOf(name, 'json'), challengeSchema);
   }

@@ -114,6 +114,21 @@ export class StepLedger {
       );
   }
 
+  /**
+   * A failover brings a slightly older copy of the accounts, and no challenge files. An island may thus have delivered
+   * and deleted an answer that is still listed as open, which must not cost it pay.
+   */
+  skipMissingChallenges(): void {
+    const { files, say } = this.#options;
+    const missing = this.accounts
+      .flatMap(([key, { open }]) => open.map(({ id }) => ({ key, id })))
+      .filter((challenge) => !files.has(challenge));
+    if (missing.length === 0) return;
+    for (const { key, id } of missing) this.settle(key, id, 'skipped');
+    const checks = count(missing.length, 'pending check');
+    say(`some rented work is paid unchecked: this host lacks the files of ${checks}, as after a failover`);
+  }
+
   lose(key: string, id: string, why: string): void {
     const { forfeitTokens } = this.accountOf(key)!.open.find((each) => each.id === id)!;
     this.#options.say(`${this.#findings.get(key)!.island} is not paid for ${count(forfeitTokens, 'token')}: ${why}`);

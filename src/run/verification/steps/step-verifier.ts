@@ -78,6 +78,7 @@ export class StepVerifier implements StepChecks {
 
   attach(host: StepChecksHost): void {
     this.#host = host;
+    this.#ledger.skipMissingChallenges();
     for (const [key, { open }] of this.#ledger.accounts)
       for (const { id, isAnswered } of open) if (isAnswered) this.#queue.add({ key, id });
   }

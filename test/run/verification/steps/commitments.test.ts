@@ -1,15 +1,26 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
 import { setImmediate } from 'node:timers/promises';
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished } from 'vitest';
 import type { StepChecksHost } from '../../../../src/coordinator/server/work-checks.ts';
 import { encodeSample, stepChecksIslandSchemas } from '../../../../src/protocol/step-checks.ts';
-import type { CheckFiles } from '../../../../src/run/verification/steps/check-files.ts';
+import { CheckFiles } from '../../../../src/run/verification/steps/check-files.ts';
 import { findingSchema, type StepFindings } from '../../../../src/run/verification/steps/finding.ts';
 import type { SampledModel } from '../../../../src/run/verification/steps/sampled-model.ts';
 import { StepTrail } from '../../../../src/run/verification/steps/step-trail.ts';
 import { StepVerifier } from '../../../../src/run/verification/steps/step-verifier.ts';
 
+const ISLAND = { island: 'odd', key: 'key', invitation: 'rented', shard: 0 };
+
+function emptyFiles() {
+  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-checks-'));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  return new CheckFiles(folder);
+}
+
 /** A verifier that challenges every step of its one island. After a restart with `findings`, the island is away. */
-function joined(findings: StepFindings['islands'] = {}, nowS = () => 0) {
+function joined(findings: StepFindings['islands'] = {}, files = emptyFiles(), nowS = () => 0) {
   const sample = new Float32Array(4);
   const model = {
     ...{ terms: { runSteps: 100, answerBytes: 16 }, tokensPerStep: 256 },
@@ -20,16 +31,17 @@ function joined(findings: StepFindings['islands'] = {}, nowS = () => 0) {
     storedOf: () => undefined,
   } as unknown as SampledModel;
   let kept: StepFindings | undefined;
+  const notices: string[] = [];
   const verifier = new StepVerifier({
-    ...{ model, files: { write() {}, remove() {} } as unknown as CheckFiles, restorePoints: undefined, findings },
+    ...{ model, files, restorePoints: undefined, findings },
     ...{ check: async () => ({ outcome: 'passed' }), rest: async () => {} },
-    ...{ chanceOf: () => 0.1, random: () => 0, nowS, say() {} },
+    ...{ chanceOf: () => 0.1, random: () => 0, nowS, say: (text: string) => void notices.push(text) },
     keep(findings) {
       kept = findings;
     },
   });
   verifier.attach({ send() {}, mergedTokens: async () => new Map() } as unknown as StepChecksHost);
-  if (findings.key === undefined) verifier.onJoined({ island: 'odd', key: 'key', invitation: 'rented', shard: 0 });
+  if (findings.key === undefined) verifier.onJoined(ISLAND);
   const hash = '0'.repeat(64);
   const commit = (first: number, fields: object): void => {
     const step = {
@@ -40,7 +52,7 @@ function joined(findings: StepFindings['islands'] = {}, nowS = () => 0) {
     const message = { kind: 'commitments', log: '0'.repeat(16), first, entries: [step] };
     verifier.onCommitments('odd', stepChecksIslandSchemas[0].parse(message));
   };
-  return { verifier, commit, finding: () => findingSchema.parse(kept!.islands.key) };
+  return { verifier, files, notices, commit, finding: () => findingSchema.parse(kept!.islands.key) };
 }
 
 it('saves findings that can be read again, whatever numbers an island commits to', async () => {
@@ -64,10 +76,27 @@ it('gives an island time to reconnect and answer if the host restarts before its
   const before = joined();
   before.commit(0, {});
   let nowS = 0;
-  const { verifier, finding } = joined({ key: before.finding() }, () => nowS);
+  const { verifier, finding } = joined({ key: before.finding() }, before.files, () => nowS);
   const finished = verifier.finish();
   expect(await Promise.race([finished, setImmediate('waiting')])).toBe('waiting');
   nowS = 150;
   await finished;
   expect(finding().account).toMatchObject({ open: [], forfeitedTokens: 512 });
+});
+
+// A lost answer costs twice the steps between challenges: one step at first, then three.
+it.each([
+  { event: 'a restart', hasFiles: true, payableTokens: 2048, said: [/not paid for 512/, /not paid for 1,536/] },
+  { event: 'a failover', hasFiles: false, payableTokens: 4096, said: [/paid unchecked: .* 2 pending checks/] },
+])('pays $payableTokens of 4096 tokens if two answers are gone after $event', async ({ hasFiles, ...expected }) => {
+  const before = joined();
+  before.commit(0, {});
+  before.commit(1, {});
+  before.verifier.onMerged([{ ...ISLAND, steps: 16, tokens: 4096 }]);
+  const { verifier, finding, notices } = joined({ key: before.finding() }, hasFiles ? before.files : emptyFiles());
+  verifier.onJoined(ISLAND);
+  for (const { id } of before.finding().account!.open) verifier.onUnanswerable('odd', id);
+  await verifier.finish();
+  expect(finding()).toMatchObject({ pending: 0, payableTokens: expected.payableTokens });
+  expect(notices).toEqual(expected.said.map((text) => expect.stringMatching(text)));
 });

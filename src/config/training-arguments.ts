@@ -70,7 +70,7 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
     },
     {
       name: 'fsdp',
-      note: 'An island shards a model that does not fit one GPU by itself (docs/guides/several-gpus.md).',
+      note: 'An island shards a model that does not fit one GPU by itself (docs/guides/gpus.md#several-gpus).',
     },
   ],
   'trl.SFTConfig': [

@@ -57,7 +57,7 @@ export function named<T>(key: string, exported: Readonly<Record<string, T>>): Na
   };
 }
 
-const FIX_HINT = 'If it is your own code, fix it and resume the run (docs/design/extending.md).';
+const FIX_HINT = 'If it is your own code, fix it and resume the run (docs/guides/embedding.md#extend-heliotrope).';
 
 const isNumbers = (value: unknown): value is ArrayLike<number> & { readonly buffer?: unknown } =>
   ArrayBuffer.isView(value) || (Array.isArray(value) && typeof value[0] === 'number');

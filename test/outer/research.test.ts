@@ -12,7 +12,7 @@ import { firstVariants } from '../soak.ts';
 
 const read = (source: string) => resolveJob(parseRunFile(source, 'f'), 'f');
 
-describe('a copy of the source with the examples of docs/design/extending.md', () => {
+describe('a copy of the source with the examples of docs/guides/embedding.md#extend-heliotrope', () => {
   const copy = scratch();
   const node = (...args: readonly string[]) =>
     spawnSync(process.execPath, ['--disable-warning=ExperimentalWarning', ...args], {
@@ -25,7 +25,7 @@ describe('a copy of the source with the examples of docs/design/extending.md', (
     for (const part of ['src', 'bin', 'python/src', 'package.json'])
       cpSync(path.join(ROOT, part), path.join(copy, part), { recursive: true });
     symlinkSync(path.join(ROOT, 'node_modules'), path.join(copy, 'node_modules'), 'junction');
-    const page = readFileSync(path.join(ROOT, 'docs/design/extending.md'), 'utf8');
+    const page = readFileSync(path.join(ROOT, 'docs/guides/embedding.md'), 'utf8');
     const [rule, ruleLine, optimizer, optimizerLine] = [...page.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code!);
     writeFileSync(path.join(copy, 'src/outer/averaging/even.ts'), rule!);
     appendFileSync(path.join(copy, 'src/outer/averaging/by-name.ts'), ruleLine!);

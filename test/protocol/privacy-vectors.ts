@@ -29,7 +29,7 @@ export async function privacy() {
   try {
     return {
       about:
-        "A site's privacy (docs/reference/protocol-secure-sum.md and privacy-ledger.md). What would be random counts up from 0. In a large sum, site i is named s{i}, its secret counts up from i, and all sites but the first drop out; seeds, sealed shares and answers are the SHA-256 of their concatenation.",
+        "A site's privacy (docs/reference/protocol-extensions.md#secure-sums and docs/guides/federation-site.md#privacy-ledger). What would be random counts up from 0. In a large sum, site i is named s{i}, its secret counts up from i, and all sites but the first drop out; seeds, sealed shares and answers are the SHA-256 of their concatenation.",
       shamir: {
         secret: 'ff0080ab',
         threshold: 3,

@@ -110,7 +110,7 @@ function itemOf(record: TaskRecord, layout: Layout) {
     return taskError(
       where,
       `no field holds the ${what}; the fields are ${Object.keys(fields).slice(0, 20).join(', ')}`,
-      `Name it one of ${wanted.join(', ')}, or describe the task in a YAML file (docs/guides/tasks.md).`,
+      `Name it one of ${wanted.join(', ')}, or describe the task in a YAML file (docs/guides/evaluation.md#tasks).`,
     );
   };
   const { question, passage } = layout;

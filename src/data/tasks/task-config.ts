@@ -153,7 +153,7 @@ export function readTaskConfig(file: string, find: FindFile): LocatedConfig {
   throw taskError(
     locate(...key),
     `${key.join('.')}${isUnknown ? ' is not supported' : `: ${issue.message}`}`,
-    'docs/guides/tasks.md lists the supported keys.',
+    'docs/guides/evaluation.md#tasks lists the supported keys.',
   );
 }
 
@@ -168,7 +168,7 @@ function readEntries(file: string, find: FindFile, read: string[], namedAt?: str
   const [syntax] = document.errors;
   if (syntax !== undefined) throw taskError(at(syntax.pos[0]), messageOf(syntax), 'Correct the YAML there.');
   if (!isMap(document.contents))
-    throw taskError(file, 'the file is not a YAML mapping', 'docs/guides/tasks.md shows a task file.');
+    throw taskError(file, 'the file is not a YAML mapping', 'docs/guides/evaluation.md#tasks shows a task file.');
   const locate: Locate = (...key) => {
     if (key.length === 0) return file;
     const parent = document.getIn(key.slice(0, -1), true);

@@ -1,6 +1,6 @@
 /**
  * The one emissions figure that quotes, pages and reports show, and its method. It is marginal where the machines have
- * that signal, and location-based otherwise (docs/reference/energy-accounting.md).
+ * that signal, and location-based otherwise (docs/guides/emissions.md#energy-accounting).
  */
 
 import type { EnergyTotals } from '../../protocol/energy.ts';

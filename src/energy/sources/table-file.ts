@@ -11,7 +11,7 @@ import { HelioError } from '../../util/errors.ts';
 import { type RowTime, rowTimes } from './row-times.ts';
 import { findTimeColumn } from './time-column.ts';
 
-/** Reads a series of carbon intensity, prices or weather from a file. See "Files" in docs/reference/energy-rules.md. */
+/** Reads a series of carbon intensity, prices or weather from a file. See "Files" in docs/guides/provider.md#energy-rules. */
 
 export interface TableFile {
   readonly path: string;

@@ -55,7 +55,7 @@ export function readGridSources(file: string, exposed: readonly string[], env: S
       `${file}: \`token\` must name where the key is, and not contain the key.`,
       'Write token: { env: VARIABLE } or token: { file: PATH }.',
     );
-  const kind = { file, code, schema: gridSourcesSchema, published: 'docs/guides/grid-signals.md' } as const;
+  const kind = { file, code, schema: gridSourcesSchema, published: 'docs/guides/emissions.md#grid-signals' } as const;
   const { sources } = parseYaml(text, { ...kind, exampleOf: () => EXAMPLE });
   const real = (at: string): string => orUndefined(() => realpathSync(at)) ?? path.resolve(at);
   return sources.map((source) => {

@@ -61,7 +61,7 @@ export function runInHomes(options: { readonly homes?: string; readonly speed?: 
         energyMethod: `simulated homes: ${watthours(wh)} in ${((siteMs(clock, Date.now()) - clock.siteStartMs) / 3_600_000).toFixed(0)} simulated hours${incomplete}; this machine itself: ${summary.energyMethod}`,
         energyQuality: 'assumed',
         gCO2e: sum(({ attributionalG }) => attributionalG),
-        carbonMethod: `each watt-hour by its source, in simulated homes${incomplete}; counterfactual ${sum(({ counterfactualG }) => counterfactualG).toFixed(0)} g${still} (docs/reference/energy-accounting.md)`,
+        carbonMethod: `each watt-hour by its source, in simulated homes${incomplete}; counterfactual ${sum(({ counterfactualG }) => counterfactualG).toFixed(0)} g${still} (docs/guides/emissions.md#energy-accounting)`,
       };
       await tryOptionalOutput("the homes' totals in summary.json", warn, () =>
         writeFileAtomic(path.join(of, 'summary.json'), `${JSON.stringify(whole, null, 2)}\n`),

@@ -1,4 +1,4 @@
-/** Rules by their `outer.averaging` name. To add one, add a file and a line here (docs/design/extending.md). */
+/** Rules by their `outer.averaging` name. To add one, add a file and a line here (docs/guides/embedding.md#extend-heliotrope). */
 
 export { coordinateMedian as median, trimmedMean as 'trimmed-mean' } from './coordinate.ts';
 export { geometricMedian as 'geometric-median' } from './geometric-median.ts';

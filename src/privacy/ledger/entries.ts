@@ -1,4 +1,4 @@
-/** The entries of a site's privacy ledger. The format is specified in docs/reference/privacy-ledger.md. */
+/** The entries of a site's privacy ledger. The format is specified in docs/guides/federation-site.md#privacy-ledger. */
 import { z } from 'zod';
 
 const entry = { id: z.string().min(1), atS: z.number().min(0).max(1e12) };

@@ -4,7 +4,7 @@ const NAMES = ['tensorboard', 'mlflow', 'none'] as const;
 
 const refusalOf = (name: string): string =>
   name === 'wandb'
-    ? "cannot be wandb: use tensorboard, and upload its files with W&B's TensorBoard sync (docs/guides/trackers.md)"
+    ? "cannot be wandb: use tensorboard, and upload its files with W&B's TensorBoard sync (docs/guides/dashboard.md#experiment-trackers)"
     : `cannot be ${name.slice(0, 40)}: use tensorboard, mlflow or none`;
 
 /** Not an enum, whose error in a union could not name a remedy. */

@@ -55,7 +55,7 @@ export function siteText(
   if (gridRegion !== undefined)
     lines.push(
       '',
-      "# The source of the grid's emission rates. Regions and other sources: docs/guides/grid-signals.md.",
+      "# The source of the grid's emission rates. Regions and other sources: docs/guides/emissions.md#grid-signals.",
       'grid:',
       `  intensity: ${stringify(intensityFor(gridRegion), { collectionStyle: 'flow' }).trim()}`,
     );

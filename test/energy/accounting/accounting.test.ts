@@ -51,7 +51,7 @@ test('lost feed-in causes no import, and its marginal emissions are reported sep
 });
 
 test('matches the worked example in the docs', () => {
-  const text = readFileSync(path.resolve(import.meta.dirname, '../../../docs/reference/energy-accounting.md'), 'utf8');
+  const text = readFileSync(path.resolve(import.meta.dirname, '../../../docs/guides/emissions.md'), 'utf8');
   const day = reportOf(exampleDay(HOME, 2000));
   const spill = reportOf(exampleDay({ ...HOME, exportLimitW: 0 }, 10_000));
   const said = (wh: number, unit: string): string => `**${Math.round(wh)} ${unit}**`;

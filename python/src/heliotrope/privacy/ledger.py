@@ -1,6 +1,7 @@
 """A site's privacy ledger: records each release before it happens, and refuses those beyond a budget.
 
-Mirrors `src/island/node/ledger/privacy-ledger.ts`. The format is in docs/reference/privacy-ledger.md.
+Mirrors `src/island/node/ledger/privacy-ledger.ts`.
+The format is in docs/guides/federation-site.md#privacy-ledger.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ import type { Event } from '../../core/events.ts';
 import type { Transition } from '../../core/transition.ts';
 
 /**
- * Plausibility checks on the energy that islands report (docs/reference/energy-accounting.md). An impossible report is rejected
+ * Plausibility checks on the energy that islands report (docs/guides/emissions.md#energy-accounting). An impossible report is rejected
  * by a named rule. Accepted reports remain unverified: the coordinator cannot read an island's meter.
  */
 

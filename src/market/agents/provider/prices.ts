@@ -58,13 +58,13 @@ function readPrices(file: string): Prices {
     readSource(file, {
       code: 'HELIO-7001',
       what: 'price file',
-      where: 'See docs/guides/market-provider.md for an example.',
+      where: 'See docs/guides/market.md#offer-a-machine for an example.',
     }),
     {
       file,
       schema: pricesSchema,
       code: 'HELIO-7001',
-      published: 'docs/guides/market-provider.md',
+      published: 'docs/guides/market.md#offer-a-machine',
       aliases: aliasesOf('price file'),
     },
   );

@@ -9,21 +9,12 @@ import { FEATURES, type FeatureId, IMPLIED, ISLAND_TYPES, RUN_FEATURES } from '.
 import { asSentence, withSetting } from '../../src/combinations/lookup.ts';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { STRATEGY_NAMES } from '../../src/protocol/run-file/outer-names.ts';
+import { table } from './markdown.ts';
 
 const PAGE = 'docs/reference/feature-combinations.md';
 
 const IDS = Object.keys(FEATURES) as FeatureId[];
 const ISLANDS = Object.keys(ISLAND_TYPES) as FeatureId[];
-
-/** The columns of each matrix. Every conflict has one of its two features among them, or in the last list. */
-const MATRICES: Readonly<Record<string, readonly FeatureId[]>> = {
-  'Island types': ISLANDS,
-  'Kinds of run': ['rl', 'external', 'classifier', 'dpo', 'simulation'],
-  Privacy: ['private-data', 'secure-aggregation', 'site-dp', 'dp-sgd', 'personal'],
-  'Merge algorithms': ['butterfly', 'sampling', 'scaffold', 'shared-momentum', 'one-step-delay'],
-  'Automatic features': ['adaptive-overlap', 'adaptive-rates', 'elastic', 'adaptive-compression', 'slow-downlinks'],
-  'Market, energy and streaming': ['market', 'verification', 'island-limit', 'streaming'],
-};
 
 const nameOf = (id: FeatureId): string => FEATURES[id].name.replace(/^./, (first) => first.toUpperCase());
 const withImplied = (id: FeatureId): readonly FeatureId[] => [id, ...(IMPLIED[id] ?? []).flatMap(withImplied)];
@@ -41,38 +32,16 @@ function conflictBetween(a: FeatureId, b: FeatureId): Conflict | undefined {
   return rows.find(({ outcome }) => outcome === 'refused') ?? rows[0];
 }
 
-const table = (header: readonly string[], rows: readonly (readonly string[])[]): string =>
-  [header, header.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n');
-
-function cell(a: FeatureId, b: FeatureId): string {
-  if (a === b) return '–';
-  const conflict = conflictBetween(a, b);
-  if (conflict === undefined) return 'yes';
-  const { outcome, feature, exceptWith } = conflict;
-  return `[${outcome}](#${anchorOf(feature)})${exceptWith === undefined ? '' : `, except with ${exceptWith}`}`;
-}
-
-function matrix(columns: readonly FeatureId[]): string {
-  const conflicts = (id: FeatureId): boolean =>
-    columns.some((column) => id !== column && conflictBetween(id, column) !== undefined);
-  // Federated analytics combines with no training feature, which the page says once.
-  const rows = IDS.filter((id) => conflicts(id) && (id !== 'analytics' || columns === ISLANDS));
-  return table(
-    ['Feature', ...columns.map(nameOf)],
-    rows.map((id) => [nameOf(id), ...columns.map((column) => cell(id, column))]),
-  );
-}
-
-/** The table's pairs that no matrix shows. */
-function otherPairs(): string {
-  const columns = Object.values(MATRICES).flat();
-  const pairs = CONFLICTS.flatMap(({ feature, others }) => others.map((other) => [feature, other] as const));
-  return table(
-    ['Feature', 'With', 'Outcome'],
-    pairs
-      .filter((pair) => !pair.some((id) => columns.includes(id)))
-      .map(([a, b]) => [nameOf(a), nameOf(b), cell(a, b)]),
-  );
+/** The features that an island type lacks, grouped by outcome, each with a link to its reason. */
+function islandLimits(island: FeatureId): string {
+  const groups = Object.entries(OUTCOMES).flatMap(([outcome, label]) => {
+    const links = IDS.flatMap((id) => {
+      const conflict = id === island ? undefined : conflictBetween(id, island);
+      return conflict?.outcome === outcome ? `[${FEATURES[id].name}](#${anchorOf(conflict.feature)})` : [];
+    });
+    return links.length === 0 ? [] : `  - ${label}: ${links.join('; ')}`;
+  });
+  return [`- **${nameOf(island)}**`, ...groups].join('\n');
 }
 
 /** Formats run-file keys and command-line options as code. */
@@ -93,12 +62,14 @@ function generalText(text: string, others: readonly FeatureId[]): string {
 const OUTCOMES: Readonly<Record<Outcome, string>> = { refused: 'Refused', off: 'Off', fallback: 'Fallback' };
 
 function reasons(id: FeatureId): string {
-  const rows = CONFLICTS.filter(({ feature }) => feature === id).map(({ others, outcome, reason, remedy }) => [
-    others.map((other, index) => (index === 0 ? nameOf(other) : FEATURES[other].name)).join('; '),
-    OUTCOMES[outcome],
-    withCode(asSentence(generalText(reason, others))),
-    withCode(generalText(remedy, others)) || '–',
-  ]);
+  const rows = CONFLICTS.filter(({ feature }) => feature === id).map(
+    ({ others, outcome, exceptWith, reason, remedy }) => [
+      others.map((other, index) => (index === 0 ? nameOf(other) : FEATURES[other].name)).join('; '),
+      `${OUTCOMES[outcome]}${exceptWith === undefined ? '' : `, except with \`${exceptWith}\``}`,
+      withCode(asSentence(generalText(reason, others))),
+      withCode(generalText(remedy, others)) || '–',
+    ],
+  );
   return `### ${nameOf(id)}\n\n${table(['With', 'Outcome', 'Reason', 'Remedy'], rows)}`;
 }
 
@@ -121,16 +92,15 @@ const text = `# Feature combinations
 
 <!-- Generated from src/combinations by scripts/generate/write-combinations.ts. Do not edit. -->
 
-This page says whether two features work together, and which island types support a feature. Find one of the two in the
-columns of a matrix, and the other in its rows. Each outcome links to its reason. **A pair that is not listed works,**
-unless one of the two [implies](#features) a feature that is listed.
+This page says whether two features work together, and which island types support a feature. Each pair that does
+not combine is listed in [Reasons](#reasons), under one of its two features, so search for both names.
+**A pair that is not listed works,** unless one of the two [implies](#features) a feature that is listed.
 
 | Outcome | Meaning |
 | --- | --- |
-| yes | The two work together. |
-| refused | The run does not start, or the island cannot join. The error gives the reason and a remedy. |
-| off | The run trains without one of the two features, and a notice says so. |
-| fallback | The run trains with a substitute, such as uploads to the host, and a notice says so. |
+| Refused | The run does not start, or the island cannot join. The error gives the reason and a remedy. |
+| Off | The run trains without one of the two features, and a notice says so. |
+| Fallback | The run trains with a substitute, such as uploads to the host, and a notice says so. |
 
 An \`outer.strategy\` is a set of defaults, so it has the conflicts of the features that it
 [turns on](#strategies). [Features](#features) lists the key behind each name.
@@ -141,13 +111,9 @@ The default strategy turns on adaptive overlap, the adaptive outer learning rate
 measured: for a new language model that trains with Muon in plain synchronous rounds. Other runs get 4-bit updates, and
 can set \`outer.adaptiveOverlap\` and \`outer.adaptiveRates\` themselves.
 
-${Object.entries(MATRICES)
-  .map(([title, columns]) => `## ${title}\n\n${matrix(columns)}`)
-  .join('\n\n')}
+## Island types
 
-## Other pairs
-
-${otherPairs()}
+${ISLANDS.map(islandLimits).join('\n')}
 
 ## Reasons
 

@@ -124,7 +124,7 @@ export function addMarketCommands(market: Command, around: CommandCallbacks): vo
     add(`${kind} <group>`, what).action(async (group: string, options: MarketOptions) =>
       finish(await changeGroup(`${kind}-group`, group, options, context())),
     );
-  add('dispute <payment> <answer>', 'respond to a tenant who disputes a payment').action(
+  add('dispute <payment> <answer>', 'appeal to the operator against a withheld payment').action(
     async (payment: string, answer: string, options: MarketOptions) =>
       finish(await dispute(payment, answer, options, context())),
   );

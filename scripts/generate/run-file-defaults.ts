@@ -1,23 +1,18 @@
 /** The tables of defaults in the run file reference. Every value comes from resolving a run file. */
+import { MIN_TUNED_ROWS } from '../../src/config/defaults/table-size-defaults.ts';
 import { keyLabel } from '../../src/config/key-names.ts';
-import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { STRATEGY_NAMES } from '../../src/protocol/run-file/outer-names.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
+import { jobOf, LORA, RL, tableJobOf } from './example-jobs.ts';
 import { code, table, wrap } from './markdown.ts';
 
-const jobOf = (file: object, baseWidth?: number): Job =>
-  resolveJob(parseRunFile(JSON.stringify({ data: 'text.txt', ...file }), 'run.yaml'), 'run', { baseWidth });
-
-const LORA = { model: { base: 'base', lora: {} } };
 const FULL = { model: { base: 'base' } };
-const RL = { rl: { reward: 'exact' } };
 const RUNS: readonly (readonly [label: string, file: object, baseWidth?: number])[] = [
   ['New model, 400 steps', { stop: { steps: 400 } }],
   ['New model, 2,500 steps', { stop: { steps: 2_500 } }],
   ['New model, 25,000 steps', { stop: { steps: 25_000 } }],
   ['New model, no step limit', { stop: { steps: 'endless' } }],
-  ['Table, without `model.architecture`', { data: { table: 'rows.csv', target: 'label' } }],
   ['LoRA, hidden size up to 2,048', LORA, 2_048],
   ['LoRA, hidden size above 2,048', LORA, 4_096],
   ['LoRA with `modulesToSave`', { model: { base: 'base', lora: { modulesToSave: ['lm_head'] } } }, 1_024],
@@ -32,14 +27,24 @@ const RUNS: readonly (readonly [label: string, file: object, baseWidth?: number]
 
 const rateText = (rate: number): string => (rate < 1e-3 ? rate.toExponential() : String(rate));
 
+/** @param resolve gives the job with these further keys */
+function rateRow(label: string, resolve: (keys: object) => Job): readonly string[] {
+  const { optimizer, rate } = resolve({}).inner;
+  const rates = ['muon', 'adamw', 'sgd'].map((each) => {
+    const named = resolve({ inner: { optimizer: each } }).inner.rate;
+    const isChanged = each === optimizer && named !== rate;
+    return isChanged ? `${rateText(rate)}; ${rateText(named)} if \`inner.optimizer\` is set` : rateText(named);
+  });
+  return [label, code(optimizer), ...rates];
+}
+
 function learningRates(): readonly string[] {
-  const rows = RUNS.map(([label, file, width]) => [
-    label,
-    code(jobOf(file, width).inner.optimizer),
-    ...['muon', 'adamw', 'sgd'].map((optimizer) =>
-      rateText(jobOf({ ...file, inner: { optimizer } }, width).inner.rate),
-    ),
-  ]);
+  const tableOf = (rows: number) => (keys: object) => tableJobOf(rows, 'classification', keys);
+  const rows = [
+    ...RUNS.map(([label, file, width]) => rateRow(label, (keys) => jobOf({ ...file, ...keys }, width))),
+    rateRow(`Table, private or below ${MIN_TUNED_ROWS} training rows`, tableOf(MIN_TUNED_ROWS - 1)),
+    rateRow(`Table, from ${MIN_TUNED_ROWS} training rows`, tableOf(MIN_TUNED_ROWS)),
+  ];
   return [
     '## Default learning rates',
     wrap('The default of `inner.learningRate` depends on the kind of run and on `inner.optimizer`.'),

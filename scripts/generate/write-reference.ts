@@ -1,5 +1,5 @@
 /**
- * Generates the references of the CLI, the run file, the site file and the error codes in docs/reference/.
+ * Generates the references of the CLI, the run file, its defaults, the site file and the error codes in docs/reference/.
  *
  * Usage: node scripts/generate/write-reference.ts [--check]
  */
@@ -10,6 +10,7 @@ import type { Command, Option } from 'commander';
 import { HELP_GROUPS } from '../../src/cli/help-groups.ts';
 import { ALIASES, COMMAND_ALIASES, FLAG_ALIASES, OPTION_ALIASES } from '../../src/util/aliases.ts';
 import type { ErrorCode } from '../../src/util/errors.ts';
+import { defaultsPage } from './defaults-page.ts';
 import { ERROR_REMEDIES } from './error-remedies.ts';
 import { code, item, page, sentence, wrap } from './markdown.ts';
 import { runFileDefaults } from './run-file-defaults.ts';
@@ -136,9 +137,10 @@ const PAGES = {
   'run-file.md': schemaPage(
     'Run file',
     'run',
-    'A run file is YAML that describes one training run. If you know the settings of transformers, TRL or PEFT, see the [mapping to these keys](training-arguments.md).',
+    'A run file is YAML that describes one training run. If you know the settings of transformers, TRL or PEFT, see the [mapping to these keys](training-arguments.md). Some defaults [depend on the data and the kind of run](defaults.md).',
     runFileDefaults(),
   ),
+  'defaults.md': defaultsPage(),
   'training-arguments.md': trainingArgumentsPage(),
   'site-file.md': schemaPage(
     'Site file',

@@ -140,7 +140,7 @@ export function resolveRunFile(
   };
   const read = withNamedModels(parseRunFile(source, file, schema, record), place);
   const base = read.model.base === undefined ? undefined : readBaseConfig(read.model.base, folder);
-  const context = read.context ?? (base === undefined ? FRESH_CONTEXT : Math.min(base.contextLength, BASE_CONTEXT));
+  const context = read.context ?? defaultContext(base);
   const hints = { baseWidth: base?.width, written };
   return markTableDefaults(resolveJob({ ...read, context, islands: islands ?? read.islands }, name, hints), original);
 }
@@ -281,6 +281,10 @@ function withDefaults(given: RunFile, name: string, { baseWidth, twoBits = suits
 const FRESH_CONTEXT = 128;
 /** Default context for fine-tuning on packed text. A base model's full context costs memory and gains little. */
 const BASE_CONTEXT = 256;
+
+/** The sequence length of packed text. A fine-tune on whole records chooses its own once they are read. */
+export const defaultContext = (base: Pick<LanguageConfig, 'contextLength'> | undefined): number =>
+  base === undefined ? FRESH_CONTEXT : Math.min(base.contextLength, BASE_CONTEXT);
 
 /** Returns undefined for an unreadable base model. The error is reported when the model is loaded. */
 function readBaseConfig(base: string, folder: string): Pick<LanguageConfig, 'contextLength' | 'width'> | undefined {

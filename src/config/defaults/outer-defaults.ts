@@ -166,7 +166,7 @@ export function followsDefaultRule(file: RunFile): boolean {
 }
 
 /** `outer` keys that are compatible with 2-bit updates: merge timing, island weighting and weight averaging. */
-const TWO_BIT_COMPATIBLE_KEYS: ReadonlySet<string> = new Set<keyof RunFile['outer']>([
+export const TWO_BIT_COMPATIBLE_KEYS: ReadonlySet<string> = new Set<keyof RunFile['outer']>([
   'schedule',
   'handOver',
   'dataAssignment',

@@ -47,7 +47,7 @@ export const corpusSchema = z.strictObject({
     .boolean()
     .default(true)
     .describe(
-      'If true, documents are concatenated and split into windows of `sequenceLength` tokens. If false, each sequence is one whole record, truncated to `sequenceLength` tokens. If omitted, conversations, prompts and the text records of a fine-tune stay whole.',
+      'If true, documents are concatenated and split into windows of `sequenceLength` tokens. If false, each sequence is one whole record, truncated to `sequenceLength` tokens. Default: false for a fine-tune on conversations, prompts or text records, unless truncation would lose a tenth of the tokens of long text records; otherwise true.',
     ),
   private: isPrivate,
 });

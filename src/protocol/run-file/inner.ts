@@ -36,13 +36,15 @@ const betas = z.tuple([z.number().min(0).lt(1), z.number().min(0).lt(1)]);
 const holdSteps = count(ENDLESS_STEPS);
 const warmUpSteps = z.int().min(0).max(1_000_000);
 
+const groupDecay = (group: string) =>
+  z.number().min(0).max(10).default(0).describe(`Weight decay of ${group}. Default: 0 if the mapping omits it.`);
 const weightDecay = z.union([
   z.number().min(0).max(10),
   z.strictObject({
-    matrix: z.number().min(0).max(10).default(0).describe('Weight decay of weight matrices.'),
-    embedding: z.number().min(0).max(10).default(0).describe('Weight decay of embeddings.'),
-    kernel: z.number().min(0).max(10).default(0).describe('Weight decay of convolution kernels.'),
-    vector: z.number().min(0).max(10).default(0).describe('Weight decay of biases and normalization weights.'),
+    matrix: groupDecay('weight matrices'),
+    embedding: groupDecay('embeddings'),
+    kernel: groupDecay('convolution kernels'),
+    vector: groupDecay('biases and normalization weights'),
   }),
 ]);
 const momentum = z.number().min(0).lt(1);
@@ -52,19 +54,19 @@ export const innerSchema = z
     optimizer: optimizer
       .optional()
       .describe(
-        'Inner optimizer. muon (default) uses Muon for the matrices of the blocks and AdamW for the rest. The default is adamw for full fine-tuning, DPO, model.lora.modulesToSave, and LoRA above a width of 2,048 unless inner.learningRate is set. With model.architecture external, name the optimizer that the islands use (default: adamw), because the outer defaults depend on it.',
+        'Inner optimizer. muon (default) uses Muon for the matrices of the blocks and AdamW for the rest. The default is adamw for tables (except with DP-SGD), `rl`, full fine-tuning, DPO, model.lora.modulesToSave, and LoRA above a width of 2,048 unless inner.learningRate is set. It is sgd with outer.strategy scaffold. With model.architecture external, name the optimizer that the islands use (default: adamw), because the outer defaults depend on it.',
       ),
     rate: positive
       .max(10)
       .optional()
       .describe(
-        'Peak learning rate. Default: depends on the optimizer and the model; see "Default learning rates" in the run file reference.',
+        'Peak learning rate. Default: depends on the optimizer, the model and the data; see "Default learning rates" in the run file reference.',
       ),
     adamRate: positive
       .max(10)
       .optional()
       .describe(
-        "With Muon: AdamW's peak learning rate for embeddings, biases and norms. Default: 0.8 times Muon's rate, or 0.4 times for a new model with untied embeddings and the default outer settings; with 2-bit updates, 3.2 / width if that is larger, up to 0.05.",
+        "With Muon: AdamW's peak learning rate for embeddings, biases and norms. Default: 0.8 times Muon's rate, or 0.4 times for a new model with untied embeddings and the default outer settings; with 2-bit updates, 3.2 / width if that is larger, up to 0.05. With model.lora.modulesToSave, the default learning rate of adamw.",
       ),
     muonMomentum: momentum
       .optional()
@@ -89,7 +91,7 @@ export const innerSchema = z
     betas: betas
       .optional()
       .describe(
-        'AdamW decay rates [β₁, β₂] of the first and second moments. Default [0.9, 0.95]; for a new language model with Muon and the default outer settings, β₂ is 0.95^(1/islands), at most 0.995.',
+        'AdamW decay rates [β₁, β₂] of the first and second moments. Default [0.9, 0.95]; for a new language model with Muon and the default outer settings, β₂ is 0.95^(1/islands), at most 0.995. With `rl`, β₂ is 0.999.',
       ),
     epsilon: positive.default(1e-8).describe('AdamW epsilon, added to the denominator of the update.'),
     sgdMomentum: momentum
@@ -98,12 +100,12 @@ export const innerSchema = z
     weightDecay: weightDecay
       .optional()
       .describe(
-        'Decoupled weight decay: one value for all parameters except biases and norms, or one per parameter group. Default: 0.1, or 0 with sgd. A new language model with Muon and the default outer settings decays matrices only: by 0.025, or by 0.05 with one island or 2-bit updates (0.025 with 2-bit updates and no step limit).',
+        'Decoupled weight decay: one value for all parameters except biases and norms, or one per parameter group. Default: 0.1; 0 with sgd or `rl`; for a table, it follows from the rows. A new language model with Muon and the default outer settings decays matrices only: by 0.025, or by 0.05 with one island or 2-bit updates (0.025 with 2-bit updates and no step limit).',
       ),
     schedule: schedule
       .optional()
       .describe(
-        'Learning rate schedule after the warm-up: cosine; constant; wsd (constant, then linear decay); or inverse-time (constant, then proportional to 1 / step). Default: cosine, or inverse-time without a step limit.',
+        'Learning rate schedule after the warm-up: cosine; constant; wsd (constant, then linear decay); or inverse-time (constant, then proportional to 1 / step). Default: cosine; inverse-time without a step limit; constant with `rl`.',
       ),
     holdSteps: holdSteps
       .optional()
@@ -114,7 +116,7 @@ export const innerSchema = z
     warmUpSteps: warmUpSteps
       .optional()
       .describe(
-        'Steps of learning rate warm-up. Default: 20, or 10 with 2-bit updates; at most half of the run, or a tenth of a fine-tune.',
+        'Steps of learning rate warm-up. Default: 20, or 10 with 2-bit updates; at most half of the run, or a tenth of a fine-tune; 0 with `rl`.',
       ),
     finalShare: share.default(0.05).describe('Minimum learning rate of the schedule, as a fraction of the peak.'),
     clipNorm: positive
@@ -129,7 +131,12 @@ export const innerSchema = z
       .boolean()
       .default(false)
       .describe('Recompute activations in the backward pass (gradient checkpointing). Saves memory and costs time.'),
-    dropout: z.number().min(0).max(0.9).default(0).describe('Dropout probability.'),
+    dropout: z
+      .number()
+      .min(0)
+      .max(0.9)
+      .default(0)
+      .describe('Dropout probability. Default: 0; for a table, 0.3 or 0.05, by its task and rows.'),
     labelSmoothing: z
       .number()
       .min(0)

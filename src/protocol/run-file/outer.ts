@@ -329,7 +329,7 @@ export const outerSchemaOf = (names?: RuleNames) =>
       strategy: strategy
         .default('auto')
         .describe(
-          'Preset that supplies defaults for the other outer keys. auto chooses them from the size of the run.',
+          'Preset that supplies defaults for the other outer keys. auto chooses them from the size of the run. Default: auto, or data-parallel with `rl`.',
         ),
       ...z.object({ ...outerFields, ...(names && rulesAmong(names)) }).partial().shape,
     })

@@ -72,7 +72,7 @@ const everyMerges = (what: string, defaultMerges: number, note = '') =>
   count(1_000_000)
     .optional()
     .describe(
-      `${what} every this many merges of the whole model. ${ASYNC_INTERVAL_NOTE} Default: ${defaultMerges}, or ${2 * defaultMerges} with the short rounds of the default 2-bit strategy.${note}`,
+      `${what} every this many merges of the whole model. ${ASYNC_INTERVAL_NOTE} Default: ${defaultMerges}; ${2 * defaultMerges} with the short rounds of the default 2-bit strategy; 10 with \`rl\`.${note}`,
     );
 
 export const DEFAULT_TIME_SHARES = { evaluation: 0.03, checkpoints: 0.01 } as const;
@@ -95,7 +95,7 @@ const evaluationSchema = z.strictObject({
   tokens: count(100_000_000)
     .default(32_768)
     .describe(
-      'Number of held-out tokens or examples per validation. A fine-tune on whole records validates by default on all that it holds out.',
+      'Number of held-out tokens or examples per validation. Default: 32,768, but a fine-tune on whole records validates on all that it holds out.',
     ),
 });
 
@@ -149,7 +149,11 @@ const common = {
     .describe('Direct preference optimization (DPO). It is used whenever the records have `chosen` and `rejected`.'),
   tokenizer: tokenizerSchema,
   inner: innerSchema.describe('The inner optimizer, which each island runs locally between merges.'),
-  batch: count(65_536).default(8).describe('Batch size per island and step, in sequences or examples.'),
+  batch: count(65_536)
+    .default(8)
+    .describe(
+      'Batch size per island and step, in sequences or examples. Default: 8; 32, 128 or 256 for a table, by its rows; 4 × rl.groupSize with `rl`.',
+    ),
   context: context
     .optional()
     .describe(
@@ -158,7 +162,7 @@ const common = {
   islands: count(10_000)
     .default(4)
     .describe(
-      'Number of islands that the run is planned for, and waits for at its start. A fine-tune on this machine defaults to one island per device.',
+      'Number of islands that the run is planned for, and waits for at its start. Default: 4; one per device for a fine-tune on this machine; 2 for a table that is not private if model.architecture is omitted; rl.learners + 2 with `rl`.',
     ),
   stop: stopSchema.describe('Stop conditions. The run ends when the first one is met.'),
   evaluation: evaluationSchema.prefault({}).describe('Validation on held-out data during the run.'),
@@ -190,7 +194,9 @@ const common = {
         .boolean()
         .optional()
         .describe('Format the prompt as a user message in a chat. Default: true if the data are conversations.'),
-      tokens: count(4_096).default(100).describe('Number of tokens to generate.'),
+      tokens: count(4_096)
+        .default(100)
+        .describe('Number of tokens to generate. Default: 100; with `rl`, rl.maxTokens, up to 256.'),
       temperature: z.number().min(0).max(10).default(0.8).describe('Sampling temperature; 0 is greedy decoding.'),
     })
     .prefault({})

@@ -1,0 +1,48 @@
+/** Resolves example run files for the tables of defaults, as a new run does. No data or model is read. */
+import { withTableSize } from '../../src/config/defaults/table-size-defaults.ts';
+import { defaultContext, parseRunFile, resolveJob, resolveRunFile } from '../../src/config/run-file.ts';
+import type { Job } from '../../src/protocol/run-file/run-file.ts';
+import type { RecordSurvey } from '../../src/run/data/record-survey.ts';
+import { withRecordDefaults } from '../../src/run/prepare/data-defaults.ts';
+
+export const LORA = { model: { base: 'base', lora: {} } };
+export const RL = { rl: { reward: 'exact' } };
+export const TABLE = { data: { table: 'rows.csv', target: 'label' } };
+export const BASE = { contextLength: 131_072, width: 1_024 };
+
+const sourceOf = (file: object): string => JSON.stringify({ data: 'text.txt', ...file });
+
+/** The job before its data are read. */
+export const jobOf = (file: object, baseWidth = BASE.width): Job =>
+  resolveJob(parseRunFile(sourceOf(file), 'run.yaml'), 'run', { baseWidth });
+
+export const tableJobOf = (rows: number, task: 'classification' | 'regression', file: object = {}): Job =>
+  withTableSize(resolveRunFile(sourceOf({ ...TABLE, ...file }), 'run.yaml', '.'), { rows, task });
+
+/** A LoRA fine-tune of {@link BASE} on groups of equally long records. */
+export function recordsJobOf(
+  kind: RecordSurvey['kind'],
+  groups: readonly (readonly [count: number, tokens: number])[],
+  file: object = {},
+): Job {
+  const count = groups.reduce((sum, [records]) => sum + records, 0);
+  const survey: RecordSurvey = {
+    kind,
+    count,
+    heldOutCount: 0,
+    meanTokens: groups.reduce((sum, [records, tokens]) => sum + records * tokens, 0) / count,
+    maxTokens: Math.max(...groups.map(([, tokens]) => tokens)),
+    isExact: true,
+    tokenIds: new Set(),
+    training: groups.map(([weight, tokens]) => ({
+      kind,
+      source: 'records.jsonl',
+      weight,
+      sequences: [{ tokens, targets: [[1, tokens]] }],
+    })),
+    heldOut: [],
+  };
+  const written = { data: 'records.jsonl', ...LORA, ...file };
+  const parsed = { ...parseRunFile(sourceOf(written), 'run.yaml'), context: defaultContext(BASE) };
+  return withRecordDefaults(resolveJob(parsed, 'run', { baseWidth: BASE.width, written }), survey, BASE);
+}

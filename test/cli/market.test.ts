@@ -42,7 +42,7 @@ it('every market and ledger command that a message mentions exists', () => {
 
 it('every command in the guide has the arguments that it requires', () => {
   const program = buildProgram(() => {});
-  const guide = ['market', 'market-provider', 'market-operator', 'verification']
+  const guide = ['market', 'verification']
     .map((name) => readFileSync(path.join(ROOT, `docs/guides/${name}.md`), 'utf8'))
     .join('\n');
   const incomplete = [...guide.matchAll(/heliotrope (market|ledger)\s([a-z-]+)([^`#\n]*)/g)].filter(

@@ -12,7 +12,7 @@ import type { BenchOptions } from '../common/sections.ts';
 /**
  * `npm run bench finetune`: compares the default fine-tuning learning rates with a higher and a lower one, for full
  * fine-tuning and LoRA. The quickstart model continues on its own text (to detect forgetting) and on another author's.
- * docs/design/decisions.md relies on the results.
+ * src/config/defaults/fine-tune-defaults.ts relies on the results.
  */
 
 interface Trial {

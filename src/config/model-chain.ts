@@ -123,7 +123,10 @@ function asBaseOf(adapter: string | undefined, error: unknown): unknown {
   return new BaseReferenceError(error.code, error.what, `${error.remedy} ${where}`, { cause: error });
 }
 
-/** Like `openWeights`, but an adapter is merged into its base, which {@link fetchModel} must have downloaded. */
+/**
+ * Like `openWeights`, but an adapter is merged into its base, which {@link fetchModel} must have downloaded. Continuing
+ * the adapter instead would tie the new run to its rank, targets and variant.
+ */
 export function openModel(folder: string, depth = 0): OpenedModel {
   if (!isAdapterFolder(folder)) return openWeights(folder);
   const name = baseOf(path.resolve(folder), depth);

@@ -63,7 +63,12 @@ export function fineTuneRates(
 
 const twoDecimals = (value: number): number => Number(value.toFixed(2));
 
-/** Twice as many rounds gain about as much as two seeds differ, for twice the traffic. */
+/**
+ * Twice as many rounds gain about as much as two seeds differ, for twice the traffic.
+ *
+ * The batch size does not follow the islands. Halving it gained 0.007 nats with eight islands and lost up to 0.013 with
+ * four (one seed), and a job's steps would depend on islands that it may never have.
+ */
 const MIN_ROUNDS = 64;
 
 /**

@@ -26,6 +26,9 @@ export const SMALL_STATE_BYTES = 2 ** 22;
 /**
  * The optimizer forgets an error in its state within some twenty steps, which matters only in a short run. A long run
  * therefore sends its moments in bfloat16, and is backed up rarely.
+ *
+ * For LoRA on a tiny base, a state that was a third of the run out of date raised the loss by 0.18 % after 24 steps,
+ * and by 0.003 % after 600 (one seed).
  */
 export const isLongRun = (steps: number): boolean => steps > 500;
 

@@ -55,7 +55,11 @@ const stepSchema = z.object({
   engine: z.enum(['embedded', 'pytorch']),
   precision: z.enum(['float32', 'tf32', 'bfloat16', 'float16']),
   base: z.enum(['none', 'int8', 'nf4']),
-  /** The hash and a sample of the trainable weights before the step. */
+  /**
+   * The hash and a sample of the trainable weights before the step. With only a sample, an island could invent a
+   * gradient, and fit the other weights to it once challenged. A sample of the gradients suffices, because it needs the
+   * whole forward and backward pass.
+   */
   weights: hash,
   sample,
   /** The hash of the micro-batches' gradient samples ({@link packGradients}). */

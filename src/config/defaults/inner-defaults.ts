@@ -87,7 +87,7 @@ function twoBitInnerDefaults(file: RunFile, innerSteps: number, lengthRate: numb
     ...(isEndless(stop.steps) ? ENDLESS_INNER : {}),
   };
 }
-/** For endless runs. Earlier decay leaves too low a rate after a few thousand steps (docs/design/decisions.md). */
+/** For endless runs. Earlier decay leaves too low a rate after a few thousand steps. */
 const ENDLESS_INNER = { holdSteps: 300, weightDecay: { matrix: 0.025, embedding: 0 } } as const;
 const twoDigits = (rate: number): number => Number(rate.toPrecision(2));
 const MAX_BETA_2 = 0.995;

@@ -175,6 +175,8 @@ export function judgeDeparture(tx: Transition, island: string, reason: string): 
  * The state in which a diverged run resumes from its best saved weights. Like tail averaging, this is a merge without
  * updates: the new versions make every island download the weights, and no island restores its own checkpoint. Steps
  * are not given back, because privacy budgets and receipts have counted them.
+ *
+ * The run saves its best weights anyway, so they cost no further disk writes. They have no outer optimizer state.
  */
 export function rolledBack(
   state: RunState,

@@ -17,7 +17,7 @@ export const openDatabases: ReadonlyMap<string, DatabaseSync> = connections;
 
 /**
  * Opens a run's SQLite file with an exclusive lock. WAL with full sync makes each commit durable, and discards a torn
- * last record (docs/design/decisions.md).
+ * last record.
  *
  * @throws HelioError HELIO-3001 if the file is corrupt, HELIO-3005 if another process holds it
  */

@@ -4,7 +4,10 @@ import type { Tuning } from './tuning.ts';
 
 /** After this long without a machine, a job that needs one may take any. */
 export const MAX_STARVATION_S = 6 * HOUR_S;
-/** At this load, other jobs would use the clean hours anyway, so a wait only adds its overhead. */
+/**
+ * At this load, other jobs would use the clean hours anyway, so a wait only adds its overhead. Without a limit on
+ * waiting that follows the load, a simulated fleet at 90 % met fewer than half of its deadlines.
+ */
 const FULL_LOAD = 0.75;
 
 /** The machines within the budget. If there is none, the cheapest train as much as the budget pays for. */

@@ -133,7 +133,8 @@ const MAX_ROUNDS_PER_UPDATE = 4;
  * - It also waits indefinitely once all fragments are uploaded, if the merge would overwrite any further work.
  * - It waits indefinitely while disconnected, because no merge ends the wait, and the run would repeat further steps.
  * - While a merge lacks its quorum, it trains at most {@link MAX_ROUNDS_PER_UPDATE} rounds in all.
- * - After a pause it takes no overlap steps past an early upload, so the pause costs no work.
+ * - After a pause it takes no overlap steps past an early upload, so the pause costs no work. Carrying such steps over
+ *   the merge would need two more copies of the model.
  * @param isJoined whether the island is connected, so that a merge can arrive
  */
 export function holdsUntilMs(

@@ -1,4 +1,4 @@
-/** Chooses how many steps the quickstart trains on this machine (docs/design/decisions.md). */
+/** Chooses how many steps the quickstart trains on this machine. */
 
 /** Target training time, excluding process start-up. */
 const BUDGET_S = 150;

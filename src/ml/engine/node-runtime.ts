@@ -23,7 +23,7 @@ import { WebGpuMemory } from './webgpu-memory.ts';
  * ONNX Runtime in Node.
  *
  * Idle worker threads sleep instead of spinning, because islands share machines. On a busy machine, spinning cost up to
- * two thirds of the throughput (docs/design/decisions.md).
+ * two thirds of the throughput.
  *
  * @throws HelioError HELIO-2003 if the execution provider is not installed
  */

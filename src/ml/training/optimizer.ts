@@ -198,7 +198,7 @@ function orthogonalUpdate(g: Builder, updates: Value, spec: ParameterSpec, steps
 
 /** Coefficients of the quintic iteration, from the same source. */
 const [QUINTIC_A, QUINTIC_B, QUINTIC_C] = [3.4445, -4.775, 2.0315] as const;
-/** Muon's reference implementation uses five iterations. docs/design/decisions.md explains why we use three. */
+/** Muon's reference implementation uses five iterations. We use three, as their cost is the same for a small batch. */
 const NEWTON_SCHULZ_STEPS = 3;
 
 /** From this aspect ratio on, iterating on the small Gram matrix is cheaper than iterating on X. */

@@ -1,6 +1,8 @@
 /**
  * Packs the records of padded batches into sequences without padding, and defines the graph inputs that describe such a
  * sequence. Positions restart with each record, attention stays inside it, and the head reads only rows with a target.
+ *
+ * The data stay padded, because older islands train such rows correctly, and a fixed number of them makes epochs exact.
  */
 import type { Batch } from '../../data/batches.ts';
 import type { Graph } from '../engine/graph.ts';

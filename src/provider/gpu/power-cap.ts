@@ -22,7 +22,7 @@ export interface GpuRange {
 }
 
 /**
- * A lower power limit gives more compute per Wh, down to a floor (Zeus, NSDI 2023, figure 2; docs/design/decisions.md).
+ * A lower power limit gives more compute per Wh, down to a floor (Zeus, NSDI 2023, figure 2).
  * Below it, pausing between steps is more efficient. This default is a fraction of the original limit, based on other
  * GPUs, until this one is measured.
  */

@@ -2,6 +2,9 @@
 
 Each kernel must first pass a self-test on the device, with the model's own widths. The plain operators are
 the fallback, which the memory plan assumes and verifiers use. No kernel has run on a real GPU.
+
+The self-test runs in this process, because a provider would take a child process on the GPU for its owner's
+program, and pause.
 """
 
 from __future__ import annotations

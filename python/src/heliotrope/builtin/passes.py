@@ -155,7 +155,10 @@ class Passes:
         return [slice(at, at + span, ranks.count) for at in range(ranks.index, len(batch.inputs), span)]
 
     def _by_length(self, batch: Batch, plan: Plan) -> list[Numbers]:
-        """Groups records of similar length, up to the tokens that suit the plan."""
+        """Groups records of similar length, up to the tokens that suit the plan.
+
+        They are not packed, because no attention mask isolates them in recurrent or convolutional layers.
+        """
         lengths = _lengths_of(batch.weights)
         max_tokens = self._activations.pass_tokens(plan)
         max_padding = _CPU_PADDING_TOKENS if self._device.type == "cpu" else _GPU_PADDING_TOKENS

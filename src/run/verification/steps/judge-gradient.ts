@@ -89,7 +89,8 @@ export interface GradientJudgement {
  * above still match. Other data, missing tokens and stale weights change every layer.
  *
  * @param recomputed with the micro-batch's summed loss
- * @param hasExperts rounding can send a token to another expert, which changes its gradient entirely
+ * @param hasExperts rounding can send a token to another expert, which changes its gradient entirely. Replaying
+ *   the island's routing would help neither released islands nor dense models.
  */
 export function judgeGradient(
   claimed: Float32Array,

@@ -7,7 +7,10 @@ const PERIOD_CHALLENGES = 32;
 const LATER_PASSES = 4;
 /** An island whose lost and inconclusive checks outnumber its passed ones by this many is no longer merged. */
 const MAX_UNVERIFIED_LEAD = 8;
-/** This many passed checks excuse one mismatch that looks like rounding. */
+/**
+ * This many passed checks excuse one mismatch that looks like rounding. Excusing any inconclusive check would let an
+ * island fake a quarter of its steps.
+ */
 const PASSES_PER_EXCUSE = 3;
 
 /** `lost`: the island did not answer. `skipped`: the host could not recompute it, which is not the island's fault. */

@@ -1,4 +1,7 @@
-/** Tests on a sample of the weights. They cost nothing, so the host applies them to every step and every update. */
+/**
+ * Tests on a sample of the weights. They cost nothing, so the host applies them to every step and every update. The
+ * optimizer step is only bounded: skipping it saves an island nothing, and recomputing Muon would need its whole state.
+ */
 import { elementsOf, type ParameterSpec } from '../../../ml/tensor/parameters.ts';
 import { decayOf, type InnerOptimizer, ruleOf } from '../../../ml/training/optimizer.ts';
 

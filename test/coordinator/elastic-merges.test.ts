@@ -11,7 +11,7 @@ import { seeds } from '../soak.ts';
 import { Numbers } from './numbers.ts';
 import { settingsFor, World, type WorldOptions } from './world.ts';
 
-/** `outer.elastic`. Expected rates are those of the table in docs/guides/strategies.md. */
+/** `outer.elastic`. Expected rates are those of the table in docs/reference/defaults.md. */
 
 const fineTune = (planned: number, outer: Partial<OuterSettings> = {}, totalSteps = 1_024): RunSettings =>
   settingsFor(

@@ -4,6 +4,8 @@ import { lineChartSvg, MARGIN } from '../quality/chart.ts';
 import type { History } from './history.ts';
 
 const [WIDTH, CURVES_HEIGHT, BAR_HEIGHT] = [760, 320, 14];
+/** The axis ends at this multiple of the baseline's last loss. The far higher first losses would hide the gap. */
+const MAX_LOSS_RATIO = 1.2;
 const COLORS = { islands: '#7b3fbf', baseline: '#777' };
 const STYLE = 'text{font:12px sans-serif;fill:#333}.title{font-weight:600;font-size:14px}.grid{stroke:#e4e4e4}';
 
@@ -14,10 +16,11 @@ export function pretrainingChart(title: string, islands: History, baseline: Hist
     points: validations.map(([tokens, loss]) => [tokens / 1e6, loss] as const),
   });
   const series = [
-    { ...curve('One machine, tuned', COLORS.baseline, baseline), dashed: true },
     curve('Islands that come and go', COLORS.islands, islands),
+    { ...curve('One machine, learning rate tuned on a narrower model', COLORS.baseline, baseline), dashed: true },
   ];
-  const labels = { title, xLabel: 'Merged tokens, millions', yLabel: 'Validation loss' };
+  const yMax = MAX_LOSS_RATIO * baseline.validations.at(-1)![1];
+  const axes = { title, xLabel: 'Merged tokens, millions', yLabel: 'Validation loss', yMax };
   const x = (tokens: number): number => MARGIN.left + (tokens / maxTokens) * (WIDTH - MARGIN.right - MARGIN.left);
   const names = [...new Set(islands.merges.flatMap(({ rounds }) => rounds.map(({ island }) => island)))].sort();
   const bars = names.map((name, row) => {
@@ -31,12 +34,12 @@ export function pretrainingChart(title: string, islands: History, baseline: Hist
   });
   const legend = series.map(
     ({ name, color }, i) =>
-      `<text x="${WIDTH - MARGIN.right}" y="${MARGIN.top + 30 + 18 * i}" text-anchor="end" style="fill:${color}">${name}</text>`,
+      `<text x="${WIDTH - MARGIN.right}" y="${MARGIN.top + 40 + 18 * i}" text-anchor="end" style="fill:${color}">${name}</text>`,
   );
   const height = CURVES_HEIGHT + names.length * BAR_HEIGHT + 8;
   return `<svg xmlns="http://www.w3.org/2000/svg" width="${WIDTH}" height="${height}" viewBox="0 0 ${WIDTH} ${height}">
 <style>${STYLE}</style><rect width="100%" height="100%" fill="#fff"/>
-<svg width="${WIDTH}" height="${CURVES_HEIGHT}">${lineChartSvg(series, { ...labels, width: WIDTH, height: CURVES_HEIGHT })}</svg>
+<svg width="${WIDTH}" height="${CURVES_HEIGHT}">${lineChartSvg(series, { ...axes, width: WIDTH, height: CURVES_HEIGHT })}</svg>
 ${[...legend, ...bars].join('\n')}
 </svg>
 `;

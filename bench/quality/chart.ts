@@ -17,6 +17,8 @@ export interface ChartOptions {
   readonly yLabel: string;
   readonly width: number;
   readonly height: number;
+  /** Lines are cut off above this value. */
+  readonly yMax?: number;
 }
 
 export const MARGIN = { top: 34, right: 16, bottom: 44, left: 58 };
@@ -32,12 +34,12 @@ export function lineChart(series: readonly Series[], options: ChartOptions): str
 
 export function lineChartSvg(
   series: readonly Series[],
-  { title, xLabel, yLabel, width, height }: ChartOptions,
+  { title, xLabel, yLabel, width, height, yMax = Number.POSITIVE_INFINITY }: ChartOptions,
 ): string {
   const points = series.flatMap((s) => s.points);
   if (points.length === 0) return '';
   const [xLow, xHigh] = extent(points.map(([x]) => x));
-  const [yLow, yHigh] = padded(extent(points.map(([, y]) => y)));
+  const [yLow, yHigh] = padded(extent(points.map(([, y]) => Math.min(y, yMax))));
   const right = width - MARGIN.right;
   const bottom = height - MARGIN.bottom;
   const x = (value: number): number => MARGIN.left + ((value - xLow) / (xHigh - xLow || 1)) * (right - MARGIN.left);
@@ -65,12 +67,16 @@ export function lineChartSvg(
         : '';
     return `<path d="${path}" fill="none" ${style} stroke-linejoin="round"/>${dots}`;
   });
+  // A nested viewport clips what lies outside it.
+  const plot = Number.isFinite(yMax)
+    ? `<svg y="${MARGIN.top}" height="${height - MARGIN.top}" viewBox="0 ${MARGIN.top} ${width} ${height - MARGIN.top}">${lines.join('\n')}</svg>`
+    : lines.join('\n');
   return `<svg viewBox="0 0 ${width} ${height}" role="img" aria-label="${escapeHtml(title)}">
 <text x="${MARGIN.left}" y="18" class="title">${escapeHtml(title)}</text>
 ${grid.join('')}${xLabels.join('')}
 <text x="${(MARGIN.left + right) / 2}" y="${height - 6}" text-anchor="middle" class="axis">${escapeHtml(xLabel)}</text>
 <text transform="translate(14 ${(MARGIN.top + bottom) / 2}) rotate(-90)" text-anchor="middle" class="axis">${escapeHtml(yLabel)}</text>
-${lines.join('\n')}
+${plot}
 </svg>`;
 }
 

@@ -15,8 +15,8 @@ interface QualityOptions extends BenchOptions {
 }
 
 /**
- * Training quality: compares every setting with synchronous data-parallel training, by the method in
- * bench/results/quality.md. Results are cached, so an interrupted run resumes.
+ * Training quality: compares every setting with synchronous data-parallel training, by the method that
+ * heads its report in runs/quality/. Results are cached, so an interrupted run resumes.
  */
 export async function quality({ short, json, only, row, oneSeed }: QualityOptions): Promise<boolean> {
   const startedAt = new Date();
@@ -46,7 +46,7 @@ export async function quality({ short, json, only, row, oneSeed }: QualityOption
     results.keep(trial, outcome);
     console.error(`${done}/${open.length} ${label}: ${outcome.test.toFixed(4)} in ${outcome.wallS.toFixed(0)} s`);
   });
-  const folder = path.join(root, short ? 'runs/quality/short' : 'bench/results');
+  const folder = path.join(root, short ? 'runs/quality/short' : 'runs/quality');
   makeFolder(folder);
   const page = readPage(folder);
   writeReport(folder, all, results, page);

@@ -158,8 +158,8 @@ export function writeReport(folder: string, sections: readonly Section[], result
 
 const HEAD = `# Training quality across islands
 
-\`npm run bench quality\` writes this page, and [results](../../docs/results.md#quality) summarizes it. Only sections that
-were measured with the current code and defaults have a table. The benchmark has more, such as \`default-parts\` (one default
+\`npm run bench quality\` writes this page. The published figures are in docs/results/training.md. Only sections that
+you have measured have a table. The benchmark has more, such as \`default-parts\` (one default
 changed at a time), \`ablations\`, \`codecs\`, \`attacks\` and \`strategies\`: run one with \`-- --only SECTION\` to add its table.
 An interrupted benchmark resumes, and rows that it has not measured again are kept. \`-- --short\` runs a small subset.
 
@@ -167,8 +167,8 @@ An interrupted benchmark resumes, and rows that it has not measured again are ke
 the same number of optimizer steps and tokens, initial weights, text and cosine learning rate schedule. H is the number of
 steps between two merges. Runs use virtual time, with real models and the real coordinator, merging and codecs.
 
-**Settings.** In the \`default-…\` and \`endless\` sections, islands use the run file's defaults
-([the default rule](../../docs/design/decisions.md#default-rule)). The other sections use fixed settings with int4 updates.
+**Settings.** In the \`default-…\` and \`endless\` sections, islands use the run file's defaults.
+The other sections use fixed settings with int4 updates.
 The baseline's learning rate was tuned on the validation split. At 1,600 steps it is the best of two values for 4 workers and
 of three for 8, and extrapolated for 16. *One-worker MuLoCo, M* is a second baseline: data-parallel training with M workers plus
 an outer optimizer. From 1,600 steps on, islands and baselines all end with the same average of their last weights.

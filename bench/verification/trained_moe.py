@@ -1,6 +1,6 @@
 """LoRA gradients of a trained MoE model, in float32 and bfloat16. Usage: trained_moe.py MODEL TEXT FILE ROWS
 
-The MoE types that islands support start at 20 B parameters, so a smaller type runs in plain `transformers`.
+The model runs in plain `transformers`, not in an island's engine.
 Appends one JSON line per missing row to FILE. Needs about 9 GB of memory.
 """
 

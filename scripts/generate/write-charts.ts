@@ -1,5 +1,5 @@
 /**
- * Draws the charts of docs/results.md from the tables of that page and of bench/results/: `npm run generate`.
+ * Draws the charts of docs/results/ from the tables of those pages: `npm run generate`.
  * test/docs/charts.test.ts fails if a table has changed since.
  */
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -15,9 +15,8 @@ interface Bar {
 }
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
-const RESULTS = 'docs/results.md';
-const SCALING = 'bench/results/scaling.md';
-const ENERGY = 'bench/results/energy.md';
+const SCALING = 'docs/results/training.md';
+const ENERGY = 'docs/results/community.md';
 const [PURPLE, ORANGE, GRAY] = ['#6639ba', '#bc5a00', '#8c959f'];
 const [WIDTH, LEFT, RIGHT, TOP, ROW, GAP] = [760, 290, 700, 52, 24, 12];
 
@@ -36,10 +35,10 @@ function figureOf(file: string, column: string, ...key: string[]): string {
   return found[0]!;
 }
 
-/** The figure that the first group of `pattern` matches in the text of the results page. */
+/** The figure that the first group of `pattern` matches in the text of the energy results. */
 function statedFigure(pattern: RegExp): string {
-  const figure = pattern.exec(read(RESULTS).replace(/\s+/g, ' '))?.[1];
-  if (figure === undefined) throw new Error(`${RESULTS} needs a sentence that matches ${pattern}.`);
+  const figure = pattern.exec(read(ENERGY).replace(/\s+/g, ' '))?.[1];
+  if (figure === undefined) throw new Error(`${ENERGY} needs a sentence that matches ${pattern}.`);
   return figure;
 }
 
@@ -75,19 +74,17 @@ function barChart(title: string, groups: readonly (readonly Bar[])[]): string {
 }
 
 function scalingEfficiency(): string {
-  const bar = (label: string, color: string, file: string, ...key: string[]): Bar => ({
+  const bar = (label: string, color: string, ...key: string[]): Bar => ({
     label,
     color,
-    figure: figureOf(file, 'Efficiency, %', ...key),
+    figure: figureOf(SCALING, 'Efficiency, %', ...key),
   });
   return barChart(
     'Token efficiency of LoRA on a tiny model, % of one tuned island',
     ['2', '4', '8'].map((count) => [
-      bar(`${count} data-parallel workers`, GRAY, SCALING, 'Data-parallel', count),
-      bar(`${count} islands`, PURPLE, RESULTS, 'LoRA with Muon', count),
-      ...(count === '4'
-        ? [bar('4 islands, four times the tokens', PURPLE, RESULTS, 'LoRA with Muon, four times the tokens', count)]
-        : []),
+      bar(`${count} data-parallel workers`, GRAY, 'Data-parallel', count),
+      bar(`${count} islands`, PURPLE, 'LoRA with Muon', count),
+      ...(count === '4' ? [bar('4 islands, four times the tokens', PURPLE, 'Four times the tokens', count)] : []),
     ]),
   );
 }
@@ -118,19 +115,14 @@ function emissionsOverheads(): string {
 }
 
 function emissionsSaving(): string {
-  const bar = (file: string, row: string, label = row): Bar => {
-    const figure = figureOf(file, 'Saving, %', row);
+  const bar = (label: string): Bar => {
+    const figure = figureOf(ENERGY, 'Saving, %', label);
     return { label, figure, color: toNumber(figure) < 0 ? ORANGE : PURPLE };
   };
   return barChart("Simulated saving by season and condition, % of one machine's emissions", [
     [netSaving('The whole year')],
-    ['Spring', 'Summer', 'Autumn', 'Winter'].map((season) => bar(ENERGY, season)),
-    [
-      bar(ENERGY, "Deadline 7 × the job's length"),
-      bar(ENERGY, "Deadline 2 × the job's length"),
-      bar(RESULTS, "Full fleet: jobs for 90 % of the machines' time", 'Full fleet'),
-      bar(RESULTS, 'Machines cannot sleep'),
-    ],
+    ['Spring', 'Summer', 'Autumn', 'Winter'].map(bar),
+    ["Deadline 7 × the job's length", "Deadline 2 × the job's length", 'Full fleet', 'Machines cannot sleep'].map(bar),
   ]);
 }
 

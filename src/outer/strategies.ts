@@ -141,7 +141,7 @@ export const STRATEGIES: Readonly<Record<Strategy, (run: RunShape) => OuterSetti
 };
 
 /**
- * The `auto` strategy (measurements: bench/results/quality.md). H is
+ * The `auto` strategy (measurements: docs/results/training.md#quality). H is
  * proportional to √steps, from 5 at 400 steps up to 100, adjusted by up to 20% to divide the run evenly. 2-bit updates
  * use no error feedback. With 4-bit updates and Muon, H doubles so that traffic stays the same. In open-ended runs H
  * grows over time.

@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { copyFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
@@ -8,6 +8,7 @@ import { Results } from '../../bench/quality/pool.ts';
 import { figuresOf, readPage, writeReport } from '../../bench/quality/report.ts';
 
 const BENCH = path.resolve(import.meta.dirname, '../../bench');
+const COUNTS = { parameters: 1, bytesPerIsland: 1, tokensPerIsland: 1, merges: 1, goodput: 1, virtualS: 1, wallS: 1 };
 
 function temporaryFolder(): string {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-bench-'));
@@ -30,15 +31,23 @@ it.each([
 ])('the quality section %s keeps its figure ids', (id, figureId) => {
   const section = sections(false).find((each) => each.id === id)!;
   const results = new Results(path.join(temporaryFolder(), 'results.jsonl'));
-  const counts = { parameters: 1, bytesPerIsland: 1, tokensPerIsland: 1, merges: 1, goodput: 1, virtualS: 1, wallS: 1 };
-  results.keep({ ...section.rows[0]!.trial, seed: 1 }, { validation: 3, test: 3, ...counts });
+  results.keep({ ...section.rows[0]!.trial, seed: 1 }, { validation: 3, test: 3, ...COUNTS });
   expect(figuresOf([section], results, new Map())[0]!.id).toBe(figureId);
 });
 
-it('a quality run without new results leaves the published report unchanged', () => {
+it('a quality run without new results leaves the existing report unchanged', () => {
   const folder = temporaryFolder();
-  const [published, copy] = [path.join(BENCH, 'results/quality.md'), path.join(folder, 'quality.md')];
-  copyFileSync(published, copy);
-  writeReport(folder, sections(false), new Results(path.join(folder, 'results.jsonl')), readPage(folder));
-  expect(readFileSync(copy, 'utf8')).toBe(readFileSync(published, 'utf8'));
+  const reportOf = (results: Results): string => {
+    writeReport(folder, sections(false), results, readPage(folder));
+    return readFileSync(path.join(folder, 'quality.md'), 'utf8');
+  };
+  const measured = new Results(path.join(folder, 'measured.jsonl'));
+  for (const { rows, seeds } of sections(false).filter(({ id }) => id.startsWith('default-'))) {
+    for (const [i, { trial }] of rows.entries()) {
+      for (const seed of seeds) measured.keep({ ...trial, seed }, { validation: 3, test: 3 + i / 7 + seed, ...COUNTS });
+    }
+  }
+  const existing = reportOf(measured);
+  expect(existing).toMatch(/^\| 4 islands \|.*^- \*4 islands\* vs\./ms);
+  expect(reportOf(new Results(path.join(folder, 'none.jsonl')))).toBe(existing);
 });

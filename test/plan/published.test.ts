@@ -78,7 +78,7 @@ describe('Decoupled DiLoCo: 198 → 0.84 Gbit/s between 8 data centers (arXiv 26
   });
 });
 
-describe('our own islands behind 20 Mbit/s and 80 ms (`npm run bench link`, docs/results.md)', () => {
+describe('our own islands behind 20 Mbit/s and 80 ms (`npm run bench link`, docs/results/performance.md)', () => {
   const parameters = 1.14e6;
   const link = { upBitsPerS: 20e6, downBitsPerS: 20e6, roundTripS: 0.08 };
   const decoupled = { kind: 'decoupled', fragments: 4, codec: 'int4' } as const;
@@ -93,7 +93,7 @@ describe('our own islands behind 20 Mbit/s and 80 ms (`npm run bench link`, docs
     expect(Math.abs(usefulShare(exchange, innerSteps, stepS, allS) - measured)).toBeLessThan(off);
   });
 
-  it('drops what is trained during a merge, as measured (docs/design/decisions.md)', () => {
+  it('drops what is trained during a merge, as measured', () => {
     expect(usefulShare(decoupled, 20, 1, 2)).toBeCloseTo(0.91, 2);
     expect(usefulShare(decoupled, 20, 1, 5)).toBeCloseTo(0.8, 2);
   });

@@ -33,7 +33,7 @@ export function readRates(folder: string): Rates | undefined {
   return { startS, zones };
 }
 
-export const MISSING = `needs ${FILE} in the folder of --data; docs/results.md says where to get it`;
+export const MISSING = `needs ${FILE} in the folder of --data; docs/results/community.md says where to get it`;
 
 /** The zones' mean rate in one step. */
 export const meanAt = ({ zones }: Rates, step: number): number =>

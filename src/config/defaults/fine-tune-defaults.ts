@@ -34,7 +34,7 @@ export function elasticFineTuneOf(
   return follows && isFineTune(run) && inner !== 'sgd' ? inner : undefined;
 }
 
-/** The widest base model on which LoRA's default learning rate was checked (docs/results.md). */
+/** The widest base model on which LoRA's default learning rate was checked (docs/results/training.md). */
 const MAX_MEASURED_WIDTH = 2_048;
 
 /** AdamW's customary learning rates: Unsloth's and Axolotl's for LoRA, LlamaFactory's for DPO with it, else TRL's. */

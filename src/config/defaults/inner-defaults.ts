@@ -51,7 +51,11 @@ export function resolveInner(
   };
 }
 
-/** Inner settings that allow for the outer optimizer (docs/design/decisions.md, "Default rule"). */
+/**
+ * Inner settings that allow for the outer optimizer (docs/design/decisions.md, "Default rule").
+ * Lower learning rates with less momentum suit a tiny model better, but the best rates of its small batch need not
+ * hold for larger ones (docs/results/training.md).
+ */
 function pretrainingDefaults({ islands, model }: RunFile, rate: number) {
   return {
     // Average AdamW's second moment over as many tokens as data-parallel training does with its larger batch.

@@ -1,4 +1,4 @@
-/** The defaults of a table run that follow from its number of rows and its task (measurements: docs/results.md). */
+/** The defaults of a table run that follow from its number of rows and its task (see docs/results/training.md). */
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { ADAM_SHARE } from './inner-defaults.ts';
 import { isProvisional } from './provisional.ts';

@@ -10,7 +10,7 @@ import { leaseOf } from './work-ledger.ts';
 
 /**
  * Decides whether an island trains on during a merge (`outer.adaptiveOverlap`). Such steps start from stale parameters,
- * which raises the loss (bench/results/quality.md, default-overlap), so only islands that would wait for their link
+ * which raises the loss (docs/results/training.md#overlap), so only islands that would wait for their link
  * overlap. The island uploads the same steps as in a blocking round, so the merge schedule does not depend on this
  * decision, and islands that ignore it can take part.
  */

@@ -11,7 +11,7 @@ import { HelioError } from '../../util/errors.ts';
 import { type RowTime, rowTimes } from './row-times.ts';
 import { findTimeColumn } from './time-column.ts';
 
-/** Reads a series of carbon intensity, prices or weather from a file. See "Files" in docs/guides/provider.md#energy-rules. */
+/** Reads a series of carbon intensity, prices or weather from a file. See docs/guides/emissions.md#files. */
 
 export interface TableFile {
   readonly path: string;

@@ -8,8 +8,23 @@ import { anchorsOf, blocksOf, codeSpansOf, linksOf, proseOf } from './docs/markd
 const ROOT = path.resolve(import.meta.dirname, '..');
 const MAX_LINE_LENGTH = 110;
 const MAX_COLUMNS = 5;
-/** The matrices of this page have a column of labels, and five columns of one word each. */
-const MATRIX_PAGE = 'docs/reference/feature-combinations.md';
+/** For all written pages together, counted as `wc -w` does. To add a topic, delete what no reader needs. */
+const MAX_WRITTEN_WORDS = 60_000;
+/** A longer page is split, or shortened. The protocol's extensions are the longest. */
+const MAX_PAGE_WORDS = 4_200;
+/** `npm test` checks that each equals the output of its generator. */
+const GENERATED = [
+  'cli',
+  'defaults',
+  'errors',
+  'feature-combinations',
+  'python',
+  'renamed',
+  'run-file',
+  'site-file',
+  'training-arguments',
+  'typescript',
+].map((name) => `docs/reference/${name}.md`);
 
 const find = (...patterns: string[]): string[] =>
   globSync(patterns, { cwd: ROOT, exclude: ['**/node_modules'] }).map((file) => file.replaceAll(path.sep, '/'));
@@ -23,7 +38,7 @@ const pages = [
     'src/**/*.md',
     '{deploy,examples,data}/**/README.md',
     '{deprecated,kernels,python,web}/README.md',
-    'bench/results/*.md',
+    'bench/**/*.md',
   ),
 ];
 const SCRIPTS = Object.keys(JSON.parse(read('package.json')).scripts);
@@ -77,27 +92,47 @@ describe('the manual', () => {
     expect(find('docs/**/*.md').filter((page) => page !== 'docs/index.md' && !listed.includes(page))).toEqual([]);
   });
 
+  it('stays within its word budget', () => {
+    const written = find('{docs,bench}/**/*.md').filter((page) => !GENERATED.includes(page));
+    const words = new Map(written.map((page) => [page, read(page).match(/\S+/g).length]));
+    expect([...words].filter(([, count]) => count > MAX_PAGE_WORDS)).toEqual([]);
+    expect([...words.values()].reduce((sum, count) => sum + count)).toBeLessThanOrEqual(MAX_WRITTEN_WORDS);
+    expect(
+      find('docs/**/*.md')
+        .filter((page) => /^<!-- Generated/m.test(read(page)))
+        .toSorted(),
+    ).toEqual(GENERATED);
+  });
+
+  it('reports figures, and leaves the project’s targets to the benchmarks', () => {
+    const lines = find('README.md', 'docs/results.md', 'docs/results/*.md').flatMap((page) => read(page).split('\n'));
+    expect(lines.filter((line) => /\btargets?\b[: ]+(of |is |was )?[\d±−]|\| Target \|/i.test(line))).toEqual([]);
+  });
+
   it.each(manual)('%s has short lines and narrow tables', (page) => {
     const text = read(page);
     const lines = proseOf(text).split('\n');
-    const prose = text.includes('<!-- Generated') ? [] : lines.filter((line) => !/^ *(\||!\[)/.test(line));
+    const prose = GENERATED.includes(page) ? [] : lines.filter((line) => !/^ *(\||!\[)/.test(line));
     const rows = lines.filter((line) => /^ *\|/.test(line));
     expect(prose.filter((line) => [...line].length > MAX_LINE_LENGTH)).toEqual([]);
     expect(rows.filter((row) => !row.endsWith('|'))).toEqual([]);
-    const maxColumns = MAX_COLUMNS + Number(page === MATRIX_PAGE);
-    expect(rows.filter((row) => row.replaceAll('\\|', '').split('|').length - 2 > maxColumns)).toEqual([]);
+    expect(rows.filter((row) => row.replaceAll('\\|', '').split('|').length - 2 > MAX_COLUMNS)).toEqual([]);
   });
 
-  it('has every page that the code refers to', () => {
+  it('has every page and section that the code refers to', () => {
     const files = find(
       '{src,scripts,bench,kernels,bin,examples,deploy,schema,data/meters,python/src,web/src}/**/*.{ts,mjs,py,svelte,yaml,json,service}',
     );
     // These two pages belong to onnxruntime-web and ggml.
     const mentions = files.flatMap((file) =>
-      [...read(file).matchAll(/(?<!ggml\/)\bdocs\/(?!webgpu-operators)[\w/-]+\.md/g)].map(([page]) => ({ file, page })),
+      [...read(file).matchAll(/(?<!ggml\/)\bdocs\/(?!webgpu-operators)[\w/-]+\.md(#[\w-]+)?/g)].map(([link]) => ({
+        file,
+        link,
+      })),
     );
     expect(mentions.length).toBeGreaterThan(30);
-    expect(mentions.filter(({ page }) => !exists(page))).toEqual([]);
+    const isBroken = ([page, anchor]) => !exists(page) || (anchor && !anchorsOf(read(page)).includes(anchor));
+    expect(mentions.filter(({ link }) => isBroken(link.split('#')))).toEqual([]);
   });
 
   /** Panels and batteries have embodied emissions, and power that a home uses is not exported. */

@@ -1,6 +1,7 @@
 /**
  * Writes test/fixtures/releases/COMMIT/community.tar.gz with a released commit's own commands: a community server that
- * was stopped with one ended job, one running job and two queued jobs, and its tenant's login. All keys are throwaway.
+ * was stopped with one ended job, one running job and two queued jobs, and its tenant's login. From 0.5.0 on, it
+ * also has approved machines, and a backup that was taken while the job ran. All keys are throwaway.
  *
  * Usage: node scripts/generate/write-release-community.ts COMMIT
  */
@@ -42,9 +43,27 @@ async function until(name: string, isReached: (job: HostedJob) => boolean): Prom
   }
 }
 
+/** @returns the link for `provide --market` that approves one machine. A second invitation stays unused. */
+async function inviteMachines(): Promise<string> {
+  await writer.json(['community', 'providers', 'approved']);
+  await writer.json(['community', 'groups', 'add', 'lab']);
+  await writer.json(['community', 'machines', 'invite', 'barn', '--uses', '2']);
+  return (await writer.json(['community', 'machines', 'invite', 'attic', '--group', 'lab'])).link;
+}
+
+/** @returns the receipts of a job's merged work, as the release restores them from the backup */
+async function receiptsInBackup({ id }: HostedJob): Promise<object> {
+  await writer.json(['community', 'restore', 'backup', '--runs', 'restored']);
+  const receipts = await writer.json(['receipts', id, '--runs', 'restored']);
+  writer.remove('restored');
+  return receipts;
+}
+
 try {
+  const { hasBackups } = writer.release;
   const server = writer.start(['community', 'serve', '--port', String(await freePort()), '--max-jobs', '1']);
-  const market = await server.prints(/--market '?(http[^'\s]+)/);
+  const url = await server.prints(/--market '?(http[^'\s]+)/);
+  const market = hasBackups ? await inviteMachines() : url;
   const { link } = await writer.json(['community', 'invite', 'alice', '--credits', '100']);
   await writer.json(['login', link], as('tenant'));
   for (const [name, file] of Object.entries(RUN_FILES)) {
@@ -57,16 +76,20 @@ try {
     ...SLOW_STEPS,
   });
   const ended = await until('ended', ({ state }) => state === 'succeeded');
-  await until('running', ({ step }) => step >= 20);
+  const machines = hasBackups ? await writer.json(['community', 'machines', 'list']) : undefined;
+  const running = await until('running', ({ step }) => step >= 20);
   const [{ jobs }, account, events] = await Promise.all(
     ['/v1/jobs', '/v1/tenant', `/v1/jobs/${ended.id}/events`].map(get),
   );
+  if (hasBackups) await writer.json(['community', 'backup', 'backup']);
   await server.stop('SIGINT');
   await provider.stop('SIGINT');
   if (globSync('runs/job-*/summary.json', { cwd: writer.folder }).length !== 1)
     throw new Error('The running job ended before the server stopped. Try again.');
   writer.remove('provider');
-  await writer.pack('community.tar.gz', { stoppedAtMs: Date.now(), jobs, account, events, quote });
+  const stoppedAtMs = Date.now();
+  const backup = hasBackups ? { machines, receipts: await receiptsInBackup(running) } : {};
+  await writer.pack('community.tar.gz', { stoppedAtMs, jobs, account, events, quote, ...backup });
 } finally {
   await writer.close();
 }

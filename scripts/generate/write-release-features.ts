@@ -1,13 +1,20 @@
 /**
  * Writes test/fixtures/releases/COMMIT/features.tar.gz with a released commit's own commands: an interrupted RL run, an
- * interrupted streamed run, an upload, and an island's cache of base models. All keys in it are throwaway.
+ * interrupted streamed run, an upload, and an island's cache of base models. From 0.5.0 on, a second cache has a base
+ * that was quantized while it arrived. All keys in it are throwaway.
  *
  * Usage: node scripts/generate/write-release-features.ts COMMIT
  */
 import { globSync, readFileSync } from 'node:fs';
 import path from 'node:path';
+import type * as Cache from '../../src/island/node/storage/base-cache.ts';
+import type * as Files from '../../src/island/node/storage/base-file.ts';
+import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
+import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
+import { contentHash } from '../../src/protocol/hash.ts';
 import type { CliProcess } from '../../test/compat/cli-process.ts';
 import { joinCommands, NOVEL, RUN_FILES, type RunName, startNovelHub } from '../../test/compat/feature-runs.ts';
+import { NF4, originalValues, SHAPES } from '../../test/compat/quantized-base.ts';
 import { writeTinyBase } from '../../test/ml/models/tiny-base.ts';
 import { Writer } from './release-writer.ts';
 
@@ -45,6 +52,26 @@ async function upload(name: string, body: string): Promise<object> {
   return { name };
 }
 
+/**
+ * Downloads a base into the cache in `quantized/`. An island quantizes only a base of 16 MiB or more, and only for
+ * PyTorch, so the release's download code gets a synthetic base that compresses well. @returns the host's offer
+ */
+async function cacheQuantizedBase(): Promise<object> {
+  const { BaseCache } = await writer.load<typeof Cache>('src/island/node/storage/base-cache.ts');
+  const { BaseFiles } = await writer.load<typeof Files>('src/island/node/storage/base-file.ts');
+  const tensors = Object.entries(SHAPES).map(
+    ([name, shape]) => [name, inMemory(shape, originalValues(shape))] as const,
+  );
+  const original = layOutSafetensors(new Map(tensors)).subarray(0, Infinity);
+  const offer = { hash: await contentHash(original), bytes: original.length };
+  const bases = new BaseFiles(new BaseCache(path.join(writer.folder, 'quantized')));
+  const download = (await bases.expect(offer, new AbortController().signal, NF4))!;
+  download.set(original, 0);
+  download.checked(offer.hash);
+  bases.close();
+  return offer;
+}
+
 const { hub, environment } = await startNovelHub(readFileSync(NOVEL, 'utf8'), writer.folder);
 try {
   const prompts = Array.from({ length: 40 }, (_, i) => `${JSON.stringify({ prompt: `item ${i}`, answer: 7 })}\n`);
@@ -56,7 +83,8 @@ try {
   const [rl, streamed] = [await interrupt('rl'), await interrupt('streamed', environment)];
   writer.remove('hub.pem', 'runs/lora', ...globSync('runs/.secrets/lora-*', { cwd: writer.folder }));
   const cached = bases.map(({ hash, bytes }: { hash: string; bytes: number }) => ({ hash, bytes }));
-  await writer.pack('features.tar.gz', { rl, streamed, uploaded, bases: cached });
+  const quantized = writer.release.hasBackups ? await cacheQuantizedBase() : undefined;
+  await writer.pack('features.tar.gz', { rl, streamed, uploaded, bases: cached, quantized });
 } finally {
   hub.close();
   await writer.close();

@@ -1,7 +1,7 @@
 /**
  * Writes test/fixtures/releases/COMMIT/runs.tar.gz with a released commit's own commands: two interrupted runs with
- * default settings, and a site's privacy ledger. The release also resumes a copy of each run, which gives the expected
- * results. All keys in the archive are throwaway.
+ * default settings, and a site's privacy ledger. From 0.5.0 on, a third run has a data mixture and leased ranges. The
+ * release also resumes a copy of each run, which gives the expected results. All keys in the archive are throwaway.
  *
  * Usage: node scripts/generate/write-release-runs.ts COMMIT
  */
@@ -73,6 +73,17 @@ async function writePrivacyLedger(writer: Writer): Promise<object> {
   return writer.json(['site', 'budget']);
 }
 
+/** A mixture whose weights change after the interruption, on two islands that lease ranges of its one data order. */
+function interruptMixture(writer: Writer): Promise<object> {
+  const sources = [
+    { name: 'novel', paths: 'text.txt', weight: 3 },
+    { name: 'digits', paths: writer.write('digits.txt', '0123456789\n'.repeat(1_000)), weight: 1 },
+  ];
+  const data = { sources, phases: [{ startFraction: 0.75, weights: { novel: 1, digits: 3 } }] };
+  const file = { ...NEW_MODEL, data, islands: 2, outer: { innerSteps: 10 }, stop: { totalSteps: 160 } };
+  return interrupt(writer, 'mixture', file, ['loft', 'porch']);
+}
+
 const writer = new Writer(commit);
 try {
   const epochs = await interrupt(writer, 'epochs', { ...NEW_MODEL, islands: 2, stop: { epochs: 2 } }, [
@@ -90,7 +101,8 @@ try {
   };
   const handOver = await interrupt(writer, 'hand-over', fineTune, ['cellar'], ['shed']);
   writer.remove('cellar');
-  await writer.pack('runs.tar.gz', { epochs, handOver, budget: await writePrivacyLedger(writer) });
+  const mixture = writer.release.hasBackups ? await interruptMixture(writer) : undefined;
+  await writer.pack('runs.tar.gz', { epochs, handOver, mixture, budget: await writePrivacyLedger(writer) });
 } finally {
   await writer.close();
 }

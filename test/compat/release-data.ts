@@ -2,14 +2,15 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { extract } from 'tar';
-import { expect, onTestFinished, vi } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { buildProgram } from '../../src/cli/program.ts';
 import { readLink, writeLink } from '../../src/protocol/invitation.ts';
 import type { ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { startWarm, type WarmCommand } from '../e2e/command.ts';
+import { IS_SOAK } from '../soak.ts';
 import { CliProcess } from './cli-process.ts';
-import { fixturesOf, ROOT } from './releases.ts';
+import { fixturesOf, type Release, ROOT } from './releases.ts';
 
 interface Expected {
   readonly finished: Summary & { readonly folder: string };
@@ -20,6 +21,15 @@ interface Expected {
   readonly evaluation: { readonly loss: number };
   readonly statements: Readonly<Record<'tenant' | 'provider', readonly { readonly balanceMicro: number }[]>>;
   readonly cluster: { readonly link: string };
+}
+
+/**
+ * Declares a test that trains, and that releases before 0.5.0 already run in CI. For later ones it runs in the soak,
+ * so that a release adds only the training runs of its new formats to CI.
+ */
+export function itTrains({ hasBackups }: Release, title: string, test: () => Promise<void>): void {
+  if (hasBackups) it.runIf(IS_SOAK)(`[soak] ${title}`, test);
+  else it(title, test);
 }
 
 /** A fresh copy of a release's data. */

@@ -16,6 +16,8 @@ export interface Release {
   readonly hasFeatureData: boolean;
   /** Whether it stores a community's jobs, logins, privacy ledgers, step checks and optimizer backups. */
   readonly hasCommunity: boolean;
+  /** Whether it stores leased ranges, mixtures, machine approvals, backups, settlements and quantized bases. */
+  readonly hasBackups: boolean;
   /** The wire protocol that it speaks. */
   readonly protocol: number;
 }
@@ -29,6 +31,7 @@ export const RELEASES: readonly Release[] = [
     hasServices: false,
     hasFeatureData: false,
     hasCommunity: false,
+    hasBackups: false,
     protocol: 5,
   },
   {
@@ -38,6 +41,7 @@ export const RELEASES: readonly Release[] = [
     hasServices: true,
     hasFeatureData: false,
     hasCommunity: false,
+    hasBackups: false,
     protocol: 7,
   },
   {
@@ -47,6 +51,7 @@ export const RELEASES: readonly Release[] = [
     hasServices: true,
     hasFeatureData: true,
     hasCommunity: false,
+    hasBackups: false,
     protocol: 7,
   },
   {
@@ -56,6 +61,17 @@ export const RELEASES: readonly Release[] = [
     hasServices: true,
     hasFeatureData: true,
     hasCommunity: true,
+    hasBackups: false,
+    protocol: 7,
+  },
+  {
+    version: '0.5.0',
+    commit: '006bdc45',
+    hasPublicModules: false,
+    hasServices: true,
+    hasFeatureData: true,
+    hasCommunity: true,
+    hasBackups: true,
     protocol: 7,
   },
 ];

@@ -1,11 +1,13 @@
-import { globSync, writeFileSync } from 'node:fs';
+import { globSync, rmSync, writeFileSync } from 'node:fs';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import type { HostedJob, TenantAccount } from '../../src/api-schemas/community.ts';
+import type { MachineList } from '../../src/api-schemas/machines.ts';
 import { RunHost } from '../../src/host/host.ts';
+import { MarketHost, marketFolder } from '../../src/market/server/market-host.ts';
 import { findingsIn } from '../../src/run/verification/findings-file.ts';
-import { Caller, startProvider } from '../host/community/server.ts';
+import { Caller, operatorOf, startProvider } from '../host/community/server.ts';
 import { hostOptions } from '../host/host-options.ts';
-import { unpack } from './release-data.ts';
+import { itTrains, unpack } from './release-data.ts';
 import { FOLDER_PLACEHOLDER, RELEASES } from './releases.ts';
 
 /** Opens what scripts/generate/write-release-community.ts wrote. Expected values are those that the release reported. */
@@ -18,6 +20,9 @@ interface Expected {
   readonly events: object;
   /** The quote of the job `queued-epochs`. */
   readonly quote: { readonly tokens: number; readonly islands: number };
+  /** From 0.5.0 on: the operator's list, and the receipts of the job `running` that the backup holds. */
+  readonly machines: MachineList;
+  readonly receipts: readonly { readonly tokens: number }[];
 }
 
 const TOKENS_PER_STEP = 32;
@@ -33,12 +38,17 @@ function continueAt(atMs: number): void {
   });
 }
 
-async function restart(commit: string) {
+/** @param isRestored starts from the backup, in place of the runs folder that the stopped server left */
+async function restart(commit: string, isRestored = false) {
   const data = unpack<Expected>(commit, 'community.tar.gz');
   const { folder, at, text, expected } = data;
+  continueAt(expected.stoppedAtMs + DOWNTIME_MS);
+  if (isRestored) {
+    rmSync(at('runs'), { recursive: true });
+    await data.json(['community', 'restore', at('backup')]);
+  }
   for (const file of globSync('runs/*/secrets.json', { cwd: folder }))
     writeFileSync(at(file), text(file).replace(FOLDER_PLACEHOLDER, folder));
-  continueAt(expected.stoppedAtMs + DOWNTIME_MS);
   const faults: string[] = [];
   const host = await RunHost.open(
     hostOptions(at('runs'), {
@@ -49,23 +59,28 @@ async function restart(commit: string) {
       emit: (_, line) => void (line.kind === 'fault' && faults.push(`${line.place}: ${line.what}`)),
     }),
   );
-  onTestFinished(() => host.close());
+  let closed: Promise<void> | undefined;
+  const close = (): Promise<void> => (closed ??= host.close());
+  onTestFinished(close);
   await host.resumeAll();
   // The server has another port now.
   const login = { ...JSON.parse(text('tenant/login.json')), url: `http://127.0.0.1:${host.address.listens.port}` };
   writeFileSync(at('tenant/login.json'), JSON.stringify(login));
   const stored = (name: string): HostedJob => expected.jobs.find((job) => job.name === name)!;
-  return { ...data, faults, stored, tenant: new Caller(login.url, login.token) };
+  const [tenant, operator] = [new Caller(login.url, login.token), operatorOf(at('runs'), login.url)];
+  return { ...data, close, faults, stored, tenant, operator };
 }
 
-describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('a community of $version', ({ commit }) => {
+describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('a community of $version', (release) => {
+  const { commit, hasBackups } = release;
+
   it('keeps its login, its account, and its ended job with log, model and step checks', async () => {
     const { at, text, json, tenant, stored, expected } = await restart(commit);
     const { id, name, availableMicro, quotas, usage } = expected.account;
     const { account } = await json(['login'], { home: 'tenant' });
     expect(account).toMatchObject({ id, name, availableMicro, quotas, usage: { storageBytes: usage.storageBytes } });
-    // The release had no such quotas, and ran a full fine-tune of an 8 B model, which needs 96 GB, on a large server.
-    expect(Math.min(account.quotas.memoryBytes, account.quotas.resultBytes)).toBeGreaterThan(1e13);
+    // 0.4.0 had no such quotas, and ran a full fine-tune of an 8 B model, which needs 96 GB, on a large server.
+    if (!hasBackups) expect(Math.min(account.quotas.memoryBytes, account.quotas.resultBytes)).toBeGreaterThan(1e13);
 
     const { status: _, ...ended } = stored('ended');
     expect(await tenant.job(ended.id)).toMatchObject(ended);
@@ -75,11 +90,13 @@ describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('a community 
     expect(findingsIn(at(`runs/${ended.id}`))).toMatchObject(JSON.parse(text(`runs/${ended.id}/checks.json`)));
   });
 
-  it('finishes its running and queued jobs, and still verifies their steps', async () => {
-    const { folder, at, tenant, stored, faults, expected } = await restart(commit);
+  itTrains(release, 'finishes its running and queued jobs, and still verifies their steps', async () => {
+    const { folder, at, tenant, operator, stored, faults, expected } = await restart(commit);
     const findings = () => Object.values(findingsIn(at(`runs/${stored('running').id}`)).islands);
     const mergedTokens = findings()[0]!.account!.mergedTokens;
     expect(mergedTokens).toBeGreaterThan(0);
+    // The test's provider is not the machine that the release approved.
+    if (hasBackups) await operator.ask('PATCH', '/v1/operator/enrollment', { providers: 'open' });
     const provider = await startProvider(tenant.url, folder, { islands: 3 });
     onTestFinished(() => provider.stop());
 
@@ -97,6 +114,50 @@ describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('a community 
     expect(state).toBe('succeeded');
     expect(tokens).toBeGreaterThanOrEqual(expected.quote.tokens / expected.quote.islands);
     expect(tokens).toBeLessThan(1.25 * expected.quote.tokens);
+    expect(faults).toEqual([]);
+  });
+});
+
+describe.each(RELEASES.filter(({ hasBackups }) => hasBackups))('the administration of $version', ({ commit }) => {
+  it('keeps its approved machine, its groups and its open invitation', async () => {
+    const { operator, expected } = await restart(commit);
+    const { machines, ...settings } = expected.machines;
+    expect(settings).toMatchObject({ providers: 'approved', groups: ['lab'], invitations: [{ name: 'barn' }] });
+    expect(machines).toMatchObject([{ name: 'attic', state: 'approved', groups: ['lab'] }]);
+    const { key, id, name, state, sinceS, groups, hardware } = machines[0]!;
+    expect(await operator.ask('GET', '/v1/operator/machines')).toMatchObject({
+      ...settings,
+      machines: [{ key, id, name, state, sinceS, groups, hardware, isAdmitted: true }],
+    });
+  });
+
+  it('has its backup restored, and its interrupted job settled from the stored receipts alone', async () => {
+    const { at, text, json, close, tenant, operator, stored, faults, expected } = await restart(commit, true);
+    const { status: _, ...ended } = stored('ended');
+    expect(await tenant.job(ended.id)).toMatchObject(ended);
+    expect((await tenant.fetch('GET', `/v1/runs/${ended.id}/checkpoints/final/hf`)).status).toBe(200);
+    const { jobs } = await tenant.ask<{ jobs: HostedJob[] }>('GET', '/v1/jobs');
+    expect(jobs.map(({ id }) => id)).toEqual(expected.jobs.map(({ id }) => id));
+    // A restore withdraws approvals.
+    expect(await operator.ask('GET', '/v1/operator/machines')).toMatchObject({
+      providers: 'approved',
+      machines: [{ key: expected.machines.machines[0]!.key, name: 'attic', groups: ['lab'], state: 'waiting' }],
+    });
+
+    const { id } = stored('running');
+    expect(await json(['receipts', id])).toHaveLength(expected.receipts.length);
+    await tenant.ask('POST', `/v1/jobs/${id}/cancel`, {});
+    const { state, tokens, spentMicro } = await tenant.until(id);
+    const mergedTokens = expected.receipts.reduce((sum, receipt) => sum + receipt.tokens, 0);
+    expect({ state, tokens }).toEqual({ state: 'cancelled', tokens: mergedTokens });
+    // The same machine trained both jobs at the same price. One merge is 6 % of the total.
+    expect(spentMicro / mergedTokens / (ended.spentMicro / ended.tokens)).toBeCloseTo(1, 2);
+    const [lease] = JSON.parse(text(`backup/files/${id}/rental.json`)).leases;
+    expect(lease.confirmedTokens).toBeLessThan(mergedTokens);
+    await close();
+    const market = await MarketHost.open({ folder: marketFolder(at('runs')), onFault: expect.unreachable });
+    const settled = await market.look(({ leases }) => leases.get(lease.id)).finally(() => market.close());
+    expect(settled).toMatchObject({ tokens: mergedTokens, confirmedTokens: mergedTokens });
     expect(faults).toEqual([]);
   });
 });

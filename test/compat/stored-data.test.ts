@@ -10,7 +10,7 @@ import { readLink } from '../../src/protocol/invitation.ts';
 import { readSiteFile } from '../../src/provider/site-file.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { hostOptions } from '../host/host-options.ts';
-import { expectSuccess, returningLink, unpack } from './release-data.ts';
+import { expectSuccess, itTrains, returningLink, unpack } from './release-data.ts';
 import { RELEASES } from './releases.ts';
 
 /**
@@ -23,7 +23,9 @@ function query(file: string, sql: string): unknown {
   return database.prepare(sql).all();
 }
 
-describe.each(RELEASES)('data written by $version', ({ commit, hasServices }) => {
+describe.each(RELEASES)('data written by $version', (release) => {
+  const { commit, hasServices } = release;
+
   it('has its runs listed, evaluated and shown, with the figures that they had', async () => {
     const { at, json, expected } = unpack(commit);
     const schema = query(at('runs/finished/run.sqlite'), "SELECT value FROM helio_meta WHERE name = 'schema'");
@@ -74,7 +76,7 @@ describe.each(RELEASES)('data written by $version', ({ commit, hasServices }) =>
     expect(await json(['receipts', 'interrupted'], { runs: 'imported' })).toMatchObject(expected.receipts);
   });
 
-  it('has its interrupted run resumed to the end by the same island, and keeps its totals', async () => {
+  itTrains(release, 'has its interrupted run resumed to the end by the same island, and keeps its totals', async () => {
     const { at, text, warm, serve, expected } = unpack(commit);
     const before = expected.interrupted;
     const [energyAccount] = globSync('home/site/energy/runs/*.json', { cwd: at('.') });

@@ -3,11 +3,15 @@ import { describe, expect, it, onTestFinished } from 'vitest';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { RunHost } from '../../src/host/host.ts';
 import { uploadFolderOf } from '../../src/host/new-run/data-folders.ts';
+import { BaseCache } from '../../src/island/node/storage/base-cache.ts';
+import { BaseFiles } from '../../src/island/node/storage/base-file.ts';
+import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { storedCursorKey } from '../run/data/stored-cursors.ts';
 import { islandNames, joinCommands, NOVEL, type RunName, STEPS, startNovelHub } from './feature-runs.ts';
-import { expectSuccess, returningLink, unpack } from './release-data.ts';
+import { NF4, originalValues, SHAPES } from './quantized-base.ts';
+import { expectSuccess, itTrains, returningLink, unpack } from './release-data.ts';
 import { RELEASES } from './releases.ts';
 
 /** Opens what scripts/generate/write-release-features.ts wrote. Expected values are those that the release reported. */
@@ -31,17 +35,21 @@ async function resume({ warm, serve, text, expected }: ReturnType<typeof open>, 
 
 const WITH_FEATURES = RELEASES.filter(({ hasFeatureData }) => hasFeatureData);
 
-describe.each(WITH_FEATURES)('feature data written by $version', ({ commit }) => {
-  it('has its RL run resumed to the end', async () => {
+describe.each(WITH_FEATURES)('feature data written by $version', (release) => {
+  const { commit } = release;
+
+  itTrains(release, 'has its RL run resumed to the end', async () => {
     const data = open(commit);
     expect((await resume(data, 'rl')).merges).toBeGreaterThan(data.expected.rl.summary.merges);
   });
 
-  it('has its streamed run resumed at its position in the data set', async () => {
+  itTrains(release, 'has its streamed run resumed at its position in the data set', async () => {
     const data = open(commit);
     const { hub, environment } = await startNovelHub(readFileSync(NOVEL, 'utf8'), data.folder);
     onTestFinished(() => hub.close());
-    const keyBefore = JSON.parse(data.text('runs/streamed/stream-cursors.json')).key;
+    const keyBefore = release.hasBackups
+      ? await storedCursorKey(data.at('runs/streamed'))
+      : JSON.parse(data.text('runs/streamed/stream-cursors.json')).key;
     const { validationLoss } = await resume(data, 'streamed', environment);
     expect(validationLoss.after).toBeLessThan(data.expected.streamed.summary.validationLoss.after);
     // With another key, the run would have read the data set from its start.
@@ -59,7 +67,7 @@ describe.each(WITH_FEATURES)('feature data written by $version', ({ commit }) =>
     expect(readFileSync(`${listed.uploads.folder}/${expected.uploaded.name}`, 'utf8')).toBe(text('prompts.jsonl'));
   });
 
-  it('has its cached base listed and used', async () => {
+  itTrains(release, 'has its cached base listed and used', async () => {
     const { warm, serve, json, expected } = open(commit);
     expect(expected.bases).toHaveLength(1);
     expect((await json(['cache'])).bases).toMatchObject(expected.bases);
@@ -69,3 +77,21 @@ describe.each(WITH_FEATURES)('feature data written by $version', ({ commit }) =>
     expect(island.stderr()).toContain('using the cached base model');
   });
 });
+
+it.each(RELEASES.filter(({ hasBackups }) => hasBackups))(
+  'uses a base that $version quantized, without a download',
+  async ({ commit }) => {
+    const { at, expected } = open(commit);
+    const said: string[] = [];
+    const bases = new BaseFiles(new BaseCache(at('quantized')), (sentence) => said.push(sentence));
+    onTestFinished(() => bases.close());
+    // This finds the file by its name, and verifies the checksum of every tensor.
+    expect(await bases.expect(expected.quantized, new AbortController().signal, NF4)).toBeUndefined();
+    expect(said).toEqual([expect.stringMatching(/^using the cached base model .* in nf4/)]);
+    // Only Python decodes the quantized tensors: see python/tests/builtin/test_released_forms.py.
+    const file = openSafetensors(bases.cached(expected.quantized.hash)!.file);
+    onTestFinished(() => file.close());
+    expect([...file.tensors.keys()].sort()).toEqual(['matrix', 'matrix:scales', 'norm', 'table', 'table:scales']);
+    expect(file.tensors.get('norm')!.read(0, SHAPES.norm[0])).toEqual(originalValues(SHAPES.norm));
+  },
+);

@@ -248,10 +248,11 @@ describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('$commit', ({
     const { state, spentMicro } = await tenant.until(id);
     const { leases, funds }: ParticipantView = await json('market', 'status', '--market', url);
     const { availableMicro, reservedMicro } = await tenant.ask<TenantAccount>('GET', '/v1/tenant');
-    expect([state, await merged(), leases.length]).toEqual(['succeeded', 32 * steps, 2]);
-    expect(leases[0]!.tokens + leases[1]!.tokens).toBe(32 * steps);
+    // A server of 0.4.0 ends its leases when it stops. Later ones keep them.
+    expect([state, await merged(), leases.length]).toEqual(['succeeded', 32 * steps, commit === '85a741d3' ? 2 : 1]);
+    expect(leases.reduce((sum, lease) => sum + lease.tokens, 0)).toBe(32 * steps);
     expect([funds.availableMicro, availableMicro + reservedMicro]).toEqual([spentMicro, 10e6 - spentMicro]);
-    // The released server ended the first lease. All that the second has trained is paid, with the source of its energy.
+    // All that the last lease has trained is paid, with the source of its energy.
     const { islandDetails }: Summary = JSON.parse(readFileSync(path.join(runFolder, 'summary.json'), 'utf8'));
     const { tokens } = islandDetails.find(({ island }) => isNamedAfter(leases[0]!.id, island))!;
     expect(leases[0]).toMatchObject({ tokens, withheldMicro: 0, energy: { computeWh: { unallocated: 0 } } });

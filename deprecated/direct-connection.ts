@@ -1,5 +1,6 @@
 /** The coordinator connection with the `direct` option, which `extend` replaces. */
 import { butterflyExtension, type DirectExchange } from '../src/island/features/butterfly/direct-link.ts';
+import * as terms from '../src/island/node/federation/read-terms.ts';
 import * as socket from '../src/island/transport/coordinator-socket.ts';
 import * as connection from '../src/island/transport/reconnecting-connection.ts';
 
@@ -21,3 +22,13 @@ export class ReconnectingConnection extends connection.ReconnectingConnection {
     super({ ...options, extend: butterflyExtension(options.direct) });
   }
 }
+
+type ReadArguments = Parameters<typeof terms.readTerms>;
+
+const withDirect =
+  <Offer>(read: (...args: ReadArguments) => Offer) =>
+  (host: ReadArguments[0], options: ReadArguments[1] & DirectOption, signal: AbortSignal): Offer =>
+    read(host, { extend: butterflyExtension(options.direct), ...options }, signal);
+
+export const readTerms = withDirect(terms.readTerms);
+export const readModel = withDirect(terms.readModel);

@@ -21,8 +21,18 @@ export interface ServerFeatures {
   readonly rollback: RollbackControl;
 }
 
-/** The table through which the server dispatches messages, uploads and effects. Register a new feature here. */
-export function createServerFeatures(context: FeatureContext, machine: () => RestartableMachine): ServerFeatures {
+function noMachine(): never {
+  throw new Error('A rollback needs the state machine. Pass it to createServerFeatures as the second argument.');
+}
+
+/**
+ * The table through which the server dispatches messages, uploads and effects. Register a new feature here.
+ * @param machine needed only for `rollback`, which callers of 0.3.0 do not use
+ */
+export function createServerFeatures(
+  context: FeatureContext,
+  machine: () => RestartableMachine = noMachine,
+): ServerFeatures {
   const relay = relayFeature(context);
   const energy = energyFeature(context);
   const handOver = handOverFeature(context);

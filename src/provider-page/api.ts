@@ -39,7 +39,8 @@ export interface HomeApiOptions {
   readonly hosts: readonly string[];
   /** Makes a sign-in link for another device. Undefined if the page is on loopback only. */
   readonly networkLink: (() => string) | undefined;
-  readonly boot: BootOptions;
+  /** Default: a service for this home, with the page's default options. */
+  readonly boot?: BootOptions;
   readonly pages: string;
   readonly onFault: (error: unknown) => void;
 }
@@ -142,7 +143,13 @@ function addLiveRoutes(app: Api, { home, networkLink, boot }: HomeApiOptions): v
   });
   app.post('/v1/home/start-at-boot', async (c) => {
     const { isOn } = await bodyOf(c, z.strictObject({ isOn: z.boolean() }));
-    return c.json({ warnings: setStartAtBoot(isOn, readSiteFile(home.siteFile), boot) });
+    const service = boot ?? {
+      folder: home.folder,
+      siteFile: home.siteFile,
+      pageArguments: [],
+      environment: process.env,
+    };
+    return c.json({ warnings: setStartAtBoot(isOn, readSiteFile(home.siteFile), service) });
   });
   app.post('/v1/home/phone-link', (c) =>
     networkLink === undefined

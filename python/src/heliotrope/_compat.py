@@ -7,26 +7,54 @@ An old path or name refers to the same object as the new one, so `isinstance` an
 
 from __future__ import annotations
 
+import inspect
 import json
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import wraps
 from importlib import import_module
 from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import find_spec
 from pathlib import Path
 from types import ModuleType
-from typing import Any
+from typing import Any, TypeVar
 
 _TABLE = json.loads(Path(__file__).with_name("_renamed.json").read_text(encoding="utf-8"))
 _MODULES: Mapping[str, str] = _TABLE["modules"]
 _NAMES: Mapping[str, Mapping[str, str]] = _TABLE["names"]
+
+_Class = TypeVar("_Class", bound=type[Any])
 
 
 def install() -> None:
     """Register the import hook. It ignores every module outside this package."""
     if _Finder not in map(type, sys.meta_path):
         sys.meta_path.insert(0, _Finder())
+
+
+def inserted_parameter(name: str, kind: type) -> Callable[[_Class], _Class]:
+    """Let a constructor also take its positional arguments as it did before a release inserted `name`.
+
+    :param kind: the type of `name`. An argument of another type in its place belongs to the next parameter.
+    """
+
+    def decorate(cls: _Class) -> _Class:
+        signature, init = inspect.signature(cls), cls.__init__
+        index, default = list(signature.parameters).index(name), signature.parameters[name].default
+
+        @wraps(init)
+        def accept_both(self: object, *args: object, **keywords: object) -> None:
+            if len(args) > index and not isinstance(args[index], kind):
+                args = (*args[:index], default, *args[index:])
+            init(self, *args, **keywords)
+
+        cls.__init__ = accept_both
+        # For the compatibility tests.
+        cls._inserted_parameter = name
+        return cls
+
+    return decorate
 
 
 def _current_path(module: str) -> str:

@@ -39,7 +39,7 @@ export interface HttpOptions {
   readonly isAdminToken?: ((token: string, request: IncomingMessage | undefined) => boolean) | undefined;
   readonly state: () => RunState;
   /** Set while a resumed run waits for its islands. */
-  readonly waiting: () => ExplainedStatus | undefined;
+  readonly waiting?: () => ExplainedStatus | undefined;
   readonly machines: () => ReadonlyMap<string, Machine>;
   readonly links: () => ReadonlyMap<string, LinkQuality>;
   readonly relays: () => readonly { readonly relay: string; readonly islands: number }[];
@@ -258,7 +258,7 @@ function statusOf({
     ...(state.lastLoss !== null && state.lastSourceLosses && { sourceLosses: state.lastSourceLosses }),
     checkpoint: state.committed?.id ?? null,
     checkpointMissing: [...(state.committed?.missing ?? [])],
-    waiting: waiting(),
+    waiting: waiting?.(),
     energy: energy(),
     relays: [...relays()],
     islands: allIslands(state.islands).map((each) => ({

@@ -89,13 +89,13 @@ export function newPeer(
   wire: Socket,
   address: string,
   {
-    isLocal,
+    isLocal = false,
     nonce,
     reception,
     up,
     nowMs,
   }: {
-    readonly isLocal: boolean;
+    readonly isLocal?: boolean;
     readonly nonce: string;
     readonly reception: Reception;
     readonly up: SendScheduler | undefined;

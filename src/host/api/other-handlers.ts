@@ -7,7 +7,7 @@ import { eventFileOf } from '../../run/trackers/trackers.ts';
 import { memoized } from '../../run/views/memoize.ts';
 import type { Runs } from '../../run/views/run-source.ts';
 import { maySee, type Visitor } from '../auth/visitor.ts';
-import type { ModelRunner } from '../inference/model-runner.ts';
+import { ModelRunner } from '../inference/model-runner.ts';
 import { type Api, type ApiOptions, requestedRun } from './context.ts';
 import { download } from './downloads.ts';
 import { problem } from './problem.ts';
@@ -22,7 +22,7 @@ export function addOtherRoutes(
   app: Api,
   { runs, whyNotReady, community }: ApiOptions,
   streams: EventStreams,
-  runner: ModelRunner,
+  runner: ModelRunner = new ModelRunner(),
 ): void {
   app.openapi(OTHER_ROUTES.file, async (c) => {
     const { folder } = await requestedRun(c, runs);

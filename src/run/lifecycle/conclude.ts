@@ -49,7 +49,7 @@ export async function conclude(
   ending: Ending,
   costs: CostCounter,
   say: (sentence: string) => void,
-  closeStore: (summary: Summary) => Promise<void>,
+  closeStore: (summary: Summary) => Promise<void> = async () => {},
   signal?: AbortSignal,
 ): Promise<Summary> {
   const kept = 'parameters' in trained ? trained : { parameters: trained };

@@ -30,6 +30,7 @@ _STREAMED_PADDING_TOKENS = 1024
 class Passes:
     """Runs a model on this rank's rows of a batch. Only a sharded model uses collectives.
 
+    :param activations: adapts the plan to short micro-batches; without it, each one follows the plan
     :param records: each row is one record, followed by padding
     :param sharded: the model's output layer can be used only after `hidden`
     """
@@ -40,7 +41,7 @@ class Passes:
         device: torch.device,
         ranks: Ranks,
         smoothing: float,
-        activations: Activations,
+        activations: Activations | None = None,
         *,
         records: bool = False,
         sharded: bool = False,
@@ -135,7 +136,7 @@ class Passes:
 
     def _planned(self, plan: Plan, tokens: int) -> AbstractContextManager[None]:
         """Prepare the forward pass of a micro-batch, which may be shorter than the plan allows."""
-        own = self._activations.for_tokens(plan, tokens)
+        own = plan if self._activations is None else self._activations.for_tokens(plan, tokens)
         self._prepare(own)
         return self._offloading(own)
 
@@ -160,7 +161,8 @@ class Passes:
         They are not packed, because no attention mask isolates them in recurrent or convolutional layers.
         """
         lengths = _lengths_of(batch.weights)
-        max_tokens = self._activations.pass_tokens(plan)
+        planned_tokens = plan.micro_rows * batch.weights.shape[1]
+        max_tokens = planned_tokens if self._activations is None else self._activations.pass_tokens(plan)
         max_padding = _CPU_PADDING_TOKENS if self._device.type == "cpu" else _GPU_PADDING_TOKENS
         if plan.streamed_layers and self._device.type != "cpu":
             max_padding = _STREAMED_PADDING_TOKENS

@@ -54,7 +54,7 @@ class CoordinatorSocket:
         share_of_lease: float,
         before: Sequence[PartialTransfer],
         sink: Callable[[Content, int], Sink],
-        cached_base: Callable[[str], PartialTransfer | None],
+        cached_base: Callable[[str], PartialTransfer | None] = lambda _: None,
         now_s: Callable[[], float],
         put: Callable[[Incoming], None],
         has_room: Callable[[], Awaitable[None]],

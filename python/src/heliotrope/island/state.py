@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from heliotrope._compat import inserted_parameter
 from heliotrope.island.clocks import Clock, Lease, Outer
 from heliotrope.protocol.status import Status
 
@@ -72,6 +73,8 @@ class QueuedMessage:
     message: Message
 
 
+# In 0.2.0, `clocks` followed `rest`.
+@inserted_parameter("is_resuming", bool)
 @dataclass(frozen=True, slots=True)
 class IslandState:
     # lost: no connection. joining: receiving the run's state. joined: may respond and report.

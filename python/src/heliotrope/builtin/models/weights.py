@@ -151,15 +151,21 @@ def materialize(
     quantized: bool,
     four_bit: bool = False,
     shared_with: nn.Module | None = None,
+    streamed: bool = False,
 ) -> None:
     """Give trainable parameters zeros and frozen ones the values in `base`.
 
     :param quantized: hold the frozen matrices in int8
     :param four_bit: with `quantized`, use NF4 for all but the embeddings and the head
     :param shared_with: an allocated model of the same base, whose frozen matrices are used, not copied
+    :param streamed: deprecated, use `load_matrices`. Leaves the frozen matrices in `base`, if that is a path.
     :raises HelioError: HELIO-4004 if `base` lacks a frozen tensor or is damaged
     """
     bits = (4 if four_bit else 8) if quantized else None
+    if streamed and shared_with is None and isinstance(base, Path):
+        allocate(model, device, base)
+        load_matrices([model], device, base, Holding(bits, streamed_rows=True), lambda _: None)
+        return
     with _opened(base, model) as (file, _):
         _allocate(model, device, file, shared_with)
         shared = set() if shared_with is None else set(shared_with.modules())

@@ -1,24 +1,20 @@
-import { cpSync, globSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { listExports, restoreWildcard } from '../../scripts/build/exports.mjs';
-import { removeForwarding, writeForwarding } from '../../scripts/forwarding.mjs';
+import { removeForwarding } from '../../scripts/forwarding.mjs';
+import { copyAsPacked } from './packed.ts';
 import { exportedNames, type PublicInterface, publicInterfaceOf, removedFrom } from './public-interface.ts';
 import { fixturesOf, RELEASES, ROOT } from './releases.ts';
 
 const ADVICE = 'Released names must keep working: add each to deprecated/modules.json or keep a deprecated alias';
 
 describe('the public interface', () => {
-  /** The checkout as `npm pack` sees it, with forwarding modules at the released paths. */
   const packed = mkdtempSync(path.join(tmpdir(), 'heliotrope-packed-'));
   let current: PublicInterface;
   beforeAll(async () => {
-    for (const name of readdirSync(ROOT))
-      if (name === 'src' || name === 'package.json')
-        cpSync(path.join(ROOT, name), path.join(packed, name), { recursive: true });
-      else symlinkSync(path.join(ROOT, name), path.join(packed, name), 'junction');
-    writeForwarding(packed);
+    copyAsPacked(packed);
     current = await publicInterfaceOf(packed);
   });
   afterAll(() => rmSync(packed, { recursive: true }));

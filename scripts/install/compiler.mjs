@@ -6,7 +6,13 @@
 import { succeeds } from './conda.mjs';
 import { installPackage } from './debian.mjs';
 
-if (!succeeds('c++', '--version')) installPackage('g++', 'the traced GPU of the tests and of `bench gpu-trace`');
-const isFound = succeeds('c++', '--version');
-console.log(isFound ? 'A C++ compiler is installed.' : 'No C++ compiler: the tests on the traced GPU are skipped.');
-process.exitCode = isFound ? 0 : 1;
+/** @returns {boolean} */
+export const hasCompiler = () => succeeds('c++', '--version');
+
+// Node 20 has no `import.meta.main`, and an error message of the benchmark names this script.
+if (import.meta.main ?? process.argv[1] === import.meta.filename) {
+  if (!hasCompiler()) installPackage('g++', 'the traced GPU of the tests and of `bench gpu-trace`');
+  const isFound = hasCompiler();
+  console.log(isFound ? 'A C++ compiler is installed.' : 'No C++ compiler: the tests on the traced GPU are skipped.');
+  process.exitCode = isFound ? 0 : 1;
+}

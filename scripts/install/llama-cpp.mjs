@@ -20,9 +20,17 @@ function install() {
   return true;
 }
 
-if ((existsSync(stamp) && readFileSync(stamp, 'utf8') === PACKAGE) || install()) {
-  process.stdout.write(`llama.cpp is in ${folder}\n`);
-} else {
-  process.stderr.write('error: npm could not install node-llama-cpp. It needs a connection to the npm registry.\n');
-  process.exitCode = 1;
+/** @returns {string | undefined} the folder of the package, if it is installed */
+export const findLlamaCpp = () =>
+  existsSync(stamp) && readFileSync(stamp, 'utf8') === PACKAGE
+    ? path.join(folder, 'node_modules/node-llama-cpp')
+    : undefined;
+
+if (import.meta.main) {
+  if (findLlamaCpp() !== undefined || install()) {
+    process.stdout.write(`llama.cpp is in ${folder}\n`);
+  } else {
+    process.stderr.write('error: npm could not install node-llama-cpp. It needs a connection to the npm registry.\n');
+    process.exitCode = 1;
+  }
 }

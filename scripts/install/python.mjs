@@ -11,13 +11,13 @@ const folder = path.join(root, '.heliotrope/python');
 /** What pip has been asked to install, by name. */
 const record = path.join(folder, 'installed.json');
 const isWindows = process.platform === 'win32';
-const systemPython = isWindows ? 'python' : 'python3';
 
+export const SYSTEM_PYTHON = isWindows ? 'python' : 'python3';
 export const PYTHON = path.join(folder, isWindows ? 'Scripts/python.exe' : 'bin/python');
 
 /** @returns {boolean} */
 function createEnvironment() {
-  const create = () => succeeds(systemPython, '-m', 'venv', '--clear', folder);
+  const create = () => succeeds(SYSTEM_PYTHON, '-m', 'venv', '--clear', folder);
   if (create()) return true;
   installPackage('python3-venv', 'the Python package');
   return create();

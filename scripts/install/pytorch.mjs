@@ -5,6 +5,8 @@
 import { PACKAGES } from '../../src/accelerator/install/builds.ts';
 import { PYTHON, preparePython } from './python.mjs';
 
+export { PYTHON };
+
 /** What the tests compare with. */
 const REFERENCES = ['math-verify==0.9.0', 'openai==3.76.1', 'opacus==1.6.0', 'timm', 'trl==1.20.0'];
 const TOOLS = ['mypy', 'pytest', 'ruff'];

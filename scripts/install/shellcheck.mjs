@@ -6,7 +6,12 @@
 import { succeeds } from './conda.mjs';
 import { installPackage } from './debian.mjs';
 
-if (!succeeds('shellcheck', '--version')) installPackage('shellcheck', 'the tests of deployment scripts');
-const isFound = succeeds('shellcheck', '--version');
-console.log(isFound ? 'ShellCheck is installed.' : 'No ShellCheck: its tests are skipped.');
-process.exitCode = isFound ? 0 : 1;
+/** @returns {boolean} */
+export const hasShellCheck = () => succeeds('shellcheck', '--version');
+
+if (import.meta.main) {
+  if (!hasShellCheck()) installPackage('shellcheck', 'the tests of deployment scripts');
+  const isFound = hasShellCheck();
+  console.log(isFound ? 'ShellCheck is installed.' : 'No ShellCheck: its tests are skipped.');
+  process.exitCode = isFound ? 0 : 1;
+}

@@ -1,5 +1,5 @@
-import { spawnSync } from 'node:child_process';
+import { hasCompiler } from '../../scripts/install/compiler.mjs';
 import { PYTHON } from './python.ts';
 
-/** The fake GPU needs PyTorch, and a C++ compiler (`scripts/install/compiler.mjs`). */
-export const CAN_TRACE = PYTHON !== undefined && spawnSync('c++', ['--version']).status === 0;
+/** The fake GPU needs PyTorch and a C++ compiler. */
+export const CAN_TRACE = PYTHON !== undefined && hasCompiler();

@@ -1,10 +1,10 @@
 import { spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import path from 'node:path';
+import { PYTHON as OWN } from '../../scripts/install/pytorch.mjs';
 import { forksOf } from '../../scripts/test/fork-server.ts';
 import { orUndefined } from '../../src/util/attempt.ts';
 
-const OWN = path.resolve(import.meta.dirname, '../../.heliotrope/python/bin/python');
 const HAS_TORCH = 'import importlib.util as u, sys; sys.exit(not u.find_spec("torch"))';
 
 /** A Python that has PyTorch (`npm run pytorch`), or undefined. */

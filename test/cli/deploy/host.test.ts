@@ -3,6 +3,7 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { hasShellCheck } from '../../../scripts/install/shellcheck.mjs';
 import { hostScript, slurmScript } from '../../../src/cli/deploy/host.ts';
 import { ISLAND, islands } from './islands.ts';
 import { asRank, home, started } from './started.ts';
@@ -126,7 +127,7 @@ describe('a script for Slurm', () => {
   });
 });
 
-describe.skipIf(spawnSync('shellcheck', ['--version']).status !== 0)('ShellCheck', () => {
+describe.skipIf(!hasShellCheck())('ShellCheck', () => {
   it.each([
     ['a host', hostScript(one)],
     ['Slurm', slurmScript(ISLAND)],

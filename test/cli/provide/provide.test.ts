@@ -13,6 +13,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { SYSTEM_PYTHON } from '../../../scripts/install/python.mjs';
 import { dayChart } from '../../../src/cli/provide/chart.ts';
 import { parseEnergy, parseFacing, parseHours, parsePower, parseWatts } from '../../../src/cli/provide/quantities.ts';
 import { askAll } from '../../../src/cli/provide/questions.ts';
@@ -183,7 +184,7 @@ describe('the service', () => {
     expect(service.files.every(({ mode }) => mode === 0o600)).toBe(true);
     const file = service.files.find(({ content }) => content.includes('<?xml'))!;
     const parser = [
-      'python3',
+      SYSTEM_PYTHON,
       ['-c', 'import sys,xml.dom.minidom as m; m.parseString(sys.stdin.buffer.read())'],
     ] as const;
     // Parse the bytes as written: a parser rejects UTF-8 that is declared as UTF-16.

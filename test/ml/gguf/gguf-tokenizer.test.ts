@@ -1,8 +1,9 @@
 import { execFileSync } from 'node:child_process';
-import { existsSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { findLlamaCpp } from '../../../scripts/install/llama-cpp.mjs';
 import { loadTokenizer } from '../../../src/data/tokenizer.ts';
 import { encodeGguf } from '../../../src/ml/gguf/gguf.ts';
 import { ggufDifferences, ggufTokenizer } from '../../../src/ml/gguf/gguf-tokenizer.ts';
@@ -110,13 +111,13 @@ describe('a SentencePiece tokenizer in GGUF', () => {
   });
 });
 
-const library = path.resolve(FIXTURES, '../../.heliotrope/llama-cpp/node_modules/node-llama-cpp');
+const library = findLlamaCpp();
 const { texts, tokenizers } = JSON.parse(readFileSync(`${FIXTURES}/tokenizers/reference.json`, 'utf8')) as {
   readonly texts: readonly string[];
   readonly tokenizers: Readonly<Record<string, { readonly plain: readonly (readonly number[])[] }>>;
 };
 
-describe.skipIf(!existsSync(library))('llama.cpp', () => {
+describe.skipIf(library === undefined)('llama.cpp', () => {
   it('tokenizes like Hugging Face’s tokenizers, except where the export warns', () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-gguf-tokens-'));
     writeFileSync(path.join(folder, 'texts.json'), JSON.stringify(texts));

@@ -1,8 +1,9 @@
 import { spawnSync } from 'node:child_process';
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { findLlamaCpp } from '../../../scripts/install/llama-cpp.mjs';
 import { parametersOf } from '../../../src/ml/models/model.ts';
 import { forkedPython, PYTHON } from '../../pytorch/python.ts';
 import {
@@ -17,7 +18,6 @@ import {
 } from './bases.ts';
 import { FIXTURES } from './reference.ts';
 
-const ROOT = path.resolve(FIXTURES, '../..');
 /** Variants that GGUF cannot represent. */
 const NO_GGUF = ['gpt2-by-layer', 'gpt2-erf', 'gpt2-unscaled', 'llama-yarn-set', 'qwen2-yarn', 'qwen3-biases'];
 
@@ -84,8 +84,8 @@ describe('transformers and PEFT', () => {
 });
 
 describe('llama.cpp', () => {
-  const library = path.join(ROOT, '.heliotrope/llama-cpp/node_modules/node-llama-cpp');
-  it.skipIf(!existsSync(library))('loads every exported file and reproduces the logits', () => {
+  const library = findLlamaCpp();
+  it.skipIf(library === undefined)('loads every exported file and reproduces the logits', () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-gguf-'));
     const names = BASE_NAMES.filter((name) => !NO_GGUF.includes(name));
     for (const name of names) saveForLlamaCpp(name, folder);

@@ -2,6 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { SYSTEM_PYTHON } from '../../../scripts/install/python.mjs';
 import { parseSite } from '../../../src/energy/site/site-file.ts';
 import { type ServiceFile, type ServiceInput, serviceFor } from '../../../src/provider/service.ts';
 import { serviceEnvironment } from '../../../src/provider/setup/service-environment.ts';
@@ -25,7 +26,7 @@ const filesOf = (input: Partial<ServiceInput> & Pick<ServiceInput, 'platform'>) 
 
 function parsed(script: string, { content, encoding }: ServiceFile): Record<string, unknown> {
   const input = Buffer.from(content, encoding);
-  return JSON.parse(execFileSync('python3', ['-c', `import json,sys;${script}`], { input, encoding: 'utf8' }));
+  return JSON.parse(execFileSync(SYSTEM_PYTHON, ['-c', `import json,sys;${script}`], { input, encoding: 'utf8' }));
 }
 
 it('systemd waits for the notice period of a lease, and reads the variables unchanged', () => {

@@ -2,7 +2,8 @@ import { devNull } from 'node:os';
 import path from 'node:path';
 import { defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
-import { COLLECTS_GARBAGE, END_TO_END, ISOLATED, REAL, startRank, UNIT } from './scripts/test/test-files.ts';
+import { readDurations } from './scripts/test/durations.ts';
+import { COLLECTS_GARBAGE, END_TO_END, ISOLATED, REAL, UNIT } from './scripts/test/test-files.ts';
 import { REUSE_FLAGS } from './test/reuse-flags.ts';
 
 // Tests that use ONNX Runtime without our engine collect no telemetry either.
@@ -26,17 +27,15 @@ Object.assign(process.env, {
 });
 
 /**
- * Vitest orders files by the durations of an earlier run, which a fresh clone does not have. A project's files stay
+ * Slow files start first, so that no run ends with one long file on one core. A project's files stay
  * together, because a worker is reused only if the next file in the queue is of the same project.
  */
 class SlowFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
-    const rankOf = ({ moduleId }: TestSpecification): number =>
-      startRank(path.relative(this.ctx.config.root, moduleId));
-    const ranks = new Map(files.map((file) => [file, rankOf(file)]));
-    return (await super.sort(files)).toSorted(
-      (a, b) => a.project.name.localeCompare(b.project.name) || ranks.get(a)! - ranks.get(b)! || 0,
-    );
+    const durations = readDurations();
+    const secondsOf = ({ moduleId }: TestSpecification): number =>
+      durations.get(path.relative(this.ctx.config.root, moduleId)) ?? 0;
+    return files.toSorted((a, b) => a.project.name.localeCompare(b.project.name) || secondsOf(b) - secondsOf(a));
   }
 }
 

@@ -1,5 +1,5 @@
 /**
- * `npm test` checks each behavior once, and `npm run test:soak` adds the repetitions: more seeds, random cases and
+ * CI checks each behavior once, and `npm run test:soak` adds the repetitions: more seeds, random cases and
  * variants. A whole test for the soak is `it.runIf(IS_SOAK)`, with `[soak]` in its title.
  */
 export const IS_SOAK = process.env.HELIOTROPE_SOAK === '1';

@@ -322,7 +322,9 @@ if (wanted('liars')) {
 if (wanted('hostile')) {
   const database = await databaseBehindProxy();
   if (database === undefined)
-    console.error('hostile: skipped because PostgreSQL is not installed (npm test installs it)');
+    console.error(
+      'hostile: skipped because PostgreSQL is not installed (node scripts/install/postgres.mjs installs it)',
+    );
   else await hostile(database).finally(() => database.stop());
 }
 

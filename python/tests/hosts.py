@@ -19,7 +19,7 @@ import pytest
 ROOT = Path(__file__).parents[2]
 NOVEL = ROOT / "data/austen/persuasion.txt"
 NODE = ROOT / "node_modules/.bin/node"
-# `npm test` names a bundle of the CLI, which starts faster than the source.
+# scripts/test/test.mjs names a bundle of the CLI, which starts faster than the source.
 MAIN = os.environ.get("TEST_CLI", str(ROOT / "src/cli/main.ts"))
 HELIOTROPE = (str(NODE), "--disable-warning=ExperimentalWarning", MAIN)
 # Only ends a test that hangs, so it leaves room for a slow, busy machine.

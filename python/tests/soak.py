@@ -1,4 +1,4 @@
-"""`npm test` checks each behavior once, and `npm run test:soak` adds the other variants."""
+"""CI checks each behavior once, and `npm run test:soak` adds the other variants."""
 
 import os
 from collections.abc import Iterable

@@ -66,7 +66,8 @@ async function writeMarket(writer: Writer) {
 /** The database and the bucket of a host that was shut down in the middle of a run. */
 async function writeCluster(writer: Writer) {
   const database = await startPostgres();
-  if (database === undefined) throw new Error('The cluster tables need PostgreSQL. `npm test` installs it.');
+  if (database === undefined)
+    throw new Error('The cluster tables need PostgreSQL. `node scripts/install/postgres.mjs` installs it.');
   const s3 = await startS3();
   const client = new pg.Client(database.url);
   try {

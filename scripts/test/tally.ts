@@ -1,38 +1,30 @@
 /** Reads the reports of vitest and pytest, and counts the results of a test run. */
-import path from 'node:path';
-import type { JsonTestResults } from 'vitest/node';
 import { type SkippedTest, unexpectedSkips } from './expected-skips.ts';
-
-const ROOT = path.resolve(import.meta.dirname, '../..');
 
 export interface Results {
   readonly passed: number;
   readonly failed: number;
   readonly skipped: readonly SkippedTest[];
+  /** The duration of each test file. */
+  readonly seconds?: readonly (readonly [file: string, seconds: number])[];
 }
 
-/** @param json the output of `vitest --reporter=json` */
-export function vitestResults(json: string): Results {
-  const report = JSON.parse(json) as JsonTestResults;
-  const skipped = report.testResults.flatMap(({ name: file, assertionResults }) =>
-    assertionResults
-      .filter(({ status }) => status !== 'passed' && status !== 'failed')
-      .map(({ fullName }) => ({ file: path.relative(ROOT, file).replaceAll(path.sep, '/'), name: fullName })),
-  );
-  return { passed: report.numPassedTests, failed: report.numFailedTests, skipped };
-}
+/** @param json the output of vitest-reporter.ts */
+export const vitestResults = (json: string): Results => JSON.parse(json);
 
 /** @param xml the output of `pytest --junitxml -o junit_family=xunit1`, run in `python/` */
 export function pytestResults(xml: string): Results {
   const cases = xml.split('<testcase ').slice(1);
   const failed = cases.filter((each) => /<(failure|error)\b/.test(each)).length;
+  const attribute = (each: string, name: string): string => new RegExp(`\\b${name}="([^"]*)"`).exec(each)?.[1] ?? '';
+  const fileOf = (each: string): string => `python/${attribute(each, 'file')}`;
   const skipped = cases
     .filter((each) => each.includes('<skipped'))
-    .map((each) => {
-      const attribute = (name: string): string => new RegExp(`\\b${name}="([^"]*)"`).exec(each)?.[1] ?? '';
-      return { file: `python/${attribute('file')}`, name: attribute('name') };
-    });
-  return { passed: cases.length - failed - skipped.length, failed, skipped };
+    .map((each) => ({ file: fileOf(each), name: attribute(each, 'name') }));
+  const seconds = [...Map.groupBy(cases, fileOf)].map(
+    ([file, own]) => [file, own.reduce((sum, each) => sum + Number(attribute(each, 'time')), 0)] as const,
+  );
+  return { passed: cases.length - failed - skipped.length, failed, skipped, seconds };
 }
 
 /** @param failsOnSkips whether an unexpected skip counts as a failure */

@@ -1,6 +1,4 @@
-/** Which test files share a worker, which start first, and which make up the quick suite. */
-import { globSync } from 'node:fs';
-import path from 'node:path';
+/** Which test files share a worker. */
 
 /**
  * Tests that get a worker of their own: they leave islands to the worker's exit, register plug-ins or signal handlers,
@@ -14,7 +12,7 @@ export const ISOLATED: readonly string[] = [
 /** Tests of whole commands. Their workers keep warm processes for the next file (test/e2e/processes.ts). */
 export const END_TO_END: readonly string[] = ['test/{api,e2e,install,pytorch,cli/deploy}/**/*.test.ts'];
 
-/** Tests of single modules. Their workers have `gc()`, and the fast ones make up the quick suite. */
+/** Tests of single modules. Their workers have `gc()`. */
 export const UNIT: readonly string[] = [
   'test/{accelerator,coordinator,data,energy,island,meters,ml,outer,plan,privacy,protocol,provider,simulate}/**/*.test.ts',
   'test/{config,formats,market,report}/*.test.ts',
@@ -26,25 +24,3 @@ export const COLLECTS_GARBAGE = 'test/timeouts-after-gc.test.ts';
 
 /** Tests against third-party programs that take long to install: `npm run test:real`. */
 export const REAL = 'test/real/**/*.test.ts';
-
-/** The slow tests, roughly the slowest first. They start first, so that no run ends with one long file on one core. */
-const SLOW: readonly string[] = [
-  'test/{install,pytorch,compat}/**',
-  'test/e2e/**',
-  'test/{rl,web,browser,host,client}/**',
-  'test/coordinator/{store,features,server}/**',
-  'test/coordinator/{*,core/leases,core/absence,core/pull-timeout}.test.ts',
-  'test/{simulate,island,meters}/**',
-  'test/market/{adversaries,histories}.test.ts',
-  'test/ml/{engine,training,inference,rl,gguf,models}/**',
-  'test/{outer/research,privacy/large-sum,plan/host-size,energy/sun/package}.test.ts',
-  'test/{config,formats,report,run/lifecycle,run/views}/**',
-];
-
-/** The position of a file in the order of starting; Infinity for a file that is not slow. */
-export function startRank(file: string): number {
-  const rank = SLOW.findIndex((pattern) => path.matchesGlob(file, pattern));
-  return rank < 0 ? Number.POSITIVE_INFINITY : rank;
-}
-
-export const quickFiles = (): string[] => globSync(UNIT).filter((file) => !Number.isFinite(startRank(file)));

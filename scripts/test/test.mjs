@@ -1,26 +1,28 @@
 /**
- * Runs every check of the project and ends with one line that counts them all: `N passed, N failed`. A check that is
+ * Runs a suite of checks and tests, and ends with one line that counts them all: `N passed, N failed`. A check that is
  * not a test runner (lint, types, dependency rule, schema) counts as one test. Under CI=true, a failed installation and
  * a skip that expected-skips.ts does not declare are failures too.
  *
- * Usage: node scripts/test/test.mjs [--quick | --soak | --real] [vitest's arguments]
+ * Usage: node scripts/test/test.mjs [SUITE] [PATH…] [--shard INDEX/COUNT] [--record] [vitest's options]
  *
- * --quick  lint, types and the fast unit tests; installs nothing
- * --soak   all seeds and variants, models above 2 GiB, and the chaos run
- * --real   tests against third-party programs that take long to install
+ * (no suite)     the fast tier: lint, types, the fast tests and the journeys; needs no other program
+ * --integration  the slow tests, those that need other programs, and the Python package
+ * --changed      the tests that a diff can affect; takes --since REVISION and --all
+ * --quick        the fast tier without its journeys and slower checks
+ * --soak         all seeds and variants, models above 2 GiB, and the chaos run
+ * --real         tests against third-party programs that take long to install
+ * PATH           only the test files, of either tier, whose paths contain it
+ * --record       writes the files' durations to durations.json
  */
-import { globSync, readFileSync } from 'node:fs';
 import { isatty } from 'node:tty';
 import { BUNDLED_CLI } from './bundle-cli.ts';
+import { readDurations, updated, writeDurations } from './durations.ts';
 import { checkPython, shareForkServer, testPython } from './python-tests.mjs';
+import { References, repositoryFiles } from './references.ts';
+import { parseRequest, select } from './selection.ts';
 import { check, FAILED, IS_CI, run, runTests } from './steps.ts';
 import { summarize, vitestResults } from './tally.ts';
-import { quickFiles } from './test-files.ts';
-
-const words = process.argv.slice(2);
-const suite = ['--quick', '--soak', '--real'].find((flag) => words.includes(flag));
-const vitestArguments = words.filter((word) => word !== suite);
-if (suite === '--soak') process.env.HELIOTROPE_SOAK = '1';
+import { isPython, programsOf, testFiles } from './tiers.ts';
 
 /** By script in scripts/install/. */
 const PROGRAMS = {
@@ -62,9 +64,14 @@ async function checkInTurn(checks) {
   for (const [title, command] of Object.entries(checks)) results.push(await check(title, command));
 }
 
-/** Outside CI, the tests that need a missing program are skipped. */
-async function installPrograms() {
-  for (const [script, title] of Object.entries({ ...PROGRAMS, ...(suite === '--real' ? REAL_PROGRAMS : {}) })) {
+/**
+ * Outside CI, the tests that need a missing program are skipped.
+ *
+ * @type {(scripts: readonly string[]) => Promise<void>}
+ */
+async function installPrograms(scripts) {
+  for (const [script, title] of Object.entries({ ...PROGRAMS, ...REAL_PROGRAMS })) {
+    if (!scripts.includes(script)) continue;
     const isInstalled = await run(title, ['node', `scripts/install/${script}.mjs`], { interactive: isatty(0) });
     if (!isInstalled && IS_CI) results.push(FAILED);
   }
@@ -94,50 +101,84 @@ const CHAOS = {
     'node --disable-warning=ExperimentalWarning bench/chaos/index.ts --minutes 0.3 --only hostile'.split(' '),
 };
 
-/** @type {(projects: readonly string[], selection?: readonly string[]) => Promise<void>} */
-async function testTypeScript(projects, selection = vitestArguments) {
+/** Ends the process on a mistake in the command line. */
+function readCommandLine() {
+  try {
+    const files = repositoryFiles();
+    const repository = { files, references: new References(files), durations: readDurations() };
+    const request = parseRequest(process.argv.slice(2));
+    return { repository, request, selection: select(request, repository) };
+  } catch (error) {
+    process.stderr.write(`error: ${error.message}\n`);
+    return process.exit(2);
+  }
+}
+
+const { repository, request, selection } = readCommandLine();
+const { suite, filters, vitestOptions, shard } = request;
+const isWholeSuite = filters.length + vitestOptions.length === 0;
+const vitestFiles = selection.files.filter((file) => !isPython(file));
+// Pytest does not know vitest's options.
+const pytestFiles = vitestOptions.length > 0 ? [] : selection.files.filter(isPython);
+
+async function runVitest() {
+  if (vitestFiles.length === 0) return;
+  const projects = suite === 'real' ? ['real'] : ['e2e', 'isolated', 'system', 'unit', 'gc'];
   const command = (report) => [
-    ...['vitest', 'run', '--reporter=default', '--reporter=json', `--outputFile.json=${report}`],
+    ...[
+      'vitest',
+      'run',
+      '--reporter=default',
+      '--reporter=./scripts/test/vitest-reporter.ts',
+      `--outputFile=${report}`,
+    ],
     ...projects.map((name) => `--project=${name}`),
-    ...selection,
+    ...(filters.some((filter) => /:\d+$/.test(filter)) ? filters : vitestFiles),
+    ...vitestOptions,
   ];
   results.push(await runTests('tests (vitest)', command, vitestResults, { live: true }));
 }
 
-/** Files that try more cases in a soak, and those that run only there. */
-const soakFiles = () =>
-  globSync('test/**/*.test.ts').filter((file) => /\/soak\.ts';$/m.test(readFileSync(file, 'utf8')));
-
-const PROJECTS = ['e2e', 'isolated', 'system', 'unit', 'gc'];
-
-async function runSuite() {
-  if (suite === '--quick')
-    return Promise.all([
-      testTypeScript(['unit'], vitestArguments.length > 0 ? vitestArguments : quickFiles()),
-      checkInTurn(LINT_AND_TYPES),
-    ]);
-  await installPrograms();
-  await checkInTurn(BUILDS);
-  process.env.TEST_CLI = BUNDLED_CLI;
-  shareForkServer();
-  if (suite === '--real') return testTypeScript(['real']);
-  if (suite === undefined) process.env.TEST_REUSE_THREADS = '1';
-  if (vitestArguments.length > 0) return testTypeScript(PROJECTS);
-  if (suite === '--soak') {
-    await checkInTurn(CHAOS);
-    return Promise.all([testTypeScript(PROJECTS, soakFiles()), testPython().then((each) => results.push(each))]);
-  }
-  // Many end-to-end tests wait for timers; the other checks use that time.
-  const checkTheRest = async () => {
-    await checkInTurn({ ...LINT_AND_TYPES, ...OTHER_CHECKS });
-    results.push(...(await checkPython()), await testPython());
-  };
-  return Promise.all([testTypeScript(PROJECTS), checkTheRest()]);
+async function runPytest() {
+  if (pytestFiles.length > 0) results.push(await testPython(pytestFiles.map((file) => file.replace('python/', ''))));
 }
 
-await runSuite();
-// An option such as `-t NAME` skips tests on purpose, and the quick suite installs nothing.
-const failsOnSkips = IS_CI && suite !== '--quick' && !vitestArguments.some((word) => word.startsWith('-'));
-const { text, isOk } = summarize(results, failsOnSkips);
-process.stdout.write(text);
+const hasChecks = isWholeSuite && (shard?.index ?? 1) === 1;
+const checksPython = hasChecks && (suite === 'integration' || (selection.changed ?? []).some(isPython));
+
+async function runChecks() {
+  if (hasChecks && ['fast', 'quick', 'changed'].includes(suite)) await checkInTurn(LINT_AND_TYPES);
+  if (hasChecks && suite === 'fast') await checkInTurn(OTHER_CHECKS);
+  if (checksPython) results.push(...(await checkPython()));
+}
+
+/** @returns {string[]} scripts of scripts/install/ */
+function neededPrograms() {
+  if (suite === 'real') return Object.keys({ ...PROGRAMS, ...REAL_PROGRAMS });
+  if (isWholeSuite && (suite === 'integration' || suite === 'soak')) return Object.keys(PROGRAMS);
+  const used = [...vitestFiles, ...pytestFiles].flatMap((file) => programsOf(file, repository.references));
+  return checksPython ? ['pytorch', ...used] : used;
+}
+
+const note = selection.note === undefined ? '' : `\n${selection.note}\n`;
+process.stdout.write(note);
+if (suite === 'soak') process.env.HELIOTROPE_SOAK = '1';
+const programs = neededPrograms();
+await installPrograms(programs);
+if (selection.files.length > 0) await checkInTurn(BUILDS);
+process.env.TEST_CLI = BUNDLED_CLI;
+if (programs.includes('pytorch')) shareForkServer();
+if (suite !== 'soak' && suite !== 'real') process.env.TEST_REUSE_THREADS = '1';
+if (suite === 'soak' && hasChecks) await checkInTurn(CHAOS);
+// Many tests wait for timers; the checks and pytest use that time.
+await Promise.all([runVitest(), runChecks().then(runPytest)]);
+
+// An option such as `-t NAME` skips tests on purpose.
+const { text, isOk } = summarize(results, IS_CI && vitestOptions.length === 0);
+if (request.records) {
+  const measured = new Map(results.flatMap(({ seconds = [] }) => seconds));
+  writeDurations(updated(repository.durations, measured, testFiles(repository.files)));
+  process.stdout.write(`\nDurations recorded in scripts/test/durations.json: ${measured.size}\n`);
+}
+process.stdout.write(note + text);
 process.exitCode = isOk ? 0 : 1;

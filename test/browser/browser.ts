@@ -25,7 +25,7 @@ interface PageWorker {
 const ORT = path.resolve(import.meta.dirname, '../../node_modules/onnxruntime-web/dist');
 const TYPES: Readonly<Record<string, string>> = { '.html': 'text/html', '.wasm': 'application/wasm' };
 
-/** @throws Error when Chromium is not installed; `npm test` installs it where it can */
+/** @throws Error when Chromium is not installed; `npm run test:integration` installs it where it can */
 export async function openPage(): Promise<BrowserPage> {
   const executablePath = findChromium();
   if (executablePath === undefined)

@@ -53,7 +53,7 @@ describe('train --dry-run', () => {
     expect((JSON.parse(stdout) as Plan).warnings.join('\n')).toMatch(/leaves out the time for masks.*\n.*every round/);
   });
 
-  // A measurement of peak memory, which `npm test` leaves out.
+  // A measurement of peak memory, which only the soak runs.
   it.runIf(IS_SOAK).each([
     [
       'a model whose memory is dominated by logits',

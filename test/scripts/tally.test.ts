@@ -18,28 +18,36 @@ function reportOf(files: Readonly<Record<string, string>>, program: string, args
   return readFileSync(path.join(cwd, 'report'), 'utf8');
 }
 
-it('finds every kind of skip in a report of vitest', () => {
+it('finds every kind of skip in a report of vitest, and the time of imports and hooks', () => {
   const source = `
+    const pause = () => new Promise((resolve) => setTimeout(resolve, 110));
+    await pause();
+    beforeAll(pause);
     it('passes', () => {});
     it('fails', () => expect(1).toBe(2));
     it('gives up', ({ skip }) => skip());
     it.todo('is planned');
     describe.skipIf(true)('a suite', () => it('is left out', () => {}));`;
   const vitest = path.join(ROOT, 'node_modules/vitest/vitest.mjs');
-  const args = [vitest, 'run', '--globals', '--reporter=json', '--outputFile=report'];
-  const { skipped, ...counts } = vitestResults(reportOf({ 'a.test.js': source }, process.execPath, args));
+  const reporter = path.join(ROOT, 'scripts/test/vitest-reporter.ts');
+  const args = [vitest, 'run', '--globals', `--reporter=${reporter}`, '--outputFile=report'];
+  const { skipped, seconds, ...counts } = vitestResults(reportOf({ 'a.test.js': source }, process.execPath, args));
   expect(counts).toEqual({ passed: 1, failed: 1 });
   expect(skipped.map(({ name }) => name)).toEqual(['gives up', 'is planned', 'a suite is left out']);
+  expect(skipped[0].file).toBe('a.test.js');
+  expect(new Map(seconds).get('a.test.js')).toBeGreaterThan(0.2);
 });
 
 it.skipIf(PYTHON === undefined)('finds skipped tests and modules in a report of pytest', () => {
   const files = {
     'test_a.py':
-      'import pytest\ndef test_passes(): pass\ndef test_fails(): assert 0\ndef test_skips(): pytest.skip()\n',
+      'import pytest, time\ndef test_passes(): time.sleep(0.11)\ndef test_fails(): assert time.sleep(0.11)\ndef test_skips(): pytest.skip()\n',
     'test_b.py': 'import pytest\npytest.importorskip("not_installed")\n',
   };
   const args = ['-m', 'pytest', '--junitxml=report', '-o', 'junit_family=xunit1'];
-  expect(pytestResults(reportOf(files, PYTHON!, args))).toEqual({
+  const { seconds, ...results } = pytestResults(reportOf(files, PYTHON!, args));
+  expect(new Map(seconds).get('python/test_a.py')).toBeGreaterThan(0.2);
+  expect(results).toEqual({
     passed: 1,
     failed: 1,
     skipped: [

@@ -2,6 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
+import { parse } from 'yaml';
 import { findActionlint } from '../../scripts/install/actionlint.mjs';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
@@ -17,6 +18,14 @@ it.skipIf(actionlint === undefined)('the CI workflow passes actionlint, and a mi
 it('the CI workflow runs scripts of package.json', () => {
   const { scripts } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8'));
   const named = [...workflow.matchAll(/"(test[^"]*)"/g)].map(([, name]) => name);
-  expect(named).toContain('test');
+  expect(named).toContain('test:integration');
   expect(Object.keys(scripts)).toEqual(expect.arrayContaining(named));
+});
+
+it('the CI workflow and .ci/run run both tiers, and the workflow has every shard', () => {
+  const { fast, slow } = parse(workflow).jobs;
+  expect(fast.steps.map(({ run }) => run)).toContain('npm test');
+  const [, count] = slow.steps.at(-1).run.match(/--shard .*\/(\d+)$/);
+  expect(slow.strategy.matrix.shard).toEqual(Array.from({ length: Number(count) }, (_, index) => index + 1));
+  expect(readFileSync(path.join(ROOT, '.ci/run'), 'utf8')).toMatch(/^npm test\nnpm run test:integration$/m);
 });

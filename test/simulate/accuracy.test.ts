@@ -3,7 +3,7 @@ import { compare, INT4, predictionErrorOf } from '../../bench/network/simulator-
 import { IS_SOAK } from '../soak.ts';
 
 /** `npm run bench network -- --only simulator-accuracy` compares three kinds of longer runs. */
-// A timed comparison, which `npm test` leaves out. Retried, because other processes may take the CPU between steps.
+// A timed comparison, which only the soak runs. Retried, because other processes may take the CPU between steps.
 describe.runIf(IS_SOAK)(
   '[soak] predicts a real run within 5 %: duration, bytes, utilization, merges and tokens',
   { retry: 2 },

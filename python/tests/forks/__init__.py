@@ -18,7 +18,7 @@ def start_server(owner_pid: int) -> str:
     return subprocess.check_output(command, text=True).strip()
 
 
-# `npm test` names the server of the whole suite. The soak starts every process for real.
+# scripts/test/test.mjs names the server of the whole suite. The soak starts every process for real.
 FORKED_PYTHON = (
     REAL_PYTHON
     if IS_SOAK or sys.platform != "linux"

@@ -1,0 +1,51 @@
+/**
+ * The duration of each test file, in seconds on two 2 GHz cores that the whole suite shares. Tiers, shards and the order
+ * of starting follow from it. `npm test -- --record` updates it.
+ */
+import { readFileSync, writeFileSync } from 'node:fs';
+
+export type Durations = ReadonlyMap<string, number>;
+
+const FILE = new URL('./durations.json', import.meta.url);
+/** Fewer files than this say too little about a machine's speed. */
+const MIN_COMPARED_FILES = 20;
+/** Shorter durations are mostly noise. */
+const MIN_COMPARED_SECONDS = 2;
+
+export const readDurations = (): Durations => new Map(Object.entries(JSON.parse(readFileSync(FILE, 'utf8'))));
+
+export function writeDurations(durations: Durations): void {
+  const sorted = [...durations].toSorted(([a], [b]) => (a < b ? -1 : 1));
+  writeFileSync(FILE, `${JSON.stringify(Object.fromEntries(sorted), undefined, 2)}\n`);
+}
+
+/**
+ * Replaces recorded durations by measured ones, and drops those of files that are not in `files`. The measurements are
+ * scaled by the median ratio to the recorded ones, so that a faster machine moves no file into another tier.
+ */
+export function updated(recorded: Durations, measured: Durations, files: readonly string[]): Durations {
+  const ratios = [...measured]
+    .filter(([file, seconds]) => seconds > 0 && (recorded.get(file) ?? 0) >= MIN_COMPARED_SECONDS)
+    .map(([file, seconds]) => recorded.get(file)! / seconds)
+    .toSorted((a, b) => a - b);
+  const scale = ratios.length < MIN_COMPARED_FILES ? 1 : ratios[ratios.length >> 1]!;
+  const rounded = (seconds: number): number => (seconds < 10 ? Math.round(seconds * 10) / 10 : Math.round(seconds));
+  const scaled = [...measured].map(([file, seconds]) => [file, rounded(seconds * scale)] as const);
+  return new Map([...recorded, ...scaled].filter(([file]) => files.includes(file)));
+}
+
+export const totalSeconds = (files: readonly string[], durations: Durations): number =>
+  files.reduce((sum, file) => sum + (durations.get(file) ?? 0), 0);
+
+/** Splits files into `count` groups of similar duration: the longest file first, into the group with the least work. */
+export function shards(files: readonly string[], count: number, durations: Durations): string[][] {
+  const groups = Array.from({ length: count }, () => ({ files: [] as string[], seconds: 0 }));
+  // The files of the real suite have no duration, and are dealt in turn.
+  const secondsOf = (file: string): number => durations.get(file) ?? 1;
+  for (const file of files.toSorted().toSorted((a, b) => secondsOf(b) - secondsOf(a))) {
+    const group = groups.reduce((least, each) => (each.seconds < least.seconds ? each : least));
+    group.files.push(file);
+    group.seconds += secondsOf(file);
+  }
+  return groups.map((group) => group.files);
+}

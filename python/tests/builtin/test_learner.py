@@ -23,14 +23,15 @@ from heliotrope.builtin.data.batches import Batch  # noqa: E402
 from heliotrope.builtin.dropout import DropoutMasks  # noqa: E402
 from heliotrope.builtin.footprint import activations_of, state_bytes  # noqa: E402
 from heliotrope.builtin.learner import DataShape, Learner  # noqa: E402
-from heliotrope.builtin.models import frozen, layers  # noqa: E402
+from heliotrope.builtin.models import frozen, language_model, layers  # noqa: E402
 from heliotrope.builtin.models.families import build_model  # noqa: E402
 from heliotrope.errors import HelioError  # noqa: E402
 from tests.builtin.reference_runs import RUNS  # noqa: E402
 
 CPU = torch.device("cpu")
-# Large enough for logits in chunks.
-VOCABULARY = 2**14
+VOCABULARY = 2**9
+# Large enough for logits in chunks without `small_chunks`.
+LARGE_VOCABULARY = 2**14
 ROWS, CONTEXT, SEED = 4, 48, 7
 LORA = {"lora": {"rank": 2, "alpha": 4}}
 
@@ -38,6 +39,7 @@ LORA = {"lora": {"rank": 2, "alpha": 4}}
 @pytest.fixture(autouse=True)
 def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the tiny models take the paths of large ones."""
+    monkeypatch.setattr(language_model, "_CHUNKED_VOCABULARY", VOCABULARY)
     monkeypatch.setattr(losses, "_CPU_CHUNK_LOGITS", 10 * VOCABULARY)
     monkeypatch.setattr(frozen, "_CPU_BLOCK_WEIGHTS", 2_500)
     monkeypatch.setattr(layers, "_SPARSE_GRADIENT_ELEMENTS", VOCABULARY)
@@ -59,17 +61,22 @@ def batch_of(seed: int = 0) -> Batch:
 
 
 def pair(
-    job: dict[str, Any], folder: Path, stored: torch.dtype = torch.float32, **options: Any
+    job: dict[str, Any],
+    folder: Path,
+    stored: torch.dtype = torch.float32,
+    *,
+    vocabulary: int = VOCABULARY,
+    **options: Any,
 ) -> tuple[Learner, Any]:
     """A learner, and an ordinary float32 module with the same random weights."""
     torch.manual_seed(0)
-    plain = build_model(job, VOCABULARY, [], 0)
+    plain = build_model(job, vocabulary, [], 0)
     for parameter in plain.parameters():
         parameter.data = (0.2 * torch.randn_like(parameter) + (parameter.ndim == 1)).to(stored).float()
     base = {name: p.data.to(stored) for name, p in plain.named_parameters() if not p.requires_grad}
     file = folder / "base.safetensors"
     save_file(base, file)
-    learner = Learner(job, DataShape(VOCABULARY), seed=SEED, device=CPU, base=file, **options)
+    learner = Learner(job, DataShape(vocabulary), seed=SEED, device=CPU, base=file, **options)
     for name, parameter in learner.parameters.items():
         parameter.data.copy_(plain.get_parameter(name))
     return learner, plain
@@ -258,7 +265,7 @@ def _run_out_on_rank_1(rank: int, folder: Path) -> None:
     torch.set_num_threads(1)
     dist.init_process_group("gloo", (folder / "store").as_uri(), rank=rank, world_size=2)
     (folder / str(rank)).mkdir()
-    learner, plain = pair(job_of(), folder / str(rank), ranks=dist.group.WORLD)
+    learner, plain = pair(job_of(), folder / str(rank), vocabulary=LARGE_VOCABULARY, ranks=dist.group.WORLD)
     assert learner.plan.micro_rows == 2
     limit_memory(learner, lambda rows: rank == 0 or (rows == 1 and learner.steps == 0))
     assert_same_step(learner, plain)
@@ -283,7 +290,7 @@ def test_continues_without_a_compiler(tmp_path: Path, monkeypatch: pytest.Monkey
 @pytest.mark.parametrize("architecture", ["llama", "gpt2"])
 def test_memory_estimates_match_what_pytorch_keeps(architecture: str, tmp_path: Path) -> None:
     job = job_of(architecture, {"width": 64, "layers": 4})
-    learner, _ = pair(job, tmp_path)
+    learner, _ = pair(job, tmp_path, vocabulary=LARGE_VOCABULARY)
     moments = [value for value in learner.state().values() if isinstance(value, torch.Tensor)]
     weights = list(learner.parameters.values())
     assert state_bytes(learner.model, job) == sum(each.nbytes for each in [*weights, *weights, *moments])

@@ -18,8 +18,15 @@ from heliotrope.builtin.kernels.swiglu import LIGER_SWIGLU
 from heliotrope.builtin.models import frozen
 from heliotrope.builtin.models.experts import FrozenExperts
 from heliotrope.builtin.models.nf4 import Nf4Matrix
+from tests.builtin import kernel_runs
 from tests.builtin.kernel_runs import Pair
+from tests.builtin.shallow_bases import shallow_model
 from tests.builtin.tiny_bases import CPU, batch_of
+
+
+@pytest.fixture(autouse=True)
+def shallow_models(monkeypatch):
+    monkeypatch.setattr(kernel_runs, "tiny_model", shallow_model)
 
 
 def right(gate, up):

@@ -19,6 +19,7 @@ from heliotrope.builtin.models.safe_config import safe_config
 from heliotrope.builtin.preflight import check_job
 from heliotrope.engine.decoding import GroupedBatch
 from heliotrope.errors import HelioError
+from tests.builtin.shallow_bases import shallow_model
 from tests.builtin.tiny_bases import CPU, LORA, RECORDS, all_linear, batch_of, job_of, learner_of, tiny_model
 from tests.hosts import ROOT
 from tests.soak import IS_SOAK, in_soak
@@ -66,7 +67,7 @@ def assert_trains_like(learner, model):
 
 @pytest.mark.parametrize("model_type", MODEL_TYPES)
 def test_all_weights(model_type, tmp_path):
-    model = tiny_model(model_type)
+    model = shallow_model(model_type)
     learner = learner_of(job_of(model), model, tmp_path)
     assert learner.parameters.keys() == dict(model.named_parameters()).keys()
     assert_trains_like(learner, model)
@@ -74,7 +75,7 @@ def test_all_weights(model_type, tmp_path):
 
 @pytest.mark.parametrize("model_type", MODEL_TYPES if IS_SOAK else DISTINCT_TYPES)
 def test_lora_with_activation_checkpointing(model_type, tmp_path):
-    model = tiny_model(model_type)
+    model = shallow_model(model_type)
     job = job_of(model, lora=all_linear(model))
     job["inner"]["recompute"] = True
     learner = learner_of(job, model, tmp_path)
@@ -84,7 +85,7 @@ def test_lora_with_activation_checkpointing(model_type, tmp_path):
 
 @pytest.mark.parametrize("model_type", MODEL_TYPES)
 def test_cached_decoding_while_rows_come_and_go(model_type, tmp_path):
-    model = tiny_model(model_type)
+    model = shallow_model(model_type)
     ours = learner_of(job_of(model), model, tmp_path).model
     batch, long, short = GroupedBatch(ours, CPU), list(range(3, 20)), [7, 8]
     with torch.no_grad():
@@ -102,7 +103,7 @@ def test_cached_decoding_while_rows_come_and_go(model_type, tmp_path):
     ("model_type", "modules"), [("gemma3_text", ["embed_tokens"]), ("phi3", ["embed_tokens", "lm_head"])]
 )
 def test_embeddings_and_head_beside_lora(model_type, modules, tmp_path):
-    model = tiny_model(model_type)
+    model = shallow_model(model_type)
     learner = learner_of(job_of(model, lora=all_linear(model) | {"modulesToSave": modules}), model, tmp_path)
     assert [name.split(".")[-2] for name in learner.parameters if ".lora_" not in name] == modules
     assert_trains_like(learner, model)
@@ -110,7 +111,7 @@ def test_embeddings_and_head_beside_lora(model_type, modules, tmp_path):
 
 @pytest.mark.parametrize("model_type", ["gpt_oss", *in_soak(["gemma4_text", "qwen3_5_moe_text", "lfm2"])])
 def test_bfloat16_and_dropout(model_type, tmp_path):
-    model = tiny_model(model_type)
+    model = shallow_model(model_type)
 
     def step(**inner):
         job = job_of(model, lora=all_linear(model))
@@ -141,7 +142,7 @@ def test_nf4_on_a_cpu_has_the_bits_of_bitsandbytes():
     ("model_type", "is_builtin"), [("gpt_oss", False), ("qwen3", False), ("qwen3", True)]
 )
 def test_nf4_trains_like_the_weights_that_bitsandbytes_rounds(model_type, is_builtin, tmp_path):
-    model, library = tiny_model(model_type), nf4_library()
+    model, library = shallow_model(model_type), nf4_library()
     job = job_of(model, lora=all_linear(model), quantization="nf4")
     if is_builtin:
         del job["model"]["tensors"]
@@ -191,7 +192,10 @@ def test_refuses_a_config_that_selects_other_models():
 
 
 # Builds each job of stdin, and prints the modules that the last one imported. Any use of a socket is fatal.
+# It needs a new Python, whose imports and teardown are faster without garbage collection.
 BUILD = """
+import gc
+gc.disable()
 import json, os, sys, torch
 from heliotrope.builtin.preflight import check_job
 sys.addaudithook(lambda event, _: event in ("socket.connect", "socket.getaddrinfo") and os._exit(9))
@@ -199,13 +203,14 @@ for job in json.load(sys.stdin):
     before = set(sys.modules)
     check_job(job, torch.device("cpu"))
 print(sorted(set(sys.modules) - before))
+gc.freeze()
 """
 
 
 def test_no_config_key_imports_or_downloads_anything(tmp_path):
     for module in ("kernels", "planted"):
         (tmp_path / f"{module}.py").write_text("import os; os._exit(8)")
-    model = tiny_model("gpt_oss")
+    model = shallow_model("gpt_oss")
     plain = job_of(model, lora=all_linear(model), quantization="nf4")
     keys = {
         "auto_map": {"AutoConfig": "planted.Config", "AutoModelForCausalLM": "planted.Model"},
@@ -238,7 +243,7 @@ def test_dpo_has_the_loss_and_gradient_of_trl(trained, tmp_path):
     import tokenizers
     import trl
 
-    base = tiny_model("gemma2")
+    base = shallow_model("gemma2")
     lora = all_linear(base) | {"modulesToSave": ["embed_tokens"] if "embedding" in trained else []}
     job = job_of(base, **({} if trained == "all" else {"lora": lora})) | {"dpo": {"beta": 0.3}}
     learner = learner_of(job, base, tmp_path)

@@ -8,6 +8,7 @@ import copy
 import gc
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,7 @@ import torch.distributed as dist
 import torch.multiprocessing as processes
 from safetensors.torch import load_file, save_file
 from torch.distributed.fsdp import FSDPModule
+from torch.distributed.tensor import DTensor, Shard
 from torch.multiprocessing.reductions import StorageWeakRef
 from torch.utils._python_dispatch import TorchDispatchMode
 
@@ -30,8 +32,9 @@ from heliotrope.builtin.loop import BuiltinLoop, Machine
 from heliotrope.builtin.models.families import build_model
 from heliotrope.engine.policy import policy_gradient, score
 from heliotrope.errors import HelioError
-from heliotrope.torch.parameters import full_tensor, local_tensor, shard_of
+from heliotrope.torch.parameters import local_tensor, shard_of
 from heliotrope.torch.ranks import Ranks
+from tests.builtin.shallow_bases import shallow_model
 from tests.builtin.tiny_bases import (
     CPU,
     RECORDS,
@@ -98,7 +101,26 @@ def pair(job: dict[str, Any], folder: Path, model: Any = None, **options: Any) -
 
 
 def joined(tensors: Any) -> torch.Tensor:
-    return torch.cat([full_tensor(each).flatten() for each in tensors if torch.is_tensor(each)])
+    """The whole tensors as one vector. One collective gathers all shards, because each is slow on a CPU."""
+    tensors = [each.detach() for each in tensors if torch.is_tensor(each)]
+    own = {n: each.to_local().numpy() for n, each in enumerate(tensors) if isinstance(each, DTensor)}
+    if own:
+        gathered: list[Any] = [None] * RANKS
+        dist.all_gather_object(gathered, own)
+        for n in own:
+            whole = torch.from_numpy(np.concatenate([shards[n] for shards in gathered]))
+            assert (tensors[n].placements, tensors[n].shape) == ((Shard(0),), whole.shape)
+            tensors[n] = whole
+    return torch.cat([each.flatten() for each in tensors])
+
+
+def from_first_rank(compute: Callable[[], Any]) -> Any:
+    """Every rank compares with the unsharded learner, but only the first one runs it."""
+    if not dist.is_initialized():
+        return compute()
+    result = [compute() if dist.get_rank() == 0 else None]
+    dist.broadcast_object_list(result)
+    return result[0]
 
 
 def gradient_of(learner: Learner) -> torch.Tensor:
@@ -110,18 +132,22 @@ def assert_close(got: torch.Tensor, expected: torch.Tensor, tolerance: float = 1
 
 
 def assert_same_step(sharded: Learner, whole: Learner, batch: Any) -> None:
-    got, expected = sharded.step(batch), whole.step(batch)
+    got = sharded.step(batch)
+    expected, gradient = from_first_rank(lambda: (whole.step(batch), gradient_of(whole)))
     assert (got.loss, got.grad_norm) == pytest.approx((expected.loss, expected.grad_norm), rel=1e-4)
-    assert_close(gradient_of(sharded), gradient_of(whole), 1e-3)
+    assert_close(gradient_of(sharded), gradient, 1e-3)
 
 
 def assert_trains_alike(sharded: Learner, whole: Learner, batch: Any, steps: int = 3) -> None:
-    first = joined(whole.parameters.values())
+    first = from_first_rank(lambda: joined(whole.parameters.values()))
     for _ in range(steps):
         assert_same_step(sharded, whole, batch)
-    assert_close(joined(sharded.parameters.values()) - first, joined(whole.parameters.values()) - first, 5e-3)
-    assert_close(joined(sharded.state().values()), joined(whole.state().values()), 1e-3)
-    assert sharded.evaluate([batch]).loss_sum == pytest.approx(whole.evaluate([batch]).loss_sum, rel=1e-4)
+    last, state, held_out = from_first_rank(
+        lambda: (joined(whole.parameters.values()), joined(whole.state().values()), whole.evaluate([batch]))
+    )
+    assert_close(joined(sharded.parameters.values()) - first, last - first, 5e-3)
+    assert_close(joined(sharded.state().values()), state, 1e-3)
+    assert sharded.evaluate([batch]).loss_sum == pytest.approx(held_out.loss_sum, rel=1e-4)
 
 
 def test_own_decoders_train_like_one_device(tmp_path: Path) -> None:
@@ -169,7 +195,7 @@ def test_dpo_and_grpo_have_the_gradients_of_one_device(tmp_path: Path) -> None:
 
 
 def _dpo_and_grpo(folder: Path) -> None:
-    model = tiny_model("qwen3")
+    model = shallow_model("qwen3")
     job = job_of(model)
     job["inner"]["epsilon"] = 1e-4
     sharded, whole = pair(job | {"dpo": {"beta": 0.3}}, folder, model)
@@ -185,8 +211,9 @@ def _dpo_and_grpo(folder: Path) -> None:
     terms = torch.tensor([1.0, -4.0, -3.0]).repeat(count)
     payload = torch.cat([*(torch.tensor(ids) for ids, _ in RECORDS[::2]), terms])
     for operation in (score, policy_gradient):
-        assert_close(operation(sharded, request, payload), operation(whole, request, payload))
-    assert_close(gradient_of(sharded), gradient_of(whole))
+        expected = from_first_rank(partial(operation, whole, request, payload))
+        assert_close(operation(sharded, request, payload), expected)
+    assert_close(gradient_of(sharded), from_first_rank(partial(gradient_of, whole)))
 
 
 def test_a_python_islands_checkpoint_resumes_on_another_number_of_ranks(tmp_path: Path) -> None:
@@ -297,6 +324,13 @@ class _HalfPeak(TorchDispatchMode):
         return result
 
 
+def half_peak_of(learner: Learner, batch: Batch) -> int:
+    gc.collect()
+    with _HalfPeak() as peak:
+        learner.step(batch)
+    return peak.elements
+
+
 def _bfloat16(folder: Path) -> None:
     experts = tiny_model("mixtral")
     cases = [(own_job(layers=8), None), (own_job("gpt2", 8), None), (job_of(experts), experts)]
@@ -307,14 +341,8 @@ def _bfloat16(folder: Path) -> None:
         batch = Batch(batch.inputs[:, :2], batch.targets[:, :2], batch.weights[:, :2])
         (folder / "base.safetensors").unlink(missing_ok=True)
         sharded, whole = pair(job, folder, model)
-        peaks = []
-        for learner in (sharded, whole):
-            gc.collect()
-            with _HalfPeak() as peak:
-                learner.step(batch)
-            peaks.append(peak.elements)
-        assert peaks[0] < 0.4 * peaks[1]
-        assert_close(gradient_of(sharded), gradient_of(whole), 0.02)
+        assert half_peak_of(sharded, batch) < 0.4 * from_first_rank(partial(half_peak_of, whole, batch))
+        assert_close(gradient_of(sharded), from_first_rank(partial(gradient_of, whole)), 0.02)
 
 
 def test_shards_only_if_needed_and_says_what_it_cannot_do(tmp_path: Path) -> None:

@@ -21,7 +21,8 @@ from safetensors.torch import load_file, save_file
 from torch import nn
 
 import heliotrope
-from tests.hosts import MODEL_RUN, Host, hosting
+from tests.hosts import MODEL_RUN, Host
+from tests.warm_hosts import warm_hosting
 
 STEPS = 6
 IDS = torch.randint(0, 64, (4, 8), generator=torch.Generator().manual_seed(0))
@@ -271,7 +272,7 @@ def run_of(folder: Path, weights: Path | None, islands: int = 1) -> Iterator[Hos
     model = {"architecture": "external"} | ({} if weights is None else {"weights": str(weights)})
     outer = {"innerSteps": 2, "fragments": 2}
     run = {**MODEL_RUN, "model": model, "outer": outer, "stop": {"steps": STEPS}, "islands": islands}
-    with hosting(folder, run) as host:
+    with warm_hosting(folder, run) as host:
         yield host
 
 

@@ -22,6 +22,7 @@ from tests.forks import FORKED_PYTHON, REAL_PYTHON, fork_of
 from tests.hosts import HANG_TIMEOUT_S, HELIOTROPE, MODEL_RUN, ROOT, TEXT_RUN, Host, hosting, needs_host
 from tests.slow_link import slow_link
 from tests.soak import in_soak
+from tests.warm_hosts import warm_hosting
 
 LOOP = Path(__file__).with_name("loop.py")
 TORCHRUN = (FORKED_PYTHON, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node", "2")
@@ -86,7 +87,7 @@ def require_models_equal(trained: Path, host: Host) -> None:
 @needs_host
 def test_resumes_from_the_users_checkpoint_and_finishes_the_run(tmp_path: Path) -> None:
     state, out = tmp_path / "state.pt", tmp_path / "out.pt"
-    with hosting(tmp_path) as host:
+    with warm_hosting(tmp_path) as host:
         first = ended(start(host, FORKED_PYTHON, LOOP, "--state", state, "--stop-at", "25"))
         kept = re.search(r"saved at 25 with (\S+)", first)
         assert kept is not None, first
@@ -103,7 +104,7 @@ def test_a_sharded_island_survives_the_kill_of_each_process(tmp_path: Path) -> N
     out = tmp_path / "out.pt"
     outer = {**TEXT_RUN["outer"], "upCodec": "f32"}
     run = {**TEXT_RUN, "outer": outer, "stop": {"steps": 150}}
-    with hosting(tmp_path, run) as host, slow_link(host.port, 400_000) as proxy:
+    with warm_hosting(tmp_path, run) as host, slow_link(host.port, 400_000) as proxy:
         host.link = host.link.replace(f":{host.port}", f":{proxy.port}")
         island = start(host, *TORCHRUN, "--max-restarts", "3", LOOP, "--out", out)
         for killed in (
@@ -140,7 +141,7 @@ def test_no_process_remains_after_a_kill_while_the_host_is_down(tmp_path: Path) 
 @needs_host
 def test_uploads_its_model_to_a_run_that_has_none(tmp_path: Path) -> None:
     out = tmp_path / "out.pt"
-    with hosting(tmp_path, MODEL_RUN) as host:
+    with warm_hosting(tmp_path, MODEL_RUN) as host:
         ours = ended(start(host, FORKED_PYTHON, "-m", "heliotrope", "join", name="ours"))
         assert "error HELIO-4006: This run trains a user-defined model" in ours
         said = ended(start(host, *TORCHRUN, LOOP, "--out", out))
@@ -156,7 +157,7 @@ def test_uploads_its_model_to_a_run_that_has_none(tmp_path: Path) -> None:
 
 @needs_host
 def test_leaves_when_the_training_loop_stalls(tmp_path: Path) -> None:
-    with hosting(tmp_path) as host:
+    with warm_hosting(tmp_path) as host:
         island = start(host, FORKED_PYTHON, LOOP, "--stuck-at", "15", "--step-timeout", "3")
         host.until("one of its processes hung")
         said = ended(island)
@@ -166,7 +167,7 @@ def test_leaves_when_the_training_loop_stalls(tmp_path: Path) -> None:
 
 @needs_host
 def test_leaves_gracefully_when_interrupted(tmp_path: Path) -> None:
-    with hosting(tmp_path, {**TEXT_RUN, "stop": {"steps": 5_000}}) as host:
+    with warm_hosting(tmp_path, {**TEXT_RUN, "stop": {"steps": 5_000}}) as host:
         island = start(host, REAL_PYTHON, LOOP)
         host.until("· validation loss")
         os.killpg(island.pid, signal.SIGINT)
@@ -190,7 +191,7 @@ print("goes on")
 
 @needs_host
 def test_an_unreported_error_is_raised_on_exit(tmp_path: Path) -> None:
-    with hosting(tmp_path, MODEL_RUN) as host:
+    with warm_hosting(tmp_path, MODEL_RUN) as host:
         island = start(host, FORKED_PYTHON, "-c", RESTS)
         said = ended(island)
         assert "error HELIO-5001: The training loop has taken no step" in said
@@ -204,7 +205,7 @@ def test_follows_the_energy_policy_and_reports_energy_use(tmp_path: Path) -> Non
         "location: { latitudeDeg: 48, longitudeDeg: 7.85, timeZone: Europe/Berlin }\n"
         "policy: { mode: always }\nmachine: { idleW: 20, trainW: 200 }\n"
     )
-    with hosting(tmp_path, {**TEXT_RUN, "stop": {"steps": 100_000}}) as host:
+    with warm_hosting(tmp_path, {**TEXT_RUN, "stop": {"steps": 100_000}}) as host:
         join = ("-m", "heliotrope", "join", "--site", site, "--state", tmp_path / "home")
         island = start(host, FORKED_PYTHON, *join)
         host.until("· validation loss", before=2)

@@ -6,7 +6,7 @@ import { CARDS_GIB, GRID, MODELS, MXFP4 } from '../../bench/gpu-trace/cases.ts';
 import { type Case, Tracer } from '../../bench/gpu-trace/tracer.ts';
 import { compactShapes } from '../../src/ml/models/tensor-shapes.ts';
 import { CAN_TRACE } from './can-trace.ts';
-import { PYTHON } from './python.ts';
+import { forkedPython } from './python.ts';
 
 const ALL_WEIGHTS = { lora: null };
 const [QWEN3_8B, DPO] = [{ model: 'qwen3-8b', context: 2_048 }, { beta: 0.1 }];
@@ -40,30 +40,33 @@ const OTHER_RUNS: Readonly<Record<string, Case>> = {
 describe.skipIf(!CAN_TRACE)('the engine, `plan` and the market', { timeout: 600_000 }, () => {
   let tracer: Tracer;
   beforeAll(() => {
-    tracer = new Tracer(PYTHON!);
+    tracer = new Tracer(forkedPython());
   });
   afterAll(() => tracer.close());
   const planOf = (which: Case) => tracer.trace({ ...which, planOnly: true });
-
-  it.each(Object.keys(MODELS))('agree on %s for every card and length', async (model) => {
-    for (const which of GRID.filter((each) => each.model === model))
-      expect(disagreements(which, await planOf(which)), JSON.stringify(which)).toEqual([]);
-  });
 
   it.each(Object.entries(OTHER_RUNS))('agree on %s', async (_, which) => {
     expect(disagreements(which, await planOf(which))).toEqual([]);
   });
 
-  it.each(Object.keys(MODELS))("agree with the guide's row for %s", async (model) => {
-    const changes = model === 'gpt-oss-20b' ? MXFP4 : {};
-    const cells: string[] = [];
-    for (const cardGiB of CARDS_GIB) {
-      const { job, streamedLayers, bits } = await planOf({ model, cardGiB, context: 2_048, changes });
-      const { config, tensors } = job.model;
-      expect(MODELS[model]).toEqual({ config, tensors: tensors && compactShapes(Object.entries(tensors)) });
-      const format = { 16: changes === MXFP4 ? 'MXFP4' : 'bfloat16', 8: 'int8', 4: 'NF4' }[bits]!;
-      cells.push(streamedLayers > 0 ? 'streamed' : format);
-    }
-    expect(readFileSync('docs/guides/gpus.md', 'utf8')).toContain(`| ${[model, ...cells].join(' | ')} |`);
-  });
+  // The tracer keeps the last few models that it has built, so the tests of one model follow each other.
+  for (const model of Object.keys(MODELS)) {
+    it(`agree on ${model} for every card and length`, async () => {
+      for (const which of GRID.filter((each) => each.model === model))
+        expect(disagreements(which, await planOf(which)), JSON.stringify(which)).toEqual([]);
+    });
+
+    it(`agree with the guide's row for ${model}`, async () => {
+      const changes = model === 'gpt-oss-20b' ? MXFP4 : {};
+      const cells: string[] = [];
+      for (const cardGiB of CARDS_GIB) {
+        const { job, streamedLayers, bits } = await planOf({ model, cardGiB, context: 2_048, changes });
+        const { config, tensors } = job.model;
+        expect(MODELS[model]).toEqual({ config, tensors: tensors && compactShapes(Object.entries(tensors)) });
+        const format = { 16: changes === MXFP4 ? 'MXFP4' : 'bfloat16', 8: 'int8', 4: 'NF4' }[bits]!;
+        cells.push(streamedLayers > 0 ? 'streamed' : format);
+      }
+      expect(readFileSync('docs/guides/gpus.md', 'utf8')).toContain(`| ${[model, ...cells].join(' | ')} |`);
+    });
+  }
 });

@@ -5,7 +5,7 @@ import { MXFP4 } from '../../bench/gpu-trace/cases.ts';
 import { measuredFigures } from '../../bench/gpu-trace/measure.ts';
 import { fits, type Trace, Tracer, tracedBytes } from '../../bench/gpu-trace/tracer.ts';
 import { CAN_TRACE } from './can-trace.ts';
-import { PYTHON } from './python.ts';
+import { forkedPython, PYTHON } from './python.ts';
 
 function expectPlanned(trace: Trace): void {
   expect(fits(trace)).toBe(true);
@@ -84,7 +84,7 @@ it.skipIf(PYTHON === undefined)(
   'the measurement for real GPUs runs both trainers on a CPU',
   { timeout: 600_000 },
   async () => {
-    const figures = await measuredFigures(PYTHON!, [{ model: 'tiny', context: 32, device: 'cpu' }]);
+    const figures = await measuredFigures(forkedPython(), [{ model: 'tiny', context: 32, device: 'cpu' }]);
     const values = Object.fromEntries(
       figures.map(({ id, value }) => [id.replace('gpu-trace.measured.tiny.', ''), value]),
     );

@@ -2,7 +2,8 @@
 
     echo '{"model": "qwen3-8b", "cardGiB": 12, "context": 2048}' | python -m tests.gpu_trace
 
-Each line of input has the fields of `trace.Case`, and is answered by one line of JSON.
+Each line of input has the fields of `trace.Case`, and is answered by one line of JSON. A fork of
+`tests/forks` has imported PyTorch already, and answers only cases with `planOnly`.
 """
 
 from __future__ import annotations
@@ -17,7 +18,11 @@ from tests.gpu_trace import fake_gpu
 
 def main() -> None:
     gc.disable()
-    fake_mode = fake_gpu.install()
+    fake_mode = None
+    if "torch" in sys.modules:
+        fake_gpu.install_properties()
+    else:
+        fake_mode = fake_gpu.install()
     from tests.gpu_trace.trace import Case, Tracer
 
     gc.freeze()

@@ -1,7 +1,8 @@
 """A CUDA device without hardware, on which tensors have shapes but no values (PyTorch's `FakeTensorMode`).
 
 `install` changes PyTorch for the rest of the process, and must run before PyTorch is imported. It needs
-Linux and a C++ compiler. The device is an Ampere or later, whose attention kernels follow PyTorch's rules.
+Linux and a C++ compiler. Planning alone needs only `install_properties`, which may run later. The device is
+an Ampere or later, whose attention kernels follow PyTorch's rules.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ def install() -> Any:
         _attention if q.is_cuda else on_cpu
     )(q, *args, **kwargs)
     torch.nn.Module.to = _moved(torch.nn.Module.to)
-    devices._properties = lambda _: SimpleNamespace(major=8, name="the traced GPU")
+    install_properties()
     devices.release_cache = lambda _: None
     # A self-test needs values. The plain operators are what the memory plan assumes.
     kernel_choice.is_worthwhile = lambda *_: False
@@ -78,6 +79,12 @@ def install() -> Any:
     streamed.TensorFile.read_into = lambda file, to, at: isinstance(to, FakeTensor) or read_into(file, to, at)
     weights._PIECE_WEIGHTS, weights._DISK_RESERVE_BYTES = 2**40, -(2**50)
     return FakeTensorMode(allow_non_fake_inputs=True)
+
+
+def install_properties() -> None:
+    from heliotrope.builtin import devices
+
+    devices._properties = lambda _: SimpleNamespace(major=8, name="the traced GPU")
 
 
 def _at_once(function: Callable[..., None], *arguments: Any) -> Future[None]:

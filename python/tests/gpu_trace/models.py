@@ -5,8 +5,10 @@ The sizes were entered from the models' config.json, and `parameters` is the tot
 
 from __future__ import annotations
 
+import copy
 import json
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -63,6 +65,15 @@ def library_model(config: dict[str, Any]) -> Any:
         return transformers.AutoModelForCausalLM.from_config(settings, dtype=torch.bfloat16)
 
 
+@cache
+def _tensors_and_targets(config_json: str) -> tuple[dict[str, list[int]], list[str]]:
+    """The shapes of the library's parameters, and the names of its linear layers."""
+    built = library_model(json.loads(config_json))
+    linear = [name for name, each in built.base_model.named_modules() if type(each).__name__ == "Linear"]
+    tensors = {name: list(p.shape) for name, p in built.named_parameters()}
+    return tensors, sorted({name.rpartition(".")[2] for name in linear})
+
+
 def job_of(config: dict[str, Any], context: int, changes: dict[str, Any] | None = None) -> dict[str, Any]:
     """A fine-tune on records with AdamW, a batch of 8, and LoRA on all linear layers.
 
@@ -74,10 +85,7 @@ def job_of(config: dict[str, Any], context: int, changes: dict[str, Any] | None 
     lora = {"rank": RANK, "alpha": 2 * RANK, "targets": _TARGETS}
     model = {"architecture": "base", "config": config, "lora": lora}
     if config["model_type"] not in _OWN_TYPES:
-        built = library_model(config)
-        model["tensors"] = {name: list(p.shape) for name, p in built.named_parameters()}
-        linear = [name for name, each in built.base_model.named_modules() if type(each).__name__ == "Linear"]
-        lora["targets"] = sorted({name.rpartition(".")[2] for name in linear})
+        model["tensors"], lora["targets"] = copy.deepcopy(_tensors_and_targets(json.dumps(config)))
     job |= {"model": model, "batch": 8, "context": context, "data": {"packing": False}}
     for key, change in (changes or {}).items():
         is_section = key in ("model", "inner")

@@ -66,7 +66,7 @@ class Case:
 
 
 class Tracer:
-    """:param fake_mode: from `fake_gpu.install`"""
+    """:param fake_mode: from `fake_gpu.install`, or None if all cases have `planOnly`"""
 
     def __init__(self, fake_mode: Any) -> None:
         self._fake_mode = fake_mode
@@ -206,6 +206,7 @@ class Tracer:
 
     @contextmanager
     def _counting(self) -> Iterator[OperatorCounter]:
+        assert self._fake_mode is not None, "Tracing a step needs a new Python process, not a fork."
         counter = OperatorCounter()
         with self._fake_mode, counter.counting():
             yield counter

@@ -9,6 +9,7 @@ import { ALWAYS, openedMarket, type Trained } from '../e2e/on-market.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
 import { firstVariants, IS_SOAK } from '../soak.ts';
 import { engineProcesses, forkedPython, isRunning, PYTHON } from './python.ts';
+import { selectedCpu } from './selected-cpu.ts';
 
 /** Islands that train with PyTorch, started by the real commands. */
 
@@ -216,7 +217,8 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', () =>
         ...more,
         outer: { graceS: 600, ...more.outer },
       });
-      const { status, stdout, stderr } = await trainInOneProcess(file, folder, ['--engine', name, '--device', 'cpu']);
+      const engine = name === 'embedded' ? EMBEDDED : ['--selected', selectedCpu(forkedPython())];
+      const { status, stdout, stderr } = await trainInOneProcess(file, folder, engine);
       expect(status, stdout + stderr).toBe(0);
       const weights = openSafetensors(path.join(folder, 'runs', name, 'model.safetensors'));
       const values = [...new LazyArrays(weights.tensors).values()].flatMap((data) => [...data]);

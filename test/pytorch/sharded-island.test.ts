@@ -8,10 +8,11 @@ import { crowdedRanks } from '../../bench/sharding/crowded-ranks.ts';
 import { traceSharded } from '../../bench/sharding/trace.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { LazyArrays } from '../../src/ml/tensor/tensor-source.ts';
-import { ROOT, scratch, start, startWarm, tinyRun } from '../e2e/command.ts';
+import { ROOT, scratch, startWarm, tinyRun } from '../e2e/command.ts';
 import { expectVerified, verifiedRun } from '../e2e/verified-run.ts';
 import { firstVariants, IS_SOAK } from '../soak.ts';
 import { forkedPython, PYTHON } from './python.ts';
+import { selectedCpu } from './selected-cpu.ts';
 
 /** Islands whose two CPU ranks shard the model. The reference is the same run on embedded islands. */
 
@@ -20,18 +21,14 @@ const EMBEDDED = ['--engine', 'embedded', '--device', 'cpu'];
 const MODEL = { layers: 8, width: 32, heads: 2 };
 
 /** The engine that `join` selects on a machine with two GPUs, but on the CPU. */
-function twoRanks(folder: string): string {
-  const python = forkedPython();
-  const pytorch = { python, device: 'cpu', gpus: 2, env: crowdedRanks(python, folder) };
-  return JSON.stringify({ device: 'cpu', pytorch, mayFallBack: false });
-}
+const twoRanks = (folder: string): string => selectedCpu(forkedPython(), 2, crowdedRanks(forkedPython(), folder));
 
 type Join = (link: string, options: readonly string[], folder: string) => Promise<{ status: unknown; stderr: string }>;
 
 const fullIsland =
   (engine: (folder: string) => readonly string[]): Join =>
   (link, options, folder) => {
-    const { child, done } = start(['join', link, ...options, ...engine(folder)], folder);
+    const { child, done } = startWarm(['join', link, ...options, ...engine(folder)], folder);
     onTestFinished(() => void child.kill('SIGKILL'));
     return done;
   };
@@ -58,7 +55,10 @@ async function trained(first: Join) {
     downCodec: 'f32',
     dataAssignment: 'shards',
   };
-  const file = tinyRun(folder, 'pooled', { model: MODEL, context: 16, islands: 2, outer, stop: { steps: 12 } });
+  const file = tinyRun(folder, 'pooled', {
+    ...{ model: MODEL, context: 16, islands: 2, outer, stop: { steps: 12 } },
+    ...{ evaluation: { tokens: 128 }, sample: { tokens: 1 } },
+  });
   const serving = startWarm(['serve', file, '--port', '0', '--no-lan'], folder);
   onTestFinished(() => void serving.child.kill('SIGKILL'));
   await serving.said(LINK);

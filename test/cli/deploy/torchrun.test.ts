@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { hostScript } from '../../../src/cli/deploy/host.ts';
+import { posixQuote } from '../../../src/cli/deploy/shell.ts';
 import { ROOT, scratch, startWarm, tinyRun } from '../../e2e/command.ts';
 import { forkedPython, PYTHON } from '../../pytorch/python.ts';
 import { ISLAND } from './islands.ts';
@@ -34,6 +35,14 @@ if not first:
 time.sleep(100)
 `;
 
+/** A PATH whose `torchrun` runs PyTorch's own script in a Python that has imported PyTorch already. */
+function pathWithTorchrun(folder: string): string {
+  const installed = path.dirname(PYTHON!);
+  const command = [forkedPython(), path.join(installed, 'torchrun')].map(posixQuote).join(' ');
+  writeFileSync(path.join(folder, 'torchrun'), `#!/bin/sh\nexec ${command} "$@"\n`, { mode: 0o755 });
+  return `${folder}:${installed}:/usr/bin:/bin`;
+}
+
 describe.skipIf(PYTHON === undefined)('torchrun', () => {
   it('restarts all ranks when one crashes, and lets them exit cleanly on SIGTERM', async () => {
     const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-torchrun-'));
@@ -42,7 +51,7 @@ describe.skipIf(PYTHON === undefined)('torchrun', () => {
     const island = { ...ISLAND, nodes: 1, script, arguments: ["it's $$ ", '$local_rank'] };
     const child = spawn('sh', ['-c', hostScript(island)], {
       env: {
-        PATH: `${path.dirname(PYTHON!)}:/usr/bin:/bin`,
+        PATH: pathWithTorchrun(folder),
         HOME: folder,
         HELIOTROPE_STATE: folder,
         HELIOTROPE_INVITATION: 'none',
@@ -85,7 +94,7 @@ describe.skipIf(PYTHON === undefined)('torchrun', () => {
     await host.said(invited);
     const island = spawn('sh', ['-c', hostScript({ ...ISLAND, nodes: 1, gpus: 0, script: undefined })], {
       env: {
-        PATH: `${path.dirname(PYTHON!)}:/usr/bin:/bin`,
+        PATH: pathWithTorchrun(folder),
         PYTHONPATH: path.join(ROOT, 'python/src'),
         HOME: folder,
         HELIOTROPE_INVITATION: invited.exec(host.stderr())![1],

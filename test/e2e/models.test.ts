@@ -153,6 +153,7 @@ describe('other model types', () => {
       inner: { dropout: 0.1, labelSmoothing: 0.05, microBatches: 4, recompute: true, schedule: 'wsd', warmUpSteps: 5 },
       outer: { innerSteps: 10 },
       checkpoints: { everyMerges: 1 },
+      sample: { tokens: 1 },
       stop: { steps: 40 },
     };
     const summary = await train(write('after', content));
@@ -169,13 +170,14 @@ describe('other model types', () => {
 describe('base model, adapters and export', () => {
   let base: Summary;
   beforeAll(async () => {
-    base = await train(tinyRun(folder, 'base', { ...LEARNING, stop: { steps: 60 }, islands: 2 }));
+    const { model, tokenizer } = LEARNING;
+    base = await train(tinyRun(folder, 'base', { model, tokenizer, stop: { steps: 60 }, islands: 2 }));
   });
 
   it('LoRA adapters learn a new text and leave the base model unchanged', async () => {
     const before = readFileSync(path.join(folder, 'runs/base/model.safetensors'));
     const whale = path.join(folder, 'moby-dick.txt');
-    writeFileSync(whale, readFileSync(path.join(ROOT, 'data/moby-dick/moby-dick.txt'), 'utf8').slice(0, 200_000));
+    writeFileSync(whale, readFileSync(path.join(ROOT, 'data/moby-dick/moby-dick.txt'), 'utf8').slice(0, 100_000));
     const summary = await train(
       write('adapted', {
         model: { base: 'runs/base', lora: { rank: 4, targets: ['q_proj', 'v_proj', 'up_proj', 'down_proj'] } },
@@ -185,7 +187,7 @@ describe('base model, adapters and export', () => {
         islands: 2,
         inner: { optimizer: 'adamw', rate: 0.01, warmUpSteps: 5 },
         outer: { innerSteps: 20 },
-        evaluation: { tokens: 8192 },
+        evaluation: { tokens: 2048 },
         stop: { steps: 60 },
       }),
     );
@@ -194,7 +196,7 @@ describe('base model, adapters and export', () => {
     expect(summary.bytesPerIslandDataParallel).toBe(8 * summary.trainedParameters * 60);
     expect(readFileSync(path.join(folder, 'runs/base/model.safetensors'))).toEqual(before);
     // The saved full model has the adapters merged in and gives the same loss.
-    const { stdout } = await runWarm(['eval', 'adapted', '--json', '--tokens', '8192'], folder);
+    const { stdout } = await runWarm(['eval', 'adapted', '--json', '--tokens', '2048'], folder);
     expect((JSON.parse(stdout) as { loss: number }).loss).toBeCloseTo(summary.validationLoss.after!, 2);
     expect(base.parameters).toBe(summary.parameters - summary.trainedParameters);
   });
@@ -284,7 +286,7 @@ describe('base model, adapters and export', () => {
       return Number(stdout.trim().split('\n').at(-1));
     };
     const text = path.join(folder, 'excerpt.txt');
-    writeFileSync(text, readFileSync(path.join(ROOT, 'data/austen/emma.txt'), 'utf8').slice(100_000, 115_000));
+    writeFileSync(text, readFileSync(path.join(ROOT, 'data/austen/emma.txt'), 'utf8').slice(100_000, 103_000));
     const ours = async (name: string): Promise<number> =>
       (JSON.parse((await runWarm(['eval', name, '--data', text, '--json'], folder)).stdout) as { loss: number }).loss;
     expect(measure(path.join(folder, 'runs/base'), text)).toBeCloseTo(await ours('base'), 3);

@@ -1,18 +1,22 @@
 import { readdirSync } from 'node:fs';
 import path from 'node:path';
-import { afterEach, expect, it, vi } from 'vitest';
+import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import { AnswerUploads } from '../../src/island/features/verification/answer-uploads.ts';
 import { RemoteExchange } from '../../src/island/trainer/remote-exchange.ts';
 import { RemoteTrainer } from '../../src/island/trainer/remote-trainer.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
+import { Checkpoints } from '../../src/run/checkpoints/live-checkpoints.ts';
 import { expectVerified, verifiedRun, WAIT } from './verified-run.ts';
 
+// Each run would start a process to sample text from its first checkpoint.
+beforeEach(() => void vi.spyOn(Checkpoints.prototype, 'saw').mockImplementation(() => {}));
 afterEach(() => void vi.restoreAllMocks());
 
-const rounds = (outer: object) => ({ islands: 1, stop: { steps: 40 }, outer: { innerSteps: 8, ...outer } });
+const SMALL = { context: 16, evaluation: { tokens: 256 }, sample: { tokens: 1 } };
+const rounds = (outer: object) => ({ ...SMALL, islands: 1, stop: { steps: 40 }, outer: { innerSteps: 8, ...outer } });
 
 it('verifies and pays two islands of a default run, with dropout', async () => {
-  const verified = await verifiedRun({ islands: 2, outer: {}, inner: { dropout: 0.1 }, stop: { steps: 60 } });
+  const verified = await verifiedRun({ ...SMALL, islands: 2, outer: {}, inner: { dropout: 0.1 }, stop: { steps: 60 } });
   verified.join('attic');
   verified.join('cellar');
   await verified.until('over');
@@ -20,9 +24,18 @@ it('verifies and pays two islands of a default run, with dropout', async () => {
 });
 
 it('follows an island through explicit overlap, error feedback and a restart of the host', async () => {
-  const verified = await verifiedRun({ ...rounds({ overlapSteps: 3, upCodec: 'top-1/8+int4' }), stop: { steps: 120 } });
+  const { step } = RemoteTrainer.prototype;
+  const restart = Promise.withResolvers<void>();
+  let steps = 0;
+  vi.spyOn(RemoteTrainer.prototype, 'step').mockImplementation(async function (this: RemoteTrainer, ...given) {
+    // Half of the run is left for after the restart, however fast the island is.
+    if (steps++ >= 32) await restart.promise;
+    return step.apply(this, given);
+  });
+  const verified = await verifiedRun({ ...rounds({ overlapSteps: 3, upCodec: 'top-1/8+int4' }), stop: { steps: 64 } });
   verified.join('attic');
   await vi.waitFor(() => expect(verified.merges().length).toBeGreaterThan(1), WAIT);
+  restart.resolve();
   await verified.run.handOver();
   await verified.resume();
   await verified.until('over');

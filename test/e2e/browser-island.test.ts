@@ -1,20 +1,19 @@
-import type { ChildProcess } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Browser, Page } from 'playwright-core';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
 import { findChromium } from '../../scripts/install/chromium.mjs';
 import { launchChromium } from '../../scripts/test/launch-chromium.mjs';
 import type { LiveRecord, ServeLine } from '../../src/report/records.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
-import { start as startCommand } from './command.ts';
+import { startWarm, type WarmCommand } from './command.ts';
 
 /** A browser joins by link and trains next to a full island. The run continues when the tab is closed. */
 
 const home = mkdtempSync(path.join(tmpdir(), 'heliotrope-browser-island-'));
-const processes: ChildProcess[] = [];
+const commands: WarmCommand[] = [];
 let browser: Browser;
 
 beforeAll(async () => {
@@ -23,44 +22,32 @@ beforeAll(async () => {
 });
 afterAll(async () => {
   await browser?.close();
-  for (const each of processes) each.kill('SIGKILL');
+  for (const { child } of commands) child.kill('SIGINT');
+  await Promise.all(commands.map(({ done }) => done));
   rmSync(home, { recursive: true, force: true });
 });
 
-const start = (...args: readonly string[]): ChildProcess => {
-  const { child } = startCommand(['--runs', path.join(home, 'runs'), ...args], home, SLOW_STEPS);
-  processes.push(child);
-  return child;
-};
+function start(args: readonly string[], env: NodeJS.ProcessEnv = {}): WarmCommand {
+  commands.push(startWarm(args, home, env));
+  return commands.at(-1)!;
+}
 
-/** Collects the output lines of `serve --jsonl` as they arrive. */
+/** The output lines of `serve --jsonl`. */
 class Lines {
+  readonly #serve: WarmCommand;
   readonly #lines: ServeLine[] = [];
-  readonly #waiting = new Set<() => void>();
 
-  constructor({ stdout }: ChildProcess) {
-    let rest = '';
-    stdout!.setEncoding('utf8').on('data', (text: string) => {
-      const lines = (rest + text).split('\n');
-      rest = lines.pop()!;
-      this.#lines.push(...lines.map((line) => JSON.parse(line) as ServeLine));
-      for (const look of this.#waiting) look();
-    });
+  constructor(serve: WarmCommand) {
+    this.#serve = serve;
   }
 
-  first<T>(find: (line: ServeLine) => T | undefined): Promise<T> {
-    return new Promise((resolve) => {
-      const look = (): void => {
-        for (const line of this.#lines) {
-          const found = find(line);
-          if (found === undefined) continue;
-          this.#waiting.delete(look);
-          return resolve(found);
-        }
-      };
-      this.#waiting.add(look);
-      look();
-    });
+  async first<T>(find: (line: ServeLine) => T | undefined): Promise<T> {
+    const look = (): T | undefined => {
+      const added = this.#serve.stdout().split('\n').slice(this.#lines.length, -1);
+      this.#lines.push(...added.map((line) => JSON.parse(line) as ServeLine));
+      return this.#lines.map(find).find((found) => found !== undefined);
+    };
+    return (await vi.waitUntil(look, { timeout: 400_000, interval: 100 })) as T;
   }
 
   record(find: (record: LiveRecord) => boolean): Promise<LiveRecord> {
@@ -72,16 +59,33 @@ const figure = async (page: Page, name: string): Promise<string> =>
   (await page.locator(`[data-figure="${name}"]`).textContent()) ?? '';
 
 describe.skipIf(findChromium() === undefined)('a browser with an invitation', () => {
-  it('trains next to a full island, has its updates merged, and can leave without stopping the run', async () => {
+  let serve: WarmCommand;
+  let lines: Lines;
+  let invitation: string;
+
+  beforeAll(async () => {
     const words = Array.from({ length: 30_000 }, (_, i) => ['sun', 'wind', 'rain', 'night'][(i * 7) % 4]).join(' ');
     writeFileSync(path.join(home, 'words.txt'), words);
     const run = { data: './words.txt', model: { layers: 1, width: 32, heads: 2 }, context: 16, batch: 4, islands: 2 };
     // The step limit is never reached: the test stops the run.
     writeFileSync(path.join(home, 'seen.yaml'), JSON.stringify({ ...run, stop: { steps: 100_000 } }));
-    const serve = start('serve', 'seen.yaml', '--port', '0', '--jsonl');
-    const lines = new Lines(serve);
-    const { invitation } = await lines.first((line) => (line.kind === 'serving' ? line : undefined));
-    start('join', invitation, '--name', 'node', '--threads', '1', '--quiet');
+    serve = start(['serve', 'seen.yaml', '--port', '0', '--jsonl']);
+    lines = new Lines(serve);
+    ({ invitation } = await lines.first((line) => (line.kind === 'serving' ? line : undefined)));
+  });
+
+  // The next test ends the run.
+  it('shows an error for a truncated link', async () => {
+    const page = await browser.newPage({ reducedMotion: 'reduce' });
+    await page.goto(invitation.slice(0, -20));
+    await page.getByRole('alert').waitFor();
+    expect(await page.getByRole('alert').textContent()).toMatch(/invitation/i);
+    expect(await page.getByRole('button', { name: 'Start' }).count()).toBe(0);
+    await page.close();
+  });
+
+  it('trains next to a full island, has its updates merged, and can leave without stopping the run', async () => {
+    start(['join', invitation, '--name', 'node', '--threads', '1', '--quiet'], SLOW_STEPS);
 
     const page = await browser.newPage({ reducedMotion: 'reduce' });
     const faults: string[] = [];
@@ -119,24 +123,9 @@ describe.skipIf(findChromium() === undefined)('a browser with an invitation', ()
     await lines.record((record) => record.kind === 'merge' && record.atS > atS && record.contributions.length === 1);
     expect(faults).toEqual([]);
     expect(fetched).toContainEqual(expect.stringContaining('/data/rows/'));
-    serve.kill('SIGINT');
+    serve.child.kill('SIGINT');
     const summary = await lines.first((line) => (line.kind === 'result' ? line.summary : undefined));
     expect(summary.islandDetails.map(({ island }) => island.split('-')[0]).toSorted()).toEqual(['browser', 'node']);
     expect(summary.validationLoss.after!).toBeLessThan(summary.validationLoss.before! - 1);
-  });
-
-  it('shows an error for a truncated link', async () => {
-    const page = await browser.newPage({ reducedMotion: 'reduce' });
-    writeFileSync(path.join(home, 'words2.txt'), 'one two three four five six seven '.repeat(800));
-    const run = { data: './words2.txt', model: { layers: 1, width: 16, heads: 1 }, context: 16, batch: 2, islands: 1 };
-    writeFileSync(path.join(home, 'cut.yaml'), JSON.stringify(run));
-    const serve = start('serve', 'cut.yaml', '--port', '0', '--jsonl');
-    const { invitation } = await new Lines(serve).first((line) => (line.kind === 'serving' ? line : undefined));
-    await page.goto(invitation.slice(0, -20));
-    await page.getByRole('alert').waitFor();
-    expect(await page.getByRole('alert').textContent()).toMatch(/invitation/i);
-    expect(await page.getByRole('button', { name: 'Start' }).count()).toBe(0);
-    await page.close();
-    serve.kill('SIGINT');
   });
 });

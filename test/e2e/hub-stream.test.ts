@@ -2,7 +2,9 @@ import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { globSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { JOIN_DEFAULTS } from '../../src/api/join/options.ts';
+import { joinRun } from '../../src/api/join.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { type DatasetHub, parquetOf, startDatasetHub } from '../hub/dataset-hub.ts';
 import { storedCursorKey } from '../run/data/stored-cursors.ts';
@@ -18,6 +20,7 @@ const SETTINGS = {
   islands: 2,
   batch: 8,
   stop: { steps: 240 },
+  sample: { tokens: 1 },
   outer: { schedule: 'fixed', innerSteps: 10, graceS: 600 },
 };
 
@@ -110,16 +113,25 @@ describe('a run on a streamed data set', () => {
     const serving = heliotrope(host, 'serve', file, '--port', '0', '--json');
     await serving.said(/heliotrope join '/);
     const link = /heliotrope join '(http[^']+)'/.exec(serving.stderr())![1]!;
-    // These processes have neither the Hub's address nor its certificate.
-    const remote = (...args: string[]): Running => {
-      running.push(start(args, scratch(), { HF_HUB_OFFLINE: '1' }));
-      return running.at(-1)!;
-    };
-    const relay = remote('relay', link, '--name', 'town', '--port', '0', '--tls', 'self-signed', '--json');
+    // The relay's process and the islands in this one have neither the Hub's address nor its certificate.
+    vi.stubEnv('HF_HUB_OFFLINE', '1');
+    const leave = new AbortController();
+    onTestFinished(() => {
+      leave.abort();
+      vi.unstubAllEnvs();
+    });
+    const relay = start(['relay', link, '--name', 'town', '--port', '0', '--tls', 'self-signed', '--json'], scratch());
+    running.push(relay);
     const [announcement] = await once(relay.child.stdout!, 'data');
     const links = [link, (JSON.parse(String(announcement)) as { link: string }).link];
-    const islands = links.map((each, n) => remote('join', each, '--name', `island-${n}`, '--threads', '1').done);
-    for (const { status, stderr } of await Promise.all(islands)) expect(status, stderr).toBe(0);
+    const islands = links.map((each, n) =>
+      joinRun(
+        each,
+        { ...JOIN_DEFAULTS, name: `island-${n}`, threads: 1, device: 'cpu' },
+        { environment: { ...process.env, HELIOTROPE_HOME: scratch() }, signal: leave.signal, notify: () => {} },
+      ),
+    );
+    expect(await Promise.all(islands)).toMatchObject([{ ending: 'finished' }, { ending: 'finished' }]);
     const { tokens, validationLoss } = JSON.parse((await serving.done).stdout) as Summary;
     expect(tokens).toBe(2 * 60 * 8 * 64);
     expect(validationLoss.after!).toBeLessThan(validationLoss.before! - 1);

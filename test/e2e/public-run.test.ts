@@ -20,7 +20,7 @@ import { endpoint, hub, resetHub, server } from '../hub/upload-hub.ts';
 import { forkedPython, PYTHON } from '../pytorch/python.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
 import { expectAccessible } from '../web/page-checks.ts';
-import { run, scratch, startWarm, tinyRun } from './command.ts';
+import { run, runWarm, scratch, startWarm, tinyRun } from './command.ts';
 
 const WAIT = { timeout: 300_000, interval: 250 };
 const GOAL = 'A small open model of English prose. <img src=x onerror=alert(1)> **stays text**';
@@ -226,7 +226,7 @@ it.skipIf(findChromium() === undefined || PYTHON === undefined)(
 it('says how to keep the public page of a finished run open', async () => {
   const folder = scratch();
   const file = tinyRun(folder, 'brief', { islands: 1, stop: { steps: 10 }, publish: { page: { goal: 'A test.' } } });
-  const { status, stdout, stderr } = await run(['train', file], folder);
+  const { status, stdout, stderr } = await runWarm(['train', file], folder);
   expect(status).toBe(0);
   expect(stdout + stderr).toContain(
     'the public page closes now; to keep it open: heliotrope serve --resume brief --linger 24h',

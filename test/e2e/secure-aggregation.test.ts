@@ -14,6 +14,9 @@ describe('secure aggregation between real islands', () => {
       islands: 3,
       outer: { strategy: 'fedavg', innerSteps: 10, ...outer },
       stop: { steps },
+      context: 16,
+      evaluation: { tokens: 256 },
+      sample: { tokens: 1 },
     });
     const { status, stdout, stderr } = await trainInOneProcess(file, folder);
     expect(status, stderr).toBe(0);

@@ -125,7 +125,7 @@ describe('a service', () => {
     const folder = temporary();
     const [etc, state] = ['etc', 'state'].map((name) => path.join(folder, name));
     mkdirSync(etc!);
-    tinyRun(etc!, 'run', { islands: 1 });
+    tinyRun(etc!, 'run', { islands: 1, sample: { tokens: 1 } });
     writeFileSync(path.join(etc!, 'serve.yaml'), 'port: 0\ntls: self-signed\n');
     // The same mode as systemd's StateDirectory.
     mkdirSync(state!, { mode: 0o700 });
@@ -196,7 +196,10 @@ describe('a service', () => {
     async ([, way, possible, stops], { skip }) => {
       skip(!possible);
       const folder = temporary();
-      const file = tinyRun(folder, 'wrapped', { islands: 1 });
+      // A run on a table trains no tokenizer and samples no text.
+      const file = path.join(folder, 'wrapped.yaml');
+      const data = { table: path.join(ROOT, 'data/iris/iris.csv'), target: 'species' };
+      writeFileSync(file, JSON.stringify({ data, model: { architecture: 'mlp', hidden: [4] }, islands: 1 }));
       const env = { ...process.env, HELIOTROPE_HOME: path.join(folder, 'home'), NO_COLOR: '1' };
       const serve = (): Service =>
         service([process.execPath, ...way, 'serve', file, '--continue', '--port', '0'], folder, env);
@@ -207,7 +210,7 @@ describe('a service', () => {
         send(serving);
         expect([await serving.ended, existsSync(lockFile)]).toEqual([status, false]);
       }
-      const wrong = service([process.execPath, ...way, 'serve', 'nowhere.yaml'], folder, env);
+      const wrong = service([process.execPath, ...way, 'no-such-command'], folder, env);
       expect(await wrong.ended).toBe(2);
     },
   );

@@ -15,6 +15,8 @@ const SOAK_CASES: Case[] = [
   ['multi-krum', { averaging: 'multi-krum', innerSteps: 10 }],
 ];
 
+const SHORT = { context: 16, evaluation: { tokens: 512 }, sample: { tokens: 1 }, stop: { steps: 60 } };
+
 describe('every strategy and rule trains a real model', () => {
   const folder = scratch();
 
@@ -49,7 +51,7 @@ describe('every strategy and rule trains a real model', () => {
     const islands = 'averaging' in outer ? 4 : 2;
     // Three fragments of whole layers need two layers.
     const model = { layers: 'fragments' in outer ? 2 : 1, width: 32, heads: 2 };
-    const file = tinyRun(folder, name, { outer, islands, model, stop: { steps: 60 } });
+    const file = tinyRun(folder, name, { ...SHORT, outer, islands, model });
     // A simulation trains the same model as real islands (test/simulate/learning.test.ts), without their threads.
     const { status, stdout, stderr } = await run(['simulate', file, '--json'], folder);
     expect(status, stderr).toBe(0);
@@ -61,7 +63,7 @@ describe('every strategy and rule trains a real model', () => {
 
   it('with asynchronous merges and a lossy download codec, islands validate the model that is saved', async () => {
     const outer = { strategy: 'async', innerSteps: 10, momentum: 0.5, downCodec: 'int8' };
-    const file = tinyRun(folder, 'one-by-one', { outer, islands: 2, stop: { steps: 60 } });
+    const file = tinyRun(folder, 'one-by-one', { ...SHORT, outer, islands: 2 });
     const { status, stdout, stderr } = await trainInOneProcess(file, folder);
     expect(status, stderr).toBe(0);
     const { validationLoss } = JSON.parse(stdout) as Summary;
@@ -72,7 +74,7 @@ describe('every strategy and rule trains a real model', () => {
 
   it('warns of a site weight whose name no island has', async () => {
     const outer = { innerSteps: 5, siteWeights: { 'iland-1': 5, 'island-2': 2 } };
-    const file = tinyRun(folder, 'misspelled', { outer, islands: 2, stop: { steps: 10 } });
+    const file = tinyRun(folder, 'misspelled', { ...SHORT, outer, islands: 2, stop: { steps: 10 } });
     const { status, stderr } = await trainInOneProcess(file, folder);
     expect(status, stderr).toBe(0);
     expect(stderr.match(/outer\.siteWeights names .*?\. /g)).toEqual([

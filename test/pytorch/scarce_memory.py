@@ -23,10 +23,12 @@ if sys.argv.pop(1) == "base":
 else:
     from heliotrope.engine.__main__ import main
 
-    # The last two make a tiny base count as a large one.
     with (
         patch("heliotrope.builtin.devices.free_bytes", lambda _: FREE_BYTES),
+        # These two make a tiny base count as a large one.
         patch("heliotrope.builtin.plan._QUANTIZED_BASE_PARAMETERS", 0),
         patch("heliotrope.builtin.learner._MAX_VERIFIER_BASE_BYTES", 0),
+        # The resident engines check the same config on a tiny copy, which takes a second at each start.
+        patch("heliotrope.builtin.models.type_check._check", lambda _: True),
     ):
         main()

@@ -5,6 +5,8 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { pythonEnvironment } from '../../src/accelerator/install/environment.ts';
+import { JOIN_DEFAULTS } from '../../src/api/join/options.ts';
+import { joinRun } from '../../src/api/join.ts';
 import { trainBpe } from '../../src/data/bpe-training.ts';
 import { openInference } from '../../src/engine-choice/open-inference.ts';
 import type { OwnerRules } from '../../src/island/core/platform.ts';
@@ -17,14 +19,17 @@ import { islandPath } from '../../src/protocol/messages.ts';
 import { type ExplainedStatus, explainedStatus } from '../../src/protocol/status.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { loadLanguageModel } from '../../src/run/checkpoints/trained-model.ts';
-import { CliProcess } from '../compat/cli-process.ts';
-import { ROOT, scratch } from '../e2e/command.ts';
+import { ROOT, scratch, startWarm } from '../e2e/command.ts';
 import { expectVerified, verifiedRun, WAIT } from '../e2e/verified-run.ts';
 import { writeRlRun } from '../real/rl-run.ts';
 import { forkedPython, PYTHON } from './python.ts';
+import { selectedCpu } from './selected-cpu.ts';
 
 const SCRIPT = path.join(import.meta.dirname, 'scarce_memory.py');
 const STEPS = 12;
+const LINK = /heliotrope join '(https?:[^']+)'/;
+/** Each failed attempt builds an error, and these waits are long. */
+const LONG_WAIT = { ...WAIT, interval: 250 };
 const folder = scratch();
 const [base, scarcePython] = [path.join(folder, 'base'), path.join(folder, 'python')];
 
@@ -98,7 +103,7 @@ describe.skipIf(PYTHON === undefined)('a streamed base', () => {
       });
     };
     const lossesOf = async (run: Awaited<ReturnType<typeof start>>) => {
-      await run.until('over');
+      await expect.poll(() => run.run.stage.kind, LONG_WAIT).toBe('over');
       const { validationLoss }: Summary = JSON.parse(readFileSync(path.join(run.folder, 'summary.json'), 'utf8'));
       return validationLoss.onIslands ?? validationLoss;
     };
@@ -110,9 +115,9 @@ describe.skipIf(PYTHON === undefined)('a streamed base', () => {
     const streamed = await start(scarcePython);
     let steps = 0;
     const attic = await home(streamed.invitation, 'attic', scarcePython, () => ++steps === 4 && attic.pause(true));
-    await expect.poll(() => attic.count('memory is free'), WAIT).toBe(1);
+    await expect.poll(() => attic.count('memory is free'), LONG_WAIT).toBe(1);
     const barn = await home(streamed.invitation, 'barn', scarcePython, () => ++steps === 8 && barn.pause(true));
-    await expect.poll(() => barn.count('memory is free'), WAIT).toBe(1);
+    await expect.poll(() => barn.count('memory is free'), LONG_WAIT).toBe(1);
     attic.pause(false);
     const { before, after } = await lossesOf(streamed);
     expect([attic.count('6 layers streamed'), barn.count('6 layers streamed'), steps]).toEqual([2, 1, STEPS]);
@@ -147,19 +152,49 @@ describe.skipIf(PYTHON === undefined)('a streamed base', () => {
   });
 
   it('generates rollouts that a streaming learner accepts', async () => {
-    writeRlRun(folder, 2, { model: { base, lora: { rank: 2 } }, tokenizer: undefined, sample: { tokens: 1 } });
-    const start = (python: string, ...args: string[]): CliProcess => {
-      const started = new CliProcess(ROOT, folder, args, { HELIOTROPE_PYTHON: python });
-      onTestFinished(() => started.stop());
-      return started;
+    writeRlRun(folder, 2, {
+      ...{ model: { base, lora: { rank: 2 } }, tokenizer: undefined, sample: { tokens: 1 } },
+      // A third of all bytes are printable, so the rewards differ even within a small group.
+      rl: {
+        reward: { kind: 'regex', pattern: '^[ -~]' },
+        maxTokens: 2,
+        maxStaleness: 0,
+        groupSize: 3,
+        heldOutPrompts: 2,
+      },
+    });
+    const host = startWarm(['serve', 'rl.yaml', '--port', '0', '--no-lan'], folder, {
+      HELIOTROPE_PYTHON: forkedPython(),
+    });
+    const leave = new AbortController();
+    onTestFinished(() => {
+      leave.abort();
+      host.child.kill('SIGKILL');
+    });
+    await host.said(LINK);
+    const join = async (role: 'learner' | 'rollout'): Promise<void> => {
+      const said: string[] = [];
+      const options = {
+        name: role,
+        role,
+        state: path.join(folder, role),
+        threads: 1,
+        selected: selectedCpu(scarcePython),
+      };
+      const context = {
+        environment: process.env,
+        signal: leave.signal,
+        notify: (each: string) => void said.push(each),
+      };
+      const result = await joinRun(LINK.exec(host.stderr())![1]!, { ...JOIN_DEFAULTS, ...options }, context);
+      expect(result?.ending, said.join('\n')).toBe('finished');
+      expect(said.join('\n')).toMatch(/\d layers streamed/);
     };
-    const host = start(forkedPython(), 'serve', 'rl.yaml', '--port', '0', '--no-lan', '--jsonl');
-    const join = ['join', await host.link(), '--threads', '1', '--engine', 'pytorch', '--device', 'cpu'];
-    const islands = ['learner', 'rollout'].map((role) =>
-      start(scarcePython, ...join, '--role', role, '--name', role, '--state', role),
-    );
-    await Promise.all([host, ...islands].map((each) => each.succeeds()));
-    for (const { stderr } of islands) expect(stderr).toMatch(/\d layers streamed/);
+    await Promise.all([
+      host.done.then(({ status, stderr }) => expect(status, stderr).toBe(0)),
+      join('learner'),
+      join('rollout'),
+    ]);
     const { rl }: Summary = JSON.parse(readFileSync(path.join(folder, 'runs/rl/summary.json'), 'utf8'));
     expect(rl).toMatchObject({ groups: { accepted: 8, rejected: 0 } });
   });

@@ -5,7 +5,9 @@ import type { MachineList } from '../../src/api-schemas/machines.ts';
 import { RunHost } from '../../src/host/host.ts';
 import { MarketHost, marketFolder } from '../../src/market/server/market-host.ts';
 import { findingsIn } from '../../src/run/verification/findings-file.ts';
-import { Caller, operatorOf, startProvider } from '../host/community/server.ts';
+import { useCannedSamples } from '../canned-samples.ts';
+import { provideInProcess } from '../host/community/in-process-provider.ts';
+import { Caller, operatorOf } from '../host/community/server.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { itTrains, unpack } from './release-data.ts';
 import { FOLDER_PLACEHOLDER, RELEASES } from './releases.ts';
@@ -24,6 +26,8 @@ interface Expected {
   readonly machines: MachineList;
   readonly receipts: readonly { readonly tokens: number }[];
 }
+
+useCannedSamples();
 
 const TOKENS_PER_STEP = 32;
 const DOWNTIME_MS = 3_600_000;
@@ -97,8 +101,7 @@ describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('a community 
     expect(mergedTokens).toBeGreaterThan(0);
     // The test's provider is not the machine that the release approved.
     if (hasBackups) await operator.ask('PATCH', '/v1/operator/enrollment', { providers: 'open' });
-    const provider = await startProvider(tenant.url, folder, { islands: 3 });
-    onTestFinished(() => provider.stop());
+    onTestFinished(await provideInProcess(tenant.url, folder, { islands: 3 }));
 
     for (const { id, steps, deadlineS, budgetMicro } of ['running', 'queued'].map(stored))
       expect(await tenant.until(id)).toMatchObject({ state: 'succeeded', step: steps, steps, deadlineS, budgetMicro });

@@ -14,9 +14,13 @@ import type { Draft, Preview } from '../../../src/host/new-run/schema.ts';
 import { connect } from '../../../src/index.ts';
 import type { Summary } from '../../../src/report/summary.ts';
 import { reportLines } from '../../../src/report/summary-text.ts';
+import { useCannedSamples } from '../../canned-samples.ts';
 import { startWarm } from '../../e2e/command.ts';
 import { CONVERSATIONS, writeTinyBase } from '../new-run/fixtures.ts';
-import { type Caller, type CommunityServer, runFile, startCommunity, startProvider, TEXT } from './server.ts';
+import { provideInProcess, slowDownStepsInProcess } from './in-process-provider.ts';
+import { type Caller, type CommunityServer, runFile, startCommunity, TEXT } from './server.ts';
+
+useCannedSamples();
 
 const shared = mkdtempSync(path.join(tmpdir(), 'one-plan-'));
 const TWO_LINES = 'model: tiny\ndata: chats.jsonl\n';
@@ -121,7 +125,7 @@ it('keeps the quoted steps of jobs that version 0.4.0 queued', () => {
 });
 
 describe('with one provider', () => {
-  beforeAll(async () => (await startProvider(server.url, server.folder)).stop);
+  beforeAll(() => provideInProcess(server.url, server.folder));
 
   it.each([
     ['hands over', {}],
@@ -150,9 +154,10 @@ describe('with one provider', () => {
   });
 
   it('a job without `islands` takes on a provider that comes later', async () => {
+    slowDownStepsInProcess();
     const { id } = await alice.submit({ file: runFile(100_000, { islands: undefined }) });
     await alice.until(id, ({ step }) => step > 0);
-    onTestFinished((await startProvider(server.url, server.folder)).stop);
+    onTestFinished(await provideInProcess(server.url, server.folder));
     await alice.until(id, ({ work }) => work?.islands.length === 2);
     await alice.ask('POST', `/v1/jobs/${id}/cancel`, {});
     const { work, step, tokens } = await alice.until(id);

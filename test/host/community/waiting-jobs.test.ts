@@ -6,13 +6,14 @@ import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { Provider } from '../../../src/market/agents/provider/provider.ts';
 import type { OfferTerms } from '../../../src/market/core/model/terms.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
+import { useCannedSamples } from '../../canned-samples.ts';
 import { OFFER } from '../../market/world.ts';
-import { slowDownSteps } from '../../slow-steps.ts';
-import { type Caller, type CommunityServer, runFile, startCommunity, startProvider, TEXT } from './server.ts';
+import { provideInProcess, slowDownStepsInProcess } from './in-process-provider.ts';
+import { type Caller, type CommunityServer, runFile, startCommunity, TEXT } from './server.ts';
 
 /** The scheduler on a real server. `scheduling.test.ts` covers its rules in virtual time. */
 
-slowDownSteps();
+useCannedSamples();
 
 const SLOW = { timeout: 900_000 };
 let server: CommunityServer;
@@ -164,8 +165,9 @@ it("tells the tenant and the owner why a job crashes, without the owner's paths"
 });
 
 it('gives the place of a job that has lost its machine to another, and then resumes it', SLOW, async () => {
+  slowDownStepsInProcess();
   const terms = { region: 'de', perHourMicro: 1 };
-  stopProvider = (await startProvider(server.url, server.folder, terms)).stop;
+  stopProvider = await provideInProcess(server.url, server.folder, terms);
   const { id } = await alice.submit({ file: runFile(500_000, { market: { region: ['de'] } }) });
   await alice.until(id, ({ step }) => step > 0);
   terms.region = 'fr';

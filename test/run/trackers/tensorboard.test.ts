@@ -12,9 +12,13 @@ import { Follower } from '../../../src/run/trackers/follower.ts';
 import type { Entry } from '../../../src/run/trackers/history.ts';
 import { HistoryFile } from '../../../src/run/trackers/history-file.ts';
 import { streamMetrics } from '../../../src/run-folder/metrics-file.ts';
+import { useCannedSamples } from '../../canned-samples.ts';
 import { resumeInOneProcess, runWarm, scratch, tinyRun } from '../../e2e/command.ts';
-import { runFile, startCommunity, startProvider, TEXT } from '../../host/community/server.ts';
+import { provideInProcess } from '../../host/community/in-process-provider.ts';
+import { runFile, startCommunity, TEXT } from '../../host/community/server.ts';
 import { readEvents, TENSORBOARD } from './read-events.ts';
+
+useCannedSamples();
 
 const folder = scratch();
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
@@ -117,8 +121,7 @@ withBoard("gives a tenant its job's event file, and refuses MLflow", async () =>
   await alice.ask('POST', `/v1/sweeps/${sweep.id}/cancel`, {});
   await expect(server.operator.ask('POST', '/v1/runs', { name: 'a', file })).rejects.toThrow('cannot make the host');
 
-  const provider = await startProvider(server.url, server.folder);
-  onTestFinished(() => provider.stop());
+  onTestFinished(await provideInProcess(server.url, server.folder));
   const { id } = await alice.until((await alice.submit({ file: runFile(20, { reportTo: 'tensorboard' }) })).id);
   expect((await bob.fetch('GET', `/v1/runs/${id}/tensorboard`)).status).toBe(404);
   const response = await alice.fetch('GET', `/v1/runs/${id}/tensorboard`);

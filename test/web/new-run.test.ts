@@ -8,7 +8,7 @@ import { findChromium } from '../../scripts/install/chromium.mjs';
 import { launchChromium } from '../../scripts/test/launch-chromium.mjs';
 import { creditRange, credits } from '../../web/src/pages/market/prices.ts';
 import { normalizeRunName, runNameFor, uploadPaths } from '../../web/src/pages/new-run/names.ts';
-import { start } from '../e2e/command.ts';
+import { startWarm } from '../e2e/command.ts';
 import { CONVERSATIONS, writeTinyBase } from '../host/new-run/fixtures.ts';
 import { expectAccessible } from './page-checks.ts';
 
@@ -48,8 +48,7 @@ it.skipIf(findChromium() === undefined)(
   async () => {
     await buildWeb();
     const [folder, own] = [0, 1].map(() => mkdtempSync(path.join(tmpdir(), 'tenant-'))) as [string, string];
-    const host = start(['serve', '--port', '0'], folder, { HF_HUB_OFFLINE: '1', HF_HOME: path.join(own, 'hub') });
-    const link = new Promise<string>((resolve) => host.child.stdout!.once('data', (line) => resolve(`${line}`.trim())));
+    const host = startWarm(['serve', '--port', '0'], folder, { HF_HUB_OFFLINE: '1', HF_HOME: path.join(own, 'hub') });
     const browser = await launchChromium();
     onTestFinished(async () => {
       await browser.close();
@@ -67,7 +66,8 @@ it.skipIf(findChromium() === undefined)(
     const download = async (click: Promise<void>) =>
       readFileSync(await (await Promise.all([page.waitForEvent('download'), click]))[0].path());
 
-    await page.goto(await link);
+    await expect.poll(() => host.stdout()).toContain('\n');
+    await page.goto(host.stdout().trim());
     await page.getByRole('link', { name: 'Start your first run' }).click();
     await page.getByLabel('Upload a folder').setInputFiles(writeTinyBase(path.join(own, 'tiny')));
     await page.getByRole('radio', { name: 'tiny On this host', checked: true }).waitFor();

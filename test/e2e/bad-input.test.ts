@@ -19,6 +19,7 @@ import { orUndefined } from '../../src/util/attempt.ts';
 import { mayMount } from '../may-mount.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
 import { LEARNING, NOVEL, type Outcome, run, runWarm, scratch, start, startWarm, tinyRun } from './command.ts';
+import { lightRun } from './light-run.ts';
 
 const asRoot = process.getuid?.() === 0;
 const hasMounts = mayMount();
@@ -30,9 +31,10 @@ const text = (name: string, content: string): string => {
 
 describe('bad input fails with one clear message and leaves no partial output', () => {
   const words = 'A sentence about a house, a garden and a walk to the sea. '.repeat(40);
+  const corpus = text('corpus.txt', words.repeat(20));
   /** The model's settings begin on line 4. */
   const withModel = (name: string, ...settings: string[]): string =>
-    text(`${name}.yaml`, `data: ${NOVEL}\ntokenizer: { vocabularySize: 260 }\nmodel:\n  ${settings.join('\n  ')}\n`);
+    text(`${name}.yaml`, `data: ${corpus}\ntokenizer: { vocabularySize: 260 }\nmodel:\n  ${settings.join('\n  ')}\n`);
   type Case = [name: string, file: () => string, status: number, message: RegExp];
   const refusedBy =
     (command: (file: string) => Promise<Outcome>) =>
@@ -160,9 +162,9 @@ describe('bad input fails with one clear message and leaves no partial output', 
     ['train', 'HELIOTROPE_PRIORITY', /HELIO-1006 HELIOTROPE_PRIORITY is "high".*low or normal/s],
     ['serve', 'HELIOTROPE_SPILL_MB', /HELIO-1001 HELIOTROPE_SPILL_MB is "high"/],
   ])('%s with a wrong value in %s', (command, variable, message) => {
-    const refused = refusedBy((file) =>
-      runWarm([...command.split(' '), file, '--port', '0'], folder, { [variable]: 'high' }),
-    );
+    // With the same variables, the cases share a process. Each command reports the first one that it reads.
+    const wrong = { HELIOTROPE_LOG_LEVEL: 'high', HELIOTROPE_PRIORITY: 'high', HELIOTROPE_SPILL_MB: 'high' };
+    const refused = refusedBy((file) => runWarm([...command.split(' '), file, '--port', '0'], folder, wrong));
     return refused(variable, () => tinyRun(folder, 'variable'), 2, message);
   });
 
@@ -289,7 +291,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
     await onDisk('size=32m', async (disk) => {
       const place = ['--runs', path.join(disk, 'runs')];
       const settings = { islands: 1, stop: { steps: 100_000 }, checkpoints: { everyMerges: 1 } };
-      const training = start(['train', tinyRun(folder, 'filled', settings), ...place], folder, SLOW_STEPS);
+      const training = start(['train', lightRun(folder, 'filled', settings), ...place], folder, SLOW_STEPS);
       const lines = (): number => {
         const file = path.join(disk, 'runs/filled/metrics.jsonl');
         return existsSync(file) ? readFileSync(file, 'utf8').split('"kind":"merge"').length - 1 : 0;
@@ -310,7 +312,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
       ]);
       const merged = lines();
       rmSync(filler);
-      const resumed = start(['train', '--resume', 'filled', ...place], folder, SLOW_STEPS);
+      const resumed = startWarm(['train', '--resume', 'filled', ...place], folder, SLOW_STEPS);
       await expect.poll(lines).toBeGreaterThan(merged);
       resumed.child.kill('SIGINT');
       expect((await resumed.done).status).toBe(130);
@@ -321,7 +323,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
     let base = '';
     beforeAll(async () => {
       base = scratch();
-      const file = tinyRun(base, 'stopped', { islands: 1, stop: { steps: 100_000 } });
+      const file = lightRun(base, 'stopped', { islands: 1, stop: { steps: 100_000 } });
       const training = startWarm(['train', file], base, SLOW_STEPS);
       const metrics = path.join(base, 'runs/stopped/metrics.jsonl');
       await vi.waitFor(() => expect(readFileSync(metrics, 'utf8')).toContain('"kind":"merge"'), { timeout: 300_000 });

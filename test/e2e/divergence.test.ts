@@ -3,7 +3,8 @@ import path from 'node:path';
 import { afterAll, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import type { Summary } from '../../src/report/summary.ts';
-import { reportIn, resumeInOneProcess, runWarm, scratch, tinyRun, trainInOneProcess } from './command.ts';
+import { reportIn, resumeInOneProcess, runWarm, scratch, trainInOneProcess } from './command.ts';
+import { lightRun } from './light-run.ts';
 
 const folder = scratch();
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
@@ -11,8 +12,8 @@ afterAll(() => rmSync(folder, { recursive: true, force: true }));
 it('a run that diverges before its first checkpoint fails, keeps its best model, and resumes from it', async () => {
   // The first merges lower the loss. Undamped momentum then overshoots, also after each rollback.
   const outer = { strategy: 'fedavgm', innerSteps: 15, rate: 2.2, momentum: 0.99 };
-  const evaluation = { tokens: 1024, everyMerges: 1 };
-  const file = tinyRun(folder, 'unstable', {
+  const evaluation = { tokens: 512, everyMerges: 1 };
+  const file = lightRun(folder, 'unstable', {
     outer,
     evaluation,
     islands: 2,

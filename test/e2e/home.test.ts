@@ -13,6 +13,7 @@ import type { LiveRecord } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { slowDownSteps } from '../slow-steps.ts';
 import { run, runWarm, scratch, start, startWarm, tinyRun } from './command.ts';
+import { lightRun } from './light-run.ts';
 
 /** An island in a home: the owner's policy, and its effects as seen by the host. */
 
@@ -72,7 +73,7 @@ describe('an island in a home', () => {
     // The round never ends by itself.
     const outer = { innerSteps: 100_000, handOver: true };
     const serving = startWarm(
-      ['serve', tinyRun(folder, 'leased', { islands: 1, stop: { steps: 200_000 }, outer }), '--port', '0'],
+      ['serve', lightRun(folder, 'leased', { islands: 1, stop: { steps: 200_000 }, outer }), '--port', '0'],
       folder,
     );
     const link = /heliotrope join '(https?:[^']+)'/;
@@ -94,7 +95,7 @@ describe('an island in a home', () => {
   it('is paused and resumed by its owner, is shown as away, and does not block the run', async () => {
     const folder = scratch();
     const site = siteFile(folder, 'policy: { mode: always }\n');
-    const file = tinyRun(folder, 'sunny', { islands: 2, stop: { steps: 5_000 }, outer: { quorum: 1 } });
+    const file = lightRun(folder, 'sunny', { islands: 2, stop: { steps: 5_000 }, outer: { quorum: 1 } });
     const serving = startWarm(['serve', file, '--port', '0'], folder);
     const link = /heliotrope join '(https?:[^']+)'/;
     await serving.said(link);
@@ -153,7 +154,7 @@ machine: { idleW: 30, trainW: 150, embodiedKg: 300 }
 policy: { mode: always }
 `,
     );
-    const file = tinyRun(folder, 'counted', { islands: 2, stop: { steps: 100_000 }, outer: { quorum: 1 } });
+    const file = lightRun(folder, 'counted', { islands: 2, stop: { steps: 100_000 }, outer: { quorum: 1 } });
     const serving = startWarm(['serve', file, '--port', '0'], folder);
     const link = /heliotrope join '(https?:[^']+)'/;
     await serving.said(link);
@@ -246,7 +247,7 @@ policy: { mode: always }
   it('obeys an external power limit signal without losing work', async () => {
     const folder = scratch();
     const site = siteFile(folder, 'signals: { port: 0 }\npolicy: { mode: always }\n');
-    const file = tinyRun(folder, 'dimmed', { islands: 1, stop: { steps: 5_000 } });
+    const file = lightRun(folder, 'dimmed', { islands: 1, stop: { steps: 5_000 } });
     const serving = startWarm(['serve', file, '--port', '0'], folder);
     const link = /heliotrope join '(https?:[^']+)'/;
     await serving.said(link);
@@ -308,9 +309,9 @@ policy: { mode: always }
       'grid: { intensity: { kind: file, path: intensity.csv, value: gPerKWh, unit: g/kWh } }\npolicy: { mode: always }\n',
     );
     const deadline = new Date(startMs + 40 * 3_600_000).toISOString();
-    const file = tinyRun(folder, 'planned', {
+    const file = lightRun(folder, 'planned', {
       islands: 1,
-      stop: { steps: 100_000, tokens: 20_000_000 },
+      stop: { steps: 100_000, tokens: 5_000_000 },
       energy: { plan: { deadline } },
     });
     const serving = startWarm(['serve', file, '--port', '0'], folder);
@@ -350,7 +351,7 @@ policy: { mode: always }
   it('stops at its monthly data cap and stays stopped after a restart', async () => {
     const folder = scratch();
     const site = siteFile(folder, 'policy: { mode: always, monthlyDataGB: 0.0001 }\n');
-    const file = tinyRun(folder, 'metered', { islands: 1, stop: { steps: 5_000 } });
+    const file = lightRun(folder, 'metered', { islands: 1, stop: { steps: 5_000 } });
     const serving = startWarm(['serve', file, '--port', '0'], folder);
     const link = /heliotrope join '(https?:[^']+)'/;
     await serving.said(link);

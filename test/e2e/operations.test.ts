@@ -6,6 +6,7 @@ import type { Summary } from '../../src/report/summary.ts';
 import { readSecret } from '../run-folder/secrets.ts';
 import { slowDownSteps } from '../slow-steps.ts';
 import { run, runWarm, scratch, start, startWarm, tinyRun, trainInOneProcess } from './command.ts';
+import { lightRun } from './light-run.ts';
 
 /** Operating a long-running coordinator. */
 
@@ -54,7 +55,7 @@ describe('a coordinator as a service', () => {
 
   it('reads options from a file and the environment, and restarts without losing its islands', async () => {
     const folder = scratch();
-    const file = tinyRun(folder, 'service', {
+    const file = lightRun(folder, 'service', {
       islands: 1,
       stop: { steps: STEPS },
       outer: { innerSteps: 10, graceS: 60 },
@@ -74,9 +75,12 @@ describe('a coordinator as a service', () => {
     ]);
     const port = /listening on 127\.0\.0\.1:(\d+)/.exec(first.stderr())![1]!;
     const link = announced.replace(/a\.example:\d+/, `127.0.0.1:${port}`).replace('&at=b.example%3A7', '');
+    const showStatus = () => run(['status', 'service', '--json'], folder);
+    // Leaves two warm processes, for the island and for `status`, which must answer before the run ends.
+    await Promise.all([showStatus(), showStatus()]);
     const attic = startWarm(['join', link, '--name', 'attic', '--threads', '1'], folder);
     await hasMerged(folder, 'service');
-    const status = JSON.parse((await run(['status', 'service', '--json'], folder)).stdout) as object;
+    const status = JSON.parse((await showStatus()).stdout) as object;
     expect(status).toMatchObject({ phase: 'training', islands: [{ island: 'attic', status: 'training' }] });
 
     first.child.kill('SIGTERM');
@@ -140,7 +144,7 @@ describe('a coordinator as a service', () => {
 
   it('writes the result of a run whose host was killed after its last merge', async () => {
     const folder = scratch();
-    const file = tinyRun(folder, 'late', { islands: 1, stop: { steps: 10 } });
+    const file = lightRun(folder, 'late', { islands: 1, stop: { steps: 10 } });
     expect((await trainInOneProcess(file, folder)).status).toBe(0);
     const { validationLoss } = summaryIn(folder, 'late');
     for (const name of ['summary.json', 'model.safetensors']) rmSync(path.join(folder, 'runs/late', name));
@@ -151,7 +155,7 @@ describe('a coordinator as a service', () => {
 
   it('fails over to a standby at the same address when killed', async () => {
     const folder = scratch();
-    const file = tinyRun(folder, 'standby', { islands: 1, stop: { steps: STEPS } });
+    const file = lightRun(folder, 'standby', { islands: 1, stop: { steps: STEPS } });
     const first = startWarm(['serve', file, '--port', '0', '--no-lan'], folder);
     await first.said(/heliotrope join '/);
     const second = startWarm(['serve', file, '--standby', '--no-lan'], folder);
@@ -181,7 +185,7 @@ describe('a coordinator as a service', () => {
   it('lets the operator admit or decline islands that have no invitation', async () => {
     const folder = scratch();
     const serving = startWarm(
-      ['serve', tinyRun(folder, 'asked', { islands: 1, stop: { steps: 20 } }), '--port', '0'],
+      ['serve', lightRun(folder, 'asked', { islands: 1, stop: { steps: 20 } }), '--port', '0'],
       folder,
     );
     await serving.said(/heliotrope join '/);
@@ -210,7 +214,7 @@ describe('a coordinator as a service', () => {
 describe('moving a run', () => {
   it('exports a run and resumes it elsewhere, and rejects a corrupt archive without leaving files', async () => {
     const [here, there] = [scratch(), scratch()];
-    const training = startWarm(['train', tinyRun(here, 'moving', { islands: 1, stop: { steps: STEPS } })], here);
+    const training = startWarm(['train', lightRun(here, 'moving', { islands: 1, stop: { steps: STEPS } })], here);
     await hasMerged(here, 'moving');
     training.child.kill('SIGINT');
     expect((await training.done).status).toBe(130);

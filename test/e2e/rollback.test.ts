@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { afterEach, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
+import { afterEach, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest';
 import { hostOptions } from '../../src/api/host-options.ts';
 import { JOIN_DEFAULTS } from '../../src/api/join/options.ts';
 import { joinRun } from '../../src/api/join.ts';
@@ -9,10 +9,12 @@ import { runStepOf } from '../../src/coordinator/core/state.ts';
 import { SqlRunStore } from '../../src/coordinator/store/sql-store.ts';
 import { RunHost } from '../../src/host/host.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
+import { Checkpoints } from '../../src/run/checkpoints/live-checkpoints.ts';
 import { openRun } from '../../src/run/lifecycle/open-run.ts';
 import { RunChecks } from '../../src/run/verification/verifier.ts';
 import { IS_SOAK } from '../soak.ts';
-import { scratch, tinyRun } from './command.ts';
+import { scratch } from './command.ts';
+import { lightRun } from './light-run.ts';
 
 /**
  * A real host and island in this process, and the test in the role of the verifier. Plain SGD has no inner state, so a
@@ -36,6 +38,10 @@ const RUN = {
 };
 const REASON = 'the work of attic failed verification';
 
+/** Each start of a run would otherwise start a process that samples text from a checkpoint. */
+const skipSamples = (): void => void vi.spyOn(Checkpoints.prototype, 'saw').mockReturnValue();
+
+beforeEach(skipSamples);
 afterEach(() => void vi.restoreAllMocks());
 
 async function hostedRun(
@@ -45,7 +51,7 @@ async function hostedRun(
   const folder = scratch();
   const runs = path.join(folder, 'runs');
   const environment = { HELIOTROPE_HOME: path.join(folder, 'home') };
-  const opened = await openRun({ kind: 'file', file: tinyRun(folder, 'tiny', runFile), runs });
+  const opened = await openRun({ kind: 'file', file: lightRun(folder, 'tiny', runFile), runs });
   const records: LiveRecord[] = [];
   const atStep = new Map<number, () => void>();
   const host = await RunHost.open({
@@ -86,6 +92,7 @@ const WAIT = { timeout: 300_000 };
 
 let undisturbed: Buffer;
 beforeAll(async () => {
+  skipSamples();
   const closing: (() => Promise<void>)[] = [];
   const { join, until, read } = await hostedRun(RUN, (close) => closing.push(close));
   join();
@@ -138,6 +145,8 @@ it(
 it(
   'finishes only after its checks, through a stop and a restart, and trains again after a late verdict',
   async () => {
+    // Samples read the checkpoints that this rollback deletes.
+    vi.mocked(Checkpoints.prototype.saw).mockRestore();
     const { run, records, live, join, until, points, resume, read } = await hostedRun();
     const endless = vi.spyOn(RunChecks.prototype, 'finish').mockImplementation(async (signal) => {
       if (!signal!.aborted) await new Promise((resolve) => signal!.addEventListener('abort', resolve));
@@ -177,7 +186,8 @@ it(
 const SPIKY = {
   islands: 1,
   stop: { totalSteps: 260 },
-  evaluation: { tokens: 1024, everyMerges: 1 },
+  evaluation: { tokens: 512, everyMerges: 1 },
+  checkpoints: { everyMerges: 5 },
   outer: { innerSteps: 20 },
 };
 
@@ -256,6 +266,9 @@ it.runIf(IS_SOAK)(
     const lossOf = async (isDisturbed: boolean): Promise<number> => {
       const { records, atStep, join, until, points, read } = await hostedRun({
         islands: 1,
+        context: 64,
+        evaluation: { tokens: 1024 },
+        checkpoints: {},
         outer: {},
         stop: { steps: 120 },
       });

@@ -21,6 +21,7 @@ import {
   tinyRun,
   trainInOneProcess,
 } from './command.ts';
+import { lightRun } from './light-run.ts';
 
 /**
  * Bound on the validation loss after 100 steps. Measured with seeds 1 and 2: four merging islands 3.85 and 3.85; a
@@ -124,8 +125,8 @@ describe('heliotrope train', () => {
       checkpoints: { everyMerges: 1_000 },
     };
     const [made, straight] = [path.join(folder, 'runs/broken'), path.join(folder, 'runs/straight')];
-    expect((await trainInOneProcess(tinyRun(folder, 'straight', settings), folder)).status).toBe(0);
-    const broken = start(['train', tinyRun(folder, 'broken', settings)], folder, SLOW_STEPS);
+    expect((await trainInOneProcess(lightRun(folder, 'straight', settings), folder)).status).toBe(0);
+    const broken = start(['train', lightRun(folder, 'broken', settings)], folder, SLOW_STEPS);
     const mergesReach = (count: number): Promise<void> =>
       expect.poll(() => mergesSoFar(made).length, { timeout: 300_000 }).toBeGreaterThanOrEqual(count);
     await mergesReach(2);
@@ -183,7 +184,7 @@ describe('heliotrope train', () => {
   it('resumes a finished run only with more steps and the same fragments', async () => {
     const folder = scratch();
     const settings = { islands: 1, stop: { steps: 20 } };
-    const first = JSON.parse((await trainInOneProcess(tinyRun(folder, 'done', settings), folder)).stdout) as Summary;
+    const first = JSON.parse((await trainInOneProcess(lightRun(folder, 'done', settings), folder)).stdout) as Summary;
     const refusal = () => runWarm(['serve', '--resume', 'done', '--port', '0'], folder);
     expect(await refusal()).toMatchObject({ status: 2, stderr: expect.stringContaining('raise stop.steps') });
     const file = path.join(folder, 'runs/done/run.yaml');
@@ -203,7 +204,7 @@ describe('heliotrope train', () => {
   it('reports an island crash, continues, and lets the island rejoin at the next merge', async () => {
     const folder = scratch();
     // The step limit is never reached: the test stops the run.
-    const file = tinyRun(folder, 'crash', { islands: 2, stop: { steps: 100_000 } });
+    const file = lightRun(folder, 'crash', { islands: 2, stop: { steps: 100_000 } });
     const training = startWarm(['train', file], folder, SLOW_STEPS);
     /** Returns the contributing islands of each merge. */
     const merges = (): readonly string[] =>
@@ -227,7 +228,7 @@ describe('heliotrope train', () => {
 
   it('shows a fallback of its island, and refuses to modify a run that is training', async () => {
     const folder = scratch();
-    const file = tinyRun(folder, 'busy', { islands: 1, stop: { steps: 100_000 }, inner: { precision: 'bfloat16' } });
+    const file = lightRun(folder, 'busy', { islands: 1, stop: { steps: 100_000 }, inner: { precision: 'bfloat16' } });
     const first = startWarm(['train', file], folder, SLOW_STEPS);
     await first.said('training: 1 island trains');
     await first.said('island-1: training in float32: the embedded engine has no fast bfloat16');
@@ -299,16 +300,16 @@ describe('heliotrope train', () => {
     writeFileSync(path.join(folder, 'paragraphs.jsonl'), `${lines.join('\n')}\n`);
     const short = { islands: 1, stop: { steps: 10 }, data: 'paragraphs.jsonl' };
     expect(
-      (await trainInOneProcess(tinyRun(folder, 'first', { ...short, tokenizer: LEARNING.tokenizer }), folder)).status,
+      (await trainInOneProcess(lightRun(folder, 'first', { ...short, tokenizer: LEARNING.tokenizer }), folder)).status,
     ).toBe(0);
     const tokenizer = { path: 'runs/first/tokenizer.json' };
-    const { stdout } = await trainInOneProcess(tinyRun(folder, 'second', { ...short, tokenizer }), folder);
+    const { stdout } = await trainInOneProcess(lightRun(folder, 'second', { ...short, tokenizer }), folder);
     expect(JSON.parse(stdout) as Summary).toMatchObject({ status: 'finished', vocabularySize: 512, steps: 10 });
   });
 
   it('renames an earlier run of the same name with a numeric suffix, and ignores its checkpoints', async () => {
     const folder = scratch();
-    const file = tinyRun(folder, 'same', { islands: 1, stop: { steps: 20 }, checkpoints: { everyMerges: 1 } });
+    const file = lightRun(folder, 'same', { islands: 1, stop: { steps: 20 }, checkpoints: { everyMerges: 1 } });
     const losses: (number | null)[] = [];
     for (let i = 0; i < 3; i++) {
       const serving = startWarm(['serve', file, '--port', '0', '--json'], folder);
@@ -331,7 +332,7 @@ describe('heliotrope train', () => {
   it('serves a run to islands that join with their own names and data', async () => {
     const folder = scratch();
     const serving = startWarm(
-      ['serve', tinyRun(folder, 'open', { islands: 2, stop: { steps: 20 } }), '--port', '0', '--json'],
+      ['serve', lightRun(folder, 'open', { islands: 2, stop: { steps: 20 } }), '--port', '0', '--json'],
       folder,
     );
     await serving.said(/heliotrope join '(http:[^']+)'/);

@@ -1,8 +1,23 @@
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { MAIN, ROOT } from '../e2e/command.ts';
+
+/**
+ * Bundles a release's CLI with its own script (from 0.4.0 on). Without a compile cache, that is much cheaper than
+ * stripping the types of its sources in each process and thread.
+ * @returns what {@link CliProcess} takes: the bundle, or the checkout if it lacks the bundler
+ */
+export function bundleOf(checkout: string): string | { readonly main: string } {
+  if (!existsSync(path.join(checkout, 'node_modules/rolldown'))) return checkout;
+  execFileSync(process.execPath, ['scripts/test/bundle-cli.ts'], { cwd: checkout, stdio: 'pipe' });
+  return { main: path.join(checkout, '.heliotrope/bundle/cli/main.js') };
+}
+
+const mainOf = (checkout: string): string =>
+  path.resolve(checkout) === ROOT ? MAIN : path.join(checkout, 'src/cli/main.ts');
 
 /** The `heliotrope` command of any checkout, in a process of its own. Its home is `home/` in its working folder. */
 export class CliProcess {
@@ -12,9 +27,14 @@ export class CliProcess {
   stdout = '';
   stderr = '';
 
-  constructor(checkout: string, cwd: string, args: readonly string[], environment: NodeJS.ProcessEnv = {}) {
+  constructor(
+    checkout: ReturnType<typeof bundleOf>,
+    cwd: string,
+    args: readonly string[],
+    environment: NodeJS.ProcessEnv = {},
+  ) {
     const env = { ...process.env, NO_COLOR: '1', HELIOTROPE_HOME: path.join(cwd, 'home'), ...environment };
-    const main = path.resolve(checkout) === ROOT ? MAIN : path.join(checkout, 'src/cli/main.ts');
+    const main = typeof checkout === 'string' ? mainOf(checkout) : checkout.main;
     this.#child = spawn(process.execPath, [main, ...args], { cwd, env });
     this.#child.stdout.setEncoding('utf8').on('data', (text) => {
       this.stdout += text;

@@ -9,14 +9,18 @@ import { marketFolder } from '../../src/market/server/market-host.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { readSiteFile } from '../../src/provider/site-file.ts';
 import type { Summary } from '../../src/report/summary.ts';
+import { useCannedSamples } from '../canned-samples.ts';
 import { hostOptions } from '../host/host-options.ts';
-import { expectSuccess, itTrains, returningLink, unpack } from './release-data.ts';
+import { expectFinished, join, serve } from './in-process.ts';
+import { itTrains, returningLink, unpack } from './release-data.ts';
 import { RELEASES } from './releases.ts';
 
 /**
  * The current code opens data written by released commits (scripts/generate/write-release-data.ts). Expected values are those
  * that the released commits reported. The keys in the fixtures are throwaway.
  */
+
+useCannedSamples();
 
 function query(file: string, sql: string): unknown {
   using database = new DatabaseSync(file, { readOnly: true });
@@ -77,16 +81,14 @@ describe.each(RELEASES)('data written by $version', (release) => {
   });
 
   itTrains(release, 'has its interrupted run resumed to the end by the same island, and keeps its totals', async () => {
-    const { at, text, warm, serve, expected } = unpack(commit);
+    const { folder, at, text, expected } = unpack(commit);
     const before = expected.interrupted;
     const [energyAccount] = globSync('home/site/energy/runs/*.json', { cwd: at('.') });
     const energyBefore = hasServices ? JSON.parse(text(energyAccount!)) : undefined;
-    const { host, invitation, fromStep } = await serve(['--resume', 'interrupted', '--tls', 'self-signed']);
+    const { host, invitation, fromStep } = await serve(folder, { resume: 'interrupted', tls: 'self-signed' });
     const link = returningLink(expected.link, readLink(invitation).addresses[0]!);
     expect(fromStep).toBe(before.steps);
-    const site = hasServices ? ['--site', 'home/site/site.yaml'] : [];
-    const island = warm(['join', link, '--name', 'attic', '--threads', '1', '--state', 'attic', ...site]);
-    await expectSuccess(host, island);
+    await expectFinished(host, join(folder, link, 'attic', hasServices ? { site: at('home/site/site.yaml') } : {}));
 
     const after = JSON.parse(text('runs/interrupted/summary.json')) as Summary;
     expect(after).toMatchObject({ status: 'finished', steps: 300, merges: 30, startedAt: before.startedAt });
@@ -95,7 +97,7 @@ describe.each(RELEASES)('data written by $version', (release) => {
     expect(after.wallS).toBeGreaterThan(before.wallS);
     expect(after.islandDetails).toMatchObject([{ island: 'attic', joins: 2 }]);
     // The first record after the resume already counts the bytes from before it.
-    const [, sentBytes, receivedBytes] = /"sentBytes":(\d+),"receivedBytes":(\d+)/.exec(host.stdout())!.map(Number);
+    const [, sentBytes, receivedBytes] = /"sentBytes":(\d+),"receivedBytes":(\d+)/.exec(host.output())!.map(Number);
     expect(sentBytes).toBeGreaterThanOrEqual(before.islandDetails[0]!.sentBytes);
     expect(receivedBytes).toBeGreaterThanOrEqual(before.islandDetails[0]!.receivedBytes);
     expect(after.islandDetails[0]!.sentBytes).toBeGreaterThan(sentBytes!);

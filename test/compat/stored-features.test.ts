@@ -1,5 +1,5 @@
-import { readFileSync } from 'node:fs';
-import { describe, expect, it, onTestFinished } from 'vitest';
+import { readFileSync, rmSync } from 'node:fs';
+import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { RunHost } from '../../src/host/host.ts';
 import { uploadFolderOf } from '../../src/host/new-run/data-folders.ts';
@@ -7,26 +7,43 @@ import { BaseCache } from '../../src/island/node/storage/base-cache.ts';
 import { BaseFiles } from '../../src/island/node/storage/base-file.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
+import { useCannedSamples } from '../canned-samples.ts';
+import { scratch } from '../e2e/command.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { storedCursorKey } from '../run/data/stored-cursors.ts';
-import { islandNames, joinCommands, NOVEL, type RunName, STEPS, startNovelHub } from './feature-runs.ts';
+import { islandNames, NOVEL, type RunName, STEPS, startNovelHub } from './feature-runs.ts';
+import { expectFinished, join, serve } from './in-process.ts';
 import { NF4, originalValues, SHAPES } from './quantized-base.ts';
 import { expectSuccess, itTrains, returningLink, unpack } from './release-data.ts';
 import { RELEASES } from './releases.ts';
 
 /** Opens what scripts/generate/write-release-features.ts wrote. Expected values are those that the release reported. */
 
+useCannedSamples();
+
 const open = (commit: string) => unpack(commit, 'features.tar.gz');
 
-/** Resumes a run with the islands that had joined it. @returns its final summary */
-async function resume({ warm, serve, text, expected }: ReturnType<typeof open>, name: RunName, environment = {}) {
-  const { host, invitation, fromStep } = await serve(['--resume', name], environment);
+/** One Hub for all releases. Node reads its certificate at startup, so each Hub would need a new process as the host. */
+let novelHub: ReturnType<typeof startNovelHub> | undefined;
+const hubFolder = scratch();
+afterAll(async () => {
+  await (await novelHub)?.hub.close();
+  rmSync(hubFolder, { recursive: true });
+});
+
+/** Finishes a resumed run with the islands that had joined it. @returns its final summary */
+async function finish(
+  { folder, at, text, expected }: ReturnType<typeof open>,
+  name: RunName,
+  { invitation, fromStep }: { readonly invitation: string; readonly fromStep: number },
+  hostSucceeded: Promise<void>,
+) {
   const link = returningLink(expected[name].link, readLink(invitation).addresses[0]!);
   const { steps, startedAt } = expected[name].summary;
   expect(steps).toBeGreaterThan(0);
   expect(fromStep).toBe(steps);
-  const islands = joinCommands(name, link).map((command) => warm(command));
-  await expectSuccess(host, ...islands);
+  const islands = islandNames(name).map((island) => join(folder, link, island, { state: at(`${island}-${name}`) }));
+  await Promise.all([hostSucceeded, expectFinished(...islands)]);
   const summary = JSON.parse(text(`runs/${name}/summary.json`));
   expect(summary).toMatchObject({ status: 'finished', steps: STEPS[name], startedAt });
   expect(summary.islandDetails).toMatchObject(islandNames(name).map((island) => ({ island, joins: 2 })));
@@ -40,17 +57,20 @@ describe.each(WITH_FEATURES)('feature data written by $version', (release) => {
 
   itTrains(release, 'has its RL run resumed to the end', async () => {
     const data = open(commit);
-    expect((await resume(data, 'rl')).merges).toBeGreaterThan(data.expected.rl.summary.merges);
+    const served = await serve(data.folder, { resume: 'rl' });
+    const { merges } = await finish(data, 'rl', served, expectFinished(served.host));
+    expect(merges).toBeGreaterThan(data.expected.rl.summary.merges);
   });
 
   itTrains(release, 'has its streamed run resumed at its position in the data set', async () => {
     const data = open(commit);
-    const { hub, environment } = await startNovelHub(readFileSync(NOVEL, 'utf8'), data.folder);
-    onTestFinished(() => hub.close());
+    novelHub ??= startNovelHub(readFileSync(NOVEL, 'utf8'), hubFolder);
+    const { environment } = await novelHub;
     const keyBefore = release.hasBackups
       ? await storedCursorKey(data.at('runs/streamed'))
       : JSON.parse(data.text('runs/streamed/stream-cursors.json')).key;
-    const { validationLoss } = await resume(data, 'streamed', environment);
+    const served = await data.serve(['--resume', 'streamed'], environment);
+    const { validationLoss } = await finish(data, 'streamed', served, expectSuccess(served.host));
     expect(validationLoss.after).toBeLessThan(data.expected.streamed.summary.validationLoss.after);
     // With another key, the run would have read the data set from its start.
     expect(await storedCursorKey(data.at('runs/streamed'))).toBe(keyBefore);
@@ -68,13 +88,13 @@ describe.each(WITH_FEATURES)('feature data written by $version', (release) => {
   });
 
   itTrains(release, 'has its cached base listed and used', async () => {
-    const { warm, serve, json, expected } = open(commit);
+    const { folder, json, expected } = open(commit);
     expect(expected.bases).toHaveLength(1);
     expect((await json(['cache'])).bases).toMatchObject(expected.bases);
-    const { host, invitation } = await serve(['lora.yaml']);
-    const island = warm(['join', invitation, '--threads', '1', '--state', 'cellar']);
-    await expectSuccess(host, island);
-    expect(island.stderr()).toContain('using the cached base model');
+    const { host, invitation } = await serve(folder, { file: 'lora.yaml' });
+    const island = join(folder, invitation, 'cellar');
+    await expectFinished(host, island);
+    expect(island.output()).toContain('using the cached base model');
   });
 });
 

@@ -7,6 +7,7 @@ import path from 'node:path';
 import threads from 'node:worker_threads';
 import { afterAll, vi } from 'vitest';
 import './bundled-entries.ts';
+import './canned-samples.ts';
 import { endCommands } from './e2e/processes.ts';
 import './equal-bytes.ts';
 import './reuse-flags.ts';

@@ -5,7 +5,6 @@ import type { MachineList } from '../../src/api-schemas/machines.ts';
 import { RunHost } from '../../src/host/host.ts';
 import { MarketHost, marketFolder } from '../../src/market/server/market-host.ts';
 import { findingsIn } from '../../src/run/verification/findings-file.ts';
-import { useCannedSamples } from '../canned-samples.ts';
 import { provideInProcess } from '../host/community/in-process-provider.ts';
 import { Caller, operatorOf } from '../host/community/server.ts';
 import { hostOptions } from '../host/host-options.ts';
@@ -26,8 +25,6 @@ interface Expected {
   readonly machines: MachineList;
   readonly receipts: readonly { readonly tokens: number }[];
 }
-
-useCannedSamples();
 
 const TOKENS_PER_STEP = 32;
 const DOWNTIME_MS = 3_600_000;

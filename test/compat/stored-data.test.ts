@@ -9,7 +9,6 @@ import { marketFolder } from '../../src/market/server/market-host.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { readSiteFile } from '../../src/provider/site-file.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { useCannedSamples } from '../canned-samples.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { expectFinished, join, serve } from './in-process.ts';
 import { itTrains, returningLink, unpack } from './release-data.ts';
@@ -19,8 +18,6 @@ import { RELEASES } from './releases.ts';
  * The current code opens data written by released commits (scripts/generate/write-release-data.ts). Expected values are those
  * that the released commits reported. The keys in the fixtures are throwaway.
  */
-
-useCannedSamples();
 
 function query(file: string, sql: string): unknown {
   using database = new DatabaseSync(file, { readOnly: true });

@@ -7,7 +7,6 @@ import { BaseCache } from '../../src/island/node/storage/base-cache.ts';
 import { BaseFiles } from '../../src/island/node/storage/base-file.ts';
 import { openSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
-import { useCannedSamples } from '../canned-samples.ts';
 import { scratch } from '../e2e/command.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { storedCursorKey } from '../run/data/stored-cursors.ts';
@@ -18,8 +17,6 @@ import { expectSuccess, itTrains, returningLink, unpack } from './release-data.t
 import { RELEASES } from './releases.ts';
 
 /** Opens what scripts/generate/write-release-features.ts wrote. Expected values are those that the release reported. */
-
-useCannedSamples();
 
 const open = (commit: string) => unpack(commit, 'features.tar.gz');
 

@@ -1,7 +1,6 @@
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { readLink } from '../../src/protocol/invitation.ts';
 import type { Summary } from '../../src/report/summary.ts';
-import { useCannedSamples } from '../canned-samples.ts';
 import { bundleOf, CliProcess } from './cli-process.ts';
 import { expectFinished, join, serve } from './in-process.ts';
 import { itTrains, returningLink, unpack } from './release-data.ts';
@@ -22,8 +21,6 @@ interface Expected {
   readonly mixture: InterruptedRun;
   readonly budget: { readonly dataSets: readonly { readonly epsilon: number; readonly caps: readonly object[] }[] };
 }
-
-useCannedSamples();
 
 describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('run data written by $version', (release) => {
   const { commit } = release;

@@ -38,6 +38,8 @@ async function openRunOnHost() {
   await once(server.listen(0, '127.0.0.1'), 'listening');
   for (const [name, value] of Object.entries({ HF_ENDPOINT: endpoint(), HF_TOKEN: 'hf_right', HF_HUB_OFFLINE: '' }))
     vi.stubEnv(name, value);
+  // No sample may reach the public page.
+  vi.stubEnv('TEST_REAL_SAMPLES', '1');
   onTestFinished(() => void [server.close(), vi.unstubAllEnvs()]);
   const folder = scratch();
   const file = tinyRun(folder, 'commons', {

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { afterEach, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest';
+import { afterEach, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
 import { hostOptions } from '../../src/api/host-options.ts';
 import { JOIN_DEFAULTS } from '../../src/api/join/options.ts';
 import { joinRun } from '../../src/api/join.ts';
@@ -9,7 +9,6 @@ import { runStepOf } from '../../src/coordinator/core/state.ts';
 import { SqlRunStore } from '../../src/coordinator/store/sql-store.ts';
 import { RunHost } from '../../src/host/host.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
-import { Checkpoints } from '../../src/run/checkpoints/live-checkpoints.ts';
 import { openRun } from '../../src/run/lifecycle/open-run.ts';
 import { RunChecks } from '../../src/run/verification/verifier.ts';
 import { IS_SOAK } from '../soak.ts';
@@ -38,11 +37,7 @@ const RUN = {
 };
 const REASON = 'the work of attic failed verification';
 
-/** Each start of a run would otherwise start a process that samples text from a checkpoint. */
-const skipSamples = (): void => void vi.spyOn(Checkpoints.prototype, 'saw').mockReturnValue();
-
-beforeEach(skipSamples);
-afterEach(() => void vi.restoreAllMocks());
+afterEach(() => void vi.restoreAllMocks().unstubAllEnvs());
 
 async function hostedRun(
   runFile: Record<string, unknown> = RUN,
@@ -92,7 +87,6 @@ const WAIT = { timeout: 300_000 };
 
 let undisturbed: Buffer;
 beforeAll(async () => {
-  skipSamples();
   const closing: (() => Promise<void>)[] = [];
   const { join, until, read } = await hostedRun(RUN, (close) => closing.push(close));
   join();
@@ -146,7 +140,7 @@ it(
   'finishes only after its checks, through a stop and a restart, and trains again after a late verdict',
   async () => {
     // Samples read the checkpoints that this rollback deletes.
-    vi.mocked(Checkpoints.prototype.saw).mockRestore();
+    vi.stubEnv('TEST_REAL_SAMPLES', '1');
     const { run, records, live, join, until, points, resume, read } = await hostedRun();
     const endless = vi.spyOn(RunChecks.prototype, 'finish').mockImplementation(async (signal) => {
       if (!signal!.aborted) await new Promise((resolve) => signal!.addEventListener('abort', resolve));

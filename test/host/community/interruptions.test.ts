@@ -12,7 +12,6 @@ import { Settlement } from '../../../src/market/agents/tenant/settlement.ts';
 import { StepVerifier } from '../../../src/run/verification/steps/step-verifier.ts';
 import { issuedIn } from '../../../src/run-folder/invitations-file.ts';
 import { HelioError } from '../../../src/util/errors.ts';
-import { useCannedSamples } from '../../canned-samples.ts';
 import { mayMount } from '../../may-mount.ts';
 import { IS_SOAK } from '../../soak.ts';
 import { runFile, startCommunity, startProvider, TEXT } from './server.ts';
@@ -21,8 +20,6 @@ import { runFile, startCommunity, startProvider, TEXT } from './server.ts';
  * Interrupts a job that a real island trains, in each pair of job stage and run phase that can occur. The committed
  * merges say what must be paid. A power cut is a copy of both machines' folders, taken at that moment.
  */
-
-useCannedSamples();
 
 const MOMENTS = [
   'validating',

@@ -14,13 +14,10 @@ import type { Draft, Preview } from '../../../src/host/new-run/schema.ts';
 import { connect } from '../../../src/index.ts';
 import type { Summary } from '../../../src/report/summary.ts';
 import { reportLines } from '../../../src/report/summary-text.ts';
-import { useCannedSamples } from '../../canned-samples.ts';
 import { startWarm } from '../../e2e/command.ts';
 import { CONVERSATIONS, writeTinyBase } from '../new-run/fixtures.ts';
 import { provideInProcess, slowDownStepsInProcess } from './in-process-provider.ts';
 import { type Caller, type CommunityServer, runFile, startCommunity, TEXT } from './server.ts';
-
-useCannedSamples();
 
 const shared = mkdtempSync(path.join(tmpdir(), 'one-plan-'));
 const TWO_LINES = 'model: tiny\ndata: chats.jsonl\n';

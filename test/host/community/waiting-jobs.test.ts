@@ -6,14 +6,11 @@ import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { Provider } from '../../../src/market/agents/provider/provider.ts';
 import type { OfferTerms } from '../../../src/market/core/model/terms.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
-import { useCannedSamples } from '../../canned-samples.ts';
 import { OFFER } from '../../market/world.ts';
 import { provideInProcess, slowDownStepsInProcess } from './in-process-provider.ts';
 import { type Caller, type CommunityServer, runFile, startCommunity, TEXT } from './server.ts';
 
 /** The scheduler on a real server. `scheduling.test.ts` covers its rules in virtual time. */
-
-useCannedSamples();
 
 const SLOW = { timeout: 900_000 };
 let server: CommunityServer;

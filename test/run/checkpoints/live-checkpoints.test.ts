@@ -17,6 +17,7 @@ import { initialParameters } from '../../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 
 it("a live run's checkpoint exports as a model with its weights, and is sampled when complete", async () => {
+  vi.stubEnv('TEST_REAL_SAMPLES', '1');
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-checkpoints-'));
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
   writeFileSync(path.join(folder, 'text.txt'), 'The sun rose over the hill, and the panels woke. '.repeat(400));

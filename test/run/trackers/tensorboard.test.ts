@@ -12,13 +12,10 @@ import { Follower } from '../../../src/run/trackers/follower.ts';
 import type { Entry } from '../../../src/run/trackers/history.ts';
 import { HistoryFile } from '../../../src/run/trackers/history-file.ts';
 import { streamMetrics } from '../../../src/run-folder/metrics-file.ts';
-import { useCannedSamples } from '../../canned-samples.ts';
 import { resumeInOneProcess, runWarm, scratch, tinyRun } from '../../e2e/command.ts';
 import { provideInProcess } from '../../host/community/in-process-provider.ts';
 import { runFile, startCommunity, TEXT } from '../../host/community/server.ts';
 import { readEvents, TENSORBOARD } from './read-events.ts';
-
-useCannedSamples();
 
 const folder = scratch();
 afterAll(() => rmSync(folder, { recursive: true, force: true }));

@@ -59,11 +59,6 @@ const REAL_PROGRAMS = {
 /** @type {import('./tally.ts').Results[]} */
 const results = [];
 
-/** @type {(checks: Record<string, readonly string[]>) => Promise<void>} */
-async function checkInTurn(checks) {
-  for (const [title, command] of Object.entries(checks)) results.push(await check(title, command));
-}
-
 /**
  * Outside CI, the tests that need a missing program are skipped.
  *
@@ -96,10 +91,8 @@ const OTHER_CHECKS = {
   'compiled kernels are current': ['node', 'scripts/generate/build-kernels.mjs', '--check'],
 };
 /** Fails when a merge is lost or applied twice, or a process ends that should not. `npm run chaos` has each fault alone. */
-const CHAOS = {
-  'chaos: killed, frozen, disconnected and Byzantine processes':
-    'node --disable-warning=ExperimentalWarning bench/chaos/index.ts --minutes 0.3 --only hostile'.split(' '),
-};
+const CHAOS = 'node --disable-warning=ExperimentalWarning bench/chaos/index.ts --minutes 0.3 --only hostile'.split(' ');
+const CHAOS_TITLE = 'chaos: killed, frozen, disconnected and Byzantine processes';
 
 /** Ends the process on a mistake in the command line. */
 function readCommandLine() {
@@ -124,14 +117,9 @@ const pytestFiles = vitestOptions.length > 0 ? [] : selection.files.filter(isPyt
 async function runVitest() {
   if (vitestFiles.length === 0) return;
   const projects = suite === 'real' ? ['real'] : ['e2e', 'isolated', 'system', 'unit', 'gc'];
+  const reporters = ['--reporter=default', '--reporter=./scripts/test/vitest-reporter.ts'];
   const command = (report) => [
-    ...[
-      'vitest',
-      'run',
-      '--reporter=default',
-      '--reporter=./scripts/test/vitest-reporter.ts',
-      `--outputFile=${report}`,
-    ],
+    ...['vitest', 'run', ...reporters, `--outputFile=${report}`],
     ...projects.map((name) => `--project=${name}`),
     ...(filters.some((filter) => /:\d+$/.test(filter)) ? filters : vitestFiles),
     ...vitestOptions,
@@ -139,17 +127,26 @@ async function runVitest() {
   results.push(await runTests('tests (vitest)', command, vitestResults, { live: true }));
 }
 
-async function runPytest() {
-  if (pytestFiles.length > 0) results.push(await testPython(pytestFiles.map((file) => file.replace('python/', ''))));
-}
-
 const hasChecks = isWholeSuite && (shard?.index ?? 1) === 1;
 const checksPython = hasChecks && (suite === 'integration' || (selection.changed ?? []).some(isPython));
 
-async function runChecks() {
-  if (hasChecks && ['fast', 'quick', 'changed'].includes(suite)) await checkInTurn(LINT_AND_TYPES);
-  if (hasChecks && suite === 'fast') await checkInTurn(OTHER_CHECKS);
+async function runPython() {
   if (checksPython) results.push(...(await checkPython()));
+  if (pytestFiles.length > 0) results.push(await testPython(pytestFiles.map((file) => file.replace('python/', ''))));
+}
+
+/** These keep both cores busy. Beside the tests, the type checkers would raise the peak memory by 2 GB. */
+async function buildAndCheck() {
+  const hasLint = hasChecks && ['fast', 'quick', 'changed'].includes(suite);
+  const queue = Object.entries({
+    ...(hasLint ? LINT_AND_TYPES : {}),
+    ...(hasLint && suite === 'fast' ? OTHER_CHECKS : {}),
+    ...(selection.files.length > 0 ? BUILDS : {}),
+  }).values();
+  const work = async () => {
+    for (const [title, command] of queue) results.push(await check(title, command));
+  };
+  await Promise.all([work(), work()]);
 }
 
 /** @returns {string[]} scripts of scripts/install/ */
@@ -165,13 +162,13 @@ process.stdout.write(note);
 if (suite === 'soak') process.env.HELIOTROPE_SOAK = '1';
 const programs = neededPrograms();
 await installPrograms(programs);
-if (selection.files.length > 0) await checkInTurn(BUILDS);
+await buildAndCheck();
 process.env.TEST_CLI = BUNDLED_CLI;
 if (programs.includes('pytorch')) shareForkServer();
 if (suite !== 'soak' && suite !== 'real') process.env.TEST_REUSE_THREADS = '1';
-if (suite === 'soak' && hasChecks) await checkInTurn(CHAOS);
-// Many tests wait for timers; the checks and pytest use that time.
-await Promise.all([runVitest(), runChecks().then(runPytest)]);
+if (suite === 'soak' && hasChecks) results.push(await check(CHAOS_TITLE, CHAOS));
+// Many tests wait for timers; the Python checks and tests use that time.
+await Promise.all([runVitest(), runPython()]);
 
 // An option such as `-t NAME` skips tests on purpose.
 const { text, isOk } = summarize(results, IS_CI && vitestOptions.length === 0);

@@ -2,6 +2,7 @@
  * A worker process that runs CLI commands sequentially, to avoid the startup cost of Node and the program for each one.
  * Its argument is the CLI's `main` file. `command.ts` decides which commands run here.
  */
+import '../canned-samples.ts';
 import '../reuse-flags.ts';
 import '../reused-threads.ts';
 import { copyFileSync } from 'node:fs';
@@ -18,7 +19,7 @@ export type Task =
 export type CommandRequest =
   | (Task & { readonly cwd: string; readonly env: NodeJS.ProcessEnv })
   | { readonly signal: NodeJS.Signals }
-  | { readonly isQuiet: true };
+  | { readonly isReusable: true };
 export type CommandReply = { readonly stream: 'stdout' | 'stderr'; readonly text: string } | Outcome;
 
 const main = process.argv[2]!;
@@ -76,13 +77,16 @@ async function train(source: readonly string[], join: readonly string[]): Promis
   };
 }
 
+const isQuiet = (): boolean => process.getActiveResourcesInfo().every((name) => /^(PipeWrap|MessagePort)$/.test(name));
+/** A process grows with the threads and models of its commands. A larger one does not serve the next test file. */
+const MAX_KEPT_BYTES = 500e6;
+
 // The host and each island of a run add signal listeners.
 process.setMaxListeners(0);
 process.on('disconnect', () => process.exit());
 process.on('message', async (request: CommandRequest) => {
   if ('signal' in request) return void process.emit(request.signal, request.signal);
-  if ('isQuiet' in request)
-    return void process.send!(process.getActiveResourcesInfo().every((name) => /^(PipeWrap|MessagePort)$/.test(name)));
+  if ('isReusable' in request) return void process.send!(isQuiet() && process.memoryUsage.rss() < MAX_KEPT_BYTES);
   process.chdir(request.cwd);
   for (const name of Object.keys(process.env)) delete process.env[name];
   Object.assign(process.env, request.env);

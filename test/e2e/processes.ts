@@ -17,18 +17,18 @@ export const running = new Set<ChildProcess>();
 /** The most recently used is the last. */
 export const idleServers = new Set<Server>();
 
-const MAX_KEPT_SERVERS = 6;
+const MAX_KEPT_SERVERS = 4;
 
 const killRunning = (): void => {
   for (const child of running) child.kill('SIGKILL');
 };
 process.once('exit', killRunning);
 
-/** Whether its earlier commands have left no timer, socket or child process. */
-async function isQuiet({ process: server }: Server): Promise<boolean> {
+/** Whether its earlier commands have left no timer, socket or child process, and little memory. */
+async function isReusable({ process: server }: Server): Promise<boolean> {
   if (!server.connected) return false;
   const answered = new AbortController();
-  server.send({ isQuiet: true } satisfies CommandRequest, () => {});
+  server.send({ isReusable: true } satisfies CommandRequest, () => {});
   const [reply] = await Promise.race([once(server, 'message', answered), once(server, 'exit', answered)]);
   answered.abort();
   return reply === true;
@@ -38,7 +38,7 @@ async function isQuiet({ process: server }: Server): Promise<boolean> {
 export async function endCommands(): Promise<void> {
   killRunning();
   for (const [age, server] of [...idleServers].reverse().entries()) {
-    if (age < MAX_KEPT_SERVERS && (await isQuiet(server))) continue;
+    if (age < MAX_KEPT_SERVERS && (await isReusable(server))) continue;
     idleServers.delete(server);
     server.process.kill('SIGKILL');
   }

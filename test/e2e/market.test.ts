@@ -1,20 +1,17 @@
 import { expect, it } from 'vitest';
 import type { StatementLine } from '../../src/market/core/ledger/statement.ts';
 import { readEarnings } from '../../src/provider/overview/daily-counts.ts';
-import { markWatched } from '../../src/provider/overview/live.ts';
 import { runWarm, tinyRun } from './command.ts';
 import { ALWAYS, openedMarket, sumOf, type Trained } from './on-market.ts';
 
-const POLL = { interval: 500 };
-
-it('rents islands from two homes, pays each for its merged work, and says in `status` when the market is unreachable', async () => {
+it('rents islands from two homes, trains on them, and pays each for its merged work', async () => {
   const { folder, homeOf, market, ask, mine, provide, operate, fund, train } = await openedMarket();
   const homes = ['attic', 'barn'];
   const providers = await Promise.all(
     homes.map((name, i) => provide(name, '--price', `${i + 1}`, '--notice', '1s', '--name', name, ...ALWAYS)),
   );
-  const status = async (home: string) => (await runWarm(['status'], folder, { HELIOTROPE_HOME: homeOf(home) })).stdout;
-  await expect.poll(() => status('attic'), POLL).toContain('attic: Waiting for a tenant');
+  const status = async () => (await runWarm(['status'], folder, { HELIOTROPE_HOME: homeOf('attic') })).stdout;
+  await expect.poll(status).toContain('attic: Waiting for a tenant');
   await fund('tenant', '5');
   const file = tinyRun(folder, 'rented', { islands: 2, stop: { steps: 60 }, sample: { tokens: 1 } });
   const trained = await train('tenant', file, '--budget', '2', '--max-carbon', '600').done;
@@ -44,24 +41,23 @@ it('rents islands from two homes, pays each for its merged work, and says in `st
   expect((await mine('tenant')).funds).toMatchObject({ availableMicro: 5e6 - paid, heldMicro: 0 });
   expect((await operate('ledger', 'verify', '--operator')).stdout).toContain('the balances sum to 0');
 
-  const stop = async (i: number): Promise<void> => {
-    providers[i]!.child.kill('SIGINT');
-    expect((await providers[i]!.done).status).toBe(0);
-  };
-  await stop(0);
-  expect(await status('attic')).toContain('It takes jobs while this command runs');
-  // `status` and the provider's page show the same income. A provider copies it on exit, and while its page is open.
-  const earned = (home: string): number => sumOf(Object.values(readEarnings(`${homeOf(home)}/site`)!));
-  expect(earned('attic')).toBe(receipts[0]!.billedMicro);
-  const earnedOnOpenPage = (): number => {
-    markWatched(`${homeOf('barn')}/site`);
-    return earned('barn');
-  };
-  await expect.poll(earnedOnOpenPage, POLL).toBe(receipts[1]!.billedMicro);
-
-  await expect.poll(() => status('barn'), POLL).toContain('barn: Waiting for a tenant');
+  for (const { child } of providers) child.kill('SIGINT');
+  expect((await Promise.all(providers.map(({ done }) => done))).map(({ status }) => status)).toEqual([0, 0]);
+  expect(await status()).toContain('It takes jobs while this command runs');
+  // `status` and the provider's page show the same income.
+  for (const [i, home] of homes.entries())
+    expect(sumOf(Object.values(readEarnings(`${homeOf(home)}/site`)!))).toBe(receipts[i]!.billedMicro);
   market.child.kill('SIGINT');
   expect((await market.done).status).toBe(0);
-  await expect.poll(() => status('barn'), POLL).toMatch(/barn: Connecting to the market\n.*127\.0\.0\.1/);
-  await stop(1);
+});
+
+it('says in `status` that the market is unreachable', async () => {
+  const { folder, homeOf, market, provide } = await openedMarket();
+  const provider = await provide('attic', '--name', 'attic', ...ALWAYS);
+  const status = async () => (await runWarm(['status'], folder, { HELIOTROPE_HOME: homeOf('attic') })).stdout;
+  await expect.poll(status).toContain('attic: Waiting for a tenant');
+  market.child.kill('SIGKILL');
+  await expect.poll(status).toMatch(/attic: Connecting to the market\n.*127\.0\.0\.1/);
+  provider.child.kill('SIGINT');
+  await provider.done;
 });

@@ -62,14 +62,13 @@ ${prepare(name)}
 ${nodes === 1 ? '' : 'first=$(scontrol show hostnames "$SLURM_JOB_NODELIST" | head -n 1)\n'}# One minute before the time limit, leave the run and requeue the job.
 again() {
   scancel --signal=TERM "$SLURM_JOB_ID"
-  wait "$step" && exit 0
+  wait "$!" && exit 0
   exec scontrol requeue "$SLURM_JOB_ID"
 }
 start() {
-  srun --kill-on-bad-exit=1 --cpus-per-task=${cpus} "$@" &
-  step=$!
   trap again USR1
-  wait "$step"
+  srun --kill-on-bad-exit=1 --cpus-per-task=${cpus} "$@" &
+  wait "$!"
 }
 ${launchOnHost(island, { python: (command) => `start ${command}${startsFullIsland(island) ? '; exit' : ''}`, endpoint })}
 `;

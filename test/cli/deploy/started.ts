@@ -62,6 +62,8 @@ export function started(command: readonly string[], environment: Readonly<Record
       ...environment,
     },
     encoding: 'utf8',
+    // Vitest's timeout cannot end a synchronous call.
+    timeout: 300_000,
   });
   const [invitation, name, ...words] = stdout.split('\0').slice(0, -1);
   return { status, stderr, invitation: invitation?.slice(11), name: name?.slice(5), words };

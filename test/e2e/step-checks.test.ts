@@ -1,11 +1,13 @@
 import { readdirSync } from 'node:fs';
 import path from 'node:path';
-import { expect, it, vi } from 'vitest';
+import { afterEach, expect, it, vi } from 'vitest';
 import { AnswerUploads } from '../../src/island/features/verification/answer-uploads.ts';
 import { RemoteExchange } from '../../src/island/trainer/remote-exchange.ts';
 import { RemoteTrainer } from '../../src/island/trainer/remote-trainer.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';
 import { expectVerified, verifiedRun, WAIT } from './verified-run.ts';
+
+afterEach(() => void vi.restoreAllMocks());
 
 const SMALL = { context: 16, evaluation: { tokens: 256 }, sample: { tokens: 1 } };
 const rounds = (outer: object) => ({ ...SMALL, islands: 1, stop: { steps: 40 }, outer: { innerSteps: 8, ...outer } });

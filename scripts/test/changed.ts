@@ -44,7 +44,7 @@ export function readDiff(since: string | undefined): Diff {
     throw new Error(`git knows no revision ${since}. Give --since a commit or a branch, such as HEAD~3.`);
   if (since !== undefined) return diffWith(since);
   const diff = diffWith(['main', 'origin/main'].find(isKnown) ?? 'HEAD');
-  return diff.files.length === 0 && isKnown('HEAD~') ? diffWith('HEAD~') : diff;
+  return diff.files.length === 0 ? diffWith('HEAD~') : diff;
 }
 
 /** What a test depends on without naming it. */

@@ -12,7 +12,14 @@ const MIN_COMPARED_FILES = 20;
 /** Shorter durations are mostly noise. */
 const MIN_COMPARED_SECONDS = 2;
 
-export const readDurations = (): Durations => new Map(Object.entries(JSON.parse(readFileSync(FILE, 'utf8'))));
+export function readDurations(): Durations {
+  try {
+    return new Map(Object.entries(JSON.parse(readFileSync(FILE, 'utf8'))));
+  } catch (error) {
+    const remedy = 'After a merge conflict, keep either value of each file.';
+    throw new Error(`scripts/test/durations.json cannot be read: ${(error as Error).message}. ${remedy}`);
+  }
+}
 
 export function writeDurations(durations: Durations): void {
   const sorted = [...durations].toSorted(([a], [b]) => (a < b ? -1 : 1));

@@ -3,7 +3,7 @@
  * import graph misses, such as worker threads, child processes, fixtures and pages of the manual. The scan is textual,
  * so a string that only looks like a path adds a reference. A path that is assembled from variables adds none.
  */
-import { execFileSync } from 'node:child_process';
+import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { posix as path } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -11,10 +11,13 @@ import { fileURLToPath } from 'node:url';
 export const ROOT: string = fileURLToPath(new URL('../../', import.meta.url));
 
 /** The paths that a git command prints, relative to the root and with forward slashes. */
-export const gitPaths = (command: string, ...args: readonly string[]): string[] =>
-  execFileSync('git', [command, '-z', ...args], { cwd: ROOT, encoding: 'utf8', maxBuffer: 2 ** 28, stdio: 'pipe' })
-    .split('\0')
-    .filter((file) => file !== '');
+export function gitPaths(command: string, ...args: readonly string[]): string[] {
+  const options = { cwd: ROOT, encoding: 'utf8', maxBuffer: 2 ** 28 } as const;
+  const { status, stdout, stderr, error } = spawnSync('git', [command, '-z', ...args], options);
+  if (status === 0) return stdout.split('\0').filter((file) => file !== '');
+  const remedy = 'The tests need git and a clone. In a shallow clone, run `git fetch --unshallow`.';
+  throw new Error(`git ${command} failed: ${error?.message ?? stderr.trim()}\n${remedy}`);
+}
 
 /** The files of the work tree, including new ones that git does not ignore. */
 export const repositoryFiles = (): string[] =>

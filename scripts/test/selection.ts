@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { affectedTests, readDiff, withinBudget } from './changed.ts';
 import { type Durations, shards, totalSeconds } from './durations.ts';
 import { type References, ROOT } from './references.ts';
-import { isPython, JOURNEYS, testFiles, tierOf } from './tiers.ts';
+import { isPython, JOURNEYS, programsOf, testFiles, tierOf } from './tiers.ts';
 
 const SUITES = ['integration', 'changed', 'quick', 'soak', 'real'] as const;
 
@@ -31,7 +31,9 @@ export function parseRequest(words: readonly string[]): Request {
     if (at < 0) return undefined;
     return rest[at] === flag ? (rest.splice(at, 2)[1] ?? '') : rest.splice(at, 1)[0]!.slice(flag.length + 1);
   };
-  const suite = SUITES.find((name) => has(`--${name}`)) ?? 'fast';
+  if (has('--help') || has('-h')) throw new Error('CONTRIBUTING.md lists the test commands and their options.');
+  const [suite = 'fast', second] = SUITES.filter((name) => has(`--${name}`));
+  if (second !== undefined) throw new Error(`--${suite} and --${second} are different suites. Run one at a time.`);
   const [records, runsAll, since, shard] = [
     has('--record'),
     has('--all'),
@@ -44,8 +46,10 @@ export function parseRequest(words: readonly string[]): Request {
   if (shard !== undefined && (index < 1 || index > count))
     throw new Error(`--shard cannot be "${shard}". Write INDEX/COUNT, such as 1/4.`);
   // The word after an option is its value, as in `-t NAME`, unless it is a path of tests.
+  const takesValue = (word = ''): boolean =>
+    /^-[^=]*$/.test(word) && !/^(-u|--update|--run|--silent|--no-.*)$/.test(word);
   const isFilter = (word: string, at: number): boolean =>
-    !word.startsWith('-') && (/^(\.\/)?(test|python)\//.test(word) || !/^-[^=]*$/.test(rest[at - 1] ?? ''));
+    !word.startsWith('-') && (/^(\.\/)?(test|python)\//.test(word) || !takesValue(rest[at - 1]));
   const vitestOptions = rest.filter((word, at) => !isFilter(word, at));
   if (records && (vitestOptions.length > 0 || suite === 'soak' || suite === 'real'))
     throw new Error('--record measures whole files of the two tiers. Give it only paths.');
@@ -64,6 +68,8 @@ export interface Repository {
   readonly files: readonly string[];
   readonly references: References;
   readonly durations: Durations;
+  /** Whether the integration tier's large downloads have been made. */
+  readonly hasPyTorch: boolean;
 }
 
 export interface Selection {
@@ -79,25 +85,36 @@ function matching(filters: readonly string[], tests: readonly string[]): string[
   const parts = filters.map((filter) => filter.replace(ROOT, '').replace(/^\.\/|:\d+$/g, ''));
   const unknown = parts.find((part) => !tests.some((test) => test.includes(part)));
   if (unknown === undefined) return tests.filter((test) => parts.some((part) => test.includes(part)));
-  const remedy = unknown.includes('real/')
-    ? 'Use `npm run test:real -- PATH`.'
-    : 'Give a part of its path, such as test/outer.';
+  const remedy =
+    /(^|\/)real(\/|$)/.test(unknown) && !tests[0]?.startsWith('test/real/')
+      ? 'Use `npm run test:real -- PATH`.'
+      : 'Give a part of its path, such as test/outer.';
   throw new Error(`No test file of this suite matches "${unknown}". ${remedy}`);
 }
 
-function selectChanged({ since, runsAll }: Request, { files, references, durations }: Repository): Selection {
+function selectChanged({ since, runsAll }: Request, repository: Repository): Selection {
+  const { files, references, durations, hasPyTorch } = repository;
   const { base, files: changed } = readDiff(since);
   // Files that still refer to a deleted file are affected too.
   const affected = affectedTests(changed, files, references.including(changed));
-  const chosen = runsAll ? affected : withinBudget(affected, changed, durations);
+  // The first installation takes longer than the whole budget, so only a change that needs it starts it.
+  const mayInstall = hasPyTorch || changed.some(isPython);
+  const ready = affected.filter(
+    (test) => mayInstall || changed.includes(test) || programsOf(test, references).length === 0,
+  );
+  const chosen = runsAll ? affected : withinBudget(ready, changed, durations);
   const others = affected.filter((test) => !chosen.includes(test));
   const minutes = Math.ceil(totalSeconds(others, durations) / 4 / 60);
-  const note =
-    `Files changed since ${base}: ${changed.length}. Test files that they can affect: ${affected.length}.` +
-    (others.length === 0
-      ? ''
-      : `\nThe nearest ${chosen.length} fit into five minutes. Add --all for the other ${others.length} (about ${minutes} more minutes).`);
-  return { files: chosen, changed, note };
+  const lines = [
+    `Files changed since ${base}: ${changed.length}. Test files that they can affect: ${affected.length}.`,
+  ];
+  if (others.length > 0) {
+    const cost = `about ${minutes} more minutes${ready.length < affected.length ? ', and downloads of several GB' : ''}`;
+    lines.push(
+      `${chosen.length} are selected, to fit into five minutes. Add --all for the other ${others.length} (${cost}).`,
+    );
+  }
+  return { files: chosen, changed, note: lines.join('\n') };
 }
 
 function selectUnsharded(request: Request, repository: Repository): Selection {
@@ -129,9 +146,19 @@ function selectUnsharded(request: Request, repository: Repository): Selection {
 /** @throws Error with a message for the user */
 export function select(request: Request, repository: Repository): Selection {
   const selection = selectUnsharded(request, repository);
+  const [option] = request.vitestOptions;
+  if (option !== undefined && request.filters.length > 0 && selection.files.every(isPython))
+    throw new Error(
+      `${option} would go to vitest, but these are Python tests. Use \`npm run test:python -- ARGUMENTS\`.`,
+    );
   if (request.shard === undefined) return selection;
   // Pytest and vitest run side by side, so each gets a like part of every shard.
   const { index, count } = request.shard;
   const byRunner = [selection.files.filter(isPython), selection.files.filter((file) => !isPython(file))];
-  return { ...selection, files: byRunner.flatMap((files) => shards(files, count, repository.durations)[index - 1]!) };
+  const files = byRunner.flatMap((files) => shards(files, count, repository.durations)[index - 1]!);
+  return {
+    ...selection,
+    files,
+    ...(files.length === 0 ? { note: `Shard ${index} of ${count} has no test file.` } : {}),
+  };
 }

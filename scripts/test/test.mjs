@@ -14,7 +14,9 @@
  * PATH           only the test files, of either tier, whose paths contain it
  * --record       writes the files' durations to durations.json
  */
+import { existsSync } from 'node:fs';
 import { isatty } from 'node:tty';
+import { PYTHON } from '../install/python.mjs';
 import { BUNDLED_CLI } from './bundle-cli.ts';
 import { readDurations, updated, writeDurations } from './durations.ts';
 import { checkPython, shareForkServer, testPython } from './python-tests.mjs';
@@ -98,7 +100,12 @@ const CHAOS_TITLE = 'chaos: killed, frozen, disconnected and Byzantine processes
 function readCommandLine() {
   try {
     const files = repositoryFiles();
-    const repository = { files, references: new References(files), durations: readDurations() };
+    const repository = {
+      files,
+      references: new References(files),
+      durations: readDurations(),
+      hasPyTorch: existsSync(PYTHON),
+    };
     const request = parseRequest(process.argv.slice(2));
     return { repository, request, selection: select(request, repository) };
   } catch (error) {
@@ -124,7 +131,10 @@ async function runVitest() {
     ...(filters.some((filter) => /:\d+$/.test(filter)) ? filters : vitestFiles),
     ...vitestOptions,
   ];
-  results.push(await runTests('tests (vitest)', command, vitestResults, { live: true }));
+  const tested = await runTests('tests (vitest)', command, vitestResults, { live: true });
+  const matchesNothing = vitestOptions.length > 0 && tested.passed + tested.failed === 0;
+  if (matchesNothing) process.stdout.write(`\nFAILED, because no test ran with ${vitestOptions.join(' ')}\n`);
+  results.push(tested, ...(matchesNothing ? [FAILED] : []));
 }
 
 const hasChecks = isWholeSuite && (shard?.index ?? 1) === 1;

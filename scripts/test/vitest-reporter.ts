@@ -27,10 +27,13 @@ export default class ResultsReporter implements Reporter {
       skipped: tests
         .filter((test) => !['passed', 'failed'].includes(test.result().state))
         .map((test) => ({ file: test.module.relativeModuleId, name: titlesOf(test).join(' ') })),
-      seconds: modules.map((module) => {
-        const { collectDuration, duration } = module.diagnostic();
-        return [module.relativeModuleId, (collectDuration + duration) / 1000];
-      }),
+      // A file that fails may have ended early.
+      seconds: modules
+        .filter((module) => module.ok())
+        .map((module) => {
+          const { collectDuration, duration } = module.diagnostic();
+          return [module.relativeModuleId, (collectDuration + duration) / 1000];
+        }),
     };
     writeFileSync(this.#file, JSON.stringify(results));
   }

@@ -20,22 +20,27 @@ function reportOf(files: Readonly<Record<string, string>>, program: string, args
 
 it('finds every kind of skip in a report of vitest, and the time of imports and hooks', () => {
   const source = `
-    const pause = () => new Promise((resolve) => setTimeout(resolve, 110));
-    await pause();
-    beforeAll(pause);
     it('passes', () => {});
     it('fails', () => expect(1).toBe(2));
     it('gives up', ({ skip }) => skip());
     it.todo('is planned');
     describe.skipIf(true)('a suite', () => it('is left out', () => {}));`;
+  const slow = `
+    const pause = () => new Promise((resolve) => setTimeout(resolve, 110));
+    await pause();
+    beforeAll(pause);
+    it('passes', () => {});`;
   const vitest = path.join(ROOT, 'node_modules/vitest/vitest.mjs');
   const reporter = path.join(ROOT, 'scripts/test/vitest-reporter.ts');
   const args = [vitest, 'run', '--globals', `--reporter=${reporter}`, '--outputFile=report'];
-  const { skipped, seconds, ...counts } = vitestResults(reportOf({ 'a.test.js': source }, process.execPath, args));
-  expect(counts).toEqual({ passed: 1, failed: 1 });
+  const { skipped, seconds, ...counts } = vitestResults(
+    reportOf({ 'a.test.js': source, 'b.test.js': slow }, process.execPath, args),
+  );
+  expect(counts).toEqual({ passed: 2, failed: 1 });
   expect(skipped.map(({ name }) => name)).toEqual(['gives up', 'is planned', 'a suite is left out']);
   expect(skipped[0].file).toBe('a.test.js');
-  expect(new Map(seconds).get('a.test.js')).toBeGreaterThan(0.2);
+  // The file that fails has no duration.
+  expect(seconds).toEqual([['b.test.js', expect.toSatisfy((value) => value > 0.2)]]);
 });
 
 it.skipIf(PYTHON === undefined)('finds skipped tests and modules in a report of pytest', () => {

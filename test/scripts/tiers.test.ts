@@ -116,6 +116,9 @@ describe('the command line', () => {
     ['--changed HEAD~2', /--since/],
     ['--changed --since no-such-branch', /no revision no-such-branch/],
     ['--record -t name', /whole files/],
+    ['--quick --integration', /different suites/],
+    ['python/tests/codecs -k int4', /npm run test:python/],
+    ['-u no-such-file', /No test file/],
   ])('refuses %s', (line, message) => {
     expect(() => selected(...line.split(' '))).toThrow(message);
   });

@@ -10,4 +10,4 @@ islands: 1
 inner: { learningRate: 0.03, adamLearningRate: 0.025, weightDecay: { matrix: 0.05 } }
 outer: { strategy: fedavg, innerSteps: 40 }
 stop: { steps: 400 }
-evaluation: { everyMerges: 1, tokens: 32768 }
+evaluation: { everyMerges: 1, tokens: 16384 }

@@ -9,5 +9,5 @@ sequenceLength: 128
 batchSize: 8
 islands: 4
 stop: { steps: 400 }
-evaluation: { everyMerges: 8, tokens: 32768 }
+evaluation: { everyMerges: 8, tokens: 16384 }
 checkpoints: { everyMerges: 20 }

@@ -30,6 +30,7 @@ import { explicitSettings, markProvisional } from './defaults/provisional.ts';
 import { withRlDefaults } from './defaults/rl-defaults.ts';
 import { withTableDefaults } from './defaults/table-defaults.ts';
 import { markTableDefaults } from './defaults/table-size-defaults.ts';
+import { validationTokensOf } from './defaults/validation-defaults.ts';
 import { readFolderConfig } from './model-chain.ts';
 import { readSource } from './source-file.ts';
 import { foreignKeyAdvice, foreignKeyNote } from './training-arguments.ts';
@@ -141,8 +142,12 @@ export function resolveRunFile(
   const read = withNamedModels(parseRunFile(source, file, schema, record), place);
   const base = read.model.base === undefined ? undefined : readBaseConfig(read.model.base, folder);
   const context = read.context ?? defaultContext(base);
-  const hints = { baseWidth: base?.width, written };
-  return markTableDefaults(resolveJob({ ...read, context, islands: islands ?? read.islands }, name, hints), original);
+  const { evaluation: given } = written as { readonly evaluation?: { readonly tokens?: number } };
+  const tokens = given?.tokens ?? validationTokensOf(read, context);
+  // A smaller validation counts as written, so that it outlasts the defaults that follow from the data.
+  if (tokens !== read.evaluation.tokens) written = { ...written, evaluation: { ...given, tokens } };
+  const sized = { ...read, context, islands: islands ?? read.islands, evaluation: { ...read.evaluation, tokens } };
+  return markTableDefaults(resolveJob(sized, name, { baseWidth: base?.width, written }), original);
 }
 
 /** Resolves model names, which marks Hub models as such. */

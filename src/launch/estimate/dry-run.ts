@@ -5,6 +5,7 @@ import { outerNotices } from '../../config/checks/outer-checks.ts';
 import { refuseRl } from '../../config/checks/rl-checks.ts';
 import { withSettingLine } from '../../config/checks/setting-lines.ts';
 import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
+import { validationIntervalOf } from '../../config/defaults/validation-defaults.ts';
 import type { ColumnReading } from '../../data/tables/infer-layout.ts';
 import { estimateEnergy } from '../../energy/accounting/index.ts';
 import { MAX_ISLAND_CHECKPOINTS } from '../../island/trainer/checkpoint.ts';
@@ -123,7 +124,7 @@ export async function planRun(
     const rounds = roundsIn(steps, merging);
     // A default interval covers the same steps however short the rounds are.
     const counted = job.evaluation.maxTimeShare === undefined ? rounds : roundsIn(steps, job.outer);
-    const validations = 1 + Math.ceil(counted / job.evaluation.everyMerges);
+    const validations = 1 + Math.ceil(counted / validationIntervalOf(job, prepared.heldOutTokens));
     const computingS = (steps * tokensPerStep) / measured.tokensPerS + measured.validationS * validated * validations;
     return computingS / concurrency + mergingS(job, mergesIn(rounds, job), measured.mergeS);
   };

@@ -95,7 +95,7 @@ const evaluationSchema = z.strictObject({
   tokens: count(100_000_000)
     .default(32_768)
     .describe(
-      'Number of held-out tokens or examples per validation. Default: 32,768, but a fine-tune on whole records validates on all that it holds out.',
+      'Number of held-out tokens or examples per validation. Default: 32,768, but a new language model validates on 64 sequences (at least 8,192 tokens) if that is less, and a fine-tune on whole records on all that it holds out.',
     ),
 });
 

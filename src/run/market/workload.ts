@@ -1,3 +1,4 @@
+import { validationIntervalOf } from '../../config/defaults/validation-defaults.ts';
 import { BENCHMARK_PARAMETERS, BENCHMARK_TRAINING, measureSpeed } from '../../engine-choice/benchmark.ts';
 import { trainingOf } from '../../island/core/layout.ts';
 import { flopPerStep, forwardFlop, positionsPerStep, type Training } from '../../island/core/step-flop.ts';
@@ -30,7 +31,8 @@ export function workloadOf(run: BuiltinRun): Workload {
   const { job, model, targets, fragments, trainedCount, heldOutTokens } = run;
   const { outer, evaluation } = job;
   const tokensPerRound = Math.max(1, targets.perStep * outer.innerSteps);
-  const validated = Math.min(heldOutTokens, evaluation.tokens) / (job.islands * evaluation.everyMerges);
+  const validated =
+    Math.min(heldOutTokens, evaluation.tokens) / (job.islands * validationIntervalOf(job, heldOutTokens));
   const step = meanStepOf(run);
   const referenceFlop = job.dpo === undefined ? 0 : positionsPerStep(step) * forwardFlop(step.model);
   const flopPerRound =

@@ -1,5 +1,6 @@
 import { whyOff } from '../../combinations/lookup.ts';
 import { elasticFineTuneOf, isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
+import { validationIntervalOf } from '../../config/defaults/validation-defaults.ts';
 import type { RunSettings } from '../../coordinator/core/state.ts';
 import { isLanguage, isRegression } from '../../ml/models/model.ts';
 import { upCodecsOf } from '../../outer/up-codecs.ts';
@@ -60,7 +61,7 @@ export function settingsOf(
     ...(kind.name === 'rl' ? { rl: true } : {}),
     stop: job.stop,
     evaluation: {
-      everyMerges: job.evaluation.everyMerges,
+      everyMerges: validationIntervalOf(job, heldOut),
       parts: evaluationParts(kind, job, heldOut),
       own: holdsOutOwn(job),
       ...(epochSteps !== undefined && isFineTune(job) && { epochSteps }),

@@ -29,9 +29,13 @@ export class Sample {
 
 /** Cosine similarity of two samples; null if either is zero. */
 export function cosineOf(one: Sample, other: Sample): number | null {
-  let [dot, squares, others] = [0, 0, 0];
+  // Destructuring would make this loop the slowest part of a small model's merge.
+  let dot = 0;
+  let squares = 0;
+  let others = 0;
   for (let i = 0; i < one.values.length; i++) {
-    const [a, b] = [one.values[i]!, other.values[i]!];
+    const a = one.values[i]!;
+    const b = other.values[i]!;
     dot += a * b;
     squares += a * a;
     others += b * b;

@@ -18,7 +18,7 @@ export interface CheckpointsOptions extends SnapshotsOptions {
 /** Sampling loads the whole model, so a larger one is sampled only when the run ends. */
 const MAX_SAMPLED_PARAMETERS = 100_000_000;
 /** Sampling takes at most this share of the wall time. */
-const SAMPLE_SHARE = 0.05;
+const SAMPLE_SHARE = 0.02;
 /** About the time that Python takes to import `transformers`. It counts toward that share from the start. */
 const PYTORCH_START_MS = 5_000;
 

@@ -1,13 +1,12 @@
 /**
- * Causal attention over one sequence of packed records, whose length is known only at run time.
+ * Causal attention over one prefix tree of packed records, whose length is known only at run time.
  *
  * The queries are split into a fixed number of equal chunks, and each skips the chunks of keys that follow it. The
  * layouts and the backward pass are those of `attention` in `ir/functions.ts`.
  */
 import { after } from './ir/functions.ts';
 import type { Builder, Value } from './ir/ir.ts';
-
-const HIDDEN = -1e9;
+import { treeMask } from './prefix-tree.ts';
 
 /**
  * The chunks of queries are a multiple of this. More chunks of keys would skip little more, and ONNX Runtime keeps
@@ -16,19 +15,16 @@ const HIDDEN = -1e9;
 export const KEY_CHUNKS = 4;
 
 /**
- * The additive mask [queries, 1, keys] of each chunk: a token sees itself and the earlier tokens of its record.
+ * The additive mask [queries, 1, keys] of each chunk.
  *
  * @param indices float32 [tokens]: 0, 1, 2 …
- * @param starts float32 [tokens]: the index at which each token's record starts
+ * @param subtreeEnds float32 [tokens], from `prefixTree`
  */
-export function recordMasks(g: Builder, indices: Value, starts: Value, chunks: number): readonly Value[] {
-  const [own, first] = [split(g, indices, 0, chunks), split(g, starts, 0, chunks)];
-  const column = (x: Value): Value => g.one('Reshape', [x], { shape: [x.shape[0]!, 1, 1] });
-  const excess = (a: Value, b: Value): Value => g.one('Relu', [g.one('Sub', [a, b])]);
-  return visibleKeys(g, indices, 0, chunks).map((keys, i) => {
-    const outside = g.one('Add', [excess(keys, column(own[i]!)), excess(column(first[i]!), keys)]);
-    return g.one('Mul', [outside, g.scalar(HIDDEN)]);
-  });
+export function recordMasks(g: Builder, indices: Value, subtreeEnds: Value, chunks: number): readonly Value[] {
+  const [keys, ends] = [visibleKeys(g, indices, 0, chunks), visibleKeys(g, subtreeEnds, 0, chunks)];
+  return split(g, indices, 0, chunks).map((queries, i) =>
+    treeMask(g, g.one('Reshape', [queries], { shape: [queries.shape[0]!, 1, 1] }), keys[i]!, ends[i]!),
+  );
 }
 
 /**

@@ -1,32 +1,28 @@
 import type { Builder, Value } from '../engine/ir/ir.ts';
+import { treeMask } from '../engine/prefix-tree.ts';
 import type { PassMode } from '../models/forward-pass.ts';
 
 /** Queries per block, so that the attention scores take memory linear in the length. */
 const BLOCK_ROWS = 256;
-const HIDDEN = -1e9;
 
 /**
  * Causal attention for inference on one row of `size` tokens. All layers share its masks.
  *
- * @param lastReaders float32 [size]: for each token, the index of the last token that may attend to it
+ * @param subtreeEnds float32 [size], if the row is a `prefixTree`
  */
-export function blockwiseAttention(graph: Builder, size: number, lastReaders?: Value): PassMode['attend'] {
+export function blockwiseAttention(graph: Builder, size: number, subtreeEnds?: Value): PassMode['attend'] {
   const indices = graph.constant(
     Float32Array.from({ length: size }, (_, i) => i),
     [size],
   );
-  const excess = (a: Value, b: Value): Value => graph.one('Relu', [graph.one('Sub', [a, b])]);
   const masks: Value[] = [];
   for (let begin = 0; begin < size; begin += BLOCK_ROWS) {
     const end = Math.min(size, begin + BLOCK_ROWS);
     const readers = graph.one('Reshape', [slice(graph, indices, 0, begin, end)], { shape: [end - begin, 1] });
     // Early blocks skip the later half of the keys. ONNX Runtime keeps a buffer for each shape, so there are only two.
     const keys = end <= size / 2 ? Math.floor(size / 2) : size;
-    // Zero where a query may attend to a key, and at least 1 elsewhere.
-    let distance = excess(slice(graph, indices, 0, 0, keys), readers);
-    if (lastReaders !== undefined)
-      distance = graph.one('Add', [distance, excess(readers, slice(graph, lastReaders, 0, 0, keys))]);
-    masks.push(graph.one('Mul', [distance, graph.scalar(HIDDEN)]));
+    const ends = subtreeEnds && slice(graph, subtreeEnds, 0, 0, keys);
+    masks.push(treeMask(graph, readers, slice(graph, indices, 0, 0, keys), ends));
   }
   return (g, q, k, v) => attend(g, q, k, v, masks);
 }

@@ -55,11 +55,11 @@ export async function logLikelihoods(
 
 function* feedsOf(sequences: readonly Uint32Array[], passes: readonly Pass[]): Generator<Feeds> {
   for (const pass of passes) {
-    const { tokens, positions, lastReaders } = treeOf(sequences, pass);
+    const { tokens, positions, subtreeEnds } = treeOf(sequences, pass);
     yield {
       tokens: intTensor(tokens, [1, pass.size]),
       positions: intTensor(positions, [pass.size]),
-      lastReaders: floatTensor(lastReaders, [pass.size]),
+      subtreeEnds: floatTensor(subtreeEnds, [pass.size]),
     };
   }
 }
@@ -80,9 +80,9 @@ function bodyOf(model: LanguageConfig, size: number): { readonly graph: Graph; r
   const graph = new Graph();
   const specs = parametersOf(model);
   const positions = graph.input('positions', 'int64', [size]);
-  const lastReaders = graph.input('lastReaders', 'float32', [size]);
+  const subtreeEnds = graph.input('subtreeEnds', 'float32', [size]);
   const mode: PassMode = {
-    attend: blockwiseAttention(graph, size, lastReaders),
+    attend: blockwiseAttention(graph, size, subtreeEnds),
     atPositions: (g, table) => g.one('Gather', [table, positions]),
     dropout: (_, x) => x,
   };

@@ -4,6 +4,7 @@
  */
 
 import { idOf, isMasked } from '../../data/token-stream.ts';
+import { type PrefixTree, prefixTree, sharedLength } from '../engine/prefix-tree.ts';
 
 export interface Pass {
   /** Tokens in the pass, with padding. */
@@ -20,11 +21,8 @@ export interface Target {
 }
 
 /** A tree in depth-first order, one token per row. */
-export interface Tree {
+export interface Tree extends Omit<PrefixTree, 'paths'> {
   readonly tokens: BigInt64Array;
-  readonly positions: BigInt64Array;
-  /** The row of each token's last descendant. */
-  readonly lastReaders: Float32Array;
   readonly targets: readonly Target[];
 }
 
@@ -41,25 +39,21 @@ function sizeFor(tokens: number): number {
 /** The last target is only predicted, and tokens after it affect nothing. */
 export const inputLength = (sequence: Uint32Array): number => sequence.findLastIndex((token) => !isMasked(token));
 
-function sharedInputs(a: Uint32Array, b: Uint32Array): number {
-  const limit = Math.min(inputLength(a), inputLength(b));
-  let shared = 0;
-  while (shared < limit && idOf(a[shared]!) === idOf(b[shared]!)) shared++;
-  return shared;
-}
+const inputsOf = (sequence: Uint32Array): Uint32Array =>
+  sequence.subarray(0, Math.max(0, inputLength(sequence))).map(idOf);
 
 /** Opens each pass with the longest remaining sequences, and fills it with the shortest. */
 export function passesOf(sequences: readonly Uint32Array[]): readonly Pass[] {
-  const order = longestFirst(sequences);
+  const inputs = sequences.map(inputsOf);
+  const order = longestFirst(sequences, inputs);
   const passes: Pass[] = [];
   for (let [first, last] = [0, order.length - 1]; first <= last; ) {
     const capacity = sizeFor(Math.max(MIN_PASS_TOKENS, inputLength(sequences[order[first]!]!) + SPARE_TOKENS));
     const members: number[] = [];
     let used = 0;
     const tryAdd = (index: number): boolean => {
-      const sequence = sequences[index]!;
-      const shared = Math.max(0, ...members.map((other) => sharedInputs(sequences[other]!, sequence)));
-      const added = inputLength(sequence) - shared;
+      const shared = Math.max(0, ...members.map((other) => sharedLength(inputs[other]!, inputs[index]!)));
+      const added = inputs[index]!.length - shared;
       if (used + added > capacity || members.length === MIN_PASS_TOKENS) return false;
       used += added;
       members.push(index);
@@ -73,11 +67,11 @@ export function passesOf(sequences: readonly Uint32Array[]): readonly Pass[] {
 }
 
 /** Consecutive sequences with the same prompt stay together. */
-function longestFirst(sequences: readonly Uint32Array[]): readonly number[] {
+function longestFirst(sequences: readonly Uint32Array[], inputs: readonly Uint32Array[]): readonly number[] {
   const groups: { length: number; readonly members: number[] }[] = [];
   for (const [index, sequence] of sequences.entries()) {
     const prompt = sequence.findIndex((token) => !isMasked(token));
-    const isSamePrompt = index > 0 && prompt > 1 && sharedInputs(sequences[index - 1]!, sequence) >= prompt;
+    const isSamePrompt = index > 0 && prompt > 1 && sharedLength(inputs[index - 1]!, inputs[index]!) >= prompt;
     if (!isSamePrompt) groups.push({ length: 0, members: [] });
     const group = groups.at(-1)!;
     group.length = Math.max(group.length, inputLength(sequence));
@@ -87,30 +81,16 @@ function longestFirst(sequences: readonly Uint32Array[]): readonly number[] {
 }
 
 export function treeOf(sequences: readonly Uint32Array[], { size, members }: Pass): Tree {
-  const [tokens, positions] = [new BigInt64Array(size), new BigInt64Array(size)];
-  const lastReaders = Float32Array.from({ length: size }, (_, row) => row);
+  const inputs = members.map((sequence) => inputsOf(sequences[sequence]!));
+  const { paths, ...tree } = prefixTree(inputs, () => size);
+  const tokens = new BigInt64Array(size);
   const targets: Target[] = [];
-  // In lexicographic order, a sequence shares its longest prefix with the one before it.
-  const sorted = members.toSorted((a, b) => compareInputs(sequences[a]!, sequences[b]!));
-  const path: number[] = [];
-  let rows = 0;
-  for (const [i, sequence] of sorted.entries()) {
-    const ids = sequences[sequence]!;
-    path.length = i === 0 ? 0 : sharedInputs(sequences[sorted[i - 1]!]!, ids);
-    for (const length = inputLength(ids); path.length < length; path.push(rows++)) {
-      tokens[rows] = BigInt(idOf(ids[path.length]!));
-      positions[rows] = BigInt(path.length);
-    }
-    for (const [position, row] of path.entries()) {
-      lastReaders[row] = rows - 1;
-      if (!isMasked(ids[position + 1]!)) targets.push({ row, id: ids[position + 1]!, sequence });
+  for (const [i, sequence] of members.entries()) {
+    for (const [position, row] of paths[i]!.entries()) {
+      tokens[row] = BigInt(inputs[i]![position]!);
+      const id = sequences[sequence]![position + 1]!;
+      if (!isMasked(id)) targets.push({ row, id, sequence });
     }
   }
-  return { tokens, positions, lastReaders, targets };
-}
-
-function compareInputs(a: Uint32Array, b: Uint32Array): number {
-  const shared = sharedInputs(a, b);
-  const next = (ids: Uint32Array): number => (shared < inputLength(ids) ? idOf(ids[shared]!) : -1);
-  return next(a) - next(b);
+  return { ...tree, tokens, targets };
 }

@@ -1,8 +1,9 @@
+import { prefixTree, sharedLength } from '../engine/prefix-tree.ts';
 import type { Sequence } from './policy-engine.ts';
 
 /**
- * Packs sequences into fixed-size rows without repeating common prefixes. A row is a prefix tree in which each token
- * attends to its ancestors, so a group's prompt is computed once and not once per completion.
+ * Packs sequences into fixed-size rows without repeating common prefixes. A row is a prefix tree
+ * (`engine/prefix-tree.ts`), so a group's prompt is computed once and not once per completion.
  */
 export interface TreeRow {
   /** One entry per node, parents before children. A root's parent is −1. */
@@ -24,49 +25,48 @@ export function packTrees<S extends Sequence>(
   size: number,
   variant: (sequence: S, token: number) => number = () => 0,
 ): readonly TreeRow[] {
+  // The last token predicts nothing, so it needs no node.
+  const inputs = sequences.map(({ prompt, tokens }) => [...prompt, ...tokens.slice(0, -1)]);
   const rows: TreeRow[] = [];
-  let tree = new Tree();
-  for (const [index, sequence] of sequences.entries()) {
-    const add = (): void => tree.add(index, sequence, (token) => variant(sequence, token));
-    const [nodes, targets, members] = [tree.nodes.length, tree.targets.length, tree.members.length];
-    add();
-    if (tree.nodes.length <= size && tree.targets.length <= size) continue;
-    rows.push({
-      nodes: tree.nodes.slice(0, nodes),
-      targets: tree.targets.slice(0, targets),
-      members: tree.members.slice(0, members),
-    });
-    tree = new Tree();
-    add();
-    if (tree.nodes.length > size) throw new RangeError(`${tree.nodes.length} tokens do not fit a row of ${size}`);
+  for (let [first, end] = [0, 0]; first < sequences.length; first = end) {
+    for (let nodes = 0; end < sequences.length; end++) {
+      const own = inputs[end]!;
+      nodes += own.length - inputs.slice(first, end).reduce((max, other) => Math.max(max, sharedLength(other, own)), 0);
+      if (nodes > size) break;
+    }
+    if (end === first) throw new RangeError(`${inputs[first]!.length} tokens do not fit a row of ${size}`);
+    const rowUpTo = (to: number): TreeRow => rowOf(sequences.slice(first, to), inputs.slice(first, to), first, variant);
+    let row = rowUpTo(end);
+    while (row.targets.length > size && end > first + 1) row = rowUpTo(--end);
+    rows.push(row);
   }
-  return tree.members.length === 0 ? rows : [...rows, tree];
+  return rows;
 }
 
-class Tree implements TreeRow {
-  readonly nodes: TreeRow['nodes'][number][] = [];
-  readonly targets: TreeRow['targets'][number][] = [];
-  readonly members: TreeRow['members'][number][] = [];
-  readonly #indices = new Map<string, number>();
-
-  add(index: number, { prompt, tokens }: Sequence, variant: (token: number) => number): void {
-    // The last token predicts nothing, so it needs no node.
-    const path: number[] = [];
-    for (const [position, token] of [...prompt, ...tokens.slice(0, -1)].entries()) {
-      const parent = path.at(-1) ?? -1;
-      path.push(this.#intern(this.nodes, `node ${parent} ${token}`, { token, parent, position }));
-    }
-    const targets = tokens.map((token, i) => {
-      const node = path[prompt.length - 1 + i]!;
-      return this.#intern(this.targets, `target ${node} ${token} ${variant(i)}`, { token, node });
+/** @param first the index of the first of these sequences */
+function rowOf<S extends Sequence>(
+  sequences: readonly S[],
+  inputs: readonly (readonly number[])[],
+  first: number,
+  variant: (sequence: S, token: number) => number,
+): TreeRow {
+  const { paths, positions } = prefixTree(inputs);
+  const nodes = Array<TreeRow['nodes'][number]>(positions.length);
+  const targets: TreeRow['targets'][number][] = [];
+  const targetIndices = new Map<string, number>();
+  const members = sequences.map((sequence, i) => {
+    const path = paths[i]!;
+    for (const [position, node] of path.entries())
+      nodes[node] ??= { token: inputs[i]![position]!, parent: path[position - 1] ?? -1, position };
+    const own = sequence.tokens.map((token, at) => {
+      const node = path[sequence.prompt.length - 1 + at]!;
+      const key = `${node} ${token} ${variant(sequence, at)}`;
+      if (!targetIndices.has(key)) targetIndices.set(key, targets.push({ token, node }) - 1);
+      return targetIndices.get(key)!;
     });
-    this.members.push({ index, targets });
-  }
-
-  #intern<T>(list: T[], key: string, entry: T): number {
-    if (!this.#indices.has(key)) this.#indices.set(key, list.push(entry) - 1);
-    return this.#indices.get(key)!;
-  }
+    return { index: first + i, targets: own };
+  });
+  return { nodes, targets, members };
 }
 
 /** The additive attention mask [size, size] of a row. Padding attends to itself. */

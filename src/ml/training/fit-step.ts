@@ -13,6 +13,7 @@ interface Step {
   readonly recompute?: boolean;
   readonly privacy?: unknown;
   readonly records?: boolean;
+  readonly dropout?: number;
 }
 
 /** ONNX Runtime's CPU kernels lack bfloat16 and run float16 through float32, and WebGPU has no bfloat16. */
@@ -74,10 +75,15 @@ export function withFewRows<T extends Step & { readonly threads: number }>(step:
 
 /** Up to this context, rows have little padding, and attention is cheaper per row than over a pack. */
 const MAX_PADDED_CONTEXT = 64;
+/** From this width on, attention over a pack costs less than short rows' padding, prompts and common prefixes. */
+const MIN_PACKED_WIDTH = 512;
 
 /** Whether the step runs on `RecordEngine`, which fits its own passes to the memory. */
-export const skipsPadding = ({ records, model }: Step): boolean =>
-  records === true && isLanguage(model) && model.contextLength > MAX_PADDED_CONTEXT;
+export function skipsPadding({ records, model, privacy, dropout = 0 }: Step): boolean {
+  if (records !== true || !isLanguage(model)) return false;
+  const mayShare = privacy === undefined && dropout === 0;
+  return model.contextLength > MAX_PADDED_CONTEXT || (mayShare && model.width >= MIN_PACKED_WIDTH);
+}
 
 /** How packed sequences of up to `maxTokens` are computed. */
 export interface LengthClass extends PackLayout {
@@ -97,22 +103,26 @@ const WORKING_LOGITS = 4;
 /** Half of what WebAssembly can address: browsers do not report their memory. */
 const ASSUMED_FREE_BYTES = 2 ** 31;
 
+interface Memory {
+  readonly recompute?: boolean;
+  readonly freeBytes?: number;
+}
+
+const freeOf = ({ freeBytes }: Memory): number => (Number.isFinite(freeBytes) ? freeBytes! : ASSUMED_FREE_BYTES);
+
+const layoutOf = (maxTokens: number, keepsScores: boolean, recompute: boolean): LengthClass => ({
+  maxTokens,
+  attentionChunks: Math.min(MAX_ATTENTION_CHUNKS, KEY_CHUNKS * Math.ceil(maxTokens / CHUNK_QUERIES / KEY_CHUNKS)),
+  headChunks: Math.ceil(maxTokens / CHUNK_TARGETS),
+  keepsScores,
+  recompute,
+});
+
 /** The fastest way that fits in `freeBytes`, or else the smallest, for each range of lengths up to the context. */
-export function lengthClasses(
-  model: LanguageConfig,
-  { recompute = false, freeBytes }: { readonly recompute?: boolean; readonly freeBytes?: number },
-): readonly LengthClass[] {
-  const free = Number.isFinite(freeBytes) ? freeBytes! : ASSUMED_FREE_BYTES;
-  const classOf = (limit: number, keepsScores: boolean, again: boolean): LengthClass => {
-    const maxTokens = Math.min(limit, model.contextLength);
-    return {
-      maxTokens,
-      attentionChunks: Math.min(MAX_ATTENTION_CHUNKS, KEY_CHUNKS * Math.ceil(maxTokens / CHUNK_QUERIES / KEY_CHUNKS)),
-      headChunks: Math.ceil(maxTokens / CHUNK_TARGETS),
-      keepsScores,
-      recompute: again,
-    };
-  };
+export function lengthClasses(model: LanguageConfig, memory: Memory): readonly LengthClass[] {
+  const [free, recompute] = [freeOf(memory), memory.recompute ?? false];
+  const classOf = (limit: number, keepsScores: boolean, again: boolean): LengthClass =>
+    layoutOf(Math.min(limit, model.contextLength), keepsScores, again);
   // The first class keeps its memory, so it leaves half for longer records.
   const first =
     FIRST_CLASS_TOKENS.map((limit) => classOf(limit, true, recompute)).find(
@@ -124,6 +134,35 @@ export function lengthClasses(
     classes.push(packBytes(model, first) + packBytes(model, fast) <= free ? fast : { ...fast, recompute: true });
   }
   return classes;
+}
+
+/**
+ * Adds a class beyond the context if the memory allows it, because records that nearly fill the context exceed it together
+ * even if they share most tokens.
+ */
+export function withTreeClass(
+  model: LanguageConfig,
+  classes: readonly LengthClass[],
+  memory: Memory,
+): readonly LengthClass[] {
+  const [first, last] = [classes[0]!, classes.at(-1)!];
+  const further = [2, 1.5, 1.25]
+    .map((factor) => layoutOf(Math.floor(factor * last.maxTokens), false, last.recompute))
+    .find((each) => packBytes(model, first) + packBytes(model, each) <= freeOf(memory));
+  return further === undefined ? classes : [...classes, further];
+}
+
+/** In a pack of this many tokens per channel, attention takes as long as the rest of the model. */
+const EQUAL_ATTENTION_TOKENS = 3;
+/** The time of a pass that recomputes its attention scores or its blocks, relative to one that keeps them. */
+const RECOMPUTING_FACTORS = { scores: 1.15, blocks: 1.5 };
+
+/** The time of a pack, in tokens without attention. It is infinite if no class holds the pack. */
+export function packCost({ width }: LanguageConfig, classes: readonly LengthClass[], tokens: number): number {
+  const layout = classes.find(({ maxTokens }) => tokens <= maxTokens);
+  if (layout === undefined) return Number.POSITIVE_INFINITY;
+  const factor = layout.recompute ? RECOMPUTING_FACTORS.blocks : layout.keepsScores ? 1 : RECOMPUTING_FACTORS.scores;
+  return factor * tokens * (1 + tokens / (EQUAL_ATTENTION_TOKENS * width));
 }
 
 /** Estimated activation memory of the longest sequence of a class. */

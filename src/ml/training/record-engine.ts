@@ -1,12 +1,14 @@
 /**
- * Computes batches of whole records without their padding. A graph takes sequences of any length, so time and memory
- * follow the records and not the context. Long records use further graphs, which save memory and are compiled on demand.
+ * Computes batches of whole records without their padding, and their common prefixes once. A graph takes sequences of any
+ * length, so time and memory follow the records and not the context. Long packs use further graphs, which save memory and
+ * are compiled on demand.
  */
 import { type Batch, splitBatch } from '../../data/batches.ts';
+import type { PrefixTree } from '../engine/prefix-tree.ts';
 import { type Feeds, fetchFloats, floatsOf, floatTensor, type Session } from '../engine/session.ts';
 import type { LanguageConfig } from '../models/model.ts';
-import { type LengthClass, lengthClasses } from './fit-step.ts';
-import { type Pack, packFeeds, packRecords, tokensIn } from './packed-records.ts';
+import { type LengthClass, lengthClasses, packCost, withTreeClass } from './fit-step.ts';
+import { type Pack, type PackingRules, packFeeds, packRecords } from './packed-records.ts';
 import { compileOptionsOf, dropoutFeeds, graphOptionsOf, type Pass, type Passes, type PassOptions } from './passes.ts';
 import { type DropoutSite, dropoutNames, evaluationGraph, gradientGraph } from './training-graph.ts';
 
@@ -27,7 +29,7 @@ export class RecordEngine implements Passes {
   readonly accumulates = true;
   readonly #options: RecordEngineOptions;
   readonly #classes: readonly LengthClass[];
-  readonly #packTokens: number;
+  readonly #rules: PackingRules;
   readonly #compiled = new Map<string, Compiled>();
 
   /** @param options `model` must be a language model */
@@ -37,8 +39,12 @@ export class RecordEngine implements Passes {
     // Each pass reads all weights, which favors long packs. Scores between records are computed and then masked, which
     // costs little while a pack has fewer tokens than the model has channels.
     const packTokens = Math.max(MIN_PACK_TOKENS, model.width);
-    this.#classes = lengthClasses({ ...model, contextLength: Math.max(packTokens, model.contextLength) }, options);
-    this.#packTokens = Math.min(packTokens, this.#classes[0]!.maxTokens);
+    const contextLength = Math.max(packTokens, model.contextLength);
+    this.#classes = withTreeClass(model, lengthClasses({ ...model, contextLength }, options), options);
+    this.#rules = {
+      maxTokens: Math.min(packTokens, this.#classes[0]!.maxTokens),
+      cost: (tokens) => packCost(model, this.#classes, tokens),
+    };
   }
 
   /** Compiles the usual gradient graph, so that a runtime that rejects it fails before training starts. */
@@ -52,20 +58,22 @@ export class RecordEngine implements Passes {
     // Dropout masks are those of the padded micro-batches, so that any island's work can be verified.
     const groups =
       dropout === 0 ? [batches] : batches.flatMap((batch) => splitBatch(batch, batchSize)).map((one) => [one]);
+    // DP-SGD clips the gradient of each pass, which must therefore hold one record. Dropout makes equal tokens differ.
+    const rules =
+      clipExamples !== undefined ? { maxTokens: 0 } : dropout > 0 ? { maxTokens: this.#rules.maxTokens } : this.#rules;
     for (const [part, group] of groups.entries()) {
       let masks: Feeds | undefined;
-      // DP-SGD clips the gradient of each pass, which must therefore hold one record.
-      for (const pack of packRecords(group, clipExamples === undefined ? this.#packTokens : 0)) {
-        const { session, sites, feeds } = await this.#pass('gradients', pack);
+      for (const pack of packRecords(group, rules)) {
+        const { session, sites, feeds, paths } = await this.#pass('gradients', pack);
         const padded = sites.map(({ columns }) => ({ rows: group[0]!.weights.length, columns }));
         masks ??= dropoutFeeds(padded, seed, step, part);
-        yield { session, feeds: { ...feeds, ...packedDropout(masks, sites.length, pack, feeds.input!.size) } };
+        yield { session, feeds: { ...feeds, ...packedDropout(masks, sites.length, pack, paths, feeds.input!.size) } };
       }
     }
   }
 
   async *validation(batch: Batch): AsyncGenerator<Pass> {
-    for (const pack of packRecords([batch], this.#packTokens)) yield await this.#pass('evaluation', pack);
+    for (const pack of packRecords([batch], this.#rules)) yield await this.#pass('evaluation', pack);
   }
 
   /** Σ weight · loss of a batch. @param parameters the inputs of all of the model's parameters */
@@ -81,9 +89,9 @@ export class RecordEngine implements Passes {
     this.#compiled.clear();
   }
 
-  async #pass(use: 'gradients' | 'evaluation', pack: Pack): Promise<Pass & Compiled> {
-    const layout = this.#classes.find(({ maxTokens }) => tokensIn(pack) <= maxTokens)!;
-    return { ...(await this.#compile(use, layout)), feeds: packFeeds(pack, layout) };
+  async #pass(use: 'gradients' | 'evaluation', pack: Pack): Promise<Pass & Compiled & Pick<PrefixTree, 'paths'>> {
+    const layout = this.#classes.find(({ maxTokens }) => pack.tokens <= maxTokens)!;
+    return { ...(await this.#compile(use, layout)), ...packFeeds(pack, layout) };
   }
 
   async #compile(use: 'gradients' | 'evaluation', pack: LengthClass): Promise<Compiled> {
@@ -105,16 +113,20 @@ export class RecordEngine implements Passes {
 }
 
 /** Moves each token's dropout input from its place in the padded batch to its place in the pack. */
-function packedDropout(padded: Feeds, sites: number, pack: Pack, tokens: number): Feeds {
+function packedDropout(
+  padded: Feeds,
+  sites: number,
+  { records }: Pack,
+  paths: PrefixTree['paths'],
+  tokens: number,
+): Feeds {
   const feeds = { ...padded };
   for (let site = 0; site < sites; site++) {
     const name = dropoutNames(site).rows;
     const rows = new Float32Array(tokens);
-    let at = 0;
-    for (const { start, length } of pack) {
-      rows.set(floatsOf(padded[name]!).subarray(start, start + length), at);
-      at += length;
-    }
+    const given = floatsOf(padded[name]!);
+    for (const [record, { start }] of records.entries())
+      for (const [i, node] of paths[record]!.entries()) rows[node] = given[start + i]!;
     feeds[name] = floatTensor(rows, [tokens, 1]);
   }
   return feeds;

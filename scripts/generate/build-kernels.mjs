@@ -13,6 +13,7 @@ const TARGETS = {
   'kernels/masks.ts': 'src/privacy/secure-sum/masks-wasm.ts',
   'kernels/merge-lora.ts': 'src/ml/models/merge-half-wasm.ts',
   'kernels/int8.ts': 'src/ml/tensor/int8-wasm.ts',
+  'kernels/half.ts': 'src/ml/tensor/half-wasm.ts',
   'kernels/nf4.ts': 'src/ml/tensor/nf4-wasm.ts',
 };
 

@@ -10,8 +10,8 @@ import { unusableModel } from './config-reader.ts';
 import { expertStacksOf, expertUpdatesOf, toPeftFactors, transposer, withExpertUpdate } from './expert-lora.ts';
 import { peftViewOf } from './flipped-experts.ts';
 import { type LoraConfig, loraName, loraTargets, moduleNameOf, moduleOf } from './lora.ts';
-import { type LowRankUpdate, rankOf, stackUpdates, withUpdate } from './low-rank.ts';
-import { withRoundedUpdate } from './merge-half.ts';
+import { type LowRankUpdate, rankOf, stackUpdates } from './low-rank.ts';
+import { withFloatUpdate, withRoundedUpdate } from './merge-half.ts';
 import { isLanguage, type LanguageConfig, type ModelConfig, needsPyTorch, parametersOf } from './model.ts';
 import type { Origin } from './origin.ts';
 import { isWrapper } from './text-config.ts';
@@ -252,7 +252,7 @@ function readLora(file: string): LoraConfig {
 export function mergeAdapters(model: ModelConfig, parameters: ParameterArrays, keepsHalf = false): ParameterArrays {
   if (!isLanguage(model) || model.lora === undefined) return parameters;
   const { lora } = model;
-  const add = keepsHalf ? withRoundedUpdate : withUpdate;
+  const add = keepsHalf ? withRoundedUpdate : withFloatUpdate;
   const specs = baseSpecsOf(model);
   const stacks = expertStacksOf(specs);
   const experts = expertUpdatesOf(specs, lora.experts, lora.alpha / lora.rank, parameters);

@@ -4,12 +4,10 @@
  */
 
 import { bfloat16ToFloat32, float16ToFloat32, float32ToBfloat16, float32ToFloat16 } from '../tensor/half.ts';
-import { quantizeMatrix, rotate, rotationBlock } from '../tensor/int8.ts';
+import { rotatedMean, roundChannels } from '../tensor/int8.ts';
 import { elementsOf, type ParameterArrays, type ParameterSpec } from '../tensor/parameters.ts';
 import { roundRows } from '../tensor/quantized-rows.ts';
 import {
-  eachPiece,
-  inMemory,
   joinArrays,
   LazyArrays,
   lazySources,
@@ -17,7 +15,7 @@ import {
   sourcesOf,
   type TensorSource,
 } from '../tensor/tensor-source.ts';
-import { byRows } from '../tensor/tensor-views.ts';
+import { transposed, withChangedRows } from '../tensor/tensor-views.ts';
 import { mergeAdapters } from './adapter.ts';
 import { keepsHalf } from './hugging-face.ts';
 import { type ModelConfig, parametersOf } from './model.ts';
@@ -38,10 +36,13 @@ export function withDequantizedBase(
     const stored = sourceOf(parameters, spec.name, spec.shape);
     const round = roundingOf(spec, stored, storage);
     if (round === undefined) return [];
-    const isTransposed = spec.role === 'matrix' && spec.layout !== 'out-in';
-    const source = isTransposed
-      ? lazy(spec.shape, () => roundedColumns(stored, round))
-      : byRows(spec.shape, (first, last) => roundedRows(stored, first, last, round));
+    const rounded = (matrix: TensorSource): TensorSource =>
+      withChangedRows(matrix, (rows) => round(rows, matrix.shape.at(-1)!));
+    // Only GPT-2 stores [inputs, outputs], and its matrices are small.
+    const source =
+      spec.role === 'matrix' && spec.layout !== 'out-in'
+        ? lazy(spec.shape, () => transposed(rounded(transposed(stored))).read(0, elementsOf(spec)))
+        : rounded(stored);
     return [[spec.name, source] as const];
   });
   return joinArrays(parameters, new LazyArrays(new Map(replaced)));
@@ -91,59 +92,12 @@ function roundingOf(
     if (!isQuantized(spec, 'int8')) return undefined;
     let mean: Float32Array | undefined;
     return (values, columns) => {
-      mean ??= role === 'embedding' ? meanRow(stored) : new Float32Array(columns);
-      roundRotatedInt8(values, mean);
+      mean ??= role === 'embedding' ? rotatedMean(stored) : new Float32Array(columns);
+      roundChannels(values, mean);
     };
   }
   const isMatrix = shape.length === 2 ? name.endsWith('.weight') : shape.length === 3 && name.includes('.experts.');
   const isLeft = unquantized?.includes(name.replace(/(?<=\.)\d+(?=\.)/g, '*')) ?? ROUTER.test(name);
   if (frozen !== true || !isMatrix || isLeft) return undefined;
   return (values, columns) => roundRows(format === 'nf4' && role !== 'embedding' ? 'nf4' : 'int8', values, columns);
-}
-
-function roundedRows(stored: TensorSource, first: number, last: number, round: RoundRows): Float32Array {
-  const columns = stored.shape.at(-1)!;
-  const values = stored.read(first * columns, last * columns).slice();
-  round(values, columns);
-  return values;
-}
-
-/** Only GPT-2 stores [inputs, outputs], and its matrices are small. */
-function roundedColumns(stored: TensorSource, round: RoundRows): Float32Array {
-  const [inputs, outputs] = stored.shape as readonly [number, number];
-  const values = transposed(stored.read(0, elementsOf(stored)), inputs, outputs);
-  round(values, inputs);
-  return transposed(values, outputs, inputs);
-}
-
-function transposed(values: ArrayLike<number>, rows: number, columns: number): Float32Array {
-  const result = new Float32Array(values.length);
-  for (let row = 0; row < rows; row++)
-    for (let column = 0; column < columns; column++) result[column * rows + row] = values[row * columns + column]!;
-  return result;
-}
-
-function meanRow(table: TensorSource): Float32Array {
-  const [rows, columns] = table.shape as readonly [number, number];
-  const sums = new Float64Array(columns);
-  eachPiece(table, (piece, begin) => {
-    for (let i = 0; i < piece.length; i++) sums[(begin + i) % columns]! += piece[i]!;
-  });
-  return Float32Array.from(sums, (sum) => sum / rows);
-}
-
-/** `tensor/int8.ts`. @param mean the row that is subtracted first */
-function roundRotatedInt8(values: Float32Array, mean: Float32Array): void {
-  const columns = mean.length;
-  const rows = values.length / columns;
-  const addMean = (factor: number): void => {
-    for (let begin = 0; begin < values.length; begin += columns)
-      for (let i = 0; i < columns; i++) values[begin + i]! += factor * mean[i]!;
-  };
-  addMean(-1);
-  const { codes, scales } = quantizeMatrix(inMemory([rows, columns], values), 'out-in', false);
-  for (let row = 0; row < rows; row++)
-    for (let i = 0; i < columns; i++) values[row * columns + i] = codes[i * rows + row]! * scales[row]!;
-  rotate(values, rotationBlock(columns));
-  addMean(1);
 }

@@ -1,5 +1,8 @@
 /** Conversions for IEEE 754 float16 and for bfloat16, the upper 16 bits of a float32. */
 
+import { loadWasm } from '../../util/wasm.ts';
+import { KERNELS_BASE64 } from './half-wasm.ts';
+
 export const float16ToFloat32 = (bits: Uint16Array<ArrayBuffer>): Float32Array =>
   new Float32Array(new Float16Array(bits.buffer, bits.byteOffset, bits.length));
 
@@ -17,11 +20,31 @@ export function float32ToBfloat16(numbers: Float32Array): Uint16Array<ArrayBuffe
   return halves;
 }
 
+interface Kernel {
+  readonly halves: Uint16Array;
+  readonly floats: Float32Array;
+  widen(count: number): void;
+}
+let kernel: Kernel | undefined;
+
+function loadKernel(): Kernel {
+  const { exports, buffer, place } = loadWasm(KERNELS_BASE64);
+  return {
+    halves: new Uint16Array(buffer, place('HALVES'), place('CAPACITY')),
+    floats: new Float32Array(buffer, place('FLOATS'), place('CAPACITY')),
+    widen: exports.widen as Kernel['widen'],
+  };
+}
+
 /** @param into the result, which may hold `bits` in its second half */
 export function bfloat16ToFloat32(bits: Uint16Array, into: Float32Array = new Float32Array(bits.length)): Float32Array {
-  const count = bits.length;
-  const wide = new Int32Array(into.buffer, into.byteOffset, count);
-  // `Int32Array.from` with a callback is 30 times slower: minutes for 360 million parameters.
-  for (let i = 0; i < count; i++) wide[i] = bits[i]! << 16;
+  kernel ??= loadKernel();
+  const { halves, floats, widen } = kernel;
+  for (let at = 0; at < bits.length; at += halves.length) {
+    const some = bits.subarray(at, at + halves.length);
+    halves.set(some);
+    widen(some.length);
+    into.set(floats.subarray(0, some.length), at);
+  }
   return into;
 }

@@ -1,6 +1,7 @@
 import { loadWasm } from '../../util/wasm.ts';
 import { KERNELS_BASE64 } from './int8-wasm.ts';
-import type { TensorSource } from './tensor-source.ts';
+import { pieceReader, type TensorSource } from './tensor-source.ts';
+import { transposed } from './tensor-views.ts';
 
 /**
  * Quantizes a frozen weight matrix to eight bits, for `engine/int8.ts`.
@@ -62,76 +63,113 @@ function twoStages(row: Float32Array, half: number): void {
  * @param centered subtract the mean output channel first. A token table needs less range then, and logits only shift.
  */
 export function quantizeMatrix(source: TensorSource, layout: 'in-out' | 'out-in', centered: boolean): Int8Weights {
-  const [outputs, inputs] = (layout === 'out-in' ? source.shape : source.shape.toReversed()) as [number, number];
-  const block = rotationBlock(inputs);
-  const mean = new Float32Array(inputs);
-  if (centered) {
-    const sums = new Float64Array(inputs);
-    eachChannel(source, layout, (channel) => {
-      for (let i = 0; i < inputs; i++) sums[i] = sums[i]! + channel[i]!;
-    });
-    mean.set(sums.map((sum) => sum / outputs));
-    rotate(mean, block);
-  }
+  const channels = layout === 'out-in' ? source : transposed(source);
+  const [outputs, inputs] = channels.shape as readonly [number, number];
+  const mean = centered ? rotatedMean(channels) : new Float32Array(inputs);
   const codes = new Int8Array(inputs * outputs);
   const scales = new Float32Array(outputs);
-  const { tile, quantize } = block === MAX_BLOCK ? kernelQuantizer(mean) : plainQuantizer(mean);
-  eachChannel(source, layout, (channel, output) => {
-    const column = output % TILE;
-    scales[output] = quantize(channel, column);
-    if (column < TILE - 1 && output < outputs - 1) return;
-    for (let i = 0; i < inputs; i++)
-      codes.set(tile.subarray(i * TILE, i * TILE + column + 1), i * outputs + output - column);
-  });
+  const read = pieceReader(channels);
+  const quantize = rotationBlock(inputs) === MAX_BLOCK ? quantizeInKernel : quantizePlainly;
+  for (let first = 0; first < outputs; first += TILE) {
+    const last = Math.min(outputs, first + TILE);
+    const tile = quantize(read(first * inputs, last * inputs), mean, scales.subarray(first, last));
+    for (let i = 0; i < inputs; i++) codes.set(tile.subarray(i * TILE, i * TILE + last - first), i * outputs + first);
+  }
   return { codes, scales, mean };
 }
 
 /** Output channels that are read and transposed together, which keeps the strided writes in the CPU cache. */
-const TILE = 64;
+const TILE = 256;
 
-interface Quantizer {
-  /** Codes, [in, TILE]. */
-  readonly tile: Int8Array;
-  /** Rotates a channel, and writes its codes to a column of the tile. @returns their scale */
-  quantize(channel: Float32Array, column: number): number;
+/** The `mean` of a centered matrix [out, in]. */
+export function rotatedMean(channels: TensorSource): Float32Array {
+  const [outputs, inputs] = channels.shape as readonly [number, number];
+  const read = pieceReader(channels);
+  const sums = new Float64Array(inputs);
+  for (let first = 0; first < outputs; first += TILE)
+    addRows(sums, read(first * inputs, Math.min(outputs, first + TILE) * inputs));
+  const mean = Float32Array.from(sums, (sum) => sum / outputs);
+  rotate(mean, rotationBlock(inputs));
+  return mean;
 }
 
-function plainQuantizer(mean: Float32Array): Quantizer {
-  const tile = new Int8Array(TILE * mean.length);
-  return {
-    tile,
-    quantize(channel, column) {
-      rotate(channel, rotationBlock(mean.length));
-      return roundChannel(channel, mean, tile, column);
-    },
-  };
+function addRows(sums: Float64Array, rows: Float32Array): void {
+  const { length } = sums;
+  for (let at = 0; at < rows.length; at += length) for (let i = 0; i < length; i++) sums[i]! += rows[at + i]!;
+}
+
+/** Replaces channels [out, in] by the weights that their codes from {@link quantizeMatrix} stand for. */
+export function roundChannels(channels: Float32Array, mean: Float32Array): void {
+  const inputs = mean.length;
+  const block = rotationBlock(inputs);
+  for (let begin = 0; begin < channels.length; begin += TILE * inputs) {
+    const some = channels.subarray(begin, begin + TILE * inputs);
+    if (block === MAX_BLOCK) {
+      const { channelsAt, meanAt, group } = kernelMemory(mean);
+      for (let at = 0; at < some.length; at += group.length) {
+        const part = some.subarray(at, at + group.length);
+        group.set(part);
+        kernel!.roundChannels(channelsAt, meanAt, inputs, part.length / inputs);
+        part.set(group.subarray(0, part.length));
+      }
+      continue;
+    }
+    const scales = new Float32Array(some.length / inputs);
+    const tile = quantizePlainly(some, mean, scales);
+    for (const [row, scale] of scales.entries())
+      for (let i = 0; i < inputs; i++) some[row * inputs + i] = tile[i * TILE + row]! * scale + mean[i]!;
+    rotate(some, block);
+  }
+}
+
+/** Quantizes up to TILE channels, and fills `scales`. @returns their codes, [in, TILE] */
+function quantizePlainly(channels: Float32Array, mean: Float32Array, scales: Float32Array): Int8Array {
+  const inputs = mean.length;
+  const tile = new Int8Array(TILE * inputs);
+  const turned = channels.slice();
+  rotate(turned, rotationBlock(inputs));
+  for (let row = 0; row < scales.length; row++)
+    scales[row] = roundChannel(turned.subarray(row * inputs, (row + 1) * inputs), mean, tile, row);
+  return tile;
 }
 
 interface Kernel {
   readonly memory: { readonly buffer: ArrayBuffer; grow(pages: number): number };
   readonly FREE: { readonly value: number };
-  quantizeChannel(channel: number, mean: number, inputs: number, codes: number, stride: number): number;
+  quantizeGroup(channels: number, mean: number, inputs: number, codes: number, stride: number, scales: number): void;
+  roundChannels(channels: number, mean: number, inputs: number, count: number): void;
 }
 let kernel: Kernel | undefined;
 const PAGE_BYTES = 2 ** 16;
+/** Channels in one call of the kernel. */
+const GROUP = 16;
 
-/** The same with SIMD, for blocks of the largest size, which all published models have. Valid until the next call. */
-function kernelQuantizer(mean: Float32Array): Quantizer {
+/** Lays out the kernel's memory, and stores `mean` in it. */
+function kernelMemory(mean: Float32Array) {
   kernel ??= loadWasm(KERNELS_BASE64).exports as unknown as Kernel;
-  const { memory, FREE, quantizeChannel } = kernel;
+  const { memory, FREE } = kernel;
   const inputs = mean.length;
-  const [channelAt, meanAt, tileAt] = [FREE.value, FREE.value + 4 * inputs, FREE.value + 8 * inputs];
+  const meanAt = FREE.value;
+  const channelsAt = meanAt + 4 * inputs;
+  const scalesAt = channelsAt + 4 * GROUP * inputs;
+  const tileAt = scalesAt + 4 * TILE;
   const missingBytes = tileAt + TILE * inputs - memory.buffer.byteLength;
   if (missingBytes > 0) memory.grow(Math.ceil(missingBytes / PAGE_BYTES));
   new Float32Array(memory.buffer, meanAt).set(mean);
-  const own = new Float32Array(memory.buffer, channelAt, inputs);
-  return {
-    tile: new Int8Array(memory.buffer, tileAt, TILE * inputs),
-    quantize(channel, column) {
-      own.set(channel);
-      return quantizeChannel(channelAt, meanAt, inputs, tileAt + column, TILE);
-    },
-  };
+  return { meanAt, channelsAt, scalesAt, tileAt, group: new Float32Array(memory.buffer, channelsAt, GROUP * inputs) };
+}
+
+/** The same with SIMD, for blocks of the largest size, which all published models have. Valid until the next call. */
+function quantizeInKernel(channels: Float32Array, mean: Float32Array, scales: Float32Array): Int8Array {
+  const inputs = mean.length;
+  const { meanAt, channelsAt, scalesAt, tileAt, group } = kernelMemory(mean);
+  for (let first = 0; first < scales.length; first += GROUP) {
+    // The results for the rest of an incomplete group are not used.
+    group.set(channels.subarray(first * inputs, (first + GROUP) * inputs));
+    kernel!.quantizeGroup(channelsAt, meanAt, inputs, tileAt + first, TILE, scalesAt + 4 * first);
+  }
+  scales.set(new Float32Array(group.buffer, scalesAt, scales.length));
+  return new Int8Array(group.buffer, tileAt, TILE * inputs);
 }
 
 /**
@@ -157,31 +195,4 @@ function roundChannel(channel: Float32Array, mean: Float32Array, tile: Int8Array
   // Truncating a positive number is the fastest way to round.
   for (let i = 0; i < length; i++) tile[i * TILE + column] = (((channel[i]! - mean[i]!) * perStep + 128.5) | 0) - 128;
   return max / 127;
-}
-
-/** Visits the weights of each output channel in order. `visit` may modify them, but not keep them. */
-function eachChannel(
-  source: TensorSource,
-  layout: 'in-out' | 'out-in',
-  visit: (channel: Float32Array, output: number) => void,
-): void {
-  const [rows, columns] = source.shape as readonly [number, number];
-  if (layout === 'in-out') {
-    const all = source.read(0, rows * columns);
-    const channel = new Float32Array(rows);
-    for (let output = 0; output < columns; output++) {
-      for (let i = 0; i < rows; i++) channel[i] = all[i * columns + output]!;
-      visit(channel, output);
-    }
-    return;
-  }
-  const channel = new Float32Array(columns);
-  for (let first = 0; first < rows; first += TILE) {
-    const count = Math.min(TILE, rows - first);
-    const some = source.read(first * columns, (first + count) * columns);
-    for (let row = 0; row < count; row++) {
-      channel.set(some.subarray(row * columns, (row + 1) * columns));
-      visit(channel, first + row);
-    }
-  }
 }

@@ -89,20 +89,25 @@ function tensorAt(bytes: ByteSource, { dtype, shape, begin, end }: Entry, name: 
   if (dtype === 'F32')
     return { shape, place, read: (from, to) => new Float32Array(bytes.read(begin + 4 * from, begin + 4 * to).buffer) };
   const [width, widen] = OTHER_FLOATS[dtype as keyof typeof OTHER_FLOATS];
+  const readInto = (target: Float32Array, from: number): void => {
+    for (let at = 0; at < target.length; at += WIDEN_ELEMENTS) {
+      const wide = target.subarray(at, at + WIDEN_ELEMENTS);
+      const start = begin + width * (from + at);
+      // Most large models are bfloat16, so they are widened in place.
+      if (dtype === 'BF16' && bytes.readInto !== undefined) {
+        const half = wide.byteOffset + 2 * wide.length;
+        bytes.readInto(new Uint8Array(wide.buffer, half, 2 * wide.length), start);
+        bfloat16ToFloat32(new Uint16Array(wide.buffer, half, wide.length), wide);
+      } else wide.set(widen(bytes.read(start, start + width * wide.length).buffer));
+    }
+  };
   return {
     shape,
     ...(width === 2 ? { half: stored, place } : {}),
+    readInto,
     read(from, to) {
       const wide = new Float32Array(to - from);
-      // Most large models are bfloat16, so they are widened in place.
-      if (dtype === 'BF16' && bytes.readInto !== undefined) {
-        bytes.readInto(new Uint8Array(wide.buffer, 2 * wide.length), begin + 2 * from);
-        return bfloat16ToFloat32(new Uint16Array(wide.buffer, 2 * wide.length), wide);
-      }
-      for (let at = from; at < to; at += WIDEN_ELEMENTS) {
-        const { buffer } = bytes.read(begin + width * at, begin + width * Math.min(to, at + WIDEN_ELEMENTS));
-        wide.set(widen(buffer), at - from);
-      }
+      readInto(wide, from);
       return wide;
     },
   };

@@ -1,6 +1,6 @@
 import { PIECE_ELEMENTS } from '../../util/floats.ts';
 import { elementsOf } from './parameters.ts';
-import type { TensorSource } from './tensor-source.ts';
+import { inMemory, type TensorSource } from './tensor-source.ts';
 
 /** Joins, splits and compares tensors without loading them. Views of 16-bit tensors keep their raw bytes. */
 
@@ -62,6 +62,51 @@ export function byRows(shape: readonly number[], compute: (first: number, last: 
       return compute(first, Math.ceil(end / columns)).subarray(begin - first * columns, end - first * columns);
     },
   };
+}
+
+/** The fewest rows that {@link withChangedRows} changes at once, so that a call's fixed costs stay small. */
+const MIN_CHANGED_ROWS = 64;
+
+/**
+ * `source` after `change`, which modifies whole rows from row `first` on, in place. A chain of such views computes in
+ * the reader's buffer: allocating an array for each step would take longer than the arithmetic.
+ */
+export function withChangedRows(
+  source: TensorSource,
+  change: (rows: Float32Array, first: number) => void,
+): TensorSource {
+  const { shape } = source;
+  const columns = shape.at(-1)!;
+  const step = columns * Math.max(MIN_CHANGED_ROWS, Math.floor(2 ** 16 / columns));
+  const readInto = (target: Float32Array, begin: number): void => {
+    for (let at = 0; at < target.length; ) {
+      const offset = (begin + at) % columns;
+      const whole = offset === 0 ? Math.min(step, columns * Math.floor((target.length - at) / columns)) : 0;
+      const rows = whole > 0 ? target.subarray(at, at + whole) : new Float32Array(columns);
+      const start = begin + at - offset;
+      if (source.readInto === undefined) rows.set(source.read(start, start + rows.length));
+      else source.readInto(rows, start);
+      change(rows, start / columns);
+      if (whole === 0) target.set(rows.subarray(offset, offset + target.length - at), at);
+      at += rows.length - offset;
+    }
+  };
+  const read = (begin: number, end: number): Float32Array => {
+    const values = new Float32Array(end - begin);
+    readInto(values, begin);
+    return values;
+  };
+  return { shape, read, readInto };
+}
+
+/** A matrix with its axes swapped, in memory. */
+export function transposed(matrix: TensorSource): TensorSource {
+  const [rows, columns] = matrix.shape as readonly [number, number];
+  const values = matrix.read(0, rows * columns);
+  const result = new Float32Array(values.length);
+  for (let row = 0; row < rows; row++)
+    for (let column = 0; column < columns; column++) result[column * rows + row] = values[row * columns + column]!;
+  return inMemory([columns, rows], result);
 }
 
 export function haveEqualValues(a: TensorSource, b: TensorSource): boolean {

@@ -239,13 +239,16 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
 }
 
 /** The embedded engine loads a base without returning to the event loop, so only its reads can stop it. */
-const interruptible = ({ readInto: _, ...source }: TensorSource, mustYield: () => boolean): TensorSource => ({
-  ...source,
-  read(begin, end) {
-    if (mustYield()) throw new StepInterrupted();
-    return source.read(begin, end);
-  },
-});
+function interruptible(source: TensorSource, mustYield: () => boolean): TensorSource {
+  const checked =
+    <A extends unknown[], R>(read: (...args: A) => R) =>
+    (...args: A): R => {
+      if (mustYield()) throw new StepInterrupted();
+      return read(...args);
+    };
+  const readInto = source.readInto?.bind(source);
+  return { ...source, read: checked(source.read.bind(source)), ...(readInto && { readInto: checked(readInto) }) };
+}
 
 const sizesOf = (preparation: Preparation): DataSizes =>
   preparation.kind === 'text'

@@ -18,6 +18,8 @@ export const ONNX_NAMES: Readonly<Record<string, string>> = {
   AddRows: 'ScatterND',
   AddElements: 'ScatterND',
   Head: 'Gemm',
+  RmsNorm: 'SimplifiedLayerNormalization',
+  Rotary: 'RotaryEmbedding',
 };
 
 export const cpuFallbackOperators = (provider: Provider): readonly string[] =>

@@ -29,6 +29,8 @@ export interface GraphOptions {
   readonly precision?: FloatType;
   /** Implements {@link Builder.segment}. Default: no recomputation. */
   readonly segment?: (graph: Graph, kind: SegmentKind, inputs: readonly Value[], build: Build) => Value;
+  /** Begins the names of the computed values and constants, to keep them apart from those of another graph. */
+  readonly prefix?: string;
 }
 
 /** A computation graph under construction: inputs, constants, nodes in topological order, and outputs. */
@@ -39,10 +41,16 @@ export class Graph implements Builder {
   readonly constants: Constant[] = [];
   readonly #precision: FloatType;
   readonly #segment: NonNullable<GraphOptions['segment']>;
+  readonly #prefix: string;
   #count = 0;
   readonly #shared = new Map<string, Value>();
 
-  constructor({ precision = 'float32', segment = (_graph, _kind, inputs, build) => build(inputs) }: GraphOptions = {}) {
+  constructor({
+    precision = 'float32',
+    segment = (_graph, _kind, inputs, build) => build(inputs),
+    prefix = '',
+  }: GraphOptions = {}) {
+    this.#prefix = prefix;
     this.#precision = precision;
     this.#segment = segment;
   }
@@ -62,7 +70,7 @@ export class Graph implements Builder {
     const inputs = this.#precision === 'float32' ? given : autocast(this, op, given, this.#precision);
     const outputs = operatorOf(op)
       .infer(inputs, attributes)
-      .map((output) => ({ ...output, name: `v${this.#count++}` }));
+      .map((output) => ({ ...output, name: `${this.#prefix}v${this.#count++}` }));
     this.nodes.push({ op, inputs, attributes, outputs });
     return outputs;
   }
@@ -72,7 +80,7 @@ export class Graph implements Builder {
   }
 
   withGradient(value: Value, inputs: readonly Value[], rule: (dValue: Value) => readonly (Value | undefined)[]): Value {
-    const output: Value = { ...value, name: `v${this.#count++}` };
+    const output: Value = { ...value, name: `${this.#prefix}v${this.#count++}` };
     // The last input is the forward value and gets no gradient, so its subgraph is not differentiated.
     const gradient: Node['gradient'] = (_g, _node, [dy]) => (dy === undefined ? [] : rule(dy));
     this.nodes.push({ op: 'Identity', inputs: [...inputs, value], attributes: {}, outputs: [output], gradient });
@@ -88,6 +96,19 @@ export class Graph implements Builder {
     return this.#segment(this, kind, inputs, build);
   }
 
+  rowwise<T>(rows: readonly Value[], build: () => T): T {
+    const from = this.nodes.length;
+    const result = build();
+    const region = new Set(rows);
+    for (let i = from; i < this.nodes.length; i++) {
+      const node = this.nodes[i]!;
+      if (!node.inputs.some((x) => region.has(x))) continue;
+      for (const y of node.outputs) region.add(y);
+      this.nodes[i] = { ...node, region };
+    }
+    return result;
+  }
+
   scalar(x: number): Value {
     return this.shared(Object.is(x, -0) ? '-0' : `${x}`, () => this.constant(Float32Array.of(x), []));
   }
@@ -101,7 +122,7 @@ export class Graph implements Builder {
   constant(data: ConstantData, shape: Shape): Value {
     if (data.length !== sizeOf(shape)) throw graphError('constant', `${data.length} numbers for shape ${show(shape)}`);
     const dtype = data instanceof Float32Array ? 'float32' : data instanceof Uint8Array ? 'uint8' : 'int64';
-    const value: Value = { name: `c${this.#count++}`, dtype, shape };
+    const value: Value = { name: `${this.#prefix}c${this.#count++}`, dtype, shape };
     this.constants.push({ value, data });
     return value;
   }

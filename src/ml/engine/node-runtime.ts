@@ -77,6 +77,9 @@ const dialectOf = (provider: NodeProvider, threads: number): Dialect => ({
   gemmThreads: provider === 'cpu' ? threads : 0,
   fastGelu: true,
   atomicScatter: provider === 'webgpu',
+  fusedKernels: provider === 'cpu',
+  // The operators of one tile are too short to share between threads.
+  tiles: provider === 'cpu' && threads === 1,
 });
 
 async function openSession(

@@ -1,9 +1,21 @@
-import type { Graph } from './graph.ts';
+import { type Constant, Graph } from './graph.ts';
 import { typeCodeOf } from './ir/autocast.ts';
-import { type Dialect, ints, type Node, type OnnxAttribute, type OnnxForm, TOKEN_CHUNK, type Value } from './ir/ir.ts';
+import {
+  type Dialect,
+  int,
+  ints,
+  type Node,
+  type OnnxAttribute,
+  type OnnxForm,
+  TOKEN_CHUNK,
+  type Value,
+} from './ir/ir.ts';
 import { graphError, hasTokenChunks, swapLastTwo } from './ir/shape.ts';
 import { operators } from './operators/index.ts';
 import { ProtobufWriter } from './protobuf.ts';
+import { inputsOf, type Loop, withLoops } from './tiles.ts';
+
+export { inputsOf };
 
 /** Field numbers are those of onnx.proto (ONNX 1.16); opset 20 is the newest with every operator in use. */
 const OPSET = 20;
@@ -17,7 +29,7 @@ const PLAIN: Dialect = {
 };
 /** The size limit of a Protocol Buffers message, less 1 MiB. */
 export const MAX_ONNX_BYTES = 2 ** 31 - 2 ** 20;
-const ATTRIBUTE_TYPE = { float: 1, int: 2, string: 3, ints: 7 } as const;
+const ATTRIBUTE_TYPE = { float: 1, int: 2, string: 3, graph: 5, ints: 7 } as const;
 
 /** ONNX external data: weights in a separate file, for models above {@link MAX_ONNX_BYTES}. */
 export interface ExternalWeights {
@@ -49,6 +61,7 @@ export function toOnnx(
       `${name} has ${bytes} bytes of weights, but an ONNX file holds at most ${MAX_ONNX_BYTES}`,
     );
   const names = outputNames(graph);
+  const { nodes, constants } = lowered(graph, dialect);
   // A large model has thousands of identities and of equal shapes, which ONNX Runtime takes seconds to remove.
   const forwarded = new Map<Value, Value>();
   const nameOf = (value: Value): string =>
@@ -63,8 +76,10 @@ export function toOnnx(
       lists.add(list);
       return list;
     };
-    for (const node of reachable(graph)) {
-      if (node.op === 'Identity' && !names.has(node.outputs[0]!)) forwarded.set(node.outputs[0]!, node.inputs.at(-1)!);
+    for (const node of dialect.tiles === true ? withLoops(nodes, [...names.keys()]) : nodes) {
+      if ('body' in node) writeLoop(g, node, dialect, nameOf, listName);
+      else if (node.op === 'Identity' && !names.has(node.outputs[0]!))
+        forwarded.set(node.outputs[0]!, node.inputs.at(-1)!);
       else {
         writeNode(g, node, dialect, nameOf, listName);
         // ONNX Runtime compares each tensor with all freed ones to reuse a buffer. Unless dynamic dimensions are
@@ -76,7 +91,7 @@ export function toOnnx(
       if (nameOf(value) !== output) writeCopy(g, nameOf(value), output);
     }
     g.string(2, name);
-    for (const { value, data } of graph.constants) {
+    for (const { value, data } of constants) {
       writeTensor(g, value, new Uint8Array(data.buffer, data.byteOffset, data.byteLength));
     }
     for (const value of graph.inputs) {
@@ -112,9 +127,51 @@ export function reachable(graph: Graph): readonly Node[] {
   return kept.reverse();
 }
 
-/** `Identity` forwards only its last input. Its other inputs exist only for its custom gradient. */
-export const inputsOf = (node: Node): readonly Value[] =>
-  node.op === 'Identity' ? node.inputs.slice(-1) : node.inputs;
+/** The nodes and constants of a graph, with the operators that `dialect` lacks decomposed. */
+function lowered(graph: Graph, dialect: Dialect): { nodes: readonly Node[]; constants: readonly Constant[] } {
+  if (dialect.fusedKernels === true) return { nodes: reachable(graph), constants: graph.constants };
+  const parts = new Graph({ prefix: 'part.' });
+  for (const node of reachable(graph)) {
+    const results = operators[node.op]?.decompose?.(parts, node);
+    if (results === undefined) parts.nodes.push(node);
+    for (const [i, y] of results?.entries() ?? [])
+      parts.nodes.push({ op: 'Identity', inputs: [y], attributes: {}, outputs: [node.outputs[i]!] });
+  }
+  // A decomposition need not read every input of its node, and ONNX Runtime warns about unused constants.
+  const read = new Set([...parts.nodes.flatMap(inputsOf), ...graph.outputs.map(({ value }) => value)]);
+  return {
+    nodes: parts.nodes,
+    constants: [...graph.constants, ...parts.constants].filter(({ value }) => read.has(value)),
+  };
+}
+
+/** A `Scan` over the first axis of the inputs, reshaped to [tiles, …]. */
+function writeLoop(
+  g: ProtobufWriter,
+  { count, body, inputs, outputs }: Loop,
+  dialect: Dialect,
+  nameOf: (value: Value) => string,
+  listName: (numbers: readonly number[]) => string,
+): void {
+  const stacked = (tile: Value): string => `${tile.name}.all`;
+  const name = `${body[0]!.outputs[0]!.name}.loop`;
+  for (const { whole, tile } of inputs)
+    writeShape(g, 'Reshape', nameOf(whole), stacked(tile), listName([count, ...tile.shape]));
+  const writeBody = (inner: ProtobufWriter): void => {
+    for (const node of body) writeNode(inner, node, dialect, nameOf, listName);
+    inner.string(2, name);
+    for (const { tile } of inputs) writeValueInfo(inner, 11, tile, tile.name);
+    for (const { tile } of outputs) writeValueInfo(inner, 12, tile, tile.name);
+  };
+  g.message(1, (n) => {
+    for (const { tile } of inputs) n.string(1, stacked(tile));
+    for (const { tile } of outputs) n.string(2, stacked(tile));
+    n.string(3, name).string(4, 'Scan');
+    writeAttribute(n, 'num_scan_inputs', int(inputs.length));
+    n.message(5, (a) => a.string(1, 'body').message(6, writeBody).varint(20, ATTRIBUTE_TYPE.graph));
+  });
+  for (const { whole, tile } of outputs) writeShape(g, 'Reshape', stacked(tile), nameOf(whole), listName(whole.shape));
+}
 
 /** @param listName names the int64 constant with these numbers */
 function writeNode(

@@ -68,6 +68,7 @@ async function compile(
         gemmThreads: 0,
         fastGelu: true,
         atomicScatter: provider === 'webgpu',
+        fusedKernels: provider === 'wasm',
       }),
       {
         executionProviders: provider === 'webgpu' ? ['webgpu', 'wasm'] : ['wasm'],

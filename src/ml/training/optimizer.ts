@@ -133,15 +133,21 @@ export function updateGraph(optimizer: InnerOptimizer, rule: Rule, shape: Shape,
     return g;
   }
   const momentum = optimizer.kind === 'adamw' ? 0 : optimizer.momentum;
-  const scaled = shifted ?? product(gradient, scalar('gradientFactor'));
-  const buffer = sum(product(input('momentum'), g.scalar(momentum)), scaled);
-  const nesterov = optimizer.kind !== 'sgd' || optimizer.nesterov;
-  const ahead = nesterov ? sum(scaled, product(buffer, g.scalar(momentum))) : buffer;
+  const before = input('momentum');
   const { newtonSchulzSteps: steps = NEWTON_SCHULZ_STEPS, slowMomentum } = optimizer.kind === 'muon' ? optimizer : {};
-  const mixed = slowMomentum === undefined ? ahead : withSlow(g, slowMomentum, scaled, ahead, momentum);
-  const direction = rule === 'muon' ? orthogonalUpdate(g, mixed, spec, steps) : ahead;
-  g.output('next:parameter', g.one('Sub', [product(parameter, scalar('keep')), product(direction, scalar('rate'))]));
-  g.output('next:momentum', buffer);
+  const slow = slowMomentum === undefined ? [] : [input('slow')];
+  const isStack = rule === 'muon' && shape.length === 3;
+  g.rowwise(isStack ? [parameter, gradient, before, ...slow] : [], () => {
+    const scaled = shifted ?? product(gradient, scalar('gradientFactor'));
+    const buffer = sum(product(before, g.scalar(momentum)), scaled);
+    const nesterov = optimizer.kind !== 'sgd' || optimizer.nesterov;
+    const ahead = nesterov ? sum(scaled, product(buffer, g.scalar(momentum))) : buffer;
+    const mixed = slowMomentum === undefined ? ahead : withSlow(g, slowMomentum, slow[0]!, scaled, ahead, momentum);
+    const rate = scalar('rate');
+    const change = rule === 'muon' ? orthogonalUpdate(g, mixed, spec, steps, rate) : product(ahead, rate);
+    g.output('next:parameter', g.one('Sub', [product(parameter, scalar('keep')), change]));
+    g.output('next:momentum', buffer);
+  });
   return g;
 }
 
@@ -149,13 +155,14 @@ export function updateGraph(optimizer: InnerOptimizer, rule: Rule, shape: Shape,
 function withSlow(
   g: Graph,
   { halfLifeSteps, share }: SlowMomentum,
+  before: Value,
   gradient: Value,
   fast: Value,
   momentum: number,
 ): Value {
   const times = (x: Value, factor: number): Value => g.one('Mul', [x, g.scalar(factor)]);
   const stays = 0.5 ** (1 / halfLifeSteps);
-  const slow = g.one('Add', [times(g.input('slow', 'float32', gradient.shape), stays), times(gradient, 1 - stays)]);
+  const slow = g.one('Add', [times(before, stays), times(gradient, 1 - stays)]);
   g.output('next:slow', slow);
   return g.one('Add', [times(fast, (1 - share) * (1 - momentum)), times(slow, share)]);
 }
@@ -178,16 +185,17 @@ function shiftedGradient(
 
 /**
  * Muon (Jordan et al. 2024, kellerjordan.github.io/posts/muon): the semi-orthogonal matrix nearest to the update,
- * scaled by √max(1, out / in). Matrices of equal shape are batched.
+ * scaled by `rate` · √max(1, out / in). Matrices of equal shape are batched.
  */
-function orthogonalUpdate(g: Builder, updates: Value, spec: ParameterSpec, steps: number): Value {
+function orthogonalUpdate(g: Builder, updates: Value, spec: ParameterSpec, steps: number, rate: Value): Value {
   const { shape } = updates;
   const [rows, columns] = shape.slice(-2) as [number, number];
   const count = shape.length === 3 ? shape[0]! : 1;
   const blocks = spec.columnBlocks ?? 1;
   const width = columns / blocks;
   const scale = Math.sqrt(Math.max(1, spec.layout === 'out-in' ? rows / columns : width / rows));
-  const scaled = (matrices: Value): Value => (scale === 1 ? matrices : g.one('Mul', [matrices, g.scalar(scale)]));
+  const factor = g.one('Mul', [rate, g.scalar(scale / ITERATE_SCALE)]);
+  const scaled = (matrices: Value): Value => g.one('Mul', [matrices, factor]);
   const reshaped = (x: Value, to: Shape): Value => g.one('Reshape', [x], { shape: to });
   if (blocks === 1) return reshaped(scaled(orthogonalize(g, reshaped(updates, [count, rows, columns]), steps)), shape);
   const apart = g.one('Transpose', [reshaped(updates, [count, rows, blocks, width])], { permutation: [0, 2, 1, 3] });
@@ -198,6 +206,8 @@ function orthogonalUpdate(g: Builder, updates: Value, spec: ParameterSpec, steps
 
 /** Coefficients of the quintic iteration, from the same source. */
 const [QUINTIC_A, QUINTIC_B, QUINTIC_C] = [3.4445, -4.775, 2.0315] as const;
+/** Iterating on c^¼ X makes the Gram matrix H = √c A, and P = aI + H (H + b/√c I) needs no multiplication by c. */
+const ITERATE_SCALE = QUINTIC_C ** 0.25;
 /** Muon's reference implementation uses five iterations. We use three, as their cost is the same for a small batch. */
 const NEWTON_SCHULZ_STEPS = 3;
 
@@ -209,23 +219,23 @@ const MIN_GRAM_ASPECT_RATIO = 1.5;
  * matrix of the shorter side, so a tall X is multiplied from the right.
  *
  * For a high aspect ratio, only A is iterated, A ← P A P, and X is multiplied once by the product of all P.
+ *
+ * @returns the result times {@link ITERATE_SCALE}
  */
 function orthogonalize(g: Builder, matrices: Value, steps: number): Value {
   const [count, rows, columns] = matrices.shape as readonly [number, number, number];
   const wide = rows <= columns;
   const side = Math.min(rows, columns);
   const flat = g.one('Reshape', [matrices], { shape: [count, rows * columns] });
-  const squares = g.one('ReduceSumSquare', [flat], { axes: [1], keepDims: 1 });
+  const squares = g.one('ReduceSum', [g.one('Mul', [flat, flat])], { axes: [1], keepDims: 1 });
   const norm = g.one('Add', [g.one('Sqrt', [squares]), g.scalar(1e-7)]);
   const product = (a: Value, b: Value): Value => g.one('MatMul', [a, b]);
   const gramOf = (x: Value): Value => g.one('MatMul', [x, x], wide ? { transB: 1 } : { transA: 1 });
   const apply = (p: Value, x: Value): Value => (wide ? product(p, x) : product(x, p));
-  const [aI, bI] = [QUINTIC_A, QUINTIC_B].map((factor) => diagonal(g, side, factor));
-  const polynomial = (gram: Value): Value => {
-    const inner = g.one('Add', [g.one('Mul', [gram, g.scalar(QUINTIC_C)]), bI!]);
-    return g.one('Add', [product(gram, inner), aI!]);
-  };
-  let x = g.one('Div', [matrices, g.one('Reshape', [norm], { shape: [count, 1, 1] })]);
+  const [aI, bI] = [QUINTIC_A, QUINTIC_B / Math.sqrt(QUINTIC_C)].map((factor) => diagonal(g, side, factor));
+  const polynomial = (gram: Value): Value => g.one('Add', [product(gram, g.one('Add', [gram, bI!])), aI!]);
+  const factors = g.one('Div', [g.scalar(ITERATE_SCALE), norm]);
+  let x = g.one('Mul', [matrices, g.one('Reshape', [factors], { shape: [count, 1, 1] })]);
   if (Math.max(rows, columns) < MIN_GRAM_ASPECT_RATIO * side) {
     for (let i = 0; i < steps; i++) x = apply(polynomial(gramOf(x)), x);
     return x;

@@ -136,6 +136,8 @@ const cases: readonly Case[] = [
   op('Softmax', [floats(131, 8209)], {}, 'of long rows'),
   op('Softmax', [floats(8209, 131)], {}, 'of many rows'),
   op('LayerNormalization', [floats(8209, 131), floats(131), floats(131)], { epsilon: 1e-5 }),
+  op('RmsNorm', [floats(8209, 131), floats(131)], { epsilon: 1e-5 }),
+  op('Rotary', [floats(7, 259, 6 * 38), places(1, [1], () => 0), floats(259, 19), floats(259, 19)]),
   op('Gather', [floats(4099, 259), zipf(4099, 4099)]),
   op('GatherElements', [floats(4099, 259), places(259, [4099, 1], (i) => i * 7)]),
   op('AddRows', [floats(8192, 512), zipf(8192, 2048), floats(2048, 512)], {}, 'with repeated indices'),

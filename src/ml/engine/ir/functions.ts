@@ -36,42 +36,34 @@ export function layerNorm(g: Builder, x: Value, scale: Value, bias: Value, epsil
 /** x / √(mean(x²) + ε) · scale over the last axis (Zhang and Sennrich, arXiv 1910.07467). x is [rows, width]. */
 export function rmsNorm(g: Builder, given: Value, scale: Value, epsilon: number): Value {
   const x = castTo(g, given, 'float32');
-  const width = x.shape.at(-1)!;
-  const squares = g.one('ReduceSumSquare', [x], { axes: [1], keepDims: 1 });
-  const meanSquare = g.one('Add', [g.one('Mul', [squares, g.scalar(1 / width)]), g.scalar(epsilon)]);
-  const inverse = g.one('Reciprocal', [g.one('Sqrt', [meanSquare])]);
-  const normalized = g.one('Mul', [x, inverse]);
-  const y = g.one('Mul', [normalized, scale]);
+  const [y, inverse] = g.many('RmsNorm', [x, scale], { epsilon }) as readonly [Value, Value];
   return g.withGradient(y, [given, scale], (dy) => {
-    // dx = (u − x̂ · mean(u · x̂)) / rms with u = dy · scale.
-    const weighted = g.one('Mul', [dy, normalized]);
-    const u = g.one('Mul', [dy, scale]);
-    const projection = g.one('ReduceSum', [g.one('Mul', [weighted, scale])], { axes: [1], keepDims: 1 });
-    const along = g.one('Mul', [normalized, g.one('Mul', [projection, g.scalar(1 / width)])]);
-    return [g.one('Mul', [g.one('Sub', [u, along]), inverse]), sumTo(g, weighted, scale.shape)];
+    const share = g.one('Mul', [scale, g.scalar(1 / x.shape[1]!)]);
+    const [dx, weighted] = g.rowwise([x, inverse, dy], () => {
+      // dx = (u − x̂ · mean(u · x̂)) / rms with u = dy · scale.
+      const normalized = g.one('Mul', [x, inverse]);
+      const product = g.one('Mul', [dy, normalized]);
+      const projection = g.one('ReduceSum', [g.one('Mul', [product, share])], { axes: [1], keepDims: 1 });
+      const across = g.one('Sub', [g.one('Mul', [dy, scale]), g.one('Mul', [normalized, projection])]);
+      return [g.one('Mul', [across, inverse]), product] as const;
+    });
+    return [dx, sumTo(g, weighted, scale.shape)];
   });
 }
 
-/** From this width on, SwiGLU saves two tensors for the backward pass instead of three. */
-const WIDE_SWIGLU = 1024;
-
-/** SwiGLU's gate, silu(a) · b (Shazeer, arXiv 2002.05202). */
+/** SwiGLU's gate, silu(a) · b (Shazeer, arXiv 2002.05202). Only a and b are saved for the backward pass. */
 export function swiglu(g: Builder, a: Value, b: Value): Value {
-  const sigmoid = g.one('Sigmoid', [a]);
-  const silu = g.one('Mul', [a, sigmoid]);
-  if (a.shape.at(-1)! >= WIDE_SWIGLU)
-    return g.withGradient(g.one('Mul', [silu, b]), [a, b], (dy) => {
+  const y = g.rowwise([a, b], () => g.one('Mul', [g.one('Mul', [a, g.one('Sigmoid', [a])]), b]));
+  return g.withGradient(y, [a, b], (dy) =>
+    g.rowwise([a, b, dy], () => {
       // Reshaping copies nothing, but stops common-subexpression elimination from keeping the first sigmoid.
       const flat = g.one('Sigmoid', [g.one('Reshape', [a], { shape: [sizeOf(a.shape)] })]);
-      const again = g.one('Reshape', [flat], { shape: a.shape });
-      const gated = g.one('Mul', [dy, again]);
+      const sigmoid = g.one('Reshape', [flat], { shape: a.shape });
+      const gated = g.one('Mul', [dy, sigmoid]);
       const db = g.one('Mul', [gated, a]);
-      return [g.one('Mul', [b, g.one('Add', [gated, g.one('Mul', [db, g.one('Sub', [g.scalar(1), again])])])]), db];
-    });
-  return g.withGradient(g.one('Mul', [silu, b]), [a, b], (dy) => {
-    const slope = g.one('Add', [sigmoid, g.one('Sub', [silu, g.one('Mul', [silu, sigmoid])])]);
-    return [g.one('Mul', [g.one('Mul', [dy, b]), slope]), g.one('Mul', [dy, silu])];
-  });
+      return [g.one('Mul', [b, g.one('Add', [gated, g.one('Mul', [db, g.one('Sub', [g.scalar(1), sigmoid])])])]), db];
+    }),
+  );
 }
 
 /**
@@ -82,17 +74,14 @@ export function swiglu(g: Builder, a: Value, b: Value): Value {
  * @param cos, sin [sequence, 1, width / 2]
  */
 export function rotary(g: Builder, x: Value, cos: Value, sin: Value): Value {
-  const rotate = (v: Value, forwards: boolean): Value => {
-    const [a, b] = g.many('Split', [v], { axis: 3, sizes: [v.shape[3]! / 2, v.shape[3]! / 2] });
-    const product = (p: Value, q: Value): Value => g.one('Mul', [p, q]);
-    const [plus, minus] = forwards ? ['Add', 'Sub'] : ['Sub', 'Add'];
-    return g.one(
-      'Concat',
-      [g.one(minus!, [product(a!, cos), product(b!, sin)]), g.one(plus!, [product(b!, cos), product(a!, sin)])],
-      { axis: 3 },
-    );
+  const [batch, sequence, heads, width] = x.shape as readonly [number, number, number, number];
+  const [cosines, sines] = [cos, sin].map((table) => g.one('Reshape', [table], { shape: [sequence, width / 2] }));
+  const firstRow = g.shared('first row', () => g.constant(BigInt64Array.of(0n), [1]));
+  const rotate = (v: Value, by: Value): Value => {
+    const rows = g.one('Reshape', [v], { shape: [batch, sequence, heads * width] });
+    return g.one('Reshape', [g.one('Rotary', [rows, firstRow, cosines!, by])], { shape: x.shape });
   };
-  return g.withGradient(rotate(x, true), [x], (dy) => [rotate(dy, false)]);
+  return g.withGradient(rotate(x, sines!), [x], (dy) => [rotate(dy, g.one('Neg', [sines!]))]);
 }
 
 /** Group normalization (Wu and He, arXiv 1803.08494) of images [N, C, H, W]; scale and bias are [C]. */
@@ -166,14 +155,16 @@ export function dropout(g: Builder, x: Value, rate: number, rows: Value, columns
  */
 export function gelu(g: Builder, x: Value): Value {
   const y = g.one('Gelu', [x]);
-  return g.withGradient(y, [x], (dy) => {
-    const k = 2 * Math.sqrt(2 / Math.PI);
-    const r = g.one('Add', [g.one('Mul', [g.one('Mul', [x, x]), g.scalar(k * 0.044715)]), g.scalar(k)]);
-    const sigmoid = g.one('Sigmoid', [g.one('Mul', [x, r])]);
-    const slope = g.one('Sub', [g.one('Mul', [r, g.scalar(3)]), g.scalar(2 * k)]);
-    const bend = g.one('Mul', [g.one('Sub', [y, g.one('Mul', [y, sigmoid])]), slope]);
-    return [g.one('Mul', [dy, g.one('Add', [sigmoid, bend])])];
-  });
+  return g.withGradient(y, [x], (dy) =>
+    g.rowwise([x, y, dy], () => {
+      const k = 2 * Math.sqrt(2 / Math.PI);
+      const r = g.one('Add', [g.one('Mul', [g.one('Mul', [x, x]), g.scalar(k * 0.044715)]), g.scalar(k)]);
+      const sigmoid = g.one('Sigmoid', [g.one('Mul', [x, r])]);
+      const slope = g.one('Sub', [g.one('Mul', [r, g.scalar(3)]), g.scalar(2 * k)]);
+      const bend = g.one('Mul', [g.one('Sub', [y, g.one('Mul', [y, sigmoid])]), slope]);
+      return [g.one('Mul', [dy, g.one('Add', [sigmoid, bend])])];
+    }),
+  );
 }
 
 /** Exact GELU, x · Φ(x) with the standard normal CDF Φ (arXiv 1606.08415, section 2). */
@@ -210,44 +201,65 @@ export function attention(g: Builder, q: Value, k: Value, v: Value, positions?: 
     given === undefined
       ? causalMask(g, queries, keys, block, sequence)
       : g.one('Slice', [given], { axes: [0, 1], starts: [keys - queries, 0], ends: [keys, keys] });
-  if (sizes.length === 1) return attentionBlock(g, q, k, v, mask(sequence, sequence));
-  const blocks = g.many('Split', [q], { axis: 2, sizes: sizes.map((size) => size * group) });
-  const outputs: Value[] = [];
-  let [keys, values, end] = [k, v, sequence];
-  // Go from the last block to the first, so that each block's keys are a prefix of the previous slice.
-  for (const [i, query] of [...blocks.entries()].reverse()) {
-    const seen = { axes: [3], starts: [0], ends: [end] };
-    if (end < sequence) [keys, values] = [g.one('Slice', [keys], seen), g.one('Slice', [values], seen)];
-    outputs.unshift(attentionBlock(g, query, keys, values, mask(sizes[i]!, end)));
-    end -= sizes[i]!;
-  }
-  return g.one('Concat', outputs, { axis: 2 });
+  const ends = sizes.map((size, i) => i * block + size);
+  const masks = sizes.map((size, i) => mask(size, ends[i]!));
+  // With the heads on the first axis, a tile can be a single head.
+  const byHead = (x: Value): Value =>
+    g.one('Reshape', [x], { shape: [x.shape[0]! * x.shape[1]!, ...x.shape.slice(2)] });
+  const [queries, keys, values] = [byHead(q), byHead(k), byHead(v)];
+  const output = attentionOfHeads(g, queries, keys, values, masks);
+  return g.one('Reshape', [output], { shape: q.shape });
 }
 
 /**
- * Attention for queries aligned with the end of the keys. The backward pass uses Σ dP · P = Σ dO · O per row
- * (FlashAttention, Dao et al., arXiv 2205.14135, section 3.1), a sum over the head width instead of the sequence.
+ * The backward pass uses Σ dP · P = Σ dO · O per row (FlashAttention, Dao et al., arXiv 2205.14135, section 3.1), a sum
+ * over the head width instead of the sequence.
+ *
+ * @param q [heads, sequence · group, head width]
+ * @param k, v [heads, head width, sequence]
+ * @param masks [queries, keys] of each block
  */
-function attentionBlock(g: Builder, q: Value, k: Value, v: Value, mask: Value): Value {
-  const p = g.one('Softmax', [masked(g, g.one('MatMul', [q, k]), mask)]);
-  const output = g.one('MatMul', [p, v], { transB: 1 });
-  return g.withGradient(output, [q, k, v], (dOutput) => {
-    const rowSum = g.one('ReduceSum', [g.one('Mul', [dOutput, output])], { axes: [3], keepDims: 1 });
-    const dScores = g.one('Mul', [p, g.one('Sub', [g.one('MatMul', [dOutput, v]), rowSum])]);
-    return [
-      g.one('MatMul', [dScores, k], { transB: 1 }),
-      g.one('MatMul', [q, dScores], { transA: 1 }),
-      g.one('MatMul', [dOutput, p], { transA: 1 }),
-    ];
+function attentionOfHeads(g: Builder, q: Value, k: Value, v: Value, masks: readonly Value[]): Value {
+  const sequence = k.shape[2]!;
+  const sizes = masks.map(({ shape }) => (shape[0]! * q.shape[1]!) / sequence);
+  const split = (x: Value): readonly Value[] => (sizes.length === 1 ? [x] : g.many('Split', [x], { axis: 1, sizes }));
+  const joined = (xs: readonly Value[]): Value => (xs.length === 1 ? xs[0]! : g.one('Concat', xs, { axis: 1 }));
+  const seen = (x: Value, block: number): Value => {
+    const end = masks[block]!.shape[1]!;
+    return end === sequence ? x : g.one('Slice', [x], { axes: [2], starts: [0], ends: [end] });
+  };
+  const sum = (terms: readonly Value[]): Value =>
+    terms.reduce((before, term) => {
+      const end = [0, 0, term.shape[2]! - before.shape[2]!];
+      return g.one('Add', [g.one('Pad', [before], { begin: [0, 0, 0], end }), term]);
+    });
+  const [weights, output] = g.rowwise([q, k, v], () => {
+    const scores = split(q).map((query, i) => masked(g, g.one('MatMul', [query, seen(k, i)]), masks[i]!));
+    const ps = scores.map((each) => g.one('Softmax', [each]));
+    return [ps, joined(ps.map((p, i) => g.one('MatMul', [p, seen(v, i)], { transB: 1 })))] as const;
   });
+  return g.withGradient(output, [q, k, v], (dOutput) =>
+    g.rowwise([q, k, v, output, dOutput, ...weights], () => {
+      const rowSums = split(g.one('ReduceSum', [g.one('Mul', [dOutput, output])], { axes: [2], keepDims: 1 }));
+      const [queries, dys] = [split(q), split(dOutput)];
+      const dScores = weights.map((p, i) =>
+        g.one('Mul', [p, g.one('Sub', [g.one('MatMul', [dys[i]!, seen(v, i)]), rowSums[i]!])]),
+      );
+      return [
+        joined(dScores.map((d, i) => g.one('MatMul', [d, seen(k, i)], { transB: 1 }))),
+        sum(dScores.map((d, i) => g.one('MatMul', [queries[i]!, d], { transA: 1 }))),
+        sum(weights.map((p, i) => g.one('MatMul', [dys[i]!, p], { transA: 1 }))),
+      ];
+    }),
+  );
 }
 
-/** Adds a mask [queries, keys] to scores […, queries · group, keys]. */
+/** Adds a mask [queries, keys] to scores [heads, queries · group, keys]. */
 function masked(g: Builder, scores: Value, mask: Value): Value {
   const [queries, keys] = mask.shape as readonly [number, number];
-  const group = scores.shape[2]! / queries;
+  const group = scores.shape[1]! / queries;
   if (group === 1) return g.one('Add', [scores, mask]);
-  const apart = g.one('Reshape', [scores], { shape: [sizeOf(scores.shape.slice(0, 2)), queries, group, keys] });
+  const apart = g.one('Reshape', [scores], { shape: [scores.shape[0]!, queries, group, keys] });
   const sum = g.one('Add', [apart, g.one('Reshape', [mask], { shape: [queries, 1, keys] })]);
   return g.one('Reshape', [sum], { shape: scores.shape });
 }

@@ -36,7 +36,11 @@ export interface Node {
   readonly outputs: readonly Value[];
   /** A custom gradient for this node, which overrides the operator's. */
   readonly gradient?: GradientRule;
+  readonly region?: Region;
 }
+
+/** The values of one call of {@link Builder.rowwise} that share their first axis. */
+export type Region = ReadonlySet<Value>;
 
 /**
  * Computes the gradients of a node's inputs from those of its outputs. An undefined entry means no gradient.
@@ -70,6 +74,11 @@ export interface Builder {
   withGradient(value: Value, inputs: readonly Value[], rule: (dValue: Value) => readonly (Value | undefined)[]): Value;
   /** Marks a subgraph whose activations may be recomputed in the backward pass instead of stored (`recomputed`). */
   segment(kind: SegmentKind, inputs: readonly Value[], build: Build): Value;
+  /**
+   * Marks a chain of operators that the CPU may run on a few rows at a time (`tiles.ts`). Each index of the first axis
+   * of `rows` must be computed independently of the others. Other values that `build` reads are the same for all rows.
+   */
+  rowwise<T>(rows: readonly Value[], build: () => T): T;
 }
 
 /** A node's ONNX form, for operators that do not map to ONNX one to one. */
@@ -98,6 +107,10 @@ export interface Dialect {
   readonly fastGelu: boolean;
   /** ScatterND accumulates repeated indices correctly. True on devices with atomic adds; false on the CPU. */
   readonly atomicScatter: boolean;
+  /** Whether to use ONNX Runtime's CPU kernels for the operators that have a `decompose`. Default false. */
+  readonly fusedKernels?: boolean;
+  /** Whether to run {@link Builder.rowwise} chains in tiles. Default false. */
+  readonly tiles?: boolean;
 }
 export type OnnxAttribute =
   | { readonly kind: 'int'; readonly value: number }
@@ -110,6 +123,8 @@ export interface Operator {
   /** Infers output shapes and types. Throws if the inputs are incompatible. */
   infer(inputs: readonly Value[], attributes: Attributes): readonly Omit<Value, 'name'>[];
   emit?(node: Node, dialect: Dialect): OnnxForm;
+  /** Computes the outputs with other operators, for a dialect without `fusedKernels`. Undefined keeps the node. */
+  decompose?(g: Builder, node: Node): readonly Value[] | undefined;
   /** The operator's backward rule. Absent if the operator is not differentiable. */
   readonly gradient?: GradientRule;
 }

@@ -3,6 +3,7 @@ import { graphError } from '../ir/shape.ts';
 import { convolution } from './convolution.ts';
 import { decoding } from './decoding.ts';
 import { elementwise } from './elementwise.ts';
+import { fused } from './fused.ts';
 import { indexing } from './indexing.ts';
 import { layout } from './layout.ts';
 import { linear } from './linear.ts';
@@ -17,6 +18,7 @@ export const operators: Readonly<Record<string, Operator>> = {
   ...layout,
   ...reduction,
   ...normalization,
+  ...fused,
   ...indexing,
   ...convolution,
   ...quantized,

@@ -2,10 +2,7 @@ import { castTo } from '../ir/autocast.ts';
 import { type Builder, int, type Operator, text, type Value } from '../ir/ir.ts';
 import { sizeOf, wholeNumbers } from '../ir/shape.ts';
 
-/** Up to this table size, a one-hot matrix product is faster than a scatter-add, and is deterministic. */
-const ONE_HOT_ROWS = 2048;
-
-/** Embedding: (table [V, C], int64 […]) → […, C]. Gradient: OneHotᵀ · dy for a small table, else a scatter-add. */
+/** Embedding: (table [V, C], int64 […]) → […, C]. Its gradient is a scatter-add. */
 const Gather: Operator = {
   infer: ([table, indices]) => [{ dtype: table!.dtype, shape: [...indices!.shape, ...table!.shape.slice(1)] }],
   emit: () => ({ opType: 'Gather', attributes: { axis: int(0) } }),
@@ -15,7 +12,6 @@ const Gather: Operator = {
     const [rows, width] = table!.shape as readonly [number, number];
     const count = sizeOf(indices!.shape);
     const flat = g.one('Reshape', [dy], { shape: [count, width] });
-    if (rows <= ONE_HOT_ROWS) return [g.one('Gemm', [oneHot(g, indices!, rows), flat], { transA: 1 }), undefined];
     const places = g.one('Reshape', [indices!], { shape: [count, 1] });
     const zeros = g.one('Expand', [g.scalar(0)], { shape: [rows, width] });
     return [g.one('AddRows', [zeros, places, castTo(g, flat, 'float32')]), undefined];
@@ -35,16 +31,23 @@ const GatherElements: Operator = {
   emit: () => ({ opType: 'GatherElements', attributes: { axis: int(1) } }),
 };
 
+/** Up to this table size, a GPU adds rows with a one-hot product, which unlike its atomic adds is deterministic. */
+const ONE_HOT_ROWS = 2048;
+
 /**
  * Scatter-add of rows; indices may repeat: (data [S, C], int64 indices [N, 1], rows [N, C]) → [S, C].
  *
- * On the CPU, ONNX Runtime's ScatterND is multithreaded and loses updates at repeated indices. ScatterElements is
- * sequential, so its result is the same for any thread count.
+ * With several CPU threads, ONNX Runtime's ScatterND loses updates at repeated indices. ScatterElements is several
+ * times slower, but sequential, so its result is that of ScatterND on one thread.
  */
 const AddRows: Operator = {
   infer: ([data]) => [{ dtype: data!.dtype, shape: data!.shape }],
-  emit: ({ inputs }, { atomicScatter }) =>
-    atomicScatter
+  decompose(g, { inputs: [data, indices, rows] }) {
+    if (data!.shape[0]! > ONE_HOT_ROWS) return undefined;
+    return [g.one('Add', [data!, g.one('Gemm', [oneHot(g, indices!, data!.shape[0]!), rows!], { transA: 1 })])];
+  },
+  emit: ({ inputs }, { atomicScatter, gemmThreads }) =>
+    atomicScatter || gemmThreads === 1
       ? { opType: 'ScatterND', attributes: { reduction: text('add') } }
       : {
           opType: 'ScatterElements',

@@ -12,6 +12,8 @@ const matrix = (op: string, shape: Shape, transposed: boolean): readonly [number
 
 /** Block size of the CPU's Gemm, along both the inner dimension and the columns. */
 const GEMM_BLOCK = 128;
+/** Up to this many columns, `transA` is faster than an explicit transpose. */
+const MAX_TRANS_A_COLUMNS = 8 * GEMM_BLOCK;
 
 /**
  * Whether to transpose the first operand in memory and flip its `transA` flag, for determinism or speed on the CPU.
@@ -25,7 +27,7 @@ function transposedInMemory({ inputs: [a], outputs: [y], attributes }: Node, thr
   const products = sizeOf(y!.shape.slice(0, -2));
   const fewForEach = columns < GEMM_BLOCK * Math.ceil(threads / products);
   if (rows === 1 || columns < rows || hasTokenChunks(y!.shape)) return false;
-  if (attributes.transA === 1) return threads > 0 && !fewForEach;
+  if (attributes.transA === 1) return threads > 0 && !fewForEach && columns > MAX_TRANS_A_COLUMNS;
   return fewForEach && columns > rows && a!.shape.at(-1)! > GEMM_BLOCK;
 }
 
@@ -44,7 +46,7 @@ function inRowBlocks({ inputs: [a, b, c], outputs: [y], attributes }: Node, thre
   const inner = sizeOf(a!.shape) / rows;
   if (threads === 0 || c !== undefined || alpha !== 1 || a!.dtype !== 'float32') return undefined;
   if (rows <= MIN_BLOCKED_SIDE || Math.min(columns, inner) < MIN_BLOCKED_SIDE) return undefined;
-  if (transA === 1 && rows > MAX_TRANSPOSED_ROWS) return undefined;
+  if (transA === 1 && (rows > MAX_TRANSPOSED_ROWS || columns <= MAX_TRANS_A_COLUMNS)) return undefined;
   // Every thread gets equally many whole blocks.
   let blocks = threads * Math.ceil(rows / MAX_BLOCK_ROWS / threads);
   while (rows % blocks !== 0 && rows / blocks >= MIN_BLOCK_ROWS) blocks += threads;

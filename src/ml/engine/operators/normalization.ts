@@ -36,12 +36,14 @@ const LayerNormalization: Operator = {
     const [, mean, inverseStd] = node.outputs;
     const width = g.scalar(1 / x!.shape.at(-1)!);
     const average = (v: Value) => g.one('Mul', [sumLast(g, v), width]);
-    const normalized = g.one('Mul', [g.one('Sub', [x!, mean!]), inverseStd!]);
-    const u = g.one('Mul', [dy, scale!]);
-    const dyNormalized = g.one('Mul', [dy, normalized]);
-    const uNormalized = g.one('Mul', [u, normalized]);
-    const centred = g.one('Sub', [g.one('Sub', [u, average(u)]), g.one('Mul', [normalized, average(uNormalized)])]);
-    return [g.one('Mul', [centred, inverseStd!]), sumTo(g, dyNormalized, scale!.shape), sumTo(g, dy, scale!.shape)];
+    const [dx, dyNormalized] = g.rowwise([x!, mean!, inverseStd!, dy], () => {
+      const normalized = g.one('Mul', [g.one('Sub', [x!, mean!]), inverseStd!]);
+      const u = g.one('Mul', [dy, scale!]);
+      const uNormalized = g.one('Mul', [u, normalized]);
+      const centred = g.one('Sub', [g.one('Sub', [u, average(u)]), g.one('Mul', [normalized, average(uNormalized)])]);
+      return [g.one('Mul', [centred, inverseStd!]), g.one('Mul', [dy, normalized])] as const;
+    });
+    return [dx, sumTo(g, dyNormalized, scale!.shape), sumTo(g, dy, scale!.shape)];
   },
 };
 

@@ -9,10 +9,12 @@ import {
   parquetSchema,
   type RowGroup,
 } from 'hyparquet';
-import { compressors } from 'hyparquet-compressors';
+import { lazyPackage } from '../util/lazy-package.ts';
 import { DataError } from './data-keys.ts';
 
 /** Reads Parquet one row group at a time, and only the needed columns, so that a file may be larger than memory. */
+
+const codecs = lazyPackage<typeof import('hyparquet-compressors')>('hyparquet-compressors');
 
 /** Maximum decompressed size of one page, and of the selected columns of one row group. */
 const MAX_PAGE_BYTES = 2 ** 29;
@@ -24,7 +26,7 @@ const MAX_GROUP_ROWS = 2 ** 24;
 export function boundedCompressors(budgetBytes = MAX_GROUP_BYTES): Compressors {
   let left = budgetBytes;
   const bounded: Compressors = {};
-  for (const [codec, decompress] of Object.entries({ ...compressors, ...NATIVE })) {
+  for (const [codec, decompress] of Object.entries({ ...codecs().compressors, ...NATIVE })) {
     bounded[codec as keyof Compressors] = (input, bytes) => {
       left -= bytes;
       if (!(bytes >= 0 && bytes <= MAX_PAGE_BYTES && left >= 0))

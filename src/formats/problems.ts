@@ -1,4 +1,5 @@
 import { type ErrorCode, HelioError } from '../util/errors.ts';
+import { integer } from '../util/format.ts';
 
 export interface Source {
   /** The input's name for error messages: a path, or a phrase such as "The table people.csv". */
@@ -27,5 +28,4 @@ export function quoted(cell: unknown): string {
 }
 
 /** @example counted(1200, 'row') // "1,200 rows" */
-export const counted = (count: number, noun: string): string =>
-  `${count.toLocaleString('en-US')} ${noun}${count === 1 ? '' : 's'}`;
+export const counted = (count: number, noun: string): string => `${integer(count)} ${noun}${count === 1 ? '' : 's'}`;

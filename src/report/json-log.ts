@@ -1,19 +1,21 @@
-import { levels, pino } from 'pino';
 import { HelioError } from '../util/errors.ts';
+import { lazyPackage } from '../util/lazy-package.ts';
 import { escaped } from '../util/terminal-text.ts';
 import { describeCode, describeRecord } from './describe-record.ts';
 import type { ServeLine } from './records.ts';
 
-const LEVELS: readonly string[] = [...Object.keys(levels.values), 'silent'];
+const loadPino = lazyPackage<typeof import('pino')>('pino');
 
 /** Logs the output of `serve` to stderr as JSON. Invitations and codes are omitted, because they grant access. */
 export function jsonLog(): (line: ServeLine, run?: string) => void {
+  const { levels, pino } = loadPino();
+  const known = [...Object.keys(levels.values), 'silent'];
   const level = process.env.HELIOTROPE_LOG_LEVEL?.trim().toLowerCase() || 'info';
-  if (!LEVELS.includes(level))
+  if (!known.includes(level))
     throw new HelioError(
       'HELIO-1006',
       `HELIOTROPE_LOG_LEVEL is "${process.env.HELIOTROPE_LOG_LEVEL}".`,
-      `Set it to one of ${LEVELS.join(', ')}, or unset it.`,
+      `Set it to one of ${known.join(', ')}, or unset it.`,
     );
   const stderr = pino.destination({ fd: 2, sync: true });
   const root = pino(

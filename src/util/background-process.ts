@@ -1,6 +1,7 @@
 /** Runs one long task in a child process at low priority, so that it can neither block nor crash its parent. */
 
 import { fork } from 'node:child_process';
+import { flushCompileCache } from 'node:module';
 import path from 'node:path';
 import { HelioError } from './errors.ts';
 import { lowerBackgroundPriority } from './priority.ts';
@@ -62,6 +63,8 @@ export function answerParent<Request>(perform: (request: Request) => Promise<unk
         error: (error instanceof HelioError ? error : unexpected(error)).toJSON(),
       }),
     );
+    // The parent kills this process, which therefore does not write the cache on exit.
+    flushCompileCache();
     process.send!(reply);
   });
 }

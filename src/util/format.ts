@@ -42,7 +42,12 @@ function scaled(value: number, units: readonly string[]): string {
 }
 
 /** 1234567 → 1,234,567 */
-export const integer = (value: number): string => Math.round(value).toLocaleString('en-US');
+export function integer(value: number): string {
+  const rounded = Math.round(value);
+  // The first use of `Intl` costs a process about 30 ms.
+  if (Number.isSafeInteger(rounded) && !Object.is(rounded, -0)) return String(rounded).replace(/\B(?=(\d{3})+$)/g, ',');
+  return rounded.toLocaleString('en-US');
+}
 
 /** 1 step, 1,200 steps */
 export const count = (value: number, noun: string): string => `${integer(value)} ${noun}${value === 1 ? '' : 's'}`;

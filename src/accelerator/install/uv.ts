@@ -4,7 +4,6 @@ import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { unzipSync } from 'fflate';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { foreignCode, withoutErrorLabel } from '../../util/foreign-errors.ts';
@@ -65,6 +64,7 @@ export async function fetchUv(settings: IndexSettings, signal?: AbortSignal): Pr
       continue;
     }
     const entry = `uv-${UV_VERSION}.data/scripts/${executable}`;
+    const { unzipSync } = await import('fflate');
     writeFileAtomic(program, unzipSync(wheel, { filter: ({ name }) => name === entry })[entry]!, 0o755);
     return program;
   }

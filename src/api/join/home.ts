@@ -1,10 +1,8 @@
 /** The home whose energy policy an island follows: a real site, or a simulated one. */
 
 import { once } from 'node:events';
-import { openSimulatedHome } from '../../launch/simulated/simulated-home.ts';
 import type { IslandLocation } from '../../protocol/location.ts';
 import type { OpenSite } from '../../provider/control-loop.ts';
-import { openHomeOf } from '../../provider/home.ts';
 import { readClock } from '../../simulate/homes/site-clock.ts';
 import type { Say } from '../../util/notices.ts';
 import { siteFolder } from '../../util/state-folder.ts';
@@ -36,7 +34,12 @@ async function open(
   environment: NodeJS.ProcessEnv,
   notify: Say,
 ): Promise<IslandHome | undefined> {
-  if (simulatedHome !== undefined)
+  // Both kinds are loaded on demand, because most islands have no home.
+  if (simulatedHome !== undefined) {
+    const { openSimulatedHome } = await import('../../launch/simulated/simulated-home.ts');
     return openSimulatedHome(simulatedHome, readClock(siteClock ?? ''), state ?? siteFolder(environment));
-  return site === undefined ? undefined : openHomeOf(site, environment, notify);
+  }
+  if (site === undefined) return undefined;
+  const { openHomeOf } = await import('../../provider/home.ts');
+  return openHomeOf(site, environment, notify);
 }

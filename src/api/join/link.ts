@@ -1,7 +1,7 @@
 /** Turns what the user gave `join` into an invitation link. */
 
 import { findRuns } from '../../net/lan/discovery.ts';
-import { linkByCode, type Search } from '../../net/lan/join-by-code.ts';
+import type { Search } from '../../net/lan/join-by-code.ts';
 import { CODE_PATTERN } from '../../net/lan/join-code.ts';
 import { type InvitationLink, readLink } from '../../protocol/invitation.ts';
 
@@ -28,6 +28,8 @@ export async function resolveLink(
       ended,
     );
   };
+  // Loaded on demand, because it brings in a web framework.
+  const { linkByCode } = await import('../../net/lan/join-by-code.ts');
   try {
     const link = await linkByCode({ code: where.toLowerCase(), candidates, say: notify, signal });
     if (!link.secure)

@@ -1,7 +1,10 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { foreignCode } from '../../util/foreign-errors.ts';
+import { lazyPackage } from '../../util/lazy-package.ts';
 import type { Row, Value } from './database.ts';
 import { ResponseTimeoutError, within } from './retry.ts';
+
+const driver = lazyPackage<typeof pg>('pg');
 
 /**
  * One PostgreSQL connection. If it breaks, only its own queries fail. It has one caller at a time, every query has a
@@ -25,7 +28,11 @@ export class PostgresSession {
 
   /** `name` is the `application_name`, unique to this process. `onLost` is called once if the connection breaks. */
   static async open(url: string, name: string, connectMs: number, onLost: () => void): Promise<PostgresSession> {
-    const client = new pg.Client({ connectionString: url, keepAlive: true, keepAliveInitialDelayMillis: 10_000 });
+    const client = new (driver().Client)({
+      connectionString: url,
+      keepAlive: true,
+      keepAliveInitialDelayMillis: 10_000,
+    });
     const session = new PostgresSession(client, onLost);
     try {
       await within(client.connect(), connectMs);
@@ -35,7 +42,7 @@ export class PostgresSession {
       return session;
     } catch (error) {
       session.destroy(error);
-      throw error instanceof pg.DatabaseError ? error : session.#lost;
+      throw error instanceof driver().DatabaseError ? error : session.#lost;
     }
   }
 
@@ -55,7 +62,7 @@ export class PostgresSession {
       const asked = this.#client.query(values.length === 0 ? { text: sql } : { text: sql, values: [...values] });
       return await this.#withIdleTimeout(asked, answerMs);
     } catch (error) {
-      if (error instanceof pg.DatabaseError) throw error;
+      if (error instanceof driver().DatabaseError) throw error;
       this.destroy(error);
       // Throws the original cause, which has an error code.
       throw this.#lost;

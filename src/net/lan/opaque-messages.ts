@@ -1,5 +1,5 @@
-import * as opaque from '@serenity-kit/opaque';
 import { orUndefined } from '../../util/attempt.ts';
+import { lazyPackage } from '../../util/lazy-package.ts';
 
 /**
  * Uses the join code as an OPAQUE password (RFC 9807, via opaque-ke): both sides prove that they know it, and derive a
@@ -7,6 +7,8 @@ import { orUndefined } from '../../util/attempt.ts';
  *
  * The host registers the code with itself at startup, and stores nothing.
  */
+
+const opaque = lazyPackage<typeof import('@serenity-kit/opaque')>('@serenity-kit/opaque');
 
 const USER = 'code';
 const IDENTIFIERS = { client: 'heliotrope joiner', server: 'heliotrope host' };
@@ -19,8 +21,8 @@ export interface HostSecrets {
 }
 
 export async function registerCode(code: string): Promise<HostSecrets> {
-  await opaque.ready;
-  const { client, server } = opaque;
+  await opaque().ready;
+  const { client, server } = opaque();
   const setup = server.createSetup();
   const { clientRegistrationState, registrationRequest } = client.startRegistration({ password: code });
   const { registrationResponse } = server.createRegistrationResponse({
@@ -42,7 +44,7 @@ export async function registerCode(code: string): Promise<HostSecrets> {
 export const hostBegins = ({ setup, record }: HostSecrets, request: string) =>
   // The OPAQUE library throws on malformed messages, so each call here and below is wrapped.
   orUndefined(() => {
-    const { serverLoginState, loginResponse } = opaque.server.startLogin({
+    const { serverLoginState, loginResponse } = opaque().server.startLogin({
       serverSetup: setup,
       registrationRecord: record,
       startLoginRequest: request,
@@ -56,20 +58,20 @@ export const hostBegins = ({ setup, record }: HostSecrets, request: string) =>
 export const hostFinishes = (state: string, request: string): string | undefined =>
   orUndefined(
     () =>
-      opaque.server.finishLogin({ serverLoginState: state, finishLoginRequest: request, identifiers: IDENTIFIERS })
+      opaque().server.finishLogin({ serverLoginState: state, finishLoginRequest: request, identifiers: IDENTIFIERS })
         .sessionKey,
   );
 
 export async function joinerBegins(code: string): Promise<{ readonly state: string; readonly request: string }> {
-  await opaque.ready;
-  const { clientLoginState, startLoginRequest } = opaque.client.startLogin({ password: code });
+  await opaque().ready;
+  const { clientLoginState, startLoginRequest } = opaque().client.startLogin({ password: code });
   return { state: clientLoginState, request: startLoginRequest };
 }
 
 /** @returns undefined when the other side does not know the code */
 export const joinerFinishes = (code: string, state: string, response: string) =>
   orUndefined(() => {
-    const done = opaque.client.finishLogin({
+    const done = opaque().client.finishLogin({
       clientLoginState: state,
       loginResponse: response,
       password: code,

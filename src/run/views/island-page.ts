@@ -33,8 +33,11 @@ const matches = ({ island, standing, machine }: IslandView, wanted: string): boo
   );
 
 /** Natural order: island-2 before island-10. Creating a collator per comparison would be 100 times slower. */
-const { compare } = new Intl.Collator('en', { numeric: true });
-const byName = (a: IslandView, b: IslandView): number => compare(a.island, b.island);
+let collator: Intl.Collator | undefined;
+function byName(a: IslandView, b: IslandView): number {
+  collator ??= new Intl.Collator('en', { numeric: true });
+  return collator.compare(a.island, b.island);
+}
 const STATUSES: readonly IslandView['status'][] = ['training', 'joining', 'away', 'gone'];
 
 const ORDERS: Readonly<Record<IslandsQuery['sort'], (a: IslandView, b: IslandView) => number>> = {

@@ -1,6 +1,6 @@
 /**
- * With TEST_CLI, source modules start their threads and child processes from the bundle (scripts/test/bundle-cli.ts),
- * which loads in a fraction of the time. The tests of the launchers and of the installed package start the sources.
+ * With TEST_CLI, source modules start their threads and child processes from the bundle (scripts/build/bundle.mjs),
+ * which loads in a fraction of the time. The tests of the launchers start the sources.
  */
 import processes from 'node:child_process';
 import { existsSync } from 'node:fs';

@@ -6,7 +6,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { BUNDLED_CLI, bundleCli } from '../../scripts/test/bundle-cli.ts';
+import { BUNDLED_CLI, bundle as bundleCli } from '../../scripts/build/bundle.mjs';
 import type { Figure } from '../common/figures.ts';
 import { type BenchOptions, runSections, type Section } from '../common/sections.ts';
 import { findLibfaketime } from './clock.ts';

@@ -87,6 +87,7 @@ async function build() {
   const isPacked = /^(pack|publish)$/.test(env.npm_command ?? '') || path.basename(ROOT).startsWith('git-clone');
   if (!isPacked || compiled.status !== 0) removeForwarding(ROOT);
   check(compiled, 'compiling src/');
+  check(spawnSync(node, ['scripts/build/bundle.mjs', '--package'], { cwd: ROOT, stdio }), 'bundling the program');
   if (isPacked) listExports(ROOT);
 }
 

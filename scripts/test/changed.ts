@@ -11,7 +11,7 @@ export const BUDGET_SECONDS = 800;
 
 /** Files that every test uses without naming them. */
 const USED_BY_VITEST =
-  /^(package(-lock)?\.json|vitest\.config\.ts|test\/(setup|bundled-entries|canned-samples|equal-bytes|reused?-\w+)\.\w+|scripts\/test\/bundle-cli\.ts)$/;
+  /^(package(-lock)?\.json|vitest\.config\.ts|test\/(setup|bundled-entries|canned-samples|equal-bytes|reused?-\w+)\.\w+|scripts\/build\/bundle\.mjs)$/;
 const USED_BY_PYTEST = /^python\/(pyproject\.toml|tests\/conftest\.py)$/;
 /** The distance of a test from those files: further than any import. */
 const FAR = 100;

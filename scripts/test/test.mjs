@@ -16,8 +16,8 @@
  */
 import { existsSync } from 'node:fs';
 import { isatty } from 'node:tty';
+import { BUNDLED_CLI } from '../build/bundle.mjs';
 import { PYTHON } from '../install/python.mjs';
-import { BUNDLED_CLI } from './bundle-cli.ts';
 import { readDurations, updated, writeDurations } from './durations.ts';
 import { checkPython, shareForkServer, testPython } from './python-tests.mjs';
 import { References, repositoryFiles } from './references.ts';
@@ -76,7 +76,7 @@ async function installPrograms(scripts) {
 
 const BUILDS = {
   'the dashboard builds (vite)': ['node', 'scripts/build/build-web.mjs'],
-  'the CLI bundles (rolldown)': ['node', 'scripts/test/bundle-cli.ts'],
+  'the CLI bundles (rolldown)': ['node', 'scripts/build/bundle.mjs'],
 };
 const LINT_AND_TYPES = {
   'lint and format (biome)': ['biome', 'check', '--error-on-warnings', '.'],

@@ -12,8 +12,12 @@ import { MAIN, ROOT } from '../e2e/command.ts';
  */
 export function bundleOf(checkout: string): string | { readonly main: string } {
   if (!existsSync(path.join(checkout, 'node_modules/rolldown'))) return checkout;
-  execFileSync(process.execPath, ['scripts/test/bundle-cli.ts'], { cwd: checkout, stdio: 'pipe' });
-  return { main: path.join(checkout, '.heliotrope/bundle/cli/main.js') };
+  // Up to 0.5.0, only the tests had a bundle.
+  const [script, output] = existsSync(path.join(checkout, 'scripts/build/bundle.mjs'))
+    ? ['scripts/build/bundle.mjs', 'dist']
+    : ['scripts/test/bundle-cli.ts', '.heliotrope/bundle'];
+  execFileSync(process.execPath, [script], { cwd: checkout, stdio: 'pipe' });
+  return { main: path.join(checkout, output, 'cli/main.js') };
 }
 
 const mainOf = (checkout: string): string =>

@@ -12,7 +12,7 @@ import { idleServers, running, type Server } from './processes.ts';
 
 export const ROOT = path.resolve(import.meta.dirname, '../..');
 export const SOURCE_CLI = path.join(ROOT, 'src/cli/main.ts');
-/** The CLI under test: the bundle that `npm test` builds (scripts/test/bundle-cli.ts), or else the source. */
+/** The CLI under test: the bundle that `npm test` builds (scripts/build/bundle.mjs), or else the source. */
 export const MAIN = process.env.TEST_CLI ?? SOURCE_CLI;
 const NODE_FLAGS = ['--disable-warning=ExperimentalWarning'];
 

@@ -16,6 +16,7 @@ import {
   INSTALL_TIMEOUT_MS,
   MAX_INSTALL_BYTES,
   output,
+  ROOT,
   userEnvironment,
 } from './installed-copy.ts';
 import { resolvedFiles } from './resolved-files.ts';
@@ -51,6 +52,17 @@ describe('installed globally', { timeout: INSTALL_TIMEOUT_MS }, () => {
     const bindings = files.filter((file) => file.endsWith('onnxruntime_binding.node'));
     expect(bindings).toEqual([expect.stringContaining(`/${process.platform}/${process.arch}/`)]);
     expect(files.filter((file) => /^dist\/.*\.map$|providers_cuda|onnxruntime-web\//.test(file))).toEqual([]);
+  });
+
+  it("is bundled without the build's folder, and with one error class for the CLI and for plug-ins", () => {
+    const scripts = filesIn(installed).filter((file) => /^dist\/(?!web\/).*\.js$/.test(file));
+    const matching = (text: RegExp | string): readonly string[] =>
+      scripts.filter((file) => readFileSync(path.join(installed, file), 'utf8').split(text).length > 1);
+    expect(matching(/\bregisterJoin\(\{/)).toEqual(
+      expect.arrayContaining(['dist/cli/commands/join.js', expect.stringMatching(/^dist\/chunks\//)]),
+    );
+    expect([...matching(folder), ...matching(`${ROOT}/`)]).toEqual([]);
+    expect(matching(/class HelioError\b|\bHelioError\S* = class\b/)).toEqual(['dist/util/errors.js']);
   });
 
   it('trains an example that help names, and shows its dashboard, from an empty folder', async () => {

@@ -1,0 +1,2 @@
+export const BUNDLED_CLI: string;
+export function bundle(options?: { readonly isPackage?: boolean }): Promise<void>;

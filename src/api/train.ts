@@ -182,6 +182,7 @@ export async function trainRun(
   const engineContext = { environment, notify: withoutRepeats(notify), confirm, signal };
   const { summary, folder } = await runLocally({
     engineArguments: await engineArgumentsFor(runFile, chosen, engineContext),
+    expected: { islands: islands ?? readRunFile(runFile).job.islands, runs },
     reselect: (line) => reselectFor({ ...storedJobOf(line.folder), islands: line.islands }, chosen, engineContext),
     ...(homes === undefined ? {} : { homes: homes.homes, threads: homes.threads }),
     ...(options.torch === undefined ? {} : { torch: { islands: options.torch, python: findPython(environment) } }),

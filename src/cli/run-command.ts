@@ -1,6 +1,8 @@
+import { flushCompileCache } from 'node:module';
 import { CommanderError, InvalidArgumentError } from 'commander';
 import pc from 'picocolors';
 import { asHelioError } from '../api/known-error.ts';
+import { withLateArguments } from '../launch/local/early-start.ts';
 import { withCommandPrefix } from '../util/command-prefix.ts';
 import { HelioError } from '../util/errors.ts';
 import { withoutErrorLabel } from '../util/foreign-errors.ts';
@@ -51,7 +53,9 @@ export async function runCommand(argv: readonly string[]): Promise<number> {
     const program = programWith(await loadCommands(argv.slice(2)), (result) => {
       status = result;
     });
-    await program.parseAsync(argv);
+    // Node writes the cache on exit: too late for the processes that this one starts, and never if it is killed.
+    flushCompileCache();
+    await program.parseAsync(await withLateArguments(argv));
     return status;
   } catch (error) {
     return explain(error, argv);

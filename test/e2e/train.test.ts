@@ -145,12 +145,12 @@ describe('heliotrope train', () => {
     ]);
     const first = summaryIn(made);
     expect(first.status).toBe('interrupted');
-    expect(processesWith(made)).toEqual([]);
+    expect(processesWith(path.dirname(made))).toEqual([]);
     expect(mergesSoFar(made).length).toBeLessThan(15);
 
     const resumed = await runWarm(['train', '--resume', 'broken', '--json'], folder);
     expect(resumed.status, resumed.stderr).toBe(0);
-    expect(processesWith(made)).toEqual([]);
+    expect(processesWith(path.dirname(made))).toEqual([]);
     expect(mergesSoFar(made).map(({ version }) => version)).toEqual(Array.from({ length: 15 }, (_, i) => i + 1));
     const model = (run: string): Buffer => readFileSync(path.join(run, 'model.safetensors'));
     expect(Buffer.compare(model(made), model(straight))).toBe(0);
@@ -212,7 +212,7 @@ describe('heliotrope train', () => {
     const merged = (islands: string): Promise<void> =>
       expect.poll(merges, { timeout: 120_000, interval: 100 }).toContain(islands);
     await merged('island-1 island-2');
-    const [victim] = processesWith(path.join(folder, 'runs/crash'), '--name island-2');
+    const [victim] = processesWith(path.join(folder, 'runs'), '--name island-2');
     const before = merges().length;
     process.kill(victim!, 'SIGKILL');
     await expect.poll(() => merges().slice(before)).toContain('island-1');
@@ -262,6 +262,15 @@ describe('heliotrope train', () => {
     training.child.kill('SIGINT');
     const { status, stderr } = await training.done;
     expect([status, stderr]).toEqual([130, expect.not.stringContaining('error HELIO')]);
+  });
+
+  it('starts its islands before the run is prepared, and ends them if that fails', async () => {
+    const folder = scratch();
+    const training = start(['train', tinyRun(folder, 'no-data', { islands: 2, data: 'absent.txt' })], folder);
+    const islands = (): number => processesWith('join', path.join(folder, 'runs')).length;
+    await expect.poll(islands, { interval: 5 }).toBe(2);
+    expect(await training.done).toMatchObject({ status: 2, stderr: expect.stringContaining('HELIO-1003') });
+    await expect.poll(islands).toBe(0);
   });
 
   it.runIf(IS_SOAK)('[soak] reaches the same loss bound with int4 codecs, using a fifth of the bytes', async () => {

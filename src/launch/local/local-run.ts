@@ -18,6 +18,7 @@ import { isWarning, lineOf } from '../../util/notices.ts';
 import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { mayBeKilled } from '../../util/platform/processes.ts';
 import { NOTICES_AS_JSON, readNotices } from './child-notices.ts';
+import { AWAIT_ARGUMENTS, sendArguments } from './early-start.ts';
 import { printedErrors } from './printed-errors.ts';
 
 type Serving = ServeLine & { readonly kind: 'serving' };
@@ -25,6 +26,8 @@ type Serving = ServeLine & { readonly kind: 'serving' };
 export interface LocalRunOptions {
   /** Arguments of `serve`: a run file, or `--resume RUN`. */
   readonly serveArguments: readonly string[];
+  /** With the number of islands and the runs folder, their processes load while the coordinator prepares the run. */
+  readonly expected?: { readonly islands: number; readonly runs: string };
   /** The embedded engine's device, unless `engineArguments` is given. Default: `cpu`. */
   readonly device?: string;
   /** `join` arguments that name the engine and device. The islands take the lists in turn. */
@@ -53,6 +56,8 @@ const ISLAND_LOG_BYTES = 4 * 2 ** 20;
 /** An island that exits with the same error this many times in a row is not restarted. */
 const MAX_SAME_ERRORS = 3;
 const RESTART_MS = 500;
+/** More islands would delay the coordinator, whose errors the user should see at once. */
+const MAX_EARLY_ISLANDS = 8;
 /** How long islands may take to exit after the run ends, before they are killed. */
 const SHUTDOWN_MS = 10_000;
 
@@ -78,7 +83,9 @@ export async function runLocally(options: LocalRunOptions): Promise<LocalRun> {
   });
   let result: LocalRun;
   try {
-    result = await Promise.race([coordinator.run(), hopeless]);
+    const running = coordinator.run();
+    if (options.expected !== undefined) islands.startEarly(options.expected);
+    result = await Promise.race([running, hopeless]);
   } finally {
     options.signal.removeEventListener('abort', onStop);
     await islands.shutDown();
@@ -209,6 +216,9 @@ const ended = (how: string, folder: string | undefined): HelioError =>
       : `Resume from its last committed state: \`heliotrope train --resume ${path.basename(folder)}\`.`,
   );
 
+/** One role for all islands would leave the other unfilled. */
+const NO_ROLE = { HELIOTROPE_ROLE: undefined } as const;
+
 /** What islands need to know about the run that they join. */
 type JoinedRun = Pick<Serving, 'islands' | 'folder' | 'invitation'>;
 
@@ -221,6 +231,8 @@ export class IslandSupervisor {
   readonly #notice: (sentence: string) => void;
   readonly #variables: LocalRunOptions['variables'];
   readonly #running = new Map<string, ChildProcess>();
+  /** By name: the processes that still wait for a run to join. */
+  readonly #early = new Map<string, ChildProcess>();
   readonly #fatalError = Promise.withResolvers<HelioError>();
   #restarts = 0;
   readonly #lastErrors = new Map<string, { readonly words: string; readonly times: number }>();
@@ -248,18 +260,60 @@ export class IslandSupervisor {
     return this.#fatalError.promise;
   }
 
+  /** Starts the processes of the islands, which {@link start} later gives their run. */
+  startEarly({ islands, runs }: NonNullable<LocalRunOptions['expected']>): void {
+    for (const { name, joinArguments } of this.#listOf(islands).slice(0, MAX_EARLY_ISLANDS)) {
+      if (joinArguments === undefined) continue;
+      // Only these arguments show in a list of processes.
+      const command = selfCommand(['join', '--name', name, '--runs', runs, AWAIT_ARGUMENTS]);
+      const child = spawnDetached(command, 'pipe', { ...this.#variables, ...NO_ROLE, ...NOTICES_AS_JSON }, ['ipc']);
+      // An island whose process has failed is started again with the others, and reports its error then.
+      child.on('error', () => {});
+      if (child.pid !== undefined) this.#early.set(name, child);
+    }
+  }
+
   start(serving: JoinedRun, engineArguments = this.#engineArguments): void {
     const threads = this.#threads ?? Math.max(1, Math.floor(availableParallelism() / serving.islands));
-    const inNode = Math.max(0, serving.islands - (this.#torch?.islands ?? 0));
-    const plain = Array.from({ length: serving.islands }, (_, i) =>
-      i < inNode
-        ? { name: `island-${i + 1}`, joinArguments: [] }
-        : { name: `torch-${i + 1 - inNode}`, joinArguments: undefined },
-    );
-    for (const [i, { name, joinArguments }] of (this.#homes ?? plain).entries()) {
+    for (const [i, { name, joinArguments }] of this.#listOf(serving.islands).entries()) {
       const engine = engineArguments[i % engineArguments.length]!;
       this.#launch(name, serving, threads, joinArguments && [...engine, ...joinArguments]);
     }
+    this.#endEarly();
+  }
+
+  /** Each island's name and extra `join` arguments, which a Python island lacks. */
+  #listOf(islands: number): readonly { name: string; joinArguments: readonly string[] | undefined }[] {
+    const inNode = Math.max(0, islands - (this.#torch?.islands ?? 0));
+    return (
+      this.#homes ??
+      Array.from({ length: islands }, (_, i) =>
+        i < inNode
+          ? { name: `island-${i + 1}`, joinArguments: [] }
+          : { name: `torch-${i + 1 - inNode}`, joinArguments: undefined },
+      )
+    );
+  }
+
+  /** Ends the processes that were given no run. They have written nothing. */
+  #endEarly(): void {
+    for (const child of this.#early.values()) child.kill('SIGKILL');
+    this.#early.clear();
+  }
+
+  /** Starts `join`, or continues the process that waits under this name. */
+  #join(name: string, args: readonly string[], environment: NodeJS.ProcessEnv): ChildProcess {
+    const early = this.#early.get(name);
+    if (early?.connected !== true || early.exitCode !== null || early.signalCode !== null)
+      return spawnSelf(['join', '--name', name, ...args], 'pipe', {
+        ...this.#variables,
+        ...environment,
+        ...NO_ROLE,
+        ...NOTICES_AS_JSON,
+      });
+    this.#early.delete(name);
+    sendArguments(early, { args, environment });
+    return early;
   }
 
   noMoreRestarts(): void {
@@ -268,6 +322,7 @@ export class IslandSupervisor {
 
   async shutDown(): Promise<void> {
     this.#restarting = false;
+    this.#endEarly();
     const timer = setTimeout(() => {
       for (const child of this.#running.values()) child.kill('SIGKILL');
     }, SHUTDOWN_MS);
@@ -283,30 +338,20 @@ export class IslandSupervisor {
     const { invitation, folder } = serving;
     const state = path.join(folder, 'islands', name);
     makeFolder(state);
-    const commonArguments = [
-      'join',
-      '--name',
-      name,
-      '--threads',
-      String(threads),
-      '--state',
-      state,
-      '--exit-on-stdin-close',
-      '--quiet',
-    ];
+    const commonArguments = ['--threads', String(threads), '--state', state, '--exit-on-stdin-close', '--quiet'];
     const secret = {
       HELIOTROPE_INVITATION: invitation,
-      // One role for all islands would leave the other unfilled.
-      HELIOTROPE_ROLE: undefined,
       HELIOTROPE_KEY_FILE: secretFile(folder, `islands/${name}/island.key`),
     };
     const child =
       extraArguments === undefined
-        ? spawnDetached([this.#torch!.python, '-m', 'heliotrope', ...commonArguments], 'pipe', {
+        ? spawnDetached([this.#torch!.python, '-m', 'heliotrope', 'join', '--name', name, ...commonArguments], 'pipe', {
             ...pythonEnvironment(process.env),
             ...secret,
+            ...NO_ROLE,
           })
-        : spawnSelf(
+        : this.#join(
+            name,
             [
               ...commonArguments,
               '--trace',
@@ -316,8 +361,7 @@ export class IslandSupervisor {
               folder,
               ...extraArguments,
             ],
-            'pipe',
-            { ...this.#variables, ...secret, ...NOTICES_AS_JSON },
+            secret,
           );
     this.#running.set(name, child);
     const log = new LogFile(state, 'island.log', ISLAND_LOG_BYTES, (sentence) => this.#notice(sentence));
@@ -375,22 +419,30 @@ export class IslandSupervisor {
   }
 }
 
+const selfCommand = (args: readonly string[]): readonly string[] => [
+  process.execPath,
+  ...process.execArgv,
+  ENTRY,
+  ...args,
+];
+
 export const spawnSelf = (
   args: readonly string[],
   stderr: 'inherit' | 'pipe',
   environment?: NodeJS.ProcessEnv,
-): ChildProcess => spawnDetached([process.execPath, ...process.execArgv, ENTRY, ...args], stderr, environment);
+): ChildProcess => spawnDetached(selfCommand(args), stderr, environment);
 
 /** Starts a process in its own group, so that Ctrl-C reaches only the supervisor. */
 function spawnDetached(
   [program, ...args]: readonly string[],
   stderr: 'inherit' | 'pipe',
   environment: NodeJS.ProcessEnv = {},
+  channels: readonly 'ipc'[] = [],
 ): ChildProcess {
   return spawn(program!, args, {
     // Only a parent that reads a child's notices asks for JSON.
     env: { ...process.env, HELIOTROPE_NOTICES: undefined, ...environment },
-    stdio: ['pipe', 'pipe', stderr],
+    stdio: ['pipe', 'pipe', stderr, ...channels],
     detached: true,
     windowsHide: true,
   });

@@ -1,6 +1,6 @@
 /** `npm run bench NAME -- [--short] [--json FILE]`: produces every figure that the docs quote. */
 import { parseArgs } from 'node:util';
-import { standardName } from './common/aliases.ts';
+import { REPLACED, standardName } from './common/aliases.ts';
 import type { BenchOptions } from './common/sections.ts';
 import { community } from './community/index.ts';
 import { coordinator } from './coordinator/index.ts';
@@ -25,6 +25,7 @@ import { link } from './network/link.ts';
 import { pretraining } from './pretraining/index.ts';
 import { quality } from './quality/index.ts';
 import { compareRule } from './quality/rule.ts';
+import { race } from './race/index.ts';
 import { rl } from './rl/index.ts';
 import { scaling } from './scaling/index.ts';
 import { finetune } from './sft/finetune.ts';
@@ -46,6 +47,7 @@ const { values, positionals } = parseArgs({
     rule: { type: 'string' },
     seed: { type: 'string', default: '1' },
     row: { type: 'string' },
+    repeats: { type: 'string', multiple: true, default: [] },
     'one-seed': { type: 'boolean', default: false },
   },
 });
@@ -75,6 +77,7 @@ const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolea
   pretraining,
   quality: () =>
     rule === undefined ? quality({ ...options, row, oneSeed: values['one-seed'] }) : compareRule(rule, options.json),
+  race: () => race({ ...options, row, repeats: values.repeats }),
   rates: () => rates({ ...options, row }),
   rl,
   robust,
@@ -87,6 +90,7 @@ const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolea
   verification,
 };
 const bench = benches[standardName(positionals[0] ?? '')];
+const replaced = options.only.map((part) => `${positionals[0]} ${part}`).find((name) => REPLACED.has(name));
 if (bench === undefined) {
   console.error(`Usage: npm run bench NAME -- [--short] [--json FILE] [options]
 
@@ -94,13 +98,17 @@ NAME is one of ${Object.keys(benches).join(', ')}.
 
 Options:
   --only PART    Run only this part; may be repeated. PART is a model for engine and memory, a split seed for
-                 hospital, a table for tables, a section for community, data, flagship, pretraining, gpu-trace, quality, energy, island, link, network, coordinator, torch, rl, scaling, utilization, verification and market, and
+                 hospital, a table for tables, a section for community, data, flagship, pretraining, gpu-trace, quality, energy, island, link, network, coordinator, torch, race, rl, scaling, utilization, verification and market, and
                  one of frameworks, iid, shards, skew, stragglers, clients or epsilon for federated.
   --profile      engine: print the time per operator.
   --data FOLDER  energy: use the real traces in this folder.
-  --row PATTERN  quality, rates: run only the rows whose name matches.
+  --row PATTERN  quality, rates: run only the rows whose name matches. race: the same for the trials of --only tuning.
+  --repeats N    race: timed runs of each side (default: 3). SECTION=N sets those of one section; may be repeated.
   --seed N       community: the seed of the jobs and faults.
   --one-seed     quality: run only the first seed of each row.
   --rule NAME    quality: compare one averaging rule or outer optimizer with the default.`);
+  process.exitCode = 2;
+} else if (replaced !== undefined) {
+  console.error(`The section ${replaced} was replaced by: npm run bench ${REPLACED.get(replaced)}`);
   process.exitCode = 2;
 } else process.exitCode = (await bench(options)) ? 0 : 1;

@@ -21,8 +21,6 @@ export interface RealRun {
   readonly merges: number;
   /** Summed over fragments, so a token is counted once per fragment. */
   readonly mergedTokens: number;
-  /** From the start of training to the last merge. */
-  readonly trainedS: number;
   readonly summary: Summary;
   readonly islands: readonly {
     readonly spans: readonly RealSpan[];
@@ -50,13 +48,11 @@ export const smallRun = (steps: number, outer: object) => ({
  * Runs a real coordinator and real islands locally, each island behind its own throttled link.
  * @param runFile without `islands`
  * @param join additional `join` flags for each island
- * @param isPinned whether each island is confined to one core (Linux)
  */
 export async function realRun(
   runFile: object,
   links: readonly Link[],
   join: readonly (readonly string[])[] = [],
-  isPinned = false,
 ): Promise<RealRun> {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-real-'));
   const file = path.join(folder, 'real.yaml');
@@ -77,20 +73,16 @@ export async function realRun(
   try {
     let summary: Summary | undefined;
     let [merges, mergedTokens] = [0, 0];
-    let [beganMs, mergedMs] = [0, 0];
     const mergesOf = new Map<string, number>();
     let before: readonly number[] = [];
     const exits: Promise<unknown>[] = [];
     for await (const text of createInterface({ input: serve.stdout! })) {
       const line = JSON.parse(text) as ServeLine;
       if (line.kind === 'result') summary = line.summary;
-      if (line.kind === 'record' && line.record.kind === 'phase' && line.record.phase === 'training') {
+      if (line.kind === 'record' && line.record.kind === 'phase' && line.record.phase === 'training')
         before = throttled.map(({ up }) => sum(up.windows));
-        beganMs = performance.now();
-      }
       if (line.kind === 'record' && line.record.kind === 'merge') {
         merges++;
-        mergedMs = performance.now();
         for (const { island, tokens } of line.record.contributions) {
           mergesOf.set(island, (mergesOf.get(island) ?? 0) + 1);
           mergedTokens += tokens;
@@ -104,10 +96,7 @@ export async function realRun(
         throttled.push(proxy);
         url.port = String(proxy.port);
         const own = ['--threads', '1', '--name', `island-${m + 1}`, '--state', path.join(folder, `island-${m}`)];
-        const island = start(
-          ['join', url.href, ...own, '--quiet', '--trace', traceOf(m), ...(join[m] ?? [])],
-          isPinned ? m : undefined,
-        );
+        const island = start(['join', url.href, ...own, '--quiet', '--trace', traceOf(m), ...(join[m] ?? [])]);
         exits.push(new Promise((resolve) => island.once('exit', resolve)));
         islands.push(island);
       }
@@ -117,7 +106,6 @@ export async function realRun(
     return {
       merges,
       mergedTokens,
-      trainedS: (mergedMs - beganMs) / 1_000,
       summary,
       islands: throttled.map(({ up }, m) => ({
         spans: spansIn(traceOf(m)),
@@ -136,11 +124,10 @@ export async function realRun(
 
 const sum = (bytes: readonly number[]): number => bytes.reduce((total, each) => total + each, 0);
 
-function start(args: readonly string[], core?: number) {
-  const pinning = core === undefined || process.platform !== 'linux' ? [] : ['taskset', '-c', String(core)];
-  const [program, ...rest] = [...pinning, process.execPath, '--disable-warning=ExperimentalWarning', MAIN, ...args];
-  return spawn(program!, rest, { stdio: ['ignore', 'pipe', 'inherit'] });
-}
+const start = (args: readonly string[]) =>
+  spawn(process.execPath, ['--disable-warning=ExperimentalWarning', MAIN, ...args], {
+    stdio: ['ignore', 'pipe', 'inherit'],
+  });
 
 /** Reads the spans of an island's trace file. */
 export function spansIn(trace: string): readonly RealSpan[] {

@@ -44,6 +44,15 @@ export class Network implements Disposable {
     return this.#addPublic('server', SERVER_ADDRESS);
   }
 
+  /** Adds a machine with a public address, whose upload the kernel limits if `upBitsPerS` is given. */
+  addMachine(name: string, upBitsPerS?: number): { readonly namespace: string; readonly address: string } {
+    const address = this.#newAddress();
+    const namespace = this.#addPublic(name, address);
+    if (upBitsPerS !== undefined)
+      ip(`netns exec ${namespace} tc qdisc add dev eth0 root tbf rate ${upBitsPerS}bit burst 32kb latency 200ms`);
+    return { namespace, address };
+  }
+
   /** Adds a machine behind a router that accepts no incoming connection. HTTPS to the server passes `link`. */
   async addHome(name: string, link: Link): Promise<HomeNetwork> {
     const router = this.#addPublic(`${name}-router`, this.#newAddress());

@@ -7,8 +7,7 @@ import { type BenchOptions, runSections } from '../common/sections.ts';
 import { sourceVersion } from '../sft/cache.ts';
 import type { Machine } from './simulated-run.ts';
 import { Study } from './study.ts';
-import { wallTime } from './wall-time.ts';
-import { ADAMW, LONG, LORA, PRETRAINING, PUBLISHED, TIMED, type Workload } from './workloads.ts';
+import { ADAMW, LONG, LORA, PRETRAINING, PUBLISHED, type Workload } from './workloads.ts';
 
 const LORA_TARGETS = [
   { islands: 2, percent: 90 },
@@ -48,7 +47,7 @@ export function scaling(options: BenchOptions): Promise<boolean> {
     // A community server runs a submitted job as one island's, which hands over.
     section('elastic', LORA, (study) => study.ofIslands('elastic', 1, 65, COMING_AND_GOING)),
     section('adamw', ADAMW, (study) => study.ofIslands('adamw.4', 4)),
-    section('long', LONG, (study) => study.ofIslands('long.4', 4)),
+    section('long', LONG, (study) => study.ofIslands('long.4', 4, 72)),
     section(
       'data-parallel',
       LORA,
@@ -60,8 +59,6 @@ export function scaling(options: BenchOptions): Promise<boolean> {
     ),
     section('pretraining', PRETRAINING, (study) => study.ofIslands('pretraining.4', 4, 70)),
     section('published', PUBLISHED, (study) => study.ofIslands('published.4', 4, 65)),
-    section('wall-time', TIMED, (study) => wallTime('wall-time.2', study, !options.short)),
-    section('tiny-wall-time', LONG, (study) => wallTime('tiny-wall-time.2', study, false)),
   ];
   return runSections('scaling', sections, options);
 }

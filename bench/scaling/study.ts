@@ -18,20 +18,20 @@ const describe = ({ learningRate, batchSize }: Tuning): string => `batch ${batch
 
 /** Compares runs of one workload with those of one tuned island. Each run is stored, and computed only once. */
 export class Study {
-  readonly workload: Workload;
+  readonly #workload: Workload;
   readonly #version: string;
   readonly #isShort: boolean;
 
   /** @param version of the sources */
   constructor(workload: Workload, version: string, isShort: boolean) {
-    this.workload = isShort ? shortened(workload) : workload;
+    this.#workload = isShort ? shortened(workload) : workload;
     this.#version = version;
     this.#isShort = isShort;
   }
 
-  async runFile(trial: Trial): Promise<object> {
-    const base = this.workload.model === 'tiny-base' ? await this.#pretrain(otherCorpus(trial.corpus)) : undefined;
-    return runFileOf(this.workload, trial, base);
+  async #runFile(trial: Trial): Promise<object> {
+    const base = this.#workload.model === 'tiny-base' ? await this.#pretrain(otherCorpus(trial.corpus)) : undefined;
+    return runFileOf(this.#workload, trial, base);
   }
 
   /** @param islands of the run file @param machines those that take part */
@@ -47,13 +47,13 @@ export class Study {
   }
 
   #tuned(): Promise<Tuning> {
-    const { tuned, sequences, minSteps = 1 } = this.workload;
+    const { tuned, sequences, minSteps = 1 } = this.#workload;
     return this.#tune(tuned, (batchSize) => sequences / batchSize >= minSteps);
   }
 
   async #tune(start: Tuning, allowsBatch: (batchSize: number) => boolean): Promise<Tuning> {
     if (this.#isShort) return start;
-    const trial = { corpus: otherCorpus(this.workload.corpus), seed: 1, islands: 1, share: 1 };
+    const trial = { corpus: otherCorpus(this.#workload.corpus), seed: 1, islands: 1, share: 1 };
     return tune(start, async (tuning) => (await this.#train({ ...trial, ...tuning })).loss, allowsBatch);
   }
 
@@ -63,7 +63,7 @@ export class Study {
     machines: readonly Machine[],
     target: number | undefined,
   ): Promise<Figure> {
-    const { corpus, seeds } = this.workload;
+    const { corpus, seeds } = this.#workload;
     const tuned = await this.#tuned();
     const results: (Outcome & { readonly percent: number; readonly gap: number })[] = [];
     for (const seed of seeds) {
@@ -97,14 +97,18 @@ export class Study {
   }
 
   async #train(trial: Trial, machines = equalMachines(1)): Promise<Outcome> {
-    const runFile = await this.runFile(trial);
-    return stored(`scaling-${this.workload.model}-${machines.length}`, [this.#version, runFile, machines], async () => {
-      const outcome = await trainSimulated(runFile, machines);
-      const { corpus, seed, share } = trial;
-      const run = `${corpus}, seed ${seed}, ${machines.length} × ${describe(trial)}, length ${share}`;
-      console.error(`  ${run}: ${outcome.loss.toFixed(4)} in ${outcome.merges.length} merges`);
-      return outcome;
-    });
+    const runFile = await this.#runFile(trial);
+    return stored(
+      `scaling-${this.#workload.model}-${machines.length}`,
+      [this.#version, runFile, machines],
+      async () => {
+        const outcome = await trainSimulated(runFile, machines);
+        const { corpus, seed, share } = trial;
+        const run = `${corpus}, seed ${seed}, ${machines.length} × ${describe(trial)}, length ${share}`;
+        console.error(`  ${run}: ${outcome.loss.toFixed(4)} in ${outcome.merges.length} merges`);
+        return outcome;
+      },
+    );
   }
 
   async #pretrain(corpus: Corpus): Promise<string> {

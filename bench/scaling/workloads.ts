@@ -38,8 +38,6 @@ export const PUBLISHED: Workload = {
   ...{ model: 'published', corpus: 'austen', sequences: 800, testTokens: 4_096, seeds: [1], minSteps: 400 },
   tuned: { learningRate: 0.0025, batchSize: 1 },
 };
-/** Two sequences take less time per token than one, for nearly the same loss. */
-export const TIMED: Workload = { ...PUBLISHED, tuned: { ...PUBLISHED.tuned, batchSize: 2 } };
 
 /** For `--short`, which only shows that the benchmark runs. */
 export const shortened = (workload: Workload): Workload => ({

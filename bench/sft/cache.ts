@@ -18,9 +18,10 @@ export async function stored<T extends object>(
   part: string,
   inputs: unknown,
   compute: (folder: string) => T | Promise<T>,
+  cache: string = CACHE,
 ): Promise<Stored<T>> {
   const hash = createHash('sha256').update(JSON.stringify([inputs, thisMachine().cpu]));
-  const folder = path.join(CACHE, `${part}-${hash.digest('hex').slice(0, 12)}`);
+  const folder = path.join(cache, `${part}-${hash.digest('hex').slice(0, 12)}`);
   const file = path.join(folder, 'result.json');
   const read = (): T | undefined => readRebuildable(file, withFields<T>(z.object({})), console.error);
   if (read() === undefined) {

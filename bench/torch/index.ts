@@ -8,7 +8,6 @@ import { memory } from './memory.ts';
 import { merge } from './merge.ts';
 import { mixed } from './mixed.ts';
 import { overhead } from './overhead.ts';
-import { torchft } from './torchft.ts';
 
 /** Benchmarks of the Python island, one file per part. */
 const PARTS: Readonly<Record<string, (python: string, short: boolean) => Promise<readonly Figure[]>>> = {
@@ -17,7 +16,6 @@ const PARTS: Readonly<Record<string, (python: string, short: boolean) => Promise
   codecs,
   merge,
   mixed,
-  torchft,
   kills,
   gpu,
 };

@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { installTorchft } from '../../scripts/install/torchft.mjs';
 import type { Figure } from '../common/figures.ts';
 import { hosted, program, pythonIsland, type Started } from './hosted.ts';
-import { hasTorchft } from './torchft.ts';
 
 const REPLICAS = 3;
 const STEP_S = 0.1;
@@ -26,8 +26,8 @@ interface Merge {
  * Fault tolerance vs. torchft: three DiLoCo replicas are killed in turn and restarted immediately. Measures goodput and
  * the longest gap between merges.
  */
-export async function kills(python: string, short: boolean): Promise<readonly Figure[]> {
-  if (!hasTorchft(python)) return [];
+export async function kills(pytorch: string, short: boolean): Promise<readonly Figure[]> {
+  const python = installTorchft(pytorch);
   const rounds = MERGES_PER_KILL * (short ? 2 : 5);
   const figures: Figure[] = [];
   for (const [id, measure] of Object.entries({ ours: asIslands, torchft: byTorchft }))

@@ -12,10 +12,15 @@ interface Bar {
   readonly color: string;
   /** The value at which the bar starts. Default: 0. */
   readonly from?: number;
+  /** A line above the bar. */
+  readonly heading?: string;
+  /** Follows the figure. */
+  readonly suffix?: string;
 }
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const SCALING = 'docs/results/training.md';
+const RACE = 'docs/results/training.md';
 const ENERGY = 'docs/results/community.md';
 const [PURPLE, ORANGE, GRAY] = ['#6639ba', '#bc5a00', '#8c959f'];
 const [WIDTH, LEFT, RIGHT, TOP, ROW, GAP] = [760, 290, 700, 52, 24, 12];
@@ -43,25 +48,31 @@ function statedFigure(pattern: RegExp): string {
 }
 
 /** Horizontal bars in groups. The chart has its own background, so that it reads the same on light and dark pages. */
-function barChart(title: string, groups: readonly (readonly Bar[])[]): string {
+function barChart(title: string, groups: readonly (readonly Bar[])[], [start, end] = [LEFT, RIGHT]): string {
   const endsOf = ({ from = 0, figure }: Bar): number[] => [from, from + toNumber(figure)];
   const ends = groups.flat().flatMap(endsOf);
   const [min, max] = [Math.min(0, ...ends), Math.max(...ends)];
-  const x = (value: number): number => Math.round(LEFT + ((value - min) / (max - min)) * (RIGHT - LEFT));
+  const x = (value: number): number => Math.round(start + ((value - min) / (max - min)) * (end - start));
   const marks: string[] = [];
   let y = TOP;
   for (const group of groups) {
     for (const bar of group) {
+      if (bar.heading !== undefined) {
+        marks.push(`<text x="20" y="${y + 14}" font-weight="600">${bar.heading}</text>`);
+        y += ROW;
+      }
       const [left, right] = [x(Math.min(...endsOf(bar))), x(Math.max(...endsOf(bar)))];
       marks.push(
         `<text x="20" y="${y + 14}">${bar.label}</text>`,
         `<rect x="${left}" y="${y}" width="${right - left}" height="18" fill="${bar.color}"/>`,
-        `<text x="${right + 6}" y="${y + 14}">${bar.figure}</text>`,
+        `<text x="${right + 6}" y="${y + 14}">${bar.figure}${bar.suffix ?? ''}</text>`,
       );
       y += ROW;
     }
     y += GAP;
   }
+  // The axis would cross the headings.
+  const axis = `<path d="M${x(0)} ${TOP - 4}V${y - GAP - 2}" stroke="#59636e"/>`;
   return `${[
     `<svg xmlns="http://www.w3.org/2000/svg" width="${WIDTH}" height="${y}" viewBox="0 0 ${WIDTH} ${y}" role="img" font-family="system-ui, 'Segoe UI', Helvetica, Arial, sans-serif" font-size="14" fill="#1f2328">`,
     `<title>${title}</title>`,
@@ -69,8 +80,40 @@ function barChart(title: string, groups: readonly (readonly Bar[])[]): string {
     `<rect x="0.5" y="0.5" width="${WIDTH - 1}" height="${y - 1}" rx="12" fill="#f6f8fa" stroke="#d0d7de"/>`,
     `<text x="20" y="32" font-size="16" font-weight="600">${title}</text>`,
     ...marks,
-    `<path d="M${x(0)} ${TOP - 4}V${y - GAP - 2}" stroke="#59636e"/>`,
+    ...(groups.flat().some(({ heading }) => heading !== undefined) ? [] : [axis]),
   ].join('\n  ')}\n</svg>\n`;
+}
+
+/** From the first table that `npm run bench race` prints. */
+export function race(file: string = RACE): string {
+  const group = (task: string, heading: string, ...sides: readonly (readonly [side: string, label: string])[]): Bar[] =>
+    sides.map(([side, label], index) => ({
+      label,
+      figure: figureOf(file, 'Time, s', task, side),
+      suffix: ` s, test loss ${figureOf(file, 'Test loss', task, side)}`,
+      color: side === 'Heliotrope' ? PURPLE : GRAY,
+      ...(index === 0 && { heading }),
+    }));
+  return barChart(
+    'Time of the whole command on CPUs, at about equal tokens',
+    [
+      group(
+        'Pretraining',
+        'Pretraining 1.14 M parameters, with one thread per machine and 20 Mbit/s uplinks',
+        ['Heliotrope', 'Heliotrope, two homes'],
+        ['torchft', 'torchft, two homes'],
+        ['DDP', 'PyTorch DDP, two homes'],
+        ['One PyTorch machine', 'PyTorch, one machine'],
+      ),
+      group(
+        'README',
+        'Fine-tuning SmolLM2-135M-Instruct on 64 conversations, on one machine',
+        ['Heliotrope', 'Heliotrope'],
+        ['TRL', 'TRL'],
+      ),
+    ],
+    [210, 580],
+  );
 }
 
 function scalingEfficiency(): string {

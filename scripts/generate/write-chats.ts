@@ -11,7 +11,7 @@ import path from 'node:path';
 const CONVERSATIONS = 64;
 const ROOT = path.resolve(import.meta.dirname, '../..');
 
-function conversationOf(line: string): string {
+export function conversationOf(line: string): string {
   const { prompt, completion }: { prompt: string; completion: string } = JSON.parse(line);
   const messages = [
     { role: 'user', content: `Classify: ${prompt.replace(/\. Category:$/, '')}` },
@@ -20,5 +20,7 @@ function conversationOf(line: string): string {
   return `${JSON.stringify({ messages })}\n`;
 }
 
-const lines = readFileSync(path.join(ROOT, 'data/wordnet/train.jsonl'), 'utf8').split('\n', CONVERSATIONS);
-writeFileSync(path.join(ROOT, 'examples/chats.jsonl'), lines.map(conversationOf).join(''));
+if (import.meta.main) {
+  const lines = readFileSync(path.join(ROOT, 'data/wordnet/train.jsonl'), 'utf8').split('\n', CONVERSATIONS);
+  writeFileSync(path.join(ROOT, 'examples/chats.jsonl'), lines.map(conversationOf).join(''));
+}

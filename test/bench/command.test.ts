@@ -24,6 +24,13 @@ it('accepts the earlier names of a benchmark and its sections', () => {
   expect(status).toBe(1);
 });
 
+it('says which command has replaced a section', () => {
+  const args = [path.join(BENCH, 'main.ts'), 'scaling', '--only', 'wall-time'];
+  const { status, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
+  expect(stderr).toContain('npm run bench race -- --only speedup-lora');
+  expect(status).toBe(2);
+});
+
 it.each([
   ['ablations', 'quality.levers.data-parallel-4'],
   ['slow-link', 'quality.thin-link.all-int4'],

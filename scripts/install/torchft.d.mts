@@ -1,0 +1,1 @@
+export function installTorchft(base: string): string;

@@ -94,8 +94,22 @@ export interface TokenizerOptions {
 
 /** Loads a Hugging Face `tokenizer.json`. Throws HELIO-1004 for an unsupported component or no end-of-text token. */
 export function loadTokenizer(json: string, source: string, options: TokenizerOptions = {}): Tokenizer {
-  return explained(source, () => tokenizerOf(json, options));
+  const [known, beside] = [latest?.deref(), JSON.stringify(options.beside ?? {})];
+  const from = known && sources.get(known);
+  const endsAlike = options.endOfText === from?.endOfText || options.endOfText === known?.endOfText;
+  if (from?.json === json && from.beside === beside && endsAlike) return known!;
+  const tokenizer = explained(source, () => tokenizerOf(json, options));
+  sources.set(tokenizer, { json, beside, endOfText: options.endOfText });
+  latest = new WeakRef(tokenizer);
+  return tokenizer;
 }
+
+/** A run asks for its tokenizer several times, and parsing one takes up to seconds. */
+let latest: WeakRef<Tokenizer> | undefined;
+const sources = new WeakMap<
+  Tokenizer,
+  { readonly json: string; readonly beside: string; readonly endOfText: string | undefined }
+>();
 
 function explained<T>(source: string, work: () => T): T {
   try {

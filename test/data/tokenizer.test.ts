@@ -12,6 +12,16 @@ const novel = path.resolve(import.meta.dirname, '../../data/austen/persuasion.tx
 const corpus = readFileSync(novel, 'utf8').slice(0, 20_000);
 const json = JSON.stringify(trainBpe([corpus], 280));
 
+it('loads the same files once, and never takes other files or settings for them', () => {
+  const first = loadTokenizer(json, 'test');
+  expect(loadTokenizer(json, 'test', { endOfText: first.endOfText })).toBe(first);
+  expect(loadTokenizer(json, 'test', { endOfText: 'a' }).endOfText).toBe('a');
+  expect(loadTokenizer(json, 'test').endOfText).toBe(first.endOfText);
+  const beside = { 'tokenizer_config.json': '{ "eos_token": "b" }' };
+  expect(loadTokenizer(json, 'test', { beside }).endOfText).toBe('b');
+  expect(loadTokenizer(JSON.stringify(trainBpe([corpus], 260)), 'test', { beside }).vocabularySize).toBe(260);
+});
+
 describe('byte-pair encoding', () => {
   it('merges the most frequent pair first', () => {
     // Gage's example (1994), three times. "aa" is the most frequent pair, with 4 per word.

@@ -4,6 +4,7 @@ import path from 'node:path';
 import type { Site } from '../../energy/site/site-schema.ts';
 import type { NodeIslandOptions } from '../../island/node/run-island.ts';
 import { BaseCache, baseCacheFolder } from '../../island/node/storage/base-cache.ts';
+import { openLocalBase } from '../../island/node/storage/local-base.ts';
 import { runFolderIn } from '../../island/node/storage/run-state.ts';
 import type { InvitationLink } from '../../protocol/invitation.ts';
 import { DiskQuota } from '../../provider/run-state/disk-quota.ts';
@@ -12,7 +13,7 @@ import { stateFolder } from '../../util/state-folder.ts';
 import type { JoinOptions } from './options.ts';
 
 interface IslandStorage {
-  readonly island: Pick<NodeIslandOptions, 'stateFolder' | 'cacheBytes' | 'baseCache'>;
+  readonly island: Pick<NodeIslandOptions, 'stateFolder' | 'cacheBytes' | 'baseCache' | 'baseFromDisk'>;
   /** With a site file: the disk quota and the history. */
   readonly provided: ProviderRun | undefined;
   /** Cleans up after an island without a site file. `provided` does so for the others. */
@@ -39,6 +40,7 @@ export function openStorage(
       stateFolder: folderOf,
       cacheBytes: provided?.cacheBytes ?? cacheBytes,
       baseCache: provided?.baseCache ?? new BaseCache(baseCacheFolder(state)),
+      baseFromDisk: data.kind === 'shared' ? (offer) => openLocalBase(state, offer) : undefined,
     },
     provided,
     cleanFinished(id) {

@@ -52,14 +52,22 @@ function withType(model: TokenizerComponent): TokenizerComponent {
 export const isTokenId = (id: unknown): id is number =>
   Number.isInteger(id) && (id as number) >= 0 && (id as number) < MAX_TOKEN_ID;
 
+/** Several parts of a tokenizer need its vocabulary. */
+const vocabularies = new WeakMap<object, ReadonlyMap<string, number>>();
+
 /** The vocabulary of a BPE or WordPiece. @throws TypeError */
 export function vocabularyOf({ vocab }: TokenizerComponent): ReadonlyMap<string, number> {
   if (typeof vocab !== 'object' || vocab === null) throw new TypeError('it has no vocabulary');
-  const ids = new Map(Object.entries(vocab as Readonly<Record<string, number>>));
-  if (ids.size === 0) throw new TypeError('it has no vocabulary');
-  for (const [token, id] of ids) {
+  const known = vocabularies.get(vocab);
+  if (known !== undefined) return known;
+  const ids = new Map<string, number>();
+  for (const token of Object.keys(vocab)) {
+    const id = (vocab as Readonly<Record<string, unknown>>)[token];
     if (!isTokenId(id)) throw new TypeError(`its token ${JSON.stringify(token)} has the id ${JSON.stringify(id)}`);
+    ids.set(token, id);
   }
+  if (ids.size === 0) throw new TypeError('it has no vocabulary');
+  vocabularies.set(vocab, ids);
   return ids;
 }
 

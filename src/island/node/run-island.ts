@@ -42,7 +42,7 @@ import { PrivacyLedger } from './ledger/privacy-ledger.ts';
 import { answerFiles } from './storage/answer-files.ts';
 import type { BaseCache } from './storage/base-cache.ts';
 import { BaseFiles } from './storage/base-file.ts';
-import { fetchBase } from './storage/fetch-base.ts';
+import { type FetchBaseOptions, fetchBase } from './storage/fetch-base.ts';
 import { modelSink } from './storage/model-sink.ts';
 import { PausedFiles } from './storage/paused-files.ts';
 import { ReceiptFile } from './storage/receipt-file.ts';
@@ -75,6 +75,8 @@ export interface NodeIslandOptions {
   readonly cacheBytes: number;
   /** Keeps frozen base models between runs. Without it, a base is deleted at exit. */
   readonly baseCache?: BaseCache | undefined;
+  /** Opens the model file of a host on this machine. Without it, the island keeps a copy of the base. */
+  readonly baseFromDisk?: FetchBaseOptions['fromDisk'];
   /** Reads a public base from an offset on. It returns undefined if the host is the better source. */
   readonly baseFromHub?:
     | ((source: HubSource, from: number, down: BandwidthLimiter | undefined) => AsyncIterable<Uint8Array> | undefined)
@@ -225,6 +227,8 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     fetchBase: (offer) =>
       fetchBase(bases, offer, {
         fromHub: (source, from) => options.baseFromHub?.(source, from, options.link?.down),
+        // A suspended engine opens its base again, when the user may have replaced the file.
+        fromDisk: suspension === undefined ? options.baseFromDisk : undefined,
         quantization: choice?.kind === 'pytorch' ? choice.baseQuantization : undefined,
         isPaused: () => PAUSES_DOWNLOADS.includes(options.rules?.rest?.reason ?? ''),
         onBytes: options.onBytes,

@@ -5,6 +5,7 @@ import { deflateRawSync } from 'node:zlib';
 import { z } from 'zod';
 import { modelChain } from '../../config/model-chain.ts';
 import { hubNameOf, placeOfModel, publishedHashes } from '../../hub/model.ts';
+import { baseHashesFolder, localBaseOf, recordLocalBase } from '../../island/node/storage/local-base.ts';
 import type { TensorSource } from '../../ml/tensor/tensor-source.ts';
 import { type BaseOffer, type HubSource, isValidHubSource } from '../../protocol/base-offer.ts';
 import type { Payload } from '../../protocol/frame.ts';
@@ -14,10 +15,10 @@ import { bytesOf, writeFileAtomic } from '../../util/files.ts';
 import { readRebuildable } from '../../util/json-file.ts';
 import { VERSION } from '../../util/package.ts';
 import { stateFolder } from '../../util/state-folder.ts';
-import { frozenFile, publishedFile } from './parameters.ts';
+import { frozenFile, frozenTensors, publishedFile } from './parameters.ts';
 import type { PreparedRun } from './prepare-run.ts';
 
-/** Describes a run's frozen base to its islands: its hash, and where the Hub has the same bytes. */
+/** Describes a run's frozen base to its islands: its hash, and where the Hub and this machine have the same bytes. */
 
 /** A smaller base is hashed in a fraction of a second. */
 const MIN_STORED_BYTES = 2 ** 24;
@@ -55,10 +56,16 @@ export function offerBases(prepared: PreparedRun, signal: AbortSignal): OfferedB
 export async function offerBase(prepared: PreparedRun, frozen: BasePayload, signal: AbortSignal): Promise<BaseOffer> {
   const folder = placeOfModel(prepared.job.model.base!, prepared.dataFolder);
   const hub = orUndefined(() => hubSourceOf(prepared, folder, frozen));
+  const local = prepared.job.model.published === undefined ? localBaseOf(frozenTensors(prepared)!) : undefined;
+  const hash = await hashOf(folder, frozen, signal);
+  if (local !== undefined) recordLocalBase(stateFolder(process.env), hash, local);
+  return { bytes: frozen.length, ...(hub && { hub }), hash };
+}
+
+async function hashOf(folder: string, frozen: Payload, signal: AbortSignal): Promise<string> {
   const file = frozen.length < MIN_STORED_BYTES ? undefined : orUndefined(() => hashFileOf(folder, frozen));
   const stored = file === undefined ? undefined : readRebuildable(file, z.string().regex(HASH_PATTERN));
-  const offer = { bytes: frozen.length, ...(hub && { hub }) };
-  if (stored !== undefined) return { ...offer, hash: stored };
+  if (stored !== undefined) return stored;
   const subarray = (begin: number, end: number): Uint8Array => {
     signal.throwIfAborted();
     return frozen.subarray(begin, end);
@@ -66,7 +73,7 @@ export async function offerBase(prepared: PreparedRun, frozen: BasePayload, sign
   const hash = await contentHash({ length: frozen.length, subarray });
   // A read-only state folder only costs time at the next start.
   if (file !== undefined) orUndefined(() => writeFileAtomic(file, JSON.stringify(hash)));
-  return { ...offer, hash };
+  return hash;
 }
 
 /** Named after the model's files and the header. Samples tell whether the open files are still those in the folder. */
@@ -81,7 +88,7 @@ function hashFileOf(folder: string, frozen: Payload): string {
     const begin = Math.floor((frozen.length * i) / SAMPLES);
     key.update(frozen.subarray(begin, begin + SAMPLE_BYTES));
   }
-  return path.join(stateFolder(process.env), 'base-hashes', `${key.digest('hex')}.json`);
+  return path.join(baseHashesFolder(stateFolder(process.env)), `${key.digest('hex')}.json`);
 }
 
 function headerOf(frozen: Payload): string {

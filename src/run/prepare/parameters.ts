@@ -55,7 +55,7 @@ export function publishedFile(
   return { ...layOutSafetensors(tensors, metadata), tensors };
 }
 
-function frozenTensors({ model, base, job }: PreparedRun): ReadonlyMap<string, TensorSource> | null {
+export function frozenTensors({ model, base, job }: PreparedRun): ReadonlyMap<string, TensorSource> | null {
   const specs = model === null ? [] : parametersOf(model);
   const frozen = specs.filter((spec) => spec.frozen === true || (job.dpo !== undefined && base?.has(spec.name)));
   if (!hasBaseFile(job) || base === undefined) return null;

@@ -10,7 +10,7 @@ import {
   type Quantization,
   quantizedFeeds,
 } from '../../../src/ml/models/quantization.ts';
-import { quantizeMatrix, rotate, rotationBlock } from '../../../src/ml/tensor/int8.ts';
+import { quantizeMatrix, rotate, rotatedMean, rotationBlock, roundChannels } from '../../../src/ml/tensor/int8.ts';
 import { elementsOf, type ParameterSpec, trainable } from '../../../src/ml/tensor/parameters.ts';
 import { inMemory } from '../../../src/ml/tensor/tensor-source.ts';
 import { evaluationGraph, type GradientGraphOptions, gradientGraph } from '../../../src/ml/training/training-graph.ts';
@@ -82,6 +82,14 @@ describe('an int8 layer', () => {
     const pairs = Array.from(codes, (code, at) => (Math.floor(at / 3) % 2 === 0 ? code + codes[at + 3]! : code));
     expect(Math.max(...pairs.map(Math.abs))).toBeOneOf([127, 128]);
     expect(quantizeMatrix(inMemory([3, width], w.with(5, Number.NaN)), 'out-in', false).scales[0]).toBeNaN();
+  });
+
+  it.each([48, 96])('rounds a table of width %d for a merge to the weights that its codes stand for', (width) => {
+    const [rows, w] = [300, normal(300 * width).map((value) => value + 1)];
+    const expected = dequantized(specOf('embedding', [rows, width]), w);
+    expect(relativeError(expected, w)).toBeLessThan(0.015);
+    roundChannels(w, rotatedMean(inMemory([rows, width], w)));
+    expect(relativeError(w, expected)).toBeLessThan(1e-6);
   });
 
   it('has the same codes for both layouts', () => {

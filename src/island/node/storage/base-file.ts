@@ -83,6 +83,12 @@ export class BaseFiles {
     return file;
   }
 
+  /** In place of {@link expect}: lets a file outside the cache stand for the announced base. */
+  useLocal({ hash }: BaseOffer, file: BaseFile): void {
+    this.#expected = { hash, file: this.#retain(file) };
+    this.#say(`using the base model in ${file.file}`);
+  }
+
   /** Lets a cached quantized file stand for the announced base, if it was made from that base and is undamaged. */
   async #openQuantized(name: string, hash: string, bytes: number, signal: AbortSignal): Promise<boolean> {
     const entry = this.#cache?.use(name);

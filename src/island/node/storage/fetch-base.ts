@@ -4,7 +4,7 @@ import type { BaseOffer, HubSource } from '../../../protocol/base-offer.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { bytes as bytesText } from '../../../util/format.ts';
 import { MAX_BASE_BYTES } from '../../transport/download-limits.ts';
-import type { BaseFiles } from './base-file.ts';
+import type { BaseFile, BaseFiles } from './base-file.ts';
 
 /** Gets as much of a run's base as possible without the host, which then sends only the rest. */
 
@@ -14,6 +14,8 @@ const PAUSE_POLL_MS = 1_000;
 export interface FetchBaseOptions {
   /** The bytes from an offset on; undefined if the host is the better source. */
   readonly fromHub: (source: HubSource, from: number) => AsyncIterable<Uint8Array> | undefined;
+  /** Opens the host's own file of the base, if the island may read it. */
+  readonly fromDisk?: ((offer: BaseOffer) => BaseFile | undefined) | undefined;
   /** The only form in which the base is needed. Default: as it is sent. */
   readonly quantization?: BaseQuantization | undefined;
   /** Whether the owner's rules forbid downloads for now. */
@@ -28,6 +30,8 @@ export async function fetchBase(bases: BaseFiles, offer: BaseOffer, options: Fet
   const { fromHub, isPaused, onBytes, log, signal } = options;
   // The transfer itself reports a size above the limit.
   if (offer.bytes > MAX_BASE_BYTES) return;
+  const onDisk = options.quantization === undefined ? options.fromDisk?.(offer) : undefined;
+  if (onDisk !== undefined) return bases.useLocal(offer, onDisk);
   const file = await bases.expect(offer, signal, options.quantization);
   if (file === undefined) return;
   let at = file.heldBytes;

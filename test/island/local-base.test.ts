@@ -1,0 +1,85 @@
+/** An island on its host's machine reads the base from the host's model file. */
+import { copyFileSync, existsSync, mkdtempSync, renameSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { resolveRunFile } from '../../src/config/run-file.ts';
+import { BaseCache } from '../../src/island/node/storage/base-cache.ts';
+import { BaseFiles } from '../../src/island/node/storage/base-file.ts';
+import { fetchBase } from '../../src/island/node/storage/fetch-base.ts';
+import { localBaseOf, openLocalBase } from '../../src/island/node/storage/local-base.ts';
+import { loadWeights, saveWeights } from '../../src/ml/models/hugging-face.ts';
+import type { LanguageConfig } from '../../src/ml/models/model.ts';
+import { openSafetensors, writeSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
+import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
+import { resumeOffset, withCacheTag } from '../../src/protocol/cached-base.ts';
+import { encodeFrames, FrameAssembler, joined } from '../../src/protocol/frame.ts';
+import { offerBases } from '../../src/run/prepare/base-offer.ts';
+import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
+import { writeTinyBase } from '../ml/models/tiny-base.ts';
+
+const { signal } = new AbortController();
+/** A smaller base is always sent. */
+const LARGE_ELEMENTS = 2 ** 22;
+
+function scratch(): string {
+  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-local-base-'));
+  onTestFinished(() => {
+    vi.unstubAllEnvs();
+    rmSync(folder, { recursive: true });
+  });
+  return folder;
+}
+
+it('is neither sent nor copied nor ever deleted, and is not used once its file has changed', async () => {
+  const folder = scratch();
+  const [base, state] = [path.join(folder, 'base'), path.join(folder, 'state')];
+  vi.stubEnv('HELIOTROPE_HOME', state);
+  writeTinyBase('llama-untied-mha', base);
+  const tiny = loadWeights(base);
+  const { width } = tiny.model as LanguageConfig;
+  const vocabularySize = Math.ceil(LARGE_ELEMENTS / 2 / width);
+  const parameters = new Map(tiny.parameters);
+  for (const name of ['model.embed_tokens.weight', 'lm_head.weight'])
+    parameters.set(name, new Float32Array(vocabularySize * width).fill(0.5));
+  saveWeights(base, { model: { ...(tiny.model as LanguageConfig), vocabularySize }, parameters });
+  writeFileSync(path.join(folder, 'a.txt'), 'The sun rose over the roof.\n\n'.repeat(100));
+  const source = JSON.stringify({ model: { base, lora: { rank: 2 } }, data: 'a.txt', context: 8, stop: { steps: 2 } });
+  const { offered } = offerBases(await prepareRun(resolveRunFile(source, 'run.yaml', folder), folder), signal);
+  const [offer, file] = [await offered!.offer, path.join(base, 'model.safetensors')];
+
+  const cache = new BaseCache(path.join(state, 'bases'));
+  const bases = new BaseFiles(cache);
+  const fromDisk = () => openLocalBase(state, offer);
+  await fetchBase(bases, offer, { fromDisk, fromHub: () => undefined, isPaused: () => false, log() {}, signal });
+  const packed = await withCacheTag({ content: { kind: 'base' }, payload: offered!.payload, hash: offer.hash });
+  const frames = [...encodeFrames(packed, resumeOffset(bases.tags(), packed).from)];
+  expect(frames.map(({ piece }) => piece.length)).toEqual([0]);
+  const assembler = new FrameAssembler({ most: 2 ** 30, sink: bases.sink, cachedBase: bases.cached.bind(bases) });
+  const { sink } = (await assembler.accept(joined(frames[0]!)))!;
+  expect(sink!.file).toBe(file);
+  sink!.checked!(null);
+  bases.close(true);
+  expect([existsSync(file), cache.list(), cache.downloads()]).toEqual([true, [], []]);
+
+  utimesSync(file, 1, 1);
+  expect(fromDisk()).toBeUndefined();
+});
+
+it('is not offered if the file at its path lacks the tensors that the host reads', () => {
+  const folder = scratch();
+  const [file, other] = ['model', 'other'].map((name) => path.join(folder, `${name}.safetensors`)) as [string, string];
+  const tensors = (value: number) =>
+    new Map([['w', inMemory([LARGE_ELEMENTS], new Float32Array(LARGE_ELEMENTS).fill(value))]]);
+  writeSafetensors(file, tensors(1));
+  copyFileSync(file, other);
+  const [opened, shard] = [openSafetensors(file), openSafetensors(other)];
+  onTestFinished(() => [opened, shard].forEach((each) => void each.close()));
+  const w = opened.tensors.get('w')!;
+  expect(localBaseOf(opened.tensors)?.file).toBe(file);
+  expect(localBaseOf(new Map([['renamed', w]]))).toBeUndefined();
+  expect(localBaseOf(new Map([...opened.tensors, ['v', shard.tensors.get('w')!]]))).toBeUndefined();
+  writeSafetensors(other, tensors(2));
+  renameSync(other, file);
+  expect(localBaseOf(opened.tensors)).toBeUndefined();
+});

@@ -69,6 +69,11 @@ export function requireEngineFor(model: LanguageConfig, then = 'try again'): voi
   );
 }
 
+/** False if {@link pyTorchFor} chooses the embedded engine without looking for a GPU. */
+export const mayUsePyTorch = (model: LanguageConfig): boolean =>
+  needsPyTorch(model) ||
+  (countParameters(parametersOf(model)) >= MIN_GPU_PARAMETERS && findPytorch(process.env) !== undefined);
+
 /** PyTorch for a model that needs it, or for a large one if PyTorch has a GPU. Undefined for the embedded engine. */
 export async function pyTorchFor(
   model: LanguageConfig,
@@ -77,8 +82,7 @@ export async function pyTorchFor(
   requireEngineFor(model);
   const select = () => requirePyTorch(`the model is a ${titleOf(model)}`, { say: notify }, { device });
   if (needsPyTorch(model)) return select().catch((error: unknown) => Promise.reject(forInference(error)));
-  const isLarge = countParameters(parametersOf(model)) >= MIN_GPU_PARAMETERS;
-  if (!isLarge || device === 'cpu' || findPytorch(process.env) === undefined) return undefined;
+  if (device === 'cpu' || !mayUsePyTorch(model)) return undefined;
   if ((await MACHINE.gpus(process.env)).length === 0) return undefined;
   try {
     const choice = await select();

@@ -16,12 +16,18 @@ import { readStoredSummary } from './summary-file.ts';
 const weightNames = (folder: string): readonly string[] =>
   readdirSync(folder).filter((name) => isModelFile(name) && name.endsWith('.safetensors'));
 
-/** The SHA-256 of each weight file in hexadecimal, by its path in the run folder. */
-export async function weightChecksums(folder: string): Promise<Readonly<Record<string, string>>> {
+/**
+ * The SHA-256 of each weight file in hexadecimal, by its path in the run folder.
+ * @param known the result of `writeWithChecksums`
+ */
+export async function weightChecksums(
+  folder: string,
+  known: ReadonlyMap<string, string> = new Map(),
+): Promise<Readonly<Record<string, string>>> {
   const checksums: Record<string, string> = {};
   for (const name of [...weightNames(folder).toSorted(), 'adapter/adapter_model.safetensors']) {
     const file = path.join(folder, name);
-    if (existsSync(file)) checksums[name] = (await fileSha256(file)).toString('hex');
+    if (existsSync(file)) checksums[name] = known.get(file) ?? (await fileSha256(file)).toString('hex');
   }
   return checksums;
 }

@@ -75,13 +75,20 @@ export function writePiecesAtomic(file: string, pieces: Iterable<Uint8Array>, mo
   writeNow(writingPieces(file, pieces, mode));
 }
 
+/** The bytes so far in the temporary file that becomes `file`. */
+export interface Written {
+  readonly file: string;
+  readonly temporary: string;
+  readonly bytes: number;
+}
+
 /** File writes in short steps. A step that yields a descriptor asks for that file to be synced. */
-export type Writing = Generator<number | undefined, void, void>;
+export type Writing = Generator<number | Written | undefined, void, void>;
 
 export function writeNow(writing: Writing): void {
   for (let step = writing.next(); step.done !== true; step = writing.next()) {
     try {
-      if (step.value !== undefined) fsyncSync(step.value);
+      if (typeof step.value === 'number') fsyncSync(step.value);
     } catch (error) {
       writing.throw(error);
     }
@@ -92,10 +99,14 @@ export function writeNow(writing: Writing): void {
 const TURN_MS = 20;
 
 /** Like {@link writeNow}, but the process keeps answering while gigabytes are written. */
-export async function writeInBackground(writing: Writing): Promise<void> {
+export async function writeInBackground(
+  writing: Writing,
+  onWritten: (written: Written) => void = () => {},
+): Promise<void> {
   let sinceMs = performance.now();
-  for (const descriptor of writing) {
-    if (descriptor !== undefined) await promisify(fsync)(descriptor).catch((error: unknown) => writing.throw(error));
+  for (const step of writing) {
+    if (typeof step === 'object') onWritten(step);
+    if (typeof step === 'number') await promisify(fsync)(step).catch((error: unknown) => writing.throw(error));
     else if (performance.now() - sinceMs > TURN_MS) await nextTurn();
     else continue;
     sinceMs = performance.now();
@@ -110,9 +121,11 @@ export function* writingPieces(file: string, pieces: Iterable<Uint8Array>, mode 
     makeFolder(path.dirname(file));
     const descriptor = openSync(temporary, 'w', mode);
     try {
+      let bytes = 0;
       for (const piece of pieces) {
         for (let at = 0; at < piece.length; ) at += writeSync(descriptor, piece.subarray(at, at + MAX_WRITE_BYTES));
-        yield;
+        bytes += piece.length;
+        yield { file, temporary, bytes };
       }
       yield descriptor;
     } finally {

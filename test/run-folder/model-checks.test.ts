@@ -1,8 +1,11 @@
+import { createHash, randomBytes } from 'node:crypto';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { modelWarnings, weightChecksums } from '../../src/run-folder/model-checks.ts';
 import { lockRun } from '../../src/run-folder/run-lock.ts';
+import { writeWithChecksums } from '../../src/run-folder/written-checksums.ts';
+import { writingPieces } from '../../src/util/files.ts';
 import { newRuns } from '../host/api/fixtures.ts';
 
 /** SHA-256 of "abc", from FIPS 180-2, appendix B.1. */
@@ -28,6 +31,20 @@ it.each(FILES)('warns if %s changes and keeps its size', async (name) => {
   expect([await weightChecksums(folder), await modelWarnings(folder)]).toEqual([weightsSha256, []]);
   write(name, 'abd');
   expect(await modelWarnings(folder)).toEqual([expect.stringContaining(`${path.join(folder, name)} does not match`)]);
+});
+
+it('hashes large files while they are written, and the others afterwards', async () => {
+  const { folder } = endedRun();
+  const piece = randomBytes(2 ** 20 + 1);
+  const shards = [35, 17].map((count) => Array.from({ length: count }, (_, i) => piece.subarray(i)));
+  function* writing() {
+    for (const [i, pieces] of shards.entries()) yield* writingPieces(path.join(folder, FILES[i]!), pieces);
+    yield* writingPieces(path.join(folder, FILES[2]!), [Buffer.from('abc')]);
+  }
+  const known = await writeWithChecksums(writing());
+  const expected = shards.map((pieces) => createHash('sha256').update(Buffer.concat(pieces)).digest('hex'));
+  expect([...known.values()]).toEqual(expected);
+  expect(Object.values(await weightChecksums(folder, known))).toEqual([...expected, ABC]);
 });
 
 it("accepts a release's summary, which has no checksums", async () => {

@@ -45,6 +45,7 @@ it('measures nothing if the base was not quantized, unless the merge is rounded'
 it.each([
   [1.995, 'none'],
   [2.005, 'rotated-int8'],
+  [2.2, 'rotated-int8'],
 ])('a default int8 run costs one pass, and labels its initial loss (original merge: %d)', async (none, format) => {
   expect(await choose(on('rotated-int8'), { none, 'rotated-int8': 2, base: 2.99 })).toMatchObject({
     format,

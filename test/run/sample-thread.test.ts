@@ -33,7 +33,6 @@ it.each([
       changes(name) ? values.map((value, i) => value + 30 * Math.sin(i)) : values,
     ]),
   );
-  saveTrained(runs, prepared, after);
   const expected = (await sampleBoth(prepared, after))!;
   expect(expected.after).not.toBe(expected.before);
   const options = { ...job.sample, prompt: job.sample.prompt ?? '', seed: job.seed, threads: 1 };
@@ -41,8 +40,15 @@ it.each([
     model: prepared.model as LanguageConfig,
     options,
     quantization: 'none',
-    mergedInto: { format: 'none' },
     records: prepared.answeredRecords ?? [],
   } as const;
-  expect(await sampleInThread(prepared, after, runs, settings)).toEqual(expected);
+  // The thread starts before the model is saved.
+  const saved = Promise.withResolvers<string>();
+  const sampling = sampleInThread(prepared, after, saved.promise, Promise.resolve({ format: 'none' }), settings);
+  saveTrained(runs, prepared, after);
+  saved.resolve(runs);
+  expect(await sampling).toEqual(expected);
+
+  const failed = Promise.reject(new Error('the disk is full'));
+  await expect(sampleInThread(prepared, after, failed, failed, settings)).rejects.toThrow('the disk is full');
 });

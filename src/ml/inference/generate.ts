@@ -32,7 +32,7 @@ export const nextCache = (name: string): string => `next:${name}`;
  * Prefill graph. Input: `tokens` int64 [1, context]; positions after the prompt are padding. Outputs: the `next:` keys
  * and values of every layer, [context, key width].
  */
-export function prefillGraph(model: LanguageConfig, quantization: Quantization = 'none'): Graph {
+export function prefillGraph(model: LanguageConfig, quantization: Quantization = 'none', isPrecise = true): Graph {
   const graph = new Graph();
   const attention = blockwiseAttention(graph, model.contextLength);
   let layer = 0;
@@ -47,7 +47,7 @@ export function prefillGraph(model: LanguageConfig, quantization: Quantization =
     atPositions: (_, table) => table,
     dropout: (_, x) => x,
   };
-  build(graph, model, [1, model.contextLength], mode, quantization);
+  build(graph, model, [1, model.contextLength], mode, quantization, isPrecise);
   return graph;
 }
 
@@ -56,7 +56,7 @@ export function prefillGraph(model: LanguageConfig, quantization: Quantization =
  * context], and every layer's KV cache. Outputs: `logits` [1, vocabulary] and the updated caches, which may alias the
  * inputs.
  */
-export function decodeGraph(model: LanguageConfig, quantization: Quantization = 'none'): Graph {
+export function decodeGraph(model: LanguageConfig, quantization: Quantization = 'none', isPrecise = true): Graph {
   const graph = new Graph();
   const position = graph.input('position', 'int64', [1]);
   const visible = graph.input('visible', 'float32', [1, 1, model.contextLength]);
@@ -66,7 +66,7 @@ export function decodeGraph(model: LanguageConfig, quantization: Quantization = 
     atPositions: (g, table) => g.one('Gather', [table, position]),
     dropout: (_, x) => x,
   };
-  graph.output('logits', build(graph, model, [1, 1], mode, quantization));
+  graph.output('logits', build(graph, model, [1, 1], mode, quantization, isPrecise));
   return graph;
 }
 
@@ -92,10 +92,11 @@ function build(
   shape: readonly number[],
   mode: PassMode,
   quantization: Quantization,
+  isPrecise: boolean,
 ): Value {
   const tokens = graph.input('tokens', 'int64', shape);
   const specs = specsOf(model);
-  const { values, int8 } = declareParameters(graph, specs, quantization, true);
+  const { values, int8 } = declareParameters(graph, specs, quantization, isPrecise);
   return outputsOf(forwardPass(graph, specs, values, loraOf(model), mode, int8), model, tokens);
 }
 
@@ -161,6 +162,7 @@ export class Generator {
   readonly #model: LanguageConfig;
   readonly #threads: number;
   readonly #quantization: Quantization;
+  readonly #isPrecise: boolean;
   readonly #sessions = new Map<string, Session>();
   #weights: Feeds;
 
@@ -170,24 +172,30 @@ export class Generator {
     weights: Feeds,
     threads: number,
     quantization: Quantization,
+    isPrecise: boolean,
   ) {
     this.#runtime = runtime;
     this.#model = model;
     this.#weights = weights;
     this.#threads = threads;
     this.#quantization = quantization;
+    this.#isPrecise = isPrecise;
   }
 
-  /** @param quantization int8 takes a quarter of the memory, and reads lazy parameters a few rows at a time */
+  /**
+   * @param quantization int8 takes a quarter of the memory, and reads lazy parameters a few rows at a time
+   * @param isPrecise see `Int8Matrix.precise`
+   */
   static async create(
     runtime: Runtime,
     model: LanguageConfig,
     parameters: ParameterArrays,
     threads: number,
     quantization: Quantization = 'none',
+    isPrecise = true,
   ): Promise<Generator> {
     const weights = weightFeeds(specsOf(model), parameters, quantization);
-    return new Generator(runtime, model, weights, threads, quantization);
+    return new Generator(runtime, model, weights, threads, quantization, isPrecise);
   }
 
   /** Replaces the adapters of a LoRA model, and keeps its base. */
@@ -232,9 +240,12 @@ export class Generator {
       const graph = (kind === 'prefill' ? prefillGraph : decodeGraph)(
         withContext(this.#model, size),
         this.#quantization,
+        this.#isPrecise,
       );
       const savesMemory = kind === 'prefill' && size > MAX_KEPT_POSITIONS;
-      this.#sessions.set(key, await this.#runtime.compile(graph, kind, { threads: this.#threads, savesMemory }));
+      // Optimizing an int8 graph doubles the time to compile it, and does not make it faster.
+      const options = { threads: this.#threads, savesMemory, asBuilt: this.#quantization === 'int8' };
+      this.#sessions.set(key, await this.#runtime.compile(graph, kind, options));
     }
     return this.#sessions.get(key)!;
   }

@@ -48,9 +48,6 @@ export interface MergeChoice {
   readonly differences: { readonly before: string | undefined; readonly after: string | undefined };
 }
 
-/** If an int8 base changes the trained model's loss by less, the initial loss is not worth another pass. */
-const NEGLIGIBLE_GAP = 0.005;
-
 const isQuantized = ({ format }: BaseStorage): boolean => format !== 'none';
 const onlyBaseOf = (validation: Validation | undefined): BaseStorage | undefined =>
   validation?.bases.length === 1 ? validation.bases[0] : undefined;
@@ -80,9 +77,7 @@ export async function chooseMerge(facts: MergeFacts, measurer: Measurer): Promis
   const { base, measured } =
     candidates[0]!.loss === undefined ? { base: unmeasuredChoice(facts), measured: undefined } : byLoss[0]!;
 
-  const isClose =
-    original !== undefined && after !== undefined && Math.abs(original.loss / after.loss - 1) < NEGLIGIBLE_GAP;
-  const before = needsBaseLoss(facts, isClose) || !isSameData ? await measurer.base() : undefined;
+  const before = needsBaseLoss(facts) || !isSameData ? await measurer.base() : undefined;
   const other = byLoss.find((each) => isQuantized(each.base));
   const format = (isQuantized(base) ? base : (other?.base ?? quantized[0]))?.format ?? 'none';
   return {
@@ -116,9 +111,9 @@ function unmeasuredChoice({ after, validations, mayDequantize, unvalidatedBase }
 }
 
 /** A default run on a CPU has an int8 base, and pays for one pass only. */
-function needsBaseLoss({ before, isRequested }: MergeFacts, isClose: boolean): boolean {
+function needsBaseLoss({ before, isRequested }: MergeFacts): boolean {
   if (baseDifference(before, ORIGINAL_BASE) === undefined) return false;
-  return isRequested || !isClose || before!.bases.some(({ format }) => format === 'nf4');
+  return isRequested || before!.bases.some(({ format }) => format === 'nf4');
 }
 
 function baseDifference(validation: Validation | undefined, { format }: BaseStorage): string | undefined {

@@ -18,7 +18,8 @@ import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { readValidation } from '../../run-folder/metrics-file.ts';
 import { weightChecksums } from '../../run-folder/model-checks.ts';
 import { readTitle } from '../../run-folder/title-file.ts';
-import { writeFileAtomic, writeInBackground } from '../../util/files.ts';
+import { writeWithChecksums } from '../../run-folder/written-checksums.ts';
+import { writeFileAtomic } from '../../util/files.ts';
 import { optionalOutputWarning, tryOptionalOutput } from '../../util/optional-output.ts';
 import type { KeptModel } from '../checkpoints/best-model.ts';
 import { savingTrained } from '../checkpoints/save-model.ts';
@@ -64,17 +65,18 @@ export async function conclude(
     return answered;
   }
   if (prepared.parameterCount >= SLOW_OUTPUT_PARAMETERS) say('saving the model and writing the report');
-  const saved = await chooseSavedModel({ prepared, folder }, server.state, kept, ending, say, signal);
+  const choosing = chooseSavedModel({ prepared, folder }, server.state, kept, ending, say, signal);
+  const mergedInto = choosing.then(({ base }) => base);
   // The host's other runs continue meanwhile.
-  await writeInBackground(savingTrained(folder, prepared, parameters, say, saved.base));
+  const writing = mergedInto.then((base) => writeWithChecksums(savingTrained(folder, prepared, parameters, say, base)));
+  const written = writing.then(() => folder);
+  const sampling = ending.status === 'finished' ? sampleBoth(prepared, parameters, say, written, mergedInto) : null;
+  // A failure of the samples is reported below.
+  sampling?.catch(() => {});
+  const [saved, checksums] = await Promise.all([choosing, writing, written]);
   // The model is saved. Later outputs are optional: only a failure to write summary.json still fails the run.
-  const weightsSha256 = await tryOptionalOutput("the model's checksums", say, () => weightChecksums(folder));
-  const samples =
-    ending.status === 'finished'
-      ? await tryOptionalOutput('the text samples', say, () =>
-          sampleBoth(prepared, parameters, say, folder, saved.base),
-        )
-      : null;
+  const weightsSha256 = await tryOptionalOutput("the model's checksums", say, () => weightChecksums(folder, checksums));
+  const samples = await tryOptionalOutput('the text samples', say, () => sampling);
   const validation = await tryOptionalOutput('the lowest validation loss', say, () => readValidation(folder, say));
   const simulation = simulationOf({ folder });
   // Summarized first, so that the run's time and energy exclude scoring.

@@ -1,11 +1,11 @@
 import { availableParallelism } from 'node:os';
-import { pyTorchFor, requireEngineFor, withFullContext } from '../../engine-choice/open-inference.ts';
+import { mayUsePyTorch, pyTorchFor, requireEngineFor, withFullContext } from '../../engine-choice/open-inference.ts';
 import { quantizationOf } from '../../island/core/layout.ts';
 import { spareMemoryBytes } from '../../ml/engine/machine-memory.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { promptAndText, weightBytes } from '../../ml/inference/generate.ts';
 import { withDequantizedBase } from '../../ml/models/dequantized-base.ts';
-import { isLanguage, loraOf, parametersOf } from '../../ml/models/model.ts';
+import { isLanguage, type LanguageConfig, loraOf, parametersOf } from '../../ml/models/model.ts';
 import type { BaseStorage } from '../../ml/models/quantization.ts';
 import { PyTorchInference } from '../../ml/pytorch/pytorch-inference.ts';
 import { type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
@@ -19,7 +19,7 @@ import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { embeddedSamples, type SampleSettings, type Samples } from './embedded-samples.ts';
 import { sampleWithEnding } from './sample-ending.ts';
-import type { SampleRequest } from './sample-thread.ts';
+import type { SampleRequest, TrainedModel } from './sample-thread.ts';
 
 /** Share of the spare memory that the weights may take. The rest is for loading them, and for activations. */
 const WEIGHTS_SHARE = 2 / 3;
@@ -27,11 +27,13 @@ const WEIGHTS_SHARE = 2 / 3;
 const MAX_PARAMETERS = 2e9;
 /** Loading a smaller model blocks the host for less time than a thread needs to start. */
 const MIN_THREAD_PARAMETERS = 20e6;
+/** Memory that is left to the host's validation and to the merge, if they run beside the samples. */
+const SAVING_BYTES = 2 ** 31;
 
 /**
  * Continuations of the same prompt by the untrained and the trained model. Null if the model generates no text,
  * or is large.
- * @param saved the folder that holds the trained model, if it has been written
+ * @param saved the folder that holds the trained model. With enough memory, sampling starts before it is written.
  * @param mergedInto the base of the saved model
  * @throws HelioError HELIO-2003 if the model needs PyTorch and the host has none, or the host lacks the memory
  */
@@ -39,11 +41,15 @@ export async function sampleBoth(
   prepared: PreparedRun,
   after: ParameterArrays,
   say: Say = () => {},
-  saved: string | undefined = undefined,
-  mergedInto: BaseStorage = ORIGINAL_BASE,
+  saved: string | Promise<string> | undefined = undefined,
+  mergedInto: BaseStorage | Promise<BaseStorage> = ORIGINAL_BASE,
 ): Promise<Summary['samples']> {
   const { tokenizer, job, answeredRecords: records = [] } = prepared;
   if (prepared.model === null || !isLanguage(prepared.model) || tokenizer === undefined) return null;
+  // The samples only illustrate the run, so the host holds a large model in int8 even if all its weights were trained.
+  const quantization = quantizationOf(job, prepared.parameterCount);
+  const neededBytes = weightBytes(prepared.model, quantization) / WEIGHTS_SHARE;
+  if (!mayOverlap(prepared.model, prepared.parameterCount, neededBytes)) await saved;
   if (prepared.parameterCount > MAX_PARAMETERS) {
     say(
       `the host does not load a model of this size for text samples; try it with \`heliotrope sample ${job.name}\``,
@@ -59,20 +65,18 @@ export async function sampleBoth(
   const before = initialParameters(prepared);
   const choice = await pyTorchFor(model, {});
   if (choice === undefined) {
-    // The samples only illustrate the run, so the host holds a large model in int8 even if all its weights were trained.
-    const quantization = quantizationOf(job, prepared.parameterCount);
     // Linux kills a process that takes too much memory, and the run would end without its summary.
-    const [neededBytes, spareBytes] = [weightBytes(model, quantization) / WEIGHTS_SHARE, spareMemoryBytes()];
+    const spareBytes = spareMemoryBytes();
     if (neededBytes > spareBytes)
       throw new HelioError(
         'HELIO-2003',
         `Sampling needs about ${bytes(neededBytes)} of memory, and this host has ${bytes(spareBytes)} to spare.`,
         `Run \`heliotrope sample ${job.name}\` on a machine with more memory.`,
       );
-    const settings = { model, options, quantization, mergedInto, records };
+    const settings = { model, options, quantization, records };
     return saved !== undefined && prepared.parameterCount >= MIN_THREAD_PARAMETERS
-      ? sampleInThread(prepared, after, saved, settings)
-      : embeddedSamples(tokenizer, before, after, settings);
+      ? sampleInThread(prepared, after, saved, mergedInto, settings)
+      : embeddedSamples(tokenizer, before, async () => ({ parameters: after, mergedInto: await mergedInto }), settings);
   }
   let engine: PyTorchInference | undefined;
   const load = async (parameters: ParameterArrays): Promise<PyTorchInference> => {
@@ -82,7 +86,7 @@ export async function sampleBoth(
   };
   try {
     const initial = await promptAndText(await load(before), tokenizer, options);
-    const trained = await load(withDequantizedBase(model, after, mergedInto));
+    const trained = await load(withDequantizedBase(model, after, await mergedInto));
     const { text, ending } = await sampleWithEnding(trained, tokenizer, options, records);
     return { before: initial, after: text, ...(ending && { ending }) };
   } finally {
@@ -90,16 +94,30 @@ export async function sampleBoth(
   }
 }
 
+/** Whether the samples are generated in a thread, and compete with saving for neither memory nor a GPU. */
+const mayOverlap = (model: LanguageConfig, parameterCount: number, neededBytes: number): boolean =>
+  parameterCount >= MIN_THREAD_PARAMETERS &&
+  parameterCount <= MAX_PARAMETERS &&
+  !mayUsePyTorch(model) &&
+  neededBytes + SAVING_BYTES <= spareMemoryBytes();
+
 export async function sampleInThread(
   { job, dataFolder, preparation }: PreparedRun,
   after: ParameterArrays,
-  saved: string,
+  saved: string | Promise<string>,
+  mergedInto: BaseStorage | Promise<BaseStorage>,
   settings: SampleSettings,
 ): Promise<Samples> {
   if (preparation.kind !== 'text') throw new TypeError('only a language model generates text');
   const adapters = () => new Map(trainable(parametersOf(settings.model)).map(({ name }) => [name, after.get(name)!]));
-  const trained = loraOf(settings.model) === undefined ? saved : adapters();
   const thread = new ThreadClient(new URL('./sample-thread', import.meta.url), 'sampling');
-  const request: SampleRequest = { ...settings, job, dataFolder, preparation, trained };
-  return thread.call<Samples>('sample', [request]).finally(() => thread.end());
+  const giveTrained = async (): Promise<void> => {
+    const weights = loraOf(settings.model) === undefined ? await saved : adapters();
+    await thread.call('giveTrained', [{ weights, mergedInto: await mergedInto } satisfies TrainedModel]);
+  };
+  const request: SampleRequest = { ...settings, job, dataFolder, preparation };
+  const [samples] = await Promise.all([thread.call<Samples>('sample', [request]), giveTrained()]).finally(() =>
+    thread.end(),
+  );
+  return samples;
 }

@@ -1,6 +1,8 @@
 /** Generates a finished run's text samples, so that loading a large model does not block the host's other runs. */
 import { openBase, openModel } from '../../config/model-chain.ts';
 import { tokenizerOf } from '../../data-loading/preparation.ts';
+import type { OpenedModel } from '../../ml/models/hugging-face.ts';
+import type { BaseStorage } from '../../ml/models/quantization.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { joinArrays } from '../../ml/tensor/tensor-source.ts';
 import { answerCalls } from '../../util/remote-calls.ts';
@@ -11,21 +13,35 @@ import { embeddedSamples, type SampleSettings, type Samples } from './embedded-s
 
 export interface SampleRequest extends SampleSettings, Pick<PreparedRun, 'job' | 'dataFolder'> {
   readonly preparation: Parameters<typeof tokenizerOf>[0];
-  /** LoRA adapters, which would lose precision in a merged int8 model, or else the folder of the saved model. */
-  readonly trained: ParameterArrays | string;
 }
 
+export interface TrainedModel {
+  /** LoRA adapters, which would lose precision in a merged int8 model, or else the folder of the saved model. */
+  readonly weights: ParameterArrays | string;
+  readonly mergedInto: BaseStorage;
+}
+
+const given = Promise.withResolvers<TrainedModel>();
+
+/** Waits for {@link giveTrained} after the first sample. */
 async function sample(request: SampleRequest): Promise<Samples> {
-  const { job, dataFolder, model, preparation, trained } = request;
+  const { job, dataFolder, model, preparation } = request;
   const base = job.model.base === undefined ? undefined : openBase(job, dataFolder);
-  const saved = typeof trained === 'string' ? openModel(trained) : undefined;
+  let saved: OpenedModel | undefined;
   try {
-    const before = initialParameters({ model, job, base: base?.parameters, fragments: [] });
-    const after = typeof trained === 'string' ? saved!.parameters : joinArrays(before, trained);
-    return await embeddedSamples(tokenizerOf(preparation), before, after, request);
+    const initial = initialParameters({ model, job, base: base?.parameters, fragments: [] });
+    const trained = async () => {
+      const { weights, mergedInto } = await given.promise;
+      if (typeof weights !== 'string') return { parameters: joinArrays(initial, weights), mergedInto };
+      saved = openModel(weights);
+      return { parameters: saved.parameters, mergedInto };
+    };
+    return await embeddedSamples(tokenizerOf(preparation), initial, trained, request);
   } finally {
     for (const opened of [base, saved]) opened?.close();
   }
 }
 
-answerCalls(callerPort(), { sample }, () => []);
+const giveTrained = (trained: TrainedModel): void => given.resolve(trained);
+
+answerCalls(callerPort(), { sample, giveTrained }, () => [], ['giveTrained']);

@@ -1,6 +1,7 @@
 import { parametersOf } from '../models/model.ts';
 import type { Quantization } from '../models/quantization.ts';
 import { countParameters } from '../tensor/parameters.ts';
+import { loadedArrays } from '../tensor/tensor-source.ts';
 import { Generator, weightBytes } from './generate.ts';
 import type { InferenceEngine } from './inference-engine.ts';
 import { type InferenceModel, logLikelihoods } from './likelihood.ts';
@@ -25,7 +26,7 @@ export class EmbeddedInference implements InferenceEngine {
 
   logLikelihoods(sequences: readonly Uint32Array[], onProgress?: (done: number) => void): Promise<Float64Array> {
     if (this.#parameterCount <= MAX_RESIDENT_PARAMETERS)
-      this.#loaded = { ...this.#loaded, parameters: new Map(this.#loaded.parameters) };
+      this.#loaded = { ...this.#loaded, parameters: loadedArrays(this.#loaded.parameters) };
     return logLikelihoods(this.#loaded, sequences, onProgress);
   }
 

@@ -3,7 +3,6 @@
  * these weights, so merging it into them gives the model that the island validated. Rows are computed when they are read.
  */
 
-import { bfloat16ToFloat32, float16ToFloat32, float32ToBfloat16, float32ToFloat16 } from '../tensor/half.ts';
 import { rotatedMean, roundChannels } from '../tensor/int8.ts';
 import { elementsOf, type ParameterArrays, type ParameterSpec } from '../tensor/parameters.ts';
 import { roundRows } from '../tensor/quantized-rows.ts';
@@ -15,7 +14,7 @@ import {
   sourcesOf,
   type TensorSource,
 } from '../tensor/tensor-source.ts';
-import { transposed, withChangedRows } from '../tensor/tensor-views.ts';
+import { inHalf, transposed, withChangedRows } from '../tensor/tensor-views.ts';
 import { mergeAdapters } from './adapter.ts';
 import { keepsHalf } from './hugging-face.ts';
 import { type ModelConfig, parametersOf } from './model.ts';
@@ -66,16 +65,6 @@ export function mergedParameters(
     return [name, type === undefined || sum.half !== undefined ? sum : inHalf(sum, type)] as const;
   });
   return new LazyArrays(new Map(rounded));
-}
-
-function inHalf(source: TensorSource, type: string): TensorSource {
-  const [narrow, widen] =
-    type === 'BF16' ? [float32ToBfloat16, bfloat16ToFloat32] : [float32ToFloat16, float16ToFloat32];
-  const bits = (begin: number, end: number): Uint16Array<ArrayBuffer> => narrow(source.read(begin, end));
-  const read = (begin: number, end: number): Uint8Array =>
-    new Uint8Array(bits(Math.floor(begin / 2), Math.ceil(end / 2)).buffer, begin % 2, end - begin);
-  const half = { type, byteLength: 2 * elementsOf(source), read };
-  return { shape: source.shape, read: (begin, end) => widen(bits(begin, end)), half };
 }
 
 /** Assumed if no island has said which matrices it leaves as stored: routers are not linear layers in `transformers`. */

@@ -29,14 +29,14 @@ export function* writingShards(folder: string, tensors: Tensors, shardBytes: num
   removeAbandoned(folder);
   const shards = cutIntoShards(tensors, shardBytes);
   if (shards.length === 1) {
-    yield* writingPieces(path.join(folder, SINGLE), layOutSafetensors(tensors).pieces());
+    yield* writingPieces(path.join(folder, SINGLE), layOutSafetensors(tensors).pieces(true));
     rmSync(path.join(folder, INDEX), { force: true });
     return removeOthers(folder, new Set([SINGLE]));
   }
   const map: Record<string, string> = {};
   const names = shards.map((_, i) => `model-${digits(i + 1)}-of-${digits(shards.length)}.safetensors`);
   for (const [i, shard] of shards.entries()) {
-    yield* writingPieces(path.join(folder, names[i]!), layOutSafetensors(shard).pieces());
+    yield* writingPieces(path.join(folder, names[i]!), layOutSafetensors(shard).pieces(true));
     for (const name of shard.keys()) map[name] = names[i]!;
   }
   const index = { metadata: { total_size: totalBytes(tensors) }, weight_map: map };

@@ -12,18 +12,11 @@ export function float32ToFloat16(numbers: Float32Array): Uint16Array<ArrayBuffer
   return new Uint16Array(halves.buffer);
 }
 
-/** Rounds to nearest, ties to even. */
-export function float32ToBfloat16(numbers: Float32Array): Uint16Array<ArrayBuffer> {
-  const bits = new Int32Array(numbers.buffer, numbers.byteOffset, numbers.length);
-  const halves = new Uint16Array(bits.length);
-  for (let i = 0; i < bits.length; i++) halves[i] = (bits[i]! + 0x7fff + ((bits[i]! >>> 16) & 1)) >>> 16;
-  return halves;
-}
-
 interface Kernel {
   readonly halves: Uint16Array;
   readonly floats: Float32Array;
   widen(count: number): void;
+  narrow(count: number): void;
 }
 let kernel: Kernel | undefined;
 
@@ -33,6 +26,7 @@ function loadKernel(): Kernel {
     halves: new Uint16Array(buffer, place('HALVES'), place('CAPACITY')),
     floats: new Float32Array(buffer, place('FLOATS'), place('CAPACITY')),
     widen: exports.widen as Kernel['widen'],
+    narrow: exports.narrow as Kernel['narrow'],
   };
 }
 
@@ -47,4 +41,38 @@ export function bfloat16ToFloat32(bits: Uint16Array, into: Float32Array = new Fl
     into.set(floats.subarray(0, some.length), at);
   }
   return into;
+}
+
+/** Rounds to nearest, ties to even. */
+export function float32ToBfloat16(numbers: Float32Array): Uint16Array<ArrayBuffer> {
+  const halves = new Uint16Array(numbers.length);
+  narrowInto(halves, numbers, 'BF16');
+  return halves;
+}
+
+/** Fills `bits` with the rounded numbers. @param type `BF16` or `F16` */
+export function narrowInto(bits: Uint16Array, numbers: Float32Array, type: string): void {
+  if (type === 'F16') return new Float16Array(bits.buffer, bits.byteOffset, bits.length).set(numbers);
+  kernel ??= loadKernel();
+  const { halves, floats, narrow } = kernel;
+  for (let at = 0; at < numbers.length; at += floats.length) {
+    const some = numbers.subarray(at, at + floats.length);
+    floats.set(some);
+    narrow(some.length);
+    bits.set(halves.subarray(0, some.length), at);
+  }
+}
+
+/** Rounds the numbers in place. @param type `BF16` or `F16` */
+export function roundToHalf(numbers: Float32Array, type: string): void {
+  if (type === 'F16') return numbers.set(new Float16Array(numbers));
+  kernel ??= loadKernel();
+  const { floats, narrow, widen } = kernel;
+  for (let at = 0; at < numbers.length; at += floats.length) {
+    const some = numbers.subarray(at, at + floats.length);
+    floats.set(some);
+    narrow(some.length);
+    widen(some.length);
+    some.set(floats.subarray(0, some.length));
+  }
 }

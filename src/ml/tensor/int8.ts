@@ -1,6 +1,6 @@
 import { loadWasm } from '../../util/wasm.ts';
 import { KERNELS_BASE64 } from './int8-wasm.ts';
-import { pieceReader, type TensorSource } from './tensor-source.ts';
+import { type TensorSource, withElements } from './tensor-source.ts';
 import { transposed } from './tensor-views.ts';
 
 /**
@@ -68,11 +68,12 @@ export function quantizeMatrix(source: TensorSource, layout: 'in-out' | 'out-in'
   const mean = centered ? rotatedMean(channels) : new Float32Array(inputs);
   const codes = new Int8Array(inputs * outputs);
   const scales = new Float32Array(outputs);
-  const read = pieceReader(channels);
   const quantize = rotationBlock(inputs) === MAX_BLOCK ? quantizeInKernel : quantizePlainly;
   for (let first = 0; first < outputs; first += TILE) {
     const last = Math.min(outputs, first + TILE);
-    const tile = quantize(read(first * inputs, last * inputs), mean, scales.subarray(first, last));
+    const tile = withElements(channels, first * inputs, last * inputs, (some) =>
+      quantize(some, mean, scales.subarray(first, last)),
+    );
     for (let i = 0; i < inputs; i++) codes.set(tile.subarray(i * TILE, i * TILE + last - first), i * outputs + first);
   }
   return { codes, scales, mean };
@@ -84,10 +85,9 @@ const TILE = 256;
 /** The `mean` of a centered matrix [out, in]. */
 export function rotatedMean(channels: TensorSource): Float32Array {
   const [outputs, inputs] = channels.shape as readonly [number, number];
-  const read = pieceReader(channels);
   const sums = new Float64Array(inputs);
   for (let first = 0; first < outputs; first += TILE)
-    addRows(sums, read(first * inputs, Math.min(outputs, first + TILE) * inputs));
+    withElements(channels, first * inputs, Math.min(outputs, first + TILE) * inputs, (rows) => addRows(sums, rows));
   const mean = Float32Array.from(sums, (sum) => sum / outputs);
   rotate(mean, rotationBlock(inputs));
   return mean;

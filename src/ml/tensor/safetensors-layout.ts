@@ -13,7 +13,8 @@ export interface SafetensorsLayout {
   readonly length: number;
   /** Copies bytes [begin, end). */
   subarray(begin: number, end: number): Uint8Array<ArrayBuffer>;
-  pieces(): Iterable<Uint8Array>;
+  /** @param reusesBuffer saves an allocation for each piece, which is then valid only until the next one is read */
+  pieces(reusesBuffer?: boolean): Iterable<Uint8Array>;
 }
 
 interface Segment {
@@ -21,6 +22,8 @@ interface Segment {
   readonly end: number;
   /** Reads a byte range relative to the part's start. */
   read(begin: number, end: number): Uint8Array;
+  /** The same for whole elements, into the start of `buffer` if the tensor allows it. */
+  readUsing?(buffer: ArrayBuffer, begin: number, end: number): Uint8Array;
 }
 
 /** @param metadata the format allows only string values */
@@ -46,15 +49,24 @@ export function layOutSafetensors(
   const header = encodeHeader(Object.fromEntries(places));
   const body = sources.map(({ source, offset: at, bytes }): Segment => {
     const begin = header.length + at;
-    return { begin, end: begin + bytes, read: (from, to) => bytesOf(source, from, to) };
+    return {
+      begin,
+      end: begin + bytes,
+      read: (from, to) => bytesOf(source, from, to),
+      readUsing: (buffer, from, to) => bytesInto(new Uint8Array(buffer, 0, to - from), source, from),
+    };
   });
-  const parts = [{ begin: 0, end: header.length, read: header.subarray.bind(header) }, ...body];
+  const parts: readonly Segment[] = [{ begin: 0, end: header.length, read: header.subarray.bind(header) }, ...body];
   return {
     length: header.length + offset,
     subarray: (begin, end) => cut(parts, begin, Math.min(end, header.length + offset)),
-    *pieces() {
-      for (const { begin, end, read } of parts)
-        for (let at = 0; at < end - begin; at += PIECE_BYTES) yield read(at, Math.min(end - begin, at + PIECE_BYTES));
+    *pieces(reusesBuffer = false) {
+      const buffer = reusesBuffer ? new ArrayBuffer(PIECE_BYTES) : undefined;
+      for (const { begin, end, read, readUsing } of parts)
+        for (let at = 0; at < end - begin; at += PIECE_BYTES) {
+          const to = Math.min(end - begin, at + PIECE_BYTES);
+          yield buffer && readUsing ? readUsing(buffer, at, to) : read(at, to);
+        }
     },
   };
 }
@@ -95,4 +107,12 @@ function bytesOf(source: TensorSource, begin: number, end: number): Uint8Array {
   const first = Math.floor(begin / 4);
   const data = source.read(first, Math.ceil(end / 4));
   return new Uint8Array(data.buffer, data.byteOffset, data.byteLength).subarray(begin - 4 * first, end - 4 * first);
+}
+
+/** @returns `target`, or other bytes of its length if the tensor cannot be read into an array */
+function bytesInto(target: Uint8Array, source: TensorSource, begin: number): Uint8Array {
+  if ((source.stored ?? source).readInto === undefined) return bytesOf(source, begin, begin + target.length);
+  if (source.stored !== undefined) source.stored.readInto!(target, begin);
+  else source.readInto!(new Float32Array(target.buffer, 0, target.length / 4), begin / 4);
+  return target;
 }

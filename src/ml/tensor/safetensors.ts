@@ -78,7 +78,10 @@ export function openBytes(bytes: ByteSource, source: string): Safetensors {
 
 function tensorAt(bytes: ByteSource, { dtype, shape, begin, end }: Entry, name: string, source: string): TensorSource {
   const copy = (from: number, to: number): Uint8Array => bytes.read(begin + from, begin + to);
-  const stored = { type: dtype, byteLength: end - begin, read: copy };
+  const copyInto = bytes.readInto && {
+    readInto: (target: Uint8Array, from: number) => bytes.readInto!(target, begin + from),
+  };
+  const stored = { type: dtype, byteLength: end - begin, read: copy, ...copyInto };
   const place = { file: source, begin };
   if (!FLOAT_TYPES.includes(dtype)) {
     const read = (): never => {

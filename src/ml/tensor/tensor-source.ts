@@ -21,6 +21,8 @@ export interface StoredBytes {
   readonly type: string;
   readonly byteLength: number;
   read(begin: number, end: number): Uint8Array;
+  /** Like {@link TensorSource.readInto}. The range must consist of whole elements, and `target` be aligned for them. */
+  readInto?(target: Uint8Array, begin: number): void;
 }
 
 export const inMemory = (shape: readonly number[], data: Float32Array): TensorSource => ({
@@ -53,6 +55,30 @@ export function pieceReader(source: TensorSource): TensorSource['read'] {
     source.readInto(piece, begin);
     return piece;
   };
+}
+
+let spareBuffer: Float32Array | undefined;
+
+/**
+ * Lends `visit` the elements [begin, end), which it must neither modify nor keep. All sources share one buffer: each
+ * 64 MB of new arrays cost a full garbage collection.
+ */
+export function withElements<T>(
+  source: TensorSource,
+  begin: number,
+  end: number,
+  visit: (values: Float32Array) => T,
+): T {
+  if (source.readInto === undefined) return visit(source.read(begin, end));
+  const buffer =
+    spareBuffer !== undefined && spareBuffer.length >= end - begin ? spareBuffer : new Float32Array(end - begin);
+  // The source may be computed from others that are read in the same way.
+  spareBuffer = undefined;
+  const values = buffer.subarray(0, end - begin);
+  source.readInto(values, begin);
+  const result = visit(values);
+  spareBuffer = buffer;
+  return result;
 }
 
 /** Copies a whole tensor into `target`, which has its size. */
@@ -134,6 +160,21 @@ export const sourcesOf = (arrays: ParameterArrays): Iterable<readonly [string, T
   arrays instanceof LazyArrays
     ? arrays.sources
     : [...arrays].map(([name, data]) => [name, inMemory([data.length], data)] as const);
+
+/** The arrays in memory. Lazy ones are read into one allocation, which saves garbage collections. */
+export function loadedArrays(arrays: ParameterArrays): ParameterArrays {
+  if (!(arrays instanceof LazyArrays)) return arrays;
+  const all = new Float32Array([...arrays.sources.values()].reduce((sum, source) => sum + elementsOf(source), 0));
+  let end = 0;
+  return new Map(
+    [...arrays.sources].map(([name, source]) => {
+      end += elementsOf(source);
+      const values = all.subarray(end - elementsOf(source), end);
+      copyTensor(source, values);
+      return [name, values];
+    }),
+  );
+}
 
 /** Merges two sets of arrays; `later` wins on equal names. */
 export const joinArrays = (earlier: ParameterArrays, later: ParameterArrays): LazyArrays =>

@@ -1,6 +1,7 @@
 import { PIECE_ELEMENTS } from '../../util/floats.ts';
+import { narrowInto, roundToHalf } from './half.ts';
 import { elementsOf } from './parameters.ts';
-import { inMemory, type TensorSource } from './tensor-source.ts';
+import { inMemory, type TensorSource, withElements } from './tensor-source.ts';
 
 /** Joins, splits and compares tensors without loading them. Views of 16-bit tensors keep their raw bytes. */
 
@@ -97,6 +98,21 @@ export function withChangedRows(
     return values;
   };
   return { shape, read, readInto };
+}
+
+/** `source`, rounded to the 16-bit `type` and saved in it. */
+export function inHalf(source: TensorSource, type: string): TensorSource {
+  const readInto = ({ buffer, byteOffset, length }: Uint8Array, begin: number): void =>
+    withElements(source, begin / 2, (begin + length) / 2, (values) =>
+      narrowInto(new Uint16Array(buffer, byteOffset, values.length), values, type),
+    );
+  const read = (begin: number, end: number): Uint8Array => {
+    const bytes = new Uint8Array(end + (end % 2) - begin + (begin % 2));
+    readInto(bytes, begin - (begin % 2));
+    return bytes.subarray(begin % 2, (begin % 2) + end - begin);
+  };
+  const half = { type, byteLength: 2 * elementsOf(source), read, readInto };
+  return { ...withChangedRows(source, (rows) => roundToHalf(rows, type)), half };
 }
 
 /** A matrix with its axes swapped, in memory. */

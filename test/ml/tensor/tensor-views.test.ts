@@ -1,8 +1,10 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { bfloat16ToFloat32 } from '../../../src/ml/tensor/half.ts';
-import { inMemory } from '../../../src/ml/tensor/tensor-source.ts';
-import { withChangedRows } from '../../../src/ml/tensor/tensor-views.ts';
+import { readSafetensors } from '../../../src/ml/tensor/safetensors.ts';
+import { layOutSafetensors } from '../../../src/ml/tensor/safetensors-layout.ts';
+import { inMemory, inStoredPrecision } from '../../../src/ml/tensor/tensor-source.ts';
+import { inHalf, withChangedRows } from '../../../src/ml/tensor/tensor-views.ts';
 
 it('a chain of changed rows gives the same values in any range, and leaves its source alone', () => {
   const [rows, columns] = [150, 1_100];
@@ -30,4 +32,15 @@ it('widens each bfloat16 to the float32 that begins with its bits, also in place
   for (let i = 0; i < count; i++) halves[i] = i;
   bfloat16ToFloat32(halves, floats);
   expect(new Int32Array(floats.buffer).every((bits, i) => bits === i << 16)).toBe(true);
+});
+
+it.each(['F32', 'BF16', 'F16'])('a computed %s tensor is written the same through a reused buffer', (type) => {
+  // All three types hold these integers exactly.
+  const values = Float32Array.from({ length: 600 * 1_001 }, (_, i) => i % 251);
+  const computed = withChangedRows(inMemory([600, 1_001], values), () => {});
+  const source = type === 'F32' ? computed : inStoredPrecision(inHalf(computed, type));
+  const pieces = Array.from(layOutSafetensors(new Map([['w', source]])).pieces(true), (piece) => piece.slice());
+  const read = readSafetensors(Buffer.concat(pieces), 'test');
+  expect(read.types.get('w')).toBe(type);
+  expect(read.read('w').every((value, i) => value === values[i])).toBe(true);
 });

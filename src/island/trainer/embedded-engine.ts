@@ -1,7 +1,7 @@
 import type { Provider, Runtime } from '../../ml/engine/session.ts';
 import { parametersOf } from '../../ml/models/model.ts';
-import type { Quantization } from '../../ml/models/quantization.ts';
-import { countParameters, type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
+import { isQuantized, type Quantization } from '../../ml/models/quantization.ts';
+import { countParameters, type ParameterArrays, type ParameterSpec, trainable } from '../../ml/tensor/parameters.ts';
 import { fitStep, precisionOn, withFewRows } from '../../ml/training/fit-step.ts';
 import { Trainer, type TrainerOptions } from '../../ml/training/trainer.ts';
 import type { EngineReport } from '../../protocol/engine-report.ts';
@@ -15,6 +15,8 @@ export interface EmbeddedEnginePlatform {
   runtime(device: Provider, threads: number): Promise<Runtime>;
   /** The memory that this island may use on its device. Absent if unknown, as in a browser. */
   memoryBytes?(assignment: Assignment): number;
+  /** `TrainerOptions.quantize` for these tensors of the base, if the platform has threads to spare. */
+  quantizer?(assignment: Assignment, specs: readonly ParameterSpec[]): TrainerOptions['quantize'];
   /** Called with the engine that trains the run, once it has started. */
   started?(report: EngineReport): void;
   say(sentence: string, code?: NoticeCode): void;
@@ -75,7 +77,11 @@ export async function createEmbeddedEngine(
     platform.say(
       `to fit in ${bytes(memoryBytes)} of memory, training ${count(step.batchSize, 'sequence')} at a time${step.recompute === true ? ' with activation checkpointing' : ''}`,
     );
-  const trainer = await Trainer.create({ ...step, precision, quantization, runtime, freeBytes }, parameters);
+  const quantize = platform.quantizer?.(
+    assignment,
+    specs.filter((spec) => isQuantized(spec, quantization)),
+  );
+  const trainer = await Trainer.create({ ...step, precision, quantization, quantize, runtime, freeBytes }, parameters);
   platform.started?.({ name: 'embedded', device, precision });
   return trainer;
 }

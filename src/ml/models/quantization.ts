@@ -2,7 +2,7 @@ import type { Graph } from '../engine/graph.ts';
 import type { Int8Matrix } from '../engine/int8.ts';
 import type { Value } from '../engine/ir/ir.ts';
 import { type Feeds, floatTensor, int8Tensor, type Tensor } from '../engine/session.ts';
-import { quantizeMatrix } from '../tensor/int8.ts';
+import { type Int8Weights, quantizeMatrix } from '../tensor/int8.ts';
 import { countParameters, type ParameterArrays, type ParameterSpec } from '../tensor/parameters.ts';
 import { sourceOf } from '../tensor/tensor-source.ts';
 
@@ -54,23 +54,30 @@ export function declareParameters(
   return { values, int8 };
 }
 
-/** The inputs of the quantized parameters that {@link declareParameters} declares. Any number of sessions can share them. */
+/**
+ * The inputs of the quantized parameters that {@link declareParameters} declares. Any number of sessions can share them.
+ * @param ready the parameters that have been quantized already
+ */
 export function quantizedFeeds(
   specs: readonly ParameterSpec[],
   parameters: ParameterArrays,
   quantization: Quantization,
+  ready: ReadonlyMap<string, Int8Weights> = new Map(),
 ): Feeds {
   const feeds: Record<string, Tensor> = {};
   for (const spec of specs) {
     if (!isQuantized(spec, quantization)) continue;
-    const { name, shape } = spec;
-    const { codes, scales, mean } = quantizeMatrix(sourceOf(parameters, name, shape), layoutOf(spec), isTable(spec));
+    const { name } = spec;
+    const { codes, scales, mean } = ready.get(name) ?? quantizeParameter(spec, parameters);
     feeds[name] = int8Tensor(codes, sidesOf(spec));
     feeds[`${name}:scales`] = floatTensor(scales, [scales.length]);
     if (isTable(spec)) feeds[`${name}:mean`] = floatTensor(mean, [mean.length]);
   }
   return feeds;
 }
+
+export const quantizeParameter = (spec: ParameterSpec, parameters: ParameterArrays): Int8Weights =>
+  quantizeMatrix(sourceOf(parameters, spec.name, spec.shape), layoutOf(spec), isTable(spec));
 
 const isTable = ({ role }: ParameterSpec): boolean => role === 'embedding';
 /** A token table has one output channel per token. */

@@ -3,6 +3,7 @@ import type { FloatType } from '../engine/ir/ir.ts';
 import type { Runtime } from '../engine/session.ts';
 import type { ModelConfig } from '../models/model.ts';
 import type { BaseStorage, Quantization } from '../models/quantization.ts';
+import type { Int8Weights } from '../tensor/int8.ts';
 import type { ParameterArrays } from '../tensor/parameters.ts';
 import type { InnerOptimizer } from './optimizer.ts';
 import type { Objective } from './passes.ts';
@@ -26,6 +27,8 @@ export interface TrainerOptions {
   readonly recompute?: boolean;
   /** Storage of frozen weights. `int8` needs a CPU runtime. Default none. */
   readonly quantization?: Quantization;
+  /** Quantizes the frozen weights in other threads, while this one compiles. Default: this thread does, afterwards. */
+  readonly quantize?: (() => Promise<ReadonlyMap<string, Int8Weights>>) | undefined;
   /** Whether each row is one record, followed by padding that need not be computed. Default false. */
   readonly records?: boolean;
   /** With `records`: the memory for activations, if known. */

@@ -16,11 +16,12 @@ import type { ModelConfig } from '../../../ml/models/model.ts';
 import { type EngineChoice, FALLBACK_NOTICE, type PyTorchChoice } from '../../../ml/pytorch/engine-choice.ts';
 import type { PyTorchFacts, PyTorchTrainer } from '../../../ml/pytorch/pytorch-trainer.ts';
 import { PyTorchPolicy } from '../../../ml/rl/pytorch-policy.ts';
-import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
+import { countParameters, type ParameterArrays, type ParameterSpec } from '../../../ml/tensor/parameters.ts';
 import { readSafetensors, type Safetensors } from '../../../ml/tensor/safetensors.ts';
 import { openSafetensors } from '../../../ml/tensor/safetensors-file.ts';
 import type { TensorSource } from '../../../ml/tensor/tensor-source.ts';
 import { StepInterrupted } from '../../../ml/training/step-interrupted.ts';
+import type { TrainerOptions } from '../../../ml/training/trainer.ts';
 import { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import type { StepLedger } from '../../../privacy/ledger/site-ledger.ts';
 import type { EngineReport } from '../../../protocol/engine-report.ts';
@@ -42,6 +43,10 @@ import { PieceFiles, piecesIn } from '../data/piece-files.ts';
 import { PrivacyLedger } from '../ledger/privacy-ledger.ts';
 import { DataRequests } from '../transport/data-requests.ts';
 import { pyTorchDecoderFor, pyTorchEngineFor } from './pytorch-engine.ts';
+import { quantizeInThreads } from './quantize-in-threads.ts';
+
+/** Fewer weights are quantized in less time than a thread needs to start. */
+const MIN_THREAD_PARAMETERS = 20e6;
 
 /** Checkpoint store in a folder, which need not exist yet. */
 export const checkpointFolder = (folder: string): IslandCheckpointStore => ({
@@ -160,6 +165,13 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
 
   async runtime(device: Provider): Promise<Runtime> {
     return nodeRuntime(device);
+  }
+
+  quantizer({ base, threads }: Assignment, specs: readonly ParameterSpec[]): TrainerOptions['quantize'] {
+    if (base === null || !('file' in base) || countParameters(specs) < MIN_THREAD_PARAMETERS) return undefined;
+    // Other threads would not stop when the owner needs the machine.
+    if (threads === 1 || this.suspendable !== undefined) return undefined;
+    return () => quantizeInThreads(base.file, specs, threads);
   }
 
   async openData(

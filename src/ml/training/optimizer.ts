@@ -133,21 +133,16 @@ export function updateGraph(optimizer: InnerOptimizer, rule: Rule, shape: Shape,
     return g;
   }
   const momentum = optimizer.kind === 'adamw' ? 0 : optimizer.momentum;
-  const before = input('momentum');
+  const scaled = shifted ?? product(gradient, scalar('gradientFactor'));
+  const buffer = sum(product(input('momentum'), g.scalar(momentum)), scaled);
+  const nesterov = optimizer.kind !== 'sgd' || optimizer.nesterov;
+  const ahead = nesterov ? sum(scaled, product(buffer, g.scalar(momentum))) : buffer;
   const { newtonSchulzSteps: steps = NEWTON_SCHULZ_STEPS, slowMomentum } = optimizer.kind === 'muon' ? optimizer : {};
-  const slow = slowMomentum === undefined ? [] : [input('slow')];
-  const isStack = rule === 'muon' && shape.length === 3;
-  g.rowwise(isStack ? [parameter, gradient, before, ...slow] : [], () => {
-    const scaled = shifted ?? product(gradient, scalar('gradientFactor'));
-    const buffer = sum(product(before, g.scalar(momentum)), scaled);
-    const nesterov = optimizer.kind !== 'sgd' || optimizer.nesterov;
-    const ahead = nesterov ? sum(scaled, product(buffer, g.scalar(momentum))) : buffer;
-    const mixed = slowMomentum === undefined ? ahead : withSlow(g, slowMomentum, slow[0]!, scaled, ahead, momentum);
-    const rate = scalar('rate');
-    const change = rule === 'muon' ? orthogonalUpdate(g, mixed, spec, steps, rate) : product(ahead, rate);
-    g.output('next:parameter', g.one('Sub', [product(parameter, scalar('keep')), change]));
-    g.output('next:momentum', buffer);
-  });
+  const mixed = slowMomentum === undefined ? ahead : withSlow(g, slowMomentum, scaled, ahead, momentum);
+  const rate = scalar('rate');
+  const change = rule === 'muon' ? orthogonalUpdate(g, mixed, spec, steps, rate) : product(ahead, rate);
+  g.output('next:parameter', g.one('Sub', [product(parameter, scalar('keep')), change]));
+  g.output('next:momentum', buffer);
   return g;
 }
 
@@ -155,14 +150,13 @@ export function updateGraph(optimizer: InnerOptimizer, rule: Rule, shape: Shape,
 function withSlow(
   g: Graph,
   { halfLifeSteps, share }: SlowMomentum,
-  before: Value,
   gradient: Value,
   fast: Value,
   momentum: number,
 ): Value {
   const times = (x: Value, factor: number): Value => g.one('Mul', [x, g.scalar(factor)]);
   const stays = 0.5 ** (1 / halfLifeSteps);
-  const slow = g.one('Add', [times(before, stays), times(gradient, 1 - stays)]);
+  const slow = g.one('Add', [times(g.input('slow', 'float32', gradient.shape), stays), times(gradient, 1 - stays)]);
   g.output('next:slow', slow);
   return g.one('Add', [times(fast, (1 - share) * (1 - momentum)), times(slow, share)]);
 }
@@ -194,12 +188,11 @@ function orthogonalUpdate(g: Builder, updates: Value, spec: ParameterSpec, steps
   const blocks = spec.columnBlocks ?? 1;
   const width = columns / blocks;
   const scale = Math.sqrt(Math.max(1, spec.layout === 'out-in' ? rows / columns : width / rows));
-  const factor = g.one('Mul', [rate, g.scalar(scale / ITERATE_SCALE)]);
-  const scaled = (matrices: Value): Value => g.one('Mul', [matrices, factor]);
+  const factor = g.one('Mul', [rate, g.scalar(scale)]);
   const reshaped = (x: Value, to: Shape): Value => g.one('Reshape', [x], { shape: to });
-  if (blocks === 1) return reshaped(scaled(orthogonalize(g, reshaped(updates, [count, rows, columns]), steps)), shape);
+  if (blocks === 1) return reshaped(orthogonalize(g, reshaped(updates, [count, rows, columns]), steps, factor), shape);
   const apart = g.one('Transpose', [reshaped(updates, [count, rows, blocks, width])], { permutation: [0, 2, 1, 3] });
-  const each = scaled(orthogonalize(g, reshaped(apart, [count * blocks, rows, width]), steps));
+  const each = orthogonalize(g, reshaped(apart, [count * blocks, rows, width]), steps, factor);
   const together = g.one('Transpose', [reshaped(each, [count, blocks, rows, width])], { permutation: [0, 2, 1, 3] });
   return reshaped(together, shape);
 }
@@ -218,36 +211,44 @@ const MIN_GRAM_ASPECT_RATIO = 1.5;
  * Newton–Schulz: X ← P X with P = aI + bA + cA² and A = XXᵀ drives all singular values of X toward 1. A is the Gram
  * matrix of the shorter side, so a tall X is multiplied from the right.
  *
- * For a high aspect ratio, only A is iterated, A ← P A P, and X is multiplied once by the product of all P.
+ * For a high aspect ratio, only A is iterated, A ← P A P, and X is multiplied once by the product of all P. The scalar
+ * factors are then applied to these small matrices, and ‖X‖² is the trace of A.
  *
- * @returns the result times {@link ITERATE_SCALE}
+ * @param factor a scalar that multiplies the result
  */
-function orthogonalize(g: Builder, matrices: Value, steps: number): Value {
+function orthogonalize(g: Builder, matrices: Value, steps: number, factor: Value): Value {
   const [count, rows, columns] = matrices.shape as readonly [number, number, number];
   const wide = rows <= columns;
   const side = Math.min(rows, columns);
-  const flat = g.one('Reshape', [matrices], { shape: [count, rows * columns] });
-  const squares = g.one('ReduceSum', [g.one('Mul', [flat, flat])], { axes: [1], keepDims: 1 });
-  const norm = g.one('Add', [g.one('Sqrt', [squares]), g.scalar(1e-7)]);
+  const times = (a: Value, b: Value): Value => g.one('Mul', [a, b]);
   const product = (a: Value, b: Value): Value => g.one('MatMul', [a, b]);
   const gramOf = (x: Value): Value => g.one('MatMul', [x, x], wide ? { transB: 1 } : { transA: 1 });
   const apply = (p: Value, x: Value): Value => (wide ? product(p, x) : product(x, p));
-  const [aI, bI] = [QUINTIC_A, QUINTIC_B / Math.sqrt(QUINTIC_C)].map((factor) => diagonal(g, side, factor));
+  const [aI, bI] = [QUINTIC_A, QUINTIC_B / Math.sqrt(QUINTIC_C)].map((value) => diagonal(g, side, value));
   const polynomial = (gram: Value): Value => g.one('Add', [product(gram, g.one('Add', [gram, bI!])), aI!]);
-  const factors = g.one('Div', [g.scalar(ITERATE_SCALE), norm]);
-  let x = g.one('Mul', [matrices, g.one('Reshape', [factors], { shape: [count, 1, 1] })]);
+  /** The factors [count, 1, 1] that give each matrix the norm c^¼, from terms that sum to its squared norm. */
+  const normalizer = (terms: Value): Value => {
+    const flat = g.one('Reshape', [terms], { shape: [count, terms.shape[1]! * terms.shape[2]!] });
+    const squares = g.one('ReduceSum', [flat], { axes: [1], keepDims: 1 });
+    const norm = g.one('Add', [g.one('Sqrt', [squares]), g.scalar(1e-7)]);
+    return g.one('Reshape', [g.one('Div', [g.scalar(ITERATE_SCALE), norm])], { shape: [count, 1, 1] });
+  };
+  const last = times(factor, g.scalar(1 / ITERATE_SCALE));
   if (Math.max(rows, columns) < MIN_GRAM_ASPECT_RATIO * side) {
+    let x = times(matrices, normalizer(times(matrices, matrices)));
     for (let i = 0; i < steps; i++) x = apply(polynomial(gramOf(x)), x);
-    return x;
+    return times(x, last);
   }
-  let gram = gramOf(x);
+  const unscaled = gramOf(matrices);
+  const first = normalizer(times(unscaled, diagonal(g, side, 1)));
+  let gram = times(unscaled, times(first, first));
   let whole = polynomial(gram);
   for (let i = 1, p = whole; i < steps; i++) {
     gram = product(product(p, gram), p);
     p = polynomial(gram);
     whole = product(p, whole);
   }
-  return apply(whole, x);
+  return apply(times(whole, times(first, last)), matrices);
 }
 
 function diagonal(g: Builder, side: number, value: number): Value {

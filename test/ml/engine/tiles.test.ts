@@ -8,7 +8,6 @@ import { type Feeds, floatsOf, floatTensor, scalarTensor } from '../../../src/ml
 import { type Loop, withLoops } from '../../../src/ml/engine/tiles.ts';
 import { type LanguageConfig, parametersOf } from '../../../src/ml/models/model.ts';
 import { initializeParameters } from '../../../src/ml/tensor/parameters.ts';
-import { updateGraph } from '../../../src/ml/training/optimizer.ts';
 import { batchFeeds } from '../../../src/ml/training/passes.ts';
 import { gradientGraph } from '../../../src/ml/training/training-graph.ts';
 
@@ -67,20 +66,6 @@ describe('tiles', () => {
     const { graph, feeds } = stepOf(model, 8, recompute);
     expect(loopsOf(graph)).toHaveLength(loops);
     expect(await differing(graph, feeds)).toEqual([]);
-  });
-
-  it.each([[[6, 150, 150]], [[5, 270, 100]], [[30, 8, 576]]])('give them in a Muon update of %j', async (shape) => {
-    const adam = { adamRate: 1, betas: [0.9, 0.9], epsilon: 1, weightDecay: 0 } as const;
-    const slowMomentum = { halfLifeSteps: 10, share: 0.3 };
-    const spec = { name: 'w', shape: shape.slice(1), initial: 'zeros', role: 'matrix', layout: 'out-in' } as const;
-    const graph = updateGraph({ ...adam, kind: 'muon', rate: 1, momentum: 0.9, slowMomentum }, 'muon', shape, spec);
-    const feeds = graph.inputs.map(({ name, shape: own }, seed) => {
-      const length = own.reduce((a, b) => a * b, 1);
-      const data = Float32Array.from({ length }, (_, i) => Math.sin(seed + 1 + i * i));
-      return [name, floatTensor(data, own)];
-    });
-    expect(loopsOf(graph)).toHaveLength(1);
-    expect(await differing(graph, Object.fromEntries(feeds))).toEqual([]);
   });
 
   it('refuse a chain that mixes rows', () => {

@@ -48,6 +48,21 @@ describe('Muon', () => {
     }
   });
 
+  it.each([6, 20])('maps the singular values of a 6 × %i matrix as the quintic iteration does', async (columns) => {
+    // The singular values of a diagonal matrix are its entries. The coefficients are those of Jordan et al.
+    const values = [3, -2, 1, 0.5, 0.1, 0];
+    const quintic = (x: number): number => 3.4445 * x - 4.775 * x ** 3 + 2.0315 * x ** 5;
+    const [gradient, expected, zeros] = [0, 0, 0].map(() => new Float32Array(6 * columns));
+    for (const [i, value] of values.entries()) {
+      gradient![i * columns + i] = value;
+      expected![i * columns + i] = -0.5 * quintic(quintic(quintic(value / Math.hypot(...values))));
+    }
+    const plain: InnerOptimizer = { ...muon, rate: 0.5, momentum: 0, weightDecay: 0 };
+    const arrays = { parameter: zeros!, momentum: zeros!, gradient: gradient! };
+    const next = await update(plain, 'muon', [1, 6, columns], matrix([6, columns], { layout: 'out-in' }), arrays);
+    expect(relativeError(next['next:parameter']!, expected!)).toBeLessThan(1e-5);
+  });
+
   it('gives the same step for batched and single matrices', async () => {
     const parts = [3, 5].map((k) => ({
       parameter: formula(60, 1),

@@ -82,6 +82,9 @@ export class Trainer {
     const { privacy, objective, quantization = 'none' } = options;
     const specs = parametersOf(model);
     runtime.requireMemory?.(storeMemoryNeed(options.optimizer, specs, quantization));
+    const quantizing = options.quantize?.();
+    // A failure surfaces below, unless compiling fails first.
+    quantizing?.catch(() => {});
     const passOptions = {
       ...options,
       batchSize: privacy?.rows ?? batchSize,
@@ -92,7 +95,7 @@ export class Trainer {
       objective === undefined && skipsPadding(options)
         ? await new RecordEngine(passOptions).prepare()
         : await fixedPasses(passOptions, batchSize, objective);
-    const base = quantizedFeeds(specs, parameters, quantization);
+    const base = quantizedFeeds(specs, parameters, quantization, await quantizing);
     const floats = specs.filter((spec) => !isQuantized(spec, quantization));
     const store = await ParameterStore.create(runtime, threads, options.optimizer, floats, parameters);
     return new Trainer(options, passes, base, store);

@@ -36,10 +36,12 @@ from heliotrope.torch.parameters import local_tensor, shard_of
 from heliotrope.torch.ranks import Ranks
 from tests.builtin.shallow_bases import shallow_model
 from tests.builtin.tiny_bases import (
+    BRANCHES,
     CPU,
     RECORDS,
     VOCABULARY,
     batch_of,
+    computed_tokens,
     job_of,
     job_with,
     tensors_of,
@@ -167,6 +169,8 @@ def _own_decoders(folder: Path) -> None:
         assert_trains_alike(sharded, whole, batch_of())
         # Two ranks have nothing to compute.
         assert_same_step(sharded, whole, batch_of(RECORDS[:1]))
+        # Without dropout, the first rank has a prefix tree, and the others a row.
+        assert_same_step(sharded, whole, batch_of(BRANCHES))
 
 
 # Shared key-value layers and tied embeddings; experts and a router loss.
@@ -203,6 +207,11 @@ def _dpo_and_grpo(folder: Path) -> None:
     held = sum(each.numel() for each in (*reference.parameters(), *reference.buffers()))
     assert held < 0.1 * sum(p.numel() for p in model.parameters())
     assert_trains_alike(sharded, whole, batch_of(pairs=2), steps=2)
+    # Two ranks have a prefix tree each. Then only one could, and so neither does.
+    passes = computed_tokens(sharded.model)
+    assert_same_step(sharded, whole, batch_of(BRANCHES, pairs=2))
+    assert_same_step(sharded, whole, batch_of([*BRANCHES[2:], *RECORDS[2:]], pairs=2))
+    assert len(passes) == 1 + 2
 
     sharded, whole = pair(job, folder, model)
     lengths = [[prompt, len(ids) - prompt] for ids, prompt in RECORDS[::2]]

@@ -51,17 +51,17 @@ def assert_same_gradient(learner, expected):
     assert (got - right).norm() < 2e-4 * right.norm()
 
 
-def assert_trains_like(learner, model):
+def assert_trains_like(learner, model, records=RECORDS):
     """Compares a step with the loss of `transformers` on one record at a time."""
     trained = {name: p.detach().clone().requires_grad_() for name, p in learner.parameters.items()}
     weights, loss = merged(model, trained), 0
-    count = sum(len(ids) - prompt for ids, prompt in RECORDS)
-    for ids, prompt in RECORDS:
+    count = sum(len(ids) - prompt for ids, prompt in records)
+    for ids, prompt in records:
         labels = torch.tensor([[-100] * prompt + ids[prompt:].tolist()])
         output = functional_call(model, weights, torch.tensor(ids)[None], {"labels": labels})
         loss += output.loss * (len(ids) - prompt) / count
-    assert learner.evaluate([batch_of()]).loss_sum / count == pytest.approx(loss.item(), abs=1e-5)
-    assert learner.step(batch_of()).loss == pytest.approx(loss.item(), abs=1e-5)
+    assert learner.evaluate([batch_of(records)]).loss_sum / count == pytest.approx(loss.item(), abs=1e-5)
+    assert learner.step(batch_of(records)).loss == pytest.approx(loss.item(), abs=1e-5)
     assert_same_gradient(learner, torch.autograd.grad(loss, list(trained.values())))
 
 
@@ -71,6 +71,8 @@ def test_all_weights(model_type, tmp_path):
     learner = learner_of(job_of(model), model, tmp_path)
     assert learner.parameters.keys() == dict(model.named_parameters()).keys()
     assert_trains_like(learner, model)
+    # These three have linear attention or convolutions.
+    assert learner.model.shares_prefixes == (model_type not in ("qwen3_5_text", "qwen3_5_moe_text", "lfm2"))
 
 
 @pytest.mark.parametrize("model_type", MODEL_TYPES if IS_SOAK else DISTINCT_TYPES)

@@ -11,6 +11,7 @@ from safetensors.torch import save_file
 
 from heliotrope.builtin.data.batches import Batch
 from heliotrope.builtin.learner import DataShape, Learner
+from heliotrope.builtin.models.layers import Embedding
 from tests.builtin.reference_runs import RUNS
 
 CPU = torch.device("cpu")
@@ -81,6 +82,25 @@ def learner_of(job, model, folder):
 
 # Token ids, and the length of the prompt.
 RECORDS = [(np.random.default_rng(n).integers(3, VOCABULARY, n), n // 3) for n in (20, 101, 7, 40)]
+
+
+def _branch(prefix, length, prompt):
+    return np.concatenate([prefix, np.random.default_rng(length).integers(3, VOCABULARY, length)]), prompt
+
+
+_SYSTEM = RECORDS[1][0][:50]
+_TURN = _branch(_SYSTEM, 20, 60)
+# After a common system prompt: a turn, another record that is trained within that prompt, the first turn with
+# a second one, and the first turn again.
+BRANCHES = [_TURN, _branch(_SYSTEM, 31, 30), _branch(_TURN[0], 25, 80), _TURN]
+
+
+def computed_tokens(model):
+    """A list that receives the number of tokens of each forward pass."""
+    counts = []
+    embedding = next(each for each in model.modules() if isinstance(each, Embedding))
+    embedding.register_forward_pre_hook(lambda _, ids: counts.append(ids[0].numel()))
+    return counts
 
 
 def batch_of(records=RECORDS, pairs=None):

@@ -35,13 +35,17 @@ class DropoutMasks:
         self._first = -1
         self._words: NDArray[np.uint32] = np.empty(0, np.uint32)
 
+    @property
+    def is_off(self) -> bool:
+        return self._rate == 0
+
     def reseed(self, seed: int) -> None:
         if seed != self._seed:
             self._seed, self._first = seed, -1
 
     def of(self, step: int, rows: slice | NDArray[np.intp], device: torch.device) -> Dropout | None:
         """The masks for `rows` of the step's full batch; None if dropout is off."""
-        if self._rate == 0:
+        if self.is_off:
             return None
         first = step - step % _STEPS_AT_ONCE
         if first != self._first:

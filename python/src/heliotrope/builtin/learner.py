@@ -44,6 +44,7 @@ from heliotrope.builtin.plan import (
     smaller_base,
 )
 from heliotrope.builtin.preference import PreferencePasses, load_reference
+from heliotrope.builtin.prefix_sharing import PrefixSharing
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.builtin.schedule import schedule_factor
 from heliotrope.builtin.sharding_choice import choose_sharding, sharded_model
@@ -134,6 +135,12 @@ class Learner:
         workload, self._obstacle = choice.workload, choice.obstacle
         if choice.obstacle:
             report(f"each device holds the whole model. {choice.obstacle}")
+        # None if the model must compute each row on its own.
+        self.sharing: PrefixSharing | None = None
+        # Sharded ranks must agree on the passes of a pair, and each decides by its own memory estimate.
+        disagree = workload.sharded and "dpo" in job and len(set(self.ranks.gather(workload.activations))) > 1
+        if isinstance(self.model, LanguageModel) and self.model.shares_prefixes and not disagree:
+            self.sharing = PrefixSharing(self.model, job, workload.activations, device)
         self._sharded = sharded_model(self.model, device, ranks) if workload.sharded else None
         if compile and workload.sharded:
             report("training without torch.compile, which a sharded model does not use")
@@ -380,14 +387,25 @@ class Learner:
 
     def _new_passes(self, base: Path | None) -> Passes:
         job, model, device, activations = self._job, self.model, self._device, self._workload.activations
-        sharded = self.plan.sharded
+        sharded, sharing = self.plan.sharded, self.sharing
         if "dpo" not in job:
             smoothing, records = job["inner"]["labelSmoothing"], has_records(job)
-            return Passes(model, device, self.ranks, smoothing, activations, records=records, sharded=sharded)
+            return Passes(
+                model,
+                device,
+                self.ranks,
+                smoothing,
+                activations,
+                records=records,
+                sharded=sharded,
+                sharing=sharing,
+            )
         assert isinstance(model, LanguageModel)
         reference = load_reference(job, model, device, base, streamed=sharded)
         self._models.append(reference)
-        return PreferencePasses(model, reference, device, self.ranks, job["dpo"]["beta"], activations)
+        return PreferencePasses(
+            model, reference, device, self.ranks, job["dpo"]["beta"], activations, sharing
+        )
 
     def sum_over_ranks(self, work: Callable[[Plan], Tensor], shape: tuple[int, ...]) -> Tensor:
         """Run `work` on each rank and add the results. If one rank has to change the plan, all adopt it."""

@@ -14,17 +14,13 @@ from heliotrope.builtin.data.batches import Batch, Numbers
 from heliotrope.builtin.dropout import DropoutMasks
 from heliotrope.builtin.losses import chunked_cross_entropy, loss_of
 from heliotrope.builtin.models.language_model import LanguageModel
+from heliotrope.builtin.models.layers import Dropout
+from heliotrope.builtin.models.prefix_tree import LENGTH_STEP
 from heliotrope.builtin.models.router_loss import with_batch_router_loss
 from heliotrope.builtin.plan import Activations, Plan
+from heliotrope.builtin.prefix_sharing import Pack, PrefixSharing, pass_cost, tree_hidden
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.builtin.sharding.casts import recasting_weights
-
-# Rows are shortened in multiples of this many tokens, so that the allocator sees few distinct sizes.
-_LENGTH_STEP = 32
-# Padding that a record may get to join a micro-batch. It costs about as much as one more pass would.
-_CPU_PADDING_TOKENS, _GPU_PADDING_TOKENS = 32, 256
-# A further pass also copies the streamed layers again.
-_STREAMED_PADDING_TOKENS = 1024
 
 
 class Passes:
@@ -33,6 +29,7 @@ class Passes:
     :param activations: adapts the plan to short micro-batches; without it, each one follows the plan
     :param records: each row is one record, followed by padding
     :param sharded: the model's output layer can be used only after `hidden`
+    :param sharing: lets records compute their common prefixes once
     """
 
     def __init__(
@@ -45,9 +42,10 @@ class Passes:
         *,
         records: bool = False,
         sharded: bool = False,
+        sharing: PrefixSharing | None = None,
     ) -> None:
         self._model, self._device, self._ranks, self._smoothing = model, device, ranks, smoothing
-        self._activations, self._records = activations, records
+        self._activations, self._records, self._sharing = activations, records, sharing
         self._chunked = (
             model
             if isinstance(model, LanguageModel) and (records or sharded or model.chunks_logits)
@@ -70,7 +68,9 @@ class Passes:
         autocast = torch.autocast(self._device.type, half, enabled=half is not None)
         loss_sum = torch.zeros((), device=self._device)
         with devices.tf32(plan.precision == "tf32"):
-            for rows in self._micro_batches(batch, plan):
+            # Dropout gives a token of a common prefix other values in each row.
+            for pack in self._micro_batches(batch, plan, may_share=masks.is_off):
+                rows = pack.rows
                 dropout = masks.of(step, rows, self._device)
                 if self._chunked is None:
                     inputs, targets, weights = self._tensors(batch, rows)
@@ -81,8 +81,8 @@ class Passes:
                 elif batch.weights[rows].any():
                     # A compiled block would be compiled again for each length.
                     inputs, positions, targets, weights = self._targets(batch, rows, trim=not plan.compiled)
-                    with autocast, self._planned(plan, inputs.numel()):
-                        hidden = self._chunked.hidden(inputs, dropout and dropout.shortened(inputs.shape[1]))
+                    with autocast, self._planned(plan, pack.tree_tokens or inputs.numel()):
+                        hidden = self._hidden(self._chunked, batch, pack, inputs, dropout)
                     hidden = hidden.flatten(0, 1).index_select(0, positions)
                     hidden = with_batch_router_loss(self._model, hidden, batch.weights[rows], loss_weight)
                     loss, gradient = chunked_cross_entropy(
@@ -109,7 +109,8 @@ class Passes:
         """In float32: the summed loss, and a classifier's number of correct predictions."""
         sums = torch.zeros(2, device=self._device)
         with devices.tf32(False):
-            for rows in self._micro_batches(batch, plan):
+            for pack in self._micro_batches(batch, plan, may_share=True):
+                rows = pack.rows
                 if self._chunked is None:
                     inputs, targets, weights = self._tensors(batch, rows)
                     outputs = self._model(inputs)
@@ -119,10 +120,18 @@ class Passes:
                         sums[1] += (hits * weights).sum()
                 elif batch.weights[rows].any():
                     inputs, positions, targets, weights = self._targets(batch, rows, trim=True)
-                    hidden = self._chunked.hidden(inputs).flatten(0, 1)[positions]
+                    hidden = self._hidden(self._chunked, batch, pack, inputs).flatten(0, 1)[positions]
                     head = self._chunked.head
                     sums[0] += chunked_cross_entropy(hidden, head, targets, weights, dtype=torch.float32)[0]
         return sums
+
+    def _hidden(
+        self, model: LanguageModel, batch: Batch, pack: Pack, inputs: Tensor, dropout: Dropout | None = None
+    ) -> Tensor:
+        """The head's input [rows, length, width]. `inputs` has the pack's padded rows."""
+        if pack.tree_tokens:
+            return tree_hidden(model, self._unpadded(batch, pack.rows), inputs.shape[1], self._device)
+        return model.hidden(inputs, dropout and dropout.shortened(inputs.shape[1]))
 
     def _prepare(self, plan: Plan) -> nn.Module:
         """Apply the plan's checkpointing and compilation, and return the model to call."""
@@ -135,7 +144,7 @@ class Passes:
         return self._model
 
     def _planned(self, plan: Plan, tokens: int) -> AbstractContextManager[None]:
-        """Prepare the forward pass of a micro-batch, which may be shorter than the plan allows."""
+        """Prepare the forward pass of a micro-batch, whose size may differ from the planned one."""
         own = plan if self._activations is None else self._activations.for_tokens(plan, tokens)
         self._prepare(own)
         return self._offloading(own)
@@ -147,25 +156,29 @@ class Passes:
         is_pinned = self._device.type == "cuda"
         return torch.autograd.graph.save_on_cpu(pin_memory=is_pinned) if plan.offloaded else nullcontext()
 
-    def _micro_batches(self, batch: Batch, plan: Plan) -> list[slice] | list[Numbers]:
+    def _micro_batches(self, batch: Batch, plan: Plan, *, may_share: bool) -> list[Pack]:
         """Each of n ranks takes every n-th row."""
         ranks = self._ranks
-        if self._records and not plan.compiled:
-            return self._by_length(batch, plan)
-        span = ranks.count * plan.micro_rows
-        return [slice(at, at + span, ranks.count) for at in range(ranks.index, len(batch.inputs), span)]
+        if not self._records or plan.compiled:
+            span = ranks.count * plan.micro_rows
+            starts = range(ranks.index, len(batch.inputs), span)
+            return [Pack(slice(at, at + span, ranks.count)) for at in starts]
+        groups = self._by_length(batch, plan)
+        if self._sharing is None or not (may_share and groups):
+            return [Pack(group) for group in groups]
+        own = np.concatenate(groups)
+        return self._sharing.packs(dict(zip(own, self._unpadded(batch, own), strict=True)), groups, plan)
 
     def _by_length(self, batch: Batch, plan: Plan) -> list[Numbers]:
         """Groups records of similar length, up to the tokens that suit the plan.
 
-        They are not packed, because no attention mask isolates them in recurrent or convolutional layers.
+        Each has its own row, because no attention mask isolates them in recurrent or convolutional layers.
         """
         lengths = _lengths_of(batch.weights)
         planned_tokens = plan.micro_rows * batch.weights.shape[1]
         max_tokens = planned_tokens if self._activations is None else self._activations.pass_tokens(plan)
-        max_padding = _CPU_PADDING_TOKENS if self._device.type == "cpu" else _GPU_PADDING_TOKENS
-        if plan.streamed_layers and self._device.type != "cpu":
-            max_padding = _STREAMED_PADDING_TOKENS
+        # A record joins a group if its padding costs no more than another pass would.
+        max_padding = pass_cost(plan, self._device)
         groups: list[list[int]] = []
         longest = 0
         order = [row for row in np.argsort(-lengths, kind="stable") if batch.weights[row].any()]
@@ -179,6 +192,11 @@ class Passes:
                 longest = lengths[row]
             groups[-1].append(row)
         return [np.array(group) for group in groups]
+
+    def _unpadded(self, batch: Batch, rows: Numbers) -> list[Numbers]:
+        """Each row's input tokens up to its last target."""
+        lasts = _last_targets(batch.weights[rows])
+        return [batch.inputs[row, : last + 1] for row, last in zip(rows, lasts, strict=True)]
 
     def _tensors(self, batch: Batch, rows: slice | Numbers) -> list[Tensor]:
         return self._on_device(batch.inputs[rows], batch.targets[rows], batch.weights[rows])
@@ -201,7 +219,10 @@ class Passes:
 
 def _lengths_of(weights: Numbers) -> Numbers:
     """Each row's tokens up to its last target, rounded up to a positive multiple of the length step."""
-    context = weights.shape[1]
-    last = ((weights != 0) * np.arange(context)).max(1)
-    lengths: Numbers = np.minimum(context, (last // _LENGTH_STEP + 1) * _LENGTH_STEP)
+    lengths: Numbers = np.minimum(weights.shape[1], (_last_targets(weights) // LENGTH_STEP + 1) * LENGTH_STEP)
     return lengths
+
+
+def _last_targets(weights: Numbers) -> Numbers:
+    positions: Numbers = ((weights != 0) * np.arange(weights.shape[1])).max(1)
+    return positions

@@ -7,7 +7,7 @@ compares the planned memory with a trace of the step.
 from __future__ import annotations
 
 import math
-from bisect import bisect
+from bisect import bisect, bisect_left
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -140,11 +140,30 @@ class Activations:
     def for_tokens(self, plan: Plan, tokens: int) -> Plan:
         """The plan of one micro-batch: no more checkpointing and offloading than its own tokens need."""
         rows = tokens / self.row_tokens
+        if rows > plan.micro_rows:
+            # A prefix tree may have more tokens than planned, and then checkpoints more layers.
+            return replace(plan, checkpointed_layers=bisect_left(self.max_tokens(plan)[:-1], tokens))
         for layers in range(plan.checkpointed_layers + 1) if rows < plan.micro_rows else ():
             lighter = replace(plan, checkpointed_layers=layers, offloaded=False)
             if self.bytes_of(lighter, rows) <= plan.spare_bytes:
                 return lighter
         return plan
+
+    def max_tokens(self, plan: Plan) -> list[int]:
+        """For each number of checkpointed layers, the largest micro-batch that `for_tokens` gives no more.
+
+        A micro-batch with more tokens than planned stays within the planned bytes.
+        """
+        planned_tokens, planned_bytes = plan.micro_rows * self.row_tokens, self.bytes_of(plan)
+
+        def largest(layers: int) -> int:
+            is_lighter = layers < plan.checkpointed_layers
+            own = replace(plan, checkpointed_layers=layers, offloaded=plan.offloaded and not is_lighter)
+            counts = range(1, planned_tokens * (1 if is_lighter else self.layers + 1))
+            budget_bytes = plan.spare_bytes if is_lighter else planned_bytes
+            return bisect(counts, budget_bytes, key=lambda n: self.bytes_of(own, n / self.row_tokens))
+
+        return [largest(layers) for layers in range(self.layers + 1)]
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,6 @@ token: its log-probability, and the highest one in its place. A gradient's reply
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import partial
 
 import torch
@@ -21,6 +20,7 @@ from heliotrope.builtin.losses import chunk_logits
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.router_loss import with_router_loss
 from heliotrope.builtin.plan import Plan
+from heliotrope.builtin.prefix_sharing import Pack, tree_hidden
 from heliotrope.engine.channel import Header
 
 
@@ -43,9 +43,10 @@ class _PolicyBatch:
         assert isinstance(learner.model, LanguageModel)
         self._model, self._ranks, self._request = learner.model, learner.ranks, request
         self._lengths: list[list[int]] = request["lengths"]
-        self._device = payload.device
+        self._device, self._sharing = payload.device, learner.sharing
         totals = [prompt + completion for prompt, completion in self._lengths]
         self._sequences = torch.split(payload[: sum(totals)].long(), totals)
+        self._inputs = [ids.numpy()[:-1] for ids in torch.split(payload[: sum(totals)].long().cpu(), totals)]
         self._terms = payload[sum(totals) :].view(-1, 3)
         completions = [completion for _, completion in self._lengths]
         self.count = sum(completions)
@@ -54,12 +55,12 @@ class _PolicyBatch:
 
     def run(self, plan: Plan, *, trains: bool) -> Tensor:
         """This rank's scores, with zeros for the other ranks' sequences."""
-        self._model.configure(plan.checkpointed_layers, compiled=False)
         scores = torch.zeros(self.count, 2, device=self._device)
         chunk_tokens = max(1, chunk_logits(self._device) // self._model.head.rows)
         with devices.tf32(False):
-            for rows in self._micro_batches(plan.micro_rows):
-                hidden, targets = self._hidden(rows)
+            for pack in self._micro_batches(plan):
+                rows = pack.rows
+                hidden, targets = self._hidden(pack, plan)
                 indices = torch.cat([self._indices[row] for row in rows])
                 # Each chunk of logits is differentiated and freed before the next.
                 leaf = hidden.detach().requires_grad_(trains)
@@ -78,17 +79,26 @@ class _PolicyBatch:
                     torch.autograd.backward(balanced, leaf.grad)
         return scores.flatten()
 
-    def _micro_batches(self, size: int) -> Iterator[list[int]]:
-        """Sequences of similar length go together, so that little is padding."""
+    def _micro_batches(self, plan: Plan) -> list[Pack]:
+        """Sequences with a common prompt go together, or else those of similar length."""
         order = sorted(range(len(self._lengths)), key=lambda row: -sum(self._lengths[row]))
         own = order[self._ranks.index :: self._ranks.count]
-        return (own[begin : begin + size] for begin in range(0, len(own), size))
+        groups = [own[begin : begin + plan.micro_rows] for begin in range(0, len(own), plan.micro_rows)]
+        if self._sharing is None:
+            return [Pack(group) for group in groups]
+        return self._sharing.packs({row: self._inputs[row] for row in own}, groups, plan)
 
-    def _hidden(self, rows: list[int]) -> tuple[Tensor, Tensor]:
-        """The head's input for each completion token of `rows`, and those tokens."""
-        hidden = self._model.hidden(
-            pad_sequence([self._sequences[row][:-1] for row in rows], batch_first=True)
-        )
+    def _hidden(self, pack: Pack, plan: Plan) -> tuple[Tensor, Tensor]:
+        """The head's input for each completion token of the pack, and those tokens."""
+        model, rows = self._model, pack.rows
+        if self._sharing is not None and pack.tree_tokens:
+            own = self._sharing.activations.for_tokens(plan, pack.tree_tokens)
+            model.configure(own.checkpointed_layers, compiled=False)
+            inputs = [self._inputs[row] for row in rows]
+            hidden = tree_hidden(model, inputs, max(map(len, inputs)), self._device)
+        else:
+            model.configure(plan.checkpointed_layers, compiled=False)
+            hidden = model.hidden(pad_sequence([self._sequences[row][:-1] for row in rows], batch_first=True))
         length, lengths = hidden.shape[1], [self._lengths[row] for row in rows]
         positions = [
             i * length + prompt - 1 + token

@@ -1,8 +1,9 @@
 """Keeps the attention scores of `transformers` models, which grow with the square of the length, bounded.
 
 A model that cannot use PyTorch's fused attention, such as gpt-oss, runs the library's own eager function on
-chunks of queries, each of them checkpointed (Rabe and Staats, arXiv 2112.05682). Both replacements below
+chunks of queries, each of them checkpointed (Rabe and Staats, arXiv 2112.05682). The replacements below
 compute the same values as the functions that they wrap. FlexAttention takes over if it passed its self-test.
+The nodes of a prefix tree attend as its rows, through the same functions.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from torch import Tensor, nn
 from torch.utils.checkpoint import checkpoint
 
 from heliotrope.builtin.kernels.flex_attention import attend_with_sinks, has_sinks
+from heliotrope.builtin.models.prefix_tree import PrefixTree
 
 _CPU_CHUNK_SCORES, _GPU_CHUNK_SCORES = 2**24, 2**26
 _EAGER = "eager_attention_forward"
@@ -58,6 +60,41 @@ def bound_attention(model: nn.Module) -> None:
     sdpa: Any = sys.modules.get("transformers.integrations.sdpa_attention")
     if hasattr(sdpa, "use_gqa_in_sdpa") and not isinstance(sdpa.use_gqa_in_sdpa, partial):
         sdpa.use_gqa_in_sdpa = partial(_groups_queries, sdpa.use_gqa_in_sdpa)
+    functions = getattr(sys.modules.get("transformers.modeling_utils"), "ALL_ATTENTION_FUNCTIONS", None)
+    if functions is not None and not isinstance(functions["sdpa"], partial):
+        functions["sdpa"] = partial(_attend_fused, functions["sdpa"])
+
+
+def tree_arguments(tree: PrefixTree) -> dict[str, Any]:
+    """For the forward pass of a model after `bound_attention`. The library hands them down to attention."""
+    # The library builds no mask if it gets one with four dimensions. This one has the element per token that
+    # its router loss reads, in a shape that fails in any attention that ignores the tree.
+    unusable = torch.ones_like(tree.tokens, dtype=torch.bool).view(-1, 1, 1, 1)
+    return {"position_ids": tree.positions, "attention_mask": unusable, "prefix_tree": tree}
+
+
+def _attend_fused(fused: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    if "prefix_tree" in kwargs:
+        return _attend_as_rows(fused, False, *args, **kwargs)
+    return fused(*args, **kwargs)
+
+
+def _attend_as_rows(
+    function: Callable[..., Any],
+    is_eager: bool,
+    module: nn.Module,
+    query: Tensor,
+    key: Tensor,
+    value: Tensor,
+    _mask: Tensor,
+    *,
+    prefix_tree: PrefixTree,
+    **kwargs: Any,
+) -> tuple[Tensor, None]:
+    """`query` is [1, heads, nodes, head width], and the result [1, nodes, heads, head width]."""
+    rows = (prefix_tree.to_rows(each.transpose(1, 2)).transpose(1, 2) for each in (query, key, value))
+    mask = prefix_tree.row_mask(kwargs.get("sliding_window"), additive=is_eager)
+    return prefix_tree.to_nodes(function(module, *rows, mask, **kwargs)[0]), None
 
 
 def _groups_queries(original: Callable[..., bool], mask: Tensor | None, key: Tensor, *more: Any) -> bool:
@@ -79,6 +116,10 @@ def _attend_in_chunks(
     **kwargs: Any,
 ) -> Any:
     """`query` is [batch, heads, length, head width]. The mask, [batch, 1, length, length], is in `args`."""
+    if "prefix_tree" in kwargs:
+        return _attend_as_rows(
+            partial(_attend_in_chunks, eager), True, module, query, key, value, *args, **kwargs
+        )
     batch, heads, length, _ = query.shape
     size = max(1, chunk_scores(query.device) // (batch * heads * length))
     mask, *others = args or (None,)

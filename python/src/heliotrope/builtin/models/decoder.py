@@ -12,8 +12,7 @@ from torch import Tensor, nn
 
 from heliotrope.builtin.kernels.swiglu import swiglu
 from heliotrope.builtin.models.base_config import BaseConfig
-from heliotrope.builtin.models.kv_cache import KvCache
-from heliotrope.builtin.models.language_model import Blocks, LanguageModel
+from heliotrope.builtin.models.language_model import Blocks, Context, LanguageModel
 from heliotrope.builtin.models.layers import Dense, Dropout, Embedding, RmsNorm, attend, drop
 from heliotrope.builtin.models.projections import project
 from heliotrope.builtin.models.rope import Rope, read_rope, rotate
@@ -44,6 +43,7 @@ class DecoderConfig:
 class Decoder(LanguageModel):
     # All attention and MLP projections.
     lora_targets = ("q_proj", "k_proj", "v_proj", "o_proj", "gate_proj", "up_proj", "down_proj")
+    shares_prefixes = True
 
     def __init__(self, config: DecoderConfig, context: int, *, recompute: bool = False) -> None:
         super().__init__()
@@ -64,7 +64,7 @@ class Decoder(LanguageModel):
     def head(self) -> Embedding:
         return self.lm_head or self.model.embed_tokens
 
-    def hidden(self, tokens: Tensor, dropout: Dropout | None = None, cache: KvCache | None = None) -> Tensor:
+    def hidden(self, tokens: Tensor, dropout: Dropout | None = None, cache: Context | None = None) -> Tensor:
         return self.model(tokens, dropout, cache)  # type: ignore[no-any-return]
 
 
@@ -81,7 +81,7 @@ class _Stack(nn.Module):
         self.register_buffer("cos", cos, persistent=False)
         self.register_buffer("sin", sin, persistent=False)
 
-    def forward(self, tokens: Tensor, dropout: Dropout | None, cache: KvCache | None) -> Tensor:
+    def forward(self, tokens: Tensor, dropout: Dropout | None, cache: Context | None) -> Tensor:
         x = drop(self.embed_tokens(tokens), dropout, 0)
         positions = slice(tokens.shape[1]) if cache is None else cache.positions
         x = self.layers(x, dropout, self.cos[positions], self.sin[positions], cache)
@@ -97,7 +97,7 @@ class _Block(nn.Module):
         self.mlp = SwiGluMlp(config)
 
     def forward(
-        self, x: Tensor, dropout: Dropout | None, cos: Tensor, sin: Tensor, cache: KvCache | None
+        self, x: Tensor, dropout: Dropout | None, cos: Tensor, sin: Tensor, cache: Context | None
     ) -> Tensor:
         x = x + drop(self.self_attn(self.input_layernorm(x), cos, sin, cache), dropout, 0)
         return x + drop(self.mlp(self.post_attention_layernorm(x)), dropout, 1)
@@ -117,7 +117,7 @@ class _Attention(nn.Module):
         self.q_norm = RmsNorm(config.head_width, config.norm_epsilon) if normed else nn.Identity()
         self.k_norm = RmsNorm(config.head_width, config.norm_epsilon) if normed else nn.Identity()
 
-    def forward(self, x: Tensor, cos: Tensor, sin: Tensor, cache: KvCache | None) -> Tensor:
+    def forward(self, x: Tensor, cos: Tensor, sin: Tensor, cache: Context | None) -> Tensor:
         q, k, v = (
             each.view(*x.shape[:2], -1, self.head_width)
             for each in project(x, self.q_proj, self.k_proj, self.v_proj)

@@ -10,8 +10,7 @@ from typing import Any
 from torch import Tensor, nn
 
 from heliotrope.builtin.models.base_config import BaseConfig
-from heliotrope.builtin.models.kv_cache import KvCache
-from heliotrope.builtin.models.language_model import Blocks, LanguageModel
+from heliotrope.builtin.models.language_model import Blocks, Context, LanguageModel
 from heliotrope.builtin.models.layers import Dense, Dropout, Embedding, ParameterKind, attend, drop
 
 
@@ -36,6 +35,7 @@ class Gpt2Config:
 
 class Gpt2(LanguageModel):
     lora_targets = ("c_attn", "c_proj", "c_fc")
+    shares_prefixes = True
 
     def __init__(self, config: Gpt2Config, *, recompute: bool = False) -> None:
         super().__init__()
@@ -54,7 +54,7 @@ class Gpt2(LanguageModel):
     def head(self) -> Embedding:
         return self.lm_head or self.transformer.wte
 
-    def hidden(self, tokens: Tensor, dropout: Dropout | None = None, cache: KvCache | None = None) -> Tensor:
+    def hidden(self, tokens: Tensor, dropout: Dropout | None = None, cache: Context | None = None) -> Tensor:
         return self.transformer(tokens, dropout, cache)  # type: ignore[no-any-return]
 
 
@@ -66,7 +66,7 @@ class _Stack(nn.Module):
         self.h = Blocks((_Block(config, layer) for layer in range(config.layers)), recompute=recompute)
         self.ln_f = nn.LayerNorm(config.width, config.norm_epsilon)
 
-    def forward(self, tokens: Tensor, dropout: Dropout | None, cache: KvCache | None) -> Tensor:
+    def forward(self, tokens: Tensor, dropout: Dropout | None, cache: Context | None) -> Tensor:
         positions = self.wpe.first_rows(tokens.shape[1]) if cache is None else self.wpe(cache.positions)
         x = drop(self.wte(tokens) + positions, dropout, 0)
         x = self.h(x, dropout, cache)
@@ -81,7 +81,7 @@ class _Block(nn.Module):
         self.ln_2 = nn.LayerNorm(config.width, config.norm_epsilon)
         self.mlp = _Mlp(config)
 
-    def forward(self, x: Tensor, dropout: Dropout | None, cache: KvCache | None) -> Tensor:
+    def forward(self, x: Tensor, dropout: Dropout | None, cache: Context | None) -> Tensor:
         x = x + drop(self.attn(self.ln_1(x), cache), dropout, 0)
         return x + drop(self.mlp(self.ln_2(x)), dropout, 1)
 
@@ -97,7 +97,7 @@ class _Attention(nn.Module):
         root = math.sqrt(width / config.heads) if config.scaled else 1
         self.scale = 1 / root / (layer + 1 if config.scaled_by_layer else 1)
 
-    def forward(self, x: Tensor, cache: KvCache | None) -> Tensor:
+    def forward(self, x: Tensor, cache: Context | None) -> Tensor:
         q, k, v = (part.unflatten(2, (self.heads, -1)) for part in self.c_attn(x).chunk(3, dim=2))
         mixed = (attend if cache is None else cache.attend)(q, k, v, self.scale)
         return self.c_proj(mixed)  # type: ignore[no-any-return]

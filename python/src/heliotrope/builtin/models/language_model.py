@@ -10,6 +10,10 @@ from torch.utils.checkpoint import checkpoint
 
 from heliotrope.builtin.models.kv_cache import KvCache
 from heliotrope.builtin.models.layers import Dropout, Embedding
+from heliotrope.builtin.models.prefix_tree import PrefixTree
+
+# Gives the positions of a pass's tokens, and computes their attention.
+Context = KvCache | PrefixTree
 
 # From this vocabulary size upward, logits would dominate the memory of a micro-batch.
 _CHUNKED_VOCABULARY = 2**14
@@ -28,7 +32,7 @@ class Blocks(nn.ModuleList):
         self._checkpointed = checkpointed
         self._compiled = (self._compiled or torch.compile(_call)) if compiled else None
 
-    def forward(self, x: Tensor, dropout: Dropout | None, *shared: Tensor | KvCache | None) -> Tensor:
+    def forward(self, x: Tensor, dropout: Dropout | None, *shared: Tensor | Context | None) -> Tensor:
         is_training = torch.is_grad_enabled()
         call: Callable[..., Tensor] = self._compiled if self._compiled and is_training else _call
         for number, block in enumerate(self):
@@ -41,7 +45,7 @@ class Blocks(nn.ModuleList):
         return x
 
 
-def _call(block: nn.Module, *arguments: Tensor | Dropout | KvCache | None) -> Tensor:
+def _call(block: nn.Module, *arguments: Tensor | Dropout | Context | None) -> Tensor:
     return block(*arguments)  # type: ignore[no-any-return]
 
 
@@ -52,6 +56,8 @@ class LanguageModel(nn.Module):
     fused_heads: int
     # Whether `configure` can compile the blocks.
     compiles = True
+    # Whether `hidden` accepts a `PrefixTree`.
+    shares_prefixes = False
 
     @property
     def blocks(self) -> Blocks:
@@ -75,8 +81,11 @@ class LanguageModel(nn.Module):
         """Whether training computes logits only for targets, in chunks, instead of calling `forward`."""
         return self.head.rows >= _CHUNKED_VOCABULARY
 
-    def hidden(self, tokens: Tensor, dropout: Dropout | None = None, cache: KvCache | None = None) -> Tensor:
-        """The head's input [batch, sequence, width] for token ids [batch, sequence] that follow `cache`."""
+    def hidden(self, tokens: Tensor, dropout: Dropout | None = None, cache: Context | None = None) -> Tensor:
+        """The head's input [batch, sequence, width] for token ids [batch, sequence] that follow `cache`.
+
+        :param cache: may also be the prefix tree whose nodes the tokens are
+        """
         raise NotImplementedError
 
     def forward(self, tokens: Tensor, dropout: Dropout | None = None) -> Tensor:

@@ -16,9 +16,11 @@ import torch
 from torch import Tensor, nn
 from torch.utils.checkpoint import checkpoint
 
+from heliotrope.builtin.models.attention import tree_arguments
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.layers import Dropout, Embedding, add_lora, drop
 from heliotrope.builtin.models.libraries import load_library
+from heliotrope.builtin.models.prefix_tree import PrefixTree
 from heliotrope.builtin.models.replaced_layers import BiasedHead, replace_layers
 from heliotrope.builtin.models.router_loss import RouterLoss
 from heliotrope.builtin.models.safe_config import cannot_build, safe_config, size_of
@@ -92,18 +94,24 @@ class TransformersModel(LanguageModel):
         self._checkpointed = checkpointed
 
     def hidden(self, tokens: Tensor, dropout: Dropout | None = None, cache: Any = None) -> Tensor:
-        """As in `LanguageModel`, but `cache` comes from `new_cache`."""
+        """As in `LanguageModel`, but a `cache` that is no prefix tree comes from `new_cache`."""
         self._dropout, length = dropout, tokens.shape[1]
         router = self.router_loss if torch.is_grad_enabled() else None
         options: dict[str, Any] = {"output_router_logits": True} if router else {}
-        if cache is not None and self.caches:
+        if isinstance(cache, PrefixTree):
+            outputs = self._run(input_ids=tokens, use_cache=False, **options, **tree_arguments(cache))
+        elif cache is not None and self.caches:
             outputs = self._run(input_ids=tokens, cache=cache.state, use_cache=True)
             cache.state = outputs.cache
         else:
             if cache is not None:
                 tokens = cache.state = tokens if cache.state is None else torch.cat([cache.state, tokens], 1)
             outputs = self._run(input_ids=tokens, use_cache=False, **options)
-        if router:
+        if router and isinstance(cache, PrefixTree):
+            # A shared token counts in the statistics of each of its rows.
+            by_node = (layer.reshape(1, length, -1) for layer in outputs.router_logits or ())
+            router.record([cache.to_rows(layer) for layer in by_node], cache.nodes)
+        elif router:
             router.record(outputs.router_logits, tokens)
         x = self._probe.inputs.pop()[:, -length:]
         return x if self._logit_scale == 1 else x * self._logit_scale

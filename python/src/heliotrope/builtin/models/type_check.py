@@ -18,8 +18,10 @@ import torch.nn.functional as F  # noqa: N812
 from torch import Tensor
 from torch.nn.utils.rnn import pad_sequence
 
+from heliotrope.builtin.models.attention import bound_attention
 from heliotrope.builtin.models.layers import Dense
 from heliotrope.builtin.models.libraries import load_library, summary_of
+from heliotrope.builtin.models.prefix_tree import PrefixTree
 from heliotrope.builtin.models.safe_config import safe_config
 from heliotrope.builtin.models.tiny_copy import ORDINARY_TOKENS, tiny_copy
 from heliotrope.builtin.models.transformers_model import TransformersModel, library_model
@@ -37,6 +39,13 @@ _FIRST_TYPES = (
     *("granite", "lfm2", "llama", "ministral3", "mistral", "olmo2", "olmo3", "phi3", "qwen2", "qwen3"),
     *("qwen3_5_moe_text", "qwen3_5_text", "qwen3_moe", "smollm3"),
 )
+# These mix tokens only in the library's attention functions, and read positions only from `position_ids`. A
+# tiny copy cannot show that: Llama 4, for example, scales a query by its index only from 8,192 tokens on.
+_TREE_TYPES = (
+    *("gemma", "gemma2", "gemma3_text", "gemma4_text", "gemma4_unified_text", "gpt_neox", "gpt_oss"),
+    *("granite", "llama", "ministral3", "mistral", "mixtral", "olmo2", "olmo3", "phi", "phi3", "qwen2"),
+    *("qwen3", "qwen3_moe", "smollm3"),
+)
 
 
 class _MismatchError(Exception):
@@ -46,13 +55,26 @@ class _MismatchError(Exception):
 def checked_model(model: Mapping[str, Any], context: int) -> TransformersModel:
     """:raises HelioError: HELIO-4006 if the model cannot be built, or fails the check"""
     built = TransformersModel(model, context)
-    built.caches = _check(json.dumps(model["config"], sort_keys=True))
+    built.caches, computes_trees = _check(json.dumps(model["config"], sort_keys=True))
+    built.shares_prefixes = computes_trees and not _rope_depends_on_length(built.settings, context)
     return built
 
 
+def _rope_depends_on_length(config: Any, context: int) -> bool:
+    """Past a limit, dynamic RoPE and LongRoPE take their frequencies from the longest row of a pass."""
+    rope = getattr(config, "rope_parameters", None) or {}
+    for own in (rope, *(each for each in rope.values() if isinstance(each, dict))):
+        kind = own.get("rope_type", "")
+        if kind == "longrope" and context > own["original_max_position_embeddings"]:
+            return True
+        if "dynamic" in kind and context > config.max_position_embeddings:
+            return True
+    return False
+
+
 @cache
-def _check(config_json: str) -> bool:
-    """Returns whether the library's cache can be used."""
+def _check(config_json: str) -> tuple[bool, bool]:
+    """Returns whether the library's cache can be used, and whether a prefix tree can."""
     values = json.loads(config_json)
     try:
         with _isolated():
@@ -60,13 +82,14 @@ def _check(config_json: str) -> bool:
                 reference = tiny_copy(safe_config(values), library_model)
             except Exception:
                 if values["model_type"] in _FIRST_TYPES:
-                    return True
+                    return True, False
                 raise
             records = [torch.randint(3, ORDINARY_TOKENS, (length,)) for length in _LENGTHS]
             ours = _adapted_copy(reference, values["model_type"])
             _check_independence(ours, records)
             _check_training(ours, reference, records[0])
-            return _decodes_with_cache(ours, records[0])
+            caches = _decodes_with_cache(ours, records[0])
+            return caches, values["model_type"] in _TREE_TYPES and _computes_tree(ours, *records)
     except Exception as error:
         reason = error if isinstance(error, _MismatchError) else f"it fails with: {summary_of(error)}"
         raise HelioError(
@@ -158,6 +181,18 @@ def _check_training(ours: TransformersModel, reference: Any, ids: Tensor) -> Non
         right.append(((of_weight.T if layer.kind.inputs_first else of_weight) @ a.T).flatten())
     if _differs(torch.cat(got), torch.cat(right), _GRADIENT_TOLERANCE):
         raise _MismatchError("its gradient differs from that of transformers")
+
+
+def _computes_tree(ours: TransformersModel, long: Tensor, short: Tensor) -> bool:
+    """With gradients, for the router loss. The attention window covers both shared and own tokens."""
+    rows = torch.stack([long, torch.cat([long[: -len(short)], short])])
+    ours.configure(0, compiled=False)
+    expected, tree = ours.hidden(rows), PrefixTree(list(rows.numpy()), len(long), rows.device)
+    bound_attention(ours)
+    try:
+        return not _differs(tree.to_rows(ours.hidden(tree.tokens, None, tree)), expected)
+    except Exception:
+        return False
 
 
 @torch.no_grad()

@@ -26,8 +26,8 @@ it.skipIf(PYTHON === undefined)(
     const runFile = {
       model: { base: './gemma', lora: { rank: 4, trainableTokens: [32, 101] }, quantization: 'nf4' },
       data: 'hf://datasets/answers/a?rowGroups=3&shuffleTokens=1024',
-      ...{ islands: 1, batch: 4, context: 16, stop: { steps: 24 }, evaluation: { tokens: 128 } },
-      inner: { precision: 'bfloat16', microBatches: 2 },
+      ...{ islands: 1, batch: 8, context: 16, stop: { steps: 24 }, evaluation: { tokens: 128 } },
+      inner: { precision: 'bfloat16', microBatches: 4 },
     };
     writeFileSync(file, JSON.stringify(runFile));
     const steps = vi.spyOn(RemoteTrainer.prototype, 'step');
@@ -38,7 +38,7 @@ it.skipIf(PYTHON === undefined)(
     expect(steps.mock.settledResults.findLast(({ value }) => value !== null)!.value).toMatchObject({
       retained: { engine: 'pytorch', precision: 'bfloat16', base: 'nf4' },
     });
-    // A check recomputes half of a step.
+    // A check recomputes only a part of a step: the records that fit one prefix tree.
     const { tokens, stood } = verified.finding('attic')!;
     expect(tokens / stood).toBeLessThan((0.75 * verified.mergedTokens('attic')) / 24);
   },

@@ -42,6 +42,8 @@ const BURST_SHARDS = 4;
 const BURST_PIECES = 1_000;
 const PIECES_PER_S = 20;
 const RETRY_AFTER_S = 1;
+/** How often a request looks again for a part that is being prepared, so that an island gets it without a retry. */
+const PREPARATION_POLLS = 150;
 const IDLE_TIMEOUT_MS = 120_000;
 
 /** Serves each authenticated island its part of the training data and the validation data, and nothing else. */
@@ -159,8 +161,11 @@ export class ShardServer {
 
   /** @returns undefined after responding that the part is not ready */
   async #index(part: DataPart, response: ServerResponse): Promise<DataIndex | undefined> {
-    const index = await this.#options.source!.index(part);
-    if (!('done' in index)) return index;
+    for (let polls = 0; polls < PREPARATION_POLLS && !response.destroyed; polls++) {
+      const index = await this.#options.source!.index(part);
+      if (!('done' in index)) return index;
+      await sleep(POLL_MS);
+    }
     problem(response, 503, 'the host is still preparing the data', RETRY_AFTER_S);
     return undefined;
   }

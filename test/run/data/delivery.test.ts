@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { gzipSync } from 'node:zlib';
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest';
 import { parseRunFile, resolveJob } from '../../../src/config/run-file.ts';
 import type { ServerOptions } from '../../../src/coordinator/server/options.ts';
 import { ShardServer } from '../../../src/coordinator/server/shard-server.ts';
@@ -586,6 +586,14 @@ describe('a host', () => {
     const startMs = performance.now();
     expect((await get(host, `pieces/${piece}`, token)).status).toBe(200);
     expect(performance.now() - startMs).toBeGreaterThan(900);
+  });
+
+  it('answers a request for a part that is almost prepared, without a retry', async () => {
+    const host = await serve(jobOf(NOVEL));
+    const { token } = await offerTo(host, 'island-1');
+    const index = await indexOf(host, token);
+    vi.spyOn(host.shards, 'index').mockResolvedValueOnce({ done: 0.5 }).mockResolvedValueOnce({ done: 0.9 });
+    expect(await (await get(host, 'training', token)).json()).toEqual(index);
   });
 
   it('reports a full disk, and delivers once there is space', async () => {

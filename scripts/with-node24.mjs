@@ -11,32 +11,46 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { become } from '../bin/become.mjs';
 import { isWebCurrent } from './build/build-web.mjs';
+import { installSubset } from './build/install-subset.mjs';
 
 const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), '..');
 const modules = path.join(root, 'node_modules');
 const stamp = path.join(modules, '.heliotrope-installed');
 
-/** Installs the dependencies if they are missing or the lock file has changed. */
+const [script, ...words] = process.argv.slice(2);
+const isProgram = script?.endsWith('cli/main.ts') === true;
+
+const installAll = () =>
+  spawnSync(
+    process.platform === 'win32' ? 'npm.cmd' : 'npm',
+    ['ci', '--no-audit', '--no-fund', '--loglevel', 'error'],
+    {
+      cwd: root,
+      stdio: ['ignore', 2, 2],
+      shell: process.platform === 'win32',
+      env: { ...process.env, ONNXRUNTIME_NODE_INSTALL: 'skip' },
+    },
+  );
+
+/**
+ * Installs the dependencies if they are missing or the lock file has changed. A clone that has only run the program
+ * gets no test tools, which take almost half of the time.
+ */
 function install() {
   const lock = createHash('sha256')
     .update(readFileSync(path.join(root, 'package-lock.json')))
     .digest('hex');
-  if (existsSync(stamp) && readFileSync(stamp, 'utf8') === lock) return;
+  const isSubset = isProgram && !existsSync(path.join(modules, 'vitest'));
+  const wanted = isSubset ? `${lock} without test tools` : lock;
+  if (existsSync(stamp) && readFileSync(stamp, 'utf8') === wanted) return;
   process.stderr.write('Installing dependencies (once, about a minute) …\n');
-  const npm = process.platform === 'win32' ? 'npm.cmd' : 'npm';
-  const { status } = spawnSync(npm, ['ci', '--no-audit', '--no-fund', '--loglevel', 'error'], {
-    cwd: root,
-    stdio: ['ignore', 2, 2],
-    shell: process.platform === 'win32',
-    env: { ...process.env, ONNXRUNTIME_NODE_INSTALL: 'skip' },
-  });
-  if (status !== 0) {
+  if ((isSubset ? installSubset('run') : installAll()).status !== 0) {
     process.stderr.write(
-      'error: npm ci failed; see above. Check the connection to the npm registry and run this again.\n',
+      'error: npm failed; see above. Check the connection to the npm registry and run this again.\n',
     );
     process.exit(1);
   }
-  writeFileSync(stamp, lock);
+  writeFileSync(stamp, wanted);
 }
 
 /** The executable from the `node` package, or the current one if the package is missing and this Node is new enough. */
@@ -54,8 +68,7 @@ function node24() {
 const WITH_PAGES = ['quickstart', 'train', 'serve', 'dashboard'];
 
 function buildPages(node) {
-  const [script, ...rest] = process.argv.slice(2);
-  if (!script?.endsWith('cli/main.ts') || !rest.some((word) => WITH_PAGES.includes(word)) || isWebCurrent()) return;
+  if (!isProgram || !words.some((word) => WITH_PAGES.includes(word)) || isWebCurrent()) return;
   process.stderr.write('Building the dashboard (once, a few seconds) …\n');
   const { status } = spawnSync(node, [path.join(root, 'scripts/build/build-web.mjs')], {
     cwd: root,

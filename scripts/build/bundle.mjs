@@ -1,5 +1,5 @@
 /**
- * Bundles the program for the installed package, the quickstart and the tests. A run starts many processes and threads,
+ * Bundles the program for the installed package and the tests. A run starts many processes and threads,
  * and loading about 1,000 separate modules would be most of what each of them costs.
  *
  * Each file that starts a process or thread is written to its own path in `dist/`, and imports the rest from

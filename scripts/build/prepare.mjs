@@ -3,24 +3,12 @@
  * `npm ci` and `npm install` in a clone, where it does nothing, because a clone runs its sources.
  */
 import { spawnSync } from 'node:child_process';
-import {
-  copyFileSync,
-  existsSync,
-  lstatSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  realpathSync,
-  renameSync,
-  rmSync,
-  unlinkSync,
-  writeFileSync,
-} from 'node:fs';
+import { existsSync, lstatSync, mkdirSync, readdirSync, realpathSync, rmSync, unlinkSync } from 'node:fs';
 import path from 'node:path';
-import { findNode, installNode, ROOT, runNpm } from '../../bin/runtime.mjs';
+import { findNode, installNode, ROOT } from '../../bin/runtime.mjs';
 import { removeForwarding, writeForwarding } from '../forwarding.mjs';
 import { listExports } from './exports.mjs';
+import { installSubset } from './install-subset.mjs';
 
 const { env } = process;
 const isRoot = (folder) => folder !== undefined && existsSync(folder) && realpathSync(folder) === realpathSync(ROOT);
@@ -46,31 +34,11 @@ function check({ status, error }, step) {
   process.exit(1);
 }
 
-/** Large development dependencies that the build does not use. */
-const NOT_FOR_BUILD = [
-  ...['@20minutes/s3rver', '@biomejs/biome', '@huggingface/gguf', '@swc/core', 'assemblyscript', 'axe-core'],
-  ...['dependency-cruiser', 'modbus-serial', 'node', 'onnxruntime-node', 'playwright-core', 'vitest'],
-];
 /** Nothing is written to stdout, where `npm pack` prints the tarball's name. */
 const stdio = ['ignore', 2, 2];
 
-/** Installs the dependencies and the build tools at their locked versions, through a reduced copy of package.json. */
-function installBuildTools() {
-  const { workspaces: _, ...manifest } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8'));
-  for (const name of NOT_FOR_BUILD) delete manifest.devDependencies[name];
-  const staging = mkdtempSync(path.join(ROOT, '.build-tools-'));
-  process.on('exit', () => rmSync(staging, { recursive: true, force: true }));
-  writeFileSync(path.join(staging, 'package.json'), JSON.stringify(manifest));
-  copyFileSync(path.join(ROOT, 'package-lock.json'), path.join(staging, 'package-lock.json'));
-  const flags = ['--include=dev', '--include=optional', '--ignore-scripts', '--package-lock', '--dry-run=false'];
-  const quiet = ['--prefer-offline', '--no-audit', '--no-fund', '--loglevel=error'];
-  check(runNpm(['install', '--prefix=.', ...flags, ...quiet], { cwd: staging, stdio }), 'installing the build tools');
-  rmSync(path.join(ROOT, 'node_modules'), { recursive: true, force: true });
-  renameSync(path.join(staging, 'node_modules'), path.join(ROOT, 'node_modules'));
-}
-
 async function build() {
-  if (!existsSync(path.join(ROOT, 'node_modules/vite'))) installBuildTools();
+  if (!existsSync(path.join(ROOT, 'node_modules/vite'))) check(installSubset('package'), 'installing the build tools');
   // Vite needs `require()` of ES modules: Node 20.19, 22.12 or later.
   if (process.features.require_module !== true) await installNode();
   // The output of a source file that no longer exists must not be packed.

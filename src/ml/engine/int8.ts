@@ -159,7 +159,9 @@ function roundRows(g: Builder, x: Value, levels: number): RoundedRows {
       return g.one('Quantize', [g.one('Div', [x, steps]), g.scalar(1), bytes(g, zero, [])]);
     const flat = g.one('Reshape', [steps], { shape: [rows] });
     const zeros = isDynamic(x.shape)
-      ? g.one('Quantize', [g.one('Sub', [flat, flat]), g.scalar(1), bytes(g, zero, [])])
+      ? g.shared(`zero points ${zero} [${rows}]`, () =>
+          g.one('Quantize', [g.one('Sub', [flat, flat]), g.scalar(1), bytes(g, zero, [])]),
+        )
       : bytes(g, zero, [rows]);
     return g.one('Quantize', [x, flat, zeros]);
   });

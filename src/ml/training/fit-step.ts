@@ -137,8 +137,8 @@ export function lengthClasses(model: LanguageConfig, memory: Memory): readonly L
 }
 
 /**
- * Adds a class beyond the context if the memory allows it, because records that nearly fill the context exceed it together
- * even if they share most tokens.
+ * Adds a class beyond the context if the memory allows it, because records that nearly fill the context exceed it
+ * together even if they share most tokens.
  */
 export function withTreeClass(
   model: LanguageConfig,

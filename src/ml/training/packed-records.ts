@@ -1,6 +1,6 @@
 /**
- * Packs the records of padded batches into prefix trees without padding (`engine/prefix-tree.ts`), and defines the graph
- * inputs that describe such a pack. A common prefix is computed once, and the head reads only rows with a target.
+ * Packs the records of padded batches into prefix trees without padding (`engine/prefix-tree.ts`), and defines the
+ * graph inputs that describe such a pack. A common prefix is computed once, and the head reads only rows with a target.
  *
  * The data stay padded, because older islands train such rows correctly, and a fixed number of them makes epochs exact.
  */
@@ -113,8 +113,8 @@ const isCounted = (weight: number): boolean => weight !== 0;
 const roundUp = (count: number, multiple: number): number => Math.ceil(count / multiple) * multiple;
 
 /**
- * The graph inputs of a pack. The few tokens that fill its last chunk have no targets, and no record sees them. A target
- * that several records share has the sum of their weights.
+ * The graph inputs of a pack. The few tokens that fill its last chunk have no targets, and no record sees them. A
+ * target that several records share has the sum of their weights.
  *
  * @returns also the place of each record's tokens in the pack
  */

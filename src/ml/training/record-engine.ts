@@ -1,11 +1,11 @@
 /**
- * Computes batches of whole records without their padding, and their common prefixes once. A graph takes sequences of any
- * length, so time and memory follow the records and not the context. Long packs use further graphs, which save memory and
- * are compiled on demand.
+ * Computes batches of whole records without their padding, and their common prefixes once. A graph takes sequences of
+ * any length, so time and memory follow the records and not the context. Long packs use further graphs, which save
+ * memory and are compiled on demand.
  */
 import { type Batch, splitBatch } from '../../data/batches.ts';
 import type { PrefixTree } from '../engine/prefix-tree.ts';
-import { type Feeds, fetchFloats, floatsOf, floatTensor, type Session } from '../engine/session.ts';
+import { type Feeds, floatsOf, floatTensor, type Session } from '../engine/session.ts';
 import type { LanguageConfig } from '../models/model.ts';
 import { type LengthClass, lengthClasses, packCost, withTreeClass } from './fit-step.ts';
 import { type Pack, type PackingRules, packFeeds, packRecords } from './packed-records.ts';
@@ -74,14 +74,6 @@ export class RecordEngine implements Passes {
 
   async *validation(batch: Batch): AsyncGenerator<Pass> {
     for (const pack of packRecords([batch], this.#rules)) yield await this.#pass('evaluation', pack);
-  }
-
-  /** Σ weight · loss of a batch. @param parameters the inputs of all of the model's parameters */
-  async lossSum(batch: Batch, parameters: Feeds): Promise<number> {
-    let sum = 0;
-    for await (const { session, feeds } of this.validation(batch))
-      sum += (await fetchFloats((await session.run({ ...parameters, ...feeds })).lossSum!))[0]!;
-    return sum;
   }
 
   async release(): Promise<void> {

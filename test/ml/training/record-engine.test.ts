@@ -84,6 +84,7 @@ it.each<[string, LanguageConfig, Partial<TrainerOptions>, number]>([
   ['DP-SGD', llama, { privacy }, 1e-4],
   // Both sides round their gradients, to 7 and 11 bits.
   ['an int8 base', adapted, { quantization: 'int8' }, 0.1],
+  ['a recomputed int8 base', adapted, { quantization: 'int8', recompute: true }, 0.1],
   ['float16', llama, { precision: 'float16' }, 0.02],
 ])('packed records have the losses and gradients of one record per row, with %s', async (_, model, options, bound) => {
   const packed = await train(model, { ...options, records: true });

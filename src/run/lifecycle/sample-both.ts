@@ -46,10 +46,7 @@ export async function sampleBoth(
 ): Promise<Summary['samples']> {
   const { tokenizer, job, answeredRecords: records = [] } = prepared;
   if (prepared.model === null || !isLanguage(prepared.model) || tokenizer === undefined) return null;
-  // The samples only illustrate the run, so the host holds a large model in int8 even if all its weights were trained.
-  const quantization = quantizationOf(job, prepared.parameterCount);
-  const neededBytes = weightBytes(prepared.model, quantization) / WEIGHTS_SHARE;
-  if (!mayOverlap(prepared.model, prepared.parameterCount, neededBytes)) await saved;
+  if (!mayOverlap(prepared.model, prepared)) await saved;
   if (prepared.parameterCount > MAX_PARAMETERS) {
     say(
       `the host does not load a model of this size for text samples; try it with \`heliotrope sample ${job.name}\``,
@@ -65,8 +62,10 @@ export async function sampleBoth(
   const before = initialParameters(prepared);
   const choice = await pyTorchFor(model, {});
   if (choice === undefined) {
+    // The samples only illustrate the run, so the host holds a large model in int8 even if all its weights were trained.
+    const quantization = quantizationOf(job, prepared.parameterCount);
     // Linux kills a process that takes too much memory, and the run would end without its summary.
-    const spareBytes = spareMemoryBytes();
+    const [neededBytes, spareBytes] = [weightBytes(model, quantization) / WEIGHTS_SHARE, spareMemoryBytes()];
     if (neededBytes > spareBytes)
       throw new HelioError(
         'HELIO-2003',
@@ -95,11 +94,11 @@ export async function sampleBoth(
 }
 
 /** Whether the samples are generated in a thread, and compete with saving for neither memory nor a GPU. */
-const mayOverlap = (model: LanguageConfig, parameterCount: number, neededBytes: number): boolean =>
+const mayOverlap = (model: LanguageConfig, { job, parameterCount }: PreparedRun): boolean =>
   parameterCount >= MIN_THREAD_PARAMETERS &&
   parameterCount <= MAX_PARAMETERS &&
   !mayUsePyTorch(model) &&
-  neededBytes + SAVING_BYTES <= spareMemoryBytes();
+  weightBytes(model, quantizationOf(job, parameterCount)) / WEIGHTS_SHARE + SAVING_BYTES <= spareMemoryBytes();
 
 export async function sampleInThread(
   { job, dataFolder, preparation }: PreparedRun,

@@ -1,4 +1,7 @@
-/** Rounds float32 weights to NF4, in place. The caller lays out the memory from `FREE` on (src/ml/tensor/quantized-rows.ts). */
+/**
+ * Rounds float32 weights to NF4, or to int8 as PyTorch does, in place. The caller lays out the memory from `FREE` on
+ * (src/ml/tensor/quantized-rows.ts).
+ */
 
 export const FREE: usize = memory.data(16, 64);
 
@@ -41,4 +44,18 @@ function levelsOf(levels: usize, codes: v128): v128 {
   found = v128.load32_lane(levels + 4 * i32x4.extract_lane(codes, 1), found, 1);
   found = v128.load32_lane(levels + 4 * i32x4.extract_lane(codes, 2), found, 2);
   return v128.load32_lane(levels + 4 * i32x4.extract_lane(codes, 3), found, 3);
+}
+
+/** @param end the weights [begin, end) are one row, padded with zeros to whole vectors */
+export function roundInt8Row(begin: usize, end: usize): void {
+  // As integers, the bits order like the magnitudes, and NaN is above all.
+  let bits = i32x4.splat(0);
+  for (let at = begin; at < end; at += 16) bits = i32x4.max_u(bits, f32x4.abs(v128.load(at)));
+  bits = i32x4.max_u(bits, v128.shuffle<i32>(bits, bits, 2, 3, 0, 1));
+  bits = i32x4.max_u(bits, v128.shuffle<i32>(bits, bits, 1, 0, 3, 2));
+  const scale = f32x4.max(f32x4.div(bits, f32x4.splat(127)), f32x4.splat(MIN_FLOAT32));
+  // The sum with 1.5 · 2²³ is a whole number, and the difference is never −0.
+  const shift = f32x4.splat(12582912);
+  for (let at = begin; at < end; at += 16)
+    v128.store(at, f32x4.mul(f32x4.sub(f32x4.add(f32x4.div(v128.load(at), scale), shift), shift), scale));
 }

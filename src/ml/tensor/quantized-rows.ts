@@ -39,20 +39,34 @@ export const quantizeRows = (format: RowFormat, values: Float32Array, columns: n
 
 /** Replaces whole rows by their dequantized values. */
 export function roundRows(format: RowFormat, values: Float32Array, columns: number): void {
-  if (format === 'nf4') return roundNf4(values, columns);
-  const { codes, scales } = quantizeInt8(values, columns);
-  for (let row = 0, i = 0; i < values.length; row++)
-    for (const end = i + columns; i < end; i++) values[i] = codes[i]! * scales[row]!;
+  (format === 'nf4' ? roundNf4 : roundInt8)(values, columns);
 }
 
 interface Kernel {
-  readonly memory: { readonly buffer: ArrayBuffer };
+  readonly memory: { readonly buffer: ArrayBuffer; grow(pages: number): number };
   readonly FREE: { readonly value: number };
   roundBlocks(levels: number, begin: number, end: number): void;
+  roundInt8Row(begin: number, end: number): void;
 }
 let kernel: Kernel | undefined;
 /** Whole blocks that fit in the kernel's initial memory. */
 const KERNEL_VALUES = 2 ** 14;
+
+const PAGE_BYTES = 2 ** 16;
+
+function roundInt8(values: Float32Array, columns: number): void {
+  kernel ??= loadWasm(KERNELS_BASE64).exports as unknown as Kernel;
+  const [begin, width] = [kernel.FREE.value, 4 * Math.ceil(columns / 4)];
+  const missingBytes = begin + 4 * width - kernel.memory.buffer.byteLength;
+  if (missingBytes > 0) kernel.memory.grow(Math.ceil(missingBytes / PAGE_BYTES));
+  const memory = new Float32Array(kernel.memory.buffer, begin, width);
+  const row = memory.subarray(0, columns);
+  for (let at = 0; at < values.length; at += columns) {
+    memory.fill(0, columns).set(values.subarray(at, at + columns));
+    kernel.roundInt8Row(begin, begin + 4 * width);
+    values.set(row, at);
+  }
+}
 
 function roundNf4(values: Float32Array, columns: number): void {
   kernel ??= loadWasm(KERNELS_BASE64).exports as unknown as Kernel;

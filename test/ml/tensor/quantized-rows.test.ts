@@ -22,3 +22,14 @@ it.each([64, 100, 4_096])('rounds rows of %i weights to the NF4 values whose cod
   roundRows('nf4', values, columns);
   expect(values).toEqual(expected);
 });
+
+it.each([64, 101])('rounds rows of %i weights to the int8 values whose codes an island stores', (columns) => {
+  const values = Float32Array.from({ length: 9 * columns }, (_, i) => Math.sin(i * i) * 10 ** -(i % 4));
+  // Ties, a row of zeros, a row of subnormal numbers, and a NaN.
+  values.set([127, 0.5, 1.5, -2.5, -0.5]);
+  values.fill(0, columns, 2 * columns).fill(1e-40, 2 * columns, 3 * columns)[3 * columns + 5] = Number.NaN;
+  const { codes, scales } = quantizeRows('int8', values, columns);
+  const expected = values.map((_, i) => codes[i]! * scales[Math.floor(i / columns)]!);
+  roundRows('int8', values, columns);
+  expect([...values]).toEqual([...expected]);
+});

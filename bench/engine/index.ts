@@ -298,6 +298,8 @@ async function printProfile({ name, model, batch }: Work): Promise<void> {
   for (const { cat, dur = 0, name: label = '', args } of events) {
     if (cat !== 'Node' || !label.endsWith('_kernel_time')) continue;
     const op = args?.op_name ?? '?';
+    // The operators of a loop's body are listed themselves.
+    if (op === 'Scan') continue;
     const before = byOp.get(op) ?? { ms: 0, count: 0 };
     byOp.set(op, { ms: before.ms + dur / 1000 / steps, count: before.count + 1 / steps });
   }

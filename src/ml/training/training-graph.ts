@@ -13,7 +13,6 @@ import { Graph } from '../engine/graph.ts';
 import type { Int8Matrix } from '../engine/int8.ts';
 import { after, correctSum, DROPOUT_PRIME, squaredErrorSum, sumOfSquares } from '../engine/ir/functions.ts';
 import { type Build, type FloatType, TARGET_CHUNK, type Value } from '../engine/ir/ir.ts';
-import { sizeOf } from '../engine/ir/shape.ts';
 import { forwardPass, fullSequence } from '../models/forward-pass.ts';
 import {
   inputShapeOf,
@@ -144,15 +143,12 @@ export function outputGradients(
   });
 }
 
-/** Smaller tables keep the plain sum, whose rounding their seeded runs have always had. */
-const MIN_SCATTERED_ELEMENTS = 2 ** 24;
-
 /**
  * A tied embedding's gradient is the head's gradient plus rows scattered into zeros. Scattering them into the head's
  * gradient instead saves two temporary tables.
  */
 function scatteredInPlace(graph: Graph, gradient: Value): Value {
-  const sum = sizeOf(gradient.shape) < MIN_SCATTERED_ELEMENTS ? undefined : graph.producer(gradient);
+  const sum = graph.producer(gradient);
   const scatter = sum?.op === 'Add' ? graph.producer(sum.inputs[1]!) : undefined;
   if (scatter?.op !== 'AddRows' || graph.producer(scatter.inputs[0]!)?.op !== 'Expand') return gradient;
   const ofHead = graph.producer(sum!.inputs[0]!);

@@ -19,13 +19,14 @@ import { shellCommand } from '../../util/platform/shell.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 import { siteFolder } from '../../util/state-folder.ts';
 import { type CommandContext, print, printJson, tell, untilAborted } from '../common/context.ts';
+import { ask } from './ask.ts';
 
 /** Without solar panels or a grid service, these homes call no server but the community's. */
 const HOMES = [
   { name: 'freiburg', location: { latitudeDeg: 48, longitudeDeg: 7.85, timeZone: 'Europe/Berlin' } },
   { name: 'nairobi', location: { latitudeDeg: -1.29, longitudeDeg: 36.82, timeZone: 'Africa/Nairobi' } },
 ] as const;
-const POLL_MS = 3_000;
+const POLL_MS = 1_000;
 const OFFER_TIMEOUT_MS = 600_000;
 
 type Role = 'operator' | 'tenant' | (typeof HOMES)[number]['name'];
@@ -147,11 +148,12 @@ class LocalCommunity {
 
   /** A job that is submitted sooner would start on one home. */
   async untilHomesOffer(): Promise<void> {
+    const environment = { ...process.env, ...this.#environmentOf('operator') };
+    const operator = { json: true, runs: environment.HELIOTROPE_RUNS!, environment };
     const untilMs = performance.now() + OFFER_TIMEOUT_MS;
     while (performance.now() < untilMs) {
-      const listed = await this.#run('operator', ['community', 'machines', 'list', '--json']);
-      if ((JSON.parse(listed) as MachineList).machines.filter(({ isOnline }) => isOnline).length === HOMES.length)
-        return;
+      const { machines } = await this.#unlessFailed(ask<MachineList>(operator, 'GET', '/v1/operator/machines'));
+      if (machines.filter(({ isOnline }) => isOnline).length === HOMES.length) return;
       await this.#unlessFailed(sleep(POLL_MS, undefined, { signal: this.#signal }));
     }
     throw new HelioError('HELIO-5001', 'The homes have not offered their machines.', 'Run `heliotrope doctor`.');

@@ -14,7 +14,7 @@ import { type Peer, runPeer } from './peers.ts';
 import { type Side, sideFigures, tables } from './report.ts';
 import type { Run } from './runs.ts';
 import { type Context, lora, noPrefix, pretraining, readme, type Task, table } from './tasks.ts';
-import { tune, tunedHyperparameters } from './tuning.ts';
+import { tune, tuningOf } from './tuning.ts';
 import { EQUAL_TOKENS, figureOf, nextLength, type Rule } from './verdict.ts';
 import { installCheckout, installRelease, type Product, productVersion, WORKSPACE } from './workspace.ts';
 
@@ -105,7 +105,7 @@ async function compare(context: Context, section: Section, repeats: number, side
   const runOther = async (repeat: number): Promise<Run> => {
     const { peer } = section;
     if (peer !== 'release')
-      return runPeer(context, task, { peer, hyperparameters: tunedHyperparameters(peer), split: 'test', repeat });
+      return runPeer(context, task, { peer, hyperparameters: tuningOf(peer).hyperparameters, split: 'test', repeat });
     const release = await installRelease(RELEASE);
     await runCold(release);
     return runOurs(context, task, release, 1, repeat);
@@ -121,7 +121,8 @@ async function compare(context: Context, section: Section, repeats: number, side
     for (let length = nextLength(rule, ours, peer); length !== undefined; length = nextLength(rule, ours, peer))
       await addOurs(length);
   }
-  return figureOf(rule, ours, peer);
+  const figure = figureOf(rule, ours, peer);
+  return section.peer === 'release' ? figure : { ...figure, note: `${figure.note}; ${tuningOf(section.peer).note}` };
 }
 
 /** @returns undefined after printing an error */

@@ -52,7 +52,7 @@ export function runOurs(
       hashOfFiles([tokenizerFile]) !== hashOfFiles([path.join(model, 'tokenizer.json')])
     )
       throw new Error(`The run in ${model} has another tokenizer than the peers' ${tokenizerFile}.`);
-    const traces = globSync(task.hasHomes ? `${folder}/home-*/trace.json` : `${model}/trace.json`).map(spansIn);
+    const traces = globSync(`${task.hasHomes ? folder : `${model}/islands`}/*/trace.json`).map(spansIn);
     const loss =
       repeat === 'cold' || scoring === undefined ? undefined : await score(context.python, model, scoring.test);
     for (const weights of globSync(`${model}/{*.safetensors,checkpoint*}`)) rmSync(weights, { recursive: true });

@@ -22,14 +22,12 @@ const readTrials = (): readonly Trial[] => JSON.parse(readFileSync(FILE, 'utf8')
 
 const nameOf = ({ peer, hyperparameters }: Trial): string => [peer, ...Object.values(hyperparameters)].join('-');
 
-/** DDP computes the same as the single machine, and so has its learning rate. */
-export function tunedHyperparameters(peer: Peer): Hyperparameters {
-  const measured = readTrials().filter(
-    (trial) => trial.peer === (peer === 'ddp' ? 'single' : peer) && trial.validationLoss !== null,
-  );
-  const [best] = measured.toSorted((a, b) => a.validationLoss! - b.validationLoss!);
-  if (best === undefined) throw new Error(`${peer} is not tuned. Run: npm run bench race -- --only tuning`);
-  return best.hyperparameters;
+/** A peer's best trial, or its first while none is measured. DDP computes the same as the single machine, and has its trials. */
+export function tuningOf(peer: Peer): { readonly hyperparameters: Hyperparameters; readonly note: string } {
+  const trials = readTrials().filter((trial) => trial.peer === (peer === 'ddp' ? 'single' : peer));
+  const measured = trials.filter(({ validationLoss }) => validationLoss !== null);
+  const { hyperparameters } = measured.toSorted((a, b) => a.validationLoss! - b.validationLoss!)[0] ?? trials[0]!;
+  return { hyperparameters, note: `${measured.length} of the peer's ${trials.length} tuning trials are measured` };
 }
 
 /** Measures the open trials whose name matches `row`, and records each as it ends, unless the runs are short. */

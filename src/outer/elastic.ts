@@ -28,6 +28,11 @@ const FINE_TUNE = {
   muon: { gainExponent: 0.65, maxMomentum: 0.7, maxRate: 1.1 },
   adamw: { gainExponent: 0.35, maxMomentum: 0.2, maxRate: 1.3 },
 } as const;
+
+/** The factor by which merges of this many islands amplify a change that all of their updates have in common. */
+export const fineTuneGain = (optimizer: FineTuneOptimizer, islands: number): number =>
+  islands ** FINE_TUNE[optimizer].gainExponent;
+
 /** Momentum takes this many rounds to pay off in full. A run with fewer gets a higher η in its place. */
 const MOMENTUM_ROUNDS = 32;
 /** Nesterov's step on islands that reach their optimum is stable for η < 2(1 + μ) / (1 + 2μ), which is above this. */
@@ -52,11 +57,11 @@ export function fineTuneRates(
   innerSteps?: number,
 ): OuterRates {
   if (isLone(islands)) return PLAIN_AVERAGE;
-  const { gainExponent, maxMomentum, maxRate } = FINE_TUNE[optimizer];
+  const { maxMomentum, maxRate } = FINE_TUNE[optimizer];
   const buildUp = Math.sqrt(Math.min(1, rounds / MOMENTUM_ROUNDS));
   const momentum = maxMomentum * (1 - 1 / islands ** 2) * buildUp;
   const limit = buildUp * maxRate + (1 - buildUp) * MAX_SHORT_RUN_RATE;
-  const rate = Math.min(limit, islands ** gainExponent * (1 - momentum));
+  const rate = Math.min(limit, fineTuneGain(optimizer, islands) * (1 - momentum));
   const boost = optimizer === 'muon' && innerSteps === 1 ? singleStepBoost(islands, rounds) : 1;
   return { rate: twoDecimals(boost * rate), momentum: twoDecimals(momentum) };
 }

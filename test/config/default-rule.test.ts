@@ -80,7 +80,7 @@ describe('a run file without outer settings', () => {
     ['an overlap', { outer: { overlapSteps: 7 } }],
     ['sampling', { outer: { sampling: { sites: 2 } } }],
     ['masks', { outer: { secureAggregation: {} } }],
-    ['adapters', { model: { base: 'b', lora: {} } }],
+    ['adapters', { model: { base: 'b', lora: {} }, inner: { weightDecay: 0.1 } }],
     ['a model for tables', { model: { architecture: 'mlp' } }],
     ['noise', { inner: { differentialPrivacy: { epsilon: 3 } } }],
   ])('keeps 4-bit updates and their round length with %s', (_, file) => {
@@ -174,6 +174,29 @@ describe('a run file without outer settings', () => {
       }),
       { numRuns: 50 },
     );
+  });
+});
+
+describe('the weight decay of a LoRA run', () => {
+  const LORA = { model: { base: 'b', lora: {} } };
+
+  it.each([1, 2, 3, 4, 8, 100])('is that of a lone island after the outer step of %i islands', (islands) => {
+    const { inner, outer } = jobOf({ ...LORA, islands });
+    // Nesterov's step multiplies a constant update by η / (1 − μ).
+    const amplified = ((inner.weightDecay as number) * outer.rate) / (1 - outer.momentum);
+    expect(amplified).toBeCloseTo(0.1, islands < 8 ? 2 : 1.5);
+  });
+
+  it.each<[string, object]>([
+    ['AdamW', { inner: { optimizer: 'adamw' } }],
+    ['another strategy', { outer: { strategy: 'fedavg' } }],
+    ['an outer momentum', { outer: { momentum: 0 } }],
+    ['private data', { data: { paths: ['a.txt'], private: true } }],
+    ['DP-SGD', { inner: { differentialPrivacy: { epsilon: 3 } } }],
+    ['all weights', { model: { base: 'b' }, inner: { optimizer: 'muon' } }],
+    ['that value in the file, as a started run has it', { inner: { weightDecay: 0.1 } }],
+  ])('stays at 0.1 with %s', (_, file) => {
+    expect(jobOf({ ...LORA, ...file }).inner.weightDecay).toBe(0.1);
   });
 });
 

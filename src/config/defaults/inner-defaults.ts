@@ -1,5 +1,7 @@
+import { fineTuneGain } from '../../outer/elastic.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
+import { DEFAULT_WEIGHT_DECAY } from '../../protocol/run-file/inner.ts';
 import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
 import { fineTuneRate, isFineTune, wholeModuleRate } from './fine-tune-defaults.ts';
 
@@ -44,12 +46,27 @@ export function resolveInner(
     // SGD's learning rate is so high that the usual weight decay would shrink the weights too fast.
     ...(optimizer === 'sgd' ? { weightDecay: 0 } : {}),
     ...(file.outer.strategy === 'scaffold' ? SCAFFOLD_INNER : {}),
+    ...(optimizer === 'muon' && adapterDecay(file)),
     ...(isPretraining && pretrainingDefaults(file, rate)),
     ...(twoBits && twoBitInnerDefaults(file, twoBits.innerSteps, usualRate)),
     ...file.inner,
     optimizer,
   };
 }
+
+/**
+ * The outer step amplifies weight decay, which all islands' updates have in common. A LoRA run divides it by that gain,
+ * so that its adapters decay as fast as a lone island's. This was measured with the default outer step on shared data.
+ */
+function adapterDecay(file: RunFile) {
+  const { model, data, inner, outer, islands } = file;
+  const hasDefaultStep = outer.strategy === 'auto' && (outer.optimizer ?? outer.rate ?? outer.momentum) === undefined;
+  const isPrivate = data?.private === true || (inner.differentialPrivacy ?? outer.differentialPrivacy) !== undefined;
+  if (!isFineTune(file) || model.lora === undefined || !hasDefaultStep || isPrivate) return {};
+  return { weightDecay: twoDigits(DEFAULT_WEIGHT_DECAY / fineTuneGain('muon', Math.min(islands, MAX_GAIN_ISLANDS))) };
+}
+/** With more islands, the limit of the outer learning rate keeps the gain from growing. */
+const MAX_GAIN_ISLANDS = 8;
 
 /**
  * Inner settings that allow for the outer optimizer (docs/design/decisions.md, "Default rule").

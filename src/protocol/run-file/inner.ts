@@ -36,6 +36,7 @@ const betas = z.tuple([z.number().min(0).lt(1), z.number().min(0).lt(1)]);
 const holdSteps = count(ENDLESS_STEPS);
 const warmUpSteps = z.int().min(0).max(1_000_000);
 
+export const DEFAULT_WEIGHT_DECAY = 0.1;
 const groupDecay = (group: string) =>
   z.number().min(0).max(10).default(0).describe(`Weight decay of ${group}. Default: 0 if the mapping omits it.`);
 const weightDecay = z.union([
@@ -100,7 +101,7 @@ export const innerSchema = z
     weightDecay: weightDecay
       .optional()
       .describe(
-        'Decoupled weight decay: one value for all parameters except biases and norms, or one per parameter group. Default: 0.1; 0 with sgd or `rl`; for a table, it follows from the rows. A new language model with Muon and the default outer settings decays matrices only: by 0.025, or by 0.05 with one island or 2-bit updates (0.025 with 2-bit updates and no step limit).',
+        'Decoupled weight decay: one value for all parameters except biases and norms, or one per parameter group. Default: 0.1; 0 with sgd or `rl`; for a table, it follows from the rows. LoRA with Muon and the default outer step divides it by islands^0.65, counting at most 8 islands, unless the run is private. A new language model with Muon and the default outer settings decays matrices only: by 0.025, or by 0.05 with one island or 2-bit updates (0.025 with 2-bit updates and no step limit).',
       ),
     schedule: schedule
       .optional()
@@ -168,6 +169,6 @@ export const resolvedInnerSchema = innerSchema.unwrap().extend({
   muonMomentum: momentum.default(0.8),
   betas: betas.default([0.9, 0.95]),
   sgdMomentum: momentum.default(0.9),
-  weightDecay: weightDecay.default(0.1),
+  weightDecay: weightDecay.default(DEFAULT_WEIGHT_DECAY),
   clipNorm: positive.default(1),
 });

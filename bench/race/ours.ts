@@ -24,7 +24,7 @@ export function runOurs(
   repeat: number | 'cold',
 ): Promise<Run> {
   const runFile = task.runFile(share);
-  const inputs = [version, runFile, task.files, task.scoring?.test, repeat];
+  const inputs = [version, runFile, task.files, task.scoring?.test, repeat, context.short];
   return kept<Run>(`${task.id}-heliotrope`, inputs, async (folder) => {
     const homes = path.join(WORKSPACE, `homes-${task.id}-${version}${context.short ? '-short' : ''}`);
     if (repeat === 'cold') rmSync(homes, { recursive: true, force: true });

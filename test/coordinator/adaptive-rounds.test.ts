@@ -36,6 +36,8 @@ describe('overlap by the measured link', () => {
 
   it.each([
     ['the link is fast', { uplinkMbitPerS: 1_000, downlinkMbitPerS: 1_000, roundTripMs: 2 }, {}],
+    // 0.3 MB each way and two round trips take 0.4 s.
+    ['the link takes less than a step', { ...HOME, tokensPerS: 1_024 / 0.6 }, {}],
     ['rounds are long', { ...HOME, tokensPerS: 100 }, {}],
     ['a merge outlasts several rounds', { ...HOME, tokensPerS: 100_000 }, {}],
     ['the run has several fragments', HOME, { fragments: 2 }],

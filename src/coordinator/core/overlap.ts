@@ -24,6 +24,8 @@ export interface MeasuredLink {
 
 /** An island blocks if its link takes less than this share of a round's training time. */
 const MAX_BLOCKED_SHARE = 0.02;
+/** It also blocks for less than this many steps: overlap would make a whole step stale to save only a part of one. */
+const MAX_BLOCKED_STEPS = 1;
 /** Overlap hides at most one round. If the link takes longer than this many, the speedup does not repay the loss. */
 const MAX_LINK_ROUNDS = 2;
 /** Shorter times cannot be told from scheduling delays. */
@@ -72,7 +74,8 @@ export function overlapOf(
   const roundSteps = lease?.steps ?? nextStep - runStep;
   const stepMs = (1_000 * tokensPerStep) / tokensPerS;
   const rounds = linkMs / (roundSteps * stepMs);
-  if (linkMs < MIN_LINK_MS || rounds < MAX_BLOCKED_SHARE || rounds > MAX_LINK_ROUNDS) return {};
+  const minLinkMs = Math.max(MIN_LINK_MS, MAX_BLOCKED_STEPS * stepMs);
+  if (linkMs < minLinkMs || rounds < MAX_BLOCKED_SHARE || rounds > MAX_LINK_ROUNDS) return {};
   const needed = Math.ceil((SAFETY_FACTOR * linkMs) / stepMs) + BOUNDARY_STEPS;
   const overlapSteps = Math.min(needed, roundSteps, lease?.maxOverlapSteps ?? steps - nextStep);
   return overlapSteps > 0 ? { overlapSteps } : {};

@@ -1,5 +1,13 @@
 #!/usr/bin/env node
+import { setFlagsFromString } from 'node:v8';
 import { runCommand } from './run-command.ts';
+
+/** A changed V8 flag invalidates the compile cache, so it waits until the threads of a run have started. */
+const STARTED_MS = 5_000;
+// V8 counts the buffers of a merge toward the limit of a small heap, and would mark the whole heap after every second
+// merge. This is its own largest growth factor. Its separate limit on uncollected buffers still applies.
+if (['serve', 'join'].includes(process.argv[2] ?? ''))
+  setTimeout(() => setFlagsFromString('--heap-growing-percent=300'), STARTED_MS).unref();
 
 // The reader has closed the pipe, as in `sample RUN | head`.
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {

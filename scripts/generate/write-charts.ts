@@ -85,12 +85,12 @@ function barChart(title: string, groups: readonly (readonly Bar[])[], [start, en
 }
 
 /** From the first table that `npm run bench race` prints. */
-export function race(file: string = RACE): string {
+function race(): string {
   const group = (task: string, heading: string, ...sides: readonly (readonly [side: string, label: string])[]): Bar[] =>
     sides.map(([side, label], index) => ({
       label,
-      figure: figureOf(file, 'Time, s', task, side),
-      suffix: ` s, test loss ${figureOf(file, 'Test loss', task, side)}`,
+      figure: figureOf(RACE, 'Time, s', task, side),
+      suffix: ` s, test loss ${figureOf(RACE, 'Test loss', task, side)}`,
       color: side === 'Heliotrope' ? PURPLE : GRAY,
       ...(index === 0 && { heading }),
     }));
@@ -171,6 +171,7 @@ function emissionsSaving(): string {
 
 /** The SVG text of each chart, by its path in the repository. */
 export const charts = (): Record<string, string> => ({
+  'docs/images/race.svg': race(),
   'docs/images/scaling-efficiency.svg': scalingEfficiency(),
   'docs/images/emissions-overheads.svg': emissionsOverheads(),
   'docs/images/emissions-saving.svg': emissionsSaving(),

@@ -1,3 +1,4 @@
+import { writeFileSync } from 'node:fs';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { readLink } from '../../src/protocol/invitation.ts';
 import type { Summary } from '../../src/report/summary.ts';
@@ -26,9 +27,18 @@ describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('run data wri
   const { commit } = release;
   const open = () => unpack<Expected>(commit, 'runs.tar.gz');
 
+  /** The hand-over run, set to stop at its next merge. Over many steps, training amplifies the engines' rounding. */
+  function openForOneRound() {
+    const opened = open();
+    const file = 'runs/hand-over/run.yaml';
+    const limit = `stop:\n  tokens: ${opened.expected.handOver.summary.tokens + 1}\n`;
+    writeFileSync(opened.at(file), opened.text(file).replace(/^stop:\n/m, limit));
+    return opened;
+  }
+
   /** Results depend on the CPU's vector instructions, so an exact comparison needs the release's on this machine. */
-  async function resumedByRelease(run: string): Promise<Summary> {
-    const { folder, text } = open();
+  async function roundOfRelease(run: string): Promise<Summary> {
+    const { folder, text } = openForOneRound();
     const bundle = bundleOf(checkOut(commit));
     const start = (args: readonly string[]): CliProcess => {
       const started = new CliProcess(bundle, folder, args);
@@ -79,7 +89,15 @@ describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('run data wri
       expect(island.output()).toContain("continuing with the run's optimizer state");
       const after: Summary = JSON.parse(text('runs/hand-over/summary.json'));
       expect(after).toMatchObject({ status: 'finished', steps: resumed.steps, tokens: resumed.tokens });
-      expect(after.best!.lastLoss).toBeCloseTo((await resumedByRelease('hand-over')).best!.lastLoss!, 5);
+
+      const short = openForOneRound();
+      const served = await serve(short.folder, { resume: 'hand-over' });
+      await expectFinished(served.host, join(short.folder, served.invitation, 'shed'));
+      const round: Summary = JSON.parse(short.text('runs/hand-over/summary.json'));
+      const released = await roundOfRelease('hand-over');
+      expect(round.steps).toBeGreaterThan(summary.steps);
+      expect(round.steps).toBe(released.steps);
+      expect(round.best!.lastLoss).toBeCloseTo(released.best!.lastLoss!, 5);
     },
   );
 

@@ -21,6 +21,28 @@ export interface BlobStore {
   tidy(): Promise<void>;
   /** @throws HelioError within a few seconds if the store is unavailable */
   ping(): Promise<void>;
+  /** Set if other machines can reach the store without this process. */
+  readonly transfers?: DirectTransfers;
+}
+
+/**
+ * URLs with which an island moves one object without credentials. Whoever holds an upload's URL can overwrite the
+ * upload until the URL expires, so an upload is not a blob: read it once, check its hash, and `put` those bytes.
+ */
+export interface DirectTransfers {
+  /** A URL for GET requests of one blob. */
+  downloadUrl(hash: string, validS: number): Promise<string>;
+  /**
+   * A URL for a PUT request with exactly this `Content-Length`. It needs no other header.
+   *
+   * @param name at most 200 letters, digits, dots, dashes and underscores
+   */
+  uploadUrl(name: string, bytes: number, validS: number): Promise<string>;
+  /** @returns undefined if the upload is missing or has another size */
+  readUpload(name: string, bytes: number): Promise<Uint8Array<ArrayBuffer> | undefined>;
+  deleteUpload(name: string): Promise<void>;
+  /** Deletes the uploads that nobody claimed. @param olderThanMs 0 deletes all of them */
+  deleteUploads(olderThanMs: number): Promise<void>;
 }
 
 export type Pieces = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;

@@ -1,11 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
-import { type BlobStore, hashOf, PIECE_BYTES, type Pieces } from './blobs.ts';
+import { type BlobStore, type DirectTransfers, hashOf, PIECE_BYTES, type Pieces } from './blobs.ts';
 import { joined, recut, verified } from './pieces.ts';
 import type { RetryPolicy } from './retry.ts';
-import { isRegion, type S3Answer, S3Client, type S3Options } from './s3-client.ts';
+import { inside, isRegion, S3Client, type S3Options, textOf } from './s3-client.ts';
 import { AwsCredentialChain } from './s3-credentials.ts';
+import { S3Transfers } from './s3-transfers.ts';
 
 /** Larger blobs use a multipart upload. */
 const WHOLE_BYTES = 4 * PIECE_BYTES;
@@ -15,6 +16,8 @@ const MAX_PARTS = 10_000;
 const MAX_PAGES = 10_000;
 /** An unfinished multipart upload older than this was left by a killed process. */
 const ABANDONED_MS = 86_400_000;
+/** Parts of one blob that upload at once. One connection to S3 carries about 100 MB/s. */
+const PARALLEL_PARTS = 4;
 const COMPLETE_TRIES = 5;
 const PING_MS = 4_000;
 /** The retry limit at startup is short, since the address may be wrong. */
@@ -39,7 +42,15 @@ export function s3Options(url: string, environment: NodeJS.ProcessEnv): S3Option
       'Set a region such as eu-central-1, or unset the variable.',
     );
   }
-  const place = { url, endpoint, region: region ?? 'us-east-1', detectRegion: region === undefined };
+  const publicEndpoint = environment.HELIOTROPE_S3_PUBLIC_URL || undefined;
+  if (publicEndpoint !== undefined && !(/^https?:\/\//.test(publicEndpoint) && URL.canParse(publicEndpoint))) {
+    throw new HelioError(
+      'HELIO-1006',
+      `HELIOTROPE_S3_PUBLIC_URL is ${JSON.stringify(publicEndpoint)}, which is not an HTTP address.`,
+      'Set the address at which islands reach the S3 server, such as https://s3.example.org, or unset the variable.',
+    );
+  }
+  const place = { url, endpoint, publicEndpoint, region: region ?? 'us-east-1', detectRegion: region === undefined };
   if (accessKeyId && secretAccessKey) {
     const sessionToken = environment.AWS_SESSION_TOKEN;
     return { ...place, accessKeyId, secretAccessKey, ...(sessionToken ? { sessionToken } : {}) };
@@ -58,6 +69,7 @@ export function s3Options(url: string, environment: NodeJS.ProcessEnv): S3Option
 
 /** Blobs as objects in an S3-compatible store. Writes are atomic, and hashes are verified on upload and download. */
 export class S3Blobs implements BlobStore {
+  readonly transfers: DirectTransfers;
   readonly #client: S3Client;
   readonly #prefix: string;
 
@@ -65,6 +77,7 @@ export class S3Blobs implements BlobStore {
   constructor(options: S3Options, run: string, retry: Partial<RetryPolicy> = {}) {
     this.#client = new S3Client(options, retry);
     this.#prefix = prefixOf(options.url, run, 'blobs');
+    this.transfers = new S3Transfers(this.#client, this.#prefix, prefixOf(options.url, run, 'incoming'));
   }
 
   /** @throws HelioError HELIO-1006 if no credentials are found */
@@ -102,7 +115,7 @@ export class S3Blobs implements BlobStore {
     return (await listKeys(this.#client, this.#prefix)).map((key) => key.slice(key.lastIndexOf('/') + 1));
   }
 
-  /** Aborts abandoned multipart uploads, which are invisible but billed. */
+  /** Aborts abandoned multipart uploads, which are invisible but billed, and deletes islands' unclaimed uploads. */
   async tidy(): Promise<void> {
     const query = new URLSearchParams({ uploads: '', prefix: this.#prefix });
     // Some stores cannot list multipart uploads, and some credentials lack the permission.
@@ -113,6 +126,7 @@ export class S3Blobs implements BlobStore {
       if (key === undefined || id === undefined || !key.startsWith(this.#prefix)) continue;
       if (Date.now() - Date.parse(since ?? '') > ABANDONED_MS) await this.#abort(`/${key}`, id);
     }
+    await this.transfers.deleteUploads(ABANDONED_MS);
   }
 
   async ping(): Promise<void> {
@@ -147,16 +161,22 @@ export class S3Blobs implements BlobStore {
     const begun = textOf(await this.#client.request({ method: 'POST', at: `${at}?uploads` }));
     const id = inside(begun, 'UploadId');
     if (id === undefined) throw this.#refused('POST', hash, new TextEncoder().encode(begun));
+    const tags: Promise<string>[] = [];
     try {
-      const tags: string[] = [];
       for await (const part of recut(pieces, Math.max(PIECE_BYTES, Math.ceil(size / MAX_PARTS)))) {
         const query = new URLSearchParams({ partNumber: String(tags.length + 1), uploadId: id });
         const headers = { 'x-amz-content-sha256': hashOf(part) };
-        const answer = await this.#client.request({ method: 'PUT', at: `${at}?${query}`, body: part, headers });
-        tags.push(answer.headers.get('etag') ?? '');
+        const sent = this.#client.request({ method: 'PUT', at: `${at}?${query}`, body: part, headers });
+        const tag = sent.then((answer) => answer.headers.get('etag') ?? '');
+        // Its failure is thrown when its turn comes.
+        tag.catch(() => {});
+        tags.push(tag);
+        await tags.at(-PARALLEL_PARTS);
       }
-      await this.#completeParts(hash, size, id, tags);
+      await this.#completeParts(hash, size, id, await Promise.all(tags));
     } catch (error) {
+      // A part that arrives after the abort would stay in the bucket.
+      await Promise.allSettled(tags);
       await this.#abort(at, id).catch(() => {});
       throw error;
     }
@@ -236,10 +256,5 @@ async function listKeys(client: S3Client, prefix: string): Promise<readonly stri
     'Choose another prefix with --blobs.',
   );
 }
-
-const textOf = ({ bytes }: S3Answer): string => new TextDecoder().decode(bytes);
-
-/** The text of the first XML element with this name. */
-const inside = (text: string, name: string): string | undefined => new RegExp(`<${name}>([^<]+)<`).exec(text)?.[1];
 
 const isCode = (bytes: Uint8Array, code: string): boolean => inside(new TextDecoder().decode(bytes), 'Code') === code;

@@ -9,6 +9,8 @@ export interface S3Options {
   /** s3://BUCKET/PREFIX */
   readonly url: string;
   readonly endpoint: string | undefined;
+  /** The endpoint in presigned URLs, if islands reach the store under another address than this process does. */
+  readonly publicEndpoint?: string | undefined;
   readonly region: string;
   /** `region` is only a first guess: the client changes to the region that the store names for the bucket. */
   readonly detectRegion?: boolean;
@@ -39,6 +41,8 @@ export interface S3Answer {
 const SLOWEST_BYTES_PER_S = 256 * 1024;
 /** Maximum response size. No request needs more than one piece or one listing page. */
 const MAX_BYTES = 2 ** 30;
+/** The S3 limit on a presigned URL's lifetime. */
+const MAX_VALID_S = 7 * 86_400;
 /** Error codes that are retryable despite a 4xx status. */
 const RETRYABLE = /<Code>(RequestTimeout|IncompleteBody|OperationAborted|SlowDown)<\/Code>/;
 /** The credentials have expired or were rotated. */
@@ -46,6 +50,12 @@ const STALE_CREDENTIALS = /<Code>(ExpiredToken|TokenRefreshRequired|InvalidToken
 
 /** Validates a region, which becomes part of a host name. */
 export const isRegion = (text: string): boolean => /^[a-z0-9][a-z0-9-]{0,39}$/.test(text);
+
+export const textOf = ({ bytes }: S3Answer): string => new TextDecoder().decode(bytes);
+
+/** The text of the first XML element with this name. */
+export const inside = (text: string, name: string): string | undefined =>
+  new RegExp(`<${name}>([^<]+)<`).exec(text)?.[1];
 
 export class S3Client {
   readonly #options: S3Options;
@@ -63,9 +73,12 @@ export class S3Client {
 
   /** The bucket's URL, also used in messages. */
   get base(): string {
-    const { url, endpoint } = this.#options;
+    return this.#bucketAt(this.#options.endpoint);
+  }
+
+  #bucketAt(endpoint: string | undefined): string {
     const amazon = `https://s3.${this.#region}.amazonaws.com${this.#region.startsWith('cn-') ? '.cn' : ''}`;
-    return `${(endpoint ?? amazon).replace(/\/$/, '')}/${new URL(url).host}`;
+    return `${(endpoint ?? amazon).replace(/\/$/, '')}/${new URL(this.#options.url).host}`;
   }
 
   /** @throws HelioError HELIO-1006 without credentials. A failed refresh is left to the next request's retries. */
@@ -73,6 +86,32 @@ export class S3Client {
     await this.#credentials.get().catch((error: unknown) => {
       if (error instanceof HelioError) throw error;
     });
+  }
+
+  /**
+   * A URL that allows one request without credentials. It expires earlier if temporary credentials do.
+   *
+   * @param headers must be sent with exactly these values
+   */
+  async presign(
+    method: 'GET' | 'PUT',
+    at: string,
+    validS: number,
+    headers: Readonly<Record<string, string>> = {},
+  ): Promise<string> {
+    const { publicEndpoint, endpoint } = this.#options;
+    const expires = Math.min(MAX_VALID_S, Math.max(1, Math.ceil(validS)));
+    const url = `${this.#bucketAt(publicEndpoint ?? endpoint)}${at}?X-Amz-Expires=${expires}`;
+    const signing = this.#signing(await this.#credentials.get());
+    const signer = new AwsV4Signer({ ...signing, url, method, headers, signQuery: true, allHeaders: true });
+    return (await signer.sign()).url.href;
+  }
+
+  #signing({ accessKeyId, secretAccessKey, sessionToken }: S3Credentials) {
+    // One signing key is derived for each day and each secret.
+    if (this.#signingKeys.size > 16) this.#signingKeys.clear();
+    const keys = { accessKeyId, secretAccessKey, ...(sessionToken ? { sessionToken } : {}) };
+    return { ...keys, region: this.#region, service: 's3', cache: this.#signingKeys };
   }
 
   /** @throws HelioError HELIO-3006 if the store refuses or stays unavailable, HELIO-1006 without credentials */
@@ -118,7 +157,7 @@ export class S3Client {
 
   async #send(
     { method, at, headers, body, accepts = [] }: S3Request,
-    { accessKeyId, secretAccessKey, sessionToken }: S3Credentials,
+    credentials: S3Credentials,
     { heard }: Attempt,
     answerMs: number,
   ): Promise<S3Answer> {
@@ -135,13 +174,8 @@ export class S3Client {
     try {
       const content = body === undefined ? {} : { body: body as Uint8Array<ArrayBuffer> | string };
       const url = `${this.base}${at}`;
-      const keys = { accessKeyId, secretAccessKey, ...(sessionToken ? { sessionToken } : {}) };
-      // One signing key is derived for each day and each secret.
-      if (this.#signingKeys.size > 16) this.#signingKeys.clear();
-      const scope = { region, service: 's3', cache: this.#signingKeys };
       const signed = await new AwsV4Signer({
-        ...keys,
-        ...scope,
+        ...this.#signing(credentials),
         url,
         method,
         headers: { ...headers },

@@ -30,6 +30,8 @@ export const manifestSchema = z.object({
   tensors: z.array(tensorSchema).min(1).max(MAX_TENSORS),
   /** Fallback codecs that the coordinator may request from an island on a slow link. */
   thriftyCodecs: z.array(z.enum(NUMBER_CODECS)).max(NUMBER_CODECS.length).exactOptional(),
+  /** Values per slice, if this connection uses the sliced exchange (`slices.ts`). A multiple of the codecs' block. */
+  sliceElements: z.int().min(256).max(MAX_ELEMENTS).multipleOf(256).exactOptional(),
 });
 export type Manifest = z.output<typeof manifestSchema>;
 

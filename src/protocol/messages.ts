@@ -47,6 +47,7 @@ import {
   witnessSchema,
 } from './secure-sum.ts';
 import { siteMetricsSchema } from './site-metrics.ts';
+import { sliceCoordinatorSchemas, sliceIslandSchemas } from './slices.ts';
 import { slowLinkSettingsSchema } from './slow-link.ts';
 import { explainedStatusSchema } from './status.ts';
 import { challengesSchema, stepChecksIslandSchemas } from './step-checks.ts';
@@ -230,6 +231,9 @@ export const islandMessageSchema = z.discriminatedUnion('kind', [
   rlVerdictsSchema,
   ...handOverIslandSchemas,
   ...stepChecksIslandSchemas,
+  ...sliceIslandSchemas,
+  /** Sent every second while the island prepares a requested update, so that the merge waits for it. */
+  z.object({ kind: z.literal('encoding'), fragment }),
   /** Requests a payload by hash (capability `fetch`). */
   z.object({ kind: z.literal('fetch'), hash }),
   /**
@@ -410,6 +414,7 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
   rlPromptsSchema,
   rlBatchSchema,
   ...handOverCoordinatorSchemas,
+  ...sliceCoordinatorSchemas,
   challengesSchema,
   /** To all sites of a secure sum with a committee: the contributor list, signed by the host (`unmaskText`). */
   z.object({

@@ -30,6 +30,7 @@ export const OLDEST_PROTOCOL = 7;
  * - published-base (island): reads a base in the four or eight bits in which it was published (`model.published`).
  * - hand-over: the island passes its optimizer state to the next island, and loads that of the last (`hand-over.ts`).
  * - ranges (island): trains on the batches that the coordinator leases to it (`ranges.ts`).
+ * - slices: exchanges large fragments slice by slice over HTTP (`slices.ts`).
  * - transformers, nf4, dpo and the other names in `run-file/requirements.ts` (island): has that feature.
  */
 export const CAPABILITIES = [
@@ -65,6 +66,7 @@ export const CAPABILITIES = [
   'router-loss',
   'grouped-split',
   'published-base',
+  'slices',
 ] as const;
 export type Capability = (typeof CAPABILITIES)[number];
 

@@ -64,6 +64,7 @@ export async function helloOf(
         (kind !== 'tab' || !NOT_IN_BROWSERS.includes(name)) &&
         ((name !== 'hand-over' && name !== 'ranges') || platform.data.kind !== 'own') &&
         (name !== 'step-checks' || platform.answers !== undefined) &&
+        name !== 'slices' &&
         (name !== 'gather' || platform.exchangesDirectly === true) &&
         (name !== 'result' || platform.fetchesResult === true),
     ),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
@@ -141,10 +141,9 @@ class BuiltinLoop(Loop):
         machine.report(f"using {device_name(machine.device)}: {self._trainer.learner.plan.describe()}")
         return self._trainer.model, self._trainer.parameters
 
-    def _take(self, *arguments: Any) -> dict[str, torch.Tensor]:
-        new = super()._take(*arguments)
-        self.trainer.anchor(new)
-        return new
+    def _anchors_of(self, name: str) -> Sequence[torch.Tensor]:
+        anchors = self.trainer.learner.anchors
+        return [anchors[name]] if name in anchors else ()
 
     def _own_parameters(self) -> dict[str, nn.Parameter]:
         raise _needs_user_loop()

@@ -1,162 +1,255 @@
-"""Reads and writes fragments in a model that is on one device or sharded across ranks.
-
-Only rank 0 holds a whole fragment. Other ranks hold only their own shards.
-"""
+"""Moves ranges of a fragment between the ranks that hold its shards and the rank that owns each range."""
 
 from __future__ import annotations
 
+import math
+from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cache
 from typing import Any
 
-import numpy as np
 import torch
 
 from heliotrope.errors import HelioError
 from heliotrope.island.shared_memory import Floats
 from heliotrope.protocol.manifest import Fragment, Tensor
 from heliotrope.torch.copies import BackgroundCopies
-from heliotrope.torch.parameters import Shard, local_tensor, shard_of
+from heliotrope.torch.holdings import Holdings, TensorHoldings
 from heliotrope.torch.ranks import Ranks
+from heliotrope.torch.regions import Intersection, Region, covers, intersections, is_inside, shape_of
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """The values [start, stop) of a fragment, and the rank that has them as one array."""
+
+    fragment: int
+    start: int
+    stop: int
+    owner: int
+
+
+@dataclass(frozen=True, slots=True)
+class Piece:
+    """The values that a span shares with region number `region` of a rank."""
+
+    tensor: Tensor
+    region: int
+    shared: Intersection
+
+    def of_span(self, span: Span, flat: torch.Tensor) -> torch.Tensor:
+        at, block = self.tensor.offset + self.shared.start - span.start, self.shared.block
+        return flat[at : at + math.prod(block)].view(block)[self.shared.in_block]
+
+    def of_regions(self, tensors: Sequence[torch.Tensor]) -> torch.Tensor:
+        return tensors[self.region][self.shared.in_local]
 
 
 class ModelFragments:
+    """All ranks must make the same calls. The spans of one call move at the same time."""
+
     def __init__(
         self,
-        named: Mapping[str, torch.Tensor],
+        named: Mapping[str, torch.Tensor] | Holdings,
         fragments: Sequence[Fragment],
         ranks: Ranks,
         copies: BackgroundCopies | None = None,
     ) -> None:
+        """Raises HELIO-2003 on all ranks if no rank holds some values."""
+        self.holdings = named if isinstance(named, Holdings) else TensorHoldings(named)
         self._fragments = fragments
-        self._named = named
         self._ranks = ranks
         self._copies = copies
-        self._statistics = {
-            each.name for fragment in fragments for each in fragment.tensors if each.statistic
-        }
-        mine = [[shard_of(named[tensor.name]) for tensor in fragment.tensors] for fragment in fragments]
-        # Indexed by rank, fragment and tensor.
-        self._parts: list[list[list[Shard]]] = ranks.gathered(mine)
-        self._is_whole = all(parts == self._parts[0] for parts in self._parts)
-        if self._is_whole and any(
-            part.shape != tensor.shape
-            for fragment, parts in zip(fragments, mine, strict=True)
-            for tensor, part in zip(fragment.tensors, parts, strict=True)
-        ):
-            raise HelioError(
-                "HELIO-2003",
-                "All ranks hold the same shard of a parameter, and no rank holds the rest.",
-                "Shard the model over all ranks of this island.",
-            )
+        self._offsets = [[tensor.offset for tensor in fragment.tensors] for fragment in fragments]
+        self._tensors = {tensor.name: tensor for fragment in fragments for tensor in fragment.tensors}
+        mine = {name: tuple(self.holdings.regions(name)) for name in self._tensors}
+        # Indexed by rank and name.
+        self._regions: list[dict[str, tuple[Region, ...]]] = ranks.gathered(mine)
+        self._require_covered()
+
+    def held(self, names: Sequence[str] | None = None) -> dict[str, Sequence[torch.Tensor]]:
+        """This rank's values of the tensors of which it holds anything."""
+        mine = self._regions[self._ranks.rank]
+        return {name: self._values(name) for name in (mine if names is None else names) if mine[name]}
 
     @torch.no_grad()
+    def gather(self, spans: Sequence[Span], into: Mapping[Span, Floats]) -> None:
+        """Copy the model's values into the arrays of their owners. Each rank passes its own arrays."""
+        me = self._ranks.rank
+        sends, receives, arriving = [], [], []
+        for span in spans:
+            for rank, pieces in self._sources(span).items():
+                if rank == me == span.owner:
+                    for piece in pieces:
+                        piece.of_span(span, torch.from_numpy(into[span])).copy_(self.local(piece))
+                elif rank == me:
+                    sends.append((_packed([self.local(piece) for piece in pieces]), span.owner))
+                elif span.owner == me:
+                    views = [piece.of_span(span, torch.from_numpy(into[span])) for piece in pieces]
+                    if len(views) == 1 and views[0].is_contiguous():
+                        receives.append((views[0].view(-1), rank))
+                    else:
+                        receives.append((torch.empty(_elements(pieces), **_ON_HOST), rank))
+                        arriving += zip(views, _unpacked(pieces, receives[-1][0]), strict=True)
+        self._ranks.exchange(sends, receives)
+        for view, values in arriving:
+            view.copy_(values)
+
+    def scatter(
+        self, spans: Sequence[Span], arrays: Mapping[Span, Floats]
+    ) -> list[tuple[Piece, torch.Tensor]]:
+        """Send the owners' arrays to the ranks that hold their values. Returns this rank's, on the CPU."""
+        me = self._ranks.rank
+        sends, receives, mine = [], [], []
+        for span in spans:
+            if span.owner != me:
+                if pieces := self._pieces(span, me):
+                    receives.append((torch.empty(_elements(pieces), **_ON_HOST), span.owner))
+                    mine += zip(pieces, _unpacked(pieces, receives[-1][0]), strict=True)
+                continue
+            flat = torch.from_numpy(arrays[span])
+            for rank in range(self._ranks.size):
+                pieces = self._pieces(span, rank)
+                views = [piece.of_span(span, flat) for piece in pieces]
+                if rank == me:
+                    mine += zip(pieces, views, strict=True)
+                elif pieces:
+                    sends.append(
+                        (
+                            flat
+                            if _elements(pieces) == flat.numel() and _in_order(pieces)
+                            else _packed(views),
+                            rank,
+                        )
+                    )
+        self._ranks.exchange(sends, receives)
+        return mine
+
+    def local(self, piece: Piece) -> torch.Tensor:
+        """A writable view of the model's values."""
+        return piece.of_regions(self._values(piece.tensor.name))
+
     def read(self, fragment: int, into: Floats | None) -> bool:
-        """Copy a fragment's parameters into `into`, which only rank 0 passes.
+        """Copy a whole fragment into `into`, which only rank 0 passes.
 
         :returns: False if the copy is asynchronous; `copies` then reports its completion
         """
-        locals_ = self._locals(fragment)
-        if self._is_whole:
-            if into is None:
-                return True
-            if self._copies is not None and self._copies.begin(fragment, locals_, into):
+        span = self._whole(fragment)
+        if self._copies is not None and into is not None:
+            pieces = self._pieces(span, 0)
+            if _in_order(pieces) and self._copies.begin(fragment, list(map(self.local, pieces)), into):
                 return False
-            for tensor, local in zip(self._fragments[fragment].tensors, locals_, strict=True):
-                torch.from_numpy(_shaped(tensor, into)).copy_(local)
-            return True
-        flat = torch.cat([each.reshape(-1).cpu() for each in locals_])
-        if into is None:
-            if self._sends(fragment, self._ranks.rank):
-                self._ranks.send(flat, 0)
-            return True
-        self._place(fragment, 0, into, flat)
-        for rank in range(1, self._ranks.size):
-            if self._sends(fragment, rank):
-                part = torch.empty(self._elements(fragment, rank))
-                self._ranks.receive(part, rank)
-                self._place(fragment, rank, into, part)
+        self.gather([span], {} if into is None else {span: into})
         return True
 
-    def received(self, fragment: int, parameters: Floats | None) -> dict[str, torch.Tensor]:
-        """Scatter a full fragment from rank 0, and return this rank's shards by name."""
-        flat, at = self._part_for_me(fragment, parameters), 0
-        parts = {}
-        for tensor, local in zip(self._fragments[fragment].tensors, self._locals(fragment), strict=True):
-            size = local.numel()
-            parts[tensor.name] = flat[at : at + size].view(local.shape).to(local.device)
-            at += size
-        return parts
+    def received(self, fragment: int, parameters: Floats | None) -> list[tuple[Piece, torch.Tensor]]:
+        """:meth:`scatter` for a whole fragment, which only rank 0 passes."""
+        span = self._whole(fragment)
+        return self.scatter([span], {} if parameters is None else {span: parameters})
 
     @torch.no_grad()
     def write(
-        self, new: dict[str, torch.Tensor], share: float, moved_from: dict[str, torch.Tensor] | None
+        self,
+        new: Sequence[tuple[Piece, torch.Tensor]],
+        share: float,
+        moved_from: Sequence[tuple[Piece, torch.Tensor]] | None,
     ) -> None:
         """θ ← share · θ + (1 − share) · global, or θ ← global + (θ − moved_from).
 
         Statistics are replaced: a difference added to a variance could make it negative."""
-        for name, part in new.items():
-            local = local_tensor(self._named[name])
-            if name in self._statistics:
-                local.copy_(part)
+        for number, (piece, values) in enumerate(new):
+            local = self.local(piece)
+            if piece.tensor.statistic or (moved_from is None and share == 0):
+                local.copy_(values)
             elif moved_from is not None:
-                local.sub_(moved_from[name]).add_(part)
-            elif share == 0:
-                local.copy_(part)
+                local.sub_(moved_from[number][1].to(local.device)).add_(values.to(local.device))
             else:
-                local.mul_(share).add_(part, alpha=1 - share)
+                local.mul_(share).add_(values.to(local.device), alpha=1 - share)
 
-    def _locals(self, fragment: int) -> list[torch.Tensor]:
-        return [local_tensor(self._named[tensor.name]) for tensor in self._fragments[fragment].tensors]
+    def _whole(self, fragment: int) -> Span:
+        return Span(fragment, 0, self._fragments[fragment].elements, 0)
 
-    def _part_for_me(self, fragment: int, whole: Floats | None) -> torch.Tensor:
-        """This rank's flattened shard of a fragment. Only rank 0 passes `whole`."""
-        if self._is_whole:
-            flat = (
-                torch.empty(self._fragments[fragment].elements) if whole is None else torch.from_numpy(whole)
+    def _values(self, name: str) -> Sequence[torch.Tensor]:
+        values = self.holdings.values(name)
+        found = [(each.dtype, tuple(each.shape)) for each in values]
+        if found != [(torch.float32, shape_of(each)) for each in self._regions[self._ranks.rank][name]]:
+            raise HelioError(
+                "HELIO-2003",
+                f"{name} has changed its type or shape on rank {self._ranks.rank} since this island joined.",
+                "Convert, wrap and shard the model before heliotrope.join().",
             )
-            self._ranks.broadcast(flat)
-            return flat
-        if whole is None:
-            part = torch.empty(self._elements(fragment, self._ranks.rank))
-            if part.numel() > 0:
-                self._ranks.receive(part, 0)
-            return part
-        for rank in range(1, self._ranks.size):
-            part = self._cut(fragment, rank, whole)
-            if part.numel() > 0:
-                self._ranks.send(part, rank)
-        return self._cut(fragment, 0, whole)
+        return values
 
-    def _sends(self, fragment: int, rank: int) -> bool:
-        """Whether this rank is the first holder of its shard.
+    def _overlapped(self, span: Span) -> Iterator[tuple[Tensor, int, int]]:
+        """Each tensor in a span, with the range of its values that the span has."""
+        tensors = self._fragments[span.fragment].tensors
+        for tensor in tensors[max(0, bisect_right(self._offsets[span.fragment], span.start) - 1) :]:
+            if tensor.offset >= span.stop:
+                return
+            yield tensor, max(0, span.start - tensor.offset), min(tensor.elements, span.stop - tensor.offset)
 
-        With HSDP, several ranks hold the same shard.
-        """
-        mine = self._parts[rank][fragment]
-        return self._elements(fragment, rank) > 0 and all(
-            self._parts[before][fragment] != mine for before in range(rank)
-        )
+    def _pieces(self, span: Span, rank: int) -> list[Piece]:
+        return [
+            Piece(tensor, number, shared)
+            for tensor, start, stop in self._overlapped(span)
+            for number, region in enumerate(self._regions[rank][tensor.name])
+            for shared in intersections(tensor.shape, region, start, stop)
+        ]
 
-    def _elements(self, fragment: int, rank: int) -> int:
-        return sum(int(np.prod(part.shape)) for part in self._parts[rank][fragment])
+    def _sources(self, span: Span) -> dict[int, list[Piece]]:
+        """The pieces that each rank contributes. A replica is read on the owner, or on the next rank."""
+        size = self._ranks.size
+        sources: dict[int, list[Piece]] = {}
+        for tensor, start, stop in self._overlapped(span):
+            seen: set[Region] = set()
+            for rank in ((span.owner + step) % size for step in range(size)):
+                for number, region in enumerate(self._regions[rank][tensor.name]):
+                    for shared in () if region in seen else intersections(tensor.shape, region, start, stop):
+                        sources.setdefault(rank, []).append(Piece(tensor, number, shared))
+                    seen.add(region)
+        return sources
 
-    def _boxes(self, fragment: int, rank: int, whole: Floats) -> Iterator[Floats]:
-        """Views of a rank's shard of each tensor, within the full fragment."""
-        for tensor, part in zip(self._fragments[fragment].tensors, self._parts[rank][fragment], strict=True):
-            # The ellipsis makes indexing return a view even for a scalar.
-            place: Any = (*part.slices, ...)
-            yield _shaped(tensor, whole)[place]
+    def _require_covered(self) -> None:
+        is_covered = cache(covers)
+        for name, tensor in self._tensors.items():
+            regions = frozenset(
+                each for held in self._regions for each in held[name] if 0 not in shape_of(each)
+            )
+            if not all(is_inside(tensor.shape, each) for each in regions):
+                raise HelioError(
+                    "HELIO-4006",
+                    f"A rank holds a shard of {name} that lies outside its shape in the run, {tensor.shape}.",
+                    "Build the same model as the host.",
+                )
+            if not is_covered(tensor.shape, regions):
+                raise HelioError(
+                    "HELIO-2003",
+                    f"No rank of this island holds {'the rest of ' if regions else ''}{name}.",
+                    "Shard the model over all ranks of this island.",
+                )
 
-    def _cut(self, fragment: int, rank: int, whole: Floats) -> torch.Tensor:
-        boxes = [box.reshape(-1) for box in self._boxes(fragment, rank, whole)]
-        return torch.from_numpy(np.concatenate(boxes))
 
-    def _place(self, fragment: int, rank: int, into: Floats, flat: torch.Tensor) -> None:
-        numbers, at = flat.numpy(), 0
-        for box in self._boxes(fragment, rank, into):
-            box[...] = numbers[at : at + box.size].reshape(box.shape)
-            at += box.size
+# A loop may have changed PyTorch's default type and device.
+_ON_HOST: dict[str, Any] = {"dtype": torch.float32, "device": "cpu"}
 
 
-def _shaped(tensor: Tensor, whole: Floats) -> Floats:
-    return whole[tensor.offset : tensor.offset + tensor.elements].reshape(tensor.shape)
+def _elements(pieces: Sequence[Piece]) -> int:
+    return sum(math.prod(piece.shared.shape) for piece in pieces)
+
+
+def _in_order(pieces: Sequence[Piece]) -> bool:
+    """Whether the pieces, flattened and joined, are one range of the fragment."""
+    starts = [piece.tensor.offset + piece.shared.start for piece in pieces]
+    stops = [start + math.prod(piece.shared.block) for start, piece in zip(starts, pieces, strict=True)]
+    return starts[1:] == stops[:-1] and all(piece.shared.shape == piece.shared.block for piece in pieces)
+
+
+def _packed(views: Sequence[torch.Tensor]) -> torch.Tensor:
+    flat = [view.reshape(-1).cpu() for view in views]
+    return flat[0].contiguous() if len(flat) == 1 else torch.cat(flat)
+
+
+def _unpacked(pieces: Sequence[Piece], flat: torch.Tensor) -> list[torch.Tensor]:
+    parts = flat.split([math.prod(piece.shared.shape) for piece in pieces])
+    return [part.view(piece.shared.shape) for piece, part in zip(pieces, parts, strict=True)]

@@ -19,8 +19,9 @@ from heliotrope.island.shared_memory import Floats
 from heliotrope.privacy.accountant import NoisySteps
 from heliotrope.torch.copies import BackgroundCopies
 from heliotrope.torch.fragments import ModelFragments
+from heliotrope.torch.holdings import Holdings, TensorHoldings
 from heliotrope.torch.model_file import write_model
-from heliotrope.torch.parameters import require_manifest, reshard
+from heliotrope.torch.parameters import require_manifest
 from heliotrope.torch.ranks import Ranks
 
 
@@ -34,7 +35,8 @@ class Loop(ABC):
         self._ranks = ranks
         self._copies: BackgroundCopies | None = None
         self._fragments: ModelFragments | None = None
-        self._count = 0
+        # The names of each fragment's tensors.
+        self._names: list[list[str]] = []
 
     def copies_beside_training(self, copied: Callable[[int], None]) -> None:
         """Enable asynchronous GPU copies. `copied` is called with each fragment whose copy has finished."""
@@ -77,8 +79,7 @@ class Loop(ABC):
 
     def read(self, fragment: int, into: Floats) -> bool:
         self._tell("read", fragment)
-        self._before_read()
-        return self._of_model.read(fragment, into)
+        return self._read(fragment, into)
 
     def take(self, fragment: int, parameters: Floats, share: float, moved_from: Floats | None) -> None:
         self._tell("take", fragment, share, moved_from is not None)
@@ -154,21 +155,40 @@ class Loop(ABC):
         """Called only for loops with their own model (`Options.describes`)."""
         raise NotImplementedError
 
+    def _holdings_of(self, assignment: Assignment) -> Holdings:
+        """What this rank holds, once `_opened` has returned. All ranks call this together.
+
+        :raises HelioError: HELIO-4006 if the model does not match the run's manifest
+        """
+        require_manifest(self._named, assignment.fragments)
+        return TensorHoldings(self._named, self._model)
+
     def _before_read(self) -> None:  # noqa: B027
         """Hook before an upload. Raises HelioError if the local model no longer matches the run's."""
+
+    def _after_take(self, fragment: int) -> None:  # noqa: B027
+        """Hook on all ranks after a global fragment was applied, and `Holdings.written` has run."""
+
+    def _anchors_of(self, name: str) -> Sequence[torch.Tensor]:
+        """For FedProx: tensors like `Holdings.values(name)` that get each applied global version, or none."""
+        return ()
 
     def _prepare(self, assignment: Assignment) -> None:
         def open_model() -> None:
             self._model, self._named = self._opened(assignment)
-            require_manifest(self._named, assignment.fragments)
+
+        def find_holdings() -> None:
+            self._holdings = self._holdings_of(assignment)
 
         self._ranks.together(open_model)
-        self._fragments = ModelFragments(self._named, assignment.fragments, self._ranks, self._copies)
-        self._count = len(assignment.fragments)
+        self._ranks.together(find_holdings)
+        self._fragments = ModelFragments(self._holdings, assignment.fragments, self._ranks, self._copies)
+        self._names = [[tensor.name for tensor in each.tensors] for each in assignment.fragments]
 
-    def _read(self, fragment: int) -> None:
+    def _read(self, fragment: int, into: Floats | None = None) -> bool:
         self._before_read()
-        self._of_model.read(fragment, None)
+        self._holdings.refresh()
+        return self._of_model.read(fragment, into)
 
     def _take(
         self,
@@ -177,20 +197,27 @@ class Loop(ABC):
         is_moved: bool,
         parameters: Floats | None = None,
         moved_from: Floats | None = None,
-    ) -> dict[str, torch.Tensor]:
-        """Apply a global fragment, and return this rank's shards of it."""
-        reshard(self._model)
+    ) -> None:
+        """Apply a global fragment."""
+        self._holdings.refresh()
         fragments = self._of_model
         new = fragments.received(fragment, parameters)
         fragments.write(new, share, fragments.received(fragment, moved_from) if is_moved else None)
-        return new
+        for piece, values in new:
+            if anchors := self._anchors_of(piece.tensor.name):
+                piece.of_regions(anchors).copy_(values)
+        self._holdings.written(self._names[fragment])
+        self._after_take(fragment)
 
     def _evaluate(self, part: int, of: int, parameters: Sequence[Floats] | None = None) -> Evaluation:
         """Swap in the global parameters, evaluate them, and restore the local ones."""
-        own = {name: parameter.detach().clone() for name, parameter in self._named.items()}
-        for fragment in range(self._count):
+        self._holdings.refresh()
+        own = {name: [each.clone() for each in held] for name, held in self._of_model.held().items()}
+        for fragment in range(len(self._names)):
             whole = None if parameters is None else parameters[fragment]
             self._of_model.write(self._of_model.received(fragment, whole), 0.0, None)
+        names = [name for each in self._names for name in each]
+        self._holdings.written(names)
         # Submodules can be in a different train/eval mode than the root.
         modes = {module: module.training for module in self._model.modules()}
         self._model.eval()
@@ -199,10 +226,12 @@ class Loop(ABC):
         finally:
             for module, was_training in modes.items():
                 module.training = was_training
-            reshard(self._model)
+            self._holdings.refresh()
             with torch.no_grad():
-                for name, parameter in self._named.items():
-                    parameter.copy_(own[name])
+                for name, held in self._of_model.held().items():
+                    for values, kept in zip(held, own[name], strict=True):
+                        values.copy_(kept)
+            self._holdings.written(names)
 
     @property
     def _of_model(self) -> ModelFragments:

@@ -6,7 +6,7 @@ Rank 0 talks to the coordinator; all ranks act at the same step.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import timedelta
 from typing import Any, TypeVar, cast
 
@@ -99,6 +99,20 @@ class Ranks:
         first = next((each for each in self.gathered(error) if each is not None), None)
         if first is not None:
             raise first
+
+    def exchange(
+        self, sends: Sequence[tuple[torch.Tensor, int]], receives: Sequence[tuple[torch.Tensor, int]]
+    ) -> None:
+        """Send and receive CPU tensors, each with its peer, all at once. Peers must agree on the order."""
+
+        def move() -> None:
+            requests = [dist.irecv(tensor, rank, group=self._group) for tensor, rank in receives]
+            requests += [dist.isend(tensor, rank, group=self._group) for tensor, rank in sends]
+            for request in requests:
+                assert request is not None
+                request.wait()
+
+        self._with_timeout(move)
 
     def send(self, tensor: torch.Tensor, rank: int) -> None:
         self._with_timeout(lambda: dist.send(tensor, rank, group=self._group))

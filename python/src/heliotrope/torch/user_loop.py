@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-import numpy as np
 import torch
 from torch import nn
 from torch.utils.hooks import RemovableHandle
@@ -14,25 +13,24 @@ from torch.utils.hooks import RemovableHandle
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation, HostWeights
-from heliotrope.island.clocks import Clock
-from heliotrope.island.shared_memory import Floats
 from heliotrope.privacy.accountant import NoisySteps
 from heliotrope.torch.description import Saved, describe
-from heliotrope.torch.loop import Loop
+from heliotrope.torch.holdings import Holdings, TensorHoldings
 from heliotrope.torch.model_checks import require_model_of_run
 from heliotrope.torch.model_file import write_described
 from heliotrope.torch.model_state import ModelState
 from heliotrope.torch.opacus import PrivateLoop
-from heliotrope.torch.parameters import local_tensor
+from heliotrope.torch.parameters import local_tensor, require_manifest
 from heliotrope.torch.ranks import Ranks
+from heliotrope.torch.user_checkpoint import State as State
+from heliotrope.torch.user_checkpoint import UserCheckpointLoop
 
 # Evaluates the held-out batches whose index modulo `of` is `part`. Returns the summed loss and the number of
 # tokens (or examples).
 Measure = Callable[[int, int], tuple[float, int]]
-State = dict[str, Any]
 
 
-class UserLoop(Loop):
+class UserLoop(UserCheckpointLoop):
     def __init__(
         self,
         model: nn.Module,
@@ -60,10 +58,6 @@ class UserLoop(Loop):
         self._anchors: dict[str, torch.Tensor] = {}
         self._hooks: list[RemovableHandle] = []
         self._measure = measure
-        self._run: str | None = None
-        # State loaded from the user's checkpoint, and state to store in the next one.
-        self.restored: State | None = None
-        self.kept: State | None = None
 
     def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None:
         """Nothing to do: the user's loop loads its own data."""
@@ -74,26 +68,6 @@ class UserLoop(Loop):
     def noisy_steps(self) -> list[NoisySteps]:
         assert self._private is not None
         return self._private.history()
-
-    def save(self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...]) -> None:
-        """Collect state for the user's own checkpoint.
-
-        Checkpoints that the run requests store nothing here.
-        """
-        if checkpoint is None:
-            arrays = [torch.from_numpy(array.copy()) for array in exchange]
-            self.kept = {"run": self._run, "clocks": [_plain(clock) for clock in clocks], "exchange": arrays}
-
-    def restore(
-        self, checkpoint: str | None, versions: tuple[int, ...], exchange: tuple[Floats, ...]
-    ) -> tuple[Clock, ...] | None:
-        state = self.restored
-        if state is None or state["run"] != self._run:
-            return None
-        for array, kept in zip(exchange, state["exchange"], strict=True):
-            np.copyto(array, kept.numpy())
-        clocks = tuple(Clock(**clock) for clock in state["clocks"])
-        return clocks if tuple(clock.version for clock in clocks) == versions else None
 
     def _write_description(self, file: Path | None, weights: HostWeights, names: tuple[str, ...]) -> None:
         if names and weights.is_protected and any(map(_has_stepped, self._optimizers)):
@@ -114,7 +88,6 @@ class UserLoop(Loop):
         self._prefix = require_model_of_run(self._state, assignment)
         self._state.watch()
         self._find_exchanged()
-        self._run = assignment.run
         self._pull = assignment.job["outer"].get("proximal", 0.0)
         if self._pull > 0:
             self._hooks = [each.register_step_pre_hook(self._pull_back) for each in self._optimizers]
@@ -132,18 +105,17 @@ class UserLoop(Loop):
 
     def _before_read(self) -> None:
         self._ranks.together(self._state.require_unchanged)
-        self._find_exchanged()
 
-    def _evaluate(self, *arguments: Any) -> Evaluation:
-        self._find_exchanged()
-        return super()._evaluate(*arguments)
+    def _holdings_of(self, assignment: Assignment) -> Holdings:
+        require_manifest(self._exchanged, assignment.fragments)
+        return _CurrentTensors(self._exchanged, self._model, self._find_exchanged)
 
-    def _take(self, *arguments: Any) -> dict[str, torch.Tensor]:
-        self._find_exchanged()
-        new = super()._take(*arguments)
-        if self._pull > 0:
-            self._anchors |= {name: part.clone() for name, part in new.items()}
-        return new
+    def _anchors_of(self, name: str) -> Sequence[torch.Tensor]:
+        if self._pull == 0:
+            return ()
+        if name not in self._anchors:
+            self._anchors[name] = torch.empty_like(local_tensor(self._exchanged[name]))
+        return [self._anchors[name]]
 
     @torch.no_grad()
     def _pull_back(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
@@ -179,11 +151,16 @@ class UserLoop(Loop):
         return place
 
 
+class _CurrentTensors(TensorHoldings):
+    def __init__(self, named: Mapping[str, torch.Tensor], model: nn.Module, find: Callable[[], None]) -> None:
+        super().__init__(named, model)
+        self._find = find
+
+    def refresh(self) -> None:
+        super().refresh()
+        self._find()
+
+
 def _has_stepped(optimizer: torch.optim.Optimizer) -> bool:
     """Adagrad has state before its first step. SGD without momentum never has any, so it is not detected."""
     return any(state and state.get("step", 1) > 0 for state in optimizer.state.values())
-
-
-def _plain(clock: Clock) -> dict[str, int]:
-    """The fields of a clock that survive a restart."""
-    return {"version": clock.version, "round": clock.round, "steps": clock.steps, "tokens": clock.tokens}

@@ -395,7 +395,7 @@ export class RunServer {
       host: {
         state: () => this.state,
         revoke: (invitation, islands) => this.revoke(invitation, islands),
-        receipts: (island, skip) => options.store.receipts(island, skip),
+        receipts: (island, skip, from) => options.store.receipts(island, skip, from),
       },
       codes: options.codes,
       plan: () => this.plan,

@@ -6,7 +6,7 @@ import type { BlobStore } from '../coordinator/store/blobs.ts';
 import type { Transaction } from '../coordinator/store/database.ts';
 import { FileBlobs } from '../coordinator/store/file-blobs.ts';
 import { type AssignedRun, openPostgres } from '../coordinator/store/postgres.ts';
-import { type SignedReceipt, selectReceipts } from '../coordinator/store/receipts.ts';
+import { type ListedReceipt, selectReceipts } from '../coordinator/store/receipts.ts';
 import type { RetryPolicy } from '../coordinator/store/retry.ts';
 import type { History, RunStore } from '../coordinator/store/run-store.ts';
 import { S3Blobs, s3Options } from '../coordinator/store/s3-blobs.ts';
@@ -73,9 +73,12 @@ export async function storedReceipts(
   folder: string,
   skip: number,
   shared?: Transaction['query'],
-): Promise<readonly SignedReceipt[]> {
-  const select = (transaction: Transaction, run: string) => selectReceipts(transaction, run, null, skip);
-  return (await readStored(folder, shared, select, (store) => store.receipts(null, skip))) ?? [];
+  from?: number,
+): Promise<readonly ListedReceipt[]> {
+  // In a shared database, the receipts of an earlier release have no numbers until their run is opened.
+  const select = (transaction: Transaction, run: string) =>
+    selectReceipts(transaction, run, null, skip, transaction.query === shared ? undefined : from);
+  return (await readStored(folder, shared, select, (store) => store.receipts(null, skip, from))) ?? [];
 }
 
 /** Like {@link storedReceipts}, for `RunStore.history`. @returns undefined if the run has no store yet */

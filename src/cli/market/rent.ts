@@ -1,5 +1,5 @@
 import path from 'node:path';
-import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
+import type { ListedReceipt } from '../../coordinator/store/receipts.ts';
 import { lastServed } from '../../listener/addresses.ts';
 import { describeLeaseEnergy } from '../../market/agents/lease-energy.ts';
 import { describeUnpaid } from '../../market/agents/lease-text.ts';
@@ -25,7 +25,9 @@ export async function rentFor(
     islands: async () => (await askCoordinator<Status>(folder, 'GET', '/v1/status')).islands,
     revoke: (id) =>
       askCoordinator(folder, 'POST', `/v1/invitations/${encodeURIComponent(id)}/revoke`, { islands: true }),
-    receipts: receipts ?? ((skip) => askCoordinator<SignedReceipt[]>(folder, 'GET', `/v1/receipts?skip=${skip}`)),
+    receipts:
+      receipts ??
+      ((skip, from = 0) => askCoordinator<ListedReceipt[]>(folder, 'GET', `/v1/receipts?skip=${skip}&from=${from}`)),
   };
   return (await Rental.open(folder, coordinator, { ...terms, wants })).run();
 }

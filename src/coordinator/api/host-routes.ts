@@ -5,12 +5,12 @@ import { keysOf } from '../core/persistent-map.ts';
 import { allIslands, countOf } from '../core/roster.ts';
 import type { RunState } from '../core/state.ts';
 import type { ServerOptions } from '../server/options.ts';
-import type { SignedReceipt } from '../store/receipts.ts';
+import type { RunStore } from '../store/run-store.ts';
 
 export interface HostRouteHandlers {
   readonly state: () => RunState;
   readonly revoke: (invitation: string, islands: boolean) => void;
-  readonly receipts: (island: string | null, skip?: number) => Promise<readonly SignedReceipt[]>;
+  readonly receipts: RunStore['receipts'];
 }
 
 const id = z.string().regex(/^[A-Za-z0-9_-]{1,32}$/);
@@ -26,8 +26,11 @@ const invitationSchema = z
       .describe(`In the list: up to ${MAX_NAMES} of the islands that joined with it.`),
   })
   .openapi('Invitation');
-const signedSchema = z.object({ receipt: receiptSchema, signature: z.string() }).openapi('SignedReceipt');
+const signedSchema = z
+  .object({ receipt: receiptSchema, signature: z.string(), number: z.int().optional() })
+  .openapi('SignedReceipt');
 const island = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}$/);
+const counter = z.coerce.number().int().min(0).optional();
 const body = z.strictObject({ islands: z.boolean().default(false) });
 
 const ROUTES = {
@@ -52,9 +55,10 @@ const ROUTES = {
   receipts: createRoute({
     method: 'get',
     path: '/v1/receipts',
-    summary: 'List the latest receipts (at most 10,000), for one island or all. `skip` omits the newest ones.',
+    summary:
+      'List the latest receipts (at most 10,000), for one island or all. `skip` omits the newest ones. With `from`, list them in the order of their `number`, starting at that one.',
     security: [{ host: [] }],
-    request: { query: z.object({ island: island.optional(), skip: z.coerce.number().int().min(0).optional() }) },
+    request: { query: z.object({ island: island.optional(), skip: counter, from: counter }) },
     responses: { 200: json(z.array(signedSchema), 'Receipts for merged updates, signed by the island and the host.') },
   }),
 } as const;
@@ -79,8 +83,8 @@ export function addHostRoutes(app: OpenAPIHono, { state, revoke, receipts }: Hos
     return c.json(described(state(), invitation), 200);
   });
   app.openapi(ROUTES.receipts, async (c) => {
-    const { island = null, skip } = c.req.valid('query');
-    return c.json([...(await receipts(island, skip))], 200);
+    const { island = null, skip, from } = c.req.valid('query');
+    return c.json([...(await receipts(island, skip, from))], 200);
   });
 }
 

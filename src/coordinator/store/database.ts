@@ -12,6 +12,8 @@ export interface Transaction {
 export interface Database {
   /** The location for messages, without credentials. */
   readonly place: string;
+  /** Default: SQLite. */
+  readonly dialect?: 'postgres';
   /**
    * Runs `work` in an atomic transaction, and resolves once it is durable.
    *

@@ -39,6 +39,7 @@ export async function openPostgres(
 
 class PostgresDatabase implements Database {
   readonly place: string;
+  readonly dialect = 'postgres';
   readonly #url: string;
   readonly #held: RunOwnership;
   readonly #retry: RetryPolicy;

@@ -1,11 +1,16 @@
 import type { Receipt } from '../../protocol/receipts.ts';
-import type { Transaction } from './database.ts';
+import type { Database, Transaction } from './database.ts';
 
 /** The host's signed receipt for an island's work. Receipts outlive checkpoints, as evidence for either side. */
 
 export interface SignedReceipt {
   readonly receipt: Receipt;
   readonly signature: string;
+}
+
+/** `number` rises in the order in which a run's receipts were stored, whatever the clock did. It has gaps. */
+export interface ListedReceipt extends SignedReceipt {
+  readonly number?: number | undefined;
 }
 
 export interface ReceiptBatch {
@@ -24,6 +29,42 @@ const ROWS = 500;
 
 export const RECEIPTS_TABLE = `CREATE TABLE IF NOT EXISTS helio_receipts (run TEXT NOT NULL, island TEXT NOT NULL, fragment BIGINT NOT NULL,
     merged BIGINT NOT NULL, at_s BIGINT NOT NULL, receipt TEXT NOT NULL, PRIMARY KEY (run, fragment, merged, island))`;
+
+/** SQLite has this column in every table. */
+const POSTGRES_ROWID = [
+  'CREATE SEQUENCE IF NOT EXISTS helio_receipt_numbers',
+  'ALTER TABLE helio_receipts ADD COLUMN IF NOT EXISTS rowid BIGINT',
+  // A separate statement, because a new column with such a default rewrites the table of all runs.
+  "ALTER TABLE helio_receipts ALTER COLUMN rowid SET DEFAULT nextval('helio_receipt_numbers')",
+];
+/** Rows that one statement numbers, well within its timeout. */
+const NUMBERED_ROWS = 20_000;
+
+/**
+ * Numbers and indexes a run's receipts. The database assigns the numbers, also to the receipts of earlier releases, so
+ * the schema version stays and those releases still open the store. A run has one writer, so numbers commit in order.
+ */
+export async function indexReceipts(
+  transaction: Transaction,
+  run: string,
+  dialect: Database['dialect'],
+): Promise<void> {
+  const isPostgres = dialect === 'postgres';
+  const added = await transaction.query(
+    "INSERT INTO helio_meta (name, value) VALUES ('receipt-indexes', '1') ON CONFLICT DO NOTHING RETURNING name",
+  );
+  const statements = [
+    ...(isPostgres ? POSTGRES_ROWID : []),
+    // Every index of SQLite ends with the rowid.
+    `CREATE INDEX IF NOT EXISTS helio_receipts_by_number ON helio_receipts (${isPostgres ? 'run, rowid' : 'run'})`,
+    'CREATE INDEX IF NOT EXISTS helio_receipts_by_time ON helio_receipts (run, at_s)',
+  ];
+  if (added.length > 0) for (const statement of statements) await transaction.query(statement);
+  if (!isPostgres) return;
+  const unnumbered = `SELECT ctid FROM helio_receipts WHERE run = $1 AND rowid IS NULL LIMIT ${NUMBERED_ROWS}`;
+  const update = `UPDATE helio_receipts SET rowid = DEFAULT WHERE ctid = ANY (ARRAY(${unnumbered})) RETURNING rowid`;
+  while ((await transaction.query(update, [run])).length === NUMBERED_ROWS);
+}
 
 /** Inserts receipts and ignores duplicates: each merge is signed once. */
 export async function insertReceipts(
@@ -70,14 +111,22 @@ export async function purgeReceipts(transaction: Transaction, run: string, nowS:
     );
 }
 
-/** The latest receipts, for one island or all, without the `skip` newest. */
+/** One page of `RunStore.receipts`. */
 export async function selectReceipts(
   transaction: Transaction,
   run: string,
   island: string | null,
   skip = 0,
-): Promise<readonly SignedReceipt[]> {
+  from?: number,
+): Promise<readonly ListedReceipt[]> {
   const [which, values] = island === null ? ['', [run]] : ['AND island = $2', [run, island]];
+  if (from !== undefined) {
+    const rows = await transaction.query(
+      `SELECT rowid AS number, receipt FROM helio_receipts WHERE run = $1 ${which} AND rowid >= $${values.length + 1} ORDER BY rowid LIMIT ${MAX_RECEIPTS}`,
+      [...values, from],
+    );
+    return rows.map((row) => ({ ...(JSON.parse(String(row.receipt)) as SignedReceipt), number: Number(row.number) }));
+  }
   const rows = await transaction.query(
     `SELECT receipt FROM helio_receipts WHERE run = $1 ${which} ORDER BY at_s DESC, fragment, merged, island LIMIT ${MAX_RECEIPTS} OFFSET ${Math.trunc(skip)}`,
     values,

@@ -4,7 +4,7 @@ import type { TrainingProgress } from '../core/rollback.ts';
 import { islandOf } from '../core/roster.ts';
 import type { MergedUpdate, RunSettings, RunState } from '../core/state.ts';
 import type { Bucket } from './downsample.ts';
-import type { ReceiptBatch, SignedReceipt } from './receipts.ts';
+import type { ListedReceipt, ReceiptBatch, SignedReceipt } from './receipts.ts';
 import type { RecordQuery, SeriesPoint, SeriesQuery, StoredRecord } from './series.ts';
 
 /** A run's event log, committed merges, and snapshots to replay from. Only committed data survives a restart. */
@@ -51,8 +51,11 @@ export interface RunStore {
   truncate(seq: number): Promise<void>;
   /** Stores a merge's receipts for 400 days. With `purgeAtS`, the current Unix time, also deletes expired ones. */
   addReceipts(receipts: readonly SignedReceipt[], purgeAtS?: number): Promise<void>;
-  /** The latest receipts, for one island or all, without the `skip` newest. */
-  receipts(island: string | null, skip?: number): Promise<readonly SignedReceipt[]>;
+  /**
+   * A page of receipts, for one island or all: the latest, without the `skip` newest. With `from`, instead those from
+   * that number on, in the order in which they were stored.
+   */
+  receipts(island: string | null, skip?: number, from?: number): Promise<readonly ListedReceipt[]>;
   /** All receipts, the oldest first, a page at a time. */
   allReceipts(): AsyncIterable<readonly SignedReceipt[]>;
   /** Stores history records and metric buckets. With `pruneAtS`, also applies the retention limits. */

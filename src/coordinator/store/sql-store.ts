@@ -5,7 +5,9 @@ import { type Database, insertRows, type Row, StoreClosedError, type Transaction
 import type { Bucket } from './downsample.ts';
 import { migrate } from './migrations.ts';
 import {
+  indexReceipts,
   insertReceipts,
+  type ListedReceipt,
   purgeReceipts,
   type ReceiptBatch,
   type SignedReceipt,
@@ -72,6 +74,7 @@ export class SqlRunStore implements RunStore {
   static async open(database: Database, run: string): Promise<SqlRunStore> {
     const counted = await database.transact(async (transaction) => {
       await migrate(transaction, database.place);
+      await indexReceipts(transaction, run, database.dialect);
       const [row] = await transaction.query(
         `SELECT MAX(seq) AS seq FROM (SELECT seq FROM helio_events WHERE run = $1 UNION ALL
           SELECT seq FROM helio_checkpoints WHERE run = $1) AS all_seq`,
@@ -271,8 +274,8 @@ export class SqlRunStore implements RunStore {
     if (purgeAtS !== undefined) await purgeReceipts(transaction, this.#run, purgeAtS);
   }
 
-  receipts(island: string | null, skip = 0): Promise<readonly SignedReceipt[]> {
-    return this.#transact((transaction) => selectReceipts(transaction, this.#run, island, skip));
+  receipts(island: string | null, skip = 0, from?: number): Promise<readonly ListedReceipt[]> {
+    return this.#transact((transaction) => selectReceipts(transaction, this.#run, island, skip, from));
   }
 
   async *allReceipts(): AsyncIterable<readonly SignedReceipt[]> {

@@ -2,7 +2,7 @@ import { PROVIDERS_NOTICES, RESTRICTION_HINT } from '../../api-schemas/machine-t
 import { storedJobOf } from '../../config/run-file.ts';
 import type { IslandShare } from '../../coordinator/features/energy/run-energy.ts';
 import type { Transaction } from '../../coordinator/store/database.ts';
-import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
+import type { ListedReceipt } from '../../coordinator/store/receipts.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { readServed } from '../../listener/addresses.ts';
 import { energyByIsland } from '../../market/agents/lease-energy.ts';
@@ -32,7 +32,7 @@ export interface RentedIsland extends SeenIsland {
 /** A run's coordinator. Without an answer from it, a rental reads what the run has stored. */
 export interface Coordinator {
   islands(): Promise<readonly RentedIsland[] | undefined>;
-  receipts(skip: number): Promise<readonly SignedReceipt[] | undefined>;
+  receipts(skip: number, from?: number): Promise<readonly ListedReceipt[] | undefined>;
   /** Revokes an invitation, and disconnects its islands. */
   revoke(invitation: string): Promise<unknown>;
   /** The database of a cluster, in which the run is stored. */
@@ -48,7 +48,7 @@ interface LiveRun {
 /** The coordinator that a run of this process has at the time of each question. */
 export const coordinatorOf = (live: () => LiveRun | undefined, database: Coordinator['database']): Coordinator => ({
   islands: async () => live()?.islands(),
-  receipts: async (skip) => live()?.store.receipts(null, skip),
+  receipts: async (skip, from) => live()?.store.receipts(null, skip, from),
   revoke: async (invitation) => live()?.revoke([invitation]),
   database,
 });
@@ -76,8 +76,9 @@ export class Rental extends Tenant {
       invite: (count, reliability) => invitationTo(folder, count, reliability),
       isOutdated: ({ invitation }) => isOutdated(invitation, readServed(folder)),
       islands: () => islands().then((all) => all && ((lease) => islandsOfLease(all, lease))),
-      receipts: async (skip = 0) =>
-        (await coordinator.receipts(skip).catch(() => undefined)) ?? storedReceipts(folder, skip, coordinator.database),
+      receipts: async (skip = 0, from) =>
+        (await coordinator.receipts(skip, from).catch(() => undefined)) ??
+        storedReceipts(folder, skip, coordinator.database, from),
       refuted: () => refutedIn(folder),
       verification: verificationReader(folder, wants),
       banned: () =>

@@ -9,7 +9,8 @@ import { islandOf } from '../../../src/coordinator/core/roster.ts';
 import { recover } from '../../../src/coordinator/recovery.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import { StoreClosedError } from '../../../src/coordinator/store/database.ts';
-import type { SignedReceipt } from '../../../src/coordinator/store/receipts.ts';
+import { migrate } from '../../../src/coordinator/store/migrations.ts';
+import { insertReceipts, type SignedReceipt, selectReceipts } from '../../../src/coordinator/store/receipts.ts';
 import type { MergeRecord } from '../../../src/coordinator/store/run-store.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../../src/coordinator/store/sqlite.ts';
@@ -353,6 +354,52 @@ describe.each(here)('a run store in %s', (_, newPlace) => {
     await store.commitMerge({ seq: 43, fragment: 0, version: 3, blob: 'cc', what });
     expect((await store.history()).merges.at(-1)).toEqual({ seq: 43, fragment: 0, version: 3, blob: 'cc', what });
     await store.close();
+  });
+
+  it('of 0.5.0 gets numbered receipts, and keeps the schema that 0.5.0 reads and writes', async () => {
+    const place = newPlace(true);
+    const signed = (merged: number, atS: number) =>
+      ({ receipt: { island: 'a', fragment: 0, merged, atS }, signature: 's' }) as SignedReceipt;
+    /** Writes as 0.5.0 does. @returns the schema version */
+    const writeReleased = async (receipts: readonly SignedReceipt[]): Promise<unknown> => {
+      const database = await place.open();
+      const [row] = await database.transact(async (transaction) => {
+        await migrate(transaction, database.place);
+        await insertReceipts(transaction, place.run, receipts);
+        return transaction.query("SELECT value FROM helio_meta WHERE name = 'schema'");
+      });
+      await database.close();
+      return row!.value;
+    };
+    await writeReleased([signed(1, 500), signed(2, 600)]);
+    const { store } = await opened(place);
+    const old = await store.receipts(null, 0, 0);
+    expect(old.map(({ receipt }) => receipt.merged).toSorted()).toEqual([1, 2]);
+    // The clock is set back.
+    await store.addReceipts([signed(4, 100)]);
+    await store.close();
+    expect(await writeReleased([signed(3, 50)])).toBe('4');
+    const { store: reopened } = await opened(place);
+    const added = await reopened.receipts(null, 0, old.at(-1)!.number! + 1);
+    expect(added.map(({ receipt }) => receipt.merged)).toEqual([4, 3]);
+    expect(await reopened.receipts('b', 0, 0)).toEqual([]);
+    await reopened.close();
+
+    const database = await place.open();
+    const isPostgres = database.dialect === 'postgres';
+    let plan = '';
+    await database.transact(async ({ query }) => {
+      // PostgreSQL would rather scan four rows.
+      if (isPostgres) await query('SET LOCAL enable_sort = off');
+      const explain: typeof query = async (sql, values) => {
+        plan = JSON.stringify(await query(`EXPLAIN ${isPostgres ? '' : 'QUERY PLAN'} ${sql}`, values));
+        return [];
+      };
+      await selectReceipts({ query: explain }, place.run, null, 0, 3);
+    });
+    await database.close();
+    expect(plan).toContain('helio_receipts_by_number');
+    expect(plan).not.toMatch(/Sort|TEMP B-TREE/);
   });
 
   it('of schema 3 that two runs share is migrated once', async (context) => {

@@ -45,6 +45,31 @@ it('pays for more receipts than the host lists at once', async () => {
   expect([await settle(), paidMicro()]).toEqual([undefined, 12_000]);
 });
 
+it('reads each numbered receipt once, and starts again in a store that was renumbered', async () => {
+  const { market, run, stored, lease } = endedRun(12_000, 1);
+  let numbered = stored.toReversed().map((each, i) => ({ ...each, number: 3 * i + 7 }));
+  let [visible, read] = [11_000, 0];
+  const receipts = async (_?: number, from = 0) => {
+    const page = numbered.filter(({ number }, i) => number >= from && i < visible).slice(0, 10_000);
+    read += page.length;
+    return page;
+  };
+  const settlement = new Settlement(market.tenantOptions({}, { run, receipts }));
+  const view = (await settlement.leases()).find(({ id }) => id === lease)!;
+  const count = async (): Promise<readonly number[]> => {
+    read = 0;
+    await settlement.countReceipts();
+    return [read, (view.tokens + settlement.unbilledTokens(view)) / 100];
+  };
+  // Each further page repeats the receipt at the cursor.
+  expect(await count()).toEqual([11_001, 11_000]);
+  expect(await count()).toEqual([1, 11_000]);
+  visible += 5;
+  expect(await count()).toEqual([6, 11_005]);
+  [numbered, visible] = [numbered.map((each, i) => ({ ...each, number: i + 1 })), 12_000];
+  expect(await count()).toEqual([12_001, 12_000]);
+});
+
 it.each(['close-deployment', 'work', 'report-verification', 'confirm'])(
   'completes after an outage at the command %s, and then sends nothing',
   async (failing) => {

@@ -1,4 +1,4 @@
-import type { SignedReceipt } from '../../../coordinator/store/receipts.ts';
+import type { ListedReceipt } from '../../../coordinator/store/receipts.ts';
 import type { Preference } from '../../../protocol/run-file/market.ts';
 import type { LeaseEnergy, OrderRequirements, RunOfLease } from '../../core/model/terms.ts';
 import type { WorkVerification } from '../../core/model/verification.ts';
@@ -28,8 +28,11 @@ export interface TenantOptions {
   readonly invite: (islands: number, reliability: number) => Promise<string>;
   /** Whether a lease's invitation may no longer lead to the run. Such a lease is closed if it stalls. */
   readonly isOutdated?: (lease: LeaseView) => boolean;
-  /** The receipts signed by the run's host, newest first: all, or one page of them after the first `skip`. */
-  readonly receipts: (skip?: number) => Promise<readonly SignedReceipt[]>;
+  /**
+   * The receipts signed by the run's host: a page of them in the order of their numbers, starting at `from`. A source
+   * without numbers lists them newest first: all, or one page after the first `skip`.
+   */
+  readonly receipts: (skip?: number, from?: number) => Promise<readonly ListedReceipt[]>;
   /** Energy use and emissions so far, by island name. */
   readonly energy: () => Promise<ReadonlyMap<string, LeaseEnergy>>;
   /** The reason for each ban by the coordinator, by island name. */

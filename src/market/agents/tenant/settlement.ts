@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-import { MAX_RECEIPTS, type SignedReceipt } from '../../../coordinator/store/receipts.ts';
+import { type ListedReceipt, MAX_RECEIPTS, type SignedReceipt } from '../../../coordinator/store/receipts.ts';
 import type { Receipt } from '../../../protocol/receipts.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { integer } from '../../../util/format.ts';
@@ -82,6 +82,8 @@ export class Settlement {
   readonly #merged = new MergedTokens();
   readonly #reporter: VerificationReporter;
   readonly #receipts = new Map<string, SignedReceipt>();
+  /** The last numbered receipt that was read. */
+  #cursor: ListedReceipt | undefined;
   /** Island names by public key. */
   readonly #names = new Map<string, string>();
   /** Unconfirmed tokens by lease, with the time and model version at which they were first seen. */
@@ -290,15 +292,25 @@ export class Settlement {
     }
   }
 
-  /** Reads pages of receipts back to one that is known. */
+  /** Reads the receipts after the cursor, or, from a host without numbers, pages back to one that is known. */
   async #readReceipts(): Promise<void> {
     const added = new Map<string, SignedReceipt>();
     const isKnown = (each: SignedReceipt): boolean => this.#receipts.has(idOf(each)) || added.has(idOf(each));
-    for (let skip = 0, hasMore = true; hasMore; skip += MAX_RECEIPTS) {
-      const page = await this.#options.receipts(skip);
-      hasMore = page.length === MAX_RECEIPTS && !isKnown(page.at(-1)!);
+    let cursor = this.#cursor;
+    for (let skip = 0, hasMore = true; hasMore; ) {
+      const page = await this.#options.receipts(skip, cursor?.number ?? 0);
+      const [first, last] = [page[0], page.at(-1)];
+      hasMore = page.length === MAX_RECEIPTS;
+      if (last !== undefined && last.number === undefined) {
+        hasMore &&= !isKnown(last);
+        skip += MAX_RECEIPTS;
+      } else if (cursor !== undefined && (first === undefined || idOf(first) !== idOf(cursor))) {
+        // A page starts with the cursor's own receipt, unless the store was restored or imported, which renumbers it.
+        [cursor, hasMore] = [undefined, true];
+      } else cursor = last;
       for (const each of page) if (!isKnown(each)) added.set(idOf(each), each);
     }
+    this.#cursor = cursor;
     for (const [id, each] of added) {
       this.#receipts.set(id, each);
       this.#names.set(each.receipt.key, each.receipt.island);

@@ -22,6 +22,8 @@ export interface OuterSettings {
   /** P: number of fragments, which are merged in turn, and how the model is partitioned into them. */
   readonly fragments: number;
   readonly fragmentation: Fragmentation;
+  /** Values per slice (`slices.ts`); 0 keeps fragments whole. Undefined: the default size. */
+  readonly sliceElements?: number | undefined;
   /** η: outer learning rate. */
   readonly rate: number;
   /** `rate` and `momentum` are for the run's planned islands, and are adjusted to the number in each merge. */

@@ -149,6 +149,21 @@ export function cutNumbers(
   return cut;
 }
 
+/** The inverse of {@link cutNumbers}: writes the encoding of elements [begin, end) into the payload of all. */
+export function pasteNumbers(
+  name: NumberCodecName,
+  elements: number,
+  payload: Uint8Array,
+  begin: number,
+  end: number,
+  cut: Uint8Array,
+): void {
+  const { front } = sizesOf(name, elements);
+  const part = sizesOf(name, end - begin);
+  payload.set(cut.subarray(0, part.front), (front === 0 ? 0 : 4 * begin) / BLOCK);
+  payload.set(cut.subarray(part.front), front + (begin * BITS[name]) / 8);
+}
+
 export function numberCodec(name: NumberCodecName, elements: number): Codec {
   const bytes = encodedBytes(name, elements);
   return {

@@ -115,6 +115,15 @@ export const outerFields = {
     .describe(
       'How parameters are assigned to fragments: balanced (equal sizes), sequential (adjacent layers) or strided (interleaved layers).',
     ),
+  sliceElements: z
+    .int()
+    .min(0)
+    .max(2 ** 28)
+    .multipleOf(2 ** 18, 'must be 0 or a multiple of 262144')
+    .optional()
+    .describe(
+      'Values per slice, the unit in which a fragment is sent, merged and stored: a multiple of 262144, or 0 for whole fragments. Doubled until a fragment has at most 4096 slices. Changes no other default. Default: 4194304.',
+    ),
   rate: positive.max(10).describe('Learning rate (η) of the outer optimizer.'),
   optimizer: ruleName,
   momentum: z.number().min(0).lt(1).describe('Momentum (μ) of the outer optimizer; β₁ for adam and yogi.'),

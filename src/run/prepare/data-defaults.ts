@@ -152,14 +152,14 @@ function stepsOf(job: Job, data: Amounts, isNew: boolean): number {
  */
 function withValidationInterval(file: RunFile, job: Job, data: Amounts): RunFile {
   const { steps } = job.stop;
-  const { strategy, schedule: _, handOver: __, dataAssignment: ___, elastic: ____, ...outer } = file.outer;
+  const { strategy, schedule: _, handOver: __, dataAssignment: ___, elastic: ____, ...given } = file.outer;
   if (file.evaluation.everyMerges !== undefined || isEndless(steps) || job.outer.pull === 'due') return file;
   const epoch = stepsPerEpoch(job, data);
   const validated = job.evaluation.tokens / (job.context * job.batch * job.islands);
   // Many epochs of a few steps each need not all be validated.
   const minInterval = Math.min(steps / ENOUGH_VALIDATIONS, job.outer.innerSteps);
   const interval = Math.ceil(Math.max(minInterval, Math.min(epoch, TRAINED_PER_VALIDATED * validated)));
-  const mayShorten = strategy === 'auto' && Object.keys(outer).length === 0;
+  const mayShorten = strategy === 'auto' && Object.keys(given).every((key) => key === 'sliceElements');
   const innerSteps = Math.min(job.outer.innerSteps, mayShorten ? Math.max(interval, Math.ceil(epoch)) : Infinity);
   const everyMerges = Math.max(1, Math.floor(interval / innerSteps));
   // These values are not the user's, so the schedule, hand-over and elasticity stay as they were resolved.

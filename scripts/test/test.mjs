@@ -30,6 +30,7 @@ import { isPython, programsOf, testFiles } from './tiers.ts';
 const PROGRAMS = {
   chromium: 'Chromium for the browser tests',
   postgres: 'PostgreSQL for the store tests',
+  seaweedfs: 'SeaweedFS for the S3 tests',
   'meter-servers': 'Servers for the meter tests',
   prometheus: 'Prometheus for the metrics test',
   shellcheck: 'ShellCheck for the deployment tests',

@@ -7,7 +7,7 @@ import type { Run } from '../../src/api-schemas/runs.ts';
 import { type Caller, invite, operatorOf, runFile, startProvider, TEXT } from '../host/community/server.ts';
 import { freePort } from '../services/ports.ts';
 import { startPostgres } from '../services/postgres.ts';
-import { startS3 } from '../services/s3.ts';
+import { HAS_S3, startS3 } from '../services/s3.ts';
 import { IS_SOAK } from '../soak.ts';
 import { run, runWarm, scratch, start } from './command.ts';
 
@@ -88,7 +88,7 @@ it.runIf(IS_SOAK)(
   900_000,
 );
 
-it.runIf(IS_SOAK && findPostgres() !== undefined)(
+it.runIf(IS_SOAK && findPostgres() !== undefined && HAS_S3)(
   '[soak] moves the market, the uploads, a job and its budget to the other host when the primary is killed',
   async () => {
     const folder = newFolder();
@@ -129,7 +129,7 @@ it.runIf(IS_SOAK && findPostgres() !== undefined)(
   900_000,
 );
 
-it.runIf(IS_SOAK && findPostgres() !== undefined)(
+it.runIf(IS_SOAK && findPostgres() !== undefined && HAS_S3)(
   '[soak] keeps the operator signed in and a class list imported when the primary is killed',
   async () => {
     const folder = newFolder();
@@ -168,7 +168,7 @@ it.runIf(IS_SOAK && findPostgres() !== undefined)(
   900_000,
 );
 
-it.runIf(IS_SOAK && findPostgres() !== undefined)(
+it.runIf(IS_SOAK && findPostgres() !== undefined && HAS_S3)(
   '[soak] continues a job from a backup of PostgreSQL and S3, and bills its tokens once',
   async () => {
     const [folder, port] = [newFolder(), await freePort()];

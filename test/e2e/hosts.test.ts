@@ -14,7 +14,7 @@ import { newIdentity } from '../../src/protocol/identity.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { islandPath } from '../../src/protocol/messages.ts';
 import { type PostgresServer, startPostgres } from '../services/postgres.ts';
-import { type S3Server, startS3 } from '../services/s3.ts';
+import { HAS_S3, type S3Server, startS3 } from '../services/s3.ts';
 import { slowDownSteps } from '../slow-steps.ts';
 import { IS_SOAK } from '../soak.ts';
 import { ROOT, type Running, runWarm, scratch, start } from './command.ts';
@@ -124,7 +124,7 @@ async function join(link: string, name: string): Promise<void> {
   });
 }
 
-describe.skipIf(findPostgres() === undefined)('hosts that share a database', () => {
+describe.skipIf(findPostgres() === undefined || !HAS_S3)('hosts that share a database', () => {
   beforeAll(async () => {
     [database, blobs] = await Promise.all([startPostgres() as Promise<PostgresServer>, startS3()]);
     proxy = await CuttableProxy.open(Number(new URL(database.url).port));

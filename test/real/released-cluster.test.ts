@@ -7,12 +7,12 @@ import { S3Client } from '../../src/coordinator/store/s3-client.ts';
 import { returningLink, unpack } from '../compat/release-data.ts';
 import { FOLDER_PLACEHOLDER, MOVE_RUN_FILES, RELEASES } from '../compat/releases.ts';
 import { startPostgres } from '../services/postgres.ts';
-import { startS3 } from '../services/s3.ts';
+import { HAS_S3, startS3 } from '../services/s3.ts';
 
 /** The PostgreSQL tables and the bucket that a released host left in the middle of a run, in a real PostgreSQL. */
 
 describe.each(RELEASES.filter(({ hasServices }) => hasServices))('data written by $commit', ({ commit }) => {
-  it.skipIf(findPostgres() === undefined)('has its cluster tables taken over by a new host', async () => {
+  it.skipIf(findPostgres() === undefined || !HAS_S3)('has its cluster tables taken over by a new host', async () => {
     const { folder, at, text, start, expected } = unpack(commit);
     const [database, s3] = await Promise.all([startPostgres(), startS3()]);
     onTestFinished(async () => void (await Promise.all([database!.stop(), s3.stop()])));

@@ -48,6 +48,14 @@ const RETRYABLE = /<Code>(RequestTimeout|IncompleteBody|OperationAborted|SlowDow
 /** The credentials have expired or were rotated. */
 const STALE_CREDENTIALS = /<Code>(ExpiredToken|TokenRefreshRequired|InvalidToken|InvalidAccessKeyId)<\/Code>/;
 
+/** By S3 error code. */
+const REMEDIES: ReadonlyMap<string, string> = new Map([
+  ['NoSuchBucket', 'Create the bucket, or correct its name in --blobs.'],
+  ['InvalidAccessKeyId', 'Check AWS_ACCESS_KEY_ID.'],
+  ['SignatureDoesNotMatch', 'Check AWS_SECRET_ACCESS_KEY.'],
+  ['AccessDenied', 'Check that the bucket exists, and that the keys may list, read, write and delete its objects.'],
+]);
+
 /** Validates a region, which becomes part of a host name. */
 export const isRegion = (text: string): boolean => /^[a-z0-9][a-z0-9-]{0,39}$/.test(text);
 
@@ -127,7 +135,7 @@ export class S3Client {
         'HELIO-3006',
         `${name} failed at ${`${request.method} ${request.at}`.trim()}: ${whyOf(error)}.`,
         region === undefined
-          ? 'Check its address, keys and bucket. Committed data is safe.'
+          ? `${(error instanceof RefusedError && REMEDIES.get(error.reason)) || 'Check its address, keys and bucket.'} Committed data is safe.`
           : `The bucket is in the region ${region}: set AWS_REGION=${region}${this.#options.endpoint === undefined ? '' : ', and the endpoint of that region in AWS_ENDPOINT_URL'}.`,
         { cause: error },
       );
@@ -235,6 +243,8 @@ async function readAll(response: Response, onBytes: () => void): Promise<Uint8Ar
 
 class RefusedError extends Error {
   readonly passes: boolean;
+  /** The S3 error code, or an empty string. */
+  readonly reason: string;
   /** The bucket's actual region, if the request was refused because it was signed for another region. */
   readonly otherRegion: string | undefined;
   /** Whether new credentials might be accepted. */
@@ -247,6 +257,7 @@ class RefusedError extends Error {
       .replace(/\s+/g, ' ')
       .trim();
     super(`${status} ${words.slice(0, 200)}`.trim());
+    this.reason = inside(text, 'Code') ?? '';
     this.passes = status >= 500 || status === 408 || status === 429 || RETRYABLE.test(text);
     const region = headers.get('x-amz-bucket-region') ?? /<Region>([^<]*)</.exec(text)?.[1] ?? '';
     const isElsewhere = [301, 307, 400].includes(status) && isRegion(region) && region !== signedRegion;

@@ -1,42 +1,29 @@
-import { mkdtempSync, readdirSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
+import { mkdtempSync, readdirSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { type BlobStore, hashOf } from '../../../src/coordinator/store/blobs.ts';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import { S3Blobs, s3Options } from '../../../src/coordinator/store/s3-blobs.ts';
+import { HAS_S3, type S3Server, startS3 } from '../../services/s3.ts';
 
-interface S3Server {
-  run(): Promise<{ readonly port: number }>;
-  close(): Promise<void>;
-}
-const S3rver = createRequire(import.meta.url)('@20minutes/s3rver') as new (options: object) => S3Server;
 const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-blobs-'));
 
 let server: S3Server;
-let endpoint = '';
-const folder = scratch();
 beforeAll(async () => {
-  const configureBuckets = [{ name: 'runs' }];
-  server = new S3rver({ port: 0, address: '127.0.0.1', silent: true, directory: folder, configureBuckets });
-  endpoint = `http://127.0.0.1:${(await server.run()).port}`;
-});
-afterAll(async () => {
-  await server.close();
-  rmSync(folder, { recursive: true, force: true });
-});
+  if (HAS_S3) server = await startS3();
+}, 120_000);
+afterAll(() => server?.stop());
 
-const KEYS = { AWS_ACCESS_KEY_ID: 'S3RVER', AWS_SECRET_ACCESS_KEY: 'S3RVER' };
 const s3 = (change: NodeJS.ProcessEnv = {}, url = 's3://runs/some/prefix', run = `r${Math.random()}`) =>
-  new S3Blobs(s3Options(url, { ...KEYS, AWS_ENDPOINT_URL: endpoint, ...change }), run, { forMs: 1_000 });
+  new S3Blobs(s3Options(url, { ...server.environment, ...change }), run, { forMs: 1_000 });
 const STORES: readonly [string, () => BlobStore][] = [
   ['files', () => new FileBlobs(path.join(scratch(), 'blobs'))],
   ['an S3-compatible store', () => s3()],
 ];
-const bytes = (length: number): Uint8Array => Uint8Array.from({ length }, (_, i) => i * 7);
+const bytes = (length: number): Uint8Array<ArrayBuffer> => new Uint8Array(length).map((_, i) => i * 7);
 
-describe.each(STORES)('blobs in %s', (_, open) => {
+describe.each(HAS_S3 ? STORES : STORES.slice(0, 1))('blobs in %s', (_, open) => {
   it('round-trip at any size, and are listed by hash', async () => {
     const blobs = open();
     expect(await blobs.list()).toEqual([]);
@@ -74,7 +61,7 @@ describe('damaged blobs', () => {
   });
 });
 
-describe('an S3-compatible store', () => {
+describe.runIf(HAS_S3)('an S3-compatible store', () => {
   it('keeps runs apart', async () => {
     const [a, b] = [s3({}, 's3://runs/x', 'a'), s3({}, 's3://runs/x', 'b')];
     await a.put(hashOf(bytes(3)), bytes(3));
@@ -83,14 +70,59 @@ describe('an S3-compatible store', () => {
 
   it('reports a missing bucket, wrong keys and an unreachable endpoint', async () => {
     const put = (blobs: BlobStore) => blobs.put(hashOf(bytes(3)), bytes(3));
-    await expect(put(s3({}, 's3://elsewhere'))).rejects.toMatchObject({
+    await expect(put(s3({}, 's3://elsewhere'))).rejects.toMatchObject({ remedy: expect.stringContaining('bucket') });
+    await expect(s3({}, 's3://elsewhere').list()).rejects.toMatchObject({
       code: 'HELIO-3006',
       what: expect.stringContaining('404'),
+      remedy: expect.stringContaining('Create the bucket'),
     });
     await expect(put(s3({ AWS_SECRET_ACCESS_KEY: 'wrong' }))).rejects.toMatchObject({
       what: expect.stringContaining('403'),
+      remedy: expect.stringContaining('AWS_SECRET_ACCESS_KEY'),
     });
     await expect(put(s3({ AWS_ENDPOINT_URL: 'http://127.0.0.1:9' }))).rejects.toMatchObject({ code: 'HELIO-3006' });
     expect(() => s3({ AWS_ACCESS_KEY_ID: '' })).toThrow(/AWS_ACCESS_KEY_ID/);
+  });
+});
+
+describe.runIf(HAS_S3)('a presigned URL', () => {
+  const put = async (url: string, length: number): Promise<number> =>
+    (await fetch(url, { method: 'PUT', body: bytes(length) })).status;
+
+  it('allows one upload of one size, and nothing else', async () => {
+    const blobs = s3();
+    const { transfers } = blobs;
+    const url = await transfers.uploadUrl('barn.0', 1_000, 600);
+    expect([await put(url, 999), await put(url, 1_001)]).toEqual([403, 403]);
+    expect(await put(url.replace('barn.0', 'barn.1'), 1_000)).toBe(403);
+    expect(await transfers.readUpload('barn.0', 1_000)).toBeUndefined();
+    expect(await put(url, 1_000)).toBe(200);
+    expect((await fetch(url)).status).toBe(403);
+    expect(await transfers.readUpload('barn.0', 1_000)).toEqual(bytes(1_000));
+    for (const other of [999, 1_001]) expect(await transfers.readUpload('barn.0', other)).toBeUndefined();
+    expect(await blobs.list()).toEqual([]);
+    await blobs.tidy();
+    expect(await transfers.readUpload('barn.0', 1_000)).toBeDefined();
+    await transfers.deleteUploads(0);
+    expect(await transfers.readUpload('barn.0', 1_000)).toBeUndefined();
+    await expect(transfers.uploadUrl('../blobs/x', 1, 600)).rejects.toThrow(/not the name of an upload/);
+  });
+
+  it('allows downloads of one blob until it expires', async () => {
+    const blobs = s3();
+    const [one, other] = [hashOf(bytes(5)), hashOf(bytes(6))];
+    await Promise.all([blobs.put(one, bytes(5)), blobs.put(other, bytes(6))]);
+    const url = await blobs.transfers.downloadUrl(one, 600);
+    expect(await (await fetch(url)).bytes()).toEqual(bytes(5));
+    expect([(await fetch(url.replace(one, other))).status, await put(url, 5)]).toEqual([403, 403]);
+    const brief = await blobs.transfers.downloadUrl(one, 1);
+    await expect.poll(async () => (await fetch(brief)).status, { interval: 250, timeout: 30_000 }).toBe(403);
+  });
+
+  it('names the address at which islands reach the store', async () => {
+    const blobs = s3({ HELIOTROPE_S3_PUBLIC_URL: `http://localhost:${server.port}` });
+    const url = await blobs.transfers.uploadUrl('barn', 3, 600);
+    expect([new URL(url).hostname, await put(url, 3)]).toEqual(['localhost', 200]);
+    expect(() => s3({ HELIOTROPE_S3_PUBLIC_URL: 's3.example.org' })).toThrow(/not an HTTP address/);
   });
 });

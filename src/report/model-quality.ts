@@ -93,11 +93,18 @@ export const rollbackLines = ({ rollbacks = [] }: Pick<Summary, 'rollbacks'>): r
 /** A validation loss above this multiple of its minimum counts as overfitting rather than noise. */
 const OVERFIT_RATIO = 1.01;
 
-function bestModelNotice({ step, lastLoss }: NonNullable<Summary['best']>, before: number | null, after: number) {
+function bestModelNotice(
+  { step, lastLoss }: NonNullable<Summary['best']>,
+  before: number | null,
+  after: number,
+  lowest: Summary['lowestLoss'],
+): string {
   const later =
     lastLoss === null || lastLoss <= after ? '' : `; by the end the loss had risen to ${lastLoss.toFixed(4)}`;
   const isWorse = before !== null && after > OVERFIT_RATIO * before;
   const advice = isWorse ? '; it is worse than the initial model: a lower learning rate or more data may help' : '';
+  if (later === '' && lowest != null && lowest.step > 0 && lowest.step < step && lowest.loss < after)
+    return `the saved model is the last one; the lower loss at step ${lowest.step}, ${lowest.loss.toFixed(4)}, is within the noise of the validation data${advice}`;
   return `the saved model is the best checkpoint, from step ${step}${later}${advice}`;
 }
 
@@ -110,7 +117,7 @@ export function overfittingNotice({
 }: Pick<Summary, 'lowestLoss' | 'validationLoss' | 'diverged' | 'best'>): string | null {
   // The run's other losses are the islands', so only theirs can be compared.
   const { before, after } = validationLoss.onIslands ?? validationLoss;
-  if (best !== undefined && after !== null) return bestModelNotice(best, before, after);
+  if (best !== undefined && after !== null) return bestModelNotice(best, before, after, lowestLoss);
   if (diverged !== undefined || lowestLoss == null || after === null || after <= OVERFIT_RATIO * lowestLoss.loss)
     return null;
   return `the loss was lowest at step ${lowestLoss.step}, ${lowestLoss.loss.toFixed(4)}, and has risen since: early stopping (stop.patience), a lower learning rate or more data may help`;

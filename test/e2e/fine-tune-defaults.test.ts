@@ -34,9 +34,13 @@ it('a fine-tune that overfits saves what a plain loop has at its best step, also
   const novel = readFileSync(NOVEL, 'utf8').slice(9_000);
   const records = Array.from({ length: 20 }, (_, i) => ({ prompt: `${i}:`, completion: novel.substr(40 * i, 40) }));
   writeFileSync(data, records.map((record) => JSON.stringify(record)).join('\n'));
+  // Training on lower-case text soon raises the loss on these.
+  const validation = path.join(cwd, 'capitals.jsonl');
+  const capitals = records.map(({ prompt, completion }) => ({ prompt, completion: completion.toUpperCase() }));
+  writeFileSync(validation, capitals.map((record) => JSON.stringify(record)).join('\n'));
   const model = { base: writeTinyBase(path.join(cwd, 'base')), lora: { modulesToSave: ['embed_tokens'] } };
   const settings = { batch: 6, inner: { rate: 0.02 }, stop: { steps: 48, divergence: false }, sample: { tokens: 1 } };
-  writeFileSync(file, JSON.stringify({ model, data, ...settings }));
+  writeFileSync(file, JSON.stringify({ model, data: { paths: [data], validation }, ...settings }));
   const train = async (...source: string[]) => {
     const { status, stdout, stderr } = await run(
       ['train', ...source, '--device', 'cpu', '--engine', 'embedded', '--json'],
@@ -48,7 +52,7 @@ it('a fine-tune that overfits saves what a plain loop has at its best step, also
   };
 
   const { summary, stderr, adapter } = await train(file);
-  expect(stderr).toContain('16.0 passes');
+  expect(stderr).toContain('14.4 passes');
   const [step, loss] = (await readValidation(folder)).toSorted((a, b) => a[1] - b[1])[0]!;
   // The best step follows several merges, and is not the last.
   expect(step).toBeGreaterThan(6);

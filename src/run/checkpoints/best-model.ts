@@ -16,6 +16,23 @@ export interface KeptModel {
   readonly validated?: Pick<ValidatedModel, 'runStep' | 'loss' | 'accuracy' | 'sourceLosses'> | undefined;
 }
 
+/** The assumed standard deviation, in nats, of the difference between two models' losses on one token. */
+const TOKEN_DEVIATION = 1;
+
+/**
+ * Whether an earlier model's validation loss makes it the result. On text, it must win by one standard error (Breiman et
+ * al., 1984), because a few short answers can favor an undertrained model that is far worse on other records.
+ */
+export function beatsLastModel(
+  loss: number,
+  { lastLoss, partTokens }: Pick<RunState, 'lastLoss' | 'partTokens'>,
+  isText: boolean,
+): boolean {
+  const tokens = partTokens.reduce((sum, count) => sum + count, 0);
+  const standardError = isText && tokens > 0 ? TOKEN_DEVIATION / Math.sqrt(tokens) : 0;
+  return lastLoss === null || !(lastLoss <= loss + standardError);
+}
+
 /**
  * Keeps the weights with the lowest validation loss in the run's stores, so that they survive a restart or failover.
  * Optimizer state is not saved. Blobs are named by content, so a checkpoint of the same merge shares them.
@@ -58,7 +75,7 @@ export class BestModel {
   async result(prepared: PreparedRun, state: RunState): Promise<KeptModel | undefined> {
     if (state.divergence?.diverged !== undefined) return this.read(prepared, state);
     const best = prepared.job.checkpoints.keepBest === true ? await this.#store.pinned('best') : undefined;
-    if (best === undefined || (state.lastLoss !== null && state.lastLoss <= best.model.loss)) return undefined;
+    if (best === undefined || !beatsLastModel(best.model.loss, state, 'paths' in prepared.job.data)) return undefined;
     return { parameters: await readModel(this.#blobs, best.blobs, prepared.fragments), validated: best.model };
   }
 

@@ -8,7 +8,7 @@ import { EventEmitter, once } from 'node:events';
 import { syncBuiltinESMExports } from 'node:module';
 import threads, { MessageChannel, type Worker, type WorkerOptions } from 'node:worker_threads';
 
-const KINDS = 'aggregation|check|exchange|mask|metrics|preparation|reader|recompute|sample|shards|trainer';
+const KINDS = 'aggregation|check|exchange|mask|metrics|recompute|sample|shards|trainer';
 const REUSABLE = new RegExp(`/(${KINDS})-thread\\.[jt]s$`);
 const MAX_IDLE = 16;
 

@@ -24,7 +24,7 @@ export const BUNDLED_CLI = path.join(OUTPUT, 'cli/main.js');
  * and threads that every run starts are bundled alone.
  */
 const OWN_COMMANDS = ['train', 'serve', 'join'];
-const OWN_THREADS = /\/(trainer|exchange|aggregation|preparation)-thread\.ts$/;
+const OWN_THREADS = /\/(trainer|exchange|aggregation)-thread\.ts$/;
 /** All bundles and the library share this module, so that a plug-in throws the `HelioError` that the CLI catches. */
 const ERRORS = 'util/errors.ts';
 /** Packages that load native code, WebAssembly or threads from their own folder, or that few commands need. */

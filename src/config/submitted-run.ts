@@ -6,6 +6,7 @@ import { hubModelOf, hubNameOf } from '../hub/model.ts';
 import { runsCode } from '../protocol/run-file/rl.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { HelioError } from '../util/errors.ts';
+import { portablePath } from '../util/platform/files.ts';
 import { movePaths, moveTokenizerPaths } from './job-paths.ts';
 import { fetchModel } from './model-chain.ts';
 import { permittedFiles } from './permitted-files.ts';
@@ -36,6 +37,22 @@ export interface Sharing {
   readonly totalSteps?: number | undefined;
 }
 
+const ROOT_NAME = /^data-root:(\d{1,3})(?=\/|$)/;
+
+/** A path inside `roots`, with `data-root:INDEX` in place of its root, which tells a tenant nothing about the disk. */
+export function withRootName(place: string, roots: readonly string[]): string {
+  const index = roots.findIndex((root) => `${place}${path.sep}`.startsWith(path.join(root, path.sep)));
+  if (index < 0) return place;
+  return path.posix.join(`data-root:${index}`, portablePath(path.relative(roots[index]!, place)));
+}
+
+/** The inverse of {@link withRootName}. Other paths are unchanged. */
+export function inRoots(named: string, roots: readonly string[]): string {
+  const [name, index] = ROOT_NAME.exec(named) ?? [];
+  const root = roots[Number(index)];
+  return root === undefined ? named : path.join(root, named.slice(name!.length));
+}
+
 /** A run file that has passed validation. */
 type Written = { readonly stop?: object; readonly outer?: object };
 
@@ -58,7 +75,7 @@ export async function submittedJob(submission: Submission, roots: readonly strin
   const { file, name, from, oneIslandSteps: totalSteps } = submission;
   const { sharing = totalSteps === undefined ? undefined : { islands: 1, handsOver: true, totalSteps } } = submission;
   const find = (named: string, expands: boolean): string => {
-    const wanted = from === undefined ? named : path.resolve(from, named);
+    const wanted = from === undefined ? inRoots(named, roots) : path.resolve(from, inRoots(named, roots));
     const [found] = permittedFiles([wanted], roots, expands);
     return path.resolve(found!.folder, wanted);
   };

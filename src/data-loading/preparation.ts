@@ -4,6 +4,7 @@ import type { SplitRule } from '../data/row-order.ts';
 import type { TableLayout } from '../data/tables/layout.ts';
 import type { PiecewiseEncoding } from '../data/tables/piecewise.ts';
 import { type ReadOptions, TEXT_READER_VERSION } from '../data/text/corpus.ts';
+import { lazyTokenizer, type TokenizerFacts } from '../data/tokenizer/lazy-tokenizer.ts';
 import type { FilesBeside } from '../data/tokenizer/special-tokens.ts';
 import { loadTokenizer, type Tokenizer } from '../data/tokenizer.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -91,11 +92,25 @@ export interface PreparedSource extends Omit<Reading, 'sources'> {
 export const splitRuleFor = ({ inner }: Pick<Job, 'inner'>): SplitRule =>
   inner.differentialPrivacy === undefined ? 'stratified' : 'independent';
 
-export const tokenizerOf = ({ tokenizerJson, beside, endOfText }: TextPreparation): Tokenizer =>
+export const tokenizerOf = (preparation: TextPreparation): Tokenizer =>
+  deferred.get(preparation) ?? parseTokenizer(preparation);
+
+const parseTokenizer = ({ tokenizerJson, beside, endOfText }: TextPreparation): Tokenizer =>
   loadTokenizer(tokenizerJson, "the run's tokenizer", {
     ...(beside === undefined ? {} : { beside }),
     ...(endOfText === undefined ? {} : { endOfText }),
   });
+
+const deferred = new WeakMap<TextPreparation, Tokenizer>();
+
+/** Makes {@link tokenizerOf} answer from facts that another process has found. */
+export function deferTokenizer(preparation: TextPreparation, facts: TokenizerFacts): Tokenizer {
+  const tokenizer = lazyTokenizer(facts, () => parseTokenizer(preparation));
+  deferred.set(preparation, tokenizer);
+  return tokenizer;
+}
+
+export const isDeferred = (preparation: TextPreparation): boolean => deferred.has(preparation);
 
 /**
  * The options with which a run reads text.

@@ -122,7 +122,10 @@ export class Placements {
     const live = () => (hosted.stage.kind === 'live' ? hosted.stage.source.live : undefined);
     const rental = await Rental.open(folder, coordinatorOf(live, this.#database), {
       client: await connectAsUser(marketUrl ?? process.env.HELIOTROPE_MARKET),
-      wants: wantsFor(job, job.islands, parameters, {}),
+      wants: {
+        ...wantsFor(job, job.islands, parameters, {}),
+        workload: await hosted.reader.call('workload', [folder]),
+      },
       budgetMicro: parseCredits(budget),
       ...{ accepts: true, stands: true, outlastsDeployment: true, prefer: job.market?.prefer, signal },
       say: (sentence) => this.#say(run, sentence),

@@ -3,8 +3,7 @@ import { existsSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import path from 'node:path';
 import type { RunLine } from '../api-schemas/runs.ts';
-import { atSettingLine } from '../config/checks/setting-lines.ts';
-import { type Submission, submittedJob } from '../config/submitted-run.ts';
+import type { Submission } from '../config/submitted-run.ts';
 import type { HostPort } from '../listener/port.ts';
 import { Refused } from '../listener/refused.ts';
 import { RefusedForNow } from '../protocol/refusal.ts';
@@ -12,9 +11,9 @@ import type { Job } from '../protocol/run-file/run-file.ts';
 import { faultText, type ServeLine } from '../report/records.ts';
 import { addSteps } from '../run/lifecycle/add-steps.ts';
 import { SharedCpu } from '../run/lifecycle/costs.ts';
-import { type AwaitedRun, type OpenedRun, openRun } from '../run/lifecycle/open-run.ts';
+import { type AwaitedRun, type OpenedRun, openRun, type RunOrigin } from '../run/lifecycle/open-run.ts';
 import type { DescriptionAnswer } from '../run/model-upload/model-description.ts';
-import { keyWarnings } from '../run/prepare/key-warnings.ts';
+import { knownRunOf } from '../run/prepare/key-warnings.ts';
 import { EndedRuns } from '../run/views/ended-runs.ts';
 import { lineOf } from '../run/views/overview.ts';
 import { noSuchRunError, type RunSource, type Runs } from '../run/views/run-source.ts';
@@ -25,6 +24,8 @@ import { lockFolder } from '../run-folder/run-lock.ts';
 import { removeRunFolder } from '../run-folder/run-secrets.ts';
 import { HelioError } from '../util/errors.ts';
 import { ifDamaged } from '../util/json-file.ts';
+import { cancelledError } from '../util/process-pool.ts';
+import { SettingError } from '../util/setting-error.ts';
 import { tenantOfRun } from './auth/visitor.ts';
 import type { Cluster } from './failover/cluster.ts';
 import { HOST_HEARTBEAT_MS } from './failover/failure-detector.ts';
@@ -33,6 +34,8 @@ import type { OwnedRun } from './failover/owned-run.ts';
 import type { ClusterSnapshot } from './failover/presence.ts';
 import { RunFailover } from './failover/run-failover.ts';
 import { type InactiveRunChange, inactiveRunSource, inactiveRunStatus } from './inactive-run.ts';
+import { Reader } from './new-run/reader.ts';
+import { preparerIn } from './new-run/run-preparer.ts';
 import { invitationOf, RunSupervisor, type RunSupervisorOptions, type Stage } from './run-supervisor.ts';
 
 export interface RunRegistryOptions
@@ -178,9 +181,13 @@ export class RunRegistry implements Runs {
         'This host serves a single run and does not accept submissions.',
         'Start a host that does: `heliotrope serve`, without a run file.',
       );
-    const read = await submittedJob(submission, dataRoots);
-    const atLine = (error: unknown): unknown => atSettingLine(error, `${submission.name}.yaml`, submission.file);
-    const job = (await check?.(read).catch((error: unknown) => Promise.reject(atLine(error)))) ?? read;
+    const reader = new Reader();
+    const read = await reader.call('submitted', [submission, dataRoots]);
+    const throwAtLine = async (error: unknown): Promise<never> => {
+      if (error instanceof SettingError) await reader.call('locate', [error.toJSON(), error.keys, submission]);
+      throw error;
+    };
+    const job = (await check?.(read).catch(throwAtLine)) ?? read;
     while (this.#removals.has(job.name)) await this.#removals.get(job.name);
     const before = this.#runs.get(job.name);
     if (before !== undefined && before.stage.kind !== 'over')
@@ -197,22 +204,22 @@ export class RunRegistry implements Runs {
     hosted.rentsIslands = place === 'market';
     const isOpen = place === undefined && tenantOfRun(job.name) === undefined;
     const opened = await this.#currentRun
-      .run(hosted, () => openRun({ kind: 'job', job, dataFolder: '/', runs, keepAs }, undefined, isOpen))
+      .run(hosted, () => this.#open(hosted, { kind: 'job', job, dataFolder: '/', runs, keepAs }, isOpen))
       .catch(async (error: unknown) => {
         // Roll back, so that an earlier run with this name is unchanged and the client can submit again.
         if (before === undefined) this.#runs.delete(job.name);
         else this.#runs.set(job.name, before);
         await cluster?.remove(job.name, keepAs);
-        throw atLine(error);
+        return throwAtLine(error);
       });
     await this.#currentRun.run(hosted, () => hosted.begin(async () => opened));
     await this.#publishRun(job.name);
     const { stage } = hosted;
-    const warnings = keyWarnings(
-      submission.file,
-      'awaits' in opened ? { job } : opened.prepared,
-      place === 'local' ? place : undefined,
-    );
+    const known = 'awaits' in opened ? { job } : knownRunOf(opened.prepared);
+    // The run has started, so its submission must not fail for lack of a reader.
+    const warnings = await reader
+      .call('keyWarnings', [submission.file, known, place === 'local' ? place : undefined])
+      .catch((error: unknown) => [`The run file was not checked for keys without effect: ${String(error)}`]);
     for (const sentence of warnings) this.#options.emit(job.name, { kind: 'notice', sentence });
     return {
       run: job.name,
@@ -279,7 +286,7 @@ export class RunRegistry implements Runs {
     this.#stopCatching();
     this.#isClosing = true;
     clearInterval(this.#partitionTimer);
-    await Promise.all([...this.#runs.values()].map((run) => run.handOver()));
+    await Promise.all([...this.#runs.values()].flatMap((run) => [run.reader.close(), run.handOver()]));
   }
 
   close(): Promise<void> {
@@ -331,13 +338,18 @@ export class RunRegistry implements Runs {
     }
   }
 
+  #open({ reader }: RunSupervisor, origin: RunOrigin, isOpen = false): Promise<OpenedRun | AwaitedRun> {
+    if (this.#isClosing) return Promise.reject(cancelledError());
+    return openRun(origin, undefined, isOpen, preparerIn(reader));
+  }
+
   #resume(run: string): Promise<void> {
     const hosted = this.#runs.get(run) ?? this.#newRun(run);
     const folder = path.join(this.#options.runs, run);
     return this.#currentRun.run(hosted, () =>
       hosted.begin(async () => {
         await this.#host.beforeResume?.(run);
-        return openRun({ kind: 'resume', folder });
+        return this.#open(hosted, { kind: 'resume', folder });
       }),
     );
   }

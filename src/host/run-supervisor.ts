@@ -9,10 +9,15 @@ import type { ServeLine } from '../report/records.ts';
 import type { Summary } from '../report/summary.ts';
 import { countFromNow, type SharedCpu } from '../run/lifecycle/costs.ts';
 import { AlreadyFinished } from '../run/lifecycle/load-state.ts';
-import type { AwaitedRun, OpenedRun } from '../run/lifecycle/open-run.ts';
+import { type AwaitedRun, type OpenedRun, releaseRun } from '../run/lifecycle/open-run.ts';
 import { type RunHandle, type StartRunOptions, startRun } from '../run/lifecycle/run-handle.ts';
 import { AwaitedModel, uploadInProgressError } from '../run/model-upload/awaited-model.ts';
-import { type DescriptionAnswer, requireInvited, takeDescription } from '../run/model-upload/model-description.ts';
+import {
+  type DescriptionAnswer,
+  type ModelMatcher,
+  requireInvited,
+  takeDescription,
+} from '../run/model-upload/model-description.ts';
 import type { ExternalRun } from '../run/prepare/external/prepare-external.ts';
 import type { PreparedRun } from '../run/prepare/prepare-run.ts';
 import { runIdentity } from '../run-folder/run-identity.ts';
@@ -20,6 +25,7 @@ import { readStoredSummary } from '../run-folder/summary-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { LiveRun } from './live/live-run.ts';
 import { readPlacement } from './new-run/placement-file.ts';
+import { Reader } from './new-run/reader.ts';
 
 /**
  * The stages of a run on its host:
@@ -67,6 +73,8 @@ export class RunSupervisor {
   readonly run: string;
   /** Set for a run that is submitted for rented islands, before its placement is written. */
   rentsIslands = false;
+  /** Reads the run's data and model. */
+  readonly reader = new Reader();
   readonly #options: RunSupervisorOptions;
   #stage: Stage = { kind: 'preparing' };
   /** Settles when the current session has ended and the folder is unlocked. */
@@ -140,7 +148,7 @@ export class RunSupervisor {
       this.#enter({ kind: 'live', life, source });
       this.#sessionEnded = this.#watch(life, opened);
     } catch (error) {
-      opened?.unlock();
+      if (opened !== undefined) releaseRun(opened);
       cpu.end();
       // The previous process finished the run while it was shutting down.
       if (error instanceof AlreadyFinished) this.#enter({ kind: 'over', summary: readStoredSummary(opened!.folder)! });
@@ -187,7 +195,7 @@ export class RunSupervisor {
    */
   async describe(request: IncomingMessage): Promise<DescriptionAnswer> {
     const stage = this.#stage;
-    if (stage.kind === 'awaiting') return stage.model.describe(request);
+    if (stage.kind === 'awaiting') return stage.model.describe(request, this.#match);
     if (stage.kind === 'over') return { state: 'settled' };
     if (stage.kind !== 'live') throw new Refused(409, MODEL_AWAITED, this.absence.what, 'Try again.', 1);
     const { life } = stage;
@@ -213,6 +221,7 @@ export class RunSupervisor {
         dataFolder,
         config: prepared.beside?.get('config.json'),
         isOpen,
+        match: this.#match,
         expectBody: () => this.#options.port.listener.expectBody(request.socket),
         begin: (described) => {
           this.#described = described;
@@ -223,6 +232,8 @@ export class RunSupervisor {
       this.#isBeingDescribed = false;
     }
   }
+
+  readonly #match: ModelMatcher = (...places) => this.reader.call('matchModel', places);
 
   /** Ends the run with a checkpoint and a report. */
   stop(): void {
@@ -321,7 +332,8 @@ export class RunSupervisor {
       this.#fail(error);
     } finally {
       this.#described = undefined;
-      if (restart === undefined) opened.unlock();
+      if (restart === undefined) releaseRun(opened);
+      else opened.prepared.close?.();
       this.#options.cpu.end();
     }
     // The rejection can be ignored: `#begin` has already put the run into the `failed` stage.

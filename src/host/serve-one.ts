@@ -4,7 +4,7 @@ import { requireFreePort } from '../listener/port.ts';
 import type { ServeLine } from '../report/records.ts';
 import type { Summary } from '../report/summary.ts';
 import { AlreadyFinished } from '../run/lifecycle/load-state.ts';
-import { openRun, type RunOrigin } from '../run/lifecycle/open-run.ts';
+import { openRun, type RunOrigin, releaseRun } from '../run/lifecycle/open-run.ts';
 import type { RunHandle } from '../run/lifecycle/run-handle.ts';
 import { keyWarnings, runFileText } from '../run/prepare/key-warnings.ts';
 import { refuseIfHosted } from '../run-folder/run-lock.ts';
@@ -100,7 +100,7 @@ async function hostUntilOver(options: HostRunOptions): Promise<Summary | undefin
   try {
     host = await openHost(opened.folder, options);
   } catch (error) {
-    opened.unlock();
+    releaseRun(opened);
     throw error;
   }
   try {

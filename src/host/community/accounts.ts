@@ -10,12 +10,12 @@ import { parseCredits } from '../../market/core/ledger/money.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
+import { Reader } from '../new-run/reader.ts';
 import { accountNameFor } from './account-name.ts';
 import { inTurn, KeyedQueue } from './background.ts';
-import { readClassList } from './class-list.ts';
 import { Credits } from './credits.ts';
 import { SERVER_ZONE } from './daily-hours.ts';
-import { listingOf, planImport } from './import-plan.ts';
+import { listingOf } from './import-plan.ts';
 import type { Jobs } from './jobs.ts';
 import { totalNeedOf } from './resource-quotas.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -32,6 +32,7 @@ export class Accounts {
   readonly credits: Credits;
   /** Account names are chosen by one request at a time. */
   readonly #naming = new KeyedQueue();
+  readonly #reader = new Reader();
   readonly #services: Services;
   readonly #scheduler: Scheduler;
   readonly #jobs: Jobs;
@@ -121,14 +122,14 @@ export class Accounts {
   async import(request: ClassListRequest): Promise<Omit<ClassListImport, 'invitations'> & { toInvite: Tenant[] }> {
     const { tenants } = this.#services;
     const defaultMicro = this.#microOf(request.credits);
-    const list = await readClassList(Buffer.from(request.base64, 'base64'));
+    const list = await this.#reader.call('classList', [request.base64]);
     const people = list.people.map((person) => ({
       ...person,
       group: person.group ?? request.group,
       creditsMicro: this.#isFree ? 0 : (person.creditsMicro ?? defaultMicro),
     }));
     return this.#naming.run('', async () => {
-      const rows = planImport(people, await tenants.all());
+      const rows = await this.#reader.call('planImport', [people, await tenants.all()]);
       await this.credits.requireIssuable(rows.reduce((sum, { creditsMicro }) => sum + creditsMicro, 0));
       const notices = [...list.notices];
       if (this.#isFree && list.people.some(({ creditsMicro }) => creditsMicro !== undefined))

@@ -144,7 +144,7 @@ export class Community {
         runs,
         shared,
         jobs: store,
-        checkRestriction: async (file) => this.#primary?.machines.requireKnownGroup(file),
+        checkRestriction: async (restrictTo) => this.#primary?.machines.requireKnownGroup(restrictTo),
         verification: options.verification,
         cluster,
       }),

@@ -17,7 +17,6 @@ import { transferOf } from './budgets.ts';
 import { hasEnded, hasRunOut, type JobRecord, NO_PROGRESS, newJobId, viewOf } from './job-record.ts';
 import { noSuchJobError } from './job-store.ts';
 import { requireResultQuota } from './resource-quotas.ts';
-import { requireTenantRunFile } from './run-file-limits.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { Services } from './services.ts';
 import { displayNameOf, type Tenant } from './tenants.ts';
@@ -45,8 +44,9 @@ export class Jobs {
 
   /** @throws HelioError the run file's error; HELIO-7003 without enough credits; HELIO-1006 at a quota */
   async submit(caller: string, request: JobRequest): Promise<HostedJob> {
-    const { store } = this.#services;
-    requireTenantRunFile(request.file);
+    const { store, tenants, files } = this.#services;
+    const { reader } = await files.of(await tenants.get(caller));
+    await reader.call('checkTenantFile', [request.file]);
     const { job, isNew } = await this.#scheduler.byTenant.run(caller, async () => {
       const earlier = request.key === undefined ? undefined : await store.withKey(caller, request.key);
       return { job: earlier ?? (await this.#add(caller, request)), isNew: earlier === undefined };

@@ -8,7 +8,6 @@ import type {
   MachineList,
   MachineView,
 } from '../../api-schemas/machines.ts';
-import { parseRunFile } from '../../config/run-file.ts';
 import type { MarketContext } from '../../market/core/handlers/context.ts';
 import {
   addGroup,
@@ -104,8 +103,7 @@ export class Machines {
   }
 
   /** @throws HelioError HELIO-1002 if the run file restricts its job to an unknown group */
-  requireKnownGroup(file: string): Promise<void> {
-    const restrictTo = parseRunFile(file, 'run.yaml').market?.restrictTo;
+  requireKnownGroup(restrictTo: string | undefined): Promise<void> {
     return this.#market.look((market) => requireRestriction(restrictTo, enrollmentOf(market).groups));
   }
 

@@ -1,6 +1,8 @@
 import path from 'node:path';
 import { parseRunFile } from '../../config/run-file.ts';
+import { readSweep, type SweepFile, type TrialFile } from '../../config/sweep.ts';
 import { isWebFile } from '../../data-loading/web-files.ts';
+import type { RunFile } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /** Keeps tenants' run files away from what belongs to the operator. `submittedJob` confines their paths. */
@@ -17,8 +19,28 @@ const stringsIn = (value: unknown): readonly string[] =>
  * to anyone who knows a file's hash that another tenant has used the file.
  * @throws HelioError HELIO-1001 if the run file is invalid, HELIO-1007 if it names a URL or publishes
  */
-export function requireTenantRunFile(text: string): void {
-  const { data, model, tokenizer, tasks, rl, publish } = parseRunFile(text, 'run.yaml');
+export const requireTenantRunFile = (text: string): Pick<RunFile, 'name' | 'market'> =>
+  checked(parseRunFile(text, 'run.yaml'));
+
+export type TenantSweep = Omit<SweepFile, 'trials'> & { readonly trials: readonly Omit<TrialFile, 'parsed'>[] };
+
+/** Like `readSweep`. @throws HelioError also as {@link requireTenantRunFile}, for any trial */
+export function readTenantSweep(text: string): TenantSweep | undefined {
+  const sweep = readSweep(text, 'run.yaml');
+  for (const { parsed } of sweep?.trials ?? []) checked(parsed);
+  return sweep && { ...sweep, trials: sweep.trials.map(({ values, text }) => ({ values, text })) };
+}
+
+function checked({
+  name,
+  market,
+  data,
+  model,
+  tokenizer,
+  tasks,
+  rl,
+  publish,
+}: RunFile): Pick<RunFile, 'name' | 'market'> {
   if (publish !== undefined)
     throw new HelioError(
       'HELIO-1007',
@@ -32,6 +54,7 @@ export function requireTenantRunFile(text: string): void {
       `The run file names the URL ${JSON.stringify(url.slice(0, 200))}, but this server does not fetch URLs for tenants.`,
       'Upload the file, or name a public data set on the Hugging Face Hub.',
     );
+  return { name, market };
 }
 
 /**

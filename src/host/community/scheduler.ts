@@ -1,4 +1,3 @@
-import { parseRunFile } from '../../config/run-file.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
@@ -268,10 +267,11 @@ export class Scheduler {
 
   /** Schedules a job by emissions once it has a deadline, and completes the plan of an earlier version. */
   async #updated(job: JobRecord): Promise<JobRecord> {
-    const { store } = this.#services;
+    const { store, tenants, files } = this.#services;
     const { id, plan, hasDeadline, startedAtS } = job;
     if (plan!.market === undefined) {
-      const { market = {} } = parseRunFile(await store.fileOf(id), 'run.yaml');
+      const { reader } = await files.of(await tenants.get(job.tenant));
+      const { market = {} } = await reader.call('parse', [await store.fileOf(id)]);
       return store.update(id, (now) => ({ plan: now.plan && { ...now.plan, market } }));
     }
     // Without `sharing`, the run was planned without the hand-over that moves need.

@@ -1,4 +1,4 @@
-import { readSweep, trialError } from '../../config/sweep.ts';
+import { trialError } from '../../config/sweep.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { JobPlan, JobRecord } from './job-record.ts';
 import type { TenantWorkspace } from './tenant-files.ts';
@@ -33,7 +33,7 @@ export async function quotedWork(
   maxRunning: number,
   signal: AbortSignal,
 ): Promise<QuotedWork> {
-  const sweep = readSweep(file, 'run.yaml');
+  const sweep = await workspace.reader.call('sweep', [file], signal);
   if (sweep === undefined) return workspace.plan(file, from, signal);
   const read = new Map<string, QuotedWork>();
   const plans: JobPlan[] = [];

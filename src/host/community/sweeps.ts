@@ -1,6 +1,6 @@
 import type { JobRequest } from '../../api-schemas/community.ts';
 import type { Sweep, SweepCurves, SweepList, SweepTrial } from '../../api-schemas/sweeps.ts';
-import { readSweep, type SweepFile, trialError } from '../../config/sweep.ts';
+import { trialError } from '../../config/sweep.ts';
 import { totalEmissions } from '../../energy/accounting/emissions.ts';
 import { worstQuality } from '../../energy/figure.ts';
 import { newIdentity } from '../../protocol/identity.ts';
@@ -10,7 +10,7 @@ import { orTimeout } from './background.ts';
 import { transferOf } from './budgets.ts';
 import { hasEnded, type JobRecord, newSweepId, trialIdOf } from './job-record.ts';
 import { type Jobs, RESPONSE_MS } from './jobs.ts';
-import { requireTenantRunFile } from './run-file-limits.ts';
+import type { TenantSweep } from './run-file-limits.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { Services } from './services.ts';
 
@@ -34,11 +34,11 @@ export class Sweeps {
 
   /** Queues all trials or none. @throws HelioError as {@link Jobs.submit} */
   async submit(caller: string, request: JobRequest): Promise<Sweep> {
-    const { store, wake } = this.#services;
-    const file = readSweep(request.file, 'run.yaml');
+    const { store, tenants, files, wake } = this.#services;
+    const { reader } = await files.of(await tenants.get(caller));
+    const file = await reader.call('sweep', [request.file]);
     if (file === undefined)
       throw new HelioError('HELIO-1001', 'The run file has no `sweep` section.', 'Add one, or submit it as a job.');
-    for (const { text } of file.trials) requireTenantRunFile(text);
     const key = requestKeyOf(request);
     const { first, isNew } = await this.#scheduler.byTenant.run(caller, async () => {
       const earlier = key === null ? undefined : await store.withKey(caller, key);
@@ -56,7 +56,7 @@ export class Sweeps {
   }
 
   /** @returns the first trial */
-  async #add(caller: string, request: JobRequest, file: SweepFile): Promise<JobRecord> {
+  async #add(caller: string, request: JobRequest, file: TenantSweep): Promise<JobRecord> {
     const { trials, earlyStopping, incomparable } = file;
     const whole = await this.#jobs.draft(caller, request, trials.length);
     const sweep = newSweepId(caller);

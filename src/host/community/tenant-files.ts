@@ -1,9 +1,7 @@
 import { existsSync, realpathSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import path from 'node:path';
-import { parseRunFile } from '../../config/run-file.ts';
-import type { Submission } from '../../config/submitted-run.ts';
-import { readSweep } from '../../config/sweep.ts';
+import { inRoots, type Submission, withRootName } from '../../config/submitted-run.ts';
 import { GLOB } from '../../data/text/corpus-files.ts';
 import { openBlobs } from '../../run-folder/stores.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -19,7 +17,6 @@ import { FileMirror } from './file-mirror.ts';
 import type { JobPlan, JobRecord } from './job-record.ts';
 import type { JobStore } from './job-store.ts';
 import { whyOverQuota } from './resource-quotas.ts';
-import { requireTenantRunFile } from './run-file-limits.ts';
 import { DEFAULT_QUOTAS, type Tenant } from './tenants.ts';
 
 interface FilesOptions {
@@ -30,7 +27,7 @@ interface FilesOptions {
   readonly shared: readonly string[];
   readonly jobs: JobStore;
   /** Refuses a run file that is restricted to an unknown machine group. */
-  readonly checkRestriction: (file: string) => Promise<void>;
+  readonly checkRestriction: (restrictTo: string | undefined) => Promise<void>;
   readonly verification?: HostVerification | undefined;
   readonly cluster: Cluster | undefined;
 }
@@ -42,7 +39,7 @@ const MAX_SEARCHED_JOBS = 1_000;
 
 const isWithin = (inner: string, outer: string): boolean => `${inner}${path.sep}`.startsWith(outer + path.sep);
 
-/** One tenant's uploads, and the thread that reads them. Its run files can read nothing else but the shared folders. */
+/** One tenant's uploads, and their reader. Its run files can read nothing else but the shared folders. */
 export class TenantWorkspace extends Workspace {
   readonly folder: string;
   /** Undefined on a single host. */
@@ -67,14 +64,16 @@ export class TenantWorkspace extends Workspace {
   override async list(): Promise<DataList> {
     const { entries, uploads } = await super.list();
     const jobs = await this.#jobs.page(this.#tenant, undefined, MAX_SEARCHED_JOBS);
+    const reads = jobs.map((job) => ({ job, names: this.#topLevelNamesOf(job) }));
     const described = async (entry: DataEntry): Promise<DataEntry> => {
-      if (entry.folder !== uploads?.folder) return entry;
-      const place = path.join(this.folder, entry.name);
+      if (entry.folder !== uploads?.folder) return { ...entry, folder: withRootName(entry.folder, this.data.roots) };
       return {
         ...entry,
         folder: UPLOADS,
-        totalBytes: entry.bytes ?? (await sizeOfFolder(place)).bytes,
-        jobs: jobs.filter((job) => this.#reads(job, place)).map(({ id, name }) => ({ id, name })),
+        totalBytes: entry.bytes ?? (await sizeOfFolder(path.join(this.folder, entry.name))).bytes,
+        jobs: reads
+          .filter(({ names }) => names.has(entry.name) || names.has(''))
+          .map(({ job: { id, name } }) => ({ id, name })),
       };
     };
     return {
@@ -84,17 +83,20 @@ export class TenantWorkspace extends Workspace {
   }
 
   override async draft(request: DraftRequest, signal: AbortSignal): Promise<Draft> {
-    const data = { ...request.data, folder: path.resolve(this.folder, request.data.folder) };
-    const base = request.base?.startsWith(`${UPLOADS}/`) ? path.resolve(this.folder, request.base) : request.base;
+    const data = { ...request.data, folder: this.#resolve(request.data.folder) };
+    const base = request.base?.startsWith(`${UPLOADS}/`)
+      ? this.#resolve(request.base)
+      : request.base && inRoots(request.base, this.data.roots);
     const draft = await super.draft({ ...request, data, base, isJob: true }, signal);
-    return { ...draft, from: this.storedFrom(draft.from) || UPLOADS };
+    const from = this.storedFrom(draft.from) || UPLOADS;
+    return { ...draft, from: path.isAbsolute(from) ? withRootName(from, this.data.roots) : from };
   }
 
   override async preview(submission: Submission, signal: AbortSignal): Promise<Preview> {
-    const file = readSweep(submission.file, 'run.yaml')?.trials[0]?.text ?? submission.file;
-    requireTenantRunFile(file);
+    const file = (await this.reader.call('sweep', [submission.file], signal))?.trials[0]?.text ?? submission.file;
+    const { name } = await this.reader.call('checkTenantFile', [file], signal);
     const { preview, needs } = await this.inspect(this.submissionOf(file, this.storedFrom(submission.from)), signal);
-    return { ...preview, name: parseRunFile(file, 'run.yaml').name, notices: this.#noticesOf(preview, needs) };
+    return { ...preview, name, notices: this.#noticesOf(preview, needs) };
   }
 
   /** Reads a run file's data and base model. @throws HelioError the error with which the job would fail to start */
@@ -103,8 +105,8 @@ export class TenantWorkspace extends Workspace {
     from: JobRecord['from'],
     signal: AbortSignal,
   ): Promise<{ plan: JobPlan; totalSteps: number; epochs: number; notices: string[]; whyUnverified: string | null }> {
-    requireTenantRunFile(file);
-    await this.#checkRestriction(file);
+    const { market = {} } = await this.reader.call('checkTenantFile', [file], signal);
+    await this.#checkRestriction(market.restrictTo);
     const { preview, paths, base, placeable, sharing, needs } = await this.inspect(
       this.submissionOf(file, from),
       signal,
@@ -118,10 +120,10 @@ export class TenantWorkspace extends Workspace {
       isLengthened: false,
       tokens: preview.targets,
       placeable,
-      market: parseRunFile(file, 'run.yaml').market ?? {},
+      market,
       sharing,
       needs,
-      uploads: paths.filter((place) => isWithin(place, this.folder)).map(relative),
+      uploads: [...new Set(paths)].filter((place) => isWithin(place, this.folder)).map(relative),
     };
     return {
       plan,
@@ -140,7 +142,7 @@ export class TenantWorkspace extends Workspace {
   /** Converts `from` to the form that is valid on every host. @throws HelioError HELIO-1007 */
   storedFrom(from: string | undefined): JobRecord['from'] {
     if (from === undefined) return null;
-    const place = path.resolve(this.folder, from);
+    const place = this.#resolve(from);
     if (isWithin(place, this.folder)) return portablePath(path.relative(this.folder, place));
     if (this.data.roots.some((root) => isWithin(place, root))) return place;
     throw new HelioError(
@@ -148,6 +150,10 @@ export class TenantWorkspace extends Workspace {
       '`from` is not a folder that you may read.',
       'Omit it: paths start at your uploads.',
     );
+  }
+
+  #resolve(named: string): string {
+    return path.resolve(this.folder, inRoots(named, this.data.roots));
   }
 
   submissionOf(file: string, from: JobRecord['from']): Submission {
@@ -164,6 +170,12 @@ export class TenantWorkspace extends Workspace {
     const parts = upload.split('/');
     const glob = parts.findIndex((part) => GLOB.test(part));
     return path.join(this.folder, ...(glob < 0 ? parts : parts.slice(0, glob)));
+  }
+
+  /** The entries of the upload folder that a job reads. The empty name stands for all. */
+  #topLevelNamesOf({ plan }: JobRecord): ReadonlySet<string> {
+    const names = plan?.uploads.map((upload) => upload.split('/', 1)[0]!) ?? [];
+    return new Set(names.map((name) => (GLOB.test(name) ? '' : name)));
   }
 
   #reads({ plan }: JobRecord, file: string): boolean {

@@ -4,6 +4,7 @@ import { type DataSet, findData } from '../../config/draft/find-data.ts';
 import { draftRunFile } from '../../config/draft/run-file-text.ts';
 import { permittedFiles } from '../../config/permitted-files.ts';
 import { resolveRunFile } from '../../config/run-file.ts';
+import { withRootName } from '../../config/submitted-run.ts';
 import { openTable } from '../../data/tables/table-parts.ts';
 import { TEXT_READER_VERSION } from '../../data/text/corpus.ts';
 import { openOwnPassages } from '../../data-loading/job-data.ts';
@@ -62,9 +63,12 @@ export async function draftOf(request: DraftOptions, roots: readonly string[], r
   const drafted: Drafted = parse((await draftRunFile(data, path.join(from, 'run.yaml'), request.name, target)).text);
   const usual: Pick<Drafted, 'islands' | 'stop'> = isFineTune ? await fineTuneIslands(request) : drafted;
   const { islands = usual.islands, steps, epochs, batch = drafted.batchSize, learningRate } = request;
+  const { base, isJob } = request;
+  const isElsewhere = isJob === true && base !== undefined && !base.startsWith(from + path.sep);
+  const shown = isElsewhere ? { ...request, base: withRootName(base, roots) } : request;
   const file = {
     ...drafted,
-    ...(isLanguage ? languageSettings(request, set, drafted, from) : {}),
+    ...(isLanguage ? languageSettings(shown, set, drafted, from) : {}),
     batchSize: batch,
     inner: learningRate === undefined ? drafted.inner : { ...drafted.inner, learningRate },
     islands,

@@ -81,12 +81,14 @@ export async function planJob(submission: Submission, roots: readonly string[]):
   const planWith = async (sharing: Sharing): Promise<PlannedJob> => {
     const asked = await submittedJob({ ...submission, sharing }, roots);
     const run = await prepareRun(asked, '/');
-    const read = await previewOfRun(run, submission.file);
+    const [read, needs] = await previewOfRun(run, submission.file)
+      .then((preview) => [preview, hostNeedsOf(run)] as const)
+      .finally(run.close);
     const order = { ...read.order, islands: sharing.handsOver ? written.islands : islands };
     // The tenant is not warned about a key that the server has added.
     const hidden = written.stop.totalSteps === undefined ? totalStepsNotices(asked, run.job) : [];
     const notices = [...read.notices.filter((each) => !hidden.includes(each)), ...fixedShardNotices(run.job)];
-    return { written, sharing, needs: hostNeedsOf(run), preview: { ...read, order, notices } };
+    return { written, sharing, needs, preview: { ...read, order, notices } };
   };
   const isElastic = needsElastic(written, submission.file);
   let whyNoHandOver = handOverObstacleIn(written);

@@ -49,7 +49,7 @@ export async function previewOf(submitted: Job, source?: string): Promise<Previe
   const run = await prepareRun(submitted, '/').catch((error) =>
     Promise.reject(atSettingLine(error, 'run.yaml', source)),
   );
-  return previewOfRun(run, source);
+  return previewOfRun(run, source).finally(run.close);
 }
 
 export async function previewOfRun(run: BuiltinRun, source?: string): Promise<Preview> {

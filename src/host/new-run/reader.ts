@@ -1,80 +1,62 @@
-import { HelioError } from '../../util/errors.ts';
-import { ThreadClient } from '../../util/threads.ts';
-import type { ReaderCalls } from './reader-thread.ts';
+/**
+ * The one way by which a host reads what users send: run files, data, base models, class lists and forms. The calls of
+ * `reader-process.ts` run in a pool of processes, so no input can stall or crash the host.
+ */
+import { type CallLimits, cancelledError, ProcessPool } from '../../util/process-pool.ts';
+import type { ReaderCalls } from './reader-process.ts';
 
-const MAX_WAITING = 8;
-/** A call may download a base model of several gigabytes. */
-const CALL_TIMEOUT_MS = 3_600_000;
-/** The thread ends after this idle time or number of calls, which frees its memory and closes its model files. */
-const IDLE_MS = 60_000;
-const MAX_CALLS = 20;
+/** For the body of a request. The slowest valid one, a sweep of 64 large run files, takes a third of this time. */
+const REQUEST: CallLimits = { cpuS: 60, wallS: 600, memoryBytes: 2 ** 30, isShort: true };
+/** Data may have many gigabytes, and a base model may have to be downloaded. */
+const DATA: CallLimits = { cpuS: 3_600, wallS: 3_600, isShort: false };
+/** A run that starts has no request that waits for it, so its download may take long. */
+const RUN: CallLimits = { ...DATA, wallS: 86_400 };
 
-/** Runs the calls of `reader-thread.ts` one at a time, in a thread that exists only while it is needed. */
+const CALLS: Readonly<Record<keyof ReaderCalls, readonly [input: string, limits: CallLimits]>> = {
+  parse: ['the run file', REQUEST],
+  checkTenantFile: ['the run file', REQUEST],
+  sweep: ['the run file', REQUEST],
+  keyWarnings: ['the run file', REQUEST],
+  locate: ['the run file', REQUEST],
+  classList: ['the class list', REQUEST],
+  planImport: ['the class list', REQUEST],
+  form: ['the form', REQUEST],
+  hasPairs: ['the training file', REQUEST],
+  draft: ['the data', DATA],
+  preview: ["the run's data or base model", DATA],
+  inspect: ["the run's data or base model", DATA],
+  resolve: ["the run's data or base model", DATA],
+  submitted: ["the run's data or base model", RUN],
+  prepare: ["the run's data or base model", RUN],
+  savePreparation: ["the run's tokenizer", RUN],
+  workload: ["the run's data or base model", RUN],
+  matchModel: ["the island's model", RUN],
+};
+
+const pool = new ProcessPool(new URL('./reader-process', import.meta.url));
+
+/** Reads on behalf of one user or run, who can occupy only a few of the pool's processes. */
 export class Reader {
-  #thread: ThreadClient | undefined;
-  #calls = 0;
-  #waiting = 0;
-  #queue: Promise<unknown> = Promise.resolve();
-  #timer: NodeJS.Timeout | undefined;
   #isClosed = false;
 
   /**
    * @param signal skips the call if it aborts first, as when a page replaces its request
-   * @throws HelioError the call's error, or HELIO-3006 if too many calls are waiting
+   * @throws HelioError the call's error, HELIO-1003 past a limit, or HELIO-3006 if too many calls are waiting
    */
   async call<Method extends keyof ReaderCalls>(
     method: Method,
     args: Parameters<ReaderCalls[Method]>,
-    signal: AbortSignal,
+    signal: AbortSignal = new AbortController().signal,
   ): Promise<Awaited<ReturnType<ReaderCalls[Method]>>> {
-    if (this.#waiting >= MAX_WAITING)
-      throw new HelioError('HELIO-3006', 'The host is busy reading other data.', 'Try again in a minute.');
-    this.#waiting++;
-    const leave = (): void => void this.#waiting--;
-    signal.addEventListener('abort', leave, { once: true });
-    const result = this.#queue.then(() => this.#run(method, args, signal));
-    this.#queue = result.catch(() => {});
-    const wasAborted = signal.aborted;
-    try {
-      return (await result) as Awaited<ReturnType<ReaderCalls[Method]>>;
-    } finally {
-      signal.removeEventListener('abort', leave);
-      if (wasAborted || !signal.aborted) leave();
-    }
+    if (this.#isClosed) throw cancelledError();
+    const [input, limits] = CALLS[method];
+    const result = await pool.run({ client: this, method, args, input, limits, signal });
+    return result as Awaited<ReturnType<ReaderCalls[Method]>>;
   }
 
+  /** Cancels all calls. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    await this.#end();
-  }
-
-  async #run(method: string, args: readonly unknown[], signal: AbortSignal): Promise<unknown> {
-    if (signal.aborted || this.#isClosed)
-      throw new HelioError('HELIO-3006', 'The request was cancelled.', 'Try again.');
-    this.#thread ??= new ThreadClient(new URL('./reader-thread', import.meta.url), 'reader');
-    this.#endAfter(CALL_TIMEOUT_MS);
-    try {
-      return await this.#thread.call(method, args);
-    } catch (error) {
-      // The thread has crashed, for example because it ran out of memory.
-      if (error instanceof HelioError && error.code === 'HELIO-2001') this.#calls = MAX_CALLS;
-      throw error;
-    } finally {
-      if (++this.#calls >= MAX_CALLS) await this.#end();
-      else this.#endAfter(IDLE_MS);
-    }
-  }
-
-  #endAfter(delayMs: number): void {
-    clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => void this.#end(), delayMs).unref();
-  }
-
-  async #end(): Promise<void> {
-    clearTimeout(this.#timer);
-    const thread = this.#thread;
-    this.#thread = undefined;
-    this.#calls = 0;
-    await thread?.end();
+    await pool.cancel(this);
   }
 }

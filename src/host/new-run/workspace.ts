@@ -25,7 +25,7 @@ import type { DraftOptions } from './draft.ts';
 import { type HostVerification, withHostVerification } from './host-verification.ts';
 import { requireBuiltin } from './preview.ts';
 import { Reader } from './reader.ts';
-import type { ReaderCalls } from './reader-thread.ts';
+import type { ReaderCalls } from './reader-process.ts';
 import type { Account, DataList, Draft, EstimateLine, Preview } from './schema.ts';
 
 /** A trial run of a model that is too large for this machine could otherwise run for hours. */
@@ -39,11 +39,11 @@ export interface RentalMarket {
 /** Everything that a tenant does on a host before a run starts: data, run file, preview, estimate and price. */
 export class Workspace {
   readonly data: DataFolders;
+  readonly reader = new Reader();
   /** The market on which this host rents islands. */
   readonly market: () => RentalMarket | undefined;
   readonly #runs: string;
   readonly #verification: HostVerification;
-  readonly #reader = new Reader();
   #scratch: string | undefined;
   #estimate: { readonly stop: AbortController; readonly ended: Promise<unknown> } | undefined;
 
@@ -64,17 +64,17 @@ export class Workspace {
   }
 
   draft(request: DraftOptions, signal: AbortSignal): Promise<Draft> {
-    return this.#reader.call('draft', [request, this.data.roots, this.#runs], signal);
+    return this.reader.call('draft', [request, this.data.roots, this.#runs], signal);
   }
 
   async preview(submission: Submission, signal: AbortSignal): Promise<Preview> {
-    const preview = await this.#reader.call('preview', [submission, this.data.roots], signal);
+    const preview = await this.reader.call('preview', [submission, this.data.roots], signal);
     return withHostVerification(preview, this.#verification);
   }
 
   /** Previews a job for rented islands, and names the files that it reads. */
   protected async inspect(submission: Submission, signal: AbortSignal): ReturnType<ReaderCalls['inspect']> {
-    const read = await this.#reader.call('inspect', [submission, this.data.roots], signal);
+    const read = await this.reader.call('inspect', [submission, this.data.roots], signal);
     return { ...read, preview: await withHostVerification(read.preview, this.#verification) };
   }
 
@@ -83,7 +83,7 @@ export class Workspace {
    * @throws HelioError the error of the dry run, or HELIO-5001 if it is cancelled or times out
    */
   async estimate(submission: Submission, onStage: (stage: string) => void, signal: AbortSignal): Promise<EstimateLine> {
-    const text = await this.#reader.call('resolve', [submission, this.data.roots], signal);
+    const text = await this.reader.call('resolve', [submission, this.data.roots], signal);
     const stop = new AbortController();
     this.#estimate?.stop.abort();
     const anyStop = AbortSignal.any([signal, stop.signal, AbortSignal.timeout(ESTIMATE_TIMEOUT_MS)]);
@@ -164,7 +164,7 @@ export class Workspace {
 
   async close(): Promise<void> {
     this.#estimate?.stop.abort();
-    await Promise.all([this.#reader.close(), this.#estimate?.ended]);
+    await Promise.all([this.reader.close(), this.#estimate?.ended]);
     if (this.#scratch !== undefined) rmSync(this.#scratch, { recursive: true, force: true });
   }
 }

@@ -12,6 +12,7 @@ import { type Download, download } from '../api/downloads.ts';
 import { expectUpload } from '../api/new-run-routes.ts';
 import type { TenantWorkspace } from '../community/tenant-files.ts';
 import type { ModelRunner } from '../inference/model-runner.ts';
+import type { Reader } from '../new-run/reader.ts';
 import { callerOf, type RequestContext } from './caller.ts';
 import { BOOKKEEPING, FieldError, PREFIX, pageOf, pageSchema, parseFields, readBody } from './wire.ts';
 
@@ -24,7 +25,7 @@ const RESULT_PREFIX = 'file-result-';
 
 const uploadSchema = z.strictObject({
   ...BOOKKEEPING,
-  file: z.instanceof(File, { error: 'must be a file' }),
+  file: z.object({ name: z.string(), bytes: z.instanceof(Uint8Array) }, 'must be a file'),
   purpose: z.literal('fine-tune', 'only "fine-tune" is supported'),
 });
 const listSchema = pageSchema.extend({
@@ -94,14 +95,14 @@ export function addFileRoutes(app: Api, options: ApiOptions, runner: ModelRunner
     uploading.push(tenant);
     try {
       expectUpload(c, options);
-      const { file } = parseFields(uploadSchema, Object.fromEntries(await readForm(c)));
+      const { data, mirror, reader } = await uploadsOf(c, options);
+      const { file } = parseFields(uploadSchema, await readForm(c, reader));
       const [id, filename] = [`file-${randomBytes(12).toString('hex')}`, storedFilename(file.name)];
-      const { data, mirror } = await uploadsOf(c, options);
-      await data.upload(`${id}-${filename}`, file.size, file.stream());
+      await data.upload(`${id}-${filename}`, file.bytes.length, [file.bytes]);
       await mirror?.push(`${id}-${filename}`);
       // OpenAI's clients have no step before an upload. No machine gets the file before a job names it.
       c.header('heliotrope-notice', await community.machines.uploadNotice());
-      return c.json(fileObject(id, filename, file.size, Date.now() / 1000));
+      return c.json(fileObject(id, filename, file.bytes.length, Date.now() / 1000));
     } finally {
       uploading.splice(uploading.indexOf(tenant), 1);
     }
@@ -145,10 +146,9 @@ export function addFileRoutes(app: Api, options: ApiOptions, runner: ModelRunner
   });
 }
 
-async function readForm(c: RequestContext): Promise<FormData> {
+async function readForm(c: RequestContext, reader: Reader): Promise<object> {
   const body = await readBody(c, MAX_UPLOAD_BYTES, 'Submit larger data with `heliotrope runs submit`.');
-  const headers = { 'content-type': c.req.header('content-type') ?? '' };
-  return new Response(body, { headers }).formData().catch(() => {
-    throw new FieldError(null, 'The body is not valid multipart/form-data.', 'Send the fields `file` and `purpose`.');
-  });
+  const form = await reader.call('form', [body, c.req.header('content-type') ?? '']);
+  if (form !== undefined) return form;
+  throw new FieldError(null, 'The body is not valid multipart/form-data.', 'Send the fields `file` and `purpose`.');
 }

@@ -1,11 +1,5 @@
-import { createReadStream } from 'node:fs';
-import { buffer } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { JobEvent } from '../../api-schemas/community.ts';
-import { RecordFields } from '../../data/record-fields.ts';
-import { isPreferencePair } from '../../data/text/preference-pairs.ts';
-import { parseJsonRecord, splitJsonRecords } from '../../formats/json-records.ts';
-import { chunkDecoder, detectEncoding } from '../../formats/text-encoding.ts';
 import { hubModelOf } from '../../hub/names.ts';
 import { HelioError } from '../../util/errors.ts';
 import { blameRunFile } from '../api/community-routes.ts';
@@ -26,7 +20,6 @@ import { FieldError, PREFIX, pageOf, pageSchema, parseFields, parseJson, readJso
 
 const JOBS = `${PREFIX}/fine_tuning/jobs`;
 const EVENT_PAGE = 200;
-const MAX_RECORD_BYTES = 8 * 2 ** 20;
 /** OpenAI's clients expect `cancelled` in the response, but a running job first saves its model. */
 const CANCEL_WAIT = { polls: 40, pollMs: 500 } as const;
 
@@ -36,7 +29,8 @@ export function addFineTuningRoutes(app: Api, options: ApiOptions): void {
     const request = parseJson(jobRequestSchema, await readJsonBody(c));
     const settings = settingsOf(request);
     const upload = await findFile(c, options, request.training_file, 'training_file');
-    await checkMethod(upload.file, settings);
+    const { reader } = await caller.community.workspaceOf(caller.tenant);
+    checkMethod(await reader.call('hasPairs', [upload.file]), settings);
     const file = runFileOf(settings, upload.name, request.metadata.islands, request.metadata.restrict_to);
     const { budget, deadline } = request.metadata;
     const refuse = (error: unknown): never => blameModel(error, settings);
@@ -97,31 +91,14 @@ export function addFineTuningRoutes(app: Api, options: ApiOptions): void {
 }
 
 /** Our runs take their method from the data, so a request for the other method would be ignored. */
-async function checkMethod(file: string, { method }: Settings): Promise<void> {
-  const record = await firstRecordOf(file);
+function checkMethod(hasPairs: boolean | undefined, { method }: Settings): void {
   // The job's validation reports malformed data, with the line.
-  if (record === undefined) return;
-  const hasPairs = isPreferencePair(new RecordFields(Object(record), 'The first record'));
-  if (hasPairs === (method === 'dpo')) return;
+  if (hasPairs === undefined || hasPairs === (method === 'dpo')) return;
   throw new FieldError(
     'method.type',
     `\`method.type\` is ${method}, but the training file ${hasPairs ? 'has' : 'has no'} preference pairs.`,
     `Use ${hasPairs ? 'dpo' : 'supervised'}, or another file.`,
   );
-}
-
-/** Accepts the encodings and layouts that training does. Undefined if the file does not begin with a valid record. */
-async function firstRecordOf(file: string): Promise<unknown> {
-  const start = await buffer(createReadStream(file, { end: MAX_RECORD_BYTES }));
-  const source = { name: file, code: 'HELIO-1003' } as const;
-  try {
-    const text = chunkDecoder(detectEncoding(start, source, true), source)(start);
-    const [first] = splitJsonRecords([text.replace(/\r\n?/g, '\n')], source, true);
-    return first && parseJsonRecord(first.json, source);
-  } catch (error) {
-    if (error instanceof HelioError) return undefined;
-    throw error;
-  }
 }
 
 /** The adapter writes the run file, so the only path in it that can be refused is the model's. */

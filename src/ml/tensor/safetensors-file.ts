@@ -19,7 +19,10 @@ export function openSafetensors(file: string): Safetensors {
   } catch (error) {
     throw damaged(file, `it cannot be read (${(error as NodeJS.ErrnoException).code ?? 'unknown error'})`);
   }
+  let isClosed = false;
   const readInto = (bytes: Uint8Array, begin: number): void => {
+    // The descriptor's number may belong to another file by now.
+    if (isClosed) throw new Error(`${file} was read after it was closed`);
     for (let at = 0; at < bytes.length; ) {
       const got = readSync(descriptor, bytes.subarray(at, at + READ_BYTES), { position: begin + at });
       if (got === 0) throw damaged(file, `it ends at byte ${begin + at}`);
@@ -34,7 +37,10 @@ export function openSafetensors(file: string): Safetensors {
       return bytes;
     },
     readInto,
-    close: () => closeSync(descriptor),
+    close() {
+      if (!isClosed) closeSync(descriptor);
+      isClosed = true;
+    },
   };
   try {
     // POSIX systems open a folder, and fail only at the first read, without naming it.

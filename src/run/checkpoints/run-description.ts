@@ -5,7 +5,7 @@ import { tokenizerOf } from '../../data-loading/preparation.ts';
 import { initialModelOf, prepareExternal, reopenDescribed } from '../prepare/external/prepare-external.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 
-export type RunDescription = Omit<PreparedRun, 'base' | 'tokenizer' | 'beside'>;
+export type RunDescription = Omit<PreparedRun, 'base' | 'tokenizer' | 'beside' | 'close'>;
 
 export function descriptionOf(prepared: PreparedRun): RunDescription {
   const { job, dataFolder, model, preparation, fragments, notices } = prepared;
@@ -20,7 +20,7 @@ export function reopenRun(run: RunDescription, folder: string): { readonly prepa
   if (preparation.kind === 'external') {
     const initial = initialModelOf(job, job.model.weights === undefined ? folder : dataFolder)!;
     const prepared = reopenDescribed(job, folder, dataFolder) ?? prepareExternal(job, dataFolder, initial);
-    return { prepared, close: () => {} };
+    return { prepared, close: () => prepared.close?.() };
   }
   const base = job.model.base === undefined ? undefined : openBase(job, dataFolder);
   const tokenizer = preparation.kind === 'text' ? tokenizerOf(preparation) : undefined;

@@ -1,18 +1,15 @@
-import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
 import { withSettingLine } from '../../config/checks/setting-lines.ts';
 import { movePaths, storedTokenizer } from '../../config/job-paths.ts';
 import { readRunFile, storeJob } from '../../config/run-file.ts';
-import type { Preparation } from '../../data-loading/preparation.ts';
 import { fetchHubModel, placeOfModel } from '../../hub/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { withCheckedReward } from '../../rl/task.ts';
 import { readRunFileAndBase } from '../../run-folder/find-model.ts';
 import { holdsRunOrModel } from '../../run-folder/folder-contents.ts';
-import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { createRunFolder, type NewRunFolder, refuseOtherFiles } from '../../run-folder/run-folder.ts';
 import { refuseLostRunId } from '../../run-folder/run-identity.ts';
 import { lockRun } from '../../run-folder/run-lock.ts';
@@ -20,7 +17,7 @@ import { separateSecretsOnResume } from '../../run-folder/run-secrets.ts';
 import { HelioError } from '../../util/errors.ts';
 import { spillBytes } from '../../util/float-files.ts';
 import { portablePath } from '../../util/platform/files.ts';
-import { requireSpaceForModel, savePreparation } from '../checkpoints/save-model.ts';
+import { requireSpaceForModel } from '../checkpoints/save-model.ts';
 import { withOpenEncoding } from '../data/table-encoding.ts';
 import {
   checkExternal,
@@ -28,9 +25,9 @@ import {
   prepareExternal,
   reopenDescribed,
 } from '../prepare/external/prepare-external.ts';
-import { prepareInThread } from '../prepare/prepare-in-thread.ts';
 import { prepareQuestion } from '../prepare/prepare-question.ts';
-import { folderPreparation, type PreparedRun, prepareRun } from '../prepare/prepare-run.ts';
+import type { PreparedRun } from '../prepare/prepare-run.ts';
+import { IN_THIS_PROCESS, type Preparer } from '../prepare/preparer.ts';
 import { checkHubLogin } from '../publish/hub-pusher.ts';
 import { checkTrackers } from '../trackers/trackers.ts';
 import { findingsIn } from '../verification/findings-file.ts';
@@ -74,11 +71,17 @@ export interface OpenedRun extends NewRunFolder {
  * Prepares a run and locks its folder. For a new run, also writes run.yaml and the data preparation.
  * @param islands overrides the run file's number of islands; for a resumed run, only the number to wait for
  * @param isOpen whether the run is for invited islands, rather than for local or rented ones
+ * @param preparer a host that serves requests passes one that works in another process
  */
-export async function openRun(origin: RunOrigin, islands?: number, isOpen = false): Promise<OpenedRun | AwaitedRun> {
+export async function openRun(
+  origin: RunOrigin,
+  islands?: number,
+  isOpen = false,
+  preparer: Preparer = IN_THIS_PROCESS,
+): Promise<OpenedRun | AwaitedRun> {
   // A wrong value must fail before an earlier run of this name is renamed.
   spillBytes(process.env);
-  if (origin.kind === 'resume') return reopen(origin.folder, islands);
+  if (origin.kind === 'resume') return reopen(origin.folder, islands, preparer);
   const { job, folder: dataFolder } =
     origin.kind === 'file'
       ? await readRunFileAndBase(origin.file, islands)
@@ -90,11 +93,13 @@ export async function openRun(origin: RunOrigin, islands?: number, isOpen = fals
   refuseToReplaceInput(path.join(origin.runs, chosen.name), chosen, dataFolder);
   refuseOtherFiles(path.join(origin.runs, chosen.name));
   checkCoordinatorMemory(chosen, dataFolder);
-  const preparing = prepare(chosen, dataFolder, origin.kind === 'job');
+  const preparing = prepare(chosen, dataFolder, preparer);
   const prepared = await (origin.kind === 'file' ? withSettingLine(origin.file, preparing) : preparing);
-  checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);
-  if (prepared !== undefined) requireSpaceForModel(origin.runs, prepared);
-  const made = createRunFolder(origin.runs, chosen.name, origin.kind === 'job' ? origin.keepAs : undefined);
+  const made = await closingOnError(prepared, () => {
+    checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);
+    if (prepared !== undefined) requireSpaceForModel(origin.runs, prepared);
+    return createRunFolder(origin.runs, chosen.name, origin.kind === 'job' ? origin.keepAs : undefined);
+  });
   const { folder, keptAs } = made;
   // An earlier run of this name has just been renamed, and the base model may be that run or its adapter.
   const isRenamed = (file: string): boolean => keptAs !== undefined && isIn(folder, path.resolve(dataFolder, file));
@@ -105,9 +110,9 @@ export async function openRun(origin: RunOrigin, islands?: number, isOpen = fals
   try {
     const kept = movePaths(prepared?.job ?? chosen, moved);
     storeJob(folder, { ...kept, tokenizer: storedTokenizer(kept) });
-    if (prepared !== undefined) savePreparation(folder, prepared);
+    if (prepared !== undefined) await preparer.save(folder, prepared);
   } catch (error) {
-    made.unlock();
+    releaseRun({ ...made, prepared });
     throw error;
   }
   if (prepared === undefined) return { awaits: chosen, ...made };
@@ -116,16 +121,30 @@ export async function openRun(origin: RunOrigin, islands?: number, isOpen = fals
   return { prepared: keptAs === undefined ? described : { ...described, job: current }, ...made, isResumed: false };
 }
 
-/**
- * @param inThread prepare in a worker thread, so that the host's other runs are not blocked
- * @returns undefined if the first island must upload the model
- */
-async function prepare(job: Job, dataFolder: string, inThread: boolean): Promise<PreparedRun | undefined> {
+/** Closes the files of a run's model, and unlocks its folder. */
+export function releaseRun({ prepared, unlock }: NewRunFolder & { readonly prepared?: PreparedRun | undefined }): void {
+  prepared?.close?.();
+  unlock();
+}
+
+async function closingOnError<T>(prepared: PreparedRun | undefined, work: () => T | Promise<T>): Promise<T> {
+  try {
+    return await work();
+  } catch (error) {
+    prepared?.close?.();
+    throw error;
+  }
+}
+
+/** @returns undefined if the first island must upload the model */
+async function prepare(job: Job, dataFolder: string, preparer: Preparer): Promise<PreparedRun | undefined> {
   const kind = runKindOf(job);
   switch (kind.name) {
     case 'built-in':
-    case 'rl':
-      return withCheckedReward(await (inThread ? prepareInThread : prepareRun)(job, dataFolder));
+    case 'rl': {
+      const prepared = await preparer.prepare(job, dataFolder, false);
+      return closingOnError(prepared, () => withCheckedReward(prepared));
+    }
     case 'external':
       return prepareFromWeights(job, dataFolder);
     case 'analytics':
@@ -143,11 +162,15 @@ async function prepareFromWeights(job: Job, dataFolder: string): Promise<Prepare
   return prepareExternal(job, dataFolder, { place: placeOfModel(weights, dataFolder), origin: 'state' });
 }
 
-async function reopen(folder: string, awaitedIslands: number | undefined): Promise<OpenedRun | AwaitedRun> {
+async function reopen(
+  folder: string,
+  awaitedIslands: number | undefined,
+  preparer: Preparer,
+): Promise<OpenedRun | AwaitedRun> {
   const { job } = readRunFile(path.join(folder, 'run.yaml'));
   // Refuses damaged verification results before anything is changed.
   findingsIn(folder);
-  const opened = await withSettingLine(path.join(folder, 'run.yaml'), reopenJob(job, folder));
+  const opened = await withSettingLine(path.join(folder, 'run.yaml'), reopenJob(job, folder, preparer));
   try {
     refuseLostRunId(folder);
     // Other readers of a run folder do not open the data, so epochs that the user has added are stored as steps.
@@ -155,19 +178,21 @@ async function reopen(folder: string, awaitedIslands: number | undefined): Promi
     const secretsNotice = separateSecretsOnResume(folder);
     return 'prepared' in opened ? { ...opened, awaitedIslands, secretsNotice } : opened;
   } catch (error) {
-    opened.unlock();
+    releaseRun(opened);
     throw error;
   }
 }
 
-async function reopenJob(job: Job, folder: string): Promise<OpenedRun | AwaitedRun> {
+async function reopenJob(job: Job, folder: string, preparer: Preparer): Promise<OpenedRun | AwaitedRun> {
   const kind = runKindOf(job);
   switch (kind.name) {
     case 'built-in':
     case 'rl': {
-      const prepared = await prepareRun(job, folder, storedPreparation(folder, 'paths' in job.data));
-      requireSpaceForModel(folder, prepared);
-      return lockResumed(await withCheckedReward(prepared), folder);
+      const prepared = await preparer.prepare(job, folder, true);
+      return closingOnError(prepared, async () => {
+        requireSpaceForModel(folder, prepared);
+        return lockResumed(await withCheckedReward(prepared), folder);
+      });
     }
     case 'external':
       return reopenExternal(job, folder);
@@ -194,13 +219,6 @@ function reopenExternal(job: Job, folder: string): OpenedRun | AwaitedRun {
     unlock();
     throw error;
   }
-}
-
-function storedPreparation(folder: string, text: boolean): Preparation {
-  const file = path.join(folder, text ? 'tokenizer.json' : 'preparation.json');
-  const remedy = 'Restore the folder from a backup, or start the run again.';
-  if (!existsSync(file)) throw new HelioError('HELIO-3001', `${folder} has no ${path.basename(file)}.`, remedy);
-  return text ? folderPreparation(folder) : readPreparationFile(folder, remedy)!;
 }
 
 const isIn = (folder: string, file: string): boolean => `${file}${path.sep}`.startsWith(folder + path.sep);

@@ -1,4 +1,5 @@
 import { availableParallelism } from 'node:os';
+import { isDeferred } from '../../data-loading/preparation.ts';
 import { mayUsePyTorch, pyTorchFor, requireEngineFor, withFullContext } from '../../engine-choice/open-inference.ts';
 import { quantizationOf } from '../../island/core/layout.ts';
 import { spareMemoryBytes } from '../../ml/engine/machine-memory.ts';
@@ -73,7 +74,7 @@ export async function sampleBoth(
         `Run \`heliotrope sample ${job.name}\` on a machine with more memory.`,
       );
     const settings = { model, options, quantization, records };
-    return saved !== undefined && prepared.parameterCount >= MIN_THREAD_PARAMETERS
+    return saved !== undefined && (prepared.parameterCount >= MIN_THREAD_PARAMETERS || hasForeignTokenizer(prepared))
       ? sampleInThread(prepared, after, saved, mergedInto, settings)
       : embeddedSamples(tokenizer, before, async () => ({ parameters: after, mergedInto: await mergedInto }), settings);
   }
@@ -92,6 +93,12 @@ export async function sampleBoth(
     await engine?.release();
   }
 }
+
+/** A submitted tokenizer or chat template may take any time, however small its model is. */
+const hasForeignTokenizer = ({ job, preparation }: PreparedRun): boolean =>
+  preparation.kind === 'text' &&
+  isDeferred(preparation) &&
+  (job.model.base !== undefined || 'path' in job.tokenizer || job.tokenizer.chatTemplate !== undefined);
 
 /** Whether the samples are generated in a thread, and compete with saving for neither memory nor a GPU. */
 const mayOverlap = (model: LanguageConfig, { job, parameterCount }: PreparedRun): boolean =>

@@ -54,7 +54,9 @@ export function workloadOf(run: BuiltinRun): Workload {
 export async function hostedWorkloadOf(job: Job, folder: string): Promise<Workload | undefined> {
   if (!trainsBuiltinModel(job)) return undefined;
   const preparation = 'paths' in job.data ? folderPreparation(folder) : readPreparationFile(folder);
-  return workloadOf(await prepareRun(job, folder, preparation));
+  const run = await prepareRun(job, folder, preparation);
+  run.close?.();
+  return workloadOf(run);
 }
 
 /** Models of 9 k and 137 k parameters. Above the benchmark model's 0.94 M, efficiency changes little. */

@@ -13,7 +13,13 @@ import { renamePath } from '../../util/platform/files.ts';
 import type { AwaitedRun } from '../lifecycle/open-run.ts';
 import { matchedModelIn, prepareExternal, uploadedModelIn } from '../prepare/external/prepare-external.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
-import { type DescriptionAnswer, partIn, requireInvited, takeDescription } from './model-description.ts';
+import {
+  type DescriptionAnswer,
+  type ModelMatcher,
+  partIn,
+  requireInvited,
+  takeDescription,
+} from './model-description.ts';
 import { declaredUploadOf, receiveModel } from './receive-model.ts';
 
 /** Retry delays for islands: while no island is uploading the model, and while one is. */
@@ -103,7 +109,7 @@ export class AwaitedModel {
   }
 
   /** Like {@link take}, for an island that describes its model. */
-  describe(request: IncomingMessage): Promise<DescriptionAnswer> {
+  describe(request: IncomingMessage, match?: ModelMatcher): Promise<DescriptionAnswer> {
     const { folder, awaits } = this.#opened;
     return this.#receive(request, () =>
       takeDescription(request, {
@@ -112,6 +118,7 @@ export class AwaitedModel {
         dataFolder: folder,
         config: undefined,
         isOpen: () => true,
+        match,
         expectBody: () => this.#port.listener.expectBody(request.socket),
         begin: (prepared) => this.#begin(prepared),
       }),

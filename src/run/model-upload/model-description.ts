@@ -10,8 +10,8 @@ import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import { descriptionIn } from '../prepare/external/described-model.ts';
-import { matchWeights } from '../prepare/external/match-weights.ts';
-import { openWeightFiles } from '../prepare/external/open-model.ts';
+import { type MatchedModel, matchWeights } from '../prepare/external/match-weights.ts';
+import { openWeightFiles, type Weights } from '../prepare/external/open-model.ts';
 import { matchedModelIn, prepareDescribed, uploadedModelIn } from '../prepare/external/prepare-external.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { declaredUploadOf, receiveModel } from './receive-model.ts';
@@ -30,6 +30,24 @@ export type DescriptionAnswer =
   /** The run already has its model. */
   | { readonly state: 'settled' };
 
+export type ModelMatcher = typeof matchModel;
+
+/**
+ * Parses the description in an upload, and compares it with `model.weights`.
+ * @throws HelioError if it is invalid, or describes another model
+ */
+export async function matchModel(upload: string, place: string | undefined): Promise<MatchedModel> {
+  const uploaded = openSafetensors(upload);
+  let weights: Weights | undefined;
+  try {
+    weights = place === undefined ? undefined : openWeightFiles(place);
+    return await matchWeights(descriptionIn(uploaded), weights);
+  } finally {
+    uploaded.close();
+    weights?.close();
+  }
+}
+
 /** A run that may accept a description. */
 export interface Describable {
   readonly job: Job;
@@ -39,6 +57,8 @@ export interface Describable {
   /** The config.json of `model.weights`. */
   readonly config: Uint8Array | undefined;
   isOpen(): boolean;
+  /** Runs {@link matchModel} in another process. */
+  readonly match?: ModelMatcher | undefined;
   /** Called before a body is read, to extend the request timeout. */
   expectBody(): void;
   /** Called once the description is stored, to start the run with it. */
@@ -68,12 +88,12 @@ export async function takeDescription(request: IncomingMessage, run: Describable
     const announced = await declaredUploadOf(request, folder);
     run.expectBody();
     await receiveModel(request, announced, part);
+    const place = job.model.weights === undefined ? undefined : placeOfModel(job.model.weights, dataFolder);
+    const model = await (run.match ?? matchModel)(part, place);
     const uploaded = openSafetensors(part);
     opened.push(uploaded);
-    const place = job.model.weights === undefined ? undefined : placeOfModel(job.model.weights, dataFolder);
     const weights = place === undefined ? undefined : openWeightFiles(place);
     if (weights !== undefined) opened.push(weights);
-    const model = await matchWeights(descriptionIn(uploaded), weights);
     const missing = model.saved.filter(({ name, source }) => source === undefined && !uploaded.tensors.has(name));
     if (missing.length > 0) return { state: 'incomplete', missing: missing.map(({ name }) => name) };
     // An island of an earlier version may have joined during the upload, after which the model cannot change.

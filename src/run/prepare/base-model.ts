@@ -24,8 +24,9 @@ import { resolveLora } from './lora-settings.ts';
 export interface PreparedBase {
   readonly job: Job;
   readonly model: LanguageConfig;
-  /** The files stay open. */
+  /** The files stay open until `close`. */
   readonly parameters: LazyArrays;
+  readonly close: () => void;
   readonly preparation: Preparation;
   readonly notices: readonly string[];
 }
@@ -64,6 +65,7 @@ export async function prepareBase(job: Job, dataFolder: string, isNew: boolean):
       },
       model,
       parameters: opened.parameters,
+      close: opened.close,
       preparation: text.preparation,
       notices: isNew ? [...engineNotices(model), ...(opened.notices ?? []), ...text.notices, ...notices] : [],
     };

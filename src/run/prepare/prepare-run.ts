@@ -24,7 +24,7 @@ import { planMixture } from '../data/mixture-plan.ts';
 import { prepareData } from '../data/prepare-data.ts';
 import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
 import { validationSizeNotices } from '../data/validation-size.ts';
-import { prepareBase } from './base-model.ts';
+import { type PreparedBase, prepareBase } from './base-model.ts';
 import {
   describeSettings,
   lengthNotices,
@@ -46,8 +46,9 @@ export interface PreparedRun {
   readonly preparation: Preparation | { readonly kind: 'external' };
   /** Only for language models. */
   readonly tokenizer: Tokenizer | undefined;
-  /** The base model's weights, if there is one. Its files stay open. */
+  /** The base model's weights, if there is one. Its files stay open until `close`. */
   readonly base: LazyArrays | undefined;
+  readonly close?: (() => void) | undefined;
   /** Companion files of an external model, which are copied to the result. */
   readonly beside?: ReadonlyMap<string, Uint8Array>;
   readonly fragments: readonly Fragment[];
@@ -82,14 +83,28 @@ export interface BuiltinRun extends PreparedRun {
  * @param given the stored preparation of a resumed run
  */
 export async function prepareRun(read: Job, dataFolder: string, given?: Preparation): Promise<BuiltinRun> {
-  const isNew = given === undefined;
   checkCombinations(read, 'mixture');
   checkRl(read);
   checkValidation(read);
   if (read.provisional === undefined) checkOuter(read);
   checkEnergyPlan(read);
   checkInner(read);
-  const base = await prepareBase(read, dataFolder, isNew);
+  const base = await prepareBase(read, dataFolder, given === undefined);
+  try {
+    return await prepareWithBase(read, dataFolder, base, given);
+  } catch (error) {
+    base?.close();
+    throw error;
+  }
+}
+
+async function prepareWithBase(
+  read: Job,
+  dataFolder: string,
+  base: PreparedBase | undefined,
+  given: Preparation | undefined,
+): Promise<BuiltinRun> {
+  const isNew = given === undefined;
   const split = isNew ? withFolderSplits(base?.job ?? read, dataFolder) : { job: base?.job ?? read, notices: [] };
   const { job: asked, notices: hubNotices } = await fetchData(split.job);
   const preparation = given ?? base?.preparation;
@@ -135,6 +150,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
     preparation: data.preparation,
     tokenizer,
     base: tokens?.parameters,
+    close: base?.close,
     fragments: [...fragmentsOf(model, job.outer, personal), ...momentumFragmentsOf(model, job.outer, job.inner)],
     parameterCount: countParameters(specs),
     trainedCount: countParameters(trainable(specs)) - countParameters(personal),

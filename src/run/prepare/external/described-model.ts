@@ -84,6 +84,10 @@ export function openDescribed(
     kept,
     beside,
     notices: [...model.notices, ...notices],
+    close() {
+      uploaded.close();
+      weights?.close();
+    },
   };
 }
 

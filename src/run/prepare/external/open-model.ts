@@ -15,6 +15,7 @@ export interface OpenedExternal extends Exchanged {
   readonly statistics?: Exchanged['tensors'];
   /** Unmodified companion files, such as config.json and the tokenizer. */
   readonly beside: ReadonlyMap<string, Uint8Array>;
+  close(): void;
 }
 
 export interface Weights {
@@ -28,7 +29,7 @@ export interface Weights {
 export function openExternal(place: string, origin: Origin): OpenedExternal {
   const { files, beside, close } = openWeightFiles(place);
   try {
-    return { ...exchangedTensors(files, place, origin), beside };
+    return { ...exchangedTensors(files, place, origin), beside, close };
   } catch (error) {
     close();
     throw error;

@@ -68,7 +68,13 @@ const WELCOME_RESERVE_BYTES = 256 * 1024;
  */
 export function prepareExternal(job: Job, folder: string, { place, origin }: InitialModel): ExternalRun {
   checkExternal(job);
-  return prepareOpened(job, folder, openExternal(place, origin), place, undefined);
+  const opened = openExternal(place, origin);
+  try {
+    return prepareOpened(job, folder, opened, place, undefined);
+  } catch (error) {
+    opened.close();
+    throw error;
+  }
 }
 
 /** Like {@link prepareExternal}, for a model that an island has described. */
@@ -98,7 +104,7 @@ export function reopenDescribed(job: Job, folder: string, dataFolder: string = f
 function prepareOpened(
   job: Job,
   folder: string,
-  { tensors, statistics = [], sources, kept, notices, beside }: OpenedExternal,
+  { tensors, statistics = [], sources, kept, notices, beside, close }: OpenedExternal,
   place: string,
   described: MatchedModel | undefined,
 ): ExternalRun {
@@ -122,6 +128,7 @@ function prepareOpened(
     preparation,
     tokenizer: undefined,
     base: new LazyArrays(sources),
+    close,
     beside,
     fragments,
     parameterCount: elements,

@@ -1,0 +1,47 @@
+/** A host parses the headers of a model's weight files on its main thread, so their size is checked in a reader first. */
+import { closeSync, openSync, readdirSync, readSync } from 'node:fs';
+import path from 'node:path';
+import { modelChain } from '../../config/model-chain.ts';
+import { placeOfModel } from '../../hub/model.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import { orUndefined } from '../../util/attempt.ts';
+import { HelioError } from '../../util/errors.ts';
+import { bytes } from '../../util/format.ts';
+
+/** About 100,000 tensors. A dense 70 B model has 700, and the largest mixtures of experts have 90,000. */
+const MAX_HEADER_BYTES = 2 ** 24;
+
+/** Zero for a damaged file, which the reader of the weights reports. */
+function headerBytesOf(file: string): number {
+  const descriptor = openSync(file, 'r');
+  try {
+    const start = Buffer.alloc(8);
+    readSync(descriptor, start);
+    const length = Number(start.readBigUInt64LE());
+    return readSync(descriptor, start, 0, 1, BigInt(Math.min(length, 2 ** 50))) === 0 ? 0 : length;
+  } finally {
+    closeSync(descriptor);
+  }
+}
+
+/** @param model names the files in the error @throws HelioError HELIO-3001 */
+export function requireSmallHeaders(files: readonly string[], model: string): void {
+  const total = files.reduce((sum, file) => sum + (orUndefined(() => headerBytesOf(file)) ?? 0), 0);
+  if (total > MAX_HEADER_BYTES)
+    throw new HelioError(
+      'HELIO-3001',
+      `The safetensors headers of ${model} have ${bytes(total)}, and a host reads at most ${bytes(MAX_HEADER_BYTES)}.`,
+      'Save the model again without metadata, or stack its tensors.',
+    );
+}
+
+/** Checks the base model of a submitted job, which must have been downloaded. */
+export function requireSmallBase({ model: { base } }: Job): void {
+  if (base === undefined) return;
+  const files = modelChain(placeOfModel(base, '/')).flatMap((folder) =>
+    (orUndefined(() => readdirSync(folder)) ?? [])
+      .filter((name) => name.endsWith('.safetensors'))
+      .map((name) => path.join(folder, name)),
+  );
+  requireSmallHeaders(files, base);
+}

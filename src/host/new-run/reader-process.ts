@@ -1,0 +1,108 @@
+/** The calls of `reader.ts`. A process is reused for other users, so each call closes what it opens. */
+
+import path from 'node:path';
+import { atSettingLine } from '../../config/checks/setting-lines.ts';
+import { movePaths, moveTokenizerPaths } from '../../config/job-paths.ts';
+import { parseRunFile, storedJobOf, writeRunFile } from '../../config/run-file.ts';
+import { type Submission, submittedJob } from '../../config/submitted-run.ts';
+import { factsOf } from '../../data/tokenizer/lazy-tokenizer.ts';
+import { tokenizerOf } from '../../data-loading/preparation.ts';
+import { nameOfModel } from '../../hub/model.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
+import type { RunDescription } from '../../run/checkpoints/run-description.ts';
+import { hostedWorkloadOf } from '../../run/market/workload.ts';
+import { matchModel } from '../../run/model-upload/model-description.ts';
+import { keyWarnings } from '../../run/prepare/key-warnings.ts';
+import { IN_THIS_PROCESS } from '../../run/prepare/preparer.ts';
+import { type ErrorJson, HelioError } from '../../util/errors.ts';
+import { answerPool } from '../../util/pool-worker.ts';
+import { SettingError } from '../../util/setting-error.ts';
+import { readClassList } from '../community/class-list.ts';
+import { planImport } from '../community/import-plan.ts';
+import { readTenantSweep, requireTenantRunFile } from '../community/run-file-limits.ts';
+import { hasPairs, readForm } from '../openai/uploads.ts';
+import { type DraftOptions, draftOf } from './draft.ts';
+import { requireSmallBase, requireSmallHeaders } from './header-limit.ts';
+import { planJob } from './job-plan.ts';
+import { placeableOf } from './placeable.ts';
+import { previewOf, requireBuiltin } from './preview.ts';
+
+/** Runs `read`, and shortens the paths in its notices and errors to the names that the data list shows. */
+async function withShortPaths<T extends { readonly notices: readonly string[] }>(
+  roots: readonly string[],
+  read: () => Promise<T>,
+): Promise<T> {
+  const short = (text: string): string => roots.reduce((left, root) => left.replaceAll(root + path.sep, ''), text);
+  try {
+    const result = await read();
+    return { ...result, notices: result.notices.map(short) };
+  } catch (error) {
+    throw error instanceof HelioError ? new HelioError(error.code, short(error.what), short(error.remedy)) : error;
+  }
+}
+
+const calls = {
+  parse: (file: string) => parseRunFile(file, 'run.yaml'),
+  checkTenantFile: requireTenantRunFile,
+  sweep: readTenantSweep,
+  keyWarnings,
+  /** Throws an error about settings again, with their line in the run file. */
+  locate({ code, what, remedy }: ErrorJson, keys: readonly string[], { name, file }: Submission): never {
+    throw atSettingLine(new SettingError(keys, what, remedy, code), `${name}.yaml`, file);
+  },
+  classList: (base64: string) => readClassList(Buffer.from(base64, 'base64')),
+  planImport,
+  form: readForm,
+  hasPairs,
+  draft: (request: DraftOptions, roots: readonly string[], runs: string) =>
+    withShortPaths(roots, () => draftOf(request, roots, runs)),
+  preview: (submission: Submission, roots: readonly string[]) =>
+    withShortPaths(roots, async () => previewOf(await submittedJob(submission, roots), submission.file)),
+  async inspect(submission: Submission, roots: readonly string[]) {
+    const paths: string[] = [];
+    const { base, placeable, sharing, needs, ...preview } = await withShortPaths(roots, async () => {
+      const planned = await planJob(submission, roots);
+      const job = planned.written;
+      requireSmallBase(job);
+      const collect = (file: string): string => paths[paths.push(file) - 1]!;
+      movePaths(job, collect);
+      moveTokenizerPaths(job, collect);
+      return {
+        ...planned.preview,
+        base: job.model.base,
+        sharing: planned.sharing,
+        needs: planned.needs,
+        placeable: placeableOf(planned),
+      };
+    });
+    return { preview, paths, placeable, sharing, needs, base: base === undefined ? null : nameOfModel(base) };
+  },
+  /** The resolved run file, whose paths are absolute and inside `roots`. */
+  async resolve(submission: Submission, roots: readonly string[]): Promise<string> {
+    const job = await submittedJob(submission, roots);
+    requireBuiltin(job);
+    return writeRunFile(job);
+  },
+  async submitted(submission: Submission, roots: readonly string[]): Promise<Job> {
+    const job = await submittedJob(submission, roots);
+    requireSmallBase(job);
+    return job;
+  },
+  async prepare(job: Job, dataFolder: string, isResumed: boolean) {
+    const { tokenizer, base: _, close, ...prepared } = await IN_THIS_PROCESS.prepare(job, dataFolder, isResumed);
+    close?.();
+    return { ...prepared, tokenizer: tokenizer && factsOf(tokenizer) };
+  },
+  savePreparation(folder: string, run: RunDescription): Promise<void> {
+    const tokenizer = run.preparation.kind === 'text' ? tokenizerOf(run.preparation) : undefined;
+    return IN_THIS_PROCESS.save(folder, { ...run, tokenizer, base: undefined });
+  },
+  workload: (folder: string) => hostedWorkloadOf(storedJobOf(folder), folder),
+  matchModel(upload: string, weights: string | undefined) {
+    requireSmallHeaders([upload], 'the model');
+    return matchModel(upload, weights);
+  },
+};
+export type ReaderCalls = typeof calls;
+
+answerPool(calls);

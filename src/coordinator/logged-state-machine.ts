@@ -6,7 +6,8 @@ import type { ServerOptions } from './server/options.ts';
 import { transition } from './state-machine.ts';
 
 type Share = (Event & { readonly kind: 'arriving' })['shares'][number];
-type Options = Pick<ServerOptions, 'settings' | 'state' | 'store' | 'nowMs'>;
+type Options = Pick<ServerOptions, 'settings' | 'state' | 'store' | 'nowMs'> &
+  Partial<Pick<ServerOptions, 'aggregation'>>;
 
 export interface Outcome {
   readonly effects: readonly Effect[];
@@ -142,7 +143,9 @@ export class LoggedStateMachine {
   #tick(): void {
     for (const fragment of timedOutPulls(this.#state, this.#options.nowMs())) {
       const shares = this.#arriving(fragment);
-      if (shares.length > 0) this.take({ kind: 'arriving', fragment, shares });
+      const isEncoding = shares.some(({ encodingAgoMs }) => encodingAgoMs !== undefined);
+      const elements = isEncoding ? this.#options.aggregation?.fragments[fragment]?.elements : undefined;
+      if (shares.length > 0) this.take({ kind: 'arriving', fragment, shares, ...(elements && { elements }) });
     }
     this.take({ kind: 'tick' });
   }

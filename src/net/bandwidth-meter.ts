@@ -16,6 +16,8 @@ export class BandwidthMeter {
   readonly #in = new StreamRate();
   readonly #roundTripsMs: number[] = [];
   #outBitsPerS: number | null = null;
+  /** The incoming bandwidth of transfers that did not pass through this process. */
+  #reportedInBitsPerS: number | null = null;
   #hasLeft = false;
   #pingedMs = Number.NEGATIVE_INFINITY;
   /** The ping that awaits its reply, and the upload behind which it was sent. */
@@ -26,13 +28,13 @@ export class BandwidthMeter {
     this.#socket = socket;
     this.#nowMs = nowMs;
     // Counts the bytes before the WebSocket parses them and reports the end of a transfer.
-    wire.prependListener('data', ({ length }: Buffer) => this.#in.came(length, nowMs()));
+    wire.prependListener('data', ({ length }: Buffer) => this.came(length));
     socket.on('pong', () => this.#answered());
   }
 
   /** Incoming bandwidth; null until a transfer has been measured. */
   get inBitsPerS(): number | null {
-    return this.#in.bitsPerS;
+    return this.#reportedInBitsPerS ?? this.#in.bitsPerS;
   }
 
   get outBitsPerS(): number | null {
@@ -53,6 +55,19 @@ export class BandwidthMeter {
   look(isIdle: boolean): void {
     if (!isIdle || this.#asked !== undefined || this.#nowMs() - this.#pingedMs < PING_MS) return;
     this.#ping(undefined);
+  }
+
+  /** Counts incoming bytes, which may belong to another connection over the same link. */
+  came(bytes: number): void {
+    this.#in.came(bytes, this.#nowMs());
+  }
+
+  /** Adds a transfer over other connections, which was timed elsewhere. */
+  measured(direction: 'in' | 'out', bytes: number, tookMs: number): void {
+    if (bytes < MIN_SAMPLE_BYTES) return;
+    const bitsPerS = (8_000 * bytes) / Math.max(1, tookMs);
+    if (direction === 'in') this.#reportedInBitsPerS = smoothedRate(this.#reportedInBitsPerS, bitsPerS);
+    else this.#outBitsPerS = smoothedRate(this.#outBitsPerS, bitsPerS);
   }
 
   /** Marks the end of an incoming transfer. */

@@ -205,6 +205,11 @@ export class ConnectionGuard {
     return this.#requests.take(rateLimitKey(address), this.#nowMs());
   }
 
+  /** Takes a request, and the connection that carried only it, off the address's rate limits. */
+  refund(address: string): void {
+    for (const rates of [this.#requests, this.#connections]) rates.refund(rateLimitKey(address));
+  }
+
   #add(socket: Socket, address: string): PendingConnection {
     const end = endOf(socket);
     const pending = { end, socket, address, timer: this.#closeAfter(socket, this.#limits.patienceMs) };

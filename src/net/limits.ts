@@ -22,6 +22,11 @@ export class TokenBucket {
     return true;
   }
 
+  /** Returns the token of something that proved to be expected. */
+  refund(): void {
+    this.#tokens = Math.min(this.#burst, this.#tokens + 1);
+  }
+
   /** Whether a token is available, without taking it. */
   has(nowMs: number): boolean {
     return this.#tokens + ((nowMs - this.#atMs) / 1000) * this.#perS >= 1;
@@ -53,6 +58,10 @@ export class RateByAddress {
   /** Whether a token is available, without taking it. */
   has(address: string, nowMs: number): boolean {
     return this.#addresses.get(address)?.has(nowMs) ?? true;
+  }
+
+  refund(address: string): void {
+    this.#addresses.get(address)?.refund();
   }
 
   take(address: string, nowMs: number): boolean {

@@ -6,6 +6,7 @@ import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { MAX_FRAME_BYTES } from '../protocol/frame.ts';
 import { refusal } from '../protocol/refusal.ts';
+import { SLICES_PATH } from '../protocol/slices.ts';
 import { STREAMS } from '../protocol/streams.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
 import { Bundling } from './bundling.ts';
@@ -109,6 +110,8 @@ export class Listener {
   #persisted: { readonly newest: string | undefined; readonly nextMs: number } = { newest: undefined, nextMs: 0 };
   /** The attached runs, by name and alias. */
   readonly #runs = new Map<string, RunEndpoint>();
+  /** The handlers of WebSockets that are not islands', by path. */
+  readonly #otherSockets = new Map<string, RunEndpoint['socket']>();
   readonly #ticker: NodeJS.Timeout;
 
   private constructor(options: ListenerOptions, http: HttpServer) {
@@ -143,6 +146,11 @@ export class Listener {
     return () => {
       for (const name of names) if (this.#runs.get(name) === run) this.#runs.delete(name);
     };
+  }
+
+  /** Passes the new, unauthenticated WebSockets at a path to a handler. */
+  attachSocket(path: string, accept: RunEndpoint['socket']): void {
+    this.#otherSockets.set(path, accept);
   }
 
   #handle(http: HttpServer): void {
@@ -248,6 +256,7 @@ export class Listener {
     const isStripped = request.headers['sec-websocket-key'] !== undefined;
     const why = tooMany ?? this.#refusal(request) ?? (isStripped ? 'upgrade' : undefined);
     if (why === undefined) {
+      if (run === undefined) this.#passSlice(request, response);
       answer(request, response).catch((error: unknown) => {
         this.#fault(error, 'a request');
         request.socket.destroy();
@@ -258,6 +267,22 @@ export class Listener {
     const { status } = REFUSALS[why];
     response.writeHead(status, { 'content-type': 'application/problem+json', connection: 'close' });
     response.end(`${JSON.stringify({ type: 'about:blank', ...REFUSALS[why] })}\n`);
+  }
+
+  /**
+   * Only the host that owns a run can check a slice's URL, and it answers a wrong one at once. A host that proxies the
+   * request therefore lifts its own time limits, and counts only requests that fail.
+   */
+  #passSlice(request: IncomingMessage, response: ServerResponse): void {
+    if (this.#options.elsewhere === undefined) return;
+    if (coordinatorRoute(pathOf(request.url) ?? '')?.path.startsWith(`${SLICES_PATH}/`) !== true) return;
+    response.shouldKeepAlive = false;
+    this.guard.pass(request.socket);
+    this.#untimed.add(request.socket);
+    response.once('finish', () => {
+      if (response.statusCode < 300) this.guard.refund(addressOfRequest(request));
+      request.socket.destroySoon();
+    });
   }
 
   /** Closes a connection with too many unanswered requests, because each response would wait in memory. */
@@ -298,14 +323,15 @@ export class Listener {
     this.#noteClient(request);
     const path = pathOf(request.url);
     if (path === undefined) return this.#turnAway(socket, '400 Bad Request', 'malformed');
-    const place = islandRoute(path);
+    const other = request.headers.upgrade === STREAMS ? undefined : this.#otherSockets.get(path);
+    const place = other === undefined ? islandRoute(path) : { run: undefined };
     if (place === undefined) return this.#turnAway(socket, '404 Not Found', 'path');
     const why = this.#refusal(request);
     if (why !== undefined)
       return this.#turnAway(socket, why === 'host' ? '421 Misdirected Request' : '403 Forbidden', why);
     const address = addressOfRequest(request);
-    const run = this.#run(place.run);
-    if (run === undefined && !this.guard.mayAsk(address)) return void socket.destroy();
+    const run = other === undefined ? this.#run(place.run) : { socket: other };
+    if ((run === undefined || other !== undefined) && !this.guard.mayAsk(address)) return void socket.destroy();
     const { elsewhere } = this.#options;
     // Parallel TCP streams are proxied one by one, so that the other host applies its limits to each.
     const stays = isProxied(request) || socket instanceof StreamBundle;
@@ -332,7 +358,7 @@ export class Listener {
     request: IncomingMessage,
     socket: Duplex,
     head: Buffer,
-    run: RunEndpoint | undefined,
+    run: Pick<RunEndpoint, 'socket'> | undefined,
     name: string | undefined,
   ): void {
     if (request.headers.upgrade === STREAMS) {

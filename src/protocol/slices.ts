@@ -6,7 +6,7 @@ import { SIGNATURE_PATTERN } from './identity.ts';
 
 /**
  * The sliced exchange (capability `slices`, and `manifest.sliceElements`). The WebSocket carries URLs and hashes, and
- * the slices travel by HTTP over parallel connections. Each slice is encoded on its own, and has a content hash.
+ * the slices travel by HTTP over parallel connections. Each slice is encoded on its own, and named by its SHA-256.
  *
  * ```text
  * → upload-begin   ← upload-urls   PUT, → upload-slice (each slice)   → upload-end
@@ -33,6 +33,9 @@ const url = z
   .max(4_000)
   .regex(/^(\/[^/\\]|https?:\/\/)/);
 
+/** The time during which at least one request of the transfer was open. The host derives the bandwidth from it. */
+const busyMs = z.number().min(0).optional();
+
 const uploadBeginSchema = z.object({
   kind: z.literal('upload-begin'),
   upload,
@@ -52,9 +55,9 @@ export const sliceIslandSchemas = [
   /** The PUT of this slice has succeeded. */
   z.object({ kind: z.literal('upload-slice'), upload, slice, hash }),
   /** Follows the last slice: the signature of `updateText`, with the fields of `upload-begin` and {@link slicesHash}. */
-  z.object({ kind: z.literal('upload-end'), upload, signature: z.string().regex(SIGNATURE_PATTERN) }),
+  z.object({ kind: z.literal('upload-end'), upload, signature: z.string().regex(SIGNATURE_PATTERN), busyMs }),
   /** The island has all slices, of which it fetched `bytes`. Their URLs expire. */
-  z.object({ kind: z.literal('download-end'), download: counter, bytes: counter }),
+  z.object({ kind: z.literal('download-end'), download: counter, bytes: counter, busyMs }),
 ] as const;
 
 export const sliceCoordinatorSchemas = [
@@ -66,6 +69,8 @@ export const sliceCoordinatorSchemas = [
   z.object({ kind: z.literal('download-slice'), download: counter, slice, url, hash }),
 ] as const;
 
-/** The hash that an island signs for a sliced update, from the content hashes of its slices in order. */
-export const slicesHash = async (hashes: readonly string[]): Promise<string> =>
-  hex(await digest(new TextEncoder().encode(['heliotrope slices', ...hashes].join('\n'))));
+export const sliceHash = async (bytes: Uint8Array): Promise<string> => hex(await digest(bytes));
+
+/** The hash that an island signs for a sliced update, from the hashes of its slices in order. */
+export const slicesHash = (hashes: readonly string[]): Promise<string> =>
+  sliceHash(new TextEncoder().encode(['heliotrope slices', ...hashes].join('\n')));

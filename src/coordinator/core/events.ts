@@ -101,7 +101,14 @@ export type Event =
   | {
       readonly kind: 'arriving';
       readonly fragment: number;
-      readonly shares: readonly { readonly island: string; readonly share: number }[];
+      readonly shares: readonly {
+        readonly island: string;
+        readonly share: number;
+        /** The time since the island last reported that it is still encoding, if it has. */
+        readonly encodingAgoMs?: number;
+      }[];
+      /** The size of the fragment, if an island has reported encoding. */
+      readonly elements?: number;
     }
   /** An update is rejected without penalty to its island. `length` is the update's norm, if that was the reason. */
   | {

@@ -85,6 +85,13 @@ export function acceptsUpload(settings: RunSettings, state: RunState, begun: Cla
   return known?.stage.kind === 'open' && from !== undefined && isNext(settings, known, from, begun);
 }
 
+/** Whether an upload in progress can still be merged, now or after the next pull. */
+export function mayBeAwaited(settings: RunSettings, state: RunState, begun: Claim): boolean {
+  const [known, from] = [state.fragments[begun.fragment], islandOf(state.islands, begun.island)];
+  if (known === undefined || from === undefined) return false;
+  return isAwaited(settings, state, begun) || isNext(settings, known, from, begun);
+}
+
 /** Whether the round is unmerged and its base version is recent enough. */
 const isNext = (settings: RunSettings, known: FragmentState, from: Island, { fragment, version, round }: Claim) =>
   canUpload(from) && round > from.merged[fragment]! && isFreshEnough(settings, known, version);

@@ -167,6 +167,9 @@ export class RunConnections {
         const atS = options.nowS();
         return take({ kind, island, standing, atS, due, ...returnDelay(standing, atS) });
       }
+      case 'encoding':
+        peer.encodingAtMs = (peer.encodingAtMs ?? new Map()).set(message.fragment, options.nowMs());
+        return;
       case 'fetch':
         return void effects.fetch(peer, message.hash).catch((error: unknown) => this.refuse(peer, error));
       case 'leaving': {

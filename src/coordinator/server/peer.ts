@@ -9,6 +9,7 @@ import type { Reception } from '../../protocol/frame.ts';
 import type { IslandLocation } from '../../protocol/location.ts';
 import { type CoordinatorMessage, type IslandMessage, islandMessageSchema } from '../../protocol/messages.ts';
 import type { RelayedLink } from '../../protocol/relay.ts';
+import type { SliceLink } from './slice-link.ts';
 
 export type Hello = IslandMessage & { readonly kind: 'hello' };
 export type Resume = IslandMessage & { readonly kind: 'resume' };
@@ -48,6 +49,10 @@ export interface Peer {
   readonly begun: Map<number, number>;
   /** The fragments for which an update from this peer is being processed. */
   readonly taking: Set<number>;
+  /** When the island last reported that it is encoding, by fragment. */
+  encodingAtMs?: Map<number, number>;
+  /** Set if the connection uses the sliced exchange. */
+  slices?: SliceLink;
   stage: Stage;
   /** Whether a payload that the peer requested by hash is being sent. */
   isFetching: boolean;
@@ -133,11 +138,24 @@ export function newPeer(
   };
 }
 
-/** An island's traffic on this connection, plus its peer-to-peer traffic. */
-export const trafficOn = ({ channel, exchanged }: Peer): Traffic => ({
-  sentBytes: channel.sentBytes + exchanged.receivedBytes,
-  receivedBytes: channel.receivedBytes + exchanged.sentBytes,
+/** An island's traffic on this connection, plus its slices and its peer-to-peer traffic. */
+export const trafficOn = ({ channel, exchanged, slices }: Peer): Traffic => ({
+  sentBytes: channel.sentBytes + (slices?.sentBytes ?? 0) + exchanged.receivedBytes,
+  receivedBytes: channel.receivedBytes + (slices?.receivedBytes ?? 0) + exchanged.sentBytes,
 });
+
+/** Payload bytes that the peer has yet to download. */
+export const waitingBytesOf = ({ channel, slices }: Peer): number => channel.waitingBytes + (slices?.waitingBytes ?? 0);
+
+/** The progress, from 0 to 1, of the peer's update to a fragment; undefined unless it is being uploaded or validated. */
+export function uploadShareOf({ channel, taking, relayed, slices }: Peer, fragment: number): number | undefined {
+  if (taking.has(fragment)) return 1;
+  if (relayed?.arriving?.fragment === fragment) return relayed.arriving.share;
+  const { content, share } = channel.underway ?? {};
+  return content?.kind === 'contribution' && content.fragment === fragment
+    ? share
+    : slices?.uploads.get(fragment)?.share;
+}
 
 /** A 1 MiB frame takes two minutes at 70 kbit/s. A peer that accepts nothing for longer has stopped reading. */
 const STUCK_MS = 120_000;

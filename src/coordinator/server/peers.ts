@@ -6,11 +6,11 @@ import { refusal } from '../../protocol/refusal.ts';
 import type { Reason } from '../../protocol/status.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Delivery, deliveryOver, mergeBytesOf } from '../core/download-time.ts';
-import type { ControlMessage } from '../core/events.ts';
+import type { ControlMessage, Event } from '../core/events.ts';
 import { Leases, timeoutReason } from '../core/leases.ts';
 import { relaySumName } from '../core/weights.ts';
 import type { ServerOptions } from './options.ts';
-import { isReceiving, isStuck, type Machine, type Peer, trafficOn } from './peer.ts';
+import { isReceiving, isStuck, type Machine, type Peer, trafficOn, uploadShareOf, waitingBytesOf } from './peer.ts';
 
 /** Total memory for partial uploads, one per island. The oldest are dropped first. */
 const MAX_BYTES = 256 * 2 ** 20;
@@ -135,34 +135,37 @@ export class Peers {
     return this.#machines.with(this.#peers.values());
   }
 
-  /** The progress, from 0 to 1, of each update to a fragment that is being uploaded or validated. */
-  arriving(fragment: number): readonly { readonly island: string; readonly share: number }[] {
-    return [...this.#peers].flatMap(([island, { channel, taking, relayed }]) => {
-      if (taking.has(fragment)) return [{ island, share: 1 }];
-      if (relayed?.arriving?.fragment === fragment) return [{ island, share: relayed.arriving.share }];
-      const { content, share } = channel.underway ?? {};
-      return content?.kind === 'contribution' && content.fragment === fragment ? [{ island, share: share! }] : [];
+  /** The progress of each update to a fragment that is being encoded, uploaded or validated. */
+  arriving(fragment: number): (Event & { readonly kind: 'arriving' })['shares'] {
+    return [...this.#peers].flatMap(([island, peer]) => {
+      const [share, atMs] = [uploadShareOf(peer, fragment), peer.encodingAtMs?.get(fragment)];
+      if (atMs !== undefined) return [{ island, share: share ?? 0, encodingAgoMs: this.#nowMs() - atMs }];
+      return share === undefined ? [] : [{ island, share }];
     });
   }
 
   /** Islands that are uploading an update, with their connections. */
   get sending(): readonly (readonly [string, Peer])[] {
-    return [...this.#peers].filter(([, { channel }]) => channel.underway?.content.kind === 'contribution');
+    return [...this.#peers].filter(
+      ([, { channel, slices }]) => channel.underway?.content.kind === 'contribution' || (slices?.uploads.size ?? 0) > 0,
+    );
   }
 
   /** Each island's download timing, including the hop to its relay. */
   get deliveries(): readonly Delivery[] {
     const relays = this.#context.relays();
-    return [...this.#peers].flatMap(([island, { link, relay, relayed, stage }]) => {
+    return [...this.#peers].flatMap(([island, { link, relay, relayed, stage, slices }]) => {
       if (link === undefined || stage !== 'joined') return [];
-      if (relay === undefined) return [deliveryOver(island, [link], this.#mergeBytes)];
+      const receivingMs = Math.max(link.receivingMs, slices?.receivingMs(this.#nowMs()) ?? 0);
+      if (relay === undefined)
+        return [deliveryOver(island, [{ receivingMs, outBitsPerS: link.outBitsPerS }], this.#mergeBytes)];
       const last = { receivingMs: relayed?.receivingMs ?? 0, outBitsPerS: relayed?.downBitsPerS ?? null };
       return [deliveryOver(island, [relays.get(relaySumName(relay))?.link ?? link, last], this.#mergeBytes)];
     });
   }
 
   get isAnySending(): boolean {
-    for (const { channel } of this.#peers.values()) if (channel.waitingBytes > 0) return true;
+    for (const peer of this.#peers.values()) if (waitingBytesOf(peer) > 0) return true;
     return false;
   }
 

@@ -2,6 +2,7 @@ import type { Content, Transfer } from '../../protocol/frame.ts';
 import { isSignedBy, updateText } from '../../protocol/identity.ts';
 import { workText } from '../../protocol/work.ts';
 import { HelioError } from '../../util/errors.ts';
+import type { UpdateNorm } from '../aggregation/aggregation.ts';
 import { isConsistent, maxUpdateNorm } from '../core/claims.ts';
 import type { Event } from '../core/events.ts';
 import { lateOf } from '../core/late-updates.ts';
@@ -21,6 +22,10 @@ const MAX_CONCURRENT_UPLOADS = 2;
 
 /** The metadata that an island reports with an update. */
 type Claimed = Pick<UpdateHeader, 'fragment' | 'version' | 'round' | 'steps' | 'tokens'>;
+
+/** A masked update has no norm. */
+type Kept = Pick<UpdateNorm, 'kept'> & Partial<UpdateNorm>;
+type Keep = (maxNorm: number) => Promise<UpdateNorm | undefined>;
 
 export interface UpdateReceiverContext {
   features(): readonly ServerFeature[];
@@ -84,6 +89,31 @@ export class UpdateReceiver {
     } finally {
       peer.begun.set(fragment, peer.begun.get(fragment)! - 1);
     }
+  }
+
+  /**
+   * Handles an update whose slices the merge workers have validated.
+   *
+   * @param complete makes it a pending update, unless its norm is above the limit; undefined if it was dropped
+   * @throws HelioError HELIO-4008 if its signature is wrong
+   */
+  async receiveSliced(peer: Peer, island: string, update: UpdateHeader, hash: string, complete: Keep): Promise<void> {
+    await this.#exclusively(peer, update.fragment, async () => {
+      if (!(await isSignedBy(peer.key, updateText(this.#options.run, update, hash), update.signature)))
+        throw notSigned();
+      const limit = await this.#normLimit(peer, island, update);
+      if (limit !== undefined) await this.#accept(peer, island, update, hash, () => complete(limit), limit);
+    });
+  }
+
+  /**
+   * A full disk on the coordinator is not the island's fault, and the other updates can still be merged.
+   * @returns whether the error is of that kind, and the update was left out
+   */
+  leaveOutIfUnstored(peer: Peer, island: string, update: Claimed, error: unknown): boolean {
+    if (faultOf(error) !== 'disk') return false;
+    this.#leaveOut(peer, island, update, `the coordinator could not store it: ${(error as HelioError).what}`);
+    return true;
   }
 
   /**
@@ -151,34 +181,47 @@ export class UpdateReceiver {
     return maxUpdateNorm(settings, fragments[fragment]!, islandOf(islands, island)!.paces[fragment]!, claim, nowMs());
   }
 
-  /** Passes an update to the aggregation thread, and reports it to the state machine. */
+  /** Lets features inspect a whole update, and passes it to the merge workers. */
   async #store(peer: Peer, island: string, content: UpdateHeader, transfer: Transfer): Promise<void> {
     const { payload, hash } = transfer;
-    const { fragment, version, round, steps, tokens, form, codec, signature } = content;
-    const { aggregation } = this.#options;
+    const { fragment, form, codec } = content;
     const limit = await this.#normLimit(peer, island, content);
     if (limit === undefined) return;
-    const reject = (reason: string, length?: number): void =>
-      this.#context.take(peer, { kind: 'left-out', island, fragment, round, steps, reason, length });
-    const before = this.#context.state().fragments[fragment]!.version;
     const features = this.#context.features();
     const verdict = firstFeatureResult(features, (feature) => feature.inspectUpdate?.(peer, island, content, transfer));
-    if (typeof verdict === 'string') return reject(verdict);
-    let length: number | undefined;
-    try {
-      if (form === 'masked') {
-        if (!(await firstFeatureResult(features, (feature) => feature.storeMasked?.(island, content, transfer))))
-          return;
-      } else {
-        const measured = await aggregation.contribute(fragment, island, { form, codec, payload }, limit);
-        if (!measured.kept) return reject(normTooLarge(measured.length, limit), measured.length);
-        ({ length } = measured);
-      }
-    } catch (error) {
-      // A full disk on the coordinator is not the island's fault, and the other updates can still be merged.
-      if (faultOf(error) === 'disk') return reject(`the coordinator could not store it: ${(error as HelioError).what}`);
-      throw error;
-    }
+    if (typeof verdict === 'string') return this.#leaveOut(peer, island, content, verdict);
+    const keep = async (): Promise<Kept | undefined> => {
+      if (form !== 'masked')
+        return this.#options.aggregation.contribute(fragment, island, { form, codec, payload }, limit);
+      const isKept = await firstFeatureResult(features, (feature) => feature.storeMasked?.(island, content, transfer));
+      return isKept === true ? { kept: true } : undefined;
+    };
+    await this.#accept(peer, island, content, hash, keep, limit, verdict);
+  }
+
+  /**
+   * Has an update stored, and reports it to the state machine.
+   *
+   * @param keep stores it; resolves with undefined if it is obsolete
+   * @param accepted called before the update is reported
+   */
+  async #accept(
+    peer: Peer,
+    island: string,
+    update: UpdateHeader,
+    hash: string,
+    keep: () => Promise<Kept | undefined>,
+    limit: number,
+    accepted?: () => void,
+  ): Promise<void> {
+    const { fragment, version, round, steps, tokens, form, codec, signature } = update;
+    const before = this.#context.state().fragments[fragment]!.version;
+    const measured = await keep().catch((error: unknown) => {
+      if (!this.leaveOutIfUnstored(peer, island, update, error)) throw error;
+    });
+    if (measured === undefined) return;
+    const { length, kept } = measured;
+    if (!kept) return this.#leaveOut(peer, island, update, normTooLarge(length!, limit), length);
     // After a rollback has closed the connection, the weights are no longer those that the update refers to.
     if (peer.stage === 'refused') return;
     // A merge that was decided meanwhile has dropped all buffered updates except late ones. The island will be pulled
@@ -187,8 +230,12 @@ export class UpdateReceiver {
     if (now.version !== before && !has(lateOf(now), island)) return;
     const claimed = { steps, tokens, form, codec };
     this.#receipts.handedIn(fragment, island, { key: peer.key, version, round, claimed, hash, signature });
-    verdict?.();
+    accepted?.();
     this.#context.take(peer, { kind: 'contributed', island, fragment, version, round, steps, tokens, length });
+  }
+
+  #leaveOut(peer: Peer, island: string, { fragment, round, steps }: Claimed, reason: string, length?: number): void {
+    this.#context.take(peer, { kind: 'left-out', island, fragment, round, steps, reason, length });
   }
 }
 

@@ -68,6 +68,29 @@ export function accumulateDifference(count: u32, weight: f32): void {
   }
 }
 
+// @ts-ignore: decorator
+@inline
+function twoDoubles(place: u32): v128 {
+  return f64x2.promote_low_f32x4(v128.load64_zero(place));
+}
+
+/**
+ * The outer step with momentum, in float64: RESIDUAL ← μ · RESIDUAL + SUM, then WANTED ← BASE − η · RESIDUAL, or with
+ * `isNesterov` WANTED ← BASE − η · (SUM + μ · RESIDUAL).
+ */
+export function stepMomentum(count: u32, rate: f64, momentum: f64, isNesterov: bool): void {
+  const eta = f64x2.splat(rate);
+  const mu = f64x2.splat(momentum);
+  for (let i: u32 = 0; i < 4 * count; i += 8) {
+    const delta = twoDoubles(SUM + i);
+    const velocity = f64x2.add(f64x2.mul(mu, twoDoubles(RESIDUAL + i)), delta);
+    const direction = isNesterov ? f64x2.add(delta, f64x2.mul(mu, velocity)) : velocity;
+    const moved = f64x2.sub(twoDoubles(BASE + i), f64x2.mul(eta, direction));
+    v128.store64_lane(RESIDUAL + i, f32x4.demote_f64x2_zero(velocity), 0);
+    v128.store64_lane(WANTED + i, f32x4.demote_f64x2_zero(moved), 0);
+  }
+}
+
 /** The sum of squares of DECODED in float64; not finite if any value is not. */
 export function squares(count: u32): f64 {
   let low = f64x2.splat(0);

@@ -99,6 +99,15 @@ const UNWEIGHTED_RULES = offWith(
 );
 
 /** The first matching row is reported, so a row precedes those of the features that it implies. */
+/** The features behind `canSlice` in `outer/slices.ts`. */
+const WHOLE_FRAGMENTS = [
+  'sparse-upload',
+  'sparse-download',
+  ...NOT_THE_MEAN,
+  'secure-aggregation',
+  'butterfly',
+] as const;
+
 const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   rl: [
     refuses(
@@ -750,6 +759,18 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
       {
         reportedIn: 'src/launch/estimate/dry-run.ts',
       },
+    ),
+  ],
+  slices: [
+    offWith(WHOLE_FRAGMENTS, '{setting} needs whole fragments, so one thread merges each of them', NONE, {
+      reportedIn: 'src/run/lifecycle/load-state.ts',
+    }),
+  ],
+  'merge-workers': [
+    refuses(
+      WHOLE_FRAGMENTS,
+      'a merge worker holds only slices, but {setting} needs whole fragments',
+      'Remove {key} or the outer.strategy that sets it, or omit --merge-workers.',
     ),
   ],
   failover: [

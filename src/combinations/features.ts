@@ -259,6 +259,11 @@ export const CIRCUMSTANCES = {
   webgpu: { name: 'WebGPU', when: 'The embedded engine or a browser island on a GPU' },
   simulation: { name: 'simulation', when: '`heliotrope simulate` with a `train` entry' },
   'dry-run': { name: 'dry run', when: '`heliotrope train --dry-run`' },
+  slices: {
+    name: 'slicing',
+    when: 'Automatic for a fragment larger than `outer.sliceElements`, without batch normalization or a plug-in optimizer',
+  },
+  'merge-workers': { name: 'merge workers on other machines', when: '`heliotrope serve --merge-workers`' },
   failover: { name: 'failover', when: 'Several hosts that share one store' },
   uploads: { name: 'uploaded data', when: 'Files that are uploaded in the dashboard' },
 } as const satisfies Readonly<Record<string, Circumstance>>;

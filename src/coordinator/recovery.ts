@@ -178,7 +178,7 @@ export function applyRecord(
   if (before?.version !== version - 1)
     throw inconsistent(fragment, version, `the previous version is ${before?.version}`);
   const tx = new Transition(MERGE_FEATURES, settings, state, nowMs);
-  const { contributions, isCopy: _, ...steps } = what;
+  const { contributions, isCopy: _, log: _log, ...steps } = what;
   for (const { island, key, round } of contributions) {
     // The record may name an island that this version would have rejected. Its round still counts as merged.
     if (islandOf(tx.state.islands, island) === undefined) {

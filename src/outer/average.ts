@@ -5,6 +5,8 @@ import { named } from './registry.ts';
 
 export const AVERAGINGS = named<Rule>('outer.averaging', byName);
 
+export const isBuiltInAveraging = (name: string): boolean => Object.hasOwn(byName, name);
+
 /** The name of an averaging rule, and the fraction of Byzantine islands that it must tolerate. */
 export interface AveragingRule {
   readonly averaging: string;

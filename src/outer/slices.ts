@@ -5,7 +5,7 @@
  */
 import { codecParts } from '../protocol/codec-names.ts';
 import { MAX_SLICES } from '../protocol/slices.ts';
-import type { Fragment } from './fragments/fragments.ts';
+import { type Fragment, shapeOf, type TensorLayout } from './fragments/fragments.ts';
 import { statisticsOffset } from './fragments/statistics.ts';
 import * as builtInOptimizers from './optimizers/by-name.ts';
 import { mergedCodec, type OuterSettings } from './settings.ts';
@@ -55,4 +55,34 @@ export function slicesOf(elements: number, sliceElements: number | undefined): r
     begin: slice * sliceElements,
     end: Math.min(elements, (slice + 1) * sliceElements),
   }));
+}
+
+/** A slice as a fragment of its own, with the index of the fragment that it is part of. */
+export interface SliceLayout extends Fragment {
+  /** The slice's first value, and the size of the whole fragment. Absent for a fragment of one slice. */
+  readonly within?: { readonly begin: number; readonly elements: number };
+}
+
+/** The layouts of a fragment's slices. The part of a tensor that begins at its value BEGIN is named `NAME#BEGIN`. */
+export function sliceLayoutsOf(fragment: Fragment, sliceElements: number | undefined): readonly SliceLayout[] {
+  const { index, elements } = fragment;
+  if (sliceElements === undefined || elements <= sliceElements) return [fragment];
+  const layouts = slicesOf(elements, sliceElements).map(({ begin, end }) => ({
+    index,
+    tensors: [] as TensorLayout[],
+    elements: end - begin,
+    within: { begin, elements },
+  }));
+  let offset = 0;
+  for (const tensor of fragment.tensors) {
+    const { name, role } = tensor;
+    for (let at = 0; at < tensor.elements; ) {
+      const count = Math.min(tensor.elements - at, sliceElements - ((offset + at) % sliceElements));
+      const part = count === tensor.elements ? { name, shape: shapeOf(tensor) } : { name: `${name}#${at}` };
+      layouts[Math.floor((offset + at) / sliceElements)]!.tensors.push({ ...part, elements: count, role });
+      at += count;
+    }
+    offset += tensor.elements;
+  }
+  return layouts;
 }

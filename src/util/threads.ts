@@ -53,7 +53,7 @@ export class ThreadClient implements Thread {
 /** Inside a worker thread: the port to the parent thread. */
 export const callerPort = (options: ThreadOptions = {}): ThreadPort => portOf(parentPort!, options);
 
-const portOf = (port: Worker | MessagePort, { sharesFiles }: ThreadOptions): ThreadPort => ({
+export const portOf = (port: Worker | MessagePort, { sharesFiles }: ThreadOptions = {}): ThreadPort => ({
   postMessage: (message, handOver) => port.postMessage(message, handOver),
   listen: (take) => void port.on('message', sharesFiles ? (message) => take(reviveFloatFiles(message)) : take),
 });

@@ -23,6 +23,7 @@ import { disableUntrustedSettings } from '../../config/imported-run.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { recover } from '../../coordinator/recovery.ts';
 import { FileBlobs } from '../../coordinator/store/file-blobs.ts';
+import { blobsOfMerge, mergeLogSchema } from '../../coordinator/store/merge-log.ts';
 import type { SignedReceipt } from '../../coordinator/store/receipts.ts';
 import type { History, RunStore } from '../../coordinator/store/run-store.ts';
 import { allNamedData } from '../../data-loading/data-access.ts';
@@ -124,7 +125,14 @@ const historySchema = z.object({
       version: count,
       blob: hash,
       what: z
-        .object({ contributions: z.array(contribution), runStep: count, progress: z.number(), nextStep: count })
+        .object({
+          contributions: z.array(contribution),
+          runStep: count,
+          progress: z.number(),
+          nextStep: count,
+          isCopy: z.literal(true).optional(),
+          log: mergeLogSchema.optional(),
+        })
         .nullable()
         .default(null),
     }),
@@ -171,7 +179,10 @@ export function withoutKeys(history: History): History {
 }
 
 export const blobsOf = ({ checkpoint, merges }: History): ReadonlySet<string> =>
-  new Set([...Object.values(checkpoint?.blobs ?? {}), ...merges.map(({ blob }) => blob)]);
+  new Set([
+    ...Object.values(checkpoint?.blobs ?? {}),
+    ...merges.flatMap(({ blob, what }) => blobsOfMerge(blob, what?.log)),
+  ]);
 
 export interface ExportOptions {
   readonly out?: string;

@@ -1,4 +1,4 @@
-import { type Agreement, cosineOf, Sample } from '../../outer/agreement.ts';
+import { type Agreement, agreementOf, productsOf, Sample, type SliceAgreement } from '../../outer/agreement.ts';
 import { addPayload, chunkBounds, squaresIn } from '../../outer/chunks.ts';
 import { type Codec, codecFor, malformed, squaresOf } from '../../outer/codecs/index.ts';
 import { addContribution, openContribution, packWhole } from '../../outer/encoded-fragment.ts';
@@ -11,16 +11,16 @@ import {
   type MergeRule,
   type PseudoGradient,
 } from '../../outer/merge.ts';
-import { outerStepAlong } from '../../outer/outer-optimizer.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
 import { mergeRuleOf } from '../../outer/shared-momentum.ts';
+import type { SliceLayout } from '../../outer/slices.ts';
 import type { OuterRates } from '../../outer/strategies.ts';
 import { type Exchanging, upCodecsOf } from '../../outer/up-codecs.ts';
 import { fixedPointOf } from '../../privacy/secure-sum/fixed-point.ts';
 import { maskedBytes, openSum, openWithinClip } from '../../privacy/secure-sum/masked.ts';
 import type { Mask } from '../../privacy/secure-sum/masks.ts';
 import { openWhole } from '../../privacy/secure-sum/whole-numbers.ts';
-import type { NumberCodecName } from '../../protocol/codec-names.ts';
+import type { CodecName, NumberCodecName } from '../../protocol/codec-names.ts';
 import { decodeFloats, type EncodedFragment, type MaskedFragment } from '../../protocol/frame.ts';
 import { type Floats, loadFloats } from '../../util/floats.ts';
 import { type ColdStorage, GlobalState } from './global-state.ts';
@@ -29,7 +29,7 @@ import type { AggregationState, StatePart } from './state-pieces.ts';
 export type AggregationSettings = MergeRule &
   Exchanging &
   Pick<OuterSettings, 'downCodec' | 'errorFeedback' | 'pull' | 'differentialPrivacy' | 'tailAverage'> &
-  Partial<Pick<OuterSettings, 'fragments' | 'topology' | 'handOver' | 'elastic'>>;
+  Partial<Pick<OuterSettings, 'fragments' | 'topology' | 'handOver' | 'elastic' | 'sliceElements'>>;
 
 export interface PayloadBuffer {
   /** @returns a function that reads the payload back; valid until {@link clear} */
@@ -55,10 +55,10 @@ export interface UnmaskedSum {
 /** A secure sum whose remaining masks may already be summed into one array. */
 export type MaskedSumInput = Omit<UnmaskedSum, 'masks'> & { readonly masks: readonly Mask[] | Uint32Array };
 
-interface PendingUpdate {
-  readonly form: EncodedFragment['form'];
-  readonly codec: Codec;
+/** A validated update. */
+interface PendingUpdate extends Pick<EncodedFragment, 'form' | 'codec'> {
   readonly payload: () => EncodedFragment['payload'];
+  /** The squared norm of the whole update, also where `payload` is one slice of it. */
   readonly squares: number;
 }
 
@@ -79,12 +79,13 @@ export interface UpdateNorm {
 }
 
 /** The encoded broadcast, the averaged pseudo-gradient, and statistics on how well the updates agreed. */
-interface Merged {
+export interface Merged {
   readonly encoded: EncodedFragment;
   readonly delta: Float32Array;
   /** Set if the merge copied one island's parameters. `delta` then holds those, for {@link Aggregation.followCopy}. */
   readonly isCopy?: true;
   readonly agreement: Agreement;
+  readonly sliceAgreement: SliceAgreement;
   /** The fraction of updates whose norm was within the adaptive clipping bound. */
   readonly within?: number;
 }
@@ -96,9 +97,26 @@ interface Sampled {
   readonly sample: Sample;
 }
 
-/** Holds the run's tensors and the pending, still encoded updates, and computes merges. */
+/** The codecs that a run's updates may use, the run's own first. */
+export const acceptedCodecsOf = (settings: Exchanging, fragments: readonly Fragment[]): readonly CodecName[] => [
+  settings.upCodec,
+  ...upCodecsOf(settings, fragments)
+    .slice(1)
+    .map(({ codec }) => codec),
+];
+
+/** @throws HelioError HELIO-4004 */
+export function requireCodec(accepted: readonly CodecName[], codec: CodecName): void {
+  if (!accepted.includes(codec))
+    throw malformed(`it uses the codec ${codec}, but the run accepts only ${accepted.join(', ')}`);
+}
+
+/**
+ * Holds tensors and their pending, still encoded updates, and computes merges. A merge worker has one for each slice,
+ * which is then its only fragment.
+ */
 export class Aggregation {
-  readonly fragments: readonly Fragment[];
+  readonly fragments: readonly SliceLayout[];
   readonly #settings: AggregationSettings;
   readonly #states: readonly GlobalState[];
   readonly #buffers: readonly PayloadBuffer[];
@@ -109,26 +127,22 @@ export class Aggregation {
   readonly #reduced: (Float32Array | undefined)[] = [];
   /** A sample of the latest pseudo-gradient, by fragment. */
   readonly #directions: Sample[] = [];
-  /** By fragment: the codecs that updates may use, the run's own first. */
-  readonly #upCodecs: readonly (readonly Codec[])[];
+  readonly #accepted: readonly CodecName[];
+  /** By fragment: the codecs that were used so far. */
+  readonly #codecs: Map<CodecName, Codec>[];
 
   /** Parts missing from `state` get initial values. Missing parameters are zero until set through {@link part}. */
   constructor(
-    fragments: readonly Fragment[],
+    fragments: readonly SliceLayout[],
     settings: AggregationSettings,
     state: Partial<AggregationState>,
     newBuffer: () => PayloadBuffer = memoryBuffer,
     cold: ColdStorage = (length) => new Float32Array(length),
   ) {
-    const codecs = [
-      settings.upCodec,
-      ...upCodecsOf(settings, fragments)
-        .slice(1)
-        .map(({ codec }) => codec),
-    ];
     this.fragments = fragments;
     this.#settings = settings;
-    this.#upCodecs = fragments.map((layout) => codecs.map((codec) => codecFor(codec, layout)));
+    this.#accepted = acceptedCodecsOf(settings, fragments);
+    this.#codecs = fragments.map(() => new Map());
     this.#states = fragments.map((layout, i) => {
       const global = new GlobalState(layout, settings, state.steps?.[i] ?? 0, cold);
       for (const part of ['parameters', 'velocity', 'second', 'residual', 'tail'] as const) {
@@ -144,9 +158,11 @@ export class Aggregation {
     this.#buffers = fragments.map(newBuffer);
   }
 
-  /** The default codec for updates to a fragment. */
-  codec(fragment: number): Codec {
-    return this.#upCodecs[fragment]![0]!;
+  /** A codec for updates to a fragment. Default: the run's own. */
+  codec(fragment: number, name = this.#settings.upCodec): Codec {
+    const codec = this.#codecs[fragment]!.get(name) ?? codecFor(name, this.fragments[fragment]!);
+    this.#codecs[fragment]!.set(name, codec);
+    return codec;
   }
 
   /** Maximum size in bytes of an update to a fragment. */
@@ -172,35 +188,35 @@ export class Aggregation {
     encoded: EncodedFragment,
     maxNorm = Number.POSITIVE_INFINITY,
   ): UpdateNorm {
-    const up = this.#upCodecs[fragment]!;
-    const codec = up.find(({ name }) => name === encoded.codec);
-    if (codec === undefined)
-      throw malformed(
-        `it uses the codec ${encoded.codec}, but the run accepts only ${up.map(({ name }) => name).join(', ')}`,
-      );
-    const gradient = openContribution(encoded, codec, this.#states[fragment]!.parameters);
-    const length = Math.sqrt(gradient.squares);
+    requireCodec(this.#accepted, encoded.codec);
+    const squares = this.measure(fragment, encoded);
+    const length = Math.sqrt(squares);
     if (length > maxNorm) return { length, kept: false };
-    const payload = this.#buffers[fragment]!.put(encoded.payload);
-    this.#pending[fragment]!.set(island, {
-      form: encoded.form,
-      codec,
-      payload,
-      squares: gradient.squares,
-    });
+    this.add(fragment, island, { ...encoded, payload: this.#buffers[fragment]!.put(encoded.payload), squares });
     return { length, kept: true };
+  }
+
+  /** Validates an update. @returns its squared norm @throws HelioError as {@link contribute} */
+  measure(fragment: number, encoded: EncodedFragment): number {
+    const codec = this.codec(fragment, encoded.codec);
+    return openContribution(encoded, codec, this.#states[fragment]!.parameters).squares;
+  }
+
+  /** Like {@link contribute}, for an update that the caller has measured and keeps until the merge. */
+  add(fragment: number, island: string, update: PendingUpdate): void {
+    this.#pending[fragment]!.set(island, update);
   }
 
   /**
    * Averages the named updates in order, takes the outer step, and drops all updates but those of `later`.
    *
-   * @param rates replaces the run's outer learning rate and momentum
+   * @param rates replaces the run's outer learning rate and momentum, and in a replay its averaging rule
    */
   merge(
     fragment: number,
     weights: readonly { readonly island: string; readonly weight: number }[],
     later: readonly string[] = [],
-    rates?: OuterRates,
+    rates?: Partial<MergeRule>,
   ): Merged {
     const waiting = this.#pending[fragment]!;
     const state = this.#states[fragment]!;
@@ -208,9 +224,16 @@ export class Aggregation {
     const contributions = weights.map(({ island, weight }) => {
       const { form, codec, payload, squares } = waiting.get(island)!;
       const addTo: PseudoGradient['addTo'] = (sum, scale) => {
-        const sample = samples.length < MAX_SAMPLED ? new Sample(state.layout.elements) : undefined;
+        const sample = samples.length < MAX_SAMPLED ? this.#newSample(fragment) : undefined;
         if (sample !== undefined) samples.push({ island, squares, sample });
-        addContribution({ form, payload: payload() }, codec, state.parameters, sum, scale, sample);
+        addContribution(
+          { form, payload: payload() },
+          this.codec(fragment, codec),
+          state.parameters,
+          sum,
+          scale,
+          sample,
+        );
       };
       return { squares, addTo, weight };
     });
@@ -220,7 +243,11 @@ export class Aggregation {
   }
 
   /** In a run that hands over, the parameters of an island that trains alone become the global ones, bit for bit. */
-  #copy(fragment: number, weights: Parameters<Aggregation['merge']>[1], rates?: OuterRates): Merged | undefined {
+  #copy(
+    fragment: number,
+    weights: Parameters<Aggregation['merge']>[1],
+    rates?: Partial<MergeRule>,
+  ): Merged | undefined {
     const state = this.#states[fragment]!;
     const rule = { ...this.#settings, ...rates };
     const [only, other] = weights.filter(({ weight }) => weight > 0);
@@ -229,11 +256,11 @@ export class Aggregation {
     const { form, payload, squares } = this.#pending[fragment]!.get(only.island)!;
     if (form !== 'parameters') return undefined;
     const delta = state.copy(decodeFloats(payload()));
-    const sample = new Sample(delta.length);
+    const sample = this.#newSample(fragment);
     sample.take(delta.subarray(0, statisticsOffset(state.layout)), 0);
     const agreement = this.#agreement(fragment, delta, [{ island: only.island, squares, sample }], rates);
     delta.set(state.parameters);
-    return { encoded: this.whole(fragment), delta, isCopy: true, agreement };
+    return { encoded: this.whole(fragment), delta, isCopy: true, ...agreement };
   }
 
   #keepOnly(fragment: number, later: readonly string[]): void {
@@ -277,7 +304,7 @@ export class Aggregation {
     const sum = this.#reduced[fragment] ?? new Float32Array(layout.elements);
     for (const { island, scale } of others) {
       const { form, codec, payload } = waiting.get(island)!;
-      addContribution({ form, payload: payload() }, codec, parameters, sum, scale);
+      addContribution({ form, payload: payload() }, this.codec(fragment, codec), parameters, sum, scale);
     }
     this.dropChunks(fragment);
     this.#keepOnly(fragment, later);
@@ -288,14 +315,14 @@ export class Aggregation {
     fragment: number,
     contributions: readonly Contribution[],
     samples: readonly Sampled[] = [],
-    rates?: OuterRates,
+    rates?: Partial<MergeRule>,
   ): Merged {
     const state = this.#states[fragment]!;
-    const rule = mergeRuleOf({ ...this.#settings, ...rates }, fragment);
+    const rule = mergeRuleOf({ ...this.#settings, ...rates }, state.layout.index);
     const average = averageUpdates(state.layout, contributions, rule, state.velocity);
     const encoded = state.advance(average, rule);
     const delta = average ?? new Float32Array(state.layout.elements);
-    return { encoded, delta, agreement: this.#agreement(fragment, delta, samples, rates) };
+    return { encoded, delta, ...this.#agreement(fragment, delta, samples, rates) };
   }
 
   /** Tail averaging: replaces the parameters with the running average of the merged models. */
@@ -303,25 +330,34 @@ export class Aggregation {
     for (const state of this.#states) state.settle();
   }
 
-  #agreement(fragment: number, delta: Float32Array, samples: readonly Sampled[], rates?: OuterRates): Agreement {
+  #agreement(
+    fragment: number,
+    delta: Float32Array,
+    samples: readonly Sampled[],
+    rates?: Partial<MergeRule>,
+  ): Pick<Merged, 'agreement' | 'sliceAgreement'> {
     const before = this.#directions[fragment];
     const direction = this.#direct(fragment, delta);
-    const correlation = before === undefined ? null : cosineOf(direction, before);
-    return {
-      length: Math.sqrt(squaresOf(delta.subarray(0, statisticsOffset(this.fragments[fragment]!)))),
+    const sliceAgreement = {
+      squares: squaresOf(delta.subarray(0, statisticsOffset(this.fragments[fragment]!))),
       islands: samples.map(({ island, squares, sample }) => ({
         island,
         length: Math.sqrt(squares),
-        cosine: cosineOf(sample, direction),
+        products: productsOf(sample, direction),
       })),
-      correlation,
-      outerStep: outerStepAlong({ ...this.#settings, ...rates }, correlation),
+      previous: before && productsOf(direction, before),
     };
+    return { sliceAgreement, agreement: agreementOf([sliceAgreement], { ...this.#settings, ...rates }) };
+  }
+
+  #newSample(fragment: number): Sample {
+    const { elements, within = { begin: 0, elements } } = this.fragments[fragment]!;
+    return new Sample(within.elements, within.begin, within.begin + elements);
   }
 
   /** Stores a sample of the pseudo-gradient, to correlate it with the next one. */
   #direct(fragment: number, delta: Float32Array): Sample {
-    const direction = new Sample(delta.length);
+    const direction = this.#newSample(fragment);
     direction.take(delta.subarray(0, statisticsOffset(this.fragments[fragment]!)), 0);
     this.#directions[fragment] = direction;
     return direction;
@@ -369,7 +405,8 @@ export class Aggregation {
   /** Replays the outer step of an earlier merge from its averaged pseudo-gradient. */
   follow(fragment: number, delta: Float32Array, rates?: OuterRates): void {
     this.#direct(fragment, delta);
-    this.#states[fragment]!.advance(delta, mergeRuleOf({ ...this.#settings, ...rates }, fragment));
+    const state = this.#states[fragment]!;
+    state.advance(delta, mergeRuleOf({ ...this.#settings, ...rates }, state.layout.index));
   }
 
   /** Replays a merge that copied these parameters, which are overwritten. */

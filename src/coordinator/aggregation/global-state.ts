@@ -1,20 +1,16 @@
-import { type Codec, codecFor } from '../../outer/codecs/index.ts';
+import { addChunk, type Codec, codecFor } from '../../outer/codecs/index.ts';
+import { CHUNK } from '../../outer/codecs/kernels.ts';
+import { encodedBytes, encodeInto, numberCodec, pasteNumbers } from '../../outer/codecs/numbers.ts';
 import { packWhole, streamUpdate } from '../../outer/encoded-fragment.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { statisticsOffset } from '../../outer/fragments/statistics.ts';
 import { stepFragment } from '../../outer/merge.ts';
 import { initialSecondMomentOf, OUTER_OPTIMIZERS, type OuterStep, outerStep } from '../../outer/outer-optimizer.ts';
-import { type OuterSettings, sendsWhole } from '../../outer/settings.ts';
+import { mergedCodec, type OuterSettings, sendsWhole } from '../../outer/settings.ts';
+import { isBuiltInOptimizer } from '../../outer/slices.ts';
+import { codecParts, type NumberCodecName } from '../../protocol/codec-names.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
-import {
-  type Floats,
-  isStored,
-  PIECE_ELEMENTS,
-  readInto,
-  release,
-  updatePieces,
-  zerosLike,
-} from '../../util/floats.ts';
+import { type Floats, isStored, updatePieces } from '../../util/floats.ts';
 
 export type GlobalSettings = OuterStep &
   Pick<OuterSettings, 'downCodec' | 'errorFeedback' | 'pull' | 'sampling' | 'tailAverage' | 'elastic'>;
@@ -23,6 +19,31 @@ export type GlobalSettings = OuterStep &
 export type ColdStorage = (length: number) => Floats;
 
 const EMPTY = new Float32Array(0);
+
+/** Buffers that all states of a thread share. `first` and `second` hold chunks of arrays that are on disk. */
+const chunks = {
+  first: new Float32Array(CHUNK),
+  second: new Float32Array(CHUNK),
+  next: new Float32Array(CHUNK),
+  zeros: new Float32Array(CHUNK),
+};
+
+/** Changes the elements [begin, end) in place: at once in memory, and through `buffer` on disk. */
+function updateRange(
+  floats: Floats,
+  begin: number,
+  end: number,
+  change: (piece: Float32Array, offset: number) => void,
+  buffer = chunks.first,
+): void {
+  if (!isStored(floats)) return change(floats.subarray(begin, end), begin);
+  for (let offset = begin; offset < end; offset += buffer.length) {
+    const piece = buffer.subarray(0, end - offset);
+    floats.readInto(piece, offset);
+    change(piece, offset);
+    floats.set(piece, offset);
+  }
+}
 
 /**
  * One fragment's global parameters θ, outer optimizer state and downlink codec state. θ is in memory; the other arrays
@@ -37,15 +58,19 @@ export class GlobalState {
   /** For tail averaging: the running average of the merged models, minus the current parameters. */
   readonly tail: Floats;
   /** Error feedback and other state of a lossy downlink codec. */
-  residual: Floats;
+  readonly residual: Floats;
   memory: Float32Array;
   /** Outer steps taken. */
   steps: number;
   readonly #settings: GlobalSettings;
   /** The codec of the broadcast; undefined if merged fragments are sent as full float32 parameters. */
   readonly #down: Codec | undefined;
-  /** Holds the new parameters before they are encoded, unless the state is on disk. */
+  /** Set if the step and the broadcast can go chunk by chunk, so that each array passes the CPU cache once. */
+  readonly #chunkCodec: NumberCodecName | undefined;
+  /** Otherwise, holds the new parameters before they are encoded. */
   #scratch: Float32Array | undefined;
+  /** Without error feedback, only a checkpoint's residual can differ from zero, and only until the first step. */
+  #isResidualZero = false;
 
   constructor(layout: Fragment, settings: GlobalSettings, steps: number, cold: ColdStorage) {
     const { elements } = layout;
@@ -65,6 +90,10 @@ export class GlobalState {
     this.tail = settings.tailAverage > 0 ? cold(elements) : EMPTY;
     this.residual = this.#down === undefined ? EMPTY : cold(elements);
     this.memory = new Float32Array(this.#down?.memoryElements ?? 0);
+    const parts = codecParts(mergedCodec(settings));
+    // A plug-in that copies a built-in optimizer inherits `elementwise`, so it gets whole arrays where possible.
+    const isChunked = stepsInPieces && (isBuiltInOptimizer(settings.optimizer) || isStored(this.velocity));
+    this.#chunkCodec = isChunked && parts.kind === 'numbers' ? parts.numbers : undefined;
   }
 
   /**
@@ -75,18 +104,35 @@ export class GlobalState {
    * @returns the broadcast for islands that have the previous version
    */
   advance(delta: Float32Array | undefined, step: OuterStep): EncodedFragment {
-    const { parameters, tail } = this;
-    updatePieces(tail, (piece, offset) => {
-      for (let i = 0; i < piece.length; i++) piece[i] = piece[i]! + parameters[offset + i]!;
-    });
-    const encoded = this.#move(delta, step);
+    const steps = this.steps + (delta === undefined ? 0 : 1);
+    const encoded =
+      this.#chunkCodec === undefined
+        ? this.#averaging(0, this.layout.elements, steps, () => this.#moveWhole(delta, step))
+        : this.#moveChunks(this.#chunkCodec, delta, step, steps);
+    this.steps = steps;
+    if (this.#settings.errorFeedback === false && !this.#isResidualZero) {
+      updatePieces(this.residual, (piece) => piece.fill(0));
+      this.#isResidualZero = true;
+    }
     if (step.optimizer === 'nesterov' && step.momentum === 0) this.#dropLoneMomentum();
-    const { tailAverage } = this.#settings;
-    const before = 1 - (tailAverage + 1) / (this.steps + tailAverage);
-    updatePieces(tail, (piece, offset) => {
-      for (let i = 0; i < piece.length; i++) piece[i] = before * (piece[i]! - parameters[offset + i]!);
-    });
     return encoded;
+  }
+
+  /** Calls `move`, which changes the parameters [begin, end), and adds its result to the running average. */
+  #averaging<T>(begin: number, end: number, steps: number, move: () => T): T {
+    const { parameters, tail } = this;
+    if (tail.length === 0) return move();
+    const { tailAverage } = this.#settings;
+    const before = 1 - (tailAverage + 1) / (steps + tailAverage);
+    updateRange(tail, begin, end, (piece, offset) =>
+      addChunk(piece, parameters.subarray(offset, offset + piece.length), 0, 1),
+    );
+    const moved = move();
+    updateRange(tail, begin, end, (piece, offset) => {
+      const theta = parameters.subarray(offset);
+      for (let i = 0; i < piece.length; i++) piece[i] = before * (piece[i]! - theta[i]!);
+    });
+    return moved;
   }
 
   /** Whether a step along θ − θ₁ ends at θ₁, apart from rounding, and nothing else depends on the result. */
@@ -126,6 +172,7 @@ export class GlobalState {
     for (const part of [this.velocity, this.tail, this.residual]) updatePieces(part, (piece) => piece.fill(0));
     updatePieces(this.second, (piece) => piece.fill(first));
     this.memory = new Float32Array(this.memory.length);
+    this.#isResidualZero = false;
     this.steps = steps;
   }
 
@@ -140,73 +187,74 @@ export class GlobalState {
   }
 
   /** The step works in place, unless the old θ is needed to encode the difference. */
-  #move(delta: Float32Array | undefined, step: OuterStep): EncodedFragment {
-    if (this.#down === undefined) {
-      if (delta !== undefined) this.#step(delta, step, this.parameters);
-      return packWhole(this.parameters);
-    }
-    if (delta === undefined) return this.#adopt(this.#down, this.parameters);
-    const next = this.#newParameters();
-    try {
-      this.#step(delta, step, next);
-      return this.#adopt(this.#down, next);
-    } finally {
-      release(next);
-    }
+  #moveWhole(delta: Float32Array | undefined, step: OuterStep): EncodedFragment {
+    const { parameters, residual } = this;
+    const down = this.#down;
+    const next = down === undefined || delta === undefined ? parameters : this.#newParameters();
+    if (delta !== undefined) this.#step(delta, step, 0, next);
+    return down === undefined ? packWhole(parameters) : this.#adopt(down, next, parameters, residual);
   }
 
-  #newParameters(): Floats {
-    if (isStored(this.velocity)) return zerosLike(this.velocity);
+  #newParameters(): Float32Array {
+    if (isStored(this.velocity)) return new Float32Array(this.layout.elements);
     this.#scratch ??= new Float32Array(this.layout.elements);
     return this.#scratch;
   }
 
-  /** Updates the optimizer state, and writes the new θ to `next`. */
-  #step(delta: Float32Array, step: OuterStep, next: Floats): void {
-    const { layout, parameters, velocity, second, steps } = this;
-    if (isStored(velocity) || isStored(second) || isStored(next)) this.#stepInPieces(delta, step, next);
-    else
-      stepFragment(layout, { parameters, velocity, second, steps }, delta, step, {
-        parameters: next,
-        velocity,
-        second,
+  #moveChunks(
+    codec: NumberCodecName,
+    delta: Float32Array | undefined,
+    step: OuterStep,
+    steps: number,
+  ): EncodedFragment {
+    const { elements } = this.layout;
+    const isWhole = this.#down === undefined;
+    const payload = new Uint8Array(encodedBytes(codec, elements));
+    for (let begin = 0; begin < elements; begin += CHUNK) {
+      const end = Math.min(elements, begin + CHUNK);
+      const theta = this.parameters.subarray(begin, end);
+      const next = isWhole || delta === undefined ? theta : chunks.next.subarray(0, theta.length);
+      const adopt = (residual: Float32Array): void => {
+        const encoded = this.#adopt(numberCodec(codec, theta.length), next, theta, residual);
+        pasteNumbers(codec, elements, payload, begin, end, encoded.payload);
+      };
+      this.#averaging(begin, end, steps, () => {
+        if (delta !== undefined) this.#step(delta, step, begin, next);
+        if (isWhole) encodeInto('f32', theta, payload.subarray(4 * begin, 4 * end));
+        else if (this.#isResidualZero) adopt(chunks.zeros.subarray(0, theta.length));
+        else updateRange(this.residual, begin, end, adopt);
       });
-    this.steps++;
+    }
+    return { form: isWhole ? 'parameters' : 'update', codec, payload };
   }
 
-  #stepInPieces(delta: Float32Array, step: OuterStep, next: Floats): void {
-    const moved = new Float32Array(PIECE_ELEMENTS);
-    const seconds = new Float32Array(this.second.length === 0 ? 0 : PIECE_ELEMENTS);
-    updatePieces(this.velocity, (velocity, offset) => {
+  /** Updates the optimizer state from `begin` on, and writes the new θ of that range to `next`. */
+  #step(delta: Float32Array, step: OuterStep, begin: number, next: Float32Array): void {
+    const { layout, steps } = this;
+    updateRange(this.velocity, begin, begin + next.length, (velocity, offset) => {
       const end = offset + velocity.length;
-      const second = seconds.subarray(0, velocity.length);
-      if (second.length > 0) readInto(this.second, second, offset);
-      const into = { parameters: moved.subarray(0, velocity.length), velocity, second };
-      const current = { ...into, parameters: this.parameters.subarray(offset, end), steps: this.steps };
-      outerStep(current, delta.subarray(offset, end), step, into);
-      next.set(into.parameters, offset);
-      if (second.length > 0) this.second.set(second, offset);
+      const apply = (second: Float32Array): void => {
+        const into = { parameters: next.subarray(offset - begin, end - begin), velocity, second };
+        const current = { ...into, parameters: this.parameters.subarray(offset, end), steps };
+        if (velocity.length === layout.elements) stepFragment(layout, current, delta, step, into);
+        else outerStep(current, delta.subarray(offset, end), step, into);
+      };
+      if (this.second.length === 0) apply(EMPTY);
+      else updateRange(this.second, offset, end, apply, chunks.second);
     });
   }
 
   /**
-   * Encodes the change from θ to `next`. The coordinator adopts the decoded value and carries the residual to the next
-   * merge, so that all sides hold the same bits.
+   * Encodes the change from `base` to `next`. The coordinator adopts the decoded value and carries the residual to the
+   * next merge, so that all sides hold the same bits.
    */
-  #adopt(down: Codec, next: Floats): EncodedFragment {
-    const { parameters: base, residual } = this;
-    const hasFeedback = this.#settings.errorFeedback !== false;
+  #adopt(down: Codec, next: Float32Array, base: Float32Array, residual: Floats): EncodedFragment {
     const { encoded, memory } = streamUpdate(
       down,
       { parameters: next, base, residual, sign: 1, memory: this.memory },
-      { arrives: base, residual: hasFeedback ? residual : undefined },
+      { arrives: base, residual: this.#settings.errorFeedback === false ? undefined : residual },
     );
     this.memory = memory;
-    // A run resumed with error feedback turned off may still have a residual from its checkpoint.
-    if (!hasFeedback) {
-      this.residual = isStored(residual) ? zerosLike(residual) : residual.fill(0);
-      release(residual);
-    }
     return encoded;
   }
 }

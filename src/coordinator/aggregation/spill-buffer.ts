@@ -1,4 +1,5 @@
-import { closeSync, mkdtempSync, openSync, readSync, rmSync, writeSync } from 'node:fs';
+import { randomUUID } from 'node:crypto';
+import { closeSync, openSync, readSync, unlinkSync, writeSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { EncodedFragment } from '../../protocol/frame.ts';
@@ -6,50 +7,114 @@ import { explainSystemError } from '../../util/errors.ts';
 import { freeNow } from '../../util/floats.ts';
 import type { PayloadBuffer } from './aggregation.ts';
 
+type Payload = EncodedFragment['payload'];
+
+export interface KeptPayload {
+  /** A payload on disk is read into a shared buffer, which is valid until the next read. */
+  read(): Payload;
+  release(): void;
+}
+
+/** An unlinked file, which not even a crash leaves behind. It is closed with its last payload. */
+interface SpillFile {
+  readonly descriptor: number;
+  length: number;
+  payloads: number;
+}
+
+/** A longer file takes no further payloads, so that a few old ones cannot make it grow without end. */
+const FILE_BYTES = 2 ** 30;
+
 /**
- * Buffers updates in memory up to a limit, and spills the rest to a temporary file, so that memory does not grow with
- * the number of islands. A replaced update keeps its space until the merge.
+ * Buffers updates in memory up to a limit, and spills the rest to temporary files, so that memory does not grow with
+ * the number of islands.
  */
 export class SpillBuffer implements PayloadBuffer {
   readonly #limitBytes: number;
-  /** The payloads in memory, if the buffer owns them. */
-  readonly #owned: EncodedFragment['payload'][] | undefined;
+  readonly #ownsPayloads: boolean;
+  readonly #folder: string | undefined;
+  readonly #kept = new Set<KeptPayload>();
   #inMemoryBytes = 0;
   #buffer = new Uint8Array(0);
-  #file: { readonly descriptor: number; readonly folder: string; length: number } | undefined;
+  #file: SpillFile | undefined;
 
-  /** @param ownsPayloads free each payload as soon as it is written to disk or cleared */
-  constructor(limitBytes: number, ownsPayloads = false) {
-    this.#owned = ownsPayloads ? [] : undefined;
+  /**
+   * @param ownsPayloads free each payload as soon as it is written to disk or released
+   * @param folder an existing folder. Default: the system's temporary folder
+   */
+  constructor(limitBytes: number, ownsPayloads = false, folder?: string) {
     this.#limitBytes = limitBytes;
+    this.#ownsPayloads = ownsPayloads;
+    this.#folder = folder;
   }
 
   /** @throws HelioError HELIO-3002 when the disk is full */
-  put(payload: EncodedFragment['payload']): () => EncodedFragment['payload'] {
-    if (this.#inMemoryBytes + payload.length > this.#limitBytes) return this.#write(payload);
-    this.#inMemoryBytes += payload.length;
-    this.#owned?.push(payload);
-    return () => payload;
+  put(payload: Payload): () => Payload {
+    return this.keep(payload).read;
   }
 
-  // A separate method: a closure created in `put` would keep the payload in memory.
-  #write(payload: EncodedFragment['payload']): () => EncodedFragment['payload'] {
+  /** Like {@link put}, for a payload that can be released on its own. */
+  keep(payload: Payload): KeptPayload {
+    return this.#inMemoryBytes + payload.length > this.#limitBytes ? this.#write(payload) : this.#hold(payload);
+  }
+
+  clear(): void {
+    for (const kept of this.#kept) kept.release();
+  }
+
+  #hold(payload: Payload): KeptPayload {
+    const { length } = payload;
+    this.#inMemoryBytes += length;
+    return this.#register(
+      () => payload,
+      () => {
+        this.#inMemoryBytes -= length;
+        if (this.#ownsPayloads) freeNow(payload);
+      },
+    );
+  }
+
+  #write(payload: Payload): KeptPayload {
     const { length } = payload;
     try {
-      this.#file ??= open();
+      if (this.#file === undefined || this.#file.length >= FILE_BYTES) this.#file = open(this.#folder ?? tmpdir());
       const file = this.#file;
       const at = file.length;
-      for (let done = 0; done < length; ) done += writeSync(file.descriptor, payload, done, length - done, at + done);
+      file.payloads++;
+      const kept = this.#onDisk(file, at, length);
+      try {
+        for (let done = 0; done < length; ) done += writeSync(file.descriptor, payload, done, length - done, at + done);
+      } catch (error) {
+        kept.release();
+        throw error;
+      }
       file.length += length;
-      if (this.#owned !== undefined) freeNow(payload);
-      return () => this.#read(file.descriptor, at, length);
+      if (this.#ownsPayloads) freeNow(payload);
+      return kept;
     } catch (error) {
-      throw explainSystemError(error, 'store updates in the temporary folder');
+      throw explainSystemError(error, `store updates in ${this.#folder ?? 'the temporary folder'}`);
     }
   }
 
-  /** Reads into a shared buffer, which is valid until the next read. */
-  #read(descriptor: number, at: number, length: number): EncodedFragment['payload'] {
+  // A separate method: a closure created in `#write` would keep the payload in memory.
+  #onDisk(file: SpillFile, at: number, length: number): KeptPayload {
+    return this.#register(
+      () => this.#read(file.descriptor, at, length),
+      () => {
+        if (--file.payloads > 0) return;
+        closeSync(file.descriptor);
+        if (this.#file === file) this.#file = undefined;
+      },
+    );
+  }
+
+  #register(read: KeptPayload['read'], free: () => void): KeptPayload {
+    const kept: KeptPayload = { read, release: () => void (this.#kept.delete(kept) && free()) };
+    this.#kept.add(kept);
+    return kept;
+  }
+
+  #read(descriptor: number, at: number, length: number): Payload {
     if (this.#buffer.length < length) this.#buffer = new Uint8Array(length);
     const payload = this.#buffer.subarray(0, length);
     for (let done = 0; done < length; ) {
@@ -59,18 +124,11 @@ export class SpillBuffer implements PayloadBuffer {
     }
     return payload;
   }
-
-  clear(): void {
-    this.#inMemoryBytes = 0;
-    for (const payload of this.#owned?.splice(0) ?? []) freeNow(payload);
-    if (this.#file === undefined) return;
-    closeSync(this.#file.descriptor);
-    rmSync(this.#file.folder, { recursive: true, force: true });
-    this.#file = undefined;
-  }
 }
 
-function open() {
-  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-merge-'));
-  return { descriptor: openSync(path.join(folder, 'contributions'), 'wx+', 0o600), folder, length: 0 };
+function open(folder: string): SpillFile {
+  const file = path.join(folder, `heliotrope-merge-${randomUUID()}.tmp`);
+  const descriptor = openSync(file, 'wx+', 0o600);
+  unlinkSync(file);
+  return { descriptor, length: 0, payloads: 0 };
 }

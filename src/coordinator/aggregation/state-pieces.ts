@@ -1,8 +1,8 @@
 import { type Fragment, shapeOf } from '../../outer/fragments/fragments.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { Floats } from '../../util/floats.ts';
+import type { StoredFloats } from '../../util/floats.ts';
 
-/** Streams a run's tensors in pieces: they total several times the model's size, so only `Aggregation` holds all. */
+/** Streams a run's tensors in pieces: they total several times the model's size, so only the merge workers hold all. */
 
 /** All tensors in a checkpoint, by tensor name. */
 export interface AggregationState {
@@ -37,6 +37,9 @@ export interface StatePieces {
   readonly steps: readonly number[];
   /** How many of those versions are not outer steps of these tensors, because of rollbacks. */
   readonly skipped?: readonly number[];
+  /** The checkpoint that the pieces come from. Workers read it themselves if it has one file per slice. */
+  readonly blobs?: Readonly<Record<string, string>>;
+  /** Iterated again for each worker that is lost before the next checkpoint. */
   readonly pieces: AsyncIterable<StatePiece> | Iterable<StatePiece>;
 }
 
@@ -88,14 +91,16 @@ export function tensorOffsets(fragments: readonly Fragment[]) {
   return places;
 }
 
+type Destination = Pick<StoredFloats, 'length' | 'set'>;
+
 /** Copies pieces into their arrays, and checks that none is missing. */
 export class StateLoader {
   readonly #fragments: readonly Fragment[];
-  readonly #array: (part: StatePart, fragment: number) => Floats;
+  readonly #array: (part: StatePart, fragment: number) => Destination;
   readonly #placed = new Map<string, number>();
 
   /** @param array returns the destination array; empty if that part is unused */
-  constructor(fragments: readonly Fragment[], array: (part: StatePart, fragment: number) => Floats) {
+  constructor(fragments: readonly Fragment[], array: (part: StatePart, fragment: number) => Destination) {
     this.#fragments = fragments;
     this.#array = array;
   }

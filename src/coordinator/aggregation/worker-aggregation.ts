@@ -1,33 +1,49 @@
-import type { Agreement } from '../../outer/agreement.ts';
+/**
+ * The coordinator's side of the merge workers, which own the run's tensors slice by slice.
+ *
+ * ```text
+ * WorkerAggregation   the run's methods, in the order of their calls (turns.ts)
+ *   Uploads           pending updates                    SliceMerges   merges, and what the log keeps of them
+ *   SliceState        checkpoints                        merge-replay  logged merges
+ *   SliceMap          which worker owns which slice      WorkerPlace   replaces a lost worker
+ * SliceWorker         in a thread or process: `Aggregation` on its slices
+ * ```
+ */
+import { availableParallelism } from 'node:os';
 import { type Fragment, unpack } from '../../outer/fragments/fragments.ts';
+import { canSlice, sliceElementsOf } from '../../outer/slices.ts';
 import type { OuterRates } from '../../outer/strategies.ts';
 import { wordsOf } from '../../privacy/secure-sum/fixed-point.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
-import { FloatFiles, type FloatFolder } from '../../util/float-files.ts';
-import type { Floats } from '../../util/floats.ts';
-import { ThreadClient } from '../../util/threads.ts';
+import { HelioError } from '../../util/errors.ts';
+import { FloatFile, FloatFiles, type FloatFolder } from '../../util/float-files.ts';
+import { type Floats, freeNow } from '../../util/floats.ts';
+import { type BlobStore, hashOf } from '../store/blobs.ts';
+import type { LoggedMerge } from '../store/merge-log.ts';
 import {
   Aggregation,
   type AggregationSettings,
+  acceptedCodecsOf,
   type ChunkSum,
-  type MaskedSumInput,
   type UnmaskedSum,
   type UpdateNorm,
 } from './aggregation.ts';
 import { needsMaskThreads, sumMasksInThreads } from './mask-threads.ts';
+import { replayDelta, replayLog } from './merge-replay.ts';
+import { mergeThreads } from './merge-threads.ts';
+import type { MergeWorkers } from './merge-worker.ts';
+import type { Encoding } from './slice-calls.ts';
+import { eachSlice, SliceMap } from './slice-map.ts';
+import { type MergeOptions, type MergeResult, type SliceListener, SliceMerges } from './slice-merges.ts';
+import { type NamedBlobs, SliceState } from './slice-state.ts';
 import { type AggregationState, piecesOf, type StatePart, type StatePieces } from './state-pieces.ts';
+import { TransientBlobs } from './transient-blobs.ts';
+import { inLanes, Turns } from './turns.ts';
+import { type SlicedUpload, Uploads } from './uploads.ts';
+import { LANES, WorkerPlace } from './worker-place.ts';
 
-/** The encoded broadcast, and the averaged float32 pseudo-gradient with its hash, for the store. */
-export interface MergeResult {
-  readonly encoded: EncodedFragment;
-  readonly delta: Uint8Array<ArrayBuffer>;
-  /** Set if the merge copied one island's parameters, which `delta` then holds. */
-  readonly isCopy?: true;
-  readonly hash: string;
-  readonly agreement: Agreement;
-  /** The fraction of updates whose norm was within the adaptive clipping bound. */
-  readonly within?: number;
-}
+export type { MergeOptions, MergeResult, SentSlice, SliceListener } from './slice-merges.ts';
+export type { SlicedUpload } from './uploads.ts';
 
 /** The version of a fragment, and the hash of its float32 parameters. */
 export interface Digest {
@@ -40,35 +56,92 @@ export interface OnDisk extends FloatFolder {
   readonly minBytes: number;
 }
 
+export interface MergeHosting {
+  /** The run's blob store. Without it, fragments are not sliced, and the caller logs each merge. */
+  readonly blobs?: BlobStore | undefined;
+  /** Default: threads. */
+  readonly workers?: MergeWorkers | undefined;
+  /** Default: up to one per core, by the model's size. */
+  readonly threads?: number | undefined;
+  /** False keeps the islands' individual updates out of the log. Default true. */
+  readonly logsUploads?: boolean;
+}
+
 const BUFFER_BYTES = 2 ** 30;
+/** A thread takes about as long to start as to merge this many values a few times. */
+const MIN_THREAD_ELEMENTS = 2 ** 24;
+/** Copies of a larger sliced model are kept on disk. */
+const MAX_SNAPSHOT_BYTES = 2 ** 28;
 
-const outerStepsOf = ({ steps, skipped = [] }: StatePieces): readonly number[] =>
-  steps.map((version, fragment) => version - (skipped[fragment] ?? 0));
+const outerStepsOf = (fragments: readonly Fragment[], { steps, skipped = [] }: StatePieces): number[] =>
+  fragments.map((_, fragment) => (steps[fragment] ?? 0) - (skipped[fragment] ?? 0));
 
-/** Runs `Aggregation` in a worker thread, so that merges do not block heartbeats and messages. Calls run in order. */
 export class WorkerAggregation {
   readonly fragments: readonly Fragment[];
   /** Maximum size in bytes of an update, by fragment. */
   readonly mostBytes: readonly number[];
-  readonly #isWhole: boolean;
-  /** An all-gather keeps views of a snapshot for each joining island, which on disk would be copies. */
-  readonly #isButterfly: boolean;
-  readonly #thread = new ThreadClient(new URL('./aggregation-thread', import.meta.url), 'aggregation', undefined, {
-    sharesFiles: true,
-  });
+  /** Undefined if every fragment is one slice. */
+  readonly sliceElements: number | undefined;
+  readonly isRemote: boolean;
+  readonly #settings: AggregationSettings;
+  readonly #blobs: BlobStore | undefined;
+  /** Whether the workers keep checkpoints and the log by slice, from which a lost one is rebuilt. */
+  readonly #isDistributed: boolean;
+  readonly #disk: OnDisk | undefined;
   readonly #files = new FloatFiles();
+  readonly #closing = new AbortController();
+  readonly #turns = new Turns();
+  readonly #map: SliceMap;
+  readonly #state: SliceState;
+  readonly #transient: TransientBlobs;
+  readonly #uploads: Uploads;
+  readonly #merges: SliceMerges;
+  /** Hashes of the current parameters, by fragment. */
+  readonly #digests = new Map<number, Promise<string>>();
   #skipped: readonly number[] = [];
 
-  private constructor(fragments: readonly Fragment[], settings: AggregationSettings) {
+  private constructor(
+    fragments: readonly Fragment[],
+    settings: AggregationSettings,
+    bufferBytes: number,
+    disk: Omit<OnDisk, 'table'> | undefined,
+    { blobs, workers: given, threads, logsUploads = true }: MergeHosting,
+  ) {
+    const sliceElements = blobs && sliceElementsOf(settings, fragments);
+    const workers = given ?? mergeThreads(sliceElements ? (threads ?? threadsFor(fragments)) : 1, blobs);
+    const { isRemote } = workers;
+    if (isRemote && (blobs === undefined || !canSlice(settings, fragments))) throw needsWholeFragments();
+    const isDistributed = isRemote || sliceElements !== undefined;
+    const open = (place: number): WorkerPlace => new WorkerPlace(workers, place, this.#closing.signal, isDistributed);
+    const map = new SliceMap(fragments, sliceElements, isDistributed ? workers.count : 1, open);
+    const transient = new TransientBlobs(blobs, this.#turns);
+    const uploads = new Uploads({
+      ...{ map, transient, turns: this.#turns, accepted: acceptedCodecsOf(settings, fragments) },
+      isStored: (fragment, bytes) => isRemote || (isDistributed && this.#merges.expectsToLog(fragment, bytes)),
+    });
+    const setup = { settings, disk, bufferBytes: isRemote ? bufferBytes : bufferBytes / map.places.length };
     this.fragments = fragments;
-    this.#isWhole = settings.secureAggregation?.whole === true;
-    this.#isButterfly = settings.topology === 'butterfly';
     this.mostBytes = fragments.map((fragment) => Aggregation.mostBytes(fragment, settings));
+    this.sliceElements = sliceElements;
+    this.isRemote = isRemote;
+    this.#settings = settings;
+    this.#blobs = blobs;
+    this.#isDistributed = isDistributed;
+    this.#disk = disk && { ...disk, table: this.#files.table };
+    this.#map = map;
+    this.#state = new SliceState(map, setup, isDistributed);
+    this.#transient = transient;
+    this.#uploads = uploads;
+    this.#merges = new SliceMerges({
+      ...{ map, uploads, transient, settings, isDistributed },
+      hasBlobs: blobs !== undefined,
+      mayLogUploads: logsUploads,
+    });
   }
 
   /**
-   * @param state named arrays or pieces; either is streamed to the thread
-   * @param bufferBytes memory for pending updates of all fragments; the rest spills to disk
+   * @param state named arrays or pieces; either is streamed to the workers
+   * @param bufferBytes memory for pending updates, per machine; the rest spills to disk
    * @param disk default: all state is in memory
    * @throws HelioError HELIO-3001 if the state does not fit the fragments
    */
@@ -78,16 +151,16 @@ export class WorkerAggregation {
     state: StatePieces | (Pick<AggregationState, 'parameters'> & Partial<AggregationState>),
     bufferBytes = BUFFER_BYTES,
     disk?: Omit<OnDisk, 'table'>,
+    hosting: MergeHosting = {},
   ): Promise<WorkerAggregation> {
-    const aggregation = new WorkerAggregation(fragments, settings);
-    const thread = aggregation.#thread;
+    const aggregation = new WorkerAggregation(fragments, settings, bufferBytes, disk, hosting);
+    const source: StatePieces =
+      'pieces' in state
+        ? state
+        : { steps: state.steps ?? [], pieces: { [Symbol.iterator]: () => piecesOf(fragments, state) } };
     try {
-      const onDisk = disk && { ...disk, table: aggregation.#files.table };
-      const source: StatePieces =
-        'pieces' in state ? state : { steps: state.steps ?? [], pieces: piecesOf(fragments, state) };
       aggregation.#skipped = source.skipped ?? [];
-      await thread.call('begin', [fragments, settings, outerStepsOf(source), bufferBytes, onDisk]);
-      await aggregation.#place(source);
+      await aggregation.#load(source);
     } catch (error) {
       await aggregation.close();
       throw error;
@@ -101,16 +174,13 @@ export class WorkerAggregation {
    *
    * @throws HelioError HELIO-3001 if the state is damaged; the tensors are then unusable
    */
-  async restore(state: StatePieces, versions: readonly number[]): Promise<void> {
-    const steps = outerStepsOf(state);
-    this.#skipped = versions.map((version, fragment) => version - (steps[fragment] ?? 0));
-    await this.#thread.call('reset', [steps]);
-    await this.#place(state);
-  }
-
-  async #place({ pieces }: StatePieces): Promise<void> {
-    for await (const piece of pieces) await this.#thread.call('place', [piece], [piece.data.buffer]);
-    await this.#thread.call('placed', []);
+  restore(state: StatePieces, versions: readonly number[]): Promise<void> {
+    return this.#changing(undefined, () => {
+      const steps = outerStepsOf(this.fragments, state);
+      this.#skipped = versions.map((version, fragment) => version - (steps[fragment] ?? 0));
+      this.#uploads.dropAll();
+      return this.#load(state);
+    });
   }
 
   /** By fragment: the difference between its version and its outer steps. Empty before the first rollback. */
@@ -118,104 +188,283 @@ export class WorkerAggregation {
     return this.#skipped;
   }
 
-  /** @throws HelioError HELIO-4004 if the update cannot be decoded. @see Aggregation.contribute */
-  contribute(fragment: number, island: string, encoded: EncodedFragment, maxNorm: number): Promise<UpdateNorm> {
-    return this.#thread.call('contribute', [fragment, island, encoded, maxNorm], [encoded.payload.buffer]);
+  /** How every merge is encoded for islands. */
+  get broadcast(): Encoding {
+    return this.#merges.broadcast;
   }
 
-  merge(...given: Parameters<Aggregation['merge']>): Promise<MergeResult> {
-    return this.#thread.call('merge', given);
+  /** A folder for arrays that are too large for memory. They last until {@link close}. */
+  get scratch(): FloatFolder | undefined {
+    return this.#disk;
+  }
+
+  /** @throws HelioError HELIO-4004 if the update cannot be decoded. @see Aggregation.contribute */
+  contribute(fragment: number, island: string, encoded: EncodedFragment, maxNorm: number): Promise<UpdateNorm> {
+    return this.#turns.shared(() => this.#uploads.contribute(fragment, island, encoded, maxNorm));
+  }
+
+  /** Like {@link contribute}, slice by slice. @throws HelioError HELIO-4004 if the run does not accept the codec */
+  beginUpload(fragment: number, encoding: Encoding): SlicedUpload {
+    return this.#uploads.begin(fragment, encoding);
+  }
+
+  /** @see Aggregation.merge */
+  merge(
+    fragment: number,
+    weights: Parameters<Aggregation['merge']>[1],
+    later: readonly string[] = [],
+    rates?: OuterRates,
+    options: MergeOptions = {},
+  ): Promise<MergeResult> {
+    return this.#changing(fragment, () =>
+      this.#merges.merge(fragment, weights, rates, options).finally(() => this.#uploads.keepOnly(fragment, later)),
+    );
   }
 
   /** @throws HelioError HELIO-4004 if the payload's size does not match the fragment */
   contributeMasked(fragment: number, session: string, island: string, payload: Uint8Array<ArrayBuffer>): Promise<void> {
-    return this.#thread.call('contributeMasked', [fragment, session, island, payload], [payload.buffer]);
+    const { place, unit } = this.#map.at(fragment, 0);
+    return this.#turns.alone(() => place.call('contributeMasked', [unit, session, island, payload], [payload.buffer]));
   }
 
-  /** A large set of masks is first summed in other threads. No other call may be made meanwhile. */
+  /** A large set of masks is first summed in other threads. */
   mergeSum(fragment: number, sum: UnmaskedSum): Promise<MergeResult> {
-    const merge = (masks: MaskedSumInput['masks']): Promise<MergeResult> =>
-      this.#thread.call('mergeSum', [fragment, { ...sum, masks }]);
     const words = wordsOf(this.fragments[fragment]!.elements);
     // Federated analytics adds its masks with carry, two words per integer, so threads cannot sum them in parallel.
-    return !this.#isWhole && needsMaskThreads(sum.masks, words)
-      ? sumMasksInThreads(sum.masks, words).then(merge)
-      : merge(sum.masks);
+    const usesThreads = this.#settings.secureAggregation?.whole !== true && needsMaskThreads(sum.masks, words);
+    return this.#changing(fragment, async () =>
+      this.#merges.mergeSum(fragment, usesThreads ? { ...sum, masks: await sumMasksInThreads(sum.masks, words) } : sum),
+    );
   }
 
   /** @throws HelioError HELIO-4004 if the chunk sum has the wrong size. @see Aggregation.takeChunk */
   takeChunk(fragment: number, sum: ChunkSum): Promise<boolean> {
-    return this.#thread.call('takeChunk', [fragment, sum], [sum.payload.buffer]);
+    const { place, unit } = this.#map.at(fragment, 0);
+    return this.#turns.alone(() => place.call('takeChunk', [unit, sum], [sum.payload.buffer]));
   }
 
   dropChunks(fragment: number): Promise<void> {
-    return this.#thread.call('dropChunks', [fragment]);
+    const { place, unit } = this.#map.at(fragment, 0);
+    return this.#turns.alone(() => place.call('dropChunks', [unit]));
   }
 
-  mergeReduced(...given: Parameters<Aggregation['mergeReduced']>): Promise<MergeResult> {
-    return this.#thread.call('mergeReduced', given);
+  mergeReduced(
+    ...[fragment, others, later = [], rates]: Parameters<Aggregation['mergeReduced']>
+  ): Promise<MergeResult> {
+    const scales = others.map(({ island, scale }) => ({ island, weight: scale }));
+    return this.#changing(fragment, () =>
+      this.#merges.mergeReduced(fragment, scales, rates).finally(() => this.#uploads.keepOnly(fragment, later)),
+    );
   }
 
-  /** Replays a committed outer step. @param delta is transferred to the thread */
+  /** Replays a committed outer step from its pseudo-gradient, whose buffer may be transferred to a worker. */
   follow(fragment: number, delta: Uint8Array, rates?: OuterRates, isCopy = false): Promise<void> {
-    const { buffer, byteLength } = delta;
-    const own = byteLength === buffer.byteLength ? (delta as Uint8Array<ArrayBuffer>) : delta.slice();
-    return this.#thread.call('follow', [fragment, own, rates, isCopy], [own.buffer]);
+    return this.#changing(fragment, async () => {
+      await replayDelta(this.#map, fragment, async () => delta, { rates, isCopy });
+      this.#merges.steps[fragment]!++;
+    });
+  }
+
+  /**
+   * Replays a committed merge from the blob store.
+   *
+   * @throws HelioError HELIO-1001 if it was logged with other slices, HELIO-3001 if a blob is missing or damaged
+   */
+  replay(fragment: number, { blob, log, isCopy }: LoggedMerge, rates?: OuterRates): Promise<void> {
+    const step = { rates, isCopy: isCopy === true };
+    return this.#changing(fragment, async () => {
+      if (log === undefined) await replayDelta(this.#map, fragment, () => this.#blobs!.get(blob), step);
+      else await replayLog(this.#map, fragment, log, step);
+      // A merge without updates takes no outer step.
+      if (log?.decision?.updates.length !== 0) this.#merges.steps[fragment]!++;
+    });
   }
 
   /** A fragment's version and hash, after all merges requested so far. */
-  async digest(fragment: number): Promise<Digest> {
-    const skipped = this.#skipped[fragment] ?? 0;
-    const { version, hash } = await this.#thread.call<Digest>('digest', [fragment]);
-    return { version: version + skipped, hash };
+  digest(fragment: number): Promise<Digest> {
+    return this.#turns.shared(async () => {
+      const hash = this.#digests.get(fragment) ?? this.#hash(fragment);
+      this.#digests.set(fragment, hash);
+      return { version: this.#versionOf(fragment), hash: await hash };
+    });
+  }
+
+  /** The float32 slices of the current version, for a joining island. */
+  currentSlices(fragment: number, listener: SliceListener): Promise<void> {
+    return this.#turns.alone(() => this.#merges.current(fragment, listener));
   }
 
   whole(fragment: number): Promise<EncodedFragment> {
-    return this.#thread.call('whole', [fragment]);
+    return this.#turns.shared(async () => {
+      const { buffer } = await this.#read('parameters', fragment, 0, this.fragments[fragment]!.elements, true);
+      return { form: 'parameters', codec: 'f32', payload: new Uint8Array(buffer as ArrayBuffer) };
+    });
   }
 
   sample(fragment: number, indices: readonly number[]): Promise<Float32Array> {
-    return this.#thread.call('sample', [fragment, indices]);
+    return this.#turns.shared(async () => {
+      const values = new Float32Array(indices.length);
+      const positions = Map.groupBy(indices.keys(), (i) => this.#map.at(fragment, indices[i]!));
+      await eachSlice([...positions.keys()], async (owner) => {
+        const own = positions.get(owner)!;
+        const sampled = await owner.place.call('sample', [owner.unit, own.map((i) => indices[i]! - owner.begin)]);
+        for (const [k, i] of own.entries()) values[i] = sampled[k]!;
+      });
+      return values;
+    });
   }
 
   /** A copy of a fragment's parameters, on disk if it is large. The caller releases it. */
   snapshot(fragment: number): Promise<Floats> {
-    return this.#thread.call('snapshot', [fragment, !this.#isButterfly]);
+    const { elements } = this.fragments[fragment]!;
+    const disk = this.#disk;
+    const isLarge = this.#isDistributed && 4 * elementsIn(this.fragments) >= MAX_SNAPSHOT_BYTES;
+    return this.#turns.shared(async () => {
+      // An all-gather keeps views of a snapshot for each joining island, which on disk would be copies.
+      if (disk === undefined || (4 * elements < disk.minBytes && !isLarge) || this.#settings.topology === 'butterfly')
+        return this.#read('parameters', fragment, 0, elements, true);
+      const file = FloatFile.create(disk, elements);
+      await this.#readInto(file, 'parameters', fragment, 0, true).catch((error: unknown) => {
+        file.release();
+        throw error;
+      });
+      return file;
+    });
   }
 
-  elements(part: StatePart, fragment: number): Promise<number> {
-    return this.#thread.call('elements', [part, fragment]);
+  async elements(part: StatePart, fragment: number): Promise<number> {
+    return this.#state.elements(part, fragment);
   }
 
   /** Copies a range of one state array, such as parameters or momentum. No merge may run between related reads. */
   read(part: StatePart, fragment: number, begin: number, end: number): Promise<Float32Array> {
-    return this.#thread.call('read', [part, fragment, begin, end]);
+    return this.#turns.shared(() => this.#read(part, fragment, begin, end, false));
+  }
+
+  /**
+   * Has the workers write parts of their slices as files of a checkpoint.
+   *
+   * @param isKept whether the store keeps the files until the next such call, so that lost workers can start from them
+   * @returns undefined in a run without slices or remote workers, whose checkpoints are written from {@link read}
+   */
+  async saveSlices(parts: readonly StatePart[], isKept: boolean): Promise<NamedBlobs | undefined> {
+    if (!this.#isDistributed) return undefined;
+    return this.#turns.shared(() => this.#state.save(parts, isKept ? [...this.#merges.steps] : undefined));
   }
 
   /** Versions, by fragment: the outer steps taken, and those {@link skipped}. */
-  async steps(): Promise<readonly number[]> {
-    const steps = await this.#thread.call<readonly number[]>('steps', []);
-    return steps.map((taken, fragment) => taken + (this.#skipped[fragment] ?? 0));
+  steps(): Promise<readonly number[]> {
+    return this.#turns.shared(async () => this.fragments.map((_, fragment) => this.#versionOf(fragment)));
   }
 
   /** Tail averaging, if enabled: replaces the parameters with the running average of the merged models. */
   settle(): Promise<void> {
-    return this.#thread.call('settle', []);
+    return this.#changing(undefined, async () => {
+      const change = Symbol('settle');
+      await eachSlice(this.#map.all, ({ place, unit }) =>
+        place.change(change, 'settle', [unit], () => (call) => call('settle', [unit])),
+      );
+      this.#merges.steps = this.#merges.steps.map((taken) => taken + 1);
+    });
   }
 
-  /** Transfers the final parameters out of the thread, by name. No call may follow. */
+  /** Moves the final parameters out of the workers, by name. No call may follow. */
   async takeResult(): Promise<ReadonlyMap<string, Float32Array>> {
     await this.settle();
     const parameters = new Map<string, Float32Array>();
     for (const [fragment, layout] of this.fragments.entries()) {
-      const packed = await this.#thread.call<Float32Array>('takeParameters', [fragment]);
+      const slices = this.#map.of(fragment);
+      let packed: Float32Array = new Float32Array(slices.length === 1 ? 0 : layout.elements);
+      await eachSlice(slices, async ({ place, unit, begin }) => {
+        const values = await place.call('takeParameters', [unit]);
+        if (slices.length === 1) packed = values;
+        else moveInto(packed, values, begin);
+      });
       for (const [name, data] of unpack(layout, packed)) parameters.set(name, data);
     }
     return parameters;
   }
 
   async close(): Promise<void> {
-    await this.#thread.end();
+    this.#closing.abort();
+    this.#uploads.dropAll();
+    await Promise.all(this.#map.places.map((place) => place.close()));
+    await this.#transient.settled();
     this.#files.close();
   }
+
+  #load(state: StatePieces): Promise<void> {
+    const steps = outerStepsOf(this.fragments, state);
+    this.#merges.steps = [...steps];
+    return this.#state.load(state, steps);
+  }
+
+  /** Runs work that changes the parameters of one fragment, or of all. */
+  #changing<T>(fragment: number | undefined, work: () => Promise<T>): Promise<T> {
+    return this.#turns.alone(() => {
+      if (fragment === undefined) this.#digests.clear();
+      else this.#digests.delete(fragment);
+      return work();
+    });
+  }
+
+  #versionOf(fragment: number): number {
+    return this.#merges.steps[fragment]! + (this.#skipped[fragment] ?? 0);
+  }
+
+  /** The content hash (`protocol/hash.ts`). Slices consist of whole pieces. */
+  async #hash(fragment: number): Promise<string> {
+    const digests: Uint8Array[] = [];
+    await eachSlice(this.#map.of(fragment), async ({ place, unit, slice }) => {
+      digests[slice] = await place.call('pieceDigests', [unit]);
+    });
+    return hashOf(Buffer.concat(digests));
+  }
+
+  async #read(
+    part: StatePart,
+    fragment: number,
+    begin: number,
+    end: number,
+    mustBeFinite: boolean,
+  ): Promise<Float32Array> {
+    const [first, second] = this.#map.ranges(fragment, begin, end);
+    if (first !== undefined && second === undefined) {
+      const { place, unit, begin: offset } = first.owner;
+      const values = await place.call('read', [unit, part, begin - offset, end - offset, mustBeFinite]);
+      return values.byteLength === values.buffer.byteLength ? values : values.slice();
+    }
+    const values = new Float32Array(end - begin);
+    await this.#readInto(values, part, fragment, begin, mustBeFinite);
+    return values;
+  }
+
+  #readInto(target: Floats, part: StatePart, fragment: number, from: number, mustBeFinite: boolean): Promise<void> {
+    return inLanes(this.#map.ranges(fragment, from, from + target.length), LANES, async ({ owner, begin, end }) => {
+      const { place, unit, begin: offset } = owner;
+      moveInto(
+        target,
+        await place.call('read', [unit, part, begin - offset, end - offset, mustBeFinite]),
+        begin - from,
+      );
+    });
+  }
 }
+
+function moveInto(target: Floats, values: Float32Array, offset: number): void {
+  target.set(values, offset);
+  if (values.byteLength === values.buffer.byteLength) freeNow(values);
+}
+
+const elementsIn = (fragments: readonly Fragment[]): number =>
+  fragments.reduce((sum, { elements }) => sum + elements, 0);
+
+const threadsFor = (fragments: readonly Fragment[]): number =>
+  Math.min(availableParallelism(), Math.ceil(elementsIn(fragments) / MIN_THREAD_ELEMENTS));
+
+const needsWholeFragments = (): HelioError =>
+  new HelioError(
+    'HELIO-1001',
+    'This run cannot use merge workers on other machines, because its model or settings need whole fragments.',
+    'Start it without merge workers, or see docs/reference/feature-combinations.md.',
+  );

@@ -9,13 +9,16 @@ import type { CoordinatorMessage } from '../../protocol/messages.ts';
 import { transferMetered } from '../../protocol/metered.ts';
 import { CAPABILITIES } from '../../protocol/versions.ts';
 import { freeNow } from '../../util/floats.ts';
+import { deleteBlobs } from '../aggregation/transient-blobs.ts';
 import type { Effect, RunRecord } from '../core/events.ts';
 import { overlapOf, plannedOverlapOf } from '../core/overlap.ts';
 import { islandOf } from '../core/roster.ts';
 import { fragmentCursorOf } from '../core/schedule.ts';
 import { shardOf } from '../core/shards.ts';
 import type { RunState } from '../core/state.ts';
-import { recordOf } from '../store/run-store.ts';
+import type { LoggedMerge } from '../store/merge-log.ts';
+import type { ReceiptBatch } from '../store/receipts.ts';
+import { type Merge, recordOf } from '../store/run-store.ts';
 import { preparationWithoutReader } from './encoding-readers.ts';
 import { firstFeatureResult, type ServerFeature } from './feature.ts';
 import { jobForIsland } from './lease-support.ts';
@@ -217,23 +220,23 @@ export class EffectExecutor {
     return peer !== undefined && peer.number <= newestPeer ? peer : undefined;
   }
 
-  /** Computes a merge, commits it, and only then broadcasts it: a version that an island has seen is never lost. */
+  /** Commits a merge before it broadcasts any of it: a version that an island has seen is never lost. */
   async #merge(effect: Effect & { readonly kind: 'merge' }, decision: Decision): Promise<void> {
-    const { aggregation, store, blobs } = this.#options;
-    const { fragment, version, weights, contributions, receivers, waiting, rates } = effect;
-    const committed = this.#context.startMergeTimer();
+    const { aggregation, blobs } = this.#options;
+    const { fragment, version, weights, receivers, waiting, rates } = effect;
+    const stopTimer = this.#context.startMergeTimer();
     const features = this.#context.features();
+    let committed: Promise<ReceiptBatch> | undefined;
+    const commitOnce = (logged: LoggedMerge): Promise<ReceiptBatch> =>
+      (committed ??= this.#commitMerge(effect, decision, logged));
     const result = await (firstFeatureResult(features, (feature) => feature.merge?.(effect)) ??
-      aggregation.merge(fragment, weights, waiting, rates));
-    const { encoded, delta, hash, agreement, isCopy } = result;
-    await blobs.put(hash, delta);
+      aggregation.merge(fragment, weights, waiting, rates, { commit: commitOnce }));
+    const { encoded, delta, hash, agreement } = result;
+    // An aggregation that has no blob store returns the pseudo-gradient.
+    if (delta.length > 0) await blobs.put(hash, delta);
     freeNow(delta);
-    this.#context.logProgress();
-    const record = recordOf(effect, decision.state, (island) => this.#receipts.hashOf(fragment, island));
-    const what = { ...record, ...(isCopy && { isCopy }) };
-    const receipts = await this.#receipts.sign(fragment, version, contributions);
-    await store.commitMerge({ seq: decision.seq, fragment, version, blob: hash, what }, receipts);
-    committed();
+    const receipts = await commitOnce(result.logged);
+    stopTimer();
     if (!isMomentum(this.#options.settings.outer, fragment))
       this.#context.record({ kind: 'agreement', fragment, version, ...agreement });
     const { form, codec, payload } = encoded;
@@ -257,6 +260,15 @@ export class EffectExecutor {
     this.#receipts.send(receipts, (island) => this.#peerOf(island, decision));
   }
 
+  async #commitMerge(effect: Merge, { seq, state }: Decision, { blob, ...logged }: LoggedMerge): Promise<ReceiptBatch> {
+    const { fragment, version, contributions } = effect;
+    this.#context.logProgress();
+    const what = { ...recordOf(effect, state, (island) => this.#receipts.hashOf(fragment, island)), ...logged };
+    const receipts = await this.#receipts.sign(fragment, version, contributions);
+    await this.#options.store.commitMerge({ seq, fragment, version, blob, what }, receipts);
+    return receipts;
+  }
+
   async #save(id: string, state: RunState, seq: number): Promise<void> {
     const { store, onSave } = this.#options;
     const blobs = await onSave();
@@ -265,7 +277,7 @@ export class EffectExecutor {
 
   async #commit({ checkpoint, missing }: Effect & { readonly kind: 'commit' }): Promise<void> {
     const { store, blobs, keepCheckpoints } = this.#options;
-    for (const blob of await store.commitCheckpoint(checkpoint, keepCheckpoints, missing)) await blobs.delete(blob);
+    await deleteBlobs(blobs, await store.commitCheckpoint(checkpoint, keepCheckpoints, missing));
   }
 
   async #sendState(effect: Effect & { readonly kind: 'send-state' }, decision: Decision): Promise<void> {

@@ -4,6 +4,7 @@ import type { TrainingProgress } from '../core/rollback.ts';
 import { islandOf } from '../core/roster.ts';
 import type { MergedUpdate, RunSettings, RunState } from '../core/state.ts';
 import type { Bucket } from './downsample.ts';
+import type { MergeLog } from './merge-log.ts';
 import type { ListedReceipt, ReceiptBatch, SignedReceipt } from './receipts.ts';
 import type { RecordQuery, SeriesPoint, SeriesQuery, StoredRecord } from './series.ts';
 
@@ -137,7 +138,7 @@ export interface CommittedMerge {
   readonly seq: number;
   readonly fragment: number;
   readonly version: number;
-  /** Hash of the averaged pseudo-gradient. */
+  /** Hash of the averaged pseudo-gradient, or `NO_BLOB` if the record has a `log`. */
   readonly blob: string;
   /** The contributors and the resulting steps; null in rows from schema 3. */
   readonly what: MergeRecord | null;
@@ -151,6 +152,7 @@ export interface MergeRecord {
   readonly nextStep: number;
   /** Set if the blob holds the merged parameters instead of the pseudo-gradient. */
   readonly isCopy?: true;
+  readonly log?: MergeLog;
 }
 
 export interface RecordedContribution extends MergedUpdate {

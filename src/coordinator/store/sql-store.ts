@@ -3,6 +3,7 @@ import type { Event } from '../core/events.ts';
 import type { RunSettings, RunState } from '../core/state.ts';
 import { type Database, insertRows, type Row, StoreClosedError, type Transaction } from './database.ts';
 import type { Bucket } from './downsample.ts';
+import { blobsOfMerge, NO_BLOB } from './merge-log.ts';
 import { migrate } from './migrations.ts';
 import {
   indexReceipts,
@@ -483,10 +484,16 @@ const checkpointOf = (row: Row): Checkpoint => ({
 });
 
 async function referred(transaction: Transaction, run: string): Promise<readonly string[]> {
-  const merges = await transaction.query('SELECT blob FROM helio_merges WHERE run = $1', [run]);
+  const merges = await transaction.query(
+    'SELECT blob, CASE WHEN blob = $2 THEN what END AS what FROM helio_merges WHERE run = $1',
+    [run, NO_BLOB],
+  );
+  const logged = merges.flatMap((row) =>
+    blobsOfMerge(String(row.blob), row.what === null ? undefined : parse<MergeRecord>(row, 'what').log),
+  );
   const checkpoints = await transaction.query('SELECT blobs FROM helio_checkpoints WHERE run = $1', [run]);
   const parts = checkpoints.flatMap((row) => Object.values(parse<Record<string, string>>(row, 'blobs')));
-  return [...new Set([...merges.map((row) => String(row.blob)), ...parts])];
+  return [...new Set([...logged, ...parts])];
 }
 
 const parse = <T>(row: Row, column: string): T => JSON.parse(String(row[column])) as T;

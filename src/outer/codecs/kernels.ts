@@ -24,6 +24,8 @@ export interface Loops {
   difference(count: number): void;
   accumulate(count: number, weight: number): void;
   accumulateDifference(count: number, weight: number): void;
+  /** @param isNesterov 1 or 0 */
+  stepMomentum(count: number, rate: number, momentum: number, isNesterov: number): void;
   squares(count: number): number;
   finite(count: number): number;
   encodeBf16(count: number): number;

@@ -1,3 +1,5 @@
+import { wholeBlocks } from '../codecs/codec.ts';
+import { CHUNK, kernels } from '../codecs/kernels.ts';
 import { type GlobalFragment, type Optimizer, type Rates, type Target, withDeprecatedNames } from './optimizer.ts';
 
 /** v ← μv + Δ, then θ ← θ − η(Δ + μv), as `torch.optim.SGD` with `nesterov=True` and no dampening (DiLoCo, arXiv 2311.08105, algorithm 1). μ = 0, η = 1 is FedAvg. */
@@ -21,9 +23,14 @@ function withMomentum(
   into: Target,
   ahead: boolean,
 ): void {
-  for (let i = 0; i < delta.length; i++) {
-    const next = share * velocity[i]! + delta[i]!;
-    into.velocity[i] = next;
-    into.parameters[i] = parameters[i]! - rate * (ahead ? delta[i]! + share * next : next);
+  const memory = kernels();
+  for (let begin = 0; begin < delta.length; begin += CHUNK) {
+    const end = Math.min(delta.length, begin + CHUNK);
+    memory.base.set(parameters.subarray(begin, end));
+    memory.residual.set(velocity.subarray(begin, end));
+    memory.sum.set(delta.subarray(begin, end));
+    memory.loops.stepMomentum(wholeBlocks(end - begin), rate, share, ahead ? 1 : 0);
+    into.velocity.set(memory.residual.subarray(0, end - begin), begin);
+    into.parameters.set(memory.wanted.subarray(0, end - begin), begin);
   }
 }

@@ -1,13 +1,16 @@
+import { deleteBlobs } from '../../coordinator/aggregation/transient-blobs.ts';
 import { isBetter } from '../../coordinator/core/divergence.ts';
 import type { ValidatedModel } from '../../coordinator/core/divergence-state.ts';
 import type { TrainingProgress } from '../../coordinator/core/rollback.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
-import type { RunStore } from '../../coordinator/store/run-store.ts';
+import type { RunStore, Snapshot } from '../../coordinator/store/run-store.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
+import type { FloatFolder } from '../../util/float-files.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
-import { type Checkpointed, readModel, saveParameters } from './run-checkpoint.ts';
+import { folderForCopy } from './model-state.ts';
+import { type Checkpointed, readModel, readModelToDisk, saveParameters } from './run-checkpoint.ts';
 
 /** The weights that a run ends with. */
 export interface KeptModel {
@@ -65,7 +68,7 @@ export class BestModel {
 
   /** See {@link readBestModel}. */
   read(prepared: PreparedRun, state: RunState): Promise<KeptModel> {
-    return readBestModel(this.#store, this.#blobs, prepared, state);
+    return readBestModel(this.#store, this.#blobs, prepared, state, folderForCopy(this.#aggregation));
   }
 
   /**
@@ -76,26 +79,49 @@ export class BestModel {
     if (state.divergence?.diverged !== undefined) return this.read(prepared, state);
     const best = prepared.job.checkpoints.keepBest === true ? await this.#store.pinned('best') : undefined;
     if (best === undefined || !beatsLastModel(best.model.loss, state, 'paths' in prepared.job.data)) return undefined;
-    return { parameters: await readModel(this.#blobs, best.blobs, prepared.fragments), validated: best.model };
+    const parameters = await readWeights(this.#blobs, best.blobs, prepared, folderForCopy(this.#aggregation));
+    return { parameters, validated: best.model };
   }
 
   async #delete(unreferenced: readonly string[]): Promise<void> {
-    for (const blob of unreferenced) await this.#blobs.delete(blob);
+    await deleteBlobs(this.#blobs, unreferenced);
   }
 }
 
-/** The best saved model, or the initial one if none is better. @throws HelioError HELIO-3001 for a damaged blob */
+/** The best saved model, or without `blobs` the initial one, if none is better. */
+export async function findBestModel(
+  store: Pick<RunStore, 'pinned'>,
+  { firstLoss, firstAccuracy }: RunState,
+): Promise<Pick<KeptModel, 'validated'> & { readonly blobs?: Snapshot['blobs'] }> {
+  const best = await store.pinned('best');
+  if (best !== undefined && (firstLoss === null || best.model.loss < firstLoss))
+    return { blobs: best.blobs, validated: best.model };
+  return { validated: firstLoss === null ? undefined : { runStep: 0, loss: firstLoss, accuracy: firstAccuracy } };
+}
+
+/**
+ * The weights of {@link findBestModel}.
+ *
+ * @param folder keep them in a file there, and not in memory
+ * @throws HelioError HELIO-3001 for a damaged blob
+ */
 export async function readBestModel(
   store: Pick<RunStore, 'pinned'>,
   blobs: BlobStore,
   prepared: PreparedRun,
-  { firstLoss, firstAccuracy }: RunState,
+  state: RunState,
+  folder?: FloatFolder,
 ): Promise<KeptModel> {
-  const best = await store.pinned('best');
-  if (best !== undefined && (firstLoss === null || best.model.loss < firstLoss))
-    return { parameters: await readModel(blobs, best.blobs, prepared.fragments), validated: best.model };
-  return {
-    parameters: initialParameters(prepared),
-    validated: firstLoss === null ? undefined : { runStep: 0, loss: firstLoss, accuracy: firstAccuracy },
-  };
+  const { blobs: named, validated } = await findBestModel(store, state);
+  const parameters =
+    named === undefined ? initialParameters(prepared) : await readWeights(blobs, named, prepared, folder);
+  return { parameters, validated };
 }
+
+const readWeights = (
+  blobs: BlobStore,
+  named: Snapshot['blobs'],
+  { fragments }: PreparedRun,
+  folder: FloatFolder | undefined,
+): Promise<ParameterArrays> =>
+  folder === undefined ? readModel(blobs, named, fragments) : readModelToDisk(blobs, named, fragments, folder);

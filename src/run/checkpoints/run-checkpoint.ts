@@ -7,6 +7,7 @@ import {
   tensorOffsets,
   tensorSizeMismatch,
 } from '../../coordinator/aggregation/state-pieces.ts';
+import { inLanes } from '../../coordinator/aggregation/turns.ts';
 import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import { elementsOf, type ParameterArrays } from '../../ml/tensor/parameters.ts';
@@ -21,10 +22,13 @@ import { damagedFile } from '../../util/json-file.ts';
 
 /**
  * Checkpoint format. Each part (θ, the outer optimizer's velocity, …) is stored as one or more safetensors files with
- * the model's tensor names and shapes. A tensor that is split across files is stored flat, as `NAME#BEGIN`.
+ * the model's tensor names and shapes. A tensor that is split across files is stored flat, as `NAME#BEGIN`. In a
+ * run with slices, each file is one slice, which its merge worker writes and reads.
  */
 
 const BLOB_BYTES = 2 ** 26;
+/** Files that this thread has in memory at once: it encodes one while the store writes the other. */
+const CONCURRENT_FILES = 2;
 
 /** Name of the files with per-fragment state: codec memory by fragment index, and outer step counts. */
 const FRAGMENTS = 'fragments';
@@ -32,7 +36,7 @@ const fileOf = (part: StatePart): string => (part === 'memory' ? FRAGMENTS : par
 
 /** The parts of the aggregator that a checkpoint reads. */
 export type Checkpointed = Pick<WorkerAggregation, 'fragments' | 'elements' | 'read' | 'steps'> &
-  Partial<Pick<WorkerAggregation, 'skipped'>>;
+  Partial<Pick<WorkerAggregation, 'skipped' | 'saveSlices' | 'scratch'>>;
 
 /** A slice of a fragment's array, stored under its tensor's name. */
 interface Slice {
@@ -43,40 +47,53 @@ interface Slice {
   readonly shape: readonly number[];
 }
 
-/** Writes a checkpoint, holding one blob of tensors in memory at a time. @returns the blob hashes by part */
+/**
+ * Writes a checkpoint. Lost merge workers are rebuilt from it, so the store must keep it until the next one is written.
+ *
+ * @returns the blob hashes by part
+ */
 export function saveCheckpoint(
   blobs: BlobStore,
   aggregation: Checkpointed,
   blobBytes = BLOB_BYTES,
 ): Promise<Readonly<Record<string, string>>> {
-  return saveParts(blobs, aggregation, STATE_PARTS, blobBytes);
+  return saveParts(blobs, aggregation, STATE_PARTS, blobBytes, true);
 }
 
-/** Like {@link saveCheckpoint}, but writes only the weights. */
+/** Like {@link saveCheckpoint}, for a state that may be deleted at any time. */
+export const saveRestorePoint = (
+  blobs: BlobStore,
+  aggregation: Checkpointed,
+): Promise<Readonly<Record<string, string>>> => saveParts(blobs, aggregation, STATE_PARTS, BLOB_BYTES, false);
+
+/** Like {@link saveRestorePoint}, but writes only the weights. */
 export const saveParameters = (
   blobs: BlobStore,
   aggregation: Checkpointed,
-): Promise<Readonly<Record<string, string>>> => saveParts(blobs, aggregation, ['parameters'], BLOB_BYTES);
+): Promise<Readonly<Record<string, string>>> => saveParts(blobs, aggregation, ['parameters'], BLOB_BYTES, false);
 
 async function saveParts(
   blobs: BlobStore,
   aggregation: Checkpointed,
   parts: readonly StatePart[],
   blobBytes: number,
+  isKept: boolean,
 ): Promise<Readonly<Record<string, string>>> {
-  const named: Record<string, string> = {};
   const steps = JSON.stringify(await aggregation.steps());
   const counts = aggregation.skipped?.length ? { steps, skipped: JSON.stringify(aggregation.skipped) } : { steps };
-  for (const part of parts) {
+  const byWorkers = await aggregation.saveSlices?.(parts, isKept);
+  const named: Record<string, string> = { ...byWorkers };
+  for (const part of parts.filter((each) => byWorkers === undefined || each === 'memory')) {
     const files = intoFiles(await slicesOf(aggregation, part), blobBytes / 4);
     if (part === 'memory' && files.length === 0) files.push([]);
-    for (const [i, slices] of files.entries()) {
+    const hashes: string[] = [];
+    await inLanes(files.entries(), CONCURRENT_FILES, async ([i, slices]) => {
       const bytes = await encode(aggregation, part, slices, part === 'memory' ? counts : undefined);
-      const hash = await sha256(bytes);
-      await blobs.put(hash, bytes);
+      hashes[i] = await sha256(bytes);
+      await blobs.put(hashes[i], bytes);
       freeNow(bytes);
-      named[files.length === 1 ? fileOf(part) : `${fileOf(part)}.${i}`] = hash;
-    }
+    });
+    for (const [i, hash] of hashes.entries()) named[files.length === 1 ? fileOf(part) : `${fileOf(part)}.${i}`] = hash;
   }
   return named;
 }
@@ -154,7 +171,8 @@ export async function openCheckpoint(
     if (data === undefined) throw damagedFile(`The checkpoint's blob ${first}`, `${key} is invalid`);
     return data;
   };
-  return { steps: countsOf('steps'), skipped: countsOf('skipped'), pieces: piecesIn(blobs, named, fragments) };
+  const pieces = { [Symbol.asyncIterator]: () => piecesIn(blobs, named, fragments) };
+  return { steps: countsOf('steps'), skipped: countsOf('skipped'), blobs: named, pieces };
 }
 
 /** The blobs of a checkpoint that its model needs, without the outer optimizer's state. */

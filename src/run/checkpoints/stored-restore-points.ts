@@ -1,3 +1,4 @@
+import { deleteBlobs } from '../../coordinator/aggregation/transient-blobs.ts';
 import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
 import { returnedTo, type TrainingProgress, trainingProgressOf } from '../../coordinator/core/rollback.ts';
 import type { RollbackRecord } from '../../coordinator/core/rollback-state.ts';
@@ -7,7 +8,7 @@ import type { RollbackControl } from '../../coordinator/features/rollback/server
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import type { RestorePoints } from './restore-points.ts';
-import { openCheckpoint, saveCheckpoint } from './run-checkpoint.ts';
+import { openCheckpoint, saveCheckpoint, saveRestorePoint } from './run-checkpoint.ts';
 
 export interface StoredRestorePointsOptions {
   readonly settings: RunSettings;
@@ -108,7 +109,7 @@ export class StoredRestorePoints implements RestorePoints {
     const twin = this.#newest?.merges === state.merges ? await store.restorePoint(this.#newest.id) : undefined;
     await store.saveRestorePoint(id, {
       progress: trainingProgressOf(state),
-      blobs: twin?.blobs ?? (await saveCheckpoint(blobs, aggregation)),
+      blobs: twin?.blobs ?? (await saveRestorePoint(blobs, aggregation)),
       best: await store.pinned('best'),
       optimizer: await store.pinned('optimizer'),
     });
@@ -130,6 +131,6 @@ export class StoredRestorePoints implements RestorePoints {
   }
 
   async #delete(unreferenced: readonly string[]): Promise<void> {
-    for (const blob of unreferenced) await this.#options.blobs.delete(blob);
+    await deleteBlobs(this.#options.blobs, unreferenced);
   }
 }

@@ -10,6 +10,7 @@ import type { Say } from '../../util/notices.ts';
 import { tryOptionalOutput } from '../../util/optional-output.ts';
 import type { BestModel } from '../checkpoints/best-model.ts';
 import type { Checkpoints } from '../checkpoints/live-checkpoints.ts';
+import { readResult } from '../checkpoints/model-state.ts';
 import type { StoredRestorePoints } from '../checkpoints/stored-restore-points.ts';
 import type { DeliveredShards } from '../data/delivered-shards.ts';
 import type { HubPusher } from '../publish/hub-pusher.ts';
@@ -64,7 +65,7 @@ export async function runUntilEnded(
     const summary = await conclude(
       opened,
       server,
-      kept ?? (await aggregation.takeResult()),
+      kept ?? (await readResult(aggregation)),
       ending,
       costs,
       parts.say,

@@ -1,5 +1,8 @@
+import { noticeOf, refusalError, refusalIn, whyOff } from '../../combinations/lookup.ts';
 import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkResumedSettings } from '../../config/checks/outer-checks.ts';
+import type { MergeWorkers } from '../../coordinator/aggregation/merge-worker.ts';
+import { deleteBlobs } from '../../coordinator/aggregation/transient-blobs.ts';
 import { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
 import { isRecovering, rolledBack } from '../../coordinator/core/divergence.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
@@ -11,12 +14,15 @@ import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { exchangeFitsInMemory } from '../../island/core/memory-need.ts';
 import { spareMemoryBytes } from '../../ml/engine/machine-memory.ts';
+import { DEFAULT_SLICE_ELEMENTS } from '../../outer/slices.ts';
 import { isEndless, stepText } from '../../protocol/run-file/endless.ts';
+import type { Job } from '../../protocol/run-file/run-file.ts';
 import { readStoredSummary } from '../../run-folder/summary-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { spillBytes } from '../../util/float-files.ts';
 import { ifDamaged } from '../../util/json-file.ts';
-import { readBestModel } from '../checkpoints/best-model.ts';
+import { findBestModel } from '../checkpoints/best-model.ts';
+import { stateFrom } from '../checkpoints/model-state.ts';
 import { openCheckpoint, saveCheckpoint } from '../checkpoints/run-checkpoint.ts';
 import { requireSameMixture } from '../data/mixture-plan.ts';
 import { initialParameters } from '../prepare/parameters.ts';
@@ -35,6 +41,8 @@ export interface LoadRunStateOptions {
   readonly resume: boolean;
   /** Islands that may share this machine's memory. Default: all. */
   readonly localIslands?: number;
+  /** Merge workers outside this process. Default: threads. */
+  readonly workers?: MergeWorkers | undefined;
   readonly say: (sentence: string) => void;
 }
 
@@ -63,6 +71,7 @@ export async function loadRunState({
   settings,
   resume,
   localIslands = prepared.job.islands,
+  workers,
   say,
 }: LoadRunStateOptions): Promise<LoadedRunState> {
   const history = await store.history();
@@ -94,11 +103,10 @@ export async function loadRunState({
   }
   if (recovery?.state.phase === 'finished' && !isFinished(settings, recovery))
     checkBudgetToExtend(prepared.job, recovery.state, say);
+  const refusal = workers && refusalIn('merge-workers', prepared.job);
+  if (refusal !== undefined) throw refusalError('HELIO-1001', refusal);
   // Checked this late for a resumed run, because a finished run is served without loading its weights.
-  checkCoordinatorMemory(prepared.job, prepared.dataFolder, prepared.trainedCount);
-  // A checkpoint from before the first merge may predate the model description, and so have different tensors.
-  const isInitial =
-    prepared.model === null && history.checkpoint?.state.fragments.every(({ version }) => version === 0);
+  if (workers === undefined) checkCoordinatorMemory(prepared.job, prepared.dataFolder, prepared.trainedCount);
   const hasDiverged =
     recovery?.state.divergence?.diverged !== undefined &&
     settings.divergence !== undefined &&
@@ -114,33 +122,35 @@ export async function loadRunState({
   }
   // After the checks, because a refused resume must leave run.yaml as it is.
   if (resume) storePhaseStarts(folder, prepared.job);
-  const best = isRolledBack ? await readBestModel(store, blobs, prepared, recovery.state) : undefined;
+  const best = isRolledBack ? await findBestModel(store, recovery.state) : undefined;
+  const complete = recovery?.complete ?? null;
+  if (complete !== null) await store.commitCheckpoint(complete, prepared.job.checkpoints.keep);
+  // That commit may have dropped the earlier checkpoint and its merges, from which no lost worker could then be rebuilt.
+  const kept = complete === null ? history : await store.history();
+  // A checkpoint from before the first merge may predate the model description, and so have different tensors.
+  const isInitial = prepared.model === null && kept.checkpoint?.state.fragments.every(({ version }) => version === 0);
+  const saved = best !== undefined ? best.blobs : isInitial ? undefined : kept.checkpoint?.blobs;
+  const { fragments, job } = prepared;
   const from =
-    best !== undefined
-      ? { parameters: best.parameters }
-      : history.checkpoint === undefined || isInitial
-        ? { parameters: initialParameters(prepared) }
-        : await openCheckpoint(blobs, history.checkpoint.blobs, prepared.fragments);
+    saved === undefined
+      ? stateFrom(initialParameters(prepared), fragments)
+      : await openCheckpoint(blobs, saved, fragments);
   const local = { islands: localIslands, hasCoordinator: true };
   const fits = exchangeFitsInMemory(prepared.job, prepared.trainedCount, local, spareMemoryBytes());
   const disk = { folder, minBytes: spillBytes(process.env, fits) };
-  const aggregation = await WorkerAggregation.begin(prepared.fragments, prepared.job.outer, from, undefined, disk);
+  for (const notice of slicingNotices(prepared)) say(notice);
+  const hosting = { blobs, workers, logsUploads: !isFederation(job) };
+  const aggregation = await WorkerAggregation.begin(fragments, job.outer, from, undefined, disk, hosting);
   try {
     if (recovery === undefined) {
       await store.beginSession(settings);
       return { state: initialState(settings), recoveredMs: undefined, records: [], aggregation };
     }
-    const { records, seq, trainedMs, complete } = recovery;
-    const { merges, settledAfter } = best === undefined ? recovery : { merges: [], settledAfter: [] as number[] };
+    const { records, seq, trainedMs } = recovery;
     const state = best === undefined ? recovery.state : rolledBack({ ...recovery.state, trainedMs }, best.validated);
-    for (const [i, { fragment, blob, rates, what }] of merges.entries()) {
-      if (settledAfter.includes(i)) await aggregation.settle();
-      await aggregation.follow(fragment, await blobs.get(blob), rates, what?.isCopy);
-    }
-    if (settledAfter.includes(merges.length)) await aggregation.settle();
+    if (best === undefined) await replay(aggregation, kept === history ? recovery : recover(kept)!);
     await store.truncate(seq);
     await store.beginSession(settings);
-    if (complete !== null) await store.commitCheckpoint(complete, prepared.job.checkpoints.keep);
     if (best !== undefined) {
       await store.saveSuspended({ state, blobs: await saveCheckpoint(blobs, aggregation) });
       const step = stepText(runStepOf(state), settings.steps);
@@ -153,6 +163,29 @@ export async function loadRunState({
     throw error;
   }
 }
+
+/** Says why a model that is large enough for slices has none. */
+function slicingNotices({ job, fragments }: PreparedRun): readonly string[] {
+  const { sliceElements = DEFAULT_SLICE_ELEMENTS } = job.outer;
+  const isLarge = sliceElements > 0 && fragments.some(({ elements }) => elements > sliceElements);
+  const conflict = isLarge ? whyOff('slices', job, ['slices']) : undefined;
+  return conflict === undefined ? [] : [noticeOf(conflict)];
+}
+
+async function replay(aggregation: WorkerAggregation, { merges, settledAfter }: Recovery): Promise<void> {
+  for (const [i, { fragment, blob, rates, what }] of merges.entries()) {
+    if (settledAfter.includes(i)) await aggregation.settle();
+    await aggregation.replay(fragment, { ...what, blob }, rates);
+  }
+  if (settledAfter.includes(merges.length)) await aggregation.settle();
+}
+
+/**
+ * One site's update reveals more of its private data than the mean does, so a federation logs only the mean. A training
+ * loop of the user's counts as a site if it is weighted like one.
+ */
+const isFederation = ({ data, model, outer }: Job): boolean =>
+  data.private && (model.architecture !== 'external' || outer.weightByExamples === true);
 
 const isFinished = (settings: RunSettings, { state, trainedMs }: Recovery): boolean =>
   state.phase === 'finished' &&
@@ -181,5 +214,6 @@ export async function deleteUnreferencedBlobs(
 ): Promise<void> {
   const stored = await blobs.list();
   const referenced = new Set(await store.blobs());
-  for (const blob of stored) if (!referenced.has(blob)) await blobs.delete(blob);
+  const unreferenced = stored.filter((blob) => !referenced.has(blob));
+  await deleteBlobs(blobs, unreferenced);
 }

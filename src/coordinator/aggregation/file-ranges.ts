@@ -1,0 +1,34 @@
+import { FloatFile, type FloatFolder } from '../../util/float-files.ts';
+import type { StoredFloats } from '../../util/floats.ts';
+import type { ColdStorage } from './global-state.ts';
+
+/** A worker may own thousands of slices, more than it may open files. */
+const FILE_ELEMENTS = 2 ** 28;
+
+/** Cold storage whose arrays share files. They last until `folder`'s files are closed. @param elements of one part */
+export function sharedFileStorage(folder: FloatFolder, elements: number): ColdStorage {
+  let file: FloatFile | undefined;
+  let used = 0;
+  return (length) => {
+    if (file === undefined || used + length > file.length) {
+      file = FloatFile.create(folder, Math.max(length, Math.min(elements, FILE_ELEMENTS)));
+      used = 0;
+    }
+    used += length;
+    return rangeOf(file, used - length, length);
+  };
+}
+
+const rangeOf = (file: FloatFile, begin: number, length: number): StoredFloats => ({
+  length,
+  bytes: {
+    length: 4 * length,
+    set: (piece, offset) => file.bytes.set(piece, 4 * begin + offset),
+    subarray: (from, to) => file.bytes.subarray(4 * begin + from, 4 * begin + Math.min(to, 4 * length)),
+  },
+  readInto: (target, offset) => file.readInto(target, begin + offset),
+  set: (data, offset) => file.set(data, begin + offset),
+  allocate: (elements) => file.allocate(elements),
+  retain: () => file.retain(),
+  release: () => file.release(),
+});

@@ -1,5 +1,6 @@
 /** `npm run bench NAME -- [--short] [--json FILE]`: produces every figure that the docs quote. */
 import { parseArgs } from 'node:util';
+import { clusters } from './clusters/index.ts';
 import { REPLACED, standardName } from './common/aliases.ts';
 import type { BenchOptions } from './common/sections.ts';
 import { community } from './community/index.ts';
@@ -55,6 +56,7 @@ const options = { short: values.short, json: values.json, data: values.data, onl
 const { row, rule, profile } = values;
 /** A benchmark returns false, for exit status 1, only if it could not measure. It prints a missed target as such. */
 const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolean>>> = {
+  clusters,
   codecs,
   community: () => community({ ...options, seed: Number(values.seed) }),
   coordinator,
@@ -98,7 +100,7 @@ NAME is one of ${Object.keys(benches).join(', ')}.
 
 Options:
   --only PART    Run only this part; may be repeated. PART is a model for engine and memory, a split seed for
-                 hospital, a table for tables, a section for community, data, flagship, pretraining, gpu-trace, quality, energy, island, link, network, coordinator, torch, race, rl, scaling, utilization, verification and market, and
+                 hospital, a table for tables, a section for clusters, community, data, flagship, pretraining, gpu-trace, quality, energy, island, link, network, coordinator, torch, race, rl, scaling, utilization, verification and market, and
                  one of frameworks, iid, shards, skew, stragglers, clients or epsilon for federated.
   --profile      engine: print the time per operator.
   --data FOLDER  energy: use the real traces in this folder.

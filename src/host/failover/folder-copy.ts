@@ -15,13 +15,14 @@ import { isArchivedFile } from '../../artifacts/archive/archive-file.ts';
 import { movePaths } from '../../config/job-paths.ts';
 import { readRunFile, writeRunFile } from '../../config/run-file.ts';
 import { type BlobStore, hashOf } from '../../coordinator/store/blobs.ts';
+import { isCheckFile, REPLICA_MARK } from '../../run/verification/steps/check-files.ts';
 import { readHosting, writeHosting } from '../../run-folder/hosting-file.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { moveAside } from '../../run-folder/run-folder.ts';
 import { lockFolder, refuseIfHosted } from '../../run-folder/run-lock.ts';
 import { findSecrets, isRunSecret, secretFile, separateSecrets } from '../../run-folder/run-secrets.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
-import { makeFolder } from '../../util/files.ts';
+import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import type { SharedRun } from './tables.ts';
@@ -41,7 +42,7 @@ const pathOf = (folder: string, file: string): string =>
   isRunSecret(file) ? secretFile(folder, file) : path.join(folder, file);
 const isCopied = (file: string): boolean =>
   !/^(history\.json|blobs\/.*)$/.test(file) &&
-  (isModelFile(file) || isArchivedFile(file, true) || AUXILIARY_FILES.test(file));
+  (isModelFile(file) || isArchivedFile(file, true) || AUXILIARY_FILES.test(file) || isCheckFile(file));
 
 const contentSchema = z.union([
   z.object({ text: z.base64() }),
@@ -63,6 +64,8 @@ export interface CopyTarget {
   readonly blobs: BlobStore;
   /** @returns false if another host now owns the run */
   readonly write: (file: string, content: string) => Promise<boolean>;
+  /** Deletes a file from the replica. @returns as `write` */
+  readonly remove?: (file: string) => Promise<boolean>;
 }
 
 export class FolderCopy {
@@ -95,6 +98,15 @@ export class FolderCopy {
   async #copyChanged(folder: string, withLogs: boolean): Promise<void> {
     for (const file of this.#isEnded ? [] : filesIn(folder))
       if (!this.#isEnded && isCopied(file) && (withLogs || !isLog(file))) await this.#copy(folder, file);
+    // Challenges are listed after checks.json was copied, so that the replica has every one that it names.
+    for (const file of this.#isEnded ? [] : checkFilesIn(folder, '.json'))
+      if (!this.#isEnded) await this.#copy(folder, file);
+    for (const [file, { content }] of this.#copied) {
+      if (this.#isEnded || !isCheckFile(file) || existsSync(path.join(folder, file))) continue;
+      if ((await this.#target.remove?.(file)) !== true) continue;
+      this.#copied.delete(file);
+      await this.#deleteUnused(content);
+    }
   }
 
   async #copy(folder: string, file: string): Promise<void> {
@@ -110,9 +122,12 @@ export class FolderCopy {
         : await this.#store(place, isRunSecret(file), known);
     if (!(await this.#target.write(file, JSON.stringify(content)))) return;
     this.#copied.set(file, { ...now, content });
-    if (before === undefined) return;
+    if (before !== undefined) await this.#deleteUnused(before.content);
+  }
+
+  async #deleteUnused(content: Content): Promise<void> {
     const referenced = new Set([...this.#copied.values()].flatMap((each) => piecesOf(each.content)));
-    for (const hash of piecesOf(before.content)) if (!referenced.has(hash)) await this.#target.blobs.delete(hash);
+    for (const hash of piecesOf(content)) if (!referenced.has(hash)) await this.#target.blobs.delete(hash);
   }
 
   /** @param known chunks of an append-only log from the previous copy; only the last can have changed */
@@ -157,8 +172,15 @@ function filesIn(folder: string): readonly string[] {
   const adapter = names.includes('adapter') ? readdirSync(path.join(folder, 'adapter')) : [];
   const secrets = readdirSync(findSecrets(folder) ?? folder).filter(isRunSecret);
   // Secrets come first, because a replica counts as complete once it has run.yaml.
-  return [...new Set([...secrets, ...names, ...adapter.map((name) => `adapter/${name}`)])];
+  const answers = checkFilesIn(folder, '.answer');
+  return [...new Set([...secrets, ...answers, ...names, ...adapter.map((name) => `adapter/${name}`)])];
 }
+
+const checkFilesIn = (folder: string, suffix: string): readonly string[] =>
+  ['checks', 'evidence']
+    .filter((inner) => existsSync(path.join(folder, inner)))
+    .flatMap((inner) => readdirSync(path.join(folder, inner)).map((name) => `${inner}/${name}`))
+    .filter((file) => isCheckFile(file) && file.endsWith(suffix));
 
 /** The run file with absolute paths, which stay valid wherever the folder is restored. */
 function portableRunFile(folder: string): string {
@@ -169,7 +191,7 @@ function portableRunFile(folder: string): string {
 /**
  * Restores a run's folder from its replica. Other local files of the same run are kept. A different run with the same
  * name is moved to the next free number.
- * @returns the restored files; none if this host was the last owner, because its folder is newer
+ * @returns the restored files; only the check files if this host was the last owner, because its folder is newer
  * @throws HelioError HELIO-1005 if another process hosts the folder, HELIO-3001 if the replica is incomplete,
  * HELIO-3002 to HELIO-3006 on read or write errors
  */
@@ -188,7 +210,11 @@ export async function restoreFolder(
   // A folder whose hosting.json is damaged is moved aside, and restored from the database.
   const before = unlessDamaged(() => readHosting(folder));
   if (existsSync(folder)) refuseIfHosted(folder);
-  if (before?.copy === copy && before.host === host && findSecrets(folder) !== undefined) return new Map();
+  if (before?.copy === copy && before.host === host && findSecrets(folder) !== undefined)
+    // The replica's check files are still current, or are deleted with the next copy.
+    return new Map(
+      [...files].flatMap(([file, text]) => (isCheckFile(file) ? [[file, contentSchema.parse(JSON.parse(text))]] : [])),
+    );
   if (existsSync(folder) && before?.copy !== copy) moveAside(folder);
   return writeFiles(folder, files, blobs);
 }
@@ -235,6 +261,8 @@ async function writeFiles(
     throw explainSystemError(error, `write ${folder}`);
   }
   separateSecrets(folder, 'recreate');
+  if ([...files.keys()].some((file) => file.startsWith('checks/')))
+    writeFileAtomic(path.join(folder, REPLICA_MARK), '');
   // Write summary.json last, so that a reader who sees a finished run also finds its model.
   const inOrder = [...files].toSorted(([a], [b]) => Number(a === 'summary.json') - Number(b === 'summary.json'));
   for (const [file, text] of inOrder) {

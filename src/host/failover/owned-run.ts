@@ -5,7 +5,16 @@ import type { RunAssignment } from '../../coordinator/store/fencing.ts';
 import { within } from '../../coordinator/store/retry.ts';
 import type { Hosting } from '../../run-folder/hosting-file.ts';
 import { FolderCopy, type RestoredFiles } from './folder-copy.ts';
-import { releaseRun, removeRun, type SharedRun, type SqlQuery, writeFile, writeLine, writeStage } from './tables.ts';
+import {
+  releaseRun,
+  removeFile,
+  removeRun,
+  type SharedRun,
+  type SqlQuery,
+  writeFile,
+  writeLine,
+  writeStage,
+} from './tables.ts';
 
 const FINAL_SYNC_TIMEOUT_MS = 10_000;
 
@@ -35,7 +44,8 @@ export class OwnedRun {
     this.#name = name;
     this.#options = options;
     const write = (file: string, content: string) => writeFile(options.ask, this.given, file, content);
-    this.#copy = new FolderCopy(this.folder, { blobs: options.blobs, write }, options.restored);
+    const remove = (file: string) => removeFile(options.ask, this.given, file);
+    this.#copy = new FolderCopy(this.folder, { blobs: options.blobs, write, remove }, options.restored);
   }
 
   get name(): string {

@@ -173,6 +173,21 @@ export async function writeFile(
   return rows.length > 0;
 }
 
+/** Deletes a file from the replica. @returns false if another host now owns the run */
+export async function removeFile(
+  ask: SqlQuery,
+  { copy, host, term }: Omit<SharedRun, 'name' | 'hosting'>,
+  file: string,
+): Promise<boolean> {
+  const rows = await ask(
+    `WITH mine AS (SELECT copy FROM helio_runs WHERE copy = $1 AND host = $2 AND term = $3 FOR SHARE),
+      removed AS (DELETE FROM helio_files WHERE copy IN (SELECT copy FROM mine) AND file = $4)
+      SELECT copy FROM mine`,
+    [copy, host, term, file],
+  );
+  return rows.length > 0;
+}
+
 export const filesOf = async (ask: SqlQuery, copy: string): Promise<ReadonlyMap<string, string>> =>
   new Map(
     (await ask('SELECT file, content FROM helio_files WHERE copy = $1', [copy])).map(({ file, content }) => [

@@ -4,6 +4,7 @@ import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import { FolderCopy, requireParsableRunFile, restoreFolder } from '../../../src/host/failover/folder-copy.ts';
+import { type Challenge, CheckFiles } from '../../../src/run/verification/steps/check-files.ts';
 import { writeHosting } from '../../../src/run-folder/hosting-file.ts';
 import { secretFile, secretsInFolder, separateSecrets } from '../../../src/run-folder/run-secrets.ts';
 import { readSecret } from '../../run-folder/secrets.ts';
@@ -27,10 +28,11 @@ function begun() {
     if (isOurs) files.set(file, content);
     return isOurs;
   };
+  const remove = async (file: string): Promise<boolean> => isOurs && files.delete(file);
   const lose = (): void => {
     isOurs = false;
   };
-  return { folder, files, blobs, lose, copy: new FolderCopy(folder, { blobs, write }) };
+  return { folder, files, blobs, lose, copy: new FolderCopy(folder, { blobs, write, remove }) };
 }
 const OF = { copy: 'c', host: 'gone' };
 
@@ -45,6 +47,29 @@ describe('the replica of a run folder', () => {
     expect(statSync(secretFile(there, 'run.key')).mode & 0o777).toBe(0o600);
     expect([readSecret(there, 'run.key'), secretsInFolder(there)]).toEqual(['secret', []]);
     expect(existsSync(path.join(there, 'run.lock'))).toBe(false);
+  });
+
+  it('has the pending checks with their complete answers, and drops those that are settled', async () => {
+    const { folder, files, blobs, copy } = begun();
+    const checks = new CheckFiles(folder);
+    const [answered, arriving] = ['ab-1', 'ab-2'].map((id) => ({ id, key: 'key', commitment: {} }) as Challenge);
+    const answer = Buffer.alloc(2 ** 16, 7);
+    for (const challenge of [answered!, arriving!]) checks.write(challenge);
+    await checks.writePart(answered!, 0, answer, answer.length);
+    await checks.writePart(arriving!, 0, answer.subarray(0, 100));
+    writeFileSync(path.join(folder, 'checks/base.safetensors'), 'is made again');
+    await copy.look(folder, false);
+    const there = path.join(scratch(), 'flower');
+    const restored = await restoreFolder(there, OF, files, blobs);
+    const taken = new CheckFiles(there);
+    expect([taken.isReplica, taken.read(arriving!), taken.has(arriving!, 'answer')]).toEqual([true, arriving, false]);
+    expect(answer.equals(await taken.readAnswer(answered!))).toBe(true);
+
+    taken.remove(answered!);
+    const target = { blobs, write: async () => true, remove: async (file: string) => files.delete(file) };
+    await new FolderCopy(there, target, restored).look(there, false);
+    expect([...files.keys()].filter((file) => file.startsWith('checks/'))).toEqual(['checks/ab-2-6b6579.json']);
+    expect(await blobs.list()).toEqual([]);
   });
 
   it('copies only the tail of a grown log, and deletes the previous tail', async () => {

@@ -26,6 +26,12 @@ const challengeSchema = withFields<Challenge>(z.object({ id: z.string(), key: z.
 
 type Name = Pick<Challenge, 'key' | 'id'>;
 
+/** The challenges and complete answers, pending or kept as evidence, relative to a run's folder. They never change. */
+export const isCheckFile = (file: string): boolean => /^(checks|evidence)\/[0-9a-f-]+\.(json|answer)$/.test(file);
+
+/** Written with the check files of another host, which may have received answers after it had copied them. */
+export const REPLICA_MARK = 'checks/replica';
+
 /** Challenges and their answers on disk, so that a long queue needs no memory and survives a restart. */
 export class CheckFiles {
   readonly #folder: string;
@@ -39,17 +45,25 @@ export class CheckFiles {
     writeFileAtomic(this.#fileOf(challenge, 'json'), JSON.stringify(challenge));
   }
 
-  has(name: Name): boolean {
-    return existsSync(this.#fileOf(name, 'json'));
+  has(name: Name, suffix: 'json' | 'answer' = 'json'): boolean {
+    return existsSync(this.#fileOf(name, suffix));
+  }
+
+  get isReplica(): boolean {
+    return existsSync(path.join(this.#folder, REPLICA_MARK));
+  }
+
+  adoptReplica(): void {
+    rmSync(path.join(this.#folder, REPLICA_MARK), { force: true });
   }
 
   read(name: Name): Challenge | undefined {
     return readRecord(this.#fileOf(name, 'json'), challengeSchema);
   }
 
-  /** @param totalBytes set for the part that completes the answer, which is then synced */
+  /** @param totalBytes set for the part that completes the answer, which is then synced and gets its name */
   async writePart(name: Name, offset: number, part: Uint8Array, totalBytes?: number): Promise<void> {
-    const file = await open(this.#fileOf(name, 'answer'), constants.O_WRONLY | constants.O_CREAT);
+    const file = await open(this.#fileOf(name, 'part'), constants.O_WRONLY | constants.O_CREAT);
     try {
       for (let at = 0; at < part.length; )
         at += (await file.write(part, at, part.length - at, offset + at)).bytesWritten;
@@ -59,6 +73,7 @@ export class CheckFiles {
     } finally {
       await file.close();
     }
+    await renamePathAsync(this.#fileOf(name, 'part'), this.#fileOf(name, 'answer'));
   }
 
   readAnswer(name: Name): Promise<Uint8Array> {
@@ -66,7 +81,7 @@ export class CheckFiles {
   }
 
   remove(name: Name): void {
-    for (const suffix of ['json', 'answer']) rmSync(this.#fileOf(name, suffix), { force: true });
+    for (const suffix of ['json', 'part', 'answer']) rmSync(this.#fileOf(name, suffix), { force: true });
   }
 
   /** Keeps a failed check beyond the end of the run. @returns its files, relative to the run's folder */

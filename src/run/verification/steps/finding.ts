@@ -46,6 +46,8 @@ const stepAccountSchema = z.object({
       forfeitTokens: counter,
       isStep: z.boolean(),
       isAnswered: z.boolean(),
+      /** Open at a failover, so the island may have delivered its answer to the failed host, and deleted it. */
+      isInherited: z.boolean().exactOptional(),
     }),
   ),
 });

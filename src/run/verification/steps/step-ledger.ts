@@ -115,18 +115,33 @@ export class StepLedger {
   }
 
   /**
-   * A failover brings a slightly older copy of the accounts, and no challenge files. An island may thus have delivered
-   * and deleted an answer that is still listed as open, which must not cost it pay.
+   * Continues the open checks of an earlier session. After a failover, the accounts and the files are copies from the
+   * last seconds of the failed host. What it received after them is gone, which must not cost an island pay.
    */
-  skipMissingChallenges(): void {
+  resumeChallenges(): void {
     const { files, say } = this.#options;
-    const missing = this.accounts
-      .flatMap(([key, { open }]) => open.map(({ id }) => ({ key, id })))
-      .filter((challenge) => !files.has(challenge));
+    const all = this.accounts.flatMap(([key, { open }]) => open.map((challenge) => ({ key, challenge })));
+    if (files.isReplica) {
+      for (const { key, challenge } of all) {
+        // An answer that was not copied in time is asked for again.
+        challenge.isAnswered &&= files.has({ key, id: challenge.id }, 'answer');
+        challenge.isInherited = true;
+      }
+      if (all.length > 0) this.save();
+      files.adoptReplica();
+    }
+    const missing = all.filter(({ key, challenge: { id } }) => !files.has({ key, id }));
     if (missing.length === 0) return;
-    for (const { key, id } of missing) this.settle(key, id, 'skipped');
+    for (const { key, challenge } of missing) this.settle(key, challenge.id, 'skipped');
     const checks = count(missing.length, 'pending check');
     say(`some rented work is paid unchecked: this host lacks the files of ${checks}, as after a failover`);
+  }
+
+  /** Settles a challenge that the island has not answered, and never will. */
+  miss(key: string, id: string, why: string): void {
+    if (this.accountOf(key)!.open.find((each) => each.id === id)!.isInherited !== true) return this.lose(key, id, why);
+    this.#options.say(`a check of ${this.#findings.get(key)!.island} is skipped: its answer was lost in a failover`);
+    this.settle(key, id, 'skipped');
   }
 
   lose(key: string, id: string, why: string): void {

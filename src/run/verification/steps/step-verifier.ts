@@ -78,7 +78,7 @@ export class StepVerifier implements StepChecks {
 
   attach(host: StepChecksHost): void {
     this.#host = host;
-    this.#ledger.skipMissingChallenges();
+    this.#ledger.resumeChallenges();
     for (const [key, { open }] of this.#ledger.accounts)
       for (const { id, isAnswered } of open) if (isAnswered) this.#queue.add({ key, id });
   }
@@ -150,7 +150,7 @@ export class StepVerifier implements StepChecks {
 
   onUnanswerable(island: string, id: string): void {
     if (!this.#unansweredOf(island).includes(id)) return;
-    this.#ledger.lose(this.#members.get(island)!.key, id, 'it has lost the answer, as in a crash');
+    this.#ledger.miss(this.#members.get(island)!.key, id, 'it has lost the answer, as in a crash');
     this.#ledger.save();
     this.#sendChallenges(island);
   }
@@ -216,7 +216,7 @@ export class StepVerifier implements StepChecks {
     const merged = await this.#host!.mergedTokens();
     for (const [key, account] of this.#ledger.accounts) {
       for (const { id, isAnswered } of account.open)
-        if (!isAnswered) this.#ledger.lose(key, id, 'the run ended before it answered');
+        if (!isAnswered) this.#ledger.miss(key, id, 'the run ended before it answered');
       account.mergedTokens = Math.max(account.mergedTokens, merged.get(key) ?? 0);
     }
     this.#ledger.release(true);

@@ -4,18 +4,20 @@ import path from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import { expect, it, onTestFinished } from 'vitest';
 import type { StepChecksHost } from '../../../../src/coordinator/server/work-checks.ts';
-import { encodeSample, stepChecksIslandSchemas } from '../../../../src/protocol/step-checks.ts';
-import { CheckFiles } from '../../../../src/run/verification/steps/check-files.ts';
+import { type AnswerPart, encodeSample, stepChecksIslandSchemas } from '../../../../src/protocol/step-checks.ts';
+import { CheckFiles, REPLICA_MARK } from '../../../../src/run/verification/steps/check-files.ts';
 import { findingSchema, type StepFindings } from '../../../../src/run/verification/steps/finding.ts';
 import type { SampledModel } from '../../../../src/run/verification/steps/sampled-model.ts';
 import { StepTrail } from '../../../../src/run/verification/steps/step-trail.ts';
 import { StepVerifier } from '../../../../src/run/verification/steps/step-verifier.ts';
+import { writeFileAtomic } from '../../../../src/util/files.ts';
 
 const ISLAND = { island: 'odd', key: 'key', invitation: 'rented', shard: 0 };
 
-function emptyFiles() {
+function emptyFiles(isReplica = false) {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-checks-'));
   onTestFinished(() => rmSync(folder, { recursive: true }));
+  if (isReplica) writeFileAtomic(path.join(folder, REPLICA_MARK), '');
   return new CheckFiles(folder);
 }
 
@@ -23,7 +25,7 @@ function emptyFiles() {
 function joined(findings: StepFindings['islands'] = {}, files = emptyFiles(), nowS = () => 0) {
   const sample = new Float32Array(4);
   const model = {
-    ...{ terms: { runSteps: 100, answerBytes: 16 }, tokensPerStep: 256 },
+    ...{ terms: { runSteps: 100, answerBytes: 16 }, tokensPerStep: 256, maxAnswerBytes: 16 },
     // As after a crash of the host, when a round may have any number of earlier steps.
     newTrail: () => new StepTrail({ isOneStep: () => true, maxTokensPerStep: 256 }, true),
     sampleVersion: async () => ({ runStep: 0, sample, secret: sample }),
@@ -87,7 +89,12 @@ it('gives an island time to reconnect and answer if the host restarts before its
 // A lost answer costs twice the steps between challenges: one step at first, then three.
 it.each([
   { event: 'a restart', hasFiles: true, payableTokens: 2048, said: [/not paid for 512/, /not paid for 1,536/] },
-  { event: 'a failover', hasFiles: false, payableTokens: 4096, said: [/paid unchecked: .* 2 pending checks/] },
+  {
+    event: 'a failover that copied no challenge',
+    hasFiles: false,
+    payableTokens: 4096,
+    said: [/paid unchecked: .* 2 pending checks/],
+  },
 ])('pays $payableTokens of 4096 tokens if two answers are gone after $event', async ({ hasFiles, ...expected }) => {
   const before = joined();
   before.commit(0, {});
@@ -99,4 +106,26 @@ it.each([
   await verifier.finish();
   expect(finding()).toMatchObject({ pending: 0, payableTokens: expected.payableTokens });
   expect(notices).toEqual(expected.said.map((text) => expect.stringMatching(text)));
+});
+
+it('makes the pending checks after a failover, and excuses only an answer that the failed host may have had', async () => {
+  const before = joined();
+  for (const step of [0, 1, 2]) before.commit(step, {});
+  before.verifier.onMerged([{ ...ISLAND, steps: 16, tokens: 4096 }]);
+  const finding = before.finding();
+  const [copied, resent, deleted] = finding.account!.open;
+  const [files, answer] = [emptyFiles(true), new Uint8Array(16)];
+  for (const { id } of finding.account!.open) files.write(before.files.read({ key: 'key', id })!);
+  await files.writePart({ key: 'key', id: copied!.id }, 0, answer, 16);
+  copied!.isAnswered = deleted!.isAnswered = true;
+
+  const after = joined({ key: finding }, files);
+  after.verifier.onJoined(ISLAND);
+  await after.verifier.onAnswerPart('odd', { id: resent!.id, index: 0, bytes: 16 } as AnswerPart, answer);
+  after.verifier.onUnanswerable('odd', deleted!.id);
+  await expect.poll(after.finding).toMatchObject({ stood: 2, pending: 0, forfeitedTokens: 0 });
+  after.commit(3, {});
+  after.verifier.onUnanswerable('odd', after.finding().account!.open[0]!.id);
+  expect(after.finding().forfeitedTokens).toBeGreaterThan(0);
+  expect(files.isReplica).toBe(false);
 });

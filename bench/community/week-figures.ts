@@ -82,6 +82,7 @@ export function weekFigures(week: WeekOutcome): readonly Figure[] {
       ...{ unit: '%', target: null, met: null, note: 'counts every machine without a step for two seconds as unused' },
     },
     quoteError(sound),
+    ...quoteRange(sound),
     mishandled(week),
   ];
 }
@@ -107,6 +108,32 @@ function quoteError(jobs: readonly JobOutcome[]): Figure {
   const unpriced = quoted.filter(({ quote }) => quote.costMicro === null).length;
   const note = `of ${quoted.length} quotes, ${unpriced} without a price; at most ${Math.max(0, ...percents).toFixed(1)} %`;
   return { id: 'community.quote-error', value, unit: '%', target: '≤ 20 %', met: value <= 20, note };
+}
+
+/** A quote without a range has missed, and counts as ±100 % wide. A width is relative to the middle of its range. */
+function quoteRange(jobs: readonly JobOutcome[]): readonly Figure[] {
+  const quoted = jobs.filter(({ areHomesKnown }) => areHomesKnown);
+  const countOf = (isMiss: (spentMicro: number, lowMicro: number, highMicro: number) => boolean): number =>
+    quoted.filter(
+      ({ quote: { costRange }, view }) => costRange && isMiss(view.spentMicro, costRange.lowMicro, costRange.highMicro),
+    ).length;
+  const [below, above] = [countOf((spent, low) => spent < low), countOf((spent, _, high) => spent > high)];
+  const missing = quoted.filter(({ quote }) => quote.costRange == null).length;
+  const within = (100 * (quoted.length - below - above - missing)) / quoted.length;
+  const widths = quoted.map(({ quote: { costRange } }) =>
+    costRange ? (100 * (costRange.highMicro - costRange.lowMicro)) / (costRange.highMicro + costRange.lowMicro) : 100,
+  );
+  const width = quoted.length === 0 ? Number.NaN : median(widths);
+  return [
+    {
+      ...{ id: 'community.quote-range', value: within, unit: '%', target: '≥ 90 %', met: within >= 90 },
+      note: `of ${quoted.length} jobs cost within their range; ${below} below, ${above} above, ${missing} without one`,
+    },
+    {
+      ...{ id: 'community.quote-range.width', value: width, unit: '± %', target: '≤ 25 %', met: width <= 25 },
+      note: `the median; at most ${Math.max(0, ...widths).toFixed(1)} %`,
+    },
+  ];
 }
 
 /** What the server got wrong about the jobs and homes that do not behave. */

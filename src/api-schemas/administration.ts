@@ -81,6 +81,7 @@ const attentionItemSchema = z.object({
     'no-machines',
     'benched-machine',
     'stuck-job',
+    'failed-settlement',
     'payouts',
     'disputes',
     'no-people',

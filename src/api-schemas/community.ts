@@ -44,13 +44,16 @@ export const communitySchema = z.object({
 });
 export type CommunityInfo = z.output<typeof communitySchema>;
 
+/** The largest quota of bytes, which stands for no limit. */
+export const UNLIMITED_BYTES = 1e15;
+
 export const quotasSchema = z.strictObject({
   /** Total size of uploaded files. */
-  storageBytes: z.int().min(0).max(1e15),
+  storageBytes: z.int().min(0).max(UNLIMITED_BYTES),
   /** Total size of the jobs' models, checkpoints and logs. */
-  resultBytes: z.int().min(0).max(1e15),
+  resultBytes: z.int().min(0).max(UNLIMITED_BYTES),
   /** The server's memory for all running jobs together, as estimated from their trained parameters. */
-  memoryBytes: z.int().min(0).max(1e15),
+  memoryBytes: z.int().min(0).max(UNLIMITED_BYTES),
   /** Chat and prediction requests that run or wait at the same time. */
   chatRequests: z.int().min(0).max(1_000),
   /** Jobs that are kept, whether unfinished or ended. */
@@ -157,7 +160,10 @@ export type JobQuoteRequest = z.output<typeof jobQuoteRequestSchema>;
 /** A non-binding estimate from the current offers. Cost, times and emissions are null if no offer fits. */
 export const jobQuoteSchema = z.object({
   isFree: z.boolean(),
+  /** The median of the expected cost. */
   costMicro: micro.nullable(),
+  /** Modelled to hold the cost of nine jobs in ten. Null if it is free or unknown; absent in quotes of earlier versions. */
+  costRange: z.object({ lowMicro: micro, highMicro: micro }).nullish(),
   /** The cost with a margin, as the `budget` of a job. */
   suggestedBudget: z.string().nullable(),
   tokens: count,

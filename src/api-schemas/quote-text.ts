@@ -11,6 +11,17 @@ export function quotedWorkText({ steps, totalSteps, epochs, tokens, islands, max
   return `${count(totalSteps ?? steps, 'step')} on ${where}, ${compact(tokens)} tokens${passes}`;
 }
 
+/** A quote's range, rounded outward to two significant digits. */
+export function roundedCostRange({ costRange }: JobQuote): readonly [lowMicro: number, highMicro: number] | undefined {
+  const rounded = (micro: number, round: (value: number) => number): number => {
+    const unit = 10 ** Math.max(0, String(micro).length - 2);
+    return round(micro / unit) * unit;
+  };
+  return costRange == null || costRange.highMicro === 0
+    ? undefined
+    : [rounded(costRange.lowMicro, Math.floor), rounded(costRange.highMicro, Math.ceil)];
+}
+
 type Emissions = NonNullable<JobQuote['emissions']>;
 
 /** Without a marginal signal, a loss is shown but no saving is claimed. */

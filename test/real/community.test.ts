@@ -23,6 +23,8 @@ it.runIf(canRunCommunity())(
       ...Object.keys(IDLE_CAUSES).map((cause) => ({ id: `community.idle.${cause}` })),
       { id: 'community.idle.with-start-up' },
       { id: 'community.quote-error' },
+      { id: 'community.quote-range' },
+      { id: 'community.quote-range.width' },
       { id: 'community.mishandled', value: 0 },
     ]);
   },

@@ -48,7 +48,7 @@ const withQuotas = (command: Command): Command =>
   command
     .option('--storage-gb <n>', 'total size of uploads; a new tenant has 20', positive)
     .option('--results-gb <n>', 'total size of models and checkpoints; a new tenant has 200', positive)
-    .option('--memory-gb <n>', "the server's memory for running jobs; a new tenant has 16", positive)
+    .option('--memory-gb <n>', "the server's memory for running jobs; a new tenant has no limit", positive)
     .option('--max-chats <n>', 'chat and prediction requests at the same time; a new tenant has 4', whole(0, 1_000))
     .option('--max-jobs <n>', 'jobs that are kept, ended ones included; a new tenant has 200', whole(0, 100_000))
     .option('--max-running <n>', 'jobs that run at the same time; a new tenant has 4', whole(0, 1_000))

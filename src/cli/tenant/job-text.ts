@@ -3,7 +3,13 @@
 import type { HostedJob, JobEvent, JobQuote, TenantAccount } from '../../api-schemas/community.ts';
 import { holderText, INCOMPLETE_HOLDERS_TEXT, restrictionText } from '../../api-schemas/machine-text.ts';
 import type { JobMachines } from '../../api-schemas/machines.ts';
-import { againstOneMachine, quotedWorkText, verificationText, waitingText } from '../../api-schemas/quote-text.ts';
+import {
+  againstOneMachine,
+  quotedWorkText,
+  roundedCostRange,
+  verificationText,
+  waitingText,
+} from '../../api-schemas/quote-text.ts';
 import { coverageText, savedText, workText } from '../../api-schemas/work-text.ts';
 import type { Upload } from '../../client/types.ts';
 import { type Emissions, shownEmissions } from '../../energy/accounting/emissions.ts';
@@ -50,8 +56,12 @@ export function accountLines(account: TenantAccount, origin: string): readonly s
 
 export function quoteLines(quote: JobQuote): readonly string[] {
   const { isFree, costMicro, suggestedBudget, startsAtS, endsAtS, jobsAhead, meetsDeadline } = quote;
+  const range = roundedCostRange(quote)?.map(formatCredits).join(' to ');
+  const likely = range === undefined ? '' : `, likely ${range}`;
   const cost =
-    costMicro === null ? 'unknown' : `${formatCredits(costMicro)} credits; suggested budget ${suggestedBudget}`;
+    costMicro === null
+      ? 'unknown'
+      : `${formatCredits(costMicro)} credits${likely}; suggested budget ${suggestedBudget}`;
   const { gCO2e, emissionsMethod: method } = quote;
   const waiting = waitingText(quote);
   const ahead = jobsAhead === 0 ? '' : `, after ${count(jobsAhead, 'other job')}`;

@@ -162,6 +162,8 @@ export class JobCommands {
     const share = budget === undefined || !quote.costMicro ? 1 : parseCredits(budget) / quote.costMicro;
     if (share < 1)
       tell(`The budget covers about ${Math.floor(100 * share)} % of the cost, so training would stop early.`);
+    else if (budget !== undefined && parseCredits(budget) < (quote.costRange?.highMicro ?? 0))
+      tell('The budget is within the likely range of the cost, so training may stop early.');
     const what = quote.trials === undefined ? 'the job' : `the ${quote.trials} trials`;
     await requireConsent(`Submit ${what}${budget === undefined ? '' : ` for at most ${budget} credits`}?`, options);
     const terms = { name: options.name, sharesName: options.shareName, budget, deadline: deadlineOf(options) };

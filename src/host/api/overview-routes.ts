@@ -32,6 +32,7 @@ export function addOverviewRoutes(app: Api, community: Community, { folder }: Ap
       fleet,
       disk: await diskSpaceOf(folder),
       queue: await queueOf(fleet),
+      settling: await community.jobs.settling(),
       decisions: await community.market.look(operatorQueueOf),
       people: (await community.tenants.all()).length,
       hasPassword: await community.password.isSet(),

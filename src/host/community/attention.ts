@@ -15,6 +15,8 @@ export interface ServerFacts {
   readonly disk: DiskSpace;
   readonly fleet: Pick<MachineList, 'providers' | 'isChosen' | 'machines'>;
   readonly queue: readonly QueueEntry[];
+  /** The ended jobs whose accounts are still open. */
+  readonly settling?: readonly Pick<JobRecord, 'id' | 'name' | 'settlementError'>[];
   readonly decisions: OperatorQueue;
   readonly people: number;
   readonly hasPassword: boolean;
@@ -150,7 +152,17 @@ function* jobItems({ queue }: ServerFacts): Iterable<AttentionItem> {
   }
 }
 
-function* moneyItems({ decisions: { payouts, disputes } }: ServerFacts): Iterable<AttentionItem> {
+function* moneyItems({ settling = [], decisions: { payouts, disputes } }: ServerFacts): Iterable<AttentionItem> {
+  for (const { id, name, settlementError } of settling)
+    if (settlementError !== undefined)
+      yield {
+        kind: 'failed-settlement',
+        level: 'problem',
+        title: `The settlement of “${name}” failed`,
+        detail: `${settlementError.replace(/\.?$/, '.')} Its providers are paid for the work that they have proved, without its last checks. The server's log has details.`,
+        page: `/runs/${id}`,
+        command: `heliotrope receipts ${id}`,
+      };
   const page = '/admin/payouts';
   if (payouts.length > 0)
     yield {

@@ -1,8 +1,9 @@
 import { randomUUID } from 'node:crypto';
+import { closeDeployment } from '../../market/core/handlers/closing.ts';
 import { debtOf, escrowOf, fundsOf } from '../../market/core/ledger/accounts.ts';
 import { accountOf, availableMicro } from '../../market/core/ledger/ledger.ts';
 import { MICRO } from '../../market/core/ledger/money.ts';
-import { isContested } from '../../market/core/model/state.ts';
+import { isContested, type Market } from '../../market/core/model/state.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { HelioError } from '../../util/errors.ts';
 import { JOB_STAGES, type JobRecord } from './job-record.ts';
@@ -98,6 +99,7 @@ export class Budgets {
    */
   async settle(unsettled: JobRecord): Promise<JobRecord> {
     const job = await this.complete(unsettled);
+    await this.#closeDeployments(job);
     const { fundsMicro, owedMicro, uncoveredMicro } = await this.#balance(job);
     const amountMicro = Math.min(
       owedMicro + uncoveredMicro - fundsMicro,
@@ -107,6 +109,15 @@ export class Budgets {
     const settled = await this.complete(await this.#jobs.update(job.id, () => transferOf(job, amountMicro)));
     const { spentMicro } = await this.withSpending(settled);
     return this.#jobs.update(job.id, () => ({ spentMicro }));
+  }
+
+  /** A settlement that failed has left the job's leases open, and its budget in escrow. */
+  async #closeDeployments({ account }: JobRecord): Promise<void> {
+    const openIn = ({ deployments }: Market) => deployments.of(account).filter(({ life }) => life.state !== 'closed');
+    if ((await this.#market.look(openIn)).length === 0) return;
+    await this.#market.administer((context) => {
+      for (const deployment of openIn(context.market)) closeDeployment(context, deployment, 'run-is-over');
+    });
   }
 
   #balance({ account }: JobRecord) {

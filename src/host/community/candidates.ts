@@ -4,7 +4,7 @@ import { MEASURED_AFTER_S, uncertaintyOf } from '../../energy/queue/place-jobs.t
 import type { Market } from '../../market/core/model/state.ts';
 import type { Fleet, OfferFit, Supply } from './fleet.ts';
 import type { FleetHealth } from './fleet-health.ts';
-import { criticalIslandsOf, type FootprintMeter } from './footprint-meter.ts';
+import { criticalIslandsOf, type FootprintMeter, openLeasesOf } from './footprint-meter.ts';
 import { holdsOf, isDone, priceLimitOf } from './job-demand.ts';
 import { type JobRecord, sharingOf } from './job-record.ts';
 import type { LoadedBases } from './loaded-bases.ts';
@@ -48,10 +48,13 @@ export function candidateOf(job: JobRecord, context: CandidateContext): Candidat
     all.map(({ machine }) => machine.id),
     nowS,
   );
+  // No other machine can give the answers that the last checks wait for.
+  const leased = job.isVerifying && openLeasesOf(market, job.account, nowS).map(({ provider }) => provider);
+  const isWanted = (provider: string): boolean => !leased || leased.includes(provider);
   const isUsable = ({ machine }: OfferFit): boolean =>
-    context.health.of(machine.id).state !== 'benched' && !health.avoided.has(machine.id);
+    isWanted(machine.id) && context.health.of(machine.id).state !== 'benched' && !health.avoided.has(machine.id);
   const fits = all.every(isUsable) ? all : all.filter(isUsable);
-  const holds = holdsOf(market, job, nowS);
+  const holds = holdsOf(market, job, nowS).filter(({ machine }) => isWanted(machine));
   const tokensLeft = Math.max(1, tokensLeftOf(job));
   const { aloneS, promisedTokens } = meter.of(job);
   const trainedS = job.progress.step === 0 ? 0 : aloneS;

@@ -27,8 +27,9 @@ export function placedSoon(
   const soonS = nowS + LEAD_S;
   const isEnding = ({ job, queued }: Candidate): boolean =>
     queued.holds.length > 0 && (isDone(job) || (job.progress.endsAtS ?? soonS) < soonS);
-  const opens = ({ isOpen, machine, windows }: OfferFit): boolean =>
-    !isOpen && machine.isPresent && windows.some(({ fromS, untilS }) => fromS <= soonS && soonS + LEAVE_S < untilS);
+  // A machine that is off may boot at the last moment.
+  const opens = ({ isOpen, windows }: OfferFit): boolean =>
+    !isOpen && windows.some(({ fromS, untilS }) => fromS <= soonS && soonS + LEAVE_S < untilS);
   const shared = [...new Set(candidates.map(({ queued }) => queued.fits))];
   if (!candidates.some(isEnding) && !shared.some((fits) => fits.some(opens))) return new Set();
   const opened = new Map(

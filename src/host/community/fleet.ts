@@ -8,7 +8,7 @@ import type { Lease, Market, Offer } from '../../market/core/model/state.ts';
 import { type OrderRequirements, speedFor, type Window } from '../../market/core/model/terms.ts';
 import type { Preference } from '../../protocol/run-file/market.ts';
 import { ALWAYS } from './daily-hours.ts';
-import { correctionOf, withSamples } from './measured-speeds.ts';
+import { type CurrentSample, correctionOf, forOffer, withSamples } from './measured-speeds.ts';
 import { signalOf } from './offer-signal.ts';
 import type { SavedFleet, SpeedSample } from './placer-memory.ts';
 
@@ -19,6 +19,8 @@ const ASLEEP_S = 2 * SLEEP_POLL_S;
 /** A machine that has missed its planned wake-up by this long may never return. */
 const LATE_S = 1_200;
 const FORGET_S = 15 * DAY_HOURS * HOUR_S;
+/** A machine that was shut down has withdrawn its offer. Quotes expect it back for this long. */
+const RETURNS_WITHIN_S = 2 * DAY_HOURS * HOUR_S;
 /** An offer has windows for two days, the last of which is assumed to repeat. */
 const OFFERED_HOURS = 48;
 /** A job leaves this long before a window ends, which is the time to upload the state of an 8 B model's adapter. */
@@ -33,10 +35,17 @@ export interface Provided extends Machine {
   readonly wakeAtS?: number | undefined;
   readonly isMarginal: boolean;
   readonly reliability: number;
-  readonly samples: readonly SpeedSample[];
+  readonly samples: readonly CurrentSample[];
+  /** Whether the machine has ever finished a round. */
+  readonly isProven: boolean;
+  /** Whether the offer is only remembered. */
+  readonly isWithdrawn: boolean;
 }
 export interface OfferFit extends Fit {
   readonly machine: Provided;
+  /** The speed that the offer promises, and how many times its price per token the machine is expected to bill. */
+  readonly offeredTokensPerS: number;
+  readonly costFactor: number;
   /** When the machine is expected to take the job. */
   readonly windows: readonly (Window & Pick<Fit, 'microPerToken'>)[];
 }
@@ -104,14 +113,21 @@ export class Fleet {
   /** Records the current rates and load, and the speeds of the jobs' leases, also while no job waits. */
   observe(market: Market, leasesOf: (provider: string) => readonly Lease[], nowS: number): void {
     const reports = new Map<string, number[]>();
+    const wantsOf = ({ order }: Lease): OrderRequirements | undefined => {
+      const wants = market.orders.get(order)?.wants;
+      return wants && { ...wants, providers: undefined };
+    };
     for (const [provider, offer] of market.offers.entries()) {
       if (this.sleepsUntilS(market, provider, nowS) !== undefined) continue;
       const grid = offer.terms.emissions?.grid;
       if (grid !== undefined) reports.set(grid, [...(reports.get(grid) ?? []), signalOf(offer, nowS).nowGPerKWh]);
       const { history = new EmissionsHistory(), samples = [] } = this.#providers.get(provider) ?? {};
       history.record(nowS, signalOf(offer, nowS).nowGPerKWh);
-      this.#providers.set(provider, { offer, seenS: nowS, history, samples: withSamples(samples, leasesOf(provider)) });
+      this.#providers.set(provider, { offer, seenS: nowS, history, samples });
     }
+    // A machine's last lease often ends after its offer.
+    for (const [provider, known] of this.#providers)
+      this.#providers.set(provider, { ...known, samples: withSamples(known.samples, leasesOf(provider), wantsOf) });
     // A sleeping machine has the rate of its neighbors. The median limits the effect of a false report.
     for (const [provider, known] of this.#providers) {
       const rates = known.seenS < nowS ? reports.get(known.offer?.terms.emissions?.grid ?? '') : undefined;
@@ -132,8 +148,21 @@ export class Fleet {
       if (nowS - seenS > FORGET_S) for (const known of [this.#providers, this.wakeTimes]) known.delete(provider);
   }
 
+  /** {@link supply}, and the machines that have trained lately and are shut down now. */
+  expectedSupply(market: Market, nowS: number): Supply {
+    const withdrawn = [...this.#providers].flatMap(([provider, { offer, seenS, samples }]) =>
+      offer !== undefined && samples.length > 0 && nowS - seenS <= RETURNS_WITHIN_S ? [[provider, offer] as const] : [],
+    );
+    return this.supply(market, nowS, () => 0, withdrawn);
+  }
+
   /** @param takenOf the islands of a provider that the scheduler cannot assign */
-  supply(market: Market, nowS: number, takenOf: (provider: string) => number = () => 0): Supply {
+  supply(
+    market: Market,
+    nowS: number,
+    takenOf: (provider: string) => number = () => 0,
+    withdrawn: readonly (readonly [string, Offer])[] = [],
+  ): Supply {
     const sleeps = (provider: string): boolean => this.sleepsUntilS(market, provider, nowS) !== undefined;
     const asleep = [...this.#providers].flatMap(([provider, { offer, seenS }]) =>
       offer !== undefined && (sleeps(provider) || (nowS - seenS <= ASLEEP_S && offer.terms.windows.length === 0))
@@ -141,7 +170,7 @@ export class Fleet {
         : [],
     );
     const offers = new Map([...asleep, ...market.absentOffers.entries(), ...market.offers.entries()]);
-    const machines = [...offers].map(([id, offer]): Provided => {
+    const machines = [...offers, ...withdrawn.filter(([id]) => !offers.has(id))].map(([id, offer]): Provided => {
       const { islands, watts, emissions, standby } = offer.terms;
       const { history = new EmissionsHistory(), samples = [], gridGPerKWh } = this.#providers.get(id) ?? {};
       const signal = signalOf(offer, nowS);
@@ -149,7 +178,12 @@ export class Fleet {
       return {
         id,
         offer,
-        samples,
+        samples: forOffer(samples, offer.terms),
+        isProven:
+          samples.length > 0 ||
+          (market.reputations.get(id)?.tokens ?? 0) > 0 ||
+          market.leases.of(id).some(({ tokens }) => tokens > 0),
+        isWithdrawn: !offers.has(id),
         reliability: reliabilityOf(market, id),
         // A claim of no power would make every token free.
         watts: Math.max(1, watts),
@@ -207,7 +241,8 @@ export class Supply {
     if (fails.length > 0 || !(expected.tokensPerS > 0)) return undefined;
     const windows = fittingIn(terms, ahead, nowS);
     const current = windows.find(({ fromS, untilS }) => fromS <= nowS && nowS + LEAVE_S < untilS);
-    const { time, cost } = correctionOf(this.#market, machine.id, machine.samples, speedFor(terms, wants));
+    const offeredTokensPerS = speedFor(terms, wants);
+    const { time, cost } = correctionOf(this.#market, machine.id, machine.samples, offeredTokensPerS);
     const priceOf = ({ perHourMicro }: Pick<Window, 'perHourMicro'>): number =>
       (cost * workPriceMicro(terms, wants, perHourMicro)) / 1e6;
     const backS = machine.isPresent ? nowS : machine.wakeAtS && Math.max(nowS + 1, machine.wakeAtS);
@@ -220,7 +255,9 @@ export class Supply {
         .map((each) =>
           afterSleep({ ...each, ...(terms.windows.length === 0 && ALWAYS), microPerToken: priceOf(each) }),
         ),
-      tokensPerS: speedFor(terms, wants) / time,
+      offeredTokensPerS,
+      costFactor: cost,
+      tokensPerS: offeredTokensPerS / time,
       microPerToken: priceOf(current ?? expected),
       isOpen: machine.isPresent && current !== undefined,
       chances: terms.windows.length === 0 ? undefined : chancesOf(windows, nowS),

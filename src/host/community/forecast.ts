@@ -19,12 +19,20 @@ export interface ForecastJob extends QueuedJob {
   readonly isQuoted: boolean;
 }
 
+export interface WorkShare {
+  readonly fit: OfferFit;
+  readonly tokens: number;
+  readonly costMicro: number;
+}
+
 export interface Forecast {
   readonly startsAtS: number;
   readonly endsAtS: number;
   /** The most islands at one time. */
   readonly islands: number;
   readonly costMicro: number;
+  /** What each machine trains, and bills. */
+  readonly shares: readonly WorkShare[];
   readonly energyWh: number;
   readonly gCO2e: number;
   /** The machine on which the job starts. */
@@ -68,6 +76,7 @@ export function forecastOf(
     queue.flatMap(({ fits }) => (views ? fits : [])).map(({ machine }) => [machine.id, machine.outlook]),
   );
   const total = { islands: 0, costMicro: 0, energyWh: 0, gCO2e: 0, attributionalG: 0, isMarginal: true };
+  const shares = new Map<string, WorkShare>();
   let start: Pick<Forecast, 'startsAtS' | 'first'> | undefined;
   let jobs = queue.map((job) => ({ ...job, deniedSinceS: null, isStateAsleep: false, trainedS: 0 }));
   for (let atS = span.fromS; atS < span.untilS; ) {
@@ -109,7 +118,13 @@ export function forecastOf(
         const { chance, gPerKWh } = fit.windows[0]!;
         const seconds = chance * (Math.min(untilS, (hour + 1) * HOUR_S) - Math.max(atS, hour * HOUR_S));
         const wh = (seconds * fit.machine.watts) / HOUR_S;
-        total.costMicro += seconds * fit.tokensPerS * fit.microPerToken;
+        const [tokens, before] = [seconds * fit.tokensPerS, shares.get(fit.machine.id)];
+        total.costMicro += tokens * fit.microPerToken;
+        shares.set(fit.machine.id, {
+          fit,
+          tokens: (before?.tokens ?? 0) + tokens,
+          costMicro: (before?.costMicro ?? 0) + tokens * fit.microPerToken,
+        });
         total.energyWh += wh;
         total.gCO2e +=
           (wh * meanRate(outlooks.get(fit.machine.id) ?? fit.machine.outlook, hourOf(hour * HOUR_S))) / 1000;
@@ -136,6 +151,7 @@ export function forecastOf(
         start && {
           ...total,
           ...start,
+          shares: [...shares.values()],
           endsAtS: untilS,
           costMicro: Math.round(total.costMicro) || Math.ceil(total.costMicro),
         }

@@ -57,7 +57,29 @@ export class JobMover {
     [this.#providers, this.#pausedOn] = [providers, pausedOn];
     const isDue = keyOf(providers) !== this.#checked.key || performance.now() - this.#checked.atMs > CHECK_MS;
     if (this.#moving !== undefined || !isDue) return Promise.resolve();
-    this.#moving = this.#move(providers, client)
+    return this.#begin(this.#move(providers, client));
+  }
+
+  /** Ends the other leases at once, for a run that has stored all its work and state. */
+  keepOnly(isNeeded: (lease: LeaseView) => boolean, client: MarketClient): Promise<void> {
+    return this.#moving === undefined ? this.#begin(this.#release(isNeeded, client)) : Promise.resolve();
+  }
+
+  async #release(isNeeded: (lease: LeaseView) => boolean, client: MarketClient): Promise<void> {
+    const mine = await client.mine();
+    const { order, group } = orderIn(mine);
+    if (order === undefined || group === undefined || this.#signal.aborted) return;
+    const providers = openIn(mine)
+      .filter(isNeeded)
+      .flatMap(({ provider, islands }) => Array<string>(islands).fill(provider));
+    if (keyOf(providers) === keyOf(order.wants.providers)) return;
+    this.#providers = providers;
+    this.#checked = { key: '', atMs: Number.NEGATIVE_INFINITY };
+    await client.send({ kind: 'assign', group, providers });
+  }
+
+  #begin(move: Promise<void>): Promise<void> {
+    this.#moving = move
       .catch((error: unknown) => {
         if (!(error instanceof HelioError)) throw error;
       })
@@ -70,8 +92,7 @@ export class JobMover {
   async #move(providers: readonly string[], client: MarketClient): Promise<void> {
     const run = this.#run;
     const mine = await client.mine();
-    const order = mine.orders.find(({ standing }) => standing.state !== 'closed');
-    const group = mine.groups.find(({ deployment }) => deployment === order?.deployment)?.id;
+    const { order, group } = orderIn(mine);
     if (order === undefined || group === undefined) return;
     const { staying, leaving } = split(mine, providers);
     const isChanged = order.wants.providers === undefined || keyOf(order.wants.providers) !== keyOf(providers);
@@ -124,6 +145,11 @@ export class JobMover {
       if (performance.now() - beganMs >= timeoutMs) return;
     }
   }
+}
+
+function orderIn({ orders, groups }: ParticipantView) {
+  const order = orders.find(({ standing }) => standing.state !== 'closed');
+  return { order, group: groups.find(({ deployment }) => deployment === order?.deployment)?.id };
 }
 
 const openIn = ({ leases }: ParticipantView): LeaseView[] =>

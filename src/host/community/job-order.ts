@@ -6,6 +6,7 @@ import type { BidView, LeaseView, ParticipantView } from '../../market/server/sc
 import { type Identity, identityFromPem } from '../../protocol/identity.ts';
 import { islandsOfLease } from '../../run/market/invitations.ts';
 import { type Coordinator, Rental } from '../../run/market/rental.ts';
+import { findingsIn } from '../../run/verification/findings-file.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
 import { HelioError } from '../../util/errors.ts';
 import { BudgetGuard } from './budget-guard.ts';
@@ -15,6 +16,8 @@ import { type MachineNames, withNamesOf } from './machine-names.ts';
 import { providersOf } from './placement.ts';
 
 const RETRY_MS = 5_000;
+/** The checks of a small job end within this time, and the last challenges have been drawn by then. */
+const VERIFYING_GRACE_MS = 2_000;
 
 export interface OrderOptions {
   readonly coordinator: Coordinator;
@@ -33,6 +36,15 @@ const remainingMicro = (mine: ParticipantView): number =>
 function isForRollouts(source: RunSource, lease: LeaseView): boolean {
   const islands = islandsOfLease(source.islands(), lease);
   return islands.length > 0 && islands.every(({ machine }) => machine?.role === 'rollout');
+}
+
+/** An island whose whole rounds are verified has no `method`, and may still be uploading its optimizer state. */
+function owesAnswer(folder: string, { keys }: LeaseView): boolean {
+  const { islands } = findingsIn(folder);
+  return keys.some((key) => {
+    const finding = islands[key];
+    return finding?.method === undefined || finding.account?.open.some(({ isAnswered }) => !isAnswered) === true;
+  });
 }
 
 function handOverOf(source: RunSource): HandOverRun | undefined {
@@ -67,6 +79,7 @@ export class JobOrder {
   readonly #budget: BudgetGuard;
   readonly #mover: JobMover;
   #leases: readonly LeaseView[] = [];
+  #verifyingSinceMs: number | undefined;
 
   /** @param onError receives an error that a new order would meet again */
   constructor(job: JobRecord, source: RunSource, options: OrderOptions, onError: (error: unknown) => void) {
@@ -85,10 +98,18 @@ export class JobOrder {
       .map(([provider]) => provider);
   }
 
-  /** Follows the scheduler's latest decision. */
+  /**
+   * Follows the scheduler's latest decision. The last checks can take hours, so during them the job keeps only the
+   * machines that owe an answer. It rents again if a check fails.
+   */
   async follow(job: JobRecord): Promise<void> {
-    if (this.#client !== undefined && job.placement !== undefined)
-      await this.#mover.follow(providersOf(job), this.#client, job.placement.pausedOn);
+    const isVerifying = this.#source.now().standing.reason === RUN_VERIFIES;
+    this.#verifyingSinceMs = isVerifying ? (this.#verifyingSinceMs ?? performance.now()) : undefined;
+    if (this.#client === undefined) return;
+    if (this.#verifyingSinceMs === undefined)
+      return job.placement && this.#mover.follow(providersOf(job), this.#client, job.placement.pausedOn);
+    if (performance.now() >= this.#verifyingSinceMs + VERIFYING_GRACE_MS)
+      await this.#mover.keepOnly((lease) => owesAnswer(this.#source.folder, lease), this.#client);
   }
 
   /** Stops attending to the order. Its leases stay open, so that their islands keep their rounds through a restart. */

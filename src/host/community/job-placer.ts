@@ -77,7 +77,17 @@ export class JobPlacer {
       for (const each of alike) {
         const obstacle =
           noFit ?? whyNotReady(each, nowS) ?? (isOrdering(market, each.job, nowS) ? undefined : NOT_ORDERING);
-        if (obstacle !== undefined) placements.set(each.job.id, obstacle);
+        if (obstacle === undefined) continue;
+        if (each.job.isVerifying === true) {
+          placements.set(each.job.id, NOT_ORDERING);
+          continue;
+        }
+        // A limit that no machine would lift is the reason that someone must act on.
+        const limit = each.job.stage === 'queued' ? limits.obstacleOf(each.job, []) : undefined;
+        placements.set(
+          each.job.id,
+          limit && limit.reason !== 'busy' ? waiting(limit.reason, limit.next!.what) : obstacle,
+        );
       }
     }
     const ready = candidates.filter(({ job }) => !placements.has(job.id));
@@ -181,7 +191,7 @@ export class JobPlacer {
   /** How some of the state's jobs will fare. @param ids one job, or the trials of a sweep */
   forecast(market: Market, state: QueueState, ids: readonly string[], nowS: number): Prospect {
     const { running, queue, jobs } = inOrder(state, nowS);
-    const supply = this.#fleet.supply(market, nowS);
+    const supply = this.#fleet.expectedSupply(market, nowS);
     const limits = new RunningLimits({ ...state, jobs, isDiskFull: false }, supply, nowS);
     const head = queue.slice(0, queue.findLastIndex(({ id }) => ids.includes(id)) + 1);
     return prospectOf([...running, ...head], ids, this.#contextOf(market, supply, limits, nowS));

@@ -133,10 +133,14 @@ export interface JobRecord extends Scheduling {
   readonly assignedAtS: number;
   /** Whether that host has yet to start or resume the run. */
   readonly needsStart: boolean;
+  /** Whether the run is trained and saved, and only awaits its last checks. */
+  readonly isVerifying?: boolean | undefined;
   /** Set from a restore until the run resumes. */
   readonly hasLostChallenges?: boolean | undefined;
   /** Attempts to validate or start that have not ended. A job that kills the process must not do so forever. */
   readonly attempts: number;
+  /** Why the last settlement could not use the run's records. For the operator, since it may name paths. */
+  readonly settlementError?: string | undefined;
   readonly trial?: Trial | undefined;
   readonly machineNames?: MachineNames;
   /** The run invitations of machines that may no longer read the job's data. */
@@ -209,6 +213,9 @@ export function describeOutcome({ reason, error }: Outcome, { work }: Progress):
   return work?.isShort === true && work.steps > 0 ? `${shortfallText(work)} ${ENDINGS[reason]}` : ENDINGS[reason];
 }
 
+export const UNSETTLED =
+  "The server could not check the last bills against the job's records, and has told its operator. Machines are paid for the work that they have proved, and the rest of the budget is refunded.";
+
 export const statusOf = (state: string, reason: string, what: string, atS: number | null = null): ExplainedStatus => ({
   state,
   reason,
@@ -264,9 +271,10 @@ function waitingStatus({ reason, next }: ExplainedStatus): ExplainedStatus {
 
 function stageStatus(job: JobRecord): ExplainedStatus {
   const { stage, outcome, needsStart, progress, placement } = job;
+  const unsettled = job.settlementError === undefined ? '' : ` ${UNSETTLED}`;
   if (outcome !== null)
     return hasEnded(job)
-      ? statusOf(outcome.state, outcome.reason, describeOutcome(outcome, progress))
+      ? statusOf(outcome.state, outcome.reason, describeOutcome(outcome, progress) + unsettled)
       : statusOf('ending', outcome.reason, 'The model is being saved, and the machines are being paid.');
   if (stage === 'validating')
     return statusOf(stage, stage, 'The server is reading the data, and downloads the base model if necessary.');

@@ -7,6 +7,7 @@ import { coordinatorOf } from '../../run/market/rental.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
 import { writeReport } from '../../run/views/write-report.ts';
 import { writeComparison } from '../../run-folder/comparison-file.ts';
+import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 import { tryOptionalOutput } from '../../util/optional-output.ts';
@@ -15,7 +16,7 @@ import { Ticker } from './background.ts';
 import { JobLog } from './job-log.ts';
 import { titleRun } from './job-names.ts';
 import { JobOrder, type OrderOptions } from './job-order.ts';
-import { failure, isOutage, type JobRecord, MAX_ATTEMPTS, type Outcome } from './job-record.ts';
+import { failure, isOutage, type JobRecord, MAX_ATTEMPTS, type Outcome, UNSETTLED } from './job-record.ts';
 import { type HostedRun, type HostRuns, jobProgressOf, resumeRun, submitRun } from './job-run.ts';
 import { settleJob } from './job-settlement.ts';
 import type { LogLevel } from './job-store.ts';
@@ -30,6 +31,11 @@ const REPORT_MS = 2_000;
 const OUTAGE_RETRY_MS = 30_000;
 /** A job that is ending still holds its machines and credits. */
 const ENDING_RETRY_MS = 2_000;
+/** An error that is no outage counts as permanent once it has recurred this often, each time after twice the wait. */
+const MAX_RETRIES = 3;
+
+const isTransient = (error: unknown): boolean =>
+  isOutage(error) || (error instanceof HelioError && error.code === 'HELIO-4002');
 
 export interface RunnerOptions extends Pick<OrderOptions, 'connect'> {
   readonly runs: HostRuns;
@@ -51,6 +57,8 @@ export class JobRunner {
   readonly #orders = new Map<string, JobOrder>();
   readonly #reportedMs = new Map<string, number>();
   readonly #failures = new Map<string, { readonly atMs: number; readonly error: string }>();
+  /** By job whose run is not live: its failed steps in a row, without outages. */
+  readonly #retries = new Map<string, number>();
   /** Paused jobs whose leases this process has ended. */
   readonly #released = new Set<string>();
   readonly #jobLog = new JobLog();
@@ -126,7 +134,8 @@ export class JobRunner {
     for (const { id, outcome } of own) {
       const last = this.#failures.get(id);
       const isEnding = outcome !== null || runs.hosted(id)?.stage.kind === 'over';
-      const retryAtMs = last === undefined ? 0 : last.atMs + (isEnding ? ENDING_RETRY_MS : OUTAGE_RETRY_MS);
+      const endingMs = backoffMs(Math.max(0, (this.#retries.get(id) ?? 0) - 1), ENDING_RETRY_MS, OUTAGE_RETRY_MS);
+      const retryAtMs = last === undefined ? 0 : last.atMs + (isEnding ? endingMs : OUTAGE_RETRY_MS);
       if (this.#busy.has(id)) this.#stale.add(id);
       if (this.#busy.has(id) || this.#isClosed || performance.now() < retryAtMs) continue;
       this.#failures.delete(id);
@@ -150,7 +159,7 @@ export class JobRunner {
   }
 
   async #advance(id: string): Promise<void> {
-    const { store, cluster } = this.#services;
+    const { store } = this.#services;
     const { runs } = this.#options;
     // The previous step may have ended after the tick read the job.
     const job = await store.find(id);
@@ -158,6 +167,25 @@ export class JobRunner {
     const hosted = runs.hosted(id);
     if (hosted?.stage.kind === 'preparing') return;
     if (hosted?.stage.kind === 'live' && job.stage === 'running') return this.#watch(job, hosted, hosted.stage.source);
+    const retries = this.#retries.get(id) ?? 0;
+    try {
+      await this.#advanceIdle(job, hosted);
+    } catch (error) {
+      if (isTransient(error) || this.#isClosed) throw error;
+      this.#retries.set(id, retries + 1);
+      if (retries < MAX_RETRIES || job.stage === 'deleting' || hosted?.stage.kind === 'paused') throw error;
+      // The job must end even without its run's folder, or it would hold its budget forever.
+      await this.#reportUnsettled(job, error);
+      await this.#finish(job, job.outcome ?? failure(NOT_ENDED), undefined);
+    }
+    this.#retries.delete(id);
+  }
+
+  /** Starts, ends or deletes a job whose run is not live. */
+  async #advanceIdle(job: JobRecord, hosted: HostedRun | undefined): Promise<void> {
+    const { store, cluster } = this.#services;
+    const { runs } = this.#options;
+    const { id } = job;
     await this.#detach(id);
     const source = await runs.find(id).catch((error: unknown) => {
       if (!(error instanceof HelioError) || isOutage(error)) throw error;
@@ -252,8 +280,7 @@ export class JobRunner {
       this.#orders.set(id, new JobOrder(job, source, this.#orderOptions(id), onError));
     }
     const order = this.#orders.get(id);
-    if (standing.reason !== RUN_VERIFIES)
-      order?.follow(job).catch((error: unknown) => onFault(error, `the move of ${id}`));
+    order?.follow(job).catch((error: unknown) => onFault(error, `the move of ${id}`));
     if (performance.now() < (this.#reportedMs.get(id) ?? 0) + REPORT_MS) return;
     this.#reportedMs.set(id, performance.now());
     await this.#report(job, source);
@@ -279,18 +306,33 @@ export class JobRunner {
 
   async #settle(job: JobRecord, source: RunSource | undefined, isFinal: boolean): Promise<void> {
     const options = this.#orderOptions(job.id);
-    await settleJob(job, source?.folder, isFinal, options).catch((error: unknown) => {
-      if (!(error instanceof HelioError) || error.code !== 'HELIO-3001') throw error;
-      // Damaged records would keep the job from ending.
-      this.#services.onFault(error, `the settlement of ${job.id}`);
-      return settleJob(job, undefined, isFinal, options);
-    });
+    try {
+      await settleJob(job, source?.folder, isFinal, options);
+    } catch (error) {
+      const isDamaged = error instanceof HelioError && error.code === 'HELIO-3001';
+      const hasRecurred = (this.#retries.get(job.id) ?? 0) >= MAX_RETRIES;
+      if (isTransient(error) || this.#isClosed || !(isDamaged || hasRecurred)) throw error;
+      await this.#reportUnsettled(job, error);
+      // The primary host closes the deployments of a job that ends, before it refunds the budget.
+      if (!isFinal) await settleJob(job, undefined, isFinal, options);
+      return;
+    }
+    if (source !== undefined && job.settlementError !== undefined)
+      await this.#services.store.update(job.id, () => ({ settlementError: undefined }));
+  }
+
+  async #reportUnsettled({ id }: JobRecord, error: unknown): Promise<void> {
+    const { store, onFault } = this.#services;
+    onFault(error, `the settlement of ${id}`);
+    await store.update(id, () => ({ settlementError: error instanceof HelioError ? error.what : String(error) }));
+    await store.log(id, 'error', UNSETTLED);
   }
 
   async #report({ id }: JobRecord, source: RunSource): Promise<void> {
     const { coordinatorWh = 0, networkWh = 0 } = source.now().energy?.parts ?? {};
     await this.#services.store.update(id, ({ progress, overheadWh = 0 }) => ({
       progress: jobProgressOf(source, progress),
+      isVerifying: source.now().standing.reason === RUN_VERIFIES || undefined,
       rolloutProviders: this.#orders.get(id)?.rolloutProviders,
       overheadWh: Math.max(overheadWh, coordinatorWh + networkWh),
     }));
@@ -318,6 +360,7 @@ export class JobRunner {
     await this.#services.store.update(id, ({ progress }) => ({
       stage: 'ending',
       outcome,
+      isVerifying: undefined,
       needsStart: false,
       progress: {
         ...(source === undefined ? progress : jobProgressOf(source, progress)),
@@ -341,6 +384,11 @@ const SUCCEEDED: Outcome = { state: 'succeeded', reason: 'finished' };
 const INCOMPLETE: Outcome = { state: 'stopped', reason: 'incomplete' };
 const DEADLINE: Outcome = { state: 'stopped', reason: 'deadline' };
 const REMOVED = new HelioError('HELIO-1005', "The job's run is no longer on the server.", 'Submit a new job.');
+const NOT_ENDED = new HelioError(
+  'HELIO-5003',
+  "The server could not read the job's run.",
+  "Report this to the server's operator.",
+);
 const NOT_STARTED = new HelioError(
   'HELIO-5003',
   'The server could not start the job.',

@@ -155,6 +155,11 @@ export class Jobs {
     );
   }
 
+  /** The jobs that have ended, and whose accounts may still change. */
+  async settling(): Promise<readonly JobRecord[]> {
+    return (await this.#services.store.due(Number.MAX_SAFE_INTEGER)).filter(({ stage }) => stage === 'ended');
+  }
+
   async get(caller: string | null, id: string): Promise<HostedJob> {
     const job = await this.#own(caller, id);
     const view = await this.#view(job, await this.#services.tenants.get(job.tenant));

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { orderRequirementsSchema } from '../../market/core/model/terms.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import type { SqlQuery } from '../failover/tables.ts';
 
@@ -12,6 +13,10 @@ const sampleSchema = z.object({
   promisedS: z.number(),
   trainedS: z.number(),
   billedS: z.number(),
+  /** The job's requirements, from which a later offer's speed for it follows. */
+  wants: orderRequirementsSchema.optional(),
+  /** Whether the machine left before its job or its hours had ended. */
+  wasCut: z.boolean().optional(),
 });
 export type SpeedSample = z.output<typeof sampleSchema>;
 

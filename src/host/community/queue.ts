@@ -38,4 +38,6 @@ export interface QueueState {
   readonly isDiskFull?: boolean;
   /** How many more jobs the hosts can run. */
   readonly room: number;
+  /** The memory of all hosts. */
+  readonly memoryBytes?: number;
 }

@@ -5,6 +5,7 @@ import { HEADROOMS } from '../../market/core/matching/bidding.ts';
 import { STREAMING_NOTE, streamsBase } from '../../market/core/model/gpu-plans.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { orTimeout } from './background.ts';
+import { costEstimateOf } from './cost-range.ts';
 import { hoursText, missedHoursText, missesAllWindows } from './daily-hours.ts';
 import { quoteEmissions } from './deadline-quote.ts';
 import { type JobRecord, NO_PROGRESS } from './job-record.ts';
@@ -17,8 +18,8 @@ import type { Services } from './services.ts';
 import { type QuotedWork, quotedWork } from './sweep-plan.ts';
 import { whyNoFit } from './waiting-reason.ts';
 
-/** An island that is slower than estimated costs more per token, up to its bid's headroom. The rest is refunded. */
-const BUDGET_MARGIN = 1.1 * Math.max(...HEADROOMS);
+/** A budget covers a bid's headroom for a slow island, and the quote's range, with this margin. The rest is refunded. */
+const BUDGET_MARGIN = 1.1;
 const MIN_BUDGET_MICRO = 10_000;
 /** A slow reading is kept for this long after it has ended, for the client's next request. */
 const KEEP_MS = 60_000;
@@ -73,13 +74,17 @@ export class Quotes {
     const { notice }: DeadlineScheduling =
       deadlineS === undefined ? {} : deadlineSchedulingOf(plan.placeable!, waitsFor, isShort);
     const islands = forecast?.islands ?? plan.order.islands;
-    const costMicro = this.#isFree ? 0 : (forecast?.costMicro ?? null);
+    const cost =
+      this.#isFree || forecast === undefined
+        ? undefined
+        : costEstimateOf(forecast, { fits: prospect.likelyFits, jobsAhead }, nowS, limits?.handsOver !== false);
     const notices = [...read.notices, ...(notice === undefined ? [] : [notice])];
     if (plan.market?.hours !== undefined)
       notices.push(`The job trains only in its hours, ${hoursText({ plan, timeZone })}.`);
     if (deadlineS === undefined && forecast !== undefined && forecast.endsAtS > nowS + DEFAULT_DEADLINE_S)
       notices.push(AFTER_DEFAULT_DEADLINE);
     if (forecast !== undefined && prospect.hasFailingMachine) notices.push(FAILING_MACHINE);
+    else if (cost !== undefined && prospect.hasUnprovenMachine) notices.push(UNPROVEN_MACHINE);
     const streaming = fits.filter(({ machine }) => streamsBase(machine.offer.terms, plan.order)).length;
     if (streaming > 0) notices.push(`Of the machines that fit the job, ${streaming} ${STREAMING_NOTE}`);
     if (missesAllWindows({ plan, timeZone }, fits, nowS)) notices.push(missedHoursText({ plan, timeZone }));
@@ -91,11 +96,17 @@ export class Quotes {
       );
     return {
       isFree: this.#isFree,
-      costMicro,
+      costMicro: this.#isFree ? 0 : (cost?.medianMicro ?? null),
+      costRange: cost === undefined ? null : { lowMicro: cost.lowMicro, highMicro: cost.highMicro },
       suggestedBudget:
-        this.#isFree || costMicro === null
+        cost === undefined
           ? null
-          : formatCredits(Math.max(MIN_BUDGET_MICRO, roundedUp(BUDGET_MARGIN * costMicro))),
+          : formatCredits(
+              Math.max(
+                MIN_BUDGET_MICRO,
+                roundedUp(BUDGET_MARGIN * Math.max(HEADROOMS[0] * cost.medianMicro, cost.highMicro)),
+              ),
+            ),
       tokens: plan.tokens,
       steps: plan.steps,
       totalSteps: read.totalSteps,
@@ -150,5 +161,7 @@ function roundedUp(micro: number): number {
 const NO_OFFER = 'No offer fits the job now, so its cost and time are unknown.';
 const FAILING_MACHINE =
   'This quote relies on a machine whose last job failed, because too few others are on offer. The job may take longer or cost more. Get a new quote later, or give it a higher budget.';
+const UNPROVEN_MACHINE =
+  'This quote relies on the speed tests of machines that have never finished a round, because too few others fit the job.';
 const TOO_LONG = 'With the current offers and queue, the job would not end within 90 days.';
 const AFTER_DEFAULT_DEADLINE = `The job would be stopped unfinished, because the default deadline is in ${DEFAULT_DEADLINE_S / 86_400} days. Give it a later deadline, or train less.`;

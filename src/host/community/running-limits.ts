@@ -2,7 +2,7 @@ import type { ExplainedStatus } from '../../protocol/status.ts';
 import type { Supply } from './fleet.ts';
 import { type JobRecord, statusOf } from './job-record.ts';
 import { type QueueState, requirementsOf, tokensLeftOf } from './queue.ts';
-import { NO_RUNNING_JOBS, quotaObstacle, type TenantWithResults } from './resource-quotas.ts';
+import { NO_RUNNING_JOBS, quotaObstacle, type TenantWithResults, totalNeedOf } from './resource-quotas.ts';
 
 /** The head of the queue that is planned for. */
 export const MAX_QUEUED = 200;
@@ -11,10 +11,11 @@ export const MAX_QUEUED = 200;
 export class RunningLimits {
   readonly #isDiskFull: boolean;
   readonly #places: number;
+  readonly #memoryBytes: number;
   readonly #tenants = new Map<string, { readonly tenant: TenantWithResults; readonly finishByS: number }>();
   readonly #finishByS: number;
 
-  constructor({ jobs, tenants, room, isDiskFull = false }: QueueState, supply: Supply, nowS: number) {
+  constructor({ jobs, tenants, room, isDiskFull = false, memoryBytes }: QueueState, supply: Supply, nowS: number) {
     const runningIn = (some: readonly JobRecord[]): number => some.filter(({ stage }) => stage === 'running').length;
     const byTenant = Map.groupBy(jobs, ({ tenant }) => tenant);
     const speedOf = (job: JobRecord): number => {
@@ -42,6 +43,7 @@ export class RunningLimits {
       eligible.push(...own.filter(({ stage }) => stage === 'running' || !isFull));
     }
     this.#isDiskFull = isDiskFull;
+    this.#memoryBytes = memoryBytes ?? Number.POSITIVE_INFINITY;
     this.#places = room + runningIn(jobs);
     this.#finishByS = finishByS(eligible, this.#places);
   }
@@ -59,13 +61,14 @@ export class RunningLimits {
     if (tenant?.quotas.running === 0) return statusOf('queued', 'quota', NO_RUNNING_JOBS);
     if (tenant === undefined || tenant.isSuspended || own.length >= tenant.quotas.running)
       return statusOf('queued', 'quota', 'Your quota of running jobs is used. The job starts when one of them ends.');
-    if (active.length >= this.#places)
-      return statusOf(
-        'queued',
-        'busy',
-        'The server runs as many jobs as it can. The job starts when one of them ends.',
-      );
-    return quotaObstacle(job, tenant, own);
+    // A job that is alone always starts: its need is only an estimate, and its run checks the memory itself.
+    const lacksMemory = active.length > 0 && totalNeedOf([job, ...active], 'memoryBytes') > this.#memoryBytes;
+    return (
+      quotaObstacle(job, tenant, own) ??
+      (active.length >= this.#places || lacksMemory
+        ? statusOf('queued', 'busy', 'The server runs as many jobs as it can. The job starts when one of them ends.')
+        : undefined)
+    );
   }
 
   finishByS({ tenant, deadlineS }: JobRecord): number {

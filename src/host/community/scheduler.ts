@@ -1,5 +1,6 @@
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
+import { physicalMemoryBytes } from '../../ml/engine/machine-memory.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -49,6 +50,7 @@ export class Scheduler {
   readonly #services: Services;
   readonly #market: MarketHost;
   readonly #ticker: Ticker;
+  readonly #memoryBytes = physicalMemoryBytes();
   readonly #closed = new AbortController();
   /** Each tenant's jobs are read one at a time, in the tenant's own thread. */
   readonly #readers = new KeyedQueue();
@@ -112,6 +114,8 @@ export class Scheduler {
       jobs,
       tenants: await disk.withResults(await tenants.all(), jobs),
       isDiskFull: disk.state === 'full',
+      // The hosts of a cluster are assumed to be alike.
+      memoryBytes: this.#hosts().length * this.#memoryBytes,
       room: this.#hosts().length * maxJobs - jobs.filter(hasPlace).length,
     };
   }

@@ -1,5 +1,11 @@
 import { createHash, randomBytes } from 'node:crypto';
-import { type Credential, type Quotas, type TenantAccount, tenantNameSchema } from '../../api-schemas/community.ts';
+import {
+  type Credential,
+  type Quotas,
+  type TenantAccount,
+  tenantNameSchema,
+  UNLIMITED_BYTES,
+} from '../../api-schemas/community.ts';
 import type { Row } from '../../coordinator/store/database.ts';
 import { foldName } from '../../formats/cells.ts';
 import { newIdentity } from '../../protocol/identity.ts';
@@ -29,11 +35,14 @@ export interface Tenant {
   readonly usage: Usage;
 }
 
-/** Enough to keep ten LoRA fine-tunes of an 8 B model, and to run four. */
+/**
+ * Enough to keep ten LoRA fine-tunes of an 8 B model, and to run four. Any limit of memory would refuse jobs that a large
+ * host ran under 0.4.0, so `running-limits.ts` shares the memory that the server has.
+ */
 export const DEFAULT_QUOTAS: Quotas = {
   storageBytes: 20e9,
   resultBytes: 200e9,
-  memoryBytes: 16e9,
+  memoryBytes: UNLIMITED_BYTES,
   chatRequests: 4,
   jobs: 200,
   running: 4,
@@ -68,7 +77,11 @@ const nowS = (): number => Math.floor(Date.now() / 1000);
 const sha256 = (secret: string): string => createHash('sha256').update(secret).digest('hex');
 
 /** The largest values of the quotas that version 0.4.0 did not have. Its tenants can run what they ran before. */
-const UNLIMITED = { resultBytes: 1e15, memoryBytes: 1e15, chatRequests: 1_000 } satisfies Partial<Quotas>;
+const UNLIMITED = {
+  resultBytes: UNLIMITED_BYTES,
+  memoryBytes: UNLIMITED_BYTES,
+  chatRequests: 1_000,
+} satisfies Partial<Quotas>;
 
 function tenantIn(row: Row | undefined): Tenant | undefined {
   const stored: Tenant | undefined = row && JSON.parse(String(row.data));

@@ -23,7 +23,10 @@ function moverOn(leased: readonly string[]) {
     },
     new AbortController().signal,
   );
-  return Object.assign(state, { follow: (to: string[], pausedOn?: string) => mover.follow(to, client, pausedOn) });
+  return Object.assign(state, {
+    follow: (to: string[], pausedOn?: string) => mover.follow(to, client, pausedOn),
+    keepOnly: (kept: string) => mover.keepOnly(({ provider }) => kept.includes(provider), client),
+  });
 }
 
 it.each([
@@ -46,4 +49,14 @@ it('rents another machine only when the one of the pause has uploaded the state'
   mover.isStateAway = false;
   await moved;
   expect(mover.calls).toEqual(['assign [b]']);
+});
+
+it.each([
+  ['ab', []],
+  ['b', ['assign [b]']],
+  ['', ['assign []']],
+])('keeps only the machines "%s" of a trained run, without a hand-over', async (kept, calls) => {
+  const mover = moverOn(['a', 'b']);
+  await mover.keepOnly(kept);
+  expect(mover.calls).toEqual(calls);
 });

@@ -1,6 +1,8 @@
 import { expect, it } from 'vitest';
-import { correctionOf, withSamples } from '../../../src/host/community/measured-speeds.ts';
+import { correctionOf, forOffer, withSamples } from '../../../src/host/community/measured-speeds.ts';
 import type { Lease, Market } from '../../../src/market/core/model/state.ts';
+import { speedFor } from '../../../src/market/core/model/terms.ts';
+import { OFFER, WANTS } from '../../market/world.ts';
 
 /** The correction after one lease that trained for 15 s at its offered speed. */
 function correctionAfter(perHourMicro: number, billedMicro: number) {
@@ -17,4 +19,27 @@ it('learns that a machine bills twice the offered time', () => {
 
 it.each([0, 1])('learns nothing from a bill that was rounded to %i micro-credits', (billedMicro) => {
   expect(correctionAfter(1, billedMicro)).toEqual({ cost: 1, time: 1 });
+});
+
+/** 100 s of offered work, which took and cost 150 s. */
+const SLOW = {
+  ...{ lease: 'lease', atS: 0, wants: WANTS, tokensPerS: speedFor(OFFER, WANTS) },
+  ...{ promisedS: 100, trainedS: 150, billedS: 150 },
+};
+
+it.each([
+  ['a luckier speed test', 1.3],
+  ['a speed test under load', 0.7],
+])('predicts the bill for the same work after %s', (_, gain) => {
+  const terms = { ...OFFER, flopPerS: gain * OFFER.flopPerS };
+  const { cost } = correctionOf({} as Market, 'home', forOffer([SLOW], terms), speedFor(terms, WANTS));
+  expect((cost * 100) / gain).toBeCloseTo(150);
+});
+
+it('does not price a large model by the bills of one that is a thousand times as fast', () => {
+  expect(correctionOf({} as Market, 'home', [SLOW], SLOW.tokensPerS / 1_000).cost).toBeCloseTo(1, 2);
+});
+
+it('takes a speed test that is five times as fast for new hardware', () => {
+  expect(forOffer([SLOW], { ...OFFER, flopPerS: 5 * OFFER.flopPerS })).toEqual([SLOW]);
 });

@@ -18,10 +18,13 @@ describe('the default quotas', () => {
       (_, i) =>
         ({ id: `${i}`, plan: { needs: { resultBytes: 1e9 * resultGB, memoryBytes: 1e9 * memoryGB } } }) as JobRecord,
     );
-  const reason = ([job, ...running]: JobRecord[], stored: Record<string, number> = {}): string | undefined =>
+  const reason = ([job, ...running]: JobRecord[], stored: Record<string, number> = {}, own = {}): string | undefined =>
     quotaObstacle(
       job!,
-      { quotas: DEFAULT_QUOTAS, storedBytes: new Map(Object.entries(stored)) } as unknown as TenantWithResults,
+      {
+        quotas: { ...DEFAULT_QUOTAS, ...own },
+        storedBytes: new Map(Object.entries(stored)),
+      } as unknown as TenantWithResults,
       running,
     )?.reason;
 
@@ -31,12 +34,15 @@ describe('the default quotas', () => {
     expect(reason(jobs(4, 19.9, 2.3), { others: 7 * 19.9e9 })).toBe('result-quota');
   });
 
-  it('share the memory among running jobs, and count an extended job once', () => {
-    expect([jobs(1, 1, 9), jobs(2, 1, 9), jobs(1, 1, 17)].map((each) => reason(each))).toEqual([
-      undefined,
-      'memory-quota',
-      'over-quota',
-    ]);
+  it('admit a job of any memory, as version 0.4.0 did', () => {
+    expect(reason(jobs(1, 1, 29.2))).toBeUndefined();
+    expect(reason(jobs(1, 1, 2_000))).toBeUndefined();
+  });
+
+  it('share a limit of memory among running jobs, and count an extended job once', () => {
+    expect(
+      [jobs(1, 1, 9), jobs(2, 1, 9), jobs(1, 1, 17)].map((each) => reason(each, {}, { memoryBytes: 16e9 })),
+    ).toEqual([undefined, 'memory-quota', 'over-quota']);
     expect(reason(jobs(1, 150, 1), { 0: 150e9 })).toBeUndefined();
   });
 });

@@ -1,4 +1,6 @@
 import { describe, expect, it } from 'vitest';
+import { median } from '../../../bench/common/figures.ts';
+import { costEstimateOf } from '../../../src/host/community/cost-range.ts';
 import { hoursOfJob, rangeAt } from '../../../src/host/community/daily-hours.ts';
 import { JobPlacer } from '../../../src/host/community/job-placer.ts';
 import type { JobPlan } from '../../../src/host/community/job-record.ts';
@@ -303,6 +305,31 @@ describe('failures', () => {
   });
 });
 
+it('gives a job that awaits its last checks no machine in place of the one that it has lost', () => {
+  const server = serverWith({ P: CHEAP, Q: {} }, {});
+  server.run(100);
+  const job = server.jobs.get('a')!;
+  server.jobs.set('a', { ...job, isVerifying: true, progress: { ...job.progress, step: job.plan!.steps } });
+  server.submit('b');
+  server.world.do('P', { kind: 'offer', offer: null });
+  expect(placed(server)).toEqual(['not-ordering', 'Q']);
+});
+
+describe("the server's memory", () => {
+  const needing = (gigabytes: number) => ({ needs: { memoryBytes: 1e9 * gigabytes, resultBytes: 0 } });
+
+  it('takes any one job, and further ones as far as they fit its 64 GB', () => {
+    expect(placed(serverWith({ P: {}, Q: {} }, needing(70), needing(1)), 0)).toEqual(['P', 'busy']);
+    expect(placed(serverWith({ P: {}, Q: {} }, needing(30), needing(30)), 0)).toEqual(['P', 'Q']);
+  });
+
+  it.each([{}, { P: {} }])('is named as the reason if a quota stops a job, with the offers %j', (machines) => {
+    const server = serverWith(machines, needing(29.2), { ...needing(29.2), ...OVERSIZED });
+    server.tenant = { quotas: { ...DEFAULT_QUOTAS, memoryBytes: 16e9 } };
+    expect(placed(server, 0)).toEqual(['over-quota', 'over-quota']);
+  });
+});
+
 describe('a quote', () => {
   it.each([false, true])('trains 15 hours over three days, and pauses at night (switched off: %s)', (isSwitchedOff) => {
     const { startsAtS, endsAtS, costMicro, energyWh, attributionalG } = serverAtNight(isSwitchedOff).quote({
@@ -325,6 +352,57 @@ describe('a quote', () => {
   it('has the price of the machine that will be free', () => {
     const costs = [[], [{}]].map((ahead) => serverWith({ P: CHEAP, Q: {} }, ...ahead).quote().forecast!.costMicro);
     expect(costs).toEqual([600, 6_000]);
+  });
+
+  it('leaves out a machine that has never finished a round, also while the proven one is shut down', () => {
+    const server = serverWith({ P: { windows: [windowOf(0, 6), windowOf(24, 30)] } }, {});
+    server.run(600);
+    server.world.do('Q', { kind: 'offer', offer: { ...OFFER, ...CHEAP } });
+    expect(server.quote()).toMatchObject({ hasUnprovenMachine: false, forecast: { costMicro: 6_000 } });
+    server.world.do('P', { kind: 'offer', offer: null });
+    expect(server.quote().forecast).toMatchObject({ costMicro: 6_000, startsAtS: BEGIN_S + DAY_S });
+    server.world.pass(3 * DAY_S);
+    expect(server.quote()).toMatchObject({ hasUnprovenMachine: true, forecast: { costMicro: 600 } });
+  });
+
+  it("ranges up to a bid's limit of twice the offer, on a machine without a record", () => {
+    expect(serverWith({ P: {} }).cost()).toEqual({
+      lowMicro: expect.closeTo(4_500, -1),
+      medianMicro: 6_000,
+      highMicro: expect.closeTo(12_000, -1),
+    });
+  });
+
+  it("has a narrow range that holds the market's bills, for jobs of days on unequal PCs that their owners also use", () => {
+    const random = seededRandom(1);
+    const usual = { P: 1.05, Q: 1.5, R: 1.2 };
+    const machines: Record<string, VirtualMachine> = {
+      P: { perHourMicro: 40_000 },
+      Q: { perHourMicro: 30_000 },
+      R: {},
+    };
+    const server = serverWith(machines);
+    const quotes = [...'abcdefghijklmnopqrstuvwABCDEFGHIJKLMNO'].map((id) => {
+      for (const [name, slowdown] of Object.entries(usual))
+        machines[name]!.slowdown = slowdown * (0.85 + 0.3 * random.uniform());
+      const job = { seconds: (20 + random.integer(30)) * HOUR_S };
+      const cost = server.cost(job);
+      server.submit(id, job);
+      while (!server.outcomes.has(id)) server.run(HOUR_S, HOUR_S);
+      return { ...cost, billedMicro: server.leasesOf(id).reduce((sum, lease) => sum + lease.billedMicro, 0) };
+    });
+    const within = quotes.filter((each) => each.lowMicro <= each.billedMicro && each.billedMicro <= each.highMicro);
+    expect(within.length / quotes.length).toBeGreaterThanOrEqual(0.9);
+    expect(median(quotes.map(({ lowMicro: low, highMicro: high }) => (high - low) / (high + low)))).toBeLessThan(0.25);
+  });
+
+  it('reaches the price of the other machine as more jobs are ahead, any of which may change the plan', () => {
+    const server = serverWith({ P: {}, Q: { perHourMicro: 3 * OFFER.perHourMicro } }, {}, {});
+    server.run(600);
+    const { forecast, likelyFits: fits } = server.quote();
+    const [alone, behind] = [0, 3].map((jobsAhead) => costEstimateOf(forecast!, { fits, jobsAhead }, BEGIN_S));
+    expect(alone!.highMicro).toBeLessThan(12_000);
+    expect(behind!.highMicro).toBeGreaterThan(18_000);
   });
 
   it('promises nothing without offers or beyond 90 days', () => {

@@ -1,3 +1,4 @@
+import { type CostEstimate, costEstimateOf } from '../../../src/host/community/cost-range.ts';
 import { JobPlacer, type Schedule } from '../../../src/host/community/job-placer.ts';
 import { type JobPlan, type JobRecord, NO_PROGRESS } from '../../../src/host/community/job-record.ts';
 import { providersOf } from '../../../src/host/community/placement.ts';
@@ -17,6 +18,7 @@ export interface VirtualJob {
   readonly market?: JobPlan['market'];
   readonly timeZone?: string;
   readonly crashes?: boolean;
+  readonly needs?: JobPlan['needs'];
 }
 export interface VirtualMachine extends Partial<OfferTerms> {
   /** How many times the offered time its work takes. */
@@ -38,6 +40,7 @@ export class VirtualServer {
   readonly outcomes = new Map<string, string>();
   readonly machines: Readonly<Record<string, VirtualMachine>>;
   maxJobs = 8;
+  memoryBytes = 64e9;
   tenant: Partial<Tenant> = {};
   readonly #crashing = new Set<string>();
 
@@ -56,6 +59,11 @@ export class VirtualServer {
   quote(job: VirtualJob = {}): ReturnType<JobPlacer['forecast']> {
     const jobs = [...this.jobs.values(), this.#recordOf('?', job)];
     return this.placer.forecast(this.world.market, { ...this.#state, jobs }, ['?'], this.world.nowS);
+  }
+
+  cost(job: VirtualJob = {}): CostEstimate {
+    const { forecast, likelyFits, jobsAhead } = this.quote(job);
+    return costEstimateOf(forecast!, { fits: likelyFits, jobsAhead }, this.world.nowS);
   }
 
   /** Each unfinished job's machines, or why it has none. */
@@ -137,11 +145,15 @@ export class VirtualServer {
     return {
       jobs,
       tenants,
+      memoryBytes: this.memoryBytes,
       room: this.maxJobs - jobs.filter(({ stage, isParked }) => stage === 'running' && !isParked).length,
     };
   }
 
-  #recordOf(id: string, { seconds = 600, tenant = 'x', wants, market, timeZone = 'UTC' }: VirtualJob): JobRecord {
+  #recordOf(
+    id: string,
+    { seconds = 600, tenant = 'x', wants, market, timeZone = 'UTC', needs }: VirtualJob,
+  ): JobRecord {
     const tokens = seconds * TOKENS_PER_S;
     return {
       ...{
@@ -159,7 +171,14 @@ export class VirtualServer {
         progress: NO_PROGRESS,
         countedTokens: 0,
       },
-      plan: { order: { ...WANTS, ...wants }, tokens, steps: tokens, market, sharing: { islands: 1, handsOver: true } },
+      plan: {
+        order: { ...WANTS, ...wants },
+        tokens,
+        steps: tokens,
+        market,
+        needs,
+        sharing: { islands: 1, handsOver: true },
+      },
     } as JobRecord;
   }
 

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import type { TenantAccount } from '../../../src/api-schemas/community.ts';
+  import { type TenantAccount, UNLIMITED_BYTES } from '../../../src/api-schemas/community.ts';
   import { bytes, integer } from '../../../src/util/format.ts';
   import { remove } from '../data/api.ts';
   import { poll, Resource } from '../data/resource.svelte.ts';
@@ -17,13 +17,14 @@
   const refresh = () => account.load('/v1/tenant');
   poll(refresh);
 
+  const limitOf = (quotaBytes: number): string => (quotaBytes < UNLIMITED_BYTES ? `of ${bytes(quotaBytes)}` : 'no limit');
   const figuresOf = ({ availableMicro, reservedMicro, quotas, usage }: TenantAccount) => [
     availableMicro === null
       ? { name: 'Cost', value: 'Free', note: 'tenants share the machines' }
       : { name: 'Credits', value: credits(availableMicro), note: reservedMicro === 0 ? undefined : `and ${credits(reservedMicro)} reserved for jobs` },
-    { name: 'Storage', value: bytes(usage.storageBytes), note: `of ${bytes(quotas.storageBytes)}` },
-    { name: 'Results', value: bytes(usage.resultBytes), note: `of ${bytes(quotas.resultBytes)}` },
-    { name: 'Server memory', value: bytes(usage.memoryBytes), note: `of ${bytes(quotas.memoryBytes)}` },
+    { name: 'Storage', value: bytes(usage.storageBytes), note: limitOf(quotas.storageBytes) },
+    { name: 'Results', value: bytes(usage.resultBytes), note: limitOf(quotas.resultBytes) },
+    { name: 'Server memory', value: bytes(usage.memoryBytes), note: limitOf(quotas.memoryBytes) },
     { name: 'Jobs', value: integer(usage.jobs), note: `of ${integer(quotas.jobs)}` },
     { name: 'Running', value: integer(usage.running), note: `of ${integer(quotas.running)} at a time` },
   ];

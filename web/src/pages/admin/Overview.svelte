@@ -14,6 +14,7 @@
     'no-machines': 'Add a machine',
     'benched-machine': 'View machines',
     'stuck-job': 'View the queue',
+    'failed-settlement': 'View the job',
     payouts: 'Review payouts',
     disputes: 'Review disputes',
     'no-people': 'Invite people',

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { untrack } from 'svelte';
   import type { JobQuote } from '../../../../src/api-schemas/community.ts';
-  import { againstOneMachine, verificationText, waitingText } from '../../../../src/api-schemas/quote-text.ts';
+  import { againstOneMachine, roundedCostRange, verificationText, waitingText } from '../../../../src/api-schemas/quote-text.ts';
   import { MICRO } from '../../../../src/market/core/ledger/money.ts';
   import { count } from '../../../../src/util/format.ts';
   import { emissionsText, gramsCO2e, watthours } from '../../charts/curves.ts';
@@ -9,7 +9,7 @@
   import { upcomingTime } from '../../data/text.ts';
   import EmissionsDetails from '../../design/EmissionsDetails.svelte';
   import Message from '../../design/Message.svelte';
-  import { credits } from '../market/prices.ts';
+  import { creditRange, credits } from '../market/prices.ts';
   import { askUntilAnswered, problemIn } from './client.ts';
   import FieldError from './FieldError.svelte';
   import type { NewRunForm } from './form.svelte.ts';
@@ -18,6 +18,10 @@
   const { form }: { form: NewRunForm } = $props();
   const DEBOUNCE_MS = 300;
   const { quote } = $derived(form);
+  const range = $derived.by(() => {
+    const ends = quote && roundedCostRange(quote);
+    return ends && creditRange(...ends);
+  });
   let problem = $state.raw<Problem>();
   let attempts = $state(0);
 
@@ -44,6 +48,7 @@
 {#if quote !== undefined}
   <dl>
     <div><dt>Cost</dt><dd>{quote.isFree ? 'free of charge' : known(quote.costMicro, (micro) => `about ${credits(micro)} credits`)}</dd></div>
+    {#if range !== undefined}<div><dt>Likely range</dt><dd>{range} credits</dd></div>{/if}
     <div><dt>Starts</dt><dd>{known(quote.startsAtS, (atS) => (atS < Date.now() / 1_000 + 60 ? 'now' : upcomingTime(atS)))}</dd></div>
     <div><dt>Finishes</dt><dd>{known(quote.endsAtS, (atS) => `about ${upcomingTime(atS)}`)}</dd></div>
     <div><dt>Energy</dt><dd>{known(quote.energyWh, watthours)}</dd></div>
@@ -67,6 +72,8 @@
   {#if quote.meetsDeadline === false}<p class="small"><b>The job is not expected to finish by its deadline.</b> Allow more days, or more machines.</p>{/if}
   {#if !quote.isFree && quote.costMicro !== null && form.budget !== null && form.budget * MICRO < quote.costMicro}
     <p class="small"><b>The budget is below the cost, so the job would stop early.</b></p>
+  {:else if form.budget !== null && form.budget * MICRO < (quote.costRange?.highMicro ?? 0)}
+    <p class="small"><b>The budget is within the likely range, so the job may stop early.</b></p>
   {/if}
   {#if quote.verification !== undefined}
     <details class="small" open={!quote.verification.isVerified}>
@@ -75,7 +82,7 @@
     </details>
   {/if}
   {#each quote.notices.filter((notice) => !form.preview?.notices.includes(notice)) as notice, i (i)}<p class="small"><Message text={notice} /></p>{/each}
-  <p class="small muted">Modelled from the machines' current prices and speeds, and not binding.</p>
+  <p class="small muted">Modelled from the machines' current prices and recent jobs, and not binding.</p>
 {:else if problem !== undefined}
   <FieldError {problem} />
   <button type="button" class="button" onclick={() => attempts++}>Ask for a quote again</button>

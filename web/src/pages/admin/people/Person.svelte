@@ -1,6 +1,6 @@
 <script lang="ts">
   import type { CreditEntry, PersonalLink } from '../../../../../src/api-schemas/administration.ts';
-  import type { JobList, TenantAccount } from '../../../../../src/api-schemas/community.ts';
+  import { type JobList, type TenantAccount, UNLIMITED_BYTES } from '../../../../../src/api-schemas/community.ts';
   import { CREDIT_LABELS } from '../../../../../src/api-schemas/people-text.ts';
   import { formatCredits } from '../../../../../src/market/core/ledger/money.ts';
   import { bytes } from '../../../../../src/util/format.ts';
@@ -64,7 +64,8 @@
       {@const [used, total, text] = [usage[key], person.quotas[key]!, kind === 'bytes' ? bytes : String]}
       <div>
         <span class="small muted">{label}</span> <b>{text(used ?? total)}</b>
-        {#if used !== undefined}<span class="small muted">of {text(total)}</span><Bar {used} {total} isProblem={used >= total} />{/if}
+        {#if total >= UNLIMITED_BYTES}<span class="small muted">no limit</span>
+        {:else if used !== undefined}<span class="small muted">of {text(total)}</span><Bar {used} {total} isProblem={used >= total} />{/if}
       </div>
     {/each}
   </section>

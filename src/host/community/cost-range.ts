@@ -1,0 +1,136 @@
+/**
+ * The cost of a job as a distribution, of which a quote gives the median and a range. Pure.
+ *
+ * A job costs its tokens times a machine's offered price, times a factor for how much slower than offered the machine
+ * trains. So there are two unknowns:
+ *
+ * - **The factor.** With leases of similar models it is log-normal around the machine's record, with the scatter of the
+ *   fleet's leases. Without them it lies between a machine that beats its speed test and the limit of its bid.
+ * - **The machines.** The forecast holds unless this job or one ahead of it loses a machine, which is as likely as in
+ *   the recent leases. The job then goes where the server's recent work went.
+ */
+
+import { normalCdf } from '../../energy/grid/noise.ts';
+import { HEADROOMS } from '../../market/core/matching/bidding.ts';
+import type { OfferFit } from './fleet.ts';
+import type { Forecast, WorkShare } from './forecast.ts';
+import { billingRecordOf } from './measured-speeds.ts';
+
+export interface CostEstimate {
+  readonly medianMicro: number;
+  readonly lowMicro: number;
+  readonly highMicro: number;
+}
+
+/** The probability beyond each end, and its standard score. The range is to hold nine jobs of ten, with a margin. */
+const TAIL = { probability: 0.04, z: 1.751 };
+/** Assumed before any lease: bills vary by a tenth, and one lease in ten is cut. Each counts as so many leases. */
+const PRIOR_SCATTER = { sigma: 0.1, leases: 2 };
+const PRIOR_CUTS = { share: 0.1, leases: 5 };
+/** Assumed: the lowest cost factor of a machine without a record. */
+const MIN_UNKNOWN_COST = 0.75;
+const RECENT_S = 7 * 86_400;
+const BISECTIONS = 50;
+
+/** A log-normal cost with its own spread on each side of the median, and a limit. */
+interface Outcome {
+  readonly probability: number;
+  readonly medianMicro: number;
+  readonly sigmas: readonly [below: number, above: number];
+  readonly maxMicro: number;
+}
+
+const sumOf = <T>(items: readonly T[], value: (item: T) => number): number =>
+  items.reduce((sum, item) => sum + value(item), 0);
+
+const recordOf = ({ machine, offeredTokensPerS }: OfferFit) => billingRecordOf(machine.samples, offeredTokensPerS);
+
+/**
+ * @param fits the machines that may train the job
+ * @param isModelled whether offers describe the job's work. They omit the rollouts of reinforcement learning.
+ */
+export function costEstimateOf(
+  { costMicro, shares }: Pick<Forecast, 'costMicro' | 'shares'>,
+  { fits, jobsAhead }: { readonly fits: readonly OfferFit[]; readonly jobsAhead: number },
+  nowS: number,
+  isModelled = true,
+): CostEstimate {
+  const recentOf = ({ machine }: OfferFit) => machine.samples.filter(({ atS }) => nowS - atS <= RECENT_S);
+  const recent = fits.flatMap(recentOf);
+  const cutShare =
+    (recent.filter(({ wasCut }) => wasCut).length + PRIOR_CUTS.share * PRIOR_CUTS.leases) /
+    (recent.length + PRIOR_CUTS.leases);
+  const planned = recent.length === 0 ? 1 : (1 - cutShare) ** (1 + jobsAhead);
+  const [tokens, recentS] = [sumOf(shares, (each) => each.tokens), sumOf(recent, ({ trainedS }) => trainedS)];
+  const variance = pooledVariance(fits);
+  const outcomes = [
+    ...outcomesOf(shares, planned, variance, isModelled),
+    ...fits.flatMap((fit) => {
+      const probability = ((1 - planned) * sumOf(recentOf(fit), ({ trainedS }) => trainedS)) / recentS;
+      const share = { fit, tokens, costMicro: tokens * fit.microPerToken };
+      return probability > 0 ? outcomesOf([share], probability, variance, isModelled) : [];
+    }),
+  ];
+  const medianMicro = Math.round(quantileOf(outcomes, 0.5)) || Math.min(1, costMicro);
+  return {
+    medianMicro,
+    lowMicro: Math.min(medianMicro, Math.floor(quantileOf(outcomes, TAIL.probability))),
+    highMicro: Math.max(medianMicro, Math.ceil(quantileOf(outcomes, 1 - TAIL.probability))),
+  };
+}
+
+/** The variance of one lease's log cost around its machine's mean. One machine has too few leases to tell. */
+function pooledVariance(fits: readonly OfferFit[]): number {
+  const records = fits.map(recordOf);
+  const squares = sumOf(records, ({ relevance, leases, variance }) => relevance * leases * variance);
+  const freedom = sumOf(records, ({ relevance, leases }) => relevance * (leases - 1));
+  return (squares + PRIOR_SCATTER.leases * PRIOR_SCATTER.sigma ** 2) / (freedom + PRIOR_SCATTER.leases);
+}
+
+/** One division of the work, if the machines' records apply and if they do not. Their errors are taken to add up. */
+function outcomesOf(
+  shares: readonly WorkShare[],
+  probability: number,
+  variance: number,
+  isModelled: boolean,
+): readonly Outcome[] {
+  const medianMicro = sumOf(shares, ({ costMicro }) => costMicro);
+  if (medianMicro === 0) return [{ probability, medianMicro, sigmas: [1, 1], maxMicro: 0 }];
+  const parts = shares.map(({ fit, costMicro }) => ({ ...recordOf(fit), ...fit, weight: costMicro / medianMicro }));
+  const meanOf = (value: (part: (typeof parts)[number]) => number): number =>
+    sumOf(parts, (part) => part.weight * value(part));
+  const relevance = isModelled ? meanOf((part) => part.relevance) : 0;
+  // The mean of a few leases is uncertain too.
+  const sigma = meanOf(({ leases }) => Math.sqrt(variance * (1 + 1 / leases)));
+  const perOffered = meanOf(({ costFactor }) => 1 / costFactor);
+  const unknownSigma = (factor: number): number => Math.max(sigma, Math.abs(Math.log(factor * perOffered)) / TAIL.z);
+  const maxMicro =
+    medianMicro *
+    Math.max(
+      1,
+      meanOf(({ maxCost, costFactor }) => maxCost / costFactor),
+    );
+  return [
+    { probability: probability * relevance, medianMicro, sigmas: [sigma, sigma], maxMicro },
+    {
+      ...{ probability: probability * (1 - relevance), medianMicro, maxMicro },
+      sigmas: [unknownSigma(MIN_UNKNOWN_COST), unknownSigma(HEADROOMS[0])],
+    },
+  ];
+}
+
+function quantileOf(outcomes: readonly Outcome[], probability: number): number {
+  const upTo = (micro: number): number =>
+    sumOf(outcomes, ({ probability: weight, medianMicro, sigmas, maxMicro }) =>
+      micro >= maxMicro
+        ? weight
+        : weight * normalCdf(Math.log(micro / medianMicro) / sigmas[micro < medianMicro ? 0 : 1]),
+    );
+  let [low, high] = [0, Math.max(...outcomes.map(({ maxMicro }) => maxMicro))];
+  for (let step = 0; step < BISECTIONS; step++) {
+    const middle = (low + high) / 2;
+    if (upTo(middle) >= probability) high = middle;
+    else low = middle;
+  }
+  return high;
+}

@@ -19,7 +19,7 @@ import { requireDiskSpace } from '../../util/disk-space.ts';
 import { type Writing, writeFileAtomic, writeNow } from '../../util/files.ts';
 import { FloatFiles } from '../../util/float-files.ts';
 import { bytes as bytesText } from '../../util/format.ts';
-import { saveExternal } from '../prepare/external/save-external.ts';
+import { savingExternal } from '../prepare/external/save-external.ts';
 import { initialParameters, withTrained } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { readModelToDisk } from './run-checkpoint.ts';
@@ -86,7 +86,7 @@ export function* savingTrained(
   mergeInto: BaseStorage = defaultBaseOf(prepared.job),
 ): Writing {
   const { model, tokenizer, job, preparation } = prepared;
-  if (model === null) return saveExternal(folder, prepared, parameters);
+  if (model === null) return yield* savingExternal(folder, prepared, parameters);
   const origin = originOf(prepared.base);
   // The adapter comes first: it is small, and the merged model may not fit on the disk.
   if (isLanguage(model) && model.lora !== undefined) {

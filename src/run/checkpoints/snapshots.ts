@@ -47,8 +47,8 @@ export const MAX_SNAPSHOTS = 4;
 const MAX_INLINE_PARAMETERS = 2_000_000;
 /** A large snapshot outlives its last reader this long, so that an interrupted download need not write it again. */
 const LINGER_MS = 600_000;
-/** Per trained parameter: 4 bytes while the snapshot is written, and 12 that stay free for the run's next checkpoint. */
-const SPARE_BYTES = 16;
+/** Per trained parameter: while the snapshot is written, and for the run's next checkpoint unless it goes to a bucket. */
+const SPARE_BYTES = { writing: 4, checkpoint: 12 } as const;
 const PREFIX = '.checkpoint-';
 
 /** The folders in use in this process. A download may outlast the session that wrote its folder. */
@@ -141,7 +141,8 @@ export class Snapshots {
     const { folder, prepared } = this.#options;
     if (this.#closed.signal.aborted)
       throw new HelioError('HELIO-3006', 'The run is ending.', 'Download its model when it has been saved.');
-    const neededBytes = resultBytes(prepared) + SPARE_BYTES * prepared.trainedCount;
+    const spareBytes = SPARE_BYTES.writing + (blobStoreUrlOf(folder) === undefined ? SPARE_BYTES.checkpoint : 0);
+    const neededBytes = resultBytes(prepared) + spareBytes * prepared.trainedCount;
     requireDiskSpace(`checkpoint ${id} as a model`, neededBytes, folder, "Free some space on the host's disk.");
     // Backups skip names with this ending.
     const out = path.join(folder, `${PREFIX}${id}-${randomUUID().slice(0, 8)}.tmp`);

@@ -1,5 +1,4 @@
 import { isDeepStrictEqual } from 'node:util';
-import { elementsOf } from '../../../ml/tensor/parameters.ts';
 import type { Safetensors } from '../../../ml/tensor/safetensors.ts';
 import { lazySources, type TensorSource } from '../../../ml/tensor/tensor-source.ts';
 import {
@@ -12,6 +11,7 @@ import { HelioError } from '../../../util/errors.ts';
 import { layoutOf } from './exchanged-tensors.ts';
 import { jsonObjectOf, type MatchedModel, type MatchedTensor } from './match-weights.ts';
 import type { OpenedExternal, Weights } from './open-model.ts';
+import { joinViews, viewOf } from './tensor-views.ts';
 
 /** Converts between the tensors that islands exchange and those that their library saves, as the first island described them. */
 
@@ -57,18 +57,7 @@ export function openDescribed(
           'Send it as float32.',
         );
       const whole = own.find(({ view }) => view === undefined);
-      if (whole !== undefined) return [name, { ...whole.values, shape }];
-      const assemble = (): Float32Array => {
-        const tensor = new Float32Array(elementsOf({ shape }));
-        for (const part of own) {
-          const values = part.values.read(0, elementsOf(part));
-          eachElement(part, (index, at) => {
-            tensor[at] = values[index]!;
-          });
-        }
-        return tensor;
-      };
-      return [name, lazy(shape, assemble)];
+      return [name, whole === undefined ? joinViews(shape, own, lazy) : { ...whole.values, shape }];
     }),
   );
   const layouts = exchanged.map(({ name, statistic }) => ({
@@ -102,28 +91,9 @@ export function savedFrom(
       const { name, shape, tensor, view } = part;
       if (tensor === undefined) return [];
       const source = exchanged.get(tensor)!;
-      if (view === undefined) return [[name, { ...source, shape }]];
-      const cut = (): Float32Array => {
-        const [whole, values] = [source.read(0, elementsOf(source)), new Float32Array(elementsOf(part))];
-        eachElement(part, (index, at) => {
-          values[index] = whole[at]!;
-        });
-        return values;
-      };
-      return [[name, lazy(shape, cut)]];
+      return [[name, view === undefined ? { ...source, shape } : viewOf(source, part, lazy)]];
     }),
   );
-}
-
-/** Visits a view's elements in row-major order, each with its index in the viewed tensor. */
-function eachElement({ shape, view }: MatchedTensor, visit: (index: number, at: number) => void): void {
-  const { offset, strides } = view!;
-  let index = 0;
-  const along = (axis: number, at: number): void => {
-    if (axis === shape.length) visit(index++, at);
-    else for (let i = 0; i < shape[axis]!; i++) along(axis + 1, at + i * strides[axis]!);
-  };
-  along(0, offset);
 }
 
 /** Keys of config.json that describe how the model was saved or used, not its architecture. */

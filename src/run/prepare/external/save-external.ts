@@ -1,10 +1,10 @@
 import path from 'node:path';
-import { SHARD_BYTES, writeShards } from '../../../ml/models/shards.ts';
+import { SHARD_BYTES, writingShards } from '../../../ml/models/shards.ts';
 import type { ParameterArrays } from '../../../ml/tensor/parameters.ts';
 import { writeSafetensors } from '../../../ml/tensor/safetensors-file.ts';
 import { sourceOf, type TensorSource } from '../../../ml/tensor/tensor-source.ts';
 import { shapeOf } from '../../../outer/fragments/fragments.ts';
-import { writeFileAtomic } from '../../../util/files.ts';
+import { type Writing, writeFileAtomic, writeNow } from '../../../util/files.ts';
 import type { PreparedRun } from '../prepare-run.ts';
 import { savedFrom } from './described-model.ts';
 import type { ExternalRun } from './prepare-external.ts';
@@ -12,9 +12,18 @@ import type { ExternalRun } from './prepare-external.ts';
 /** Saves an external (PyTorch) model in its library's layout, with its unchanged tensors and companion files. */
 export function saveExternal(
   folder: string,
-  { fragments, beside, kept = new Map(), described }: PreparedRun & Partial<ExternalRun>,
+  run: PreparedRun & Partial<ExternalRun>,
   parameters: ParameterArrays,
 ): void {
+  writeNow(savingExternal(folder, run, parameters));
+}
+
+/** The steps of {@link saveExternal}. */
+export function* savingExternal(
+  folder: string,
+  { fragments, beside, kept = new Map(), described }: PreparedRun & Partial<ExternalRun>,
+  parameters: ParameterArrays,
+): Writing {
   const exchanged = new Map(
     fragments
       .flatMap((fragment) => fragment.tensors)
@@ -23,7 +32,7 @@ export function saveExternal(
   const saved = sorted([...kept, ...(described === undefined ? exchanged : savedFrom(described, exchanged))]);
   const isAdapter = described?.format === 'peft';
   if (isAdapter) writeSafetensors(path.join(folder, 'adapter_model.safetensors'), saved);
-  writeShards(folder, isAdapter ? sorted([...exchanged]) : saved, SHARD_BYTES);
+  yield* writingShards(folder, isAdapter ? sorted([...exchanged]) : saved, SHARD_BYTES);
   for (const [name, bytes] of beside ?? [])
     writeFileAtomic(path.join(folder, name), name === 'config.json' ? inFloat32(bytes) : bytes);
 }

@@ -19,13 +19,16 @@ import type { RunEnergy } from './features/energy/run-energy.ts';
 import type { PlanView } from './features/energy/server-planner.ts';
 import { LoggedStateMachine, saveState } from './logged-state-machine.ts';
 import { RunConnections } from './server/connections.ts';
+import type { FeatureContext } from './server/context.ts';
 import { EffectExecutor, type ExecutorContext } from './server/effect-executor.ts';
+import type { ServerFeature } from './server/feature.ts';
 import type { JoinRequest } from './server/join-requests.ts';
 import type { ServerOptions } from './server/options.ts';
-import type { Machine } from './server/peer.ts';
+import type { Machine, Peer } from './server/peer.ts';
 import { Peers } from './server/peers.ts';
 import { Receipts } from './server/receipts.ts';
 import { ShardServer } from './server/shard-server.ts';
+import { SlicedExchange } from './server/sliced-exchange.ts';
 import { offerForSplitRule } from './server/split-readers.ts';
 import { offerForReader } from './server/table-readers.ts';
 import { offerForTextReader } from './server/text-readers.ts';
@@ -36,6 +39,7 @@ export type Ending = Effect & { readonly kind: 'end' };
 
 /** The WebSocket close code for "service restart". */
 const SERVICE_RESTART = 1012;
+const LAST_DOWNLOADS_MS = 2_000;
 
 /**
  * The coordinator of one run: connects the pure state machine to sockets, tensors and storage.
@@ -48,6 +52,7 @@ const SERVICE_RESTART = 1012;
  * ```
  *
  * - `Peers` holds each island's connection, heartbeat timeout and traffic; `Receipts` signs for merged updates.
+ * - `SlicedExchange` moves large updates and merges beside the sockets, slice by slice.
  * - `server-features.ts` is the table of optional features, through which the parts above dispatch.
  * - HTTP on the same port serves training data (`server/shard-server.ts`) and the status API (`api/`).
  */
@@ -60,6 +65,9 @@ export class RunServer {
   readonly #effects: EffectExecutor;
   readonly #receipts: Receipts;
   readonly #features: ServerFeatures;
+  readonly #slices: SlicedExchange;
+  /** The hooks of the sliced exchange and of the features. */
+  readonly #hooks: readonly ServerFeature[];
   readonly #metrics: RunMetrics;
   readonly #shards: ShardServer;
   readonly #detach: () => void;
@@ -72,8 +80,13 @@ export class RunServer {
     this.#peers = this.#createPeers();
     this.#metrics = this.#createMetrics();
     this.#shards = this.#createShardServer();
+    this.#slices = new SlicedExchange(
+      options,
+      (socket) => listener.expectBody(socket),
+      (peer, error) => this.#unsent(peer, error),
+    );
     this.#effects = this.#createEffectExecutor();
-    const features = () => this.#features.all;
+    const features = () => this.#hooks;
     const state = () => this.state;
     const take = (event: Event) => this.#machine.take(event);
     const updates = new UpdateReceiver(options, this.#effects, this.#receipts, {
@@ -102,14 +115,13 @@ export class RunServer {
       fault: (error, place) => this.#fault(error, place),
       failed: (error) => this.#machine.suspended || this.fail(error),
     });
-    this.#features = createServerFeatures(
-      {
-        ...parts,
-        refuse: (peer, error) => this.#connections.refuse(peer, error),
-        letIn: ({ wire }) => listener.guard.letIn(wire),
-      },
-      () => this.#machine,
-    );
+    const context: FeatureContext = {
+      ...parts,
+      refuse: (peer, error) => this.#connections.refuse(peer, error),
+      letIn: ({ wire }) => listener.guard.letIn(wire),
+    };
+    this.#features = createServerFeatures(context, () => this.#machine);
+    this.#hooks = [this.#slices.hooks(context), ...this.#features.all];
     this.#machine = this.#createStateMachine();
     this.#detach = this.#attach();
   }
@@ -237,6 +249,7 @@ export class RunServer {
   /** Gives up a run that another process has taken over. Islands are told at once to reconnect. */
   abandon(why: HelioError): void {
     this.#detach();
+    this.#slices.downloads.close();
     void this.#connections.close(SERVICE_RESTART);
     this.fail(why);
   }
@@ -274,7 +287,9 @@ export class RunServer {
   async close(code = 1000): Promise<void> {
     await this.#finishWork();
     this.#machine.stop();
-    for (const feature of this.#features.all) feature.close?.();
+    // An island reads the messages behind a download, such as `stop`, only once that is complete.
+    await this.#slices.downloads.drained(LAST_DOWNLOADS_MS);
+    for (const feature of this.#hooks) feature.close?.();
     this.#detach();
     await this.#connections.close(code);
   }
@@ -297,7 +312,7 @@ export class RunServer {
       failed: (error) => this.fail(error),
       beforeTick: () => {
         this.#peers.expire();
-        for (const feature of this.#features.all) feature.tick?.();
+        for (const feature of this.#hooks) feature.tick?.();
       },
       arriving: (fragment) => this.#peers.arriving(fragment),
     });
@@ -307,7 +322,7 @@ export class RunServer {
     return new Peers(this.#options, {
       isIsland: (name) => islandOf(this.state.islands, name) !== undefined,
       left: (island, reason, because) => {
-        for (const feature of this.#features.all) feature.onIslandLeft?.(island);
+        for (const feature of this.#hooks) feature.onIslandLeft?.(island);
         this.#machine.take({ kind: 'left', island, reason, because });
       },
       relays: () => this.#features.relays.connections,
@@ -317,7 +332,7 @@ export class RunServer {
   #createEffectExecutor(): EffectExecutor {
     const options = this.#options;
     const context: ExecutorContext = {
-      features: () => this.#features.all,
+      features: () => this.#hooks,
       peer: (island) => this.#peers.of(island),
       record: (record) => this.#record(record),
       logProgress: () => this.#machine.logProgress(options.nowMs()),
@@ -332,10 +347,8 @@ export class RunServer {
         this.#peers.forget(peer, 'merges arrive much faster than it can download them', 'thin-downlink');
         peer.socket.terminate();
       },
-      unsent: (peer, error) => {
-        this.#fault(error, `sending to ${peer.name}`);
-        peer.socket.terminate();
-      },
+      unsent: (peer, error) => this.#unsent(peer, error),
+      downloads: this.#slices.downloads,
     };
     return new EffectExecutor(options, context, this.#receipts);
   }
@@ -401,13 +414,14 @@ export class RunServer {
       plan: () => this.plan,
     });
     const answer = getRequestListener(app.fetch, { overrideGlobalObjects: false });
+    const { routes } = this.#slices;
     const request = this.#shards.orElse(
-      async (incoming, response) => void (await answer(incoming, response)),
+      routes.orElse(async (incoming, response) => void (await answer(incoming, response))),
       (socket) => guard.letIn(socket),
     );
     // Runs share a port. The async context attributes an uncaught error to this run.
     return this.#listener.attach([run, ...(options.names ?? [])], {
-      knows: (incoming) => this.#shards.islandOf(incoming) !== undefined,
+      knows: (incoming) => routes.knows(incoming) || this.#shards.islandOf(incoming) !== undefined,
       request: AsyncLocalStorage.bind(request),
       socket: AsyncLocalStorage.bind((...connection) => this.#connections.accept(...connection)),
       turnedAway: (why) => this.#metrics.turnedAway.inc({ why }),
@@ -415,8 +429,13 @@ export class RunServer {
   }
 
   #record(record: RunRecord): void {
-    for (const feature of this.#features.all) feature.onRecord?.(record);
+    for (const feature of this.#hooks) feature.onRecord?.(record);
     this.#options.onRecord(record, this.trafficOf);
+  }
+
+  #unsent(peer: Peer, error: unknown): void {
+    this.#fault(error, `sending to ${peer.name}`);
+    peer.socket.terminate();
   }
 
   /** Reports an unexpected error that affects one connection. The run continues. */

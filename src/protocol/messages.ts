@@ -342,6 +342,8 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     restore: checkpoint.nullable(),
     /** Partly uploaded payloads, which the island can resume. */
     beginnings,
+    /** The same for sliced uploads, by name. */
+    uploads: z.array(z.string().max(32)).max(1_000).optional(),
   }),
   z.object({ kind: z.literal('start') }),
   /** Precedes the transfer of this fragment version, with the fields that are specific to this island. */

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { Worker } from 'node:worker_threads';
 import { WebSocket } from 'ws';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
-import { WorkerAggregation } from '../../src/coordinator/aggregation/worker-aggregation.ts';
+import { type MergeHosting, WorkerAggregation } from '../../src/coordinator/aggregation/worker-aggregation.ts';
 import type { RunRecord } from '../../src/coordinator/core/events.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
 import type { RunSettings } from '../../src/coordinator/core/state.ts';
@@ -73,12 +73,15 @@ export async function hosted(
     outer = {},
     leaseMs = 5_000,
     rest = {},
+    hosting,
   }: {
     elements?: number;
     islands?: number;
     outer?: Partial<OuterSettings>;
     leaseMs?: number;
     rest?: Partial<RunSettings>;
+    /** Gives the workers the blob store, so that large fragments are sliced. */
+    hosting?: MergeHosting;
   } = {},
 ): Promise<Hosted> {
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-hosted-'));
@@ -90,8 +93,10 @@ export async function hosted(
   const fragment = { ...FRAGMENT, elements, tensors: [{ ...FRAGMENT.tensors[0]!, elements }] };
   const file = 'data: a\nouter: { strategy: fedavg, innerSteps: 5, quorum: 1 }\nislands: 1\nstop: { steps: 50 }';
   const job = resolveJob(parseRunFile(file, 'hosted.yaml'), 'hosted');
-  const aggregation = await WorkerAggregation.begin([fragment], settings.outer, {
-    parameters: new Map([['w', new Float32Array(elements)]]),
+  const blobs = change.blobs ?? new FileBlobs(path.join(folder, 'blobs'));
+  const parameters = new Map([['w', new Float32Array(elements)]]);
+  const aggregation = await WorkerAggregation.begin([fragment], settings.outer, { parameters }, undefined, undefined, {
+    ...(hosting && { blobs, ...hosting }),
   });
   const store = await SqlRunStore.open(openSqlite(path.join(folder, 'run.sqlite')), RUN);
   await store.beginSession(settings);
@@ -119,7 +124,7 @@ export async function hosted(
     recoveredMs: undefined,
     aggregation,
     store,
-    blobs: new FileBlobs(path.join(folder, 'blobs')),
+    blobs,
     keepCheckpoints: 2,
     hostKey: host.publicKey,
     sign: host.sign,
@@ -275,8 +280,8 @@ export class Puppet {
   }
 
   /** Joins, answers the validation, and waits until it is pulled. */
-  async untilPulled(invitation: Invited, version = 0): Promise<void> {
-    await this.hello(invitation);
+  async untilPulled(invitation: Invited, version = 0, hello: Record<string, unknown> = {}): Promise<void> {
+    await this.hello(invitation, hello);
     await this.hears('welcome');
     this.say({ kind: 'ready', restored: null });
     await this.answerValidation();

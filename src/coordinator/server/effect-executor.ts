@@ -10,6 +10,7 @@ import { transferMetered } from '../../protocol/metered.ts';
 import { CAPABILITIES } from '../../protocol/versions.ts';
 import { freeNow } from '../../util/floats.ts';
 import { deleteBlobs } from '../aggregation/transient-blobs.ts';
+import type { MergeResult } from '../aggregation/worker-aggregation.ts';
 import type { Effect, RunRecord } from '../core/events.ts';
 import { overlapOf, plannedOverlapOf } from '../core/overlap.ts';
 import { islandOf } from '../core/roster.ts';
@@ -23,9 +24,11 @@ import { preparationWithoutReader } from './encoding-readers.ts';
 import { firstFeatureResult, type ServerFeature } from './feature.ts';
 import { jobForIsland } from './lease-support.ts';
 import type { ServerOptions } from './options.ts';
-import type { Peer } from './peer.ts';
+import { type Peer, waitingBytesOf } from './peer.ts';
 import type { Receipts } from './receipts.ts';
 import { servedBase } from './served-base.ts';
+import type { SliceDownloads } from './slice-downloads.ts';
+import { handsOver } from './sliced-exchange.ts';
 import { WholeFragments } from './whole-fragments.ts';
 import { checkMethodOf } from './work-checks.ts';
 
@@ -88,6 +91,8 @@ export interface ExecutorContext {
   unsent(peer: Peer, error: unknown): void;
   /** The peer's send queue exceeded its limit; closes its connection. */
   overrun(peer: Peer): void;
+  /** Needed if any connection uses the sliced exchange. */
+  readonly downloads?: SliceDownloads;
 }
 
 /** The send queue limit per connection: this multiple of the model size, plus a fixed allowance. */
@@ -145,6 +150,7 @@ export class EffectExecutor {
   /** Drops the cached copies of the model, whose weights are about to be replaced. */
   forgetTensors(): void {
     this.#wholes.dropAll();
+    this.#context.downloads?.dropCurrent();
   }
 
   /** Discards the queued effects after a failure. */
@@ -177,7 +183,6 @@ export class EffectExecutor {
 
   #execute(decision: Decision): Promise<void> | void {
     const { effect, state, seq } = decision;
-    const { store } = this.#options;
     switch (effect.kind) {
       case 'send':
         if (effect.message.kind === 'lease') return this.#sendLease(effect.island, effect.message, decision);
@@ -189,7 +194,7 @@ export class EffectExecutor {
       case 'merge':
         return this.#merge(effect, decision);
       case 'settle':
-        this.#wholes.dropAll();
+        this.forgetTensors();
         return this.#options.aggregation.settle();
       case 'disconnect':
         return this.#peerOf(effect.island, decision)?.socket.close(1008, 'refused');
@@ -204,8 +209,7 @@ export class EffectExecutor {
       case 'record':
         return this.#context.record(effect.record);
       case 'end':
-        for (const feature of this.#context.features()) feature.onRunEnded?.(effect);
-        return store.flush().then(() => this.#context.ended(effect));
+        return this.#end(effect);
       default: {
         const handler = firstFeatureResult(this.#context.features(), ({ effects }) => effects?.[effect.kind]);
         if (handler === undefined) throw new Error(`No feature handles the effect ${effect.kind}.`);
@@ -222,15 +226,15 @@ export class EffectExecutor {
 
   /** Commits a merge before it broadcasts any of it: a version that an island has seen is never lost. */
   async #merge(effect: Effect & { readonly kind: 'merge' }, decision: Decision): Promise<void> {
-    const { aggregation, blobs } = this.#options;
-    const { fragment, version, weights, receivers, waiting, rates } = effect;
+    const { blobs } = this.#options;
+    const { fragment, version, receivers } = effect;
     const stopTimer = this.#context.startMergeTimer();
     const features = this.#context.features();
     let committed: Promise<ReceiptBatch> | undefined;
     const commitOnce = (logged: LoggedMerge): Promise<ReceiptBatch> =>
       (committed ??= this.#commitMerge(effect, decision, logged));
     const result = await (firstFeatureResult(features, (feature) => feature.merge?.(effect)) ??
-      aggregation.merge(fragment, weights, waiting, rates, { commit: commitOnce }));
+      this.#mergeSlices(effect, decision, commitOnce));
     const { encoded, delta, hash, agreement } = result;
     // An aggregation that has no blob store returns the pseudo-gradient.
     if (delta.length > 0) await blobs.put(hash, delta);
@@ -247,17 +251,56 @@ export class EffectExecutor {
       hash: await contentHash(payload),
     });
     this.#wholes.drop(fragment);
+    this.#context.downloads?.dropCurrent(fragment);
     const route = await firstFeatureResult(features, (feature) => feature.routeResult?.(effect, packed));
     for (const feature of features) feature.onMerged?.(packed, result);
     for (const island of receivers) {
       const peer = this.#peerOf(island, decision);
-      const placed = peer && this.#sendPlace(peer, decision.state, fragment, island);
+      if (peer === undefined || peer.slices !== undefined) continue;
+      const placed = this.#sendPlace(peer, decision.state, fragment, island);
       if (placed !== undefined) await placed;
-      if (peer !== undefined && route?.(peer) !== true) this.#transfer(peer, packed);
+      if (route?.(peer) !== true) this.#transfer(peer, packed);
       const turn = this.#yieldTurn();
       if (turn !== undefined) await turn;
     }
     this.#receipts.send(receipts, (island) => this.#peerOf(island, decision));
+  }
+
+  /** Has the workers merge. Once the merge is committed, islands with slices get each slice as soon as it is done. */
+  async #mergeSlices(
+    { fragment, version, weights, receivers, waiting, rates }: Merge,
+    decision: Decision,
+    commit: (logged: LoggedMerge) => Promise<unknown>,
+  ): Promise<MergeResult> {
+    const { aggregation } = this.#options;
+    const peers = receivers.flatMap((island) => this.#peerOf(island, decision) ?? []);
+    const sliced = peers.filter(({ slices }) => slices !== undefined);
+    const joins =
+      aggregation.sliceElements === undefined ||
+      sliced.length < peers.length ||
+      this.#context.features().some((feature) => feature.needsWholeResult?.());
+    if (sliced.length === 0) return aggregation.merge(fragment, weights, waiting, rates, { commit, joins });
+    const { runStep } = decision.state.fragments[fragment]!;
+    const content = { kind: 'merged', fragment, version, runStep, ...aggregation.broadcast } as const;
+    const { sendTo, end, ...listener } = this.#context.downloads!.broadcast(content);
+    const begin = async (logged: LoggedMerge): Promise<void> => {
+      await commit(logged);
+      for (const peer of sliced) {
+        if (this.#peerOf(peer.name!, decision) !== peer || this.#isOverrun(peer)) continue;
+        // The result is a promise only for a verified island, which has no slices.
+        void this.#sendPlace(peer, decision.state, fragment, peer.name!);
+        sendTo(peer);
+      }
+    };
+    return aggregation.merge(fragment, weights, waiting, rates, { ...listener, commit: begin, joins }).finally(end);
+  }
+
+  async #end(effect: Effect & { readonly kind: 'end' }): Promise<void> {
+    const { store, settings } = this.#options;
+    for (const feature of this.#context.features()) feature.onRunEnded?.(effect);
+    await store.flush();
+    if (effect.status === 'finished') await this.#context.downloads?.awaitLastDownloads(settings.leaseMs);
+    this.#context.ended(effect);
   }
 
   async #commitMerge(effect: Merge, { seq, state }: Decision, { blob, ...logged }: LoggedMerge): Promise<ReceiptBatch> {
@@ -316,8 +359,14 @@ export class EffectExecutor {
 
   async #sendWhole(peer: Peer, island: string, fragments: readonly number[], state: RunState): Promise<void> {
     for (const fragment of fragments) {
+      const { version, runStep } = state.fragments[fragment]!;
+      if (peer.slices !== undefined && !handsOver(this.#options.settings, peer)) {
+        if (this.#isOverrun(peer)) return;
+        await this.#sendPlace(peer, state, fragment, island);
+        await this.#context.downloads!.sendCurrent(peer, { kind: 'global', fragment, version, runStep });
+        continue;
+      }
       const whole = await this.#wholes.get(fragment, state);
-      const { version } = state.fragments[fragment]!;
       const route = await firstFeatureResult(this.#context.features(), (feature) =>
         feature.routeFragment?.(peer, whole, fragment, version),
       );
@@ -400,10 +449,16 @@ export class EffectExecutor {
     }
   }
 
-  /** Sends a payload, or disconnects an island with too long a send queue; it reconnects for the latest model. */
+  /** Disconnects an island with too long a send queue; it reconnects for the latest model. */
+  #isOverrun(peer: Peer): boolean {
+    const isOverrun = waitingBytesOf(peer) > this.mostBehind;
+    if (isOverrun) this.#context.overrun(peer);
+    return isOverrun;
+  }
+
   #transfer(peer: Peer, packed: Packed): void {
     if (this.#context.features().some((feature) => feature.send?.(peer, packed))) return;
-    if (peer.channel.waitingBytes > this.mostBehind) return this.#context.overrun(peer);
+    if (this.#isOverrun(peer)) return;
     const { from, rest } = resumeOffset(peer.beginnings, packed);
     peer.beginnings = rest;
     this.#wholes

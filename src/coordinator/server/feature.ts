@@ -68,6 +68,9 @@ export interface ServerFeature {
   /** A payload that a peer may request by hash. */
   payloadOf?(hash: string): Packed | undefined;
 
+  /** Whether {@link onMerged} needs the payload. It is otherwise empty if all receivers get slices. */
+  needsWholeResult?(): boolean;
+
   /** A merge is committed, and about to be broadcast. */
   onMerged?(packed: Packed, result: MergeResult): void;
   onAdmitted?(peer: Peer): void;

@@ -45,6 +45,7 @@ export function relayFeature(context: FeatureContext): ServerFeature & { readonl
       peer.channel.send({ kind: 'payload', content, hash });
       return true;
     },
+    needsWholeResult: () => relays.connections.size > 0,
     onMerged: (packed) => relays.push(packed),
     onAdmitted: (peer) => relays.admitted(peer),
     onSocketClosed: (peer) => relays.forget(peer),

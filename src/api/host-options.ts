@@ -14,6 +14,7 @@ export interface SharedStores {
 
 export interface ServeOptions extends TlsOptions, SharedStores {
   readonly islands?: number;
+  readonly mergeWorkers?: number;
   readonly resume?: string;
   readonly continue?: boolean;
   readonly standby?: boolean;

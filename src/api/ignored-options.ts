@@ -168,6 +168,7 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
     overriddenBy('revoke', ['role', 'expires', 'uses']),
     needs('revoke', ['andIslands']),
     { names: ['uses'], when: ({ role }) => role === 'verifier', why: 'with --role verifier' },
+    { names: ['uses', 'expires'], when: ({ role }) => role === 'worker', why: 'with --role worker' },
   ],
   relay: [TLS],
   dashboard: [NO_JSON],

@@ -37,6 +37,7 @@ export const serveRun = (
     ...hooks,
     source,
     islands: options.islands,
+    mergeWorkers: options.mergeWorkers,
     lingerS: options.linger,
   });
 

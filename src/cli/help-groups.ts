@@ -64,6 +64,7 @@ export const HELP_GROUPS: readonly HelpGroup[] = [
       admit: 'accept or refuse an island that asks to join',
       token: 'create, list and revoke API tokens',
       relay: "aggregate a region's updates before they cross a slow link",
+      worker: 'merge a share of a model that is too large for its host',
     },
   },
   {

@@ -29,7 +29,7 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
     'Network and TLS:': `${ADDRESS} no-lan max-up`,
     'Timeouts:': 'idle-timeout heartbeat-timeout linger',
     'Multi-run host:': 'data-root with-market market',
-    'Shared storage and failover:': 'store blobs store-timeout standby peer-address max-runs',
+    'Shared storage and failover:': 'store blobs store-timeout merge-workers standby peer-address max-runs',
     'Automation:': 'config log jsonl exit-on-stdin-close',
   },
   join: {

@@ -60,6 +60,7 @@ const COMMAND_FILES: readonly (readonly [names: readonly string[], load: () => P
   [['receipts'], async () => (await import('./commands/receipts.ts')).registerReceipts],
   [['provide'], async () => (await import('./commands/provide.ts')).registerProvide],
   [['relay'], async () => (await import('./commands/relay.ts')).registerRelay],
+  [['worker'], async () => (await import('./commands/worker.ts')).registerWorker],
   [['pause', 'resume', 'drain'], async () => (await import('./commands/owner.ts')).registerOwner],
   [['status', 'admit'], async () => (await import('./commands/status.ts')).registerStatus],
   [['policy', 'rules'], async () => (await import('./commands/rules.ts')).registerRules],

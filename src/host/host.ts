@@ -228,6 +228,7 @@ export class RunHost implements Runs {
       elsewhere: this.#router?.socketElsewhere,
       others: () => cluster?.peers.map(({ addresses }) => addresses) ?? [],
     });
+    this.#options.workerPool?.listen(this.#port);
     cluster?.tellPlace(this.#port.place);
     cluster?.hear((snapshot) => {
       const hosts = snapshot.peers.flatMap(({ addresses }) => addresses.map((address) => address.replace(/:\d+$/, '')));
@@ -332,11 +333,15 @@ export class RunHost implements Runs {
   async close(): Promise<void> {
     // Orders settle with the market and the coordinators, which must still be running.
     await Promise.all([this.#placements.close(), this.#workspace.close(), this.#community?.stop()]);
-    await this.#runs.handOver();
+    const handedOver = this.#runs.handOver();
+    // Only now, so that a run that lacks a worker is not recorded as failed.
+    this.#options.workerPool?.stopWaiting();
+    await handedOver;
     await this.#community?.close();
     await this.#options.cluster?.end();
     this.#api?.close();
     this.#verifiers.close();
+    this.#options.workerPool?.close(false);
     await this.#port.close();
     if (this.#community === undefined) await this.#market?.close();
     await this.#runs.close();

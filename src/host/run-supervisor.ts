@@ -292,8 +292,10 @@ export class RunSupervisor {
           'The island retries automatically.',
           3,
         );
-      default:
-        return new RefusedForNow(`The run ${this.run} is being prepared.`, 'The island retries automatically.', 3);
+      default: {
+        const state = this.#options.workerPool?.shortage ?? 'is being prepared';
+        return new RefusedForNow(`The run ${this.run} ${state}.`, 'The island retries automatically.', 3);
+      }
     }
   }
 

@@ -6,8 +6,11 @@ import type { Summary } from '../report/summary.ts';
 import { AlreadyFinished } from '../run/lifecycle/load-state.ts';
 import { openRun, type RunOrigin, releaseRun } from '../run/lifecycle/open-run.ts';
 import type { RunHandle } from '../run/lifecycle/run-handle.ts';
+import { requireBucket, WorkerPool, type WorkerPoolOptions } from '../run/merge-workers/pool.ts';
+import { readWorkersStatus, removeWorkersStatus } from '../run/merge-workers/status.ts';
 import { keyWarnings, runFileText } from '../run/prepare/key-warnings.ts';
 import { refuseIfHosted } from '../run-folder/run-lock.ts';
+import { blobStoreUrlOf } from '../run-folder/stores.ts';
 import { readStoredSummary } from '../run-folder/summary-file.ts';
 import { abbreviatedList, count, duration } from '../util/format.ts';
 import { RunHost, type RunHostOptions } from './host.ts';
@@ -16,6 +19,8 @@ export interface HostRunOptions extends Omit<RunHostOptions, 'emit' | 'folder' |
   /** The run file of a new run, or the folder of a run to resume. */
   readonly source: RunOrigin;
   readonly islands: number | undefined;
+  /** The number of merge workers on other machines. Default: as in the run's last session, or none. */
+  readonly mergeWorkers?: number | undefined;
   /** Whether `train` starts all islands on this machine. */
   readonly hasLocalIslands?: boolean | undefined;
   readonly emit: (line: ServeLine) => void;
@@ -71,15 +76,13 @@ async function serveFinished(folder: string, options: HostRunOptions): Promise<S
 }
 
 /** Opens the run, and warns of the keys of a new run's file that have no effect. */
-async function openWithWarnings({
-  source,
-  islands,
-  hasLocalIslands,
-  emit,
-}: HostRunOptions): ReturnType<typeof openRun> {
+async function openWithWarnings(
+  { source, islands, hasLocalIslands, emit }: HostRunOptions,
+  hasMergeWorkers: boolean,
+): ReturnType<typeof openRun> {
   // Read first: the file may be in the folder of an earlier run, which opening renames.
   const text = source.kind === 'file' ? runFileText(source.file) : undefined;
-  const opened = await openRun(source, islands, hasLocalIslands !== true);
+  const opened = await openRun(source, islands, hasLocalIslands !== true, undefined, hasMergeWorkers);
   if (text === undefined) return opened;
   if ('awaits' in opened) {
     for (const sentence of keyWarnings(text, { job: opened.awaits })) emit({ kind: 'notice', sentence });
@@ -95,21 +98,35 @@ async function hostUntilOver(options: HostRunOptions): Promise<Summary | undefin
   // Checked first: a process that already hosts the run also holds the port, and this error is more helpful.
   if (source.kind === 'resume') refuseIfHosted(source.folder);
   await requireFreePort(options);
-  const opened = await openWithWarnings(options);
+  const workers = await wantedWorkers(options);
+  const opened = await openWithWarnings(options, workers !== undefined);
+  const { job } = 'awaits' in opened ? { job: opened.awaits } : opened.prepared;
   let host: RunHost;
+  let workerPool: WorkerPool | undefined;
   try {
-    host = await openHost(opened.folder, options);
+    const { folder } = opened;
+    const say = (sentence: string): void => options.emit({ kind: 'notice', sentence, code: 'operator-only' });
+    if (workers === undefined) removeWorkersStatus(folder);
+    else workerPool = new WorkerPool({ ...workers, folder, job, timeoutMs: 1000 * options.leaseS, say });
+    host = await openHost(folder, { ...options, workerPool });
   } catch (error) {
     releaseRun(opened);
     throw error;
   }
   try {
-    const run = await host.begin(opened);
+    const beginning = host.begin(opened);
+    // Without its workers, a run does not begin.
+    const run = await (workerPool === undefined ? beginning : Promise.race([beginning, anyAborted(options)]));
+    if (run === undefined) return undefined;
     const handle = run.stage.kind === 'live' ? run.stage.life : undefined;
     const handedOver = new Promise<undefined>((resolve) => {
       const leave = (): void => resolve(undefined);
       // A paused run already has its checkpoint, so the host can exit without stopping it.
-      const orLeave = (end: () => void) => () => (run.stage.kind === 'live' ? end() : leave());
+      const orLeave = (end: () => void) => () => {
+        if (run.stage.kind !== 'live') return leave();
+        workerPool?.stopWaiting();
+        end();
+      };
       onceAborted(
         stop,
         orLeave(() => run.stop()),
@@ -122,10 +139,10 @@ async function hostUntilOver(options: HostRunOptions): Promise<Summary | undefin
     });
     const summary = await Promise.race([run.concluded, handedOver]);
     if (summary === undefined) return undefined;
+    workerPool?.close(interrupt?.aborted !== true || summary.status !== 'interrupted');
     options.onSummary?.(summary);
     await serveResult(host, run.run, handle?.resultFetchers() ?? [], options);
-    const { publish } = 'awaits' in opened ? opened.awaits : opened.prepared.job;
-    if (publish?.page !== undefined && summary.status === 'finished' && (options.lingerS ?? 0) === 0)
+    if (job.publish?.page !== undefined && summary.status === 'finished' && (options.lingerS ?? 0) === 0)
       options.emit({
         kind: 'notice',
         sentence: `the public page closes now; to keep it open: heliotrope serve --resume ${run.run} --linger 24h`,
@@ -136,6 +153,22 @@ async function hostUntilOver(options: HostRunOptions): Promise<Summary | undefin
     await host.close();
   }
 }
+
+/** Checks the bucket before any folder is created or renamed. @returns undefined for a run without merge workers */
+async function wantedWorkers({
+  source,
+  mergeWorkers,
+  blobs,
+}: HostRunOptions): Promise<Pick<WorkerPoolOptions, 'count' | 'blobs'> | undefined> {
+  const folder = source.kind === 'resume' ? source.folder : undefined;
+  const count = mergeWorkers ?? (folder && readWorkersStatus(folder)?.count);
+  return count ? { count, blobs: await requireBucket(blobs ?? (folder && blobStoreUrlOf(folder))) } : undefined;
+}
+
+const anyAborted = ({ stop, interrupt, handOver }: HostRunOptions): Promise<undefined> =>
+  new Promise((resolve) => {
+    for (const signal of [stop, interrupt, handOver]) onceAborted(signal, () => resolve(undefined));
+  });
 
 /** Keeps the port open until the sites have the result and `lingerS` has passed, or until a signal is aborted. */
 async function serveResult(

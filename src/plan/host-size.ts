@@ -42,3 +42,12 @@ export function hostDiskBytes(parameters: number, islands: number, exchange: Exc
   const spilled = Math.max(0, islands * updateBytes(parameters, exchange) - QUEUED_UPDATES_BYTES);
   return copies * FLOAT_BYTES * parameters + spilled;
 }
+
+/** From this size of its weights on, a merge worker keeps the state arrays on disk. */
+const WORKER_SPILL_BYTES = 2 ** 31;
+
+/** What a merge worker refuses to start without: its weights, and on disk at least the outer momentum. */
+export function minWorkerBytes(values: number): { readonly memoryBytes: number; readonly diskBytes: number } {
+  const bytes = FLOAT_BYTES * values;
+  return { memoryBytes: bytes, diskBytes: bytes < WORKER_SPILL_BYTES ? 0 : bytes };
+}

@@ -19,7 +19,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   quickstart: 'sun community compare steps',
   init: 'out kind target',
   train: 'resume device engine dryRun on budget gpu minGpuMemory',
-  serve: `${ADDRESS} resume wait lease lan store blobs maxUp dataRoot withMarket standby config jsonl parent localIslands`,
+  serve: `${ADDRESS} resume wait lease lan store blobs mergeWorkers maxUp dataRoot withMarket standby config jsonl parent localIslands`,
   run: 'host name local budget deadline follow upload yes shareName',
   login: 'showToken browser',
   community: `${ADDRESS} free operator maxJobs gridSources dataRoot store blobs peerAddress log parent credits addCredits storageGb
@@ -32,6 +32,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   receipts: 'island host',
   provide: 'page lan port standby yes uninstall',
   relay: `${ADDRESS} name state merges dataCache patience streams`,
+  worker: 'state patience',
   pause: 'for until',
   resume: 'for until',
   drain: 'for until',

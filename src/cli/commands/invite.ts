@@ -12,6 +12,8 @@ import {
 } from '../../listener/addresses.ts';
 import { hostFolder } from '../../listener/host-address.ts';
 import { claimedInvitation, readLink } from '../../protocol/invitation.ts';
+import { workerSecretOf, writeWorkerLink } from '../../run/merge-workers/link.ts';
+import { readWorkersStatus } from '../../run/merge-workers/status.ts';
 import { writeVerifierLink } from '../../run/verification/trusted/wire.ts';
 import { type IssuedInvitation, issuedIn, recordInvitation } from '../../run-folder/invitations-file.ts';
 import { openingCommand } from '../../run-folder/resume-command.ts';
@@ -26,7 +28,7 @@ import { askCoordinator, askOtherHost } from '../common/host-client.ts';
 import { RenamedOption } from '../common/renamed.ts';
 
 export interface InviteOptions {
-  readonly role: 'island' | 'verifier';
+  readonly role: 'island' | 'verifier' | 'worker';
   /** Seconds until the invitation expires; default: one day, or 90 for a verifier. */
   readonly expires?: number;
   readonly uses: number;
@@ -54,8 +56,11 @@ export function registerInvite({ command, finish, context }: Registrar): void {
     '  heliotrope invite my-run --expires 24h --uses 5\n  heliotrope invite my-run --name ada   # for one volunteer\n  heliotrope invite --role verifier   # for all runs of this server',
   )
     .addOption(
-      new Option('--role <role>', 'role to grant: island trains, and verifier recomputes the checks of rented islands')
-        .choices(['island', 'verifier'])
+      new Option(
+        '--role <role>',
+        'role to grant: island trains, verifier recomputes the checks of rented islands, and worker merges slices',
+      )
+        .choices(['island', 'verifier', 'worker'])
         .default('island'),
     )
     .option(
@@ -85,6 +90,7 @@ export async function invite(
       'The name of the run is missing.',
       'Use `heliotrope invite RUN`. Verifiers are listed and revoked with `heliotrope token`.',
     );
+  if (role === 'worker' && list !== true && revoke === undefined) return inviteWorker(run, context);
   let folder: string;
   try {
     folder = findRun(context.runs, run);
@@ -165,6 +171,24 @@ function inviteVerifier(run: string | undefined, options: InviteOptions, context
     );
     if (isLoopbackOnly(served)) tell('only this machine can use the link, because the host listens on no network');
     tell(`to revoke it: heliotrope token revoke ${grant.id}`);
+  }
+  return 0;
+}
+
+/** Prints the link that all merge workers of a run share. */
+function inviteWorker(run: string, context: CommandContext): number {
+  const folder = findRun(context.runs, run);
+  if (readWorkersStatus(folder) === undefined)
+    throw new HelioError(
+      'HELIO-1006',
+      `${run} uses no merge workers.`,
+      `Host it with them: \`heliotrope serve --resume ${run} --merge-workers N\`.`,
+    );
+  const link = writeWorkerLink(readServed(folder), workerSecretOf(folder));
+  if (context.json) printJson({ run, role: 'worker', link });
+  else {
+    print(`heliotrope worker '${link}'`);
+    tell('run it only on machines that you trust: they hold the weights, and the host does not check their merges');
   }
   return 0;
 }

@@ -9,6 +9,7 @@ import { RunHost } from '../../host/host.ts';
 import { uploadFolderOf } from '../../host/new-run/data-folders.ts';
 import { hostFolder, readHostAddress } from '../../listener/host-address.ts';
 import { isLoopback } from '../../net/address.ts';
+import { MAX_SLICES } from '../../protocol/slices.ts';
 import { describeCode, describeJoinRequest, describeRecord } from '../../report/describe-record.ts';
 import { jsonLog } from '../../report/json-log.ts';
 import type { ServeLine } from '../../report/records.ts';
@@ -87,6 +88,11 @@ export function registerServe({ command, finish, context }: Registrar): void {
         .argParser(seconds(1, 86_400))
         .default(SERVE_DEFAULTS.storePatience),
     )
+    .option(
+      '--merge-workers <n>',
+      'processes on other machines that hold and merge the weights; needs --blobs; default: none, or as before a resume',
+      whole(0, MAX_SLICES),
+    )
     .option('--max-up <rate>', 'limit on total upload bandwidth to all islands: 100Mbit/s', linkCap)
     .option('--data-root <folder>', 'folder from which submitted runs may read data; may be repeated', collect)
     .addOption(
@@ -142,6 +148,13 @@ export async function serve(file: string | undefined, options: ServeOptions, con
       'HELIO-1006',
       '--standby is given without a run to take over.',
       'Give the run: `heliotrope serve RUN.yaml --standby`.',
+    );
+  }
+  if ((options.mergeWorkers ?? 0) > 0 && (file ?? options.resume) === undefined) {
+    throw new HelioError(
+      'HELIO-1006',
+      '--merge-workers applies only to a host of one run, but no run is given.',
+      'Give the run: `heliotrope serve RUN.yaml --merge-workers N --blobs s3://BUCKET`.',
     );
   }
   if (options.withMarket === true && (file ?? options.resume) !== undefined) {

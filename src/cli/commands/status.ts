@@ -26,10 +26,12 @@ import type { Summary } from '../../report/summary.ts';
 import { reportLines } from '../../report/summary-text.ts';
 import { isExternalRun } from '../../run/checkpoints/trained-model.ts';
 import { storedVerificationOf, verificationLines } from '../../run/market/verification-summary.ts';
+import { readWorkersStatus, type WorkersStatus, workersLines } from '../../run/merge-workers/status.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { readHosting } from '../../run-folder/hosting-file.ts';
 import { resumeCommand } from '../../run-folder/resume-command.ts';
 import { findRun, listRuns } from '../../run-folder/run-folder.ts';
+import { isHosted } from '../../run-folder/run-lock.ts';
 import { readStoredSummary } from '../../run-folder/summary-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -75,13 +77,17 @@ export async function status(named: string | undefined, context: CommandContext)
   }
   // The summary of a run that is being served is outdated, so its damage matters only if no host responds.
   const summary = unlessDamaged(() => readStoredSummary(folder));
+  const mergeWorkers = isHosted(folder) ? readWorkersStatus(folder) : undefined;
   const isShared = readHosting(folder)?.copy !== undefined;
   const now = await askCoordinator<Status>(folder, 'GET', '/v1/status').catch((error: unknown) => {
     // If no host is serving the run, fall back to its report.
     const isAbsent = error instanceof HelioError && /^HELIO-(4002|1005)$/.test(error.code);
+    if (isAbsent && mergeWorkers !== undefined) return undefined;
     if (isAbsent && (readStoredSummary(folder) !== undefined || isExternalRun(folder) || isShared)) return undefined;
     throw error;
   });
+  if (now === undefined && mergeWorkers !== undefined && mergeWorkers.connected.length < mergeWorkers.count)
+    return showAwaitingWorkers(path.basename(folder), mergeWorkers, context);
   if (now === undefined && summary === undefined && isShared)
     return showFromCluster(run, context).catch((error: unknown) => {
       if (!(error instanceof HelioError) || error.code !== 'HELIO-4002') throw error;
@@ -96,7 +102,8 @@ export async function status(named: string | undefined, context: CommandContext)
   const joinRequests = await askCoordinator<readonly JoinRequest[]>(folder, 'GET', '/v1/join-requests');
   const simulation = simulationOf({ folder });
   // `knocks` is the deprecated name of `joinRequests`.
-  if (context.json) printJson({ ...now, joinRequests, knocks: joinRequests, simulation, ...verificationField(folder) });
+  if (context.json)
+    printJson({ ...now, joinRequests, knocks: joinRequests, simulation, mergeWorkers, ...verificationField(folder) });
   else {
     const phase = shownRunState(now.phase, now.islands.filter(({ status }) => status === 'training').length);
     const loss = now.validationLoss === null ? '' : ` · validation loss ${now.validationLoss.toFixed(4)}`;
@@ -107,6 +114,7 @@ export async function status(named: string | undefined, context: CommandContext)
       print(`  validation loss by source: ${sanitized(sourceLossesText(now.sourceLosses), 4_000)}`);
     if (simulation !== undefined) print(`  ${simulation.label}; the energy below is that of this computer`);
     if (now.waiting?.next != null) print(`  ${sanitized(now.waiting.next.what)} To add an island: ${now.waiting.fix}`);
+    if (mergeWorkers !== undefined) printIndented(workersLines(path.basename(folder), mergeWorkers));
     if (now.checkpoint !== null && now.checkpointMissing.length > 0)
       print(`  checkpoint ${now.checkpoint} lacks the state of ${abbreviatedList(now.checkpointMissing)}`);
     const plan = await askCoordinator<{ readonly message: string }>(folder, 'GET', '/v1/plan').catch(() => undefined);
@@ -156,6 +164,15 @@ export async function status(named: string | undefined, context: CommandContext)
 function verificationField(folder: string): object {
   const verification = storedVerificationOf(folder);
   return verification === null ? {} : { verification };
+}
+
+function showAwaitingWorkers(run: string, mergeWorkers: WorkersStatus, context: CommandContext): number {
+  if (context.json) printJson({ run, mergeWorkers });
+  else {
+    print(`${run}: waiting for merge workers`);
+    printIndented(workersLines(run, mergeWorkers));
+  }
+  return 0;
 }
 
 /** Shows a run that is waiting for its first island to upload the model. */

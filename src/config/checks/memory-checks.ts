@@ -38,7 +38,7 @@ export function checkCoordinatorMemory(job: Job, folder: string, trained = count
     parameters: trained,
     residentBytes: bytes,
     allocatedBytes: bytes,
-    remedy: SMALLER,
+    remedy: `${SMALLER} To spread the weights over several machines: \`heliotrope serve --merge-workers N\`.`,
   });
 }
 

@@ -17,6 +17,8 @@ export const describeRoute = ({ url, localAddress }: Route): string =>
 export interface RouteError {
   readonly why: string;
   readonly remedy: string | undefined;
+  /** The HTTP status, if the server refused the upgrade. */
+  readonly status?: number;
 }
 
 export interface ConnectionEnd {

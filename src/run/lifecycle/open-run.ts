@@ -1,4 +1,5 @@
 import path from 'node:path';
+import { refusalError, refusalIn } from '../../combinations/lookup.ts';
 import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
 import { withSettingLine } from '../../config/checks/setting-lines.ts';
@@ -72,12 +73,14 @@ export interface OpenedRun extends NewRunFolder {
  * @param islands overrides the run file's number of islands; for a resumed run, only the number to wait for
  * @param isOpen whether the run is for invited islands, rather than for local or rented ones
  * @param preparer a host that serves requests passes one that works in another process
+ * @param hasMergeWorkers whether other machines hold the weights
  */
 export async function openRun(
   origin: RunOrigin,
   islands?: number,
   isOpen = false,
   preparer: Preparer = IN_THIS_PROCESS,
+  hasMergeWorkers = false,
 ): Promise<OpenedRun | AwaitedRun> {
   // A wrong value must fail before an earlier run of this name is renamed.
   spillBytes(process.env);
@@ -92,11 +95,14 @@ export async function openRun(
   checkHubLogin(chosen);
   refuseToReplaceInput(path.join(origin.runs, chosen.name), chosen, dataFolder);
   refuseOtherFiles(path.join(origin.runs, chosen.name));
-  checkCoordinatorMemory(chosen, dataFolder);
+  // Before an island spends an hour on uploading the model.
+  const refusal = hasMergeWorkers ? refusalIn('merge-workers', chosen) : undefined;
+  if (refusal !== undefined) throw refusalError('HELIO-1001', refusal);
+  if (!hasMergeWorkers) checkCoordinatorMemory(chosen, dataFolder);
   const preparing = prepare(chosen, dataFolder, preparer);
   const prepared = await (origin.kind === 'file' ? withSettingLine(origin.file, preparing) : preparing);
   const made = await closingOnError(prepared, () => {
-    checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);
+    if (!hasMergeWorkers) checkCoordinatorMemory(chosen, dataFolder, prepared?.trainedCount);
     if (prepared !== undefined) requireSpaceForModel(origin.runs, prepared);
     return createRunFolder(origin.runs, chosen.name, origin.kind === 'job' ? origin.keepAs : undefined);
   });

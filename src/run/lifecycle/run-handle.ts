@@ -49,6 +49,7 @@ import { Checkpoints } from '../checkpoints/live-checkpoints.ts';
 import { saveCheckpoint } from '../checkpoints/run-checkpoint.ts';
 import { StoredRestorePoints } from '../checkpoints/stored-restore-points.ts';
 import { DeliveredShards } from '../data/delivered-shards.ts';
+import type { WorkerPool } from '../merge-workers/pool.ts';
 import { offerBases } from '../prepare/base-offer.ts';
 import { settingsOf } from '../prepare/coordinator-settings.ts';
 import { noticesOf } from '../prepare/notices.ts';
@@ -86,6 +87,8 @@ export interface StartRunOptions {
   readonly store: string | undefined;
   /** Blob store URL (s3://BUCKET/PREFIX). Defaults to files in the run's folder. */
   readonly blobs: string | undefined;
+  /** Processes on other machines that hold the weights and merge. Default: threads of this process. */
+  readonly workerPool?: WorkerPool | undefined;
   /** In a cluster, the term (fencing token) under which this host owns the run. */
   readonly given?: (() => AssignedRun | undefined) | undefined;
   /** Called before each checkpoint, once all earlier merges are in the run's log files. */
@@ -207,6 +210,7 @@ async function openParts(
     settings,
     resume: isResumed,
     localIslands,
+    workers: options.workerPool?.placesFor(prepared),
     say,
   }).catch(async (error: unknown) => {
     await store.close().catch(() => {});

@@ -131,7 +131,7 @@ export const openWebSocket = (route: Route, handlers: WireHandlers, down?: Bandw
   const refused = ({ statusCode = 0, headers }: IncomingMessage): void => {
     const afterS = Number(headers['retry-after']);
     if (afterS > 0) handlers.notBefore(afterS);
-    handlers.failed(refusalOf(statusCode, route));
+    handlers.failed({ ...refusalOf(statusCode, route), status: statusCode });
   };
   socket.once('unexpected-response', (_, answer) => refused(answer));
   socket.on('error', (error) => {

@@ -60,33 +60,43 @@ function sendLoaded(codec: Codec, update: StreamedUpdate, into: Outputs) {
  * @throws HelioError HELIO-4004 if it is malformed, HELIO-4008 if a value is not finite
  */
 export function openFragment<F extends Floats>(encoded: EncodedFragment, codec: Codec, base: F): F {
+  return filledLike(base, codec.elements, (parameters) => openInto(encoded, codec, base, parameters));
+}
+
+/** Like {@link openFragment}, into an existing array. */
+export function openInto(encoded: EncodedFragment, codec: Codec, base: Floats, parameters: Floats): void {
   let buffer = new Float32Array(0);
-  return filledLike(base, codec.elements, (parameters) =>
-    eachChunk(encoded, codec, (chunk, offset, whole) => {
-      requireFinite(squaresOf(chunk));
-      if (whole) return parameters.set(chunk, offset);
-      if (buffer.length < chunk.length) buffer = new Float32Array(chunk.length);
-      const sum = buffer.subarray(0, chunk.length);
-      readInto(base, sum, offset);
-      for (let i = 0; i < sum.length; i++) sum[i] = sum[i]! + chunk[i]!;
-      parameters.set(sum, offset);
-    }),
-  );
+  eachChunk(encoded, codec, (chunk, offset, whole) => {
+    requireFinite(squaresOf(chunk));
+    if (whole) return parameters.set(chunk, offset);
+    if (buffer.length < chunk.length) buffer = new Float32Array(chunk.length);
+    const sum = buffer.subarray(0, chunk.length);
+    readInto(base, sum, offset);
+    for (let i = 0; i < sum.length; i++) sum[i] = sum[i]! + chunk[i]!;
+    parameters.set(sum, offset);
+  });
 }
 
 /**
  * Validates an island's update and computes its norm. The update stays encoded until it is merged.
  *
  * @param theta global parameters, used if the payload holds full parameters instead of a difference
+ * @param sample receives a sample of Δₘ
  * @throws HelioError as {@link openFragment}
  */
-export function openContribution(encoded: EncodedFragment, codec: Codec, theta: Float32Array): PseudoGradient {
+export function openContribution(
+  encoded: EncodedFragment,
+  codec: Codec,
+  theta: Float32Array,
+  sample?: Sample,
+): PseudoGradient {
   let squares = 0;
   eachChunk(encoded, codec, (chunk, offset, whole) => {
     if (whole) differenceTo(theta, chunk, offset);
     // Running statistics (batch norm) have a different scale from parameters, and would dominate the norm.
-    if (isStatistic(codec, offset)) requireFinite(squaresOf(chunk));
-    else squares += squaresOf(chunk);
+    if (isStatistic(codec, offset)) return requireFinite(squaresOf(chunk));
+    sample?.take(chunk, offset);
+    squares += squaresOf(chunk);
   });
   requireFinite(squares);
   return { squares, addTo: (sum, scale) => addContribution(encoded, codec, theta, sum, scale) };

@@ -32,6 +32,8 @@ export interface SweepFile {
   readonly incomparable: string | null;
 }
 
+/** Each pair of keys is compared. No more than six can have several values. */
+const MAX_KEYS = 100;
 const ALIASES = aliasesOf('run file');
 const NAMES = keyNamesOf(ALIASES);
 const withSweep = z.looseObject({ sweep: sweepSchema.optional() });
@@ -110,6 +112,11 @@ function checkParameters(parameters: Parameters, refuse: Refuse): void {
   if (count < 2) refuse('sweep.parameters has no key with several values', example);
   if (count > MAX_TRIALS)
     refuse(`sweep.parameters has ${count} combinations, and at most ${MAX_TRIALS} are allowed`, 'List fewer values.');
+  if (keys.length > MAX_KEYS)
+    refuse(
+      `sweep.parameters has ${keys.length} keys, and at most ${MAX_KEYS} are allowed`,
+      'Set keys with one value outside `sweep`.',
+    );
   for (const [key, values] of Object.entries(parameters)) {
     if (!/^\w[\w-]*(?:\.[^.\p{C}]+){0,7}$/u.test(key) || /^(?:name|sweep)(?:\.|$)/.test(key))
       refuse(`sweep.parameters has ${JSON.stringify(key)}, which is not a key that can be swept`, example);

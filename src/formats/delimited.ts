@@ -91,7 +91,7 @@ function checkSize(text: string, separator: string, options: TableOptions): void
     } else if (code === between && !isQuoted && (separator !== ' ' || previous !== between)) cells++;
     previous = code;
   }
-  checkTableSize(0, cells, options.source);
+  checkTableSize(0, cells, options.source, options.maxCells);
   checkTableMemory(rows, cells, options);
 }
 

@@ -154,9 +154,12 @@ function objectsOf(value: unknown): readonly JsonObject[] | undefined {
   const { columns, data, index, schema } = value;
   if (isObject(schema) && Array.isArray(data)) return objectsOf(data);
   if (Array.isArray(columns) && Array.isArray(data) && data.every(Array.isArray))
+    // The first row names all columns. The others are padded once the table's size has been checked.
     return data.map((cells, i) => ({
       ...(Array.isArray(index) ? { index: index[i] } : {}),
-      ...Object.fromEntries(columns.map((name, j) => [String(name), cells[j]])),
+      ...Object.fromEntries(
+        columns.slice(0, i === 0 ? undefined : cells.length).map((name, j) => [String(name), cells[j]]),
+      ),
     }));
   const entries = Object.entries(value);
   if (entries.length === 0) return undefined;

@@ -51,6 +51,8 @@ export interface TableOptions {
   readonly memoryBytes?: number | undefined;
   /** The part of `memoryBytes` that earlier files of the same table take. */
   readonly heldBytes?: number | undefined;
+  /** Maximum rows times columns, if the caller allows fewer than {@link TABLE_LIMITS}. */
+  readonly maxCells?: number | undefined;
 }
 
 /** The header and the separator are found from this many records, and about this many cells, at the start. */
@@ -213,26 +215,30 @@ export function toRawTable(all: readonly TableRecord[], options: TableOptions, s
   const above = records[start - 1];
   if (hasHeader && above?.line === first.line - 1) names = withGroupNames(names, above, notices);
   if (hasHeader && hasRowNames(rows, names.length, separator)) names = ['', ...names];
-  if (isSparse) rows = rows.map((row) => padded(row, names.length));
-  else if (hasHeader) rows = withOmittedCells(rows, names, body, expected, notices);
+  if (hasHeader && !isSparse) rows = withOmittedCells(rows, names, body, expected, notices);
 
-  const copies = copiedColumns(names, rows, notices);
-  const kept = names.flatMap((name, i) =>
-    !copies.has(i) && (name !== '' || rows.some(({ cells }) => (cells[i] ?? '') !== '')) ? [i] : [],
-  );
+  // Rows may be far shorter than the header, so only columns that are used are counted, and then filled in.
+  const filled = filledColumns(rows);
+  const used = names.flatMap((name, i) => (name !== '' || filled.has(i) ? [i] : []));
+  checkTableSize(0, rows.length * used.length, source, options.maxCells);
+  const copies = copiedColumns(names, rows, isSparse ? '' : undefined, notices);
+  const kept = used.filter((i) => !copies.has(i));
   const needed = (kept.at(-1) ?? 0) + 1;
   for (const { line, cells } of rows) {
-    if (cells.length >= needed && cells.findLastIndex((cell) => cell !== '') < names.length) continue;
+    const isShort = !isSparse && cells.length < needed;
+    if (!isShort && cells.findLastIndex((cell) => cell !== '') < names.length) continue;
     throw unreadable(
       source,
       `line ${line} has ${counted(cells.length, 'cell')}, but line ${first.line} has ${names.length}`,
-      cells.length < needed
+      isShort
         ? 'Complete or remove the line; the file may be cut off.'
         : `Put quotes around cells that contain the separator ${quoted(separator)}.`,
     );
   }
   rows = rows.map((row) =>
-    row.cells.length === kept.length ? row : { ...row, cells: kept.map((i) => row.cells[i]!) },
+    row.cells.length === kept.length && needed === kept.length
+      ? row
+      : { ...row, cells: kept.map((i) => row.cells[i] ?? '') },
   );
   const header = kept.map((at, i) => names[at] || `column${i + 1}`);
   checkDistinct(header, source);
@@ -247,6 +253,12 @@ export function toRawTable(all: readonly TableRecord[], options: TableOptions, s
     dateOrder: firstEvidence(rows, header.length, evidentDateOrder),
     notices,
   };
+}
+
+function filledColumns(rows: readonly TableRecord[]): ReadonlySet<number> {
+  const filled = new Set<number>();
+  for (const { cells } of rows) for (let i = 0; i < cells.length; i++) if (cells[i] !== '') filled.add(i);
+  return filled;
 }
 
 /** Evidence from the first rows, or else from rows throughout: in a sorted table the first ones may all be ambiguous. */
@@ -339,14 +351,23 @@ function withGroupNames(names: string[], { cells, line }: TableRecord, notices: 
   return full;
 }
 
-/** The columns that repeat the name and all cells of an earlier one, as the key of an SQL join does. */
-function copiedColumns(names: readonly string[], rows: readonly TableRecord[], notices: string[]): ReadonlySet<number> {
+/**
+ * The columns that repeat the name and all cells of an earlier one, as the key of an SQL join does.
+ * @param omitted what a cell beyond the end of its row counts as
+ */
+function copiedColumns(
+  names: readonly string[],
+  rows: readonly TableRecord[],
+  omitted: Cell | undefined,
+  notices: string[],
+): ReadonlySet<number> {
   const firsts = new Map<string, number>();
   const copies = new Set<number>();
   for (const [i, name] of names.entries()) {
     const first = firsts.get(name);
     if (first === undefined) firsts.set(name, i);
-    else if (name !== '' && rows.every(({ cells }) => cells[i] === cells[first])) copies.add(i);
+    else if (name !== '' && rows.every(({ cells }) => (cells[i] ?? omitted) === (cells[first] ?? omitted)))
+      copies.add(i);
   }
   const [example] = copies;
   if (example !== undefined)
@@ -363,11 +384,16 @@ function checkDistinct(header: readonly string[], source: Source): void {
 }
 
 /** @throws HelioError if a table of this size is past {@link TABLE_LIMITS} */
-export function checkTableSize(columns: number, cells: number, source: Source): void {
+export function checkTableSize(
+  columns: number,
+  cells: number,
+  source: Source,
+  maxCells: number = TABLE_LIMITS.cells,
+): void {
   if (columns > TABLE_LIMITS.columns)
     throw unreadable(source, `it has more than ${counted(TABLE_LIMITS.columns, 'column')}`, 'Remove some columns.');
-  if (cells > TABLE_LIMITS.cells)
-    throw unreadable(source, `it has more than ${counted(TABLE_LIMITS.cells, 'cell')}`, 'Remove some rows or columns.');
+  if (cells > maxCells)
+    throw unreadable(source, `it has more than ${counted(maxCells, 'cell')}`, 'Remove some rows or columns.');
 }
 
 export const columnCells = ({ rows }: Pick<RawTable, 'rows'>, index: number): readonly Cell[] =>

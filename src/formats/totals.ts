@@ -31,10 +31,13 @@ export function isLabeledTotal(row: Row): boolean {
 /** In how many columns `row` is the sum of two or more nonzero numbers of `parts`; 0 if any of its numbers is not the sum. */
 function summedColumns(row: Row, parts: readonly Row[], mark: DecimalMark): number {
   let count = 0;
+  let reaching = parts;
   for (const [i, cell] of row.cells.entries()) {
     const total = numberReadings(cell)?.[mark];
     if (total === undefined) continue;
-    const terms = parts.map(({ cells }) => numberReadings(cells[i])?.[mark] ?? 0).filter((term) => term !== 0);
+    // A wide row of totals may stand below many short rows.
+    reaching = reaching.filter(({ cells }) => cells.length > i);
+    const terms = reaching.map(({ cells }) => numberReadings(cells[i])?.[mark] ?? 0).filter((term) => term !== 0);
     const sum = terms.reduce((a, b) => a + b, 0);
     // Allow for rounding when recognizing a totals row: spreadsheets add exact values but export rounded ones.
     const decimals = new RegExp(`[${mark}](\\d+)`).exec(String(cell))?.[1]?.length;

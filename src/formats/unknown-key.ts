@@ -9,6 +9,9 @@ export interface KnownKeys {
   readonly noteOn?: ((given: string, meant: string) => string | undefined) | undefined;
 }
 
+/** Far more than any known key has. */
+const MAX_COMPARED_CHARS = 100;
+
 /** Ignores the differences between camelCase, snake_case and kebab-case. */
 export const foldKey = (key: string): string => key.toLowerCase().replace(/[_-]/g, '');
 
@@ -37,11 +40,12 @@ export function unknownKeyRemedy(given: string, path: KeyPath, known: KnownKeys,
   // A prefix, such as `hours` for `hoursPerDay`, is a better match than a small edit distance.
   const longer =
     given.length >= 3 ? spellings.find((name) => name.toLowerCase().startsWith(given.toLowerCase())) : undefined;
-  const nearest = spellings.toSorted((a, b) => editDistance(a, given) - editDistance(b, given))[0]!;
+  const edits = spellings.map((name) => editDistance(name, given.slice(0, MAX_COMPARED_CHARS)));
+  const nearest = spellings[edits.indexOf(Math.min(...edits))]!;
   const places = placesOf(given, path, known);
   // A key that is valid elsewhere is more likely misplaced than mistyped.
   const maxEdits = Math.min(places.length === 0 ? 3 : 1, given.length - 1);
-  const meant = longer ?? (editDistance(nearest, given) <= maxEdits ? nearest : undefined);
+  const meant = longer ?? (Math.min(...edits) <= maxEdits ? nearest : undefined);
   const elsewhere = places.length === 0 ? [] : [`There is a key ${given} ${places.join(' and ')}.`];
   const here = meant === undefined ? `Known here: ${standard.join(', ')}.` : `Did you mean ${standardOf(meant)}?`;
   return [...elsewhere, here].join(' ');

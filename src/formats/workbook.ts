@@ -1,25 +1,14 @@
-import { strFromU8, strToU8, unzipSync, zipSync } from 'fflate';
-import readWorkbook from 'read-excel-file/universal';
+import { strFromU8, strToU8, unzipSync } from 'fflate';
 import { HelioError } from '../util/errors.ts';
 import type { Cell } from './cells.ts';
 import { quoted, type Source, unreadable } from './problems.ts';
-import {
-  checkTableMemory,
-  checkTableSize,
-  hasNames,
-  isBlankRecord,
-  type RawTable,
-  SAMPLE_RECORDS,
-  type TableOptions,
-  toRawTable,
-} from './raw-table.ts';
+import { hasNames, isBlankRecord, type RawTable, SAMPLE_RECORDS, type TableOptions, toRawTable } from './raw-table.ts';
+import { parseSheets, type Sheet } from './sheet-parser.ts';
 
 /** Excel workbooks (.xlsx). A formula gives its stored result. A percentage gives text such as 12%, as in a CSV export. */
 
-type Memory = Pick<TableOptions, 'memoryBytes' | 'heldBytes'>;
-
-/** The library's rows and ours are in memory at once, beside the XML. */
-const WORKBOOK_COPIES = 2;
+type Memory = Pick<TableOptions, 'memoryBytes' | 'heldBytes' | 'maxCells'>;
+type Files = Record<string, Uint8Array>;
 
 /**
  * Reads the first sheet that has the expected columns, or else the first that is not empty.
@@ -53,10 +42,11 @@ export async function readSheets(
   trim = true,
   memory: Memory = {},
 ) {
-  let sheets: readonly { readonly sheet: string; readonly data: readonly (readonly unknown[])[] }[];
+  let sheets: readonly Sheet[];
   try {
-    checkArchive(bytes, { ...memory, source }, maxBytes);
-    sheets = await readWorkbook(new Uint8Array(withPercentSigns(bytes)).buffer, { parseNumber, trim });
+    const files = unpacked(bytes, source, maxBytes);
+    addPercentSigns(files);
+    sheets = await parseSheets(files, { ...memory, source }, { parseNumber, trim });
   } catch (error) {
     if (error instanceof HelioError) throw error;
     throw unreadable(source, `the workbook is damaged (${(error as Error).message})`, 'Save it again, or as CSV.');
@@ -77,9 +67,8 @@ const attribute = (tag: string, name: string): string | undefined =>
   new RegExp(`\\s${name}=(?:"([^"]*)"|'([^']*)')`).exec(tag)?.slice(1).join('');
 
 /** The library does not expose number formats, so this appends % to the values of cells that are formatted so. */
-function withPercentSigns(bytes: Uint8Array): Uint8Array {
-  const [stylesFile] = Object.values(unzipSync(bytes, { filter: ({ name }) => name === 'xl/styles.xml' }));
-  const styles = strFromU8(stylesFile ?? new Uint8Array());
+function addPercentSigns(files: Files): void {
+  const styles = strFromU8(files['xl/styles.xml'] ?? new Uint8Array());
   const tags = (xml: string, name: string): readonly string[] =>
     xml.match(new RegExp(`<(?:\\w+:)?${name}\\b[^<>]*>`, 'g')) ?? [];
   // 9 and 10 are built in (ECMA-376, part 1, 18.8.30). A quoted or escaped % does not scale the value.
@@ -88,8 +77,7 @@ function withPercentSigns(bytes: Uint8Array): Uint8Array {
     if (/%/.test(attribute(tag, 'formatCode')?.replace(/&quot;.*?&quot;|"[^"]*"|[\\_*]./g, '') ?? ''))
       formats.add(attribute(tag, 'numFmtId'));
   const isPercent = tags(styles.split('cellXfs')[1] ?? '', 'xf').map((tag) => formats.has(attribute(tag, 'numFmtId')));
-  if (!isPercent.includes(true)) return bytes;
-  const files = unzipSync(bytes, { filter: ({ name }) => /\.(xml|rels)$/.test(name) });
+  if (!isPercent.includes(true)) return;
   const cell = /(<(?:\w+:)?c\s[^<>]*(?<!\/)>)\s*(?:<(?:\w+:)?f\b[^<>]*(?:\/>|>[^<]*<\/[^<>]*>)\s*)?<(?:\w+:)?v>[^<]+/g;
   for (const name of Object.keys(files).filter((name) => name.includes('/worksheets/')))
     files[name] = strToU8(
@@ -97,7 +85,6 @@ function withPercentSigns(bytes: Uint8Array): Uint8Array {
         isPercent[Number(attribute(tag, 's') ?? 0)] && (attribute(tag, 't') ?? 'n') === 'n' ? `${all}%` : all,
       ),
     );
-  return zipSync(files, { level: 0 });
 }
 
 function cellOf(value: unknown): Cell {
@@ -109,13 +96,14 @@ function cellOf(value: unknown): Cell {
   return time.toISOString().replace(/(?:T00:00:00)?\.000Z$/, '');
 }
 
-/** The library decompresses every sheet and pads it to a rectangle, so both sizes are checked first. */
-function checkArchive(bytes: Uint8Array, options: TableOptions, maxBytes: number): void {
-  const { source } = options;
+const isXml = (name: string): boolean => /\.(xml|rels)$/.test(name);
+
+/** The archive's XML files. Their size is checked before any is decompressed. */
+function unpacked(bytes: Uint8Array, source: Source, maxBytes: number): Files {
   let [size, isWorkbook] = [0, false];
   unzipSync(bytes, {
-    filter: ({ name, originalSize }) => {
-      if (/\.(xml|rels)$/.test(name)) size += originalSize;
+    filter: ({ name, size: packedSize, originalSize }) => {
+      if (isXml(name)) size += Math.max(packedSize, originalSize);
       isWorkbook ||= name === 'xl/workbook.xml';
       return false;
     },
@@ -128,22 +116,5 @@ function checkArchive(bytes: Uint8Array, options: TableOptions, maxBytes: number
     );
   if (size > maxBytes)
     throw unreadable(source, `it holds more than ${Math.round(maxBytes / 2 ** 20)} MiB`, 'Save the sheet as CSV.');
-  let [allRows, cells] = [0, 0];
-  for (const xml of Object.values(unzipSync(bytes, { filter: ({ name }) => name.endsWith('.xml') }))) {
-    let [rows, columns] = [0, 0];
-    const addresses = /<(?:\w+:)?(?:c|row)\s(?:[^<>]*?\s)?r=["']([A-Z]*)(\d+)["'][^<>]*>/g;
-    for (const [tag, letters, row] of new TextDecoder().decode(xml).matchAll(addresses)) {
-      rows = Math.max(rows, Number(row));
-      // A cell that only has a style adds no column.
-      if (!tag.endsWith('/>'))
-        columns = Math.max(
-          columns,
-          [...letters!].reduce((n, letter) => 26 * n + letter.charCodeAt(0) - 64, 0),
-        );
-    }
-    cells += rows * Math.max(1, columns);
-    allRows += rows;
-    checkTableSize(columns, cells, source);
-  }
-  checkTableMemory(allRows, cells, options, WORKBOOK_COPIES, size);
+  return unzipSync(bytes, { filter: ({ name }) => isXml(name) });
 }

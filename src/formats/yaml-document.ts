@@ -1,4 +1,4 @@
-import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument } from 'yaml';
+import { isMap, isScalar, isSeq, LineCounter, type Node } from 'yaml';
 import type { z } from 'zod';
 import type { Alias } from '../util/aliases.ts';
 import type { ErrorCode } from '../util/errors.ts';
@@ -15,6 +15,7 @@ import {
 } from './key-names.ts';
 import { knownKeys, type SchemaPart, within } from './schema-parts.ts';
 import { type KnownKeys, unknownKeyRemedy } from './unknown-key.ts';
+import { parseYamlSyntax } from './yaml-syntax.ts';
 import { tidyYaml } from './yaml-text.ts';
 import { withTypedValues } from './yaml-values.ts';
 import { expectedIn, isMissing, reworded } from './zod-messages.ts';
@@ -74,7 +75,7 @@ function parseExactly<S extends z.ZodType>(
   { file, schema, code, published, aliases = [], explainUnknown, noteOn, exampleOf, withDefaults }: YamlKind<S>,
 ): z.output<S> {
   const lines = new LineCounter();
-  const document = parseDocument(source, { lineCounter: lines, prettyErrors: false, merge: true });
+  const document = parseYamlSyntax(source, lines);
   const where = (offset: number): string => {
     const { line, col } = lines.linePos(offset);
     return `${file}:${line}:${col}`;
@@ -155,7 +156,9 @@ const unknownKeys = ({ issues }: z.ZodError): readonly Fault[] =>
   issues
     .toSorted((a, b) => a.path.length - b.path.length)
     .flatMap((issue) =>
-      issue.code === 'unrecognized_keys' ? issue.keys.map((name) => ({ key: [...issue.path, name], issue })) : [],
+      issue.code === 'unrecognized_keys'
+        ? issue.keys.slice(0, MAX_UNKNOWN_KEYS).map((name) => ({ key: [...issue.path, name], issue }))
+        : [],
     )
     .slice(0, MAX_UNKNOWN_KEYS);
 
@@ -242,7 +245,7 @@ export function positionOfKey(
   parent: readonly string[] = [],
 ): string | undefined {
   const lines = new LineCounter();
-  const document = parseDocument(source, { lineCounter: lines, merge: true });
+  const document = parseYamlSyntax(source, lines);
   if (document.errors.length > 0) return undefined;
   const names = keyNamesOf(aliases);
   const written = parent.reduce<unknown>(within, document.toJS());

@@ -231,7 +231,7 @@ it('refuses input past the limits within a heap of 200 MB', () => {
     'it has more than 200,000 columns.',
     'its 2,097,152 lines need about 448 MiB of memory.',
     'it holds more than 512 MiB.',
-    'it has more than 67,108,864 cells.',
+    'its 1,048,576 lines need about 449 MiB of memory.',
     'true',
   ]);
 });

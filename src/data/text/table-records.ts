@@ -136,10 +136,13 @@ function recordsOfRows(all: readonly Row[], source: Source, named: readonly stri
   const rows = all.filter(({ cells }) => cells.some(isFilled));
   const start = headerIndex(rows.slice(0, MAX_TITLE_LINES), named);
   const names = rows[start]?.cells.map((name) => name.trim()) ?? [];
-  const repeated = names.find((name, i) => name !== '' && names.indexOf(name) < i);
+  const seen = new Set<string>();
+  const repeated = names.find((name) => name !== '' && (seen.has(name) || !seen.add(name)));
   if (repeated !== undefined)
     throw invalid(source, rows[start]!.line, `two columns are named ${repeated}`, 'Rename one.');
   const width = names.findLastIndex(isFilled) + 1;
+  // Columns without a name share one field, which holds the last of them.
+  const columns = [...new Map(names.map((name, i) => [name, i]))];
   const records = rows.slice(start + 1).map(({ line, cells }) => {
     if (cells.length < width || cells.slice(names.length).some(isFilled))
       throw invalid(
@@ -150,7 +153,7 @@ function recordsOfRows(all: readonly Row[], source: Source, named: readonly stri
       );
     return {
       where: `${source.name}:${line}`,
-      fields: Object.fromEntries(names.map((name, i) => [name, cells[i] ?? ''])),
+      fields: Object.fromEntries(columns.map(([name, i]) => [name, cells[i] ?? ''])),
     };
   });
   const notices = start === 0 ? [] : [`${source.name}: skipped ${count(start, 'line')} above the header.`];

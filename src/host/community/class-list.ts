@@ -42,6 +42,8 @@ type Columns = Partial<Record<Field, number>>;
 
 const source: Source = { name: 'The class list', code: 'HELIO-1002' };
 const MAX_UNPACKED_BYTES = 10 * MAX_CLASS_LIST_BYTES;
+/** Room for the largest list with 500 columns. */
+const MAX_CELLS = 500 * MAX_PEOPLE;
 const MAX_TITLE_LINES = 60;
 const MAX_CREDITS = 1e6;
 
@@ -68,6 +70,7 @@ async function readTable(bytes: Uint8Array): Promise<RawTable> {
     expected: header?.filter(fieldOf),
     hasHeader: header !== undefined,
     isSparse: true,
+    maxCells: MAX_CELLS,
   });
   if (binaryFormatOf(bytes) === 'ZIP') {
     const { parseWorkbook } = await import('../../formats/workbook.ts');
@@ -82,7 +85,11 @@ async function readTable(bytes: Uint8Array): Promise<RawTable> {
   const header = headerAmong(lines);
   // In a single column, the spaces and commas of "Doe, Jane" separate nothing.
   const isOneColumn = (header === undefined ? lines : [header]).every((cells) => cells.length === 1);
-  return parseTableBytes(bytes, { ...optionsFor(header), separator: isOneColumn ? '\t' : undefined });
+  return parseTableBytes(bytes, {
+    ...optionsFor(header),
+    separator: isOneColumn ? '\t' : undefined,
+    maxBytes: MAX_UNPACKED_BYTES,
+  });
 }
 
 function columnsOf(table: RawTable): Columns {

@@ -1,4 +1,4 @@
-import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { orUndefined } from '../../util/attempt.ts';
 import { bytesOf as fileBytes, type Writing, writeFileAtomic, writeNow, writingPieces } from '../../util/files.ts';
@@ -8,6 +8,10 @@ import type { TensorSource } from '../tensor/tensor-source.ts';
 import { unusableModel } from './config-reader.ts';
 
 /** Hugging Face weight files: `model.safetensors`, or `model-00001-of-0000N.safetensors` shards with an index. */
+
+/** Far above those of published models. A host parses these files of a user's model on its main thread. */
+const MAX_CONFIG_BYTES = 2 ** 23;
+const MAX_INDEX_BYTES = 2 ** 25;
 
 /** Maximum shard size, as in `transformers`. A larger tensor gets its own shard. */
 export const SHARD_BYTES = 5e9;
@@ -93,7 +97,9 @@ export function weightFiles(folder: string): readonly string[] {
   if (!existsSync(index)) return [path.join(folder, SINGLE)];
   let names: readonly unknown[];
   try {
-    names = Object.values((JSON.parse(readText(index)) as { weight_map: Record<string, unknown> }).weight_map);
+    names = Object.values(
+      (JSON.parse(readText(index, MAX_INDEX_BYTES)) as { weight_map: Record<string, unknown> }).weight_map,
+    );
   } catch {
     throw unusableModel(index, 'it has no weight_map');
   }
@@ -105,10 +111,11 @@ export function weightFiles(folder: string): readonly string[] {
 }
 
 /** @throws HelioError HELIO-3001 if the file cannot be read */
-export function readText(file: string): string {
+export function readText(file: string, maxBytes: number = MAX_CONFIG_BYTES): string {
   try {
-    return readFileSync(file, 'utf8');
+    if (statSync(file).size <= maxBytes) return readFileSync(file, 'utf8');
   } catch (error) {
     throw unusableModel(file, `it cannot be read (${(error as NodeJS.ErrnoException).code ?? 'unknown error'})`);
   }
+  throw unusableModel(file, `it has more than ${maxBytes / 2 ** 20} MiB`, 'Check that it is the right file.');
 }

@@ -9,6 +9,10 @@ import type { LanguageConfig, TokenIds } from './model.ts';
 import { requireTokenizerFile } from './model-folder.ts';
 import { readText } from './shards.ts';
 
+/** Far above those of published models. A host holds these files in memory, and sends them to every island. */
+const MAX_TOKENIZER_BYTES = 2 ** 27;
+const MAX_BESIDE_BYTES = 2 ** 25;
+
 /** A tokenizer with its original files, which are saved again byte for byte. */
 export interface FolderTokenizer {
   readonly tokenizer: Tokenizer;
@@ -20,7 +24,7 @@ export interface FolderTokenizer {
 export function loadFolderTokenizer(folder: string): FolderTokenizer {
   requireTokenizerFile(folder);
   const file = path.join(folder, 'tokenizer.json');
-  const tokenizerJson = readText(file);
+  const tokenizerJson = readText(file, MAX_TOKENIZER_BYTES);
   const beside = filesBeside(file);
   return { tokenizer: loadTokenizer(tokenizerJson, file, { beside }), tokenizerJson, beside };
 }
@@ -29,7 +33,7 @@ export function loadFolderTokenizer(folder: string): FolderTokenizer {
 export function filesBeside(tokenizerFile: string): FilesBeside {
   const places = BESIDE.map((name) => [name, path.join(path.dirname(tokenizerFile), name)] as const);
   const files = Object.fromEntries(
-    places.filter(([, place]) => existsSync(place)).map(([name, place]) => [name, readText(place)]),
+    places.filter(([, place]) => existsSync(place)).map(([name, place]) => [name, readText(place, MAX_BESIDE_BYTES)]),
   );
   // Some multimodal checkpoints keep the chat template only in their processor's file.
   const legacy = path.join(path.dirname(tokenizerFile), 'chat_template.json');

@@ -102,6 +102,20 @@ it("gives neither a namesake nor a sibling someone else's account", async () => 
   expect(await first('Name\nAnn Lee', [ann, { ...ann, name: 'ann-2', group: '8B' }])).toMatch(/^error .* both fit/);
 });
 
+it("reads a list with a mark in Excel's last column, and counts the rows below thousands of empty headings", async () => {
+  const mark = '<c r="D2" s="1"/><c r="XFD2" t="inlineStr"><is><t>x</t></is></c></row>';
+  const rows = Array.from({ length: 1_900 }, (_, i) => rowOf(i + 2, [`Pupil ${i}`, '7B']));
+  const people = await read(workbookOf({ list: rowOf(1, ['Name', 'Class']) + rows.join('').replace('</row>', mark) }));
+  expect([people.length, people[0], people.at(-1)]).toMatchObject([
+    1_900,
+    { displayName: 'Pupil 0', group: '7B' },
+    { line: 1_901, displayName: 'Pupil 1899' },
+  ]);
+  await expect(read(`Name${','.repeat(16_000)}\n${'a\n'.repeat(3_000)}`)).rejects.toThrow('it has 3,000 rows');
+  const headings = Array.from({ length: 16_000 }, (_, i) => `,h${i}`).join('');
+  await expect(read(`Name${headings}\n${'a\n'.repeat(1_000)}`)).rejects.toThrow('more than 1,000,000 cells');
+});
+
 it('exports links in which no cell is a formula, and reads that export back', async () => {
   const names = ['=HYPERLINK("x")', '@Zoë, "Z"', '-1+1'];
   const group = '7B;=1+1';

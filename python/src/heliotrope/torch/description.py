@@ -23,7 +23,9 @@ from torch import nn
 
 from heliotrope.errors import HelioError
 from heliotrope.torch.model_state import REPLACED_BY_PEFT, ModelState, is_dense, sha256_of
-from heliotrope.torch.parameters import PEFT_PREFIX, full_tensor, plain_name, without_wrappers
+from heliotrope.torch.parameters import PEFT_PREFIX, plain_name, without_wrappers
+from heliotrope.torch.stages import Stages
+from heliotrope.torch.stored import Stored, stored
 
 Tensors = Mapping[str, torch.Tensor]
 
@@ -41,10 +43,16 @@ class Saved:
     # Other names that this tensor may have in the host's weights.
     aliases: tuple[str, ...] = ()
     is_of_base: bool = False
+    # The part of `tensor` that has this name in the run, if the model is exchanged in another layout.
+    converted: Stored | None = None
+
+    @property
+    def held(self) -> Stored:
+        return self.converted or stored(self.tensor)
 
     def values(self) -> torch.Tensor:
-        """The full values. A collective: all ranks must call it."""
-        whole = full_tensor(self.tensor)
+        """The full values. A collective: all ranks that hold the tensor must call it."""
+        whole = self.held.whole()
         if self.view is None:
             return whole
         flat, (shape, strides, offset) = whole.contiguous(), self.view
@@ -52,7 +60,7 @@ class Saved:
 
     @property
     def shape(self) -> tuple[int, ...]:
-        return tuple(self.tensor.shape) if self.view is None else self.view[0]
+        return self.held.shape if self.view is None else self.view[0]
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,21 +71,61 @@ class SavedModel:
 
 
 def describe(state: ModelState, has_weights: bool, host_config: str | None) -> tuple[str, list[Saved]]:
-    """Describe the model. A collective: all ranks must call it.
+    """Describe the union of the ranks' pipeline stages. A collective: all ranks must call it.
 
     :param has_weights: whether the run file sets `model.weights`
     :param host_config: the config.json of those weights
-    :returns: the description as JSON, and the tensors that it lists
+    :returns: the description as JSON, and those of its tensors that this rank holds
     :raises HelioError: HELIO-2003 for a tensor that safetensors cannot store
     """
+    fingerprint = state.fingerprint
+    saved: list[Saved] = []
+
+    def describe_stage() -> tuple[SavedModel, list[dict[str, Any]]]:
+        model = _own_model(state, has_weights, host_config)
+        saved.extend(model.tensors)
+        return replace(model, tensors=[]), _entries(state, saved)
+
+    stages = state.gathered(describe_stage)
+    entries: dict[str, dict[str, Any]] = {}
+    for _, listed in stages:
+        for entry in listed:
+            entries[entry["name"]] = entry | entries.get(entry["name"], {})
+    model = next((model for model, _ in stages if model.files), stages[0][0])
+    description = {
+        "format": model.format,
+        "exchanged": [
+            {"name": name, "shape": each.shape} | ({"statistic": each.statistic} if each.statistic else {})
+            for name, each in state.exchanged.items()
+        ],
+        "saved": list(entries.values()),
+        "files": model.files,
+        "fingerprint": fingerprint.to_json(),
+    }
+    return json.dumps(description), saved
+
+
+def _own_model(state: ModelState, has_weights: bool, host_config: str | None) -> SavedModel:
+    if state.conversion is not None:
+        config = state.conversion.config
+        converted = [
+            Saved(name, key, tensor, converted=part)
+            for key, tensor in state.saved().items()
+            for name, part in state.in_run({key: tensor}).items()
+        ]
+        return SavedModel(converted, {} if config is None else {"config.json": json.dumps(config, indent=2)})
     tensors = state.tensors()
-    names = {id(tensor): name for name, tensor in tensors.items()}
     exchanged = {name: tensors[name] for name in (*state.trained, *state.statistics)}
     model = _saved_model(state.model, exchanged, has_weights, host_config)
     present = {id(each.tensor) for each in model.tensors}
     saved = [each for each in model.tensors if is_dense(each.tensor) or not each.is_of_base]
     saved += [Saved(name, name, tensor) for name, tensor in exchanged.items() if id(tensor) not in present]
-    repeats = Counter(id(each.tensor) for each in saved if each.view is None)
+    return replace(model, tensors=saved)
+
+
+def _entries(state: ModelState, saved: list[Saved]) -> list[dict[str, Any]]:
+    names = {id(tensor): name for name, tensor in state.tensors().items()}
+    repeats = Counter(id(each.tensor) for each in saved if each.view is None and each.converted is None)
     entries = []
     for each in saved:
         if not is_dense(each.tensor):
@@ -86,37 +134,31 @@ def describe(state: ModelState, has_weights: bool, host_config: str | None) -> t
                 f"{each.name} is offloaded, sparse or quantized, so the run cannot save it.",
                 "Load it as a dense tensor, or register it as a buffer with persistent=False.",
             )
-        name = names.get(id(each.tensor), each.name)
+        own = names.get(id(each.tensor), each.name)
+        name = own if each.converted is None else each.name
         known = state.fingerprint.hashes.get(name) if each.view is None else None
         entry = {
             "name": each.name,
             "shape": each.shape,
             "sha256": known or sha256_of(each.values()),
-            "tensor": name if name in exchanged else None,
+            "tensor": name if name in state.exchanged else None,
             "view": each.view and {"strides": each.view[1], "offset": each.view[2]},
             "aliases": each.aliases or None,
             "tied": name if each.view is None and repeats[id(each.tensor)] > 1 else None,
-            "local": name in state.local or None,
+            "local": own in state.local or None,
             "base": each.is_of_base or None,
         }
         entries.append({key: value for key, value in entry.items() if value is not None})
-    description = {
-        "format": model.format,
-        "exchanged": [
-            {"name": name, "shape": tuple(tensor.shape)}
-            | ({"statistic": state.statistics[name]} if name in state.statistics else {})
-            for name, tensor in exchanged.items()
-        ],
-        "saved": entries,
-        "files": model.files,
-        "fingerprint": state.fingerprint.to_json(),
-    }
-    return json.dumps(description), saved
+    return entries
 
 
 def _saved_model(
     root: nn.Module, exchanged: Tensors, has_weights: bool, host_config: str | None
 ) -> SavedModel:
+    if isinstance(root, Stages):
+        stages = [_saved_model(each, exchanged, has_weights, host_config) for each in root.children()]
+        tensors = {each.name: each for stage in stages for each in stage.tensors}
+        return replace(stages[0], tensors=list(tensors.values()))
     count = len(list(root.parameters()))
     inner = (
         module
@@ -213,7 +255,9 @@ def _as_checkpoint(model: Any, state: Tensors) -> list[Saved]:
 
 def _renamed(convert: Callable[[Tensors], Tensors], state: Tensors) -> tuple[list[Saved], Tensors]:
     """Return the tensors that `convert` only renames, and meta placeholders for its other outputs."""
-    empty = {key: torch.empty(each.shape, dtype=each.dtype, device="meta") for key, each in state.items()}
+    empty = {
+        key: torch.empty(stored(each).shape, dtype=each.dtype, device="meta") for key, each in state.items()
+    }
     keys = {id(placeholder): key for key, placeholder in empty.items()}
     results = convert(empty)
     renamed = [
@@ -238,9 +282,10 @@ def _traced(convert: Callable[[Tensors], Tensors], state: Tensors) -> list[Saved
     views = []
     try:
         for key, tensor in rest.items():
-            kind = torch.int32 if tensor.numel() < 2**31 else torch.int64
-            indices = torch.arange(tensor.numel(), dtype=kind, device="cpu")
-            for name, part in convert({key: indices.view(tensor.shape)}).items():
+            shape = torch.Size(stored(tensor).shape)
+            kind = torch.int32 if shape.numel() < 2**31 else torch.int64
+            indices = torch.arange(shape.numel(), dtype=kind, device="cpu")
+            for name, part in convert({key: indices.view(shape)}).items():
                 views.append(Saved(name, key, tensor, _view_of(part, indices)))
     except Exception:
         return renamed + _as_they_are(rest)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import torch
 from torch import nn
 
 from heliotrope.torch.parameters import local_tensor, reshard, shard_of
 from heliotrope.torch.regions import Region
+from heliotrope.torch.stored import Stored
 
 
 class Holdings(ABC):
@@ -55,3 +56,32 @@ class TensorHoldings(Holdings):
     def refresh(self) -> None:
         if self._model is not None:
             reshard(self._model)
+
+
+class StoredHoldings(Holdings):
+    """The tensors of a user's model, however they are stored."""
+
+    def __init__(self, find: Callable[[], Mapping[str, Stored]], written: Callable[[], None]) -> None:
+        """`find` is called before each use, because a module may replace a buffer."""
+        self._find, self._written = find, written
+        self.held = dict(find())
+        # The last views of each tensor, and the address of the values that they show.
+        self._views: dict[str, tuple[int, list[torch.Tensor]]] = {}
+
+    def regions(self, name: str) -> Sequence[Region]:
+        return self.held[name].regions() if name in self.held else []
+
+    def values(self, name: str) -> Sequence[torch.Tensor]:
+        held = self.held[name]
+        local = held.local()
+        if name not in self._views or self._views[name][0] != local.data_ptr():
+            self._views[name] = local.data_ptr(), held.views(local)
+        return self._views[name][1]
+
+    def refresh(self) -> None:
+        for name, found in self._find().items():
+            if found.tensor is not self.held[name].tensor:
+                self.held[name] = found
+
+    def written(self, names: Sequence[str]) -> None:
+        self._written()

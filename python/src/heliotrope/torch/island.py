@@ -14,17 +14,21 @@ from typing import Any, Protocol
 
 import torch
 from torch import nn
+from torch.utils.hooks import RemovableHandle
 
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Options, Work
 from heliotrope.island.naming import IslandName, state_folder
 from heliotrope.island.process import ExchangeProcess
 from heliotrope.privacy.data_sets import UNNAMED, identify_data
+from heliotrope.torch.kept_merges import Moment
 from heliotrope.torch.loop import Loop
 from heliotrope.torch.model_state import ModelState
 from heliotrope.torch.opacus import PrivateLoop
-from heliotrope.torch.parameters import is_opacus, trained_parameters
+from heliotrope.torch.optimizers import ZeroStep, stepping_optimizers
+from heliotrope.torch.parameters import matching, parameters_of, require_trainable, select_trained
 from heliotrope.torch.ranks import Ranks
+from heliotrope.torch.stages import Stages
 from heliotrope.torch.tokens import FixedCounter, TokenCounter
 from heliotrope.torch.user_loop import Measure, State, UserLoop
 
@@ -35,7 +39,7 @@ _MAX_SYNC_INTERVAL = 50
 
 def join(
     link: str | None,
-    model: nn.Module,
+    model: nn.Module | Sequence[nn.Module],
     optimizer: Any,
     *,
     name: str | None = None,
@@ -59,7 +63,7 @@ def join(
     """Join a run from a PyTorch training loop. Use the result as a context manager.
 
     An optimizer hook uploads updates and applies merged parameters when the run requests it. Under torchrun,
-    every rank calls this, with DDP or FSDP2. Example::
+    every rank calls this. Example::
 
         with heliotrope.join(link, model, optimizer) as island:
             for batch in loader:
@@ -70,11 +74,11 @@ def join(
                     break
 
     :param link: invitation link; None reads HELIOTROPE_INVITATION. Without a link, the script trains alone.
-    :param model: the model, with float32 parameters
+    :param model: a float32 model, a list of this rank's pipeline stages, or a DeepSpeed engine
     :param optimizer: a `torch.optim.Optimizer`, an accelerate or Opacus wrapper, or a list in stepping order
     :param name: the island's name in the run; defaults to a stable name derived from the hostname
-    :param tokens: returns the tokens (or examples) in the last step; by default they are counted from the
-        model's inputs
+    :param tokens: returns this rank's tokens (or examples) in the last step; by default they are counted
+        from the model's inputs
     :param evaluate: `evaluate(part, of) -> (loss_sum, tokens)` evaluates the model, which then holds the
         global parameters, on the held-out batches whose index modulo `of` is `part`. None leaves this to
         other islands.
@@ -102,20 +106,21 @@ def join(
     if not invitation:
         return Island(None)
     explain_errors()
-    optimizers = _plain_optimizers(optimizer)
-    named = trained_parameters(model, optimizers, trainable_later)
+    ranks = Ranks(step_timeout_s)
+    model = model if isinstance(model, nn.Module) else Stages(model)
+    optimizers, named = _trained(model, optimizer, trainable_later, ranks)
     model_state = ModelState(
         model,
         named,
         local_statistics=local_statistics,
         merged_buffers=merged_buffers,
         local_buffers=local_buffers,
+        ranks=ranks,
     )
     given = list(optimizer) if isinstance(optimizer, list | tuple) else [optimizer]
     private = None if privacy_engine is None else PrivateLoop(privacy_engine, given, model_state)
     _require_data(data, examples)
-    ranks = Ranks(step_timeout_s)
-    device = next(iter(named.values())).device.type
+    device = next(model.parameters(), torch.empty(0)).device.type
     folder = state_folder(state)
     # Only rank 0 uses the island's name. The other ranks belong to the same island.
     island = IslandName(name if ranks.is_first else "rank", folder)
@@ -137,8 +142,34 @@ def join(
         requires_masking=require_secure_aggregation,
     )
     loop = UserLoop(model, named, optimizers, ranks, evaluate, model_state, private, examples)
-    counter = TokenCounter(model, tokens) if private is None else FixedCounter(private.examples_per_step())
+    counter: Counter = (
+        TokenCounter(model, tokens, is_pipeline=loop.data_parallel.is_pipeline)
+        if private is None
+        else FixedCounter(private.examples_per_step())
+    )
     return Island(Parts(options, island, loop, ranks, counter, optimizers))
+
+
+def _trained(
+    model: nn.Module, optimizer: Any, trainable_later: Sequence[str], ranks: Ranks
+) -> tuple[list[torch.optim.Optimizer], dict[str, nn.Parameter]]:
+    """This rank's optimizers and exchanged parameters. A collective, whose errors all ranks raise."""
+    own = parameters_of(model)
+    later = matching(
+        trainable_later, {name: None for each in ranks.gathered(list(own)) for name in each}, "parameter"
+    )
+    optimizers: list[torch.optim.Optimizer] = []
+    named: dict[str, nn.Parameter] = {}
+
+    def find() -> None:
+        if isinstance(model, Stages):
+            model.require_distinct_names()
+        optimizers.extend(stepping_optimizers(model, optimizer))
+        named.update(select_trained(own, optimizers, later))
+
+    ranks.together(find)
+    require_trainable(any(ranks.gathered(bool(named))))
+    return optimizers, named
 
 
 def _require_data(data: str | Path | None, examples: int | None) -> None:
@@ -195,11 +226,13 @@ class Island:
     def __init__(self, parts: Parts | None) -> None:
         self._parts = parts
         self._is_in_run = parts is not None
-        self._hook: Any = None
+        self._user_loop = parts.loop if parts is not None and isinstance(parts.loop, UserLoop) else None
+        self._hooks: list[RemovableHandle] = []
         self._loss: torch.Tensor | float = 0.0
         self._grad_norm: torch.Tensor | float = 0.0
         self._learning_rate: torch.Tensor | float = math.nan
         self._skipped_steps = 0
+        self._has_read_rate = False
         # Steps since the ranks last synchronized, and the interval until the next time.
         self._steps = 0
         self._sync_interval = 1
@@ -213,18 +246,20 @@ class Island:
             if self._is_in_run:
                 raise HelioError("HELIO-1006", "This island has left its run.", "Call heliotrope.join again.")
             return self
-        ranks = parts.ranks
-        if ranks.is_first:
-            parts.process = ExchangeProcess(parts.options, parts.loop, self._wait)
-            parts.loop.copies_beside_training(parts.process.copied)
         try:
+            if self._user_loop is not None:
+                self._user_loop.entering()
+            parts.process = parts.loop.open(parts.options, self._wait)
             self._poll(None)
+            if self._user_loop is not None:
+                self._user_loop.entered()
         except BaseException as error:
             self._leave(error)
             raise
         if parts.optimizers:
+            self._hooks = [each.register_step_pre_hook(self._before_step) for each in parts.optimizers]
             # Hook the last optimizer, so that all of them have stepped.
-            self._hook = parts.optimizers[-1].register_step_post_hook(lambda *_: self.step())
+            self._hooks.append(parts.optimizers[-1].register_step_post_hook(self._after_step))
         return self
 
     def __exit__(
@@ -256,6 +291,12 @@ class Island:
         """The run's current step as this island knows it. Available on rank 0 only."""
         process = None if self._parts is None else self._parts.process
         return 0 if process is None else process.place
+
+    @property
+    def data_shard(self) -> tuple[int, int]:
+        """`(index, count)`: the part of a common data set that this island should read."""
+        self._require_entered()
+        return (0, 1) if self._user_loop is None else self._user_loop.shard
 
     @property
     def is_over(self) -> bool:
@@ -308,10 +349,10 @@ class Island:
             return
         self._require_entered()
         parts.counter.stepped()
-        if parts.optimizers:
-            # Adafactor's is None when it chooses its own.
-            rate = parts.optimizers[0].param_groups[0].get("lr")
-            self._learning_rate = math.nan if rate is None else rate
+        self._sample("stepped")
+        if not self._has_read_rate:
+            self._read_rate()
+        self._has_read_rate = False
         self._steps += 1
         if self._steps < self._sync_interval:
             return
@@ -325,25 +366,47 @@ class Island:
             return True
         return self._poll(self._work(), timeout_s=None if wait else 0.0)
 
-    def state_dict(self) -> State:
-        """The island's state, to save in your checkpoint with the model and optimizer.
+    def state_dict(self, *, full: bool = False) -> State:
+        """This rank's part of the island's state, to save with the model and optimizer. A collective.
 
-        Restoring it resumes exactly, unless the run has advanced meanwhile. All ranks must call this; only
-        rank 0 gets the content.
+        Restoring it resumes exactly, unless the run has advanced meanwhile. The island can be passed to
+        `torch.distributed.checkpoint.save`, and to `load` before it is entered, also with other ranks.
+
+        :param full: give rank 0 the whole state, a float32 copy of the model, and the other ranks nothing
         """
-        parts = self._parts
-        if parts is None or self._ending is not None:
+        loop = self._user_loop
+        if loop is None:
             return {}
-        self._poll(self._work(), saves=True)
-        assert isinstance(parts.loop, UserLoop)
-        kept, parts.loop.kept = parts.loop.kept, None
-        return kept or {}
+        if self._parts is not None and loop.is_prepared and self._ending is None:
+            self._poll(self._work(), saves=True)
+        return loop.take_state(full=full)
 
     def load_state_dict(self, state: State) -> None:
         """Restore the result of `state_dict`. Call this before entering the context."""
-        if self._parts is not None and state:
-            assert isinstance(self._parts.loop, UserLoop)
-            self._parts.loop.restored = state
+        if self._user_loop is not None and not self._user_loop.is_prepared and state:
+            self._user_loop.load_state(state)
+
+    def _before_step(self, *_: Any) -> None:
+        if self._ending is None:
+            self._sample("stepping")
+            # A library's step may include that of its scheduler.
+            self._read_rate()
+            self._has_read_rate = True
+
+    def _after_step(self, optimizer: object, *_: Any) -> None:
+        if isinstance(optimizer, ZeroStep) and optimizer.was_skipped:
+            self.skipped()
+        self.step()
+
+    def _read_rate(self) -> None:
+        if self._parts is not None and self._parts.optimizers:
+            # Adafactor's is None when it chooses its own.
+            rate = self._parts.optimizers[0].param_groups[0].get("lr")
+            self._learning_rate = math.nan if rate is None else rate
+
+    def _sample(self, moment: Moment) -> None:
+        if self._user_loop is not None:
+            self._user_loop.sample(moment)
 
     def _should_poll(self) -> bool:
         """Whether to poll the exchange process now. All ranks get the same result."""
@@ -368,16 +431,25 @@ class Island:
 
     def _work(self) -> Work:
         assert self._parts is not None
-        tokens = sum(self._parts.ranks.gathered(self._parts.counter.take()))
+        tokens = self._parts.counter.take()
+        if self._user_loop is None:
+            tokens = sum(self._parts.ranks.gathered(tokens))
         skipped_steps, self._skipped_steps = self._skipped_steps, 0
-        return Work(
+        work = Work(
             tokens, float(self._loss), float(self._grad_norm), skipped_steps, float(self._learning_rate)
         )
+        return work if self._user_loop is None else self._user_loop.data_parallel.combined(work)
 
     def _poll(self, work: Work | None, *, saves: bool = False, timeout_s: float | None = None) -> bool:
         """Execute the exchange process's calls on all ranks. Returns whether training can continue."""
-        assert self._parts is not None
         self._require_entered()
+        self._sample("polling")
+        can_continue = self._execute_calls(work, saves, timeout_s)
+        self._sample("polled")
+        return can_continue
+
+    def _execute_calls(self, work: Work | None, saves: bool, timeout_s: float | None) -> bool:
+        assert self._parts is not None
         loop, process = self._parts.loop, self._parts.process
         if process is None:
             word, argument = loop.follow()
@@ -418,11 +490,12 @@ class Island:
         parts, self._parts = self._parts, None
         if parts is None:
             return
-        if self._hook is not None:
-            self._hook.remove()
+        for hook in self._hooks:
+            hook.remove()
         parts.counter.close()
         is_stopped = error is None or isinstance(error, KeyboardInterrupt)
         try:
+            parts.loop.leave(error)
             if parts.process is not None:
                 parts.process.close(
                     "stopped by its owner" if is_stopped else "its training loop ended with an error"
@@ -434,28 +507,6 @@ class Island:
         finally:
             parts.loop.close()
             parts.name.release()
-
-
-def _plain_optimizers(optimizer: Any) -> list[torch.optim.Optimizer]:
-    """The optimizers that change the parameters, and have PyTorch's step hooks."""
-    given = list(optimizer) if isinstance(optimizer, list | tuple) else [optimizer]
-    plain = [_innermost(each) for each in given]
-    if not plain:
-        raise HelioError("HELIO-2003", "No optimizer was given.", "Pass the optimizers that train the model.")
-    return plain
-
-
-def _innermost(optimizer: Any) -> torch.optim.Optimizer:
-    """Unwrap the optimizers of accelerate, Lightning and Opacus. Opacus calls its own once per noisy step."""
-    if is_opacus(optimizer, "DPOptimizer"):
-        return _innermost(optimizer.original_optimizer)
-    if isinstance(optimizer, torch.optim.Optimizer) and _has_hooks(optimizer):
-        return optimizer
-    return _innermost(optimizer.optimizer)
-
-
-def _has_hooks(optimizer: torch.optim.Optimizer) -> bool:
-    return "_optimizer_step_post_hooks" in vars(optimizer)
 
 
 def explain_errors() -> None:

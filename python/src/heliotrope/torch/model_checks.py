@@ -10,7 +10,7 @@ from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
 from heliotrope.fingerprint import Fingerprint, function_settings, require_settings, settings_of_run_file
 from heliotrope.torch.model_state import FLOATS, ModelState
-from heliotrope.torch.parameters import full_tensor, listed, require_manifest, statistics_not_merged
+from heliotrope.torch.parameters import listed, require_manifest, statistics_not_merged
 
 # Earlier versions left it in the names of a DDP model inside torch.compile.
 _DDP_PREFIX = "module."
@@ -24,7 +24,7 @@ def require_model_of_run(state: ModelState, assignment: Assignment) -> str:
     """
     model = assignment.job["model"]
     lora = model.get("lora")
-    if lora is not None and not any("lora_" in name for name in state.trained):
+    if lora is not None and not any("lora_" in name for name in state.exchanged):
         raise HelioError(
             "HELIO-4006",
             "The run trains adapters (LoRA), and the model here has none.",
@@ -49,22 +49,23 @@ def require_model_of_run(state: ModelState, assignment: Assignment) -> str:
 
 def _require_exchanged(state: ModelState, assignment: Assignment) -> str:
     given = {tensor.name: tensor for fragment in assignment.fragments for tensor in fragment.tensors}
-    is_prefixed = given.keys() == {_DDP_PREFIX + name for name in state.trained}
+    trained = [name for name, each in state.exchanged.items() if each.statistic is None]
+    is_prefixed = given.keys() == {_DDP_PREFIX + name for name in trained}
     prefix = _DDP_PREFIX if is_prefixed else ""
     tensors = state.tensors()
-    if lacking := [name for name in state.statistics if prefix + name not in given]:
-        if all(prefix + name in given for name in state.trained):
-            raise statistics_not_merged(f"{listed(lacking)} are running statistics, which")
-    elif kept := [
-        name for name in given if name in tensors and name not in (*state.trained, *state.statistics)
+    if lacking := [
+        name for name, each in state.exchanged.items() if each.statistic and prefix + name not in given
     ]:
+        if all(prefix + name in given for name in trained):
+            raise statistics_not_merged(f"{listed(lacking)} are running statistics, which")
+    elif kept := [name for name in given if name in tensors and name not in state.exchanged]:
         raise HelioError(
             "HELIO-4006",
             f"The run exchanges {listed(kept)}, which this island keeps frozen or local.",
             "Join as the run's first island did: the same parameters frozen, and the same trainable_later, "
             "merged_buffers, local_buffers and local_statistics.",
         )
-    exchanged = {prefix + name: tensors[name] for name in (*state.trained, *state.statistics)}
+    exchanged = {prefix + name: each for name, each in state.exchanged.items()}
     require_manifest(exchanged, assignment.fragments)
     return prefix
 
@@ -76,9 +77,9 @@ def _require_base(state: ModelState, file: Path) -> None:
     """
     from safetensors import safe_open
 
-    frozen = {name.replace(".base_layer.", "."): tensor for name, tensor in state.frozen().items()}
+    frozen = {name.replace(".base_layer.", "."): part for name, part in state.in_run(state.frozen()).items()}
     # Only rank 0 is certain to have the file, but all ranks must take part in each gather.
-    wholes = ((name, full_tensor(tensor)) for name, tensor in frozen.items() if tensor.dtype in FLOATS)
+    wholes = ((name, part.whole()) for name, part in frozen.items() if part.dtype in FLOATS)
     if not file.exists():
         for _ in wholes:
             pass

@@ -6,7 +6,7 @@ import json
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
-from itertools import chain
+from itertools import chain, starmap
 from pathlib import Path
 
 import numpy as np
@@ -76,13 +76,34 @@ def _one_by_one(named: Mapping[str, torch.Tensor], ranks: Ranks) -> tuple[list[T
     return tensors, ModelFragments(named, [Fragment(each.elements, (each,)) for each in tensors], ranks)
 
 
-def write_described(description: str, tensors: Sequence[Saved], file: Path | None) -> None:
-    """Write a model description and selected tensors. A collective, like :func:`write_model`.
+def write_described(
+    description: str | None, tensors: Sequence[Saved], file: Path | None, ranks: Ranks | None = None
+) -> None:
+    """Write a model description and the union of the ranks' tensors. A collective, like :func:`write_model`.
 
     :raises HelioError: also HELIO-2003 for a dtype that safetensors does not support
     """
-    entries = [(each.name, each.tensor.dtype, each.shape) for each in tensors]
-    _write(file, entries, (bytes_of(each.values()) for each in tensors), {"heliotrope": description})
+    own = {each.name: each for each in tensors}
+    listed = [(each.name, each.held.dtype, each.shape) for each in tensors]
+    # Each tensor is sent by the first rank that holds it.
+    sources: dict[str, tuple[int, _Entry]] = {}
+    for rank, entries in enumerate([listed] if ranks is None else ranks.gathered(listed)):
+        sources |= {entry[0]: (rank, entry) for entry in entries if entry[0] not in sources}
+
+    def content(source: int, entry: _Entry) -> memoryview:
+        name, dtype, shape = entry
+        values = own[name].values() if name in own else None
+        size = dtype.itemsize * math.prod(shape)
+        if ranks is not None and source != 0 and size > 0:
+            if ranks.is_first:
+                values = torch.empty(size, dtype=torch.uint8, device="cpu")
+                ranks.receive(values, source)
+            elif ranks.rank == source and values is not None:
+                ranks.send(values.cpu().contiguous().reshape(-1).view(torch.uint8), 0)
+        return memoryview(b"") if file is None or values is None else bytes_of(values)
+
+    metadata = {} if description is None else {"heliotrope": description}
+    _write(file, [entry for _, entry in sources.values()], starmap(content, sources.values()), metadata)
 
 
 def _write(

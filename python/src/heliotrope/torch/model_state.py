@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from functools import cached_property
-from typing import Any
+from typing import Any, TypeVar
 
 import torch
 from torch import nn
@@ -15,7 +16,6 @@ from heliotrope.errors import HelioError
 from heliotrope.fingerprint import ADAPTER_SCALING, Fingerprint
 from heliotrope.protocol.manifest import Statistic
 from heliotrope.torch.parameters import (
-    full_tensor,
     listed,
     local_tensor,
     matching,
@@ -23,6 +23,11 @@ from heliotrope.torch.parameters import (
     reshard,
     unwrapped,
 )
+from heliotrope.torch.ranks import Ranks
+from heliotrope.torch.stages import Stages
+from heliotrope.torch.stored import Stored, stored
+
+T = TypeVar("T")
 
 # Types that the host reads as float32.
 FLOATS = (torch.float32, torch.float16, torch.bfloat16, torch.float64)
@@ -42,10 +47,16 @@ _IGNORED_CONFIG_KEYS = re.compile(
 )
 
 
+@dataclass(frozen=True, slots=True)
+class Exchanged:
+    shape: tuple[int, ...]
+    statistic: Statistic | None
+
+
 class ModelState:
     """Each tensor is trained, a statistic (averaged), local (may differ between islands) or frozen.
 
-    Under torchrun, all ranks must make the same calls.
+    Under torchrun, all ranks must make the same calls. Each has the tensors of its own pipeline stages.
     """
 
     def __init__(
@@ -56,19 +67,33 @@ class ModelState:
         local_statistics: bool = False,
         merged_buffers: Sequence[str] = (),
         local_buffers: Sequence[str] = (),
+        ranks: Ranks | None = None,
     ) -> None:
         """Raises HELIO-2003 for a pattern that matches nothing, or a buffer that cannot be merged."""
         self.model = unwrapped(model)
         self.trained = trained
+        self.ranks = ranks
+        self.conversion = model.conversion if isinstance(model, Stages) else None
         self.statistics: dict[str, Statistic] = {}
         self.local: set[str] = set()
         # Buffers that `state_dict` leaves out.
         self._unsaved: set[str] = set()
         buffers = {plain_name(name): (name, buffer) for name, buffer in self.model.named_buffers()}
-        merged, local = (
-            matching(merged_buffers, buffers, "buffer"),
-            matching(local_buffers, buffers, "buffer"),
-        )
+        every = self.united(lambda: dict.fromkeys(buffers))
+        merged, local = matching(merged_buffers, every, "buffer"), matching(local_buffers, every, "buffer")
+        # Everything that the run exchanges, on any rank, by its name in the run.
+        self.exchanged = self.united(lambda: self._classify(buffers, merged, local, local_statistics))
+        # For this rank's shard of each frozen tensor: a fast checksum, and a SHA-256 to confirm a change.
+        self._watched: dict[str, tuple[int, str]] = {}
+        self._scaling: dict[str, Any] = {}
+
+    def _classify(
+        self,
+        buffers: Mapping[str, tuple[str, torch.Tensor]],
+        merged: set[str],
+        local: set[str],
+        local_statistics: bool,
+    ) -> dict[str, Exchanged]:
         for name, (path, buffer) in buffers.items():
             owner, _, attribute = path.rpartition(".")
             module = self.model.get_submodule(owner)
@@ -86,9 +111,38 @@ class ModelState:
                     f"{name} is in merged_buffers, and is empty or not float32.",
                     "Keep it in float32, or name it in local_buffers.",
                 )
-        # For this rank's shard of each frozen tensor: a fast checksum, and a SHA-256 to confirm a change.
-        self._watched: dict[str, tuple[int, str]] = {}
-        self._scaling: dict[str, Any] = {}
+        tensors = {**self.trained, **{name: buffers[name][1] for name in self.statistics}}
+        return {
+            in_run: Exchanged(part.shape, self.statistics.get(name))
+            for name, tensor in tensors.items()
+            for in_run, part in self.in_run({name: tensor}).items()
+        }
+
+    def gathered(self, work: Callable[[], T]) -> list[T]:
+        """The result of `work` on each rank. If it raises a HelioError on any, it does so on all."""
+        if self.ranks is None:
+            return [work()]
+        results: list[T] = []
+        self.ranks.together(lambda: results.append(work()))
+        return self.ranks.gathered(results[0])
+
+    def united(self, work: Callable[[], Mapping[str, T]]) -> dict[str, T]:
+        return _union(self.gathered(work))
+
+    def in_run(self, tensors: Mapping[str, torch.Tensor]) -> dict[str, Stored]:
+        """These tensors under the names and in the layout that the run uses."""
+        if self.conversion is None:
+            return {name: stored(tensor) for name, tensor in tensors.items()}
+        return _union(self.conversion.parts(name, tensor) for name, tensor in tensors.items())
+
+    def held(self) -> dict[str, Stored]:
+        """This rank's part of `exchanged`."""
+        tensors = self.tensors() if self.statistics else {}
+        return self.in_run({**self.trained, **{name: tensors[name] for name in self.statistics}})
+
+    def saved(self) -> dict[str, torch.Tensor]:
+        """The parameters and persistent buffers. A tied tensor appears once."""
+        return {name: tensor for name, tensor in self.tensors().items() if name not in self._unsaved}
 
     def tensors(self) -> dict[str, torch.Tensor]:
         """All parameters and buffers as they are now: a module may replace a buffer with a new tensor."""
@@ -106,9 +160,17 @@ class ModelState:
 
     @cached_property
     def fingerprint(self) -> Fingerprint:
-        hashes = {name: sha256_of(full_tensor(tensor)) for name, tensor in self.frozen().items()}
+        stages = self.gathered(self._own_fingerprint)
+        return Fingerprint(
+            _union(each.hashes for each in stages),
+            _union(each.sketches for each in stages),
+            _union(each.settings for each in stages),
+        )
+
+    def _own_fingerprint(self) -> Fingerprint:
+        hashes = {name: sha256_of(part.whole()) for name, part in self.in_run(self.frozen()).items()}
         sketches = {
-            name: _sketch(full_tensor(tensor))
+            name: _sketch(stored(tensor).whole())
             for name, tensor in self.tensors().items()
             if not isinstance(tensor, nn.Parameter)
             and tensor.dtype in FLOATS
@@ -131,6 +193,11 @@ class ModelState:
 
     def configs(self) -> Iterator[dict[str, Any]]:
         """The configs of all `transformers` submodels, outermost first."""
+        if self.conversion is not None and self.conversion.config is not None:
+            # The longest sequence that an island trains on does not change the model.
+            yield {
+                key: each for key, each in self.conversion.config.items() if key != "max_position_embeddings"
+            }
         seen = set()
         for module in self.model.modules():
             config = vars(module).get("config")
@@ -153,8 +220,9 @@ class ModelState:
         self._scaling = self.adapter_scaling()
         frozen = self.frozen()
         for (name, tensor), checksum in zip(frozen.items(), _checksums(frozen), strict=True):
-            is_whole = local_tensor(tensor).shape == tensor.shape and "fingerprint" in vars(self)
-            digest = self.fingerprint.hashes[name] if is_whole else sha256_of(local_tensor(tensor))
+            held = stored(tensor)
+            is_known = "fingerprint" in vars(self) and type(held) is Stored and self.conversion is None
+            digest = self.fingerprint.hashes[name] if is_known else sha256_of(held.local())
             self._watched[name] = checksum, digest
 
     def require_unchanged(self) -> None:
@@ -165,7 +233,7 @@ class ModelState:
         for (name, tensor), checksum in zip(frozen.items(), _checksums(frozen), strict=True):
             before, digest = self._watched.get(name, (None, None))
             # A tensor that was only cast to a wider type is still the same.
-            if checksum != before and sha256_of(local_tensor(tensor)) == digest:
+            if checksum != before and sha256_of(stored(tensor).local()) == digest:
                 self._watched[name] = checksum, digest
             elif checksum != before:
                 changed.append(name)
@@ -194,6 +262,14 @@ class ModelState:
                 )
 
 
+def _union(mappings: Iterable[Mapping[str, T]]) -> dict[str, T]:
+    """The first value of each key."""
+    union: dict[str, T] = {}
+    for mapping in mappings:
+        union |= {key: value for key, value in mapping.items() if key not in union}
+    return union
+
+
 def is_dense(tensor: torch.Tensor) -> bool:
     """Whether its values are a plain array: not offloaded, sparse, or wrapped by a quantization library."""
     local = local_tensor(tensor)
@@ -215,7 +291,7 @@ def _checksums(tensors: Mapping[str, torch.Tensor]) -> list[int]:
     """Sums of the bit patterns as integers, which wrap around and so lose no small change to rounding."""
     sums = []
     for tensor in tensors.values():
-        flat = local_tensor(tensor).reshape(-1)
+        flat = stored(tensor).local().reshape(-1)
         kind = {1: torch.uint8, 2: torch.int16, 4: torch.int32}.get(flat.element_size(), torch.int64)
         bits = flat.contiguous().view(kind) if flat.numel() > 0 else flat.new_zeros(1, dtype=kind)
         # Four bytes at a time where possible: a sum of one or two bytes would often collide.

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 import torch
 from torch import nn
@@ -18,8 +19,16 @@ if TYPE_CHECKING:
 
 # Name components added by torch.compile, activation checkpointing, FSDP1 and PEFT.
 _WRAPPERS = ("_orig_mod.", "_checkpoint_wrapped_module.", "_fsdp_wrapped_module.")
+# Added by `Stages`, with a number.
+STAGE = "_pipeline_stage_"
+_STAGE_PREFIX = re.compile(rf"^{STAGE}\d+\.")
 PEFT_PREFIX = "base_model.model."
 _PEFT_ADAPTER = ".default."
+
+MASTER_WEIGHTS = (
+    "Merges do not reach an optimizer's own master weights, except in DeepSpeed: join after "
+    "deepspeed.initialize, with the engine that it returns."
+)
 
 # Maximum number of names listed in a message.
 _MAX_NAMED = 3
@@ -28,7 +37,7 @@ _MAX_NAMED = 3
 def without_wrappers(name: str) -> str:
     for wrapper in _WRAPPERS:
         name = name.replace(wrapper, "")
-    return name
+    return _STAGE_PREFIX.sub("", name)
 
 
 def plain_name(name: str) -> str:
@@ -38,16 +47,23 @@ def plain_name(name: str) -> str:
 
 def is_opacus(value: object, kind: str) -> bool:
     """Whether a value is an instance of the Opacus class with this name."""
+    return is_of_library(value, "opacus", kind)
+
+
+def is_of_library(value: object, library: str, kind: str) -> bool:
+    """`isinstance` without importing the library."""
     return any(
-        each.__name__ == kind and each.__module__.startswith("opacus.") for each in type(value).__mro__
+        each.__name__ == kind and each.__module__.startswith(f"{library}.") for each in type(value).__mro__
     )
 
 
 def unwrapped(model: nn.Module) -> nn.Module:
-    """The model inside DDP, Opacus and torch.compile, in whichever order they wrap it."""
+    """The model inside DDP, DeepSpeed, Opacus and torch.compile, in whichever order they wrap it."""
     if is_opacus(model, "AbstractGradSampleModule"):
         return unwrapped(cast(nn.Module, model._module))
-    if is_opacus(model, "DifferentiallyPrivateDistributedDataParallel"):
+    if is_opacus(model, "DifferentiallyPrivateDistributedDataParallel") or is_of_library(
+        model, "deepspeed", "DeepSpeedEngine"
+    ):
         return unwrapped(cast(nn.Module, model.module))
     if isinstance(model, nn.parallel.DistributedDataParallel | nn.DataParallel):
         return unwrapped(model.module)
@@ -63,26 +79,58 @@ def trained_parameters(
     :param trainable_later: patterns of frozen parameters to include
     :raises HelioError: HELIO-2003 if a parameter is not float32, or is in none of the optimizers
     """
+    every = parameters_of(model)
+    named = select_trained(every, optimizers, matching(trainable_later, every, "parameter"))
+    require_trainable(bool(named))
+    return named
+
+
+def parameters_of(model: nn.Module) -> dict[str, nn.Parameter]:
     inner = unwrapped(model)
     reshard(inner)
-    every = {plain_name(name): p for name, p in inner.named_parameters()}
-    later = matching(trainable_later, every, "parameter")
-    named = {name: p for name, p in every.items() if p.requires_grad or name in later}
-    if not named:
+    return {plain_name(name): p for name, p in inner.named_parameters()}
+
+
+def require_trainable(has_any: bool) -> None:
+    if not has_any:
         raise HelioError(
             "HELIO-2003", "The model has no trainable parameters.", "Set requires_grad before joining."
         )
-    _require_same({name: p for name, p in named.items() if name not in later}, optimizers)
+
+
+def select_trained(
+    every: Mapping[str, nn.Parameter], optimizers: Sequence[torch.optim.Optimizer], later: set[str]
+) -> dict[str, nn.Parameter]:
+    """:func:`trained_parameters` for one pipeline stage, which may have none."""
+    named = {name: p for name, p in every.items() if p.requires_grad or name in later}
+    if missing := [name for name in not_optimized(named, optimizers) if name not in later]:
+        raise HelioError(
+            "HELIO-2003",
+            f"None of the given optimizers trains {listed(missing)}.",
+            "Pass all optimizers, created from this model's parameters after wrapping it, and freeze "
+            f"parameters that are not trained. {MASTER_WEIGHTS}",
+        )
     for name, parameter in named.items():
-        if parameter.dtype != torch.float32:
-            dtype = str(parameter.dtype).removeprefix("torch.")
+        # DeepSpeed trains master weights, whose type `ZeroStep` checks.
+        has_master = hasattr(parameter, "_hp_mapping") or (
+            hasattr(parameter, "ds_id") and parameter.requires_grad
+        )
+        if (dtype := parameter.dtype) != torch.float32 and not has_master:
             raise HelioError(
                 "HELIO-2003",
-                f"{name} is stored in {dtype}, where most small updates would be lost to rounding.",
+                f"{name} is stored in {str(dtype).removeprefix('torch.')}, where most small updates would be "
+                "lost to rounding.",
                 "Keep parameters in float32 (model.float(), or dtype=torch.float32 in from_pretrained), and "
-                "compute in bfloat16 with torch.autocast or FSDP2's MixedPrecisionPolicy.",
+                "compute in bfloat16 with torch.autocast, FSDP2's MixedPrecisionPolicy or DeepSpeed's ZeRO.",
             )
     return named
+
+
+def not_optimized(
+    named: Mapping[str, torch.Tensor], optimizers: Sequence[torch.optim.Optimizer]
+) -> list[str]:
+    stepped = {id(p) for optimizer in optimizers for group in optimizer.param_groups for p in group["params"]}
+    return [name for name, parameter in named.items() if id(parameter) not in stepped]
 
 
 def matching(patterns: Sequence[str], names: Mapping[str, object], kind: str) -> set[str]:
@@ -117,19 +165,12 @@ def statistics_not_merged(subject: str) -> HelioError:
     )
 
 
-def _require_same(named: dict[str, nn.Parameter], optimizers: Sequence[torch.optim.Optimizer]) -> None:
-    stepped = {id(p) for optimizer in optimizers for group in optimizer.param_groups for p in group["params"]}
-    missing = [name for name, parameter in named.items() if id(parameter) not in stepped]
-    if missing:
-        raise HelioError(
-            "HELIO-2003",
-            f"None of the given optimizers trains {listed(missing)}.",
-            "Pass all optimizers, created from this model's parameters after wrapping it. Freeze "
-            "parameters that are not trained: requires_grad_(False).",
-        )
+class Shaped(Protocol):
+    @property
+    def shape(self) -> tuple[int, ...]: ...
 
 
-def require_manifest(named: Mapping[str, torch.Tensor], fragments: Iterable[Fragment]) -> None:
+def require_manifest(named: Mapping[str, Shaped], fragments: Iterable[Fragment]) -> None:
     """Check that the local tensors match the manifest by name and shape, in any order.
 
     :raises HelioError: HELIO-4006, naming the first tensor that differs

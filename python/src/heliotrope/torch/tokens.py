@@ -9,6 +9,8 @@ import torch
 from torch import nn
 
 from heliotrope.errors import HelioError
+from heliotrope.torch.parameters import local_tensor
+from heliotrope.torch.stages import stages_of
 
 # The `ignore_index` of PyTorch's losses and of transformers.
 _IGNORED = -100
@@ -21,14 +23,18 @@ class TokenCounter:
     The count stays on the device until it is read, so no step waits for a synchronization.
     """
 
-    def __init__(self, model: nn.Module, count: Callable[[], int] | None) -> None:
+    def __init__(
+        self, model: nn.Module, count: Callable[[], int] | None, *, is_pipeline: bool = False
+    ) -> None:
+        self._is_pipeline = is_pipeline
         self._count = count
         self._reported = 0
         # A tensor, because a changing Python number would make torch.compile recompile.
-        self._seen = torch.zeros((), dtype=torch.int64, device=next(model.parameters()).device)
-        self._hook = (
-            None if count is not None else model.register_forward_pre_hook(self._see, with_kwargs=True)
+        self._seen = torch.zeros(
+            (), dtype=torch.int64, device=next(model.parameters(), torch.empty(0)).device
         )
+        watched = stages_of(model) if count is None else []
+        self._hooks = [each.register_forward_pre_hook(self._see, with_kwargs=True) for each in watched]
 
     def tell(self, tokens: int) -> None:
         # A manual count turns off automatic counting, to avoid counting twice.
@@ -47,13 +53,12 @@ class TokenCounter:
         return tokens
 
     def close(self) -> None:
-        if self._hook is not None:
-            self._hook.remove()
-            self._hook = None
+        while self._hooks:
+            self._hooks.pop().remove()
             self._seen.zero_()
 
     def _see(self, module: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
-        if module.training and torch.is_grad_enabled():
+        if is_training_pass(module) and not (self._is_pipeline and has_activations(args, kwargs)):
             self._seen.add_(tokens_in(args, kwargs))
 
 
@@ -84,10 +89,25 @@ def _checked(tokens: int) -> int:
     return int(tokens)
 
 
+def is_training_pass(module: nn.Module) -> bool:
+    return module.training and torch.is_grad_enabled()
+
+
+def has_activations(args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+    """Whether a pipeline stage gets the output of another stage."""
+    inputs = [
+        each
+        for given in (*args, *kwargs.values())
+        for each in (given if isinstance(given, list | tuple) else [given])
+    ]
+    return any(isinstance(each, torch.Tensor) and each.requires_grad for each in inputs)
+
+
 def tokens_in(args: tuple[Any, ...], kwargs: dict[str, Any]) -> torch.Tensor | int:
     """The number of unmasked targets, or of examples, in one forward call."""
     labels = kwargs.get("labels")
     if isinstance(labels, torch.Tensor):
+        labels = _on_this_rank(labels)
         # Labels are shifted by one, so the first token of a sequence is not a target.
         return (labels[..., 1:] != _IGNORED).sum() if labels.ndim > 1 else labels.numel()
     inputs = kwargs.get("input_ids")
@@ -95,5 +115,10 @@ def tokens_in(args: tuple[Any, ...], kwargs: dict[str, Any]) -> torch.Tensor | i
         inputs = next((each for each in (*args, *kwargs.values()) if isinstance(each, torch.Tensor)), None)
     if inputs is None:
         return 0
+    inputs = _on_this_rank(inputs)
     is_text = inputs.ndim == 2 and not inputs.is_floating_point()
     return inputs.numel() if is_text else (inputs.shape[0] if inputs.ndim > 0 else 1)
+
+
+def _on_this_rank(inputs: torch.Tensor) -> torch.Tensor:
+    return inputs if type(inputs) is torch.Tensor else local_tensor(inputs)

@@ -14,14 +14,19 @@ from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation, HostWeights
 from heliotrope.privacy.accountant import NoisySteps
+from heliotrope.torch.data_parallel import DataParallel
 from heliotrope.torch.description import Saved, describe
-from heliotrope.torch.holdings import Holdings, TensorHoldings
+from heliotrope.torch.holdings import Holdings, StoredHoldings
+from heliotrope.torch.kept_merges import KeptMerges, Moment
 from heliotrope.torch.model_checks import require_model_of_run
 from heliotrope.torch.model_file import write_described
 from heliotrope.torch.model_state import ModelState
 from heliotrope.torch.opacus import PrivateLoop
-from heliotrope.torch.parameters import local_tensor, require_manifest
+from heliotrope.torch.optimizers import HookedStep, ZeroStep, is_transparent
+from heliotrope.torch.parameters import MASTER_WEIGHTS, listed, local_tensor, not_optimized, reshard
 from heliotrope.torch.ranks import Ranks
+from heliotrope.torch.replicas import Replicas
+from heliotrope.torch.stored import Stored
 from heliotrope.torch.user_checkpoint import State as State
 from heliotrope.torch.user_checkpoint import UserCheckpointLoop
 
@@ -42,20 +47,27 @@ class UserLoop(UserCheckpointLoop):
         private: PrivateLoop | None = None,
         examples: int | None = None,
     ) -> None:
+        """A collective."""
         super().__init__(ranks)
         self._private = private
         self._examples = examples
         self._given = model, named
-        self._state = state or ModelState(model, named)
+        self._state = state or ModelState(model, named, ranks=ranks)
         self._description: tuple[str, list[Saved]] | None = None
-        # Parameters and statistics by the run's names, which are the model's names with `_prefix`.
-        self._exchanged: dict[str, torch.Tensor] = {}
+        # The run's names are the model's names with this prefix.
         self._prefix = ""
         self._optimizers = optimizers
+        self._optimized = named.keys() - set(not_optimized(named, optimizers))
+        self._replicas = Replicas(self._state, ranks)
+        self._merges: KeptMerges | None = None
+        # Whether a batch was sampled is private.
+        self.data_parallel = DataParallel(model, optimizers, ranks, reads_inputs=private is None)
+        # The island's part of the data, and the number of parts.
+        self.shard = 0, 1
         # FedProx (Li et al. 2020): the coefficient, and the global parameters that each step is pulled
         # toward.
         self._pull = 0.0
-        self._anchors: dict[str, torch.Tensor] = {}
+        self._anchors: dict[str, list[torch.Tensor]] = {}
         self._hooks: list[RemovableHandle] = []
         self._measure = measure
 
@@ -69,8 +81,36 @@ class UserLoop(UserCheckpointLoop):
         assert self._private is not None
         return self._private.history()
 
+    def entering(self) -> None:
+        """Start the checks, before the island connects. A collective."""
+        self._replicas.require_equal_at_start()
+        is_known = bool(self._optimizers) and all(map(is_transparent, self._optimizers))
+        self._merges = KeptMerges(self._state.trained, is_transparent=is_known)
+
+    def entered(self) -> None:
+        """The model has the weights that it trains from. A collective."""
+        self._replicas.remember()
+
+    def sample(self, moment: Moment) -> None:
+        if self._merges is not None:
+            self._merges.sample(moment)
+
+    def close(self) -> None:
+        super().close()
+        self.data_parallel.close()
+        for hook in self._hooks:
+            hook.remove()
+        for optimizer in self._optimizers:
+            if isinstance(optimizer, HookedStep):
+                optimizer.close()
+
+    def _write_model(self, file: Path | None) -> None:
+        held = self._state.in_run(self._own_parameters())
+        tensors = [Saved(name, name, each.tensor, converted=each) for name, each in held.items()]
+        write_described(None, tensors, file, self._ranks)
+
     def _write_description(self, file: Path | None, weights: HostWeights, names: tuple[str, ...]) -> None:
-        if names and weights.is_protected and any(map(_has_stepped, self._optimizers)):
+        if names and weights.is_protected and any(self._ranks.gathered(_has_stepped(self._optimizers))):
             raise HelioError(
                 "HELIO-4011",
                 "The run would start from this model's weights, which are sent without masks or noise, but "
@@ -81,54 +121,79 @@ class UserLoop(UserCheckpointLoop):
             self._description = describe(self._state, weights.are_named, weights.config)
         text, tensors = self._description
         wanted = set(names)
-        write_described(text, [each for each in tensors if each.name in wanted], file)
+        write_described(text, [each for each in tensors if each.name in wanted], file, self._ranks)
 
     def _opened(self, assignment: Assignment) -> tuple[nn.Module, Mapping[str, torch.Tensor]]:
         self._description = None
         self._prefix = require_model_of_run(self._state, assignment)
         self._state.watch()
-        self._find_exchanged()
+        self.shard = assignment.shard_index, assignment.shard_count
         self._pull = assignment.job["outer"].get("proximal", 0.0)
         if self._pull > 0:
+            if any(isinstance(each, HookedStep) for each in self._optimizers):
+                raise HelioError(
+                    "HELIO-4006",
+                    "The run sets outer.proximal (FedProx), which DeepSpeed and torchtitan islands lack.",
+                    "Join with a loop of your own and FSDP2, or remove the key from the run file.",
+                )
             self._hooks = [each.register_step_pre_hook(self._pull_back) for each in self._optimizers]
-        return self._given[0], self._exchanged
-
-    def _find_exchanged(self) -> None:
-        """Look the tensors up again before each use, because a module may have replaced a buffer."""
-        state = self._state
-        if self._exchanged and not state.statistics:
-            return
-        tensors = state.tensors()
-        self._exchanged |= {
-            self._prefix + name: tensors[name] for name in (*state.trained, *state.statistics)
-        }
-
-    def _before_read(self) -> None:
-        self._ranks.together(self._state.require_unchanged)
+        return self._given
 
     def _holdings_of(self, assignment: Assignment) -> Holdings:
-        require_manifest(self._exchanged, assignment.fragments)
-        return _CurrentTensors(self._exchanged, self._model, self._find_exchanged)
+        def find() -> dict[str, Stored]:
+            reshard(self._state.model)
+            return {self._prefix + name: each for name, each in self._state.held().items()}
+
+        def refresh_copies() -> None:
+            for optimizer in self._optimizers:
+                if isinstance(optimizer, ZeroStep):
+                    optimizer.refresh_copies()
+
+        self._held = StoredHoldings(find, refresh_copies)
+        return self._held
+
+    def _before_read(self) -> None:
+        def require_healthy() -> None:
+            self._require_optimized()
+            self._state.require_unchanged()
+            if self._merges is not None:
+                self._merges.require_kept()
+
+        self._ranks.together(require_healthy)
+        self._replicas.require_equal()
+        self._replicas.average_statistics()
+
+    def _require_optimized(self) -> None:
+        """Raises HELIO-2003 unless the model and the optimizers still use the parameters that joined."""
+        trained, used = self._state.trained, set(map(id, self._state.tensors().values()))
+        if replaced := [name for name, parameter in trained.items() if id(parameter) not in used]:
+            raise HelioError(
+                "HELIO-2003",
+                f"The model replaced {listed(replaced)} after this island joined, so merges do not reach it.",
+                "Shard and load the model, and create its optimizer, before heliotrope.join().",
+            )
+        lost = not_optimized(trained, self._optimizers)
+        if lost := [name for name in lost if name in self._optimized and trained[name].requires_grad]:
+            raise HelioError(
+                "HELIO-2003",
+                f"The optimizer stopped training {listed(lost)} after joining. No update was sent.",
+                f"Keep the model's own parameters in the optimizer. {MASTER_WEIGHTS}",
+            )
 
     def _anchors_of(self, name: str) -> Sequence[torch.Tensor]:
-        if self._pull == 0:
-            return ()
-        if name not in self._anchors:
-            self._anchors[name] = torch.empty_like(local_tensor(self._exchanged[name]))
-        return [self._anchors[name]]
+        if self._pull > 0 and name not in self._anchors:
+            self._anchors[name] = [each.clone() for each in self._held.values(name)]
+        return self._anchors.get(name, ())
 
     @torch.no_grad()
     def _pull_back(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
         mine = {id(p) for group in optimizer.param_groups for p in group["params"]}
-        for name, anchor in self._anchors.items():
-            parameter = self._exchanged[name]
-            if id(parameter) in mine and parameter.grad is not None:
-                local_tensor(parameter.grad).add_(local_tensor(parameter) - anchor, alpha=self._pull)
-
-    def close(self) -> None:
-        super().close()
-        for hook in self._hooks:
-            hook.remove()
+        for name, anchors in self._anchors.items():
+            held = self._held.held[name]
+            if id(held.tensor) in mine and held.tensor.grad is not None:
+                gradients = held.views(local_tensor(held.tensor.grad))
+                for gradient, values, anchor in zip(gradients, self._held.values(name), anchors, strict=True):
+                    gradient.add_(values - anchor, alpha=self._pull)
 
     def _own_parameters(self) -> dict[str, nn.Parameter]:
         return self._given[1]
@@ -136,8 +201,9 @@ class UserLoop(UserCheckpointLoop):
     def _measured(self, part: int, of: int) -> Evaluation:
         assert self._measure is not None
         with torch.no_grad():
-            each = self._ranks.gathered(self._measure(part, of))
-        loss, tokens = sum(float(loss) for loss, _ in each), sum(int(tokens) for _, tokens in each)
+            loss_sum, count = self._measure(part, of)
+        each = self.data_parallel.evaluated(float(loss_sum), int(count))
+        loss, tokens = sum(loss for loss, _ in each), sum(tokens for _, tokens in each)
         # A non-finite loss passes here and is reported as divergence.
         if loss < 0 or tokens < 0:
             raise HelioError(
@@ -151,16 +217,6 @@ class UserLoop(UserCheckpointLoop):
         return place
 
 
-class _CurrentTensors(TensorHoldings):
-    def __init__(self, named: Mapping[str, torch.Tensor], model: nn.Module, find: Callable[[], None]) -> None:
-        super().__init__(named, model)
-        self._find = find
-
-    def refresh(self) -> None:
-        super().refresh()
-        self._find()
-
-
-def _has_stepped(optimizer: torch.optim.Optimizer) -> bool:
+def _has_stepped(optimizers: Sequence[torch.optim.Optimizer]) -> bool:
     """Adagrad has state before its first step. SGD without momentum never has any, so it is not detected."""
-    return any(state and state.get("step", 1) > 0 for state in optimizer.state.values())
+    return any(state and state.get("step", 1) > 0 for each in optimizers for state in each.state.values())

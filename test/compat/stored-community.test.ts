@@ -6,7 +6,7 @@ import { RunHost } from '../../src/host/host.ts';
 import { MarketHost, marketFolder } from '../../src/market/server/market-host.ts';
 import { findingsIn } from '../../src/run/verification/findings-file.ts';
 import { provideInProcess } from '../host/community/in-process-provider.ts';
-import { Caller, operatorOf } from '../host/community/server.ts';
+import { Caller, invite, operatorOf } from '../host/community/server.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { itTrains, unpack } from './release-data.ts';
 import { FOLDER_PLACEHOLDER, RELEASES } from './releases.ts';
@@ -66,9 +66,15 @@ async function restart(commit: string, isRestored = false) {
   await host.resumeAll();
   // The server has another port now.
   const login = { ...JSON.parse(text('tenant/login.json')), url: `http://127.0.0.1:${host.address.listens.port}` };
+  const operator = operatorOf(at('runs'), login.url);
+  if (isRestored) {
+    // Without the replaced data, a restore revokes all tokens.
+    expect((await new Caller(login.url, login.token).fetch('GET', '/v1/jobs')).status).toBe(401);
+    login.token = (await invite(operator, expected.jobs[0]!.tenant, {})).token;
+  }
   writeFileSync(at('tenant/login.json'), JSON.stringify(login));
   const stored = (name: string): HostedJob => expected.jobs.find((job) => job.name === name)!;
-  const [tenant, operator] = [new Caller(login.url, login.token), operatorOf(at('runs'), login.url)];
+  const tenant = new Caller(login.url, login.token);
   return { ...data, close, faults, stored, tenant, operator };
 }
 

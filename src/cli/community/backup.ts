@@ -4,7 +4,7 @@ import type { Command } from 'commander';
 import type { TakenSnapshot } from '../../api-schemas/operations.ts';
 import { type Manifest, totalBytesOf } from '../../host/backup/backup-folder.ts';
 import { backUpCluster, type ClusterStores, restoreCluster } from '../../host/backup/cluster.ts';
-import type { Access } from '../../host/backup/revived-access.ts';
+import { ALL_REVOKED, type RestoredAccess } from '../../host/backup/restored-access.ts';
 import { backUpHost, restoreHost } from '../../host/backup/single-host.ts';
 import { snapshotsFolder } from '../../host/community/snapshot.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -73,11 +73,12 @@ async function snapshotOf(context: CommandContext): Promise<string> {
 
 async function restore(folder: string, options: RestoreOptions, context: CommandContext): Promise<number> {
   const [stores, signal] = [storesOf(options), stopSignal(['SIGINT', 'SIGTERM'])];
-  const { manifest, replaced, revived } =
+  const { manifest, replaced, access } =
     stores === undefined
       ? await restoreHost(folder, path.resolve(context.runs), options.replace === true, signal)
-      : { manifest: await restoreCluster(folder, stores, signal), replaced: null, revived: null };
-  return show(context, { ...summaryOf(folder, manifest), replaced, revived }, [
+      : { manifest: await restoreCluster(folder, stores, signal), replaced: null, access: ALL_REVOKED };
+  // `revived` is a released field.
+  return show(context, { ...summaryOf(folder, manifest), replaced, access, revived: [] }, [
     `Restored ${describe(manifest)}.`,
     ...(replaced === null ? [] : [`The earlier contents are in ${replaced}. Delete them when the server works.`]),
     stores === undefined
@@ -85,16 +86,21 @@ async function restore(folder: string, options: RestoreOptions, context: Command
       : 'Start the hosts with empty runs folders, at their earlier paths and address.',
     'Every machine needs your approval again, on the Machines page or with `heliotrope community machines approve`.',
     'Other later changes are undone: record any payout again.',
-    'People, tokens, sessions and passwords are as in the backup, so those that you removed or changed since work again.',
-    ...(revived ?? []).map((each) => `  Has access again: ${sanitized(describeAccess(each))}`),
-    'To remove them before they can connect, first start with --host 127.0.0.1 and without a reverse proxy.',
+    ...describeAccess(access),
   ]);
 }
 
-const describeAccess = (access: Access): string =>
-  access.kind === 'person'
-    ? `${access.name}, who was removed or suspended`
-    : `the token ${access.id} (${access.name}) of ${access.person ?? 'the host'}`;
+const describeAccess = ({ isKept, suspended }: RestoredAccess): readonly string[] =>
+  isKept
+    ? [
+        'Tokens, links, sessions and the password are as they were before this restore.',
+        ...suspended.map((name) => `  Suspended, because they were removed or suspended since: ${sanitized(name)}`),
+      ]
+    : [
+        'The backup cannot know whose access you removed since, so all tokens, links, sessions and the password are revoked.',
+        'Once the server runs, set a password with `heliotrope community password`.',
+        'Then remove those who have left, and invite the others again on the People page or with `heliotrope community invite NAME`.',
+      ];
 
 const summaryOf = (folder: string, { atS, files }: Manifest): object => ({
   folder,

@@ -116,6 +116,12 @@ export class Grants {
     return true;
   }
 
+  /** Revokes all grants, and stores these instead. */
+  replaceAll(grants: readonly Grant[]): void {
+    for (const { id } of this.#all()) this.revoke(id);
+    for (const grant of grants) this.#write(grant);
+  }
+
   /** All valid grants, newest first. */
   list(): readonly Grant[] {
     const valid = this.#all().filter(({ expiresS }) => expiresS > this.#nowS());

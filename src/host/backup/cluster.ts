@@ -16,6 +16,7 @@ import { markRestored } from '../community/after-restore.ts';
 import { Statements } from '../failover/sql-connection.ts';
 import type { SqlQuery } from '../failover/tables.ts';
 import { type AddFile, type Manifest, placeOf, readManifest, readVerified, writeBackup } from './backup-folder.ts';
+import { revokeAllAccess } from './restored-access.ts';
 
 export interface ClusterStores {
   /** A postgres:// URL. */
@@ -56,8 +57,8 @@ export function backUpCluster({ store, blobs }: ClusterStores, folder: string, s
         await ask('SET LOCAL idle_in_transaction_session_timeout = 0');
         const [snapshot] = await ask('SELECT pg_export_snapshot() AS id');
         if (await copyBlobs(blobs, [...before, ...(await list())], copied, add)) {
-          // The hosts of the backup are not those of the restored server.
-          const tables = ['--table=helio_*', '--exclude-table-data=helio_hosts'];
+          // The hosts of the backup are not those of the restored server, and a restore uses none of its credentials.
+          const tables = ['--table=helio_*', '--exclude-table-data=helio_(hosts|credentials)'];
           await add(
             DUMP,
             runTool('pg_dump', store, ['--format=custom', `--snapshot=${String(snapshot!.id)}`, ...tables]),
@@ -93,7 +94,7 @@ async function copyBlobs(url: string, names: readonly string[], copied: Set<stri
 }
 
 /**
- * Restores the blobs, and then the tables in one transaction. After a failure, the command can be repeated.
+ * Restores the blobs, and then the tables in one transaction. All credentials are revoked. After a failure, the command can be repeated.
  * @throws HelioError HELIO-1006 unless the database is empty, HELIO-3001 if the backup is damaged
  */
 export async function restoreCluster(
@@ -119,6 +120,7 @@ export async function restoreCluster(
       else await openBlobs(blobs, '', prefix!, {}).putPieces(hash, file.bytes, pieces);
     }
     await text(runTool('pg_restore', store, ['--single-transaction', '--no-owner', '--no-acl', placeOf(folder, DUMP)]));
+    await revokeAllAccess(ask);
     await markRestored(ask, manifest.atS);
   });
   return manifest;

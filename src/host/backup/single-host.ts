@@ -32,12 +32,10 @@ import {
   writeBackup,
   writePrivate,
 } from './backup-folder.ts';
-import { type Access, revivedAccess } from './revived-access.ts';
+import { databaseIn, type RestoredAccess, restoreAccess } from './restored-access.ts';
 
 const STAGING = '.restoring';
 const REPLACED = '.replaced-';
-
-const databaseIn = (runs: string): string => path.join(communityFolder(runs), 'community.sqlite');
 
 /** Resolves symbolic links in the part of a path that exists. */
 const realPlaceOf = (place: string): string =>
@@ -120,8 +118,7 @@ async function* firstBytes(file: string, bytes: number): AsyncGenerator<Uint8Arr
 export interface Restored {
   readonly manifest: Manifest;
   readonly replaced: string | null;
-  /** The people and tokens that have access again; null if the replaced contents do not tell. */
-  readonly revived: readonly Access[] | null;
+  readonly access: RestoredAccess;
 }
 
 /**
@@ -160,17 +157,17 @@ export async function restoreHost(
       if (file.modifiedMs !== undefined) await utimes(place, new Date(), file.modifiedMs / 1000);
     }
     for (const run of listRuns(staging)) relocate(path.join(staging, run), manifest.runs, runs);
-    const database = await openDatabase(communityFolder(staging), undefined);
-    await markRestored(database.ask, manifest.atS).finally(() => database.close());
     const present = await replaceableIn(runs, mayReplace);
+    const database = await openDatabase(communityFolder(staging), undefined);
+    const access = await markRestored(database.ask, manifest.atS)
+      .then(() => restoreAccess(database.ask, staging, runs))
+      .finally(() => database.close());
     const replaced = path.join(runs, `${REPLACED}${new Date().toISOString().replaceAll(':', '')}`);
     if (present.length > 0) mkdirSync(replaced, { mode: 0o700 });
     for (const name of present) renamePath(path.join(runs, name), path.join(replaced, name));
     for (const name of contentsOf(staging)) renamePath(path.join(staging, name), path.join(runs, name));
     syncFolder(runs);
-    // A damaged database is a reason to restore.
-    const revived = existsSync(databaseIn(replaced)) ? await revivedAccess(runs, replaced).catch(() => null) : null;
-    return { manifest, replaced: present.length > 0 ? replaced : null, revived };
+    return { manifest, replaced: present.length > 0 ? replaced : null, access };
   } catch (error) {
     throw explainSystemError(error, `restore ${folder} to ${runs}`);
   } finally {

@@ -8,7 +8,7 @@ interface StoredHash {
   readonly hash: string;
 }
 
-const ROW = 'operator password';
+export const PASSWORD_ROW = 'operator password';
 /** One of the scrypt settings that OWASP recommends. It takes 16 MiB. */
 const COST = { N: 2 ** 14, r: 8, p: 5 };
 
@@ -31,12 +31,12 @@ export class OperatorPassword {
     const stored: StoredHash = { ...settings, hash: (await this.#hash(password, settings)).toString('hex') };
     await this.#ask(
       'INSERT INTO helio_community (name, value) VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET value = excluded.value',
-      [ROW, JSON.stringify(stored)],
+      [PASSWORD_ROW, JSON.stringify(stored)],
     );
   }
 
   async remove(): Promise<void> {
-    await this.#ask('DELETE FROM helio_community WHERE name = $1', [ROW]);
+    await this.#ask('DELETE FROM helio_community WHERE name = $1', [PASSWORD_ROW]);
   }
 
   async matches(password: string): Promise<boolean> {
@@ -45,12 +45,12 @@ export class OperatorPassword {
   }
 
   async #stored(): Promise<StoredHash | undefined> {
-    const [row] = await this.#ask('SELECT value FROM helio_community WHERE name = $1', [ROW]);
+    const [row] = await this.#ask('SELECT value FROM helio_community WHERE name = $1', [PASSWORD_ROW]);
     return row && JSON.parse(String(row.value));
   }
 
   #hash(password: string, { salt, cost }: Omit<StoredHash, 'hash'>): Promise<Buffer> {
-    return this.#hashing.run(ROW, () => {
+    return this.#hashing.run(PASSWORD_ROW, () => {
       const { promise, resolve, reject } = Promise.withResolvers<Buffer>();
       scrypt(password.normalize('NFKC'), salt, 32, cost, (error, hash) =>
         error === null ? resolve(hash) : reject(error),

@@ -1,6 +1,7 @@
+import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import type { Credential } from '../../../src/api-schemas/community.ts';
+import type { Invited, IssuedToken } from '../../../src/api-schemas/community.ts';
 import type { InvitedMachine, MachineList } from '../../../src/api-schemas/machines.ts';
 import { Grants } from '../../../src/host/auth/grants.ts';
 import { backUpHost, restoreHost } from '../../../src/host/backup/single-host.ts';
@@ -9,7 +10,7 @@ import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { runWarm } from '../../e2e/command.ts';
 import { OFFER } from '../../market/world.ts';
-import { startCommunity } from './server.ts';
+import { Caller, invite, operatorOf, startCommunity } from './server.ts';
 
 const NEVER = new AbortController().signal;
 
@@ -43,29 +44,56 @@ it('readmits no machine that was removed after the backup, by its key or by its 
   expect(await isOnOffer()).toBe(true);
 }, 300_000);
 
-it('names the people and tokens that have access again', async () => {
-  const server = await startCommunity();
-  onTestFinished(() => server.close());
-  const { operator, runs } = server;
-  const [alice] = [await server.invite('alice'), await server.invite('bob'), await server.invite('carol')];
-  await server.invite('dave');
-  const grants = new Grants(runs);
-  const { grant } = grants.make({ kind: 'token', name: 'ci', role: 'operator', run: null, island: null, forS: 3_600 });
-  const backup = path.join(server.folder, 'backup');
-  await server.restart(() => backUpHost(runs, backup, () => Promise.reject(new Error('no server runs')), NEVER));
-  const [token] = await alice.ask<Credential[]>('GET', '/v1/tenant/tokens');
-  await alice.ask('DELETE', `/v1/tenant/tokens/${token!.id}`, {});
-  await operator.ask('PATCH', '/v1/tenants/bob', { isSuspended: true });
-  await operator.ask('DELETE', '/v1/tenants/carol', {});
-  grants.revoke(grant.id);
+it.each(['are at hand', 'are gone', 'are those of a new server'])(
+  'revives no removed access if the replaced data %s',
+  async (replaced) => {
+    const server = await startCommunity();
+    onTestFinished(() => server.close());
+    const { operator, runs, url } = server;
+    const [alice, bob, carol] = [
+      await server.invite('alice'),
+      await server.invite('bob'),
+      await server.invite('carol'),
+    ];
+    const dave = await server.invite('dave');
+    const { link } = await operator.ask<Invited>('POST', '/v1/tenants', { name: 'erin' });
+    const ci = operatorOf(runs, url);
+    await operator.ask('POST', '/v1/password', { password: 'the leaked password' });
+    const backup = path.join(server.folder, 'backup');
+    await server.restart(() => backUpHost(runs, backup, () => Promise.reject(new Error('no server runs')), NEVER));
 
-  await server.restart(async () => {
-    const { stdout } = await runWarm(['community', 'restore', 'backup', '--replace', '--runs', runs], server.folder);
-    expect(stdout.match(/(?<=Has access again: ).*/g)).toEqual([
-      `the token ${grant.id} (ci) of the host`,
-      `the token ${token!.id} (${token!.name}) of alice`,
-      'bob, who was removed or suspended',
-      'carol, who was removed or suspended',
-    ]);
-  });
-}, 300_000);
+    const [visitor, code] = [new Caller(url, ''), link.split('#open=')[1]];
+    const erin = new Caller(url, (await visitor.ask<IssuedToken>('POST', '/v1/login', { code })).token);
+    await operator.ask('DELETE', '/v1/tenants/alice/tokens', {});
+    await operator.ask('PATCH', '/v1/tenants/bob', { isSuspended: true });
+    await operator.ask('DELETE', '/v1/tenants/carol', {});
+    await operator.ask('POST', '/v1/password', { password: 'a new and secret password' });
+    new Grants(runs).revoke(ci.token.split('_')[1]!);
+
+    const isKept = replaced === 'are at hand';
+    if (replaced === 'are those of a new server') await server.restart(() => rmSync(runs, { recursive: true }));
+    await server.restart(async () => {
+      if (replaced === 'are gone') rmSync(runs, { recursive: true });
+      const { stdout } = await runWarm(['community', 'restore', 'backup', '--replace', '--runs', runs], server.folder);
+      expect(stdout.match(/(?<=Suspended.*: ).*/g)).toEqual(isKept ? ['bob', 'carol'] : null);
+      expect(stdout.includes('the password are revoked')).toBe(!isKept);
+    });
+    const requests = {
+      ...Object.fromEntries(
+        Object.entries({ alice, bob, carol, dave, erin, ci, operator }).map(([name, caller]) => [
+          name,
+          caller.fetch('GET', '/v1/jobs'),
+        ]),
+      ),
+      link: visitor.fetch('POST', '/v1/login', { code }),
+      oldPassword: visitor.fetch('POST', '/v1/session/password', { password: 'the leaked password' }),
+      newPassword: visitor.fetch('POST', '/v1/session/password', { password: 'a new and secret password' }),
+    };
+    const working: string[] = [];
+    for (const [name, response] of Object.entries(requests)) if ((await response).ok) working.push(name);
+    expect(working).toEqual(isKept ? ['dave', 'erin', 'operator', 'newPassword'] : []);
+    const invitedAgain = await invite(operatorOf(runs, url), 'dave', {});
+    expect(await invitedAgain.ask('GET', '/v1/tenant')).toMatchObject({ availableMicro: 10e6 });
+  },
+  300_000,
+);

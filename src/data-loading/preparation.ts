@@ -110,7 +110,9 @@ export function deferTokenizer(preparation: TextPreparation, facts: TokenizerFac
   return tokenizer;
 }
 
-export const isDeferred = (preparation: TextPreparation): boolean => deferred.has(preparation);
+/** Whether this thread serves others, and must not use the run's tokenizer or chat template. */
+export const isDeferred = (preparation: object | undefined): preparation is TextPreparation =>
+  deferred.has(preparation as TextPreparation);
 
 /**
  * The options with which a run reads text.

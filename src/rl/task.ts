@@ -13,7 +13,7 @@ import { filesOf } from '../data/text/corpus-files.ts';
 import { isBeforeV4 } from '../data/text/field-names.ts';
 import type { Tokenizer } from '../data/tokenizer.ts';
 import { trustedFiles, validationFiles } from '../data-loading/data-files.ts';
-import { type TextPreparation, tokenizerOf } from '../data-loading/preparation.ts';
+import { isDeferred, type TextPreparation, tokenizerOf } from '../data-loading/preparation.ts';
 import { heldOutShare } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
@@ -22,6 +22,7 @@ import { count } from '../util/format.ts';
 import { chooseHeldOut, contentOf, type Prompt, readPrompts, textOf, withoutHeldOut } from './prompts.ts';
 import { type RewardInput, settingsProblem } from './rewards.ts';
 import { Scorer } from './scorer.ts';
+import { openThreadedTask } from './threaded-task.ts';
 
 /** Training prompts that are tokenized before the run starts. The others are tokenized when they are assigned. */
 const SAMPLE_PROMPTS = 256;
@@ -235,6 +236,7 @@ export async function openRlTask(run: RlRun, say: (sentence: string) => void): P
   const { job, dataFolder, tokenizer, preparation } = run;
   const kind = runKindOf(job);
   if (kind.name !== 'rl' || tokenizer === undefined) return undefined;
+  if (isDeferred(preparation)) return openThreadedTask([job, dataFolder, preparation], say);
   const { training, heldOut } = await readSplit(run);
   const reward = { ...kind.rl.reward!, isBeforeV4: isBeforeV4(readerOf(preparation)) };
   const scorer = new Scorer(reward, dataFolder);

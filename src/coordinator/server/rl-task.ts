@@ -14,7 +14,13 @@ export interface RlTask {
   readonly vocabularySize: number;
   readonly stopTokens: readonly number[];
   readonly heldOut: readonly TaskPrompt[];
+  /**
+   * For a task that prepares prompts elsewhere. Positions never decrease.
+   * @returns undefined once `trainingPrompt` has `count` usable prompts from `position` on; until then, when to ask again
+   */
+  loadPrompts?(position: number, count: number): Promise<void> | undefined;
   /** The prompt at a position of the endless, shuffled sequence; undefined if it must be skipped. */
   trainingPrompt(position: number): TaskPrompt | undefined;
+  /** @param tokens a completion that a held-out prompt has scored */
   decode(tokens: readonly number[]): string;
 }

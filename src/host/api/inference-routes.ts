@@ -1,4 +1,6 @@
-import { availableParallelism } from 'node:os';
+import { mkdtemp, rm } from 'node:fs/promises';
+import { availableParallelism, tmpdir } from 'node:os';
+import path from 'node:path';
 import { createRoute, z } from '@hono/zod-openapi';
 import type { Context } from 'hono';
 import {
@@ -16,13 +18,14 @@ import {
 import { json } from '../../net/openapi.ts';
 import type { RunSource, Runs } from '../../run/views/run-source.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { ModelRunner, TaskRunner } from '../inference/model-runner.ts';
+import { type ModelRunner, type TaskRunner, TooManyRequests } from '../inference/model-runner.ts';
 import { baseWeights, inferenceOf, inputOf, requireTrained, trainedWeights } from '../inference/run-model.ts';
-import type { Generated, Progress, TextRequest } from '../inference/tasks.ts';
+import type { Generated, Progress, TextRequest, Upload } from '../inference/tasks.ts';
+import { Reader } from '../new-run/reader.ts';
 import { type Api, type ApiOptions, explainRemoval, requestedRun } from './context.ts';
 import { incomingOf } from './guard.ts';
 import { body, ERROR_RESPONSES, get, runName } from './routes.ts';
-import { runnerFor } from './tenant-runner.ts';
+import { maxTasksOf, runnerFor } from './tenant-runner.ts';
 
 /** Routes that run a model. Everyone who may download a run's model may use them. */
 
@@ -101,33 +104,44 @@ export function addInferenceRoutes(app: Api, options: ApiOptions, shared: ModelR
     });
     return c.json({ ...prediction, runStep }, 200);
   });
+  const readers = new Map<string | undefined, Reader>();
   const uploadsByTenant = new Map<string | undefined, number>();
   app.openapi(INFERENCE_ROUTES.predictTable, async (c) => {
     const source = await requestedRun(c, runs);
     requireInput(source, ['table'], 'predict a table');
     await requireTrained(source);
-    const runner = await runnerFor(c, options, shared);
     const { tenant } = c.get('visitor');
+    const quota = tenant === undefined ? Number.POSITIVE_INFINITY : await maxTasksOf(tenant, options);
+    const reader = readers.get(tenant) ?? new Reader();
+    readers.set(tenant, reader);
     const uploads = uploadsByTenant.get(tenant) ?? 0;
+    if (uploads >= quota) throw new TooManyRequests('requests to models', quota);
     if (uploads >= MAX_UPLOADS)
       throw new HelioError('HELIO-3006', `The model is busy with ${uploads} tables.`, 'Try again in a minute.');
     uploadsByTenant.set(tenant, uploads + 1);
     try {
       const upload = { name: c.req.valid('query').name, bytes: await readUpload(c, expectBody) };
-      let runStep = 0;
-      const prediction = await runner.run<Omit<TablePrediction, 'runStep'>>({
-        signal: c.req.raw.signal,
-        prepare: async (scratch) => {
-          const trained = await trainedWeights(source, scratch);
-          runStep = trained.runStep;
-          return { kind: 'predict-table', weights: trained.weights, upload };
-        },
-      });
-      return c.json({ ...prediction, runStep }, 200);
+      return c.json(await predictUpload(reader, source, upload, c.req.raw.signal), 200);
     } finally {
       uploadsByTenant.set(tenant, uploadsByTenant.get(tenant)! - 1);
     }
   });
+}
+
+/** Reading a table may take minutes, for which other users' chats must not wait in the model runner. */
+async function predictUpload(
+  reader: Reader,
+  source: RunSource,
+  upload: Upload,
+  signal: AbortSignal,
+): Promise<TablePrediction> {
+  const scratch = await mkdtemp(path.join(tmpdir(), 'heliotrope-inference-'));
+  try {
+    const { weights, runStep } = await trainedWeights(source, scratch);
+    return { ...(await reader.call('predictTable', [weights, upload, scratch], signal)), runStep };
+  } finally {
+    await rm(scratch, { recursive: true, force: true });
+  }
 }
 
 /** Replaces the listener's request timeout, which is too short for a large table on a slow link. */

@@ -4,7 +4,6 @@ import { writeModel } from '../../artifacts/model/export-model.ts';
 import { explainAllocationFailure } from '../../ml/engine/machine-memory.ts';
 import { HelioError } from '../../util/errors.ts';
 import { predictExample } from './predict-example.ts';
-import { predictTable } from './predict-table.ts';
 import type { Reply, Request, Task } from './tasks.ts';
 import { TextGeneration } from './text-generation.ts';
 
@@ -21,8 +20,6 @@ async function perform(task: Task): Promise<unknown> {
       return generation.run(task, send, cancel.signal);
     case 'predict':
       return predictExample(task.weights, task.example, scratch);
-    case 'predict-table':
-      return predictTable(task.weights, task.upload, scratch);
     case 'export':
       return writeModel(task.weights.folder, task.options, task.weights.folder, () => {});
   }

@@ -51,7 +51,6 @@ export interface Generated extends TokenCounts {
 export type Task = { readonly weights: Weights } & (
   | { readonly kind: 'generate'; readonly generation: TextRequest; readonly threads: number }
   | { readonly kind: 'predict'; readonly example: Example }
-  | { readonly kind: 'predict-table'; readonly upload: Upload }
   | { readonly kind: 'export'; readonly options: Required<ExportOptions> }
 );
 

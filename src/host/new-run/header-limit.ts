@@ -8,7 +8,7 @@ import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
 
-/** About 100,000 tensors. A dense 70 B model has 700, and the largest mixtures of experts have 90,000. */
+/** About 100,000 tensors. A dense 70 B model has 700. */
 const MAX_HEADER_BYTES = 2 ** 24;
 
 /** Zero for a damaged file, which the reader of the weights reports. */
@@ -24,18 +24,7 @@ function headerBytesOf(file: string): number {
   }
 }
 
-/** @param model names the files in the error @throws HelioError HELIO-3001 */
-export function requireSmallHeaders(files: readonly string[], model: string): void {
-  const total = files.reduce((sum, file) => sum + (orUndefined(() => headerBytesOf(file)) ?? 0), 0);
-  if (total > MAX_HEADER_BYTES)
-    throw new HelioError(
-      'HELIO-3001',
-      `The safetensors headers of ${model} have ${bytes(total)}, and a host reads at most ${bytes(MAX_HEADER_BYTES)}.`,
-      'Save the model again without metadata, or stack its tensors.',
-    );
-}
-
-/** Checks the base model of a submitted job, which must have been downloaded. */
+/** Checks the base model of a submitted job, which must have been downloaded. @throws HelioError HELIO-3001 */
 export function requireSmallBase({ model: { base } }: Job): void {
   if (base === undefined) return;
   const files = modelChain(placeOfModel(base, '/')).flatMap((folder) =>
@@ -43,5 +32,11 @@ export function requireSmallBase({ model: { base } }: Job): void {
       .filter((name) => name.endsWith('.safetensors'))
       .map((name) => path.join(folder, name)),
   );
-  requireSmallHeaders(files, base);
+  const total = files.reduce((sum, file) => sum + (orUndefined(() => headerBytesOf(file)) ?? 0), 0);
+  if (total > MAX_HEADER_BYTES)
+    throw new HelioError(
+      'HELIO-3001',
+      `The safetensors headers of ${base} have ${bytes(total)}, and a host reads at most ${bytes(MAX_HEADER_BYTES)}.`,
+      'Save the model again without metadata, or stack its tensors.',
+    );
 }

@@ -20,9 +20,10 @@ import { SettingError } from '../../util/setting-error.ts';
 import { readClassList } from '../community/class-list.ts';
 import { planImport } from '../community/import-plan.ts';
 import { readTenantSweep, requireTenantRunFile } from '../community/run-file-limits.ts';
+import type { Upload, Weights } from '../inference/tasks.ts';
 import { hasPairs, readForm } from '../openai/uploads.ts';
 import { type DraftOptions, draftOf } from './draft.ts';
-import { requireSmallBase, requireSmallHeaders } from './header-limit.ts';
+import { requireSmallBase } from './header-limit.ts';
 import { planJob } from './job-plan.ts';
 import { placeableOf } from './placeable.ts';
 import { previewOf, requireBuiltin } from './preview.ts';
@@ -54,6 +55,9 @@ const calls = {
   planImport,
   form: readForm,
   hasPairs,
+  /** Only this call needs an engine. */
+  predictTable: async (weights: Weights, upload: Upload, scratch: string) =>
+    (await import('../inference/predict-table.ts')).predictTable(weights, upload, scratch),
   draft: (request: DraftOptions, roots: readonly string[], runs: string) =>
     withShortPaths(roots, () => draftOf(request, roots, runs)),
   preview: (submission: Submission, roots: readonly string[]) =>
@@ -98,10 +102,7 @@ const calls = {
     return IN_THIS_PROCESS.save(folder, { ...run, tokenizer, base: undefined });
   },
   workload: (folder: string) => hostedWorkloadOf(storedJobOf(folder), folder),
-  matchModel(upload: string, weights: string | undefined) {
-    requireSmallHeaders([upload], 'the model');
-    return matchModel(upload, weights);
-  },
+  matchModel,
 };
 export type ReaderCalls = typeof calls;
 

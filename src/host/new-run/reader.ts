@@ -5,7 +5,7 @@
 import { type CallLimits, cancelledError, ProcessPool } from '../../util/process-pool.ts';
 import type { ReaderCalls } from './reader-process.ts';
 
-/** For the body of a request. The slowest valid one, a sweep of 64 large run files, takes a third of this time. */
+/** For the body of a request. The slowest valid one is a sweep of 64 large run files. */
 const REQUEST: CallLimits = { cpuS: 60, wallS: 600, memoryBytes: 2 ** 30, isShort: true };
 /** Data may have many gigabytes, and a base model may have to be downloaded. */
 const DATA: CallLimits = { cpuS: 3_600, wallS: 3_600, isShort: false };
@@ -22,6 +22,7 @@ const CALLS: Readonly<Record<keyof ReaderCalls, readonly [input: string, limits:
   planImport: ['the class list', REQUEST],
   form: ['the form', REQUEST],
   hasPairs: ['the training file', REQUEST],
+  predictTable: ['the table', { ...DATA, cpuS: 900 }],
   draft: ['the data', DATA],
   preview: ["the run's data or base model", DATA],
   inspect: ["the run's data or base model", DATA],

@@ -74,7 +74,25 @@ export function parseJson<T>(schema: z.ZodType<T>, body: Buffer): T {
   // TextDecoder drops a byte order mark.
   const value = tryParseJson(new TextDecoder().decode(body));
   if (value === undefined) throw new FieldError(null, 'The body is not valid JSON.', 'Send a JSON object.');
+  requireSmall(value);
   return parseFields(schema, withoutNulls(value, 0));
+}
+
+/** Validation runs on the main thread, and recurses. A request with a hundred tools has about 10,000 values. */
+const JSON_LIMITS = { values: 50_000, depth: 64 } as const;
+
+function requireSmall(root: unknown): void {
+  let [level, values] = [[root], 1];
+  for (let depth = 0; level.length > 0; depth++) {
+    level = level.flatMap((value) => (typeof value === 'object' && value !== null ? Object.values(value) : []));
+    values += level.length;
+    if (values > JSON_LIMITS.values || depth > JSON_LIMITS.depth)
+      throw new FieldError(
+        null,
+        `The body has more than ${JSON_LIMITS.values} values, or more than ${JSON_LIMITS.depth} levels of nesting.`,
+        'Shorten it.',
+      );
+  }
 }
 
 const MAX_DEPTH = 6;

@@ -96,7 +96,6 @@ export async function sampleBoth(
 
 /** A submitted tokenizer or chat template may take any time, however small its model is. */
 const hasForeignTokenizer = ({ job, preparation }: PreparedRun): boolean =>
-  preparation.kind === 'text' &&
   isDeferred(preparation) &&
   (job.model.base !== undefined || 'path' in job.tokenizer || job.tokenizer.chatTemplate !== undefined);
 

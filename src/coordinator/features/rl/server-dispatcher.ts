@@ -337,9 +337,18 @@ export class RolloutDispatcher {
     return Math.max(versionsLeft * this.#groupsPerVersion - used, waiting.length * this.#groupsPerStep) - queued;
   }
 
+  /** None while the task loads them. The request then waits. */
   #nextPrompts(count: number): readonly TaskPrompt[] {
     const prompts: TaskPrompt[] = [];
-    while (prompts.length < count) {
+    const loading = count > 0 ? this.#task.loadPrompts?.(this.#cursor, count) : undefined;
+    void loading?.then(
+      () => this.#dispatch(),
+      (error: unknown) => {
+        if (!this.#isClosed && this.#context.state().phase === 'training')
+          this.#context.take({ kind: 'rl-failed', reason: `the prompts cannot be read: ${String(error)}` });
+      },
+    );
+    while (loading === undefined && prompts.length < count) {
       const prompt = this.#task.trainingPrompt(this.#cursor++);
       if (prompt !== undefined) prompts.push(prompt);
     }

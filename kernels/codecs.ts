@@ -106,14 +106,14 @@ export function squares(count: u32): f64 {
   return f64x2.extract_lane(both, 0) + f64x2.extract_lane(both, 1);
 }
 
-/** Whether all of WANTED is finite. */
-export function finite(count: u32): bool {
+/** Whether all values from the address `place` on are finite. */
+export function finite(count: u32, place: u32): bool {
   const infinity = f32x4.splat(Infinity);
   let a = i32x4.splat(-1);
   let b = i32x4.splat(-1);
   for (let i: u32 = 0; i < 4 * count; i += 32) {
-    a = v128.and(a, f32x4.lt(f32x4.abs(v128.load(WANTED + i)), infinity));
-    b = v128.and(b, f32x4.lt(f32x4.abs(v128.load(WANTED + i, 16)), infinity));
+    a = v128.and(a, f32x4.lt(f32x4.abs(v128.load(place + i)), infinity));
+    b = v128.and(b, f32x4.lt(f32x4.abs(v128.load(place + i, 16)), infinity));
   }
   return i32x4.all_true(v128.and(a, b));
 }
@@ -257,6 +257,26 @@ export function decodeInt4(count: u32): void {
       v128.store(to, f32x4.mul(scale, f32x4.convert_i32x4_s(i32x4.extend_high_i16x8_s(high))), 48);
     }
   }
+}
+
+/** The sum of scale² · code² over the int4 blocks of CODES, without decoding them. */
+export function squaresInt4(count: u32): f64 {
+  const squared = i8x16(49, 49, 36, 25, 16, 9, 4, 1, 0, 1, 4, 9, 16, 25, 36, 49);
+  let sum: f64 = 0;
+  for (let block: u32 = 0; block < count / BLOCK; block++) {
+    let eight = i16x8.splat(0);
+    for (let i: u32 = (BLOCK / 2) * block; i < (BLOCK / 2) * (block + 1); i += 16) {
+      const bytes = v128.load(CODES + i);
+      const low = i8x16.swizzle(squared, v128.and(bytes, i8x16.splat(15)));
+      const high = i8x16.swizzle(squared, i8x16.shr_u(bytes, 4));
+      eight = i16x8.add(eight, i16x8.extadd_pairwise_i8x16_u(i8x16.add(low, high)));
+    }
+    const four = i32x4.extadd_pairwise_i16x8_u(eight);
+    const two = i32x4.add(four, i32x4.shuffle(four, four, 2, 3, 0, 1));
+    const scale = <f64>load<f32>(SCALES + 4 * block);
+    sum += scale * scale * <f64>(i32x4.extract_lane(two, 0) + i32x4.extract_lane(two, 1));
+  }
+  return sum;
 }
 
 // @ts-ignore: decorator

@@ -16,12 +16,17 @@ export class Sample {
   readonly #first: number;
 
   /** @param elements the size of the whole fragment, of which [begin, end) is sampled */
-  constructor(elements: number, begin = 0, end = elements) {
+  constructor(elements: number, begin = 0, end = elements, maxValues = SAMPLED) {
     // An odd stride avoids sampling the same column of every matrix.
-    this.#stride = Math.ceil(elements / SAMPLED) | 1;
+    this.#stride = Math.ceil(elements / maxValues) | 1;
     const before = Math.ceil(begin / this.#stride);
     this.#first = before * this.#stride - begin;
     this.values = new Float32Array(Math.ceil(end / this.#stride) - before);
+  }
+
+  /** Takes every value at once. @param valueAt gets an index from `begin` */
+  fill(valueAt: (index: number) => number): void {
+    for (let at = 0; at < this.values.length; at++) this.values[at] = valueAt(this.#first + at * this.#stride);
   }
 
   /**

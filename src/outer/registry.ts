@@ -1,5 +1,7 @@
 import { HelioError } from '../util/errors.ts';
-import { squaresOf } from './codecs/index.ts';
+import { allFinite } from './codecs/sums.ts';
+
+export { allFinite };
 
 export interface Named<T> {
   /** Sorted alphabetically. */
@@ -61,10 +63,6 @@ const FIX_HINT = 'If it is your own code, fix it and resume the run (docs/guides
 
 const isNumbers = (value: unknown): value is ArrayLike<number> & { readonly buffer?: unknown } =>
   ArrayBuffer.isView(value) || (Array.isArray(value) && typeof value[0] === 'number');
-
-/** The sum of squares is a fast check, but can overflow even if every value is finite. */
-export const allFinite = (numbers: Float32Array): boolean =>
-  Number.isFinite(squaresOf(numbers)) || numbers.every(Number.isFinite);
 
 /** Formats an error with its first two stack frames that name a file. */
 function withLocation(error: unknown): string {

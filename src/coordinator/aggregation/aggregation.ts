@@ -1,6 +1,9 @@
 import { type Agreement, agreementOf, productsOf, Sample, type SliceAgreement } from '../../outer/agreement.ts';
+import { chunkedMean } from '../../outer/chunked-mean.ts';
 import { addPayload, chunkBounds, squaresIn } from '../../outer/chunks.ts';
+import { BLOCK } from '../../outer/codecs/codec.ts';
 import { type Codec, codecFor, malformed, squaresOf } from '../../outer/codecs/index.ts';
+import { chunkReader, squaresOfCodes } from '../../outer/codecs/numbers.ts';
 import { addContribution, openContribution, packWhole } from '../../outer/encoded-fragment.ts';
 import { type Fragment, pack, unpack } from '../../outer/fragments/fragments.ts';
 import { statisticsOffset } from '../../outer/fragments/statistics.ts';
@@ -10,6 +13,7 @@ import {
   contributionOf,
   type MergeRule,
   type PseudoGradient,
+  scalesOf,
 } from '../../outer/merge.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
 import { mergeRuleOf } from '../../outer/shared-momentum.ts';
@@ -20,7 +24,7 @@ import { fixedPointOf } from '../../privacy/secure-sum/fixed-point.ts';
 import { maskedBytes, openSum, openWithinClip } from '../../privacy/secure-sum/masked.ts';
 import type { Mask } from '../../privacy/secure-sum/masks.ts';
 import { openWhole } from '../../privacy/secure-sum/whole-numbers.ts';
-import type { CodecName, NumberCodecName } from '../../protocol/codec-names.ts';
+import { type CodecName, codecParts, type NumberCodecName } from '../../protocol/codec-names.ts';
 import { decodeFloats, type EncodedFragment, type MaskedFragment } from '../../protocol/frame.ts';
 import { type Floats, loadFloats } from '../../util/floats.ts';
 import { type ColdStorage, GlobalState } from './global-state.ts';
@@ -39,6 +43,9 @@ export interface PayloadBuffer {
 
 /** Maximum number of islands per merge for which cosine similarity is reported. */
 const MAX_SAMPLED = 64;
+
+/** Maximum size of {@link UpdateNorm.sample}. */
+const UPDATE_SAMPLE_VALUES = 8_192;
 
 const memoryBuffer = (): PayloadBuffer => ({ put: (payload) => () => payload, clear: () => {} });
 
@@ -76,6 +83,8 @@ export interface ChunkSum {
 export interface UpdateNorm {
   readonly length: number;
   readonly kept: boolean;
+  /** Of a stored update: values of Δₘ at positions that depend only on the fragment. */
+  readonly sample?: Float32Array;
 }
 
 /** The encoded broadcast, the averaged pseudo-gradient, and statistics on how well the updates agreed. */
@@ -88,6 +97,14 @@ export interface Merged {
   readonly sliceAgreement: SliceAgreement;
   /** The fraction of updates whose norm was within the adaptive clipping bound. */
   readonly within?: number;
+}
+
+export type Weights = readonly { readonly island: string; readonly weight: number }[];
+
+/** A sample of the pseudo-gradient, and its squared norm. */
+interface DeltaSummary {
+  readonly direction: Sample;
+  readonly squares: number;
 }
 
 /** Sampled coordinates of one island's update. Not available under secure aggregation. */
@@ -103,6 +120,7 @@ export const acceptedCodecsOf = (settings: Exchanging, fragments: readonly Fragm
   ...upCodecsOf(settings, fragments)
     .slice(1)
     .map(({ codec }) => codec),
+  ...(settings.fastLinkCodec === undefined ? [] : [settings.fastLinkCodec]),
 ];
 
 /** @throws HelioError HELIO-4004 */
@@ -189,17 +207,27 @@ export class Aggregation {
     maxNorm = Number.POSITIVE_INFINITY,
   ): UpdateNorm {
     requireCodec(this.#accepted, encoded.codec);
-    const squares = this.measure(fragment, encoded);
+    const { squares, sample } = this.measure(fragment, encoded);
     const length = Math.sqrt(squares);
     if (length > maxNorm) return { length, kept: false };
     this.add(fragment, island, { ...encoded, payload: this.#buffers[fragment]!.put(encoded.payload), squares });
-    return { length, kept: true };
+    return { length, kept: true, sample };
   }
 
-  /** Validates an update. @returns its squared norm @throws HelioError as {@link contribute} */
-  measure(fragment: number, encoded: EncodedFragment): number {
-    const codec = this.codec(fragment, encoded.codec);
-    return openContribution(encoded, codec, this.#states[fragment]!.parameters).squares;
+  /** Validates an update, and returns its squared norm and a sample. @throws HelioError as {@link contribute} */
+  measure(fragment: number, encoded: EncodedFragment): { readonly squares: number; readonly sample: Float32Array } {
+    const { elements, within } = this.fragments[fragment]!;
+    const { form, codec, payload } = encoded;
+    const sample = this.#newSample(fragment, UPDATE_SAMPLE_VALUES);
+    // The norm of a whole fragment must equal the one that islands and relays compute.
+    const squares = within !== undefined && form === 'update' ? squaresOfCodes(codec, elements, payload) : undefined;
+    if (squares === undefined) {
+      const opened = openContribution(encoded, this.codec(fragment, codec), this.#states[fragment]!.parameters, sample);
+      return { squares: opened.squares, sample: sample.values };
+    }
+    const read = chunkReader(codecParts(codec).numbers, elements, payload);
+    sample.fill((index) => read(index - (index % BLOCK), index + 1)[index % BLOCK]!);
+    return { squares, sample: sample.values };
   }
 
   /** Like {@link contribute}, for an update that the caller has measured and keeps until the merge. */
@@ -211,13 +239,24 @@ export class Aggregation {
    * Averages the named updates in order, takes the outer step, and drops all updates but those of `later`.
    *
    * @param rates replaces the run's outer learning rate and momentum, and in a replay its averaging rule
+   * @param needsDelta false allows a faster merge that reads all payloads at once, and returns an empty `delta`
    */
   merge(
     fragment: number,
-    weights: readonly { readonly island: string; readonly weight: number }[],
+    weights: Weights,
     later: readonly string[] = [],
     rates?: Partial<MergeRule>,
+    needsDelta = true,
   ): Merged {
+    const merged =
+      this.#copy(fragment, weights, rates) ??
+      (needsDelta ? undefined : this.#mergeInChunks(fragment, weights, rates)) ??
+      this.#mergeUpdates(fragment, weights, rates);
+    this.#keepOnly(fragment, later);
+    return merged;
+  }
+
+  #mergeUpdates(fragment: number, weights: Weights, rates?: Partial<MergeRule>): Merged {
     const waiting = this.#pending[fragment]!;
     const state = this.#states[fragment]!;
     const samples: Sampled[] = [];
@@ -237,17 +276,45 @@ export class Aggregation {
       };
       return { squares, addTo, weight };
     });
-    const merged = this.#copy(fragment, weights, rates) ?? this.#merge(fragment, contributions, samples, rates);
-    this.#keepOnly(fragment, later);
-    return merged;
+    return this.#merge(fragment, contributions, samples, rates);
+  }
+
+  /** Gives the bits of {@link #mergeUpdates} without an array for Δ. @returns undefined if the merge needs one */
+  #mergeInChunks(fragment: number, weights: Weights, rates?: Partial<MergeRule>): Merged | undefined {
+    const state = this.#states[fragment]!;
+    const rule = mergeRuleOf({ ...this.#settings, ...rates }, state.layout.index);
+    const present = weights
+      .filter(({ weight }) => weight > 0)
+      .map(({ island, weight }) => ({ island, weight, ...this.#pending[fragment]!.get(island)! }));
+    const isDense = present.every(({ form, codec }) => form === 'update' && codecParts(codec).kind === 'numbers');
+    if (!state.isChunked || rule.averaging !== 'mean' || present.length === 0 || !isDense) return undefined;
+    const lengths = present.map(({ weight, squares }) => ({ weight, length: Math.sqrt(squares) }));
+    const scales = scalesOf(lengths, rule.normBound);
+    const samples = present.slice(0, MAX_SAMPLED).map((update) => ({ ...update, sample: this.#newSample(fragment) }));
+    const updates = present.map(({ codec, payload }, m) => ({
+      codec: codecParts(codec).numbers,
+      payload: payload(),
+      scale: scales[m]!,
+      sample: samples[m]?.sample,
+    }));
+    const mean = chunkedMean(state.layout.elements, updates);
+    const direction = this.#newSample(fragment);
+    let squares = 0;
+    const encoded = state.advance((begin, end) => {
+      const delta = mean(begin, end);
+      direction.take(delta, begin);
+      squares += squaresOf(delta);
+      return delta;
+    }, rule);
+    return {
+      encoded,
+      delta: new Float32Array(0),
+      ...this.#agreement(fragment, { direction, squares }, samples, rates),
+    };
   }
 
   /** In a run that hands over, the parameters of an island that trains alone become the global ones, bit for bit. */
-  #copy(
-    fragment: number,
-    weights: Parameters<Aggregation['merge']>[1],
-    rates?: Partial<MergeRule>,
-  ): Merged | undefined {
+  #copy(fragment: number, weights: Weights, rates?: Partial<MergeRule>): Merged | undefined {
     const state = this.#states[fragment]!;
     const rule = { ...this.#settings, ...rates };
     const [only, other] = weights.filter(({ weight }) => weight > 0);
@@ -258,7 +325,12 @@ export class Aggregation {
     const delta = state.copy(decodeFloats(payload()));
     const sample = this.#newSample(fragment);
     sample.take(delta.subarray(0, statisticsOffset(state.layout)), 0);
-    const agreement = this.#agreement(fragment, delta, [{ island: only.island, squares, sample }], rates);
+    const agreement = this.#agreement(
+      fragment,
+      this.#summary(fragment, delta),
+      [{ island: only.island, squares, sample }],
+      rates,
+    );
     delta.set(state.parameters);
     return { encoded: this.whole(fragment), delta, isCopy: true, ...agreement };
   }
@@ -322,7 +394,7 @@ export class Aggregation {
     const average = averageUpdates(state.layout, contributions, rule, state.velocity);
     const encoded = state.advance(average, rule);
     const delta = average ?? new Float32Array(state.layout.elements);
-    return { encoded, delta, ...this.#agreement(fragment, delta, samples, rates) };
+    return { encoded, delta, ...this.#agreement(fragment, this.#summary(fragment, delta), samples, rates) };
   }
 
   /** Tail averaging: replaces the parameters with the running average of the merged models. */
@@ -332,17 +404,17 @@ export class Aggregation {
 
   #agreement(
     fragment: number,
-    delta: Float32Array,
+    { direction, squares }: DeltaSummary,
     samples: readonly Sampled[],
     rates?: Partial<MergeRule>,
   ): Pick<Merged, 'agreement' | 'sliceAgreement'> {
     const before = this.#directions[fragment];
-    const direction = this.#direct(fragment, delta);
+    this.#directions[fragment] = direction;
     const sliceAgreement = {
-      squares: squaresOf(delta.subarray(0, statisticsOffset(this.fragments[fragment]!))),
-      islands: samples.map(({ island, squares, sample }) => ({
+      squares,
+      islands: samples.map(({ island, squares: own, sample }) => ({
         island,
-        length: Math.sqrt(squares),
+        length: Math.sqrt(own),
         products: productsOf(sample, direction),
       })),
       previous: before && productsOf(direction, before),
@@ -350,17 +422,16 @@ export class Aggregation {
     return { sliceAgreement, agreement: agreementOf([sliceAgreement], { ...this.#settings, ...rates }) };
   }
 
-  #newSample(fragment: number): Sample {
+  #newSample(fragment: number, maxValues?: number): Sample {
     const { elements, within = { begin: 0, elements } } = this.fragments[fragment]!;
-    return new Sample(within.elements, within.begin, within.begin + elements);
+    return new Sample(within.elements, within.begin, within.begin + elements, maxValues);
   }
 
-  /** Stores a sample of the pseudo-gradient, to correlate it with the next one. */
-  #direct(fragment: number, delta: Float32Array): Sample {
+  #summary(fragment: number, delta: Float32Array): DeltaSummary {
+    const trained = delta.subarray(0, statisticsOffset(this.fragments[fragment]!));
     const direction = this.#newSample(fragment);
-    direction.take(delta.subarray(0, statisticsOffset(this.fragments[fragment]!)), 0);
-    this.#directions[fragment] = direction;
-    return direction;
+    direction.take(trained, 0);
+    return { direction, squares: squaresOf(trained) };
   }
 
   /**
@@ -404,14 +475,14 @@ export class Aggregation {
 
   /** Replays the outer step of an earlier merge from its averaged pseudo-gradient. */
   follow(fragment: number, delta: Float32Array, rates?: OuterRates): void {
-    this.#direct(fragment, delta);
+    this.#directions[fragment] = this.#summary(fragment, delta).direction;
     const state = this.#states[fragment]!;
     state.advance(delta, mergeRuleOf({ ...this.#settings, ...rates }, state.layout.index));
   }
 
   /** Replays a merge that copied these parameters, which are overwritten. */
   followCopy(fragment: number, parameters: Float32Array): void {
-    this.#direct(fragment, this.#states[fragment]!.copy(parameters));
+    this.#directions[fragment] = this.#summary(fragment, this.#states[fragment]!.copy(parameters)).direction;
   }
 
   /** Drops the pending updates and all state but the parameters. @param steps outer steps, by fragment */

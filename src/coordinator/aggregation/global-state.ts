@@ -1,5 +1,6 @@
+import type { DeltaReader } from '../../outer/chunked-mean.ts';
 import { addChunk, type Codec, codecFor } from '../../outer/codecs/index.ts';
-import { CHUNK } from '../../outer/codecs/kernels.ts';
+import { CHUNK, kernels } from '../../outer/codecs/kernels.ts';
 import { encodedBytes, encodeInto, numberCodec, pasteNumbers } from '../../outer/codecs/numbers.ts';
 import { packWhole, streamUpdate } from '../../outer/encoded-fragment.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
@@ -24,7 +25,6 @@ const EMPTY = new Float32Array(0);
 const chunks = {
   first: new Float32Array(CHUNK),
   second: new Float32Array(CHUNK),
-  next: new Float32Array(CHUNK),
   zeros: new Float32Array(CHUNK),
 };
 
@@ -96,14 +96,22 @@ export class GlobalState {
     this.#chunkCodec = isChunked && parts.kind === 'numbers' ? parts.numbers : undefined;
   }
 
+  get isChunked(): boolean {
+    return this.#chunkCodec !== undefined;
+  }
+
   /**
    * Takes the outer step along Δ, or none if Δ is undefined, and updates the running average of all merged models; the
    * n-th has weight n^γ. The average is stored as an offset from θ, so zero is the right initial value, also for a run
    * resumed without one.
    *
+   * @param given a function only if {@link isChunked}; it is called once for each chunk, in order
    * @returns the broadcast for islands that have the previous version
    */
-  advance(delta: Float32Array | undefined, step: OuterStep): EncodedFragment {
+  advance(given: Float32Array | DeltaReader | undefined, step: OuterStep): EncodedFragment {
+    const delta: DeltaReader | undefined = ArrayBuffer.isView(given)
+      ? (begin, end) => given.subarray(begin, end)
+      : given;
     const steps = this.steps + (delta === undefined ? 0 : 1);
     const encoded =
       this.#chunkCodec === undefined
@@ -187,7 +195,7 @@ export class GlobalState {
   }
 
   /** The step works in place, unless the old θ is needed to encode the difference. */
-  #moveWhole(delta: Float32Array | undefined, step: OuterStep): EncodedFragment {
+  #moveWhole(delta: DeltaReader | undefined, step: OuterStep): EncodedFragment {
     const { parameters, residual } = this;
     const down = this.#down;
     const next = down === undefined || delta === undefined ? parameters : this.#newParameters();
@@ -201,19 +209,16 @@ export class GlobalState {
     return this.#scratch;
   }
 
-  #moveChunks(
-    codec: NumberCodecName,
-    delta: Float32Array | undefined,
-    step: OuterStep,
-    steps: number,
-  ): EncodedFragment {
+  #moveChunks(codec: NumberCodecName, delta: DeltaReader | undefined, step: OuterStep, steps: number): EncodedFragment {
     const { elements } = this.layout;
     const isWhole = this.#down === undefined;
+    // The step's kernel writes there, and the encoder reads there.
+    const { wanted } = kernels();
     const payload = new Uint8Array(encodedBytes(codec, elements));
     for (let begin = 0; begin < elements; begin += CHUNK) {
       const end = Math.min(elements, begin + CHUNK);
       const theta = this.parameters.subarray(begin, end);
-      const next = isWhole || delta === undefined ? theta : chunks.next.subarray(0, theta.length);
+      const next = isWhole || delta === undefined ? theta : wanted.subarray(0, theta.length);
       const adopt = (residual: Float32Array): void => {
         const encoded = this.#adopt(numberCodec(codec, theta.length), next, theta, residual);
         pasteNumbers(codec, elements, payload, begin, end, encoded.payload);
@@ -229,15 +234,15 @@ export class GlobalState {
   }
 
   /** Updates the optimizer state from `begin` on, and writes the new θ of that range to `next`. */
-  #step(delta: Float32Array, step: OuterStep, begin: number, next: Float32Array): void {
+  #step(delta: DeltaReader, step: OuterStep, begin: number, next: Float32Array): void {
     const { layout, steps } = this;
     updateRange(this.velocity, begin, begin + next.length, (velocity, offset) => {
       const end = offset + velocity.length;
       const apply = (second: Float32Array): void => {
         const into = { parameters: next.subarray(offset - begin, end - begin), velocity, second };
         const current = { ...into, parameters: this.parameters.subarray(offset, end), steps };
-        if (velocity.length === layout.elements) stepFragment(layout, current, delta, step, into);
-        else outerStep(current, delta.subarray(offset, end), step, into);
+        if (velocity.length === layout.elements) stepFragment(layout, current, delta(offset, end), step, into);
+        else outerStep(current, delta(offset, end), step, into);
       };
       if (this.second.length === 0) apply(EMPTY);
       else updateRange(this.second, offset, end, apply, chunks.second);

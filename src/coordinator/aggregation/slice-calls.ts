@@ -37,6 +37,7 @@ export interface TakeRequest extends Encoding {
 
 export interface TakenSlice {
   readonly squares: number;
+  readonly sample: Float32Array;
   /** The payload's SHA-256, if it was hashed or stored. */
   readonly hash?: string;
   readonly blob?: string;
@@ -67,7 +68,7 @@ export interface SentPayload {
 export interface StepRequest {
   readonly unit: number;
   /**
-   * What to keep for the log. `uploads` and `delta` write one blob of a `MergeLog`, `whole-delta` writes Δ alone, and
+   * What to keep for the log. `nothing` means that it has the uploads. `uploads` and `delta` write one blob of a `MergeLog`, `whole-delta` writes Δ alone, and
    * `returned-delta` leaves that to the caller.
    */
   readonly log: 'nothing' | 'uploads' | 'delta' | 'whole-delta' | 'returned-delta';

@@ -7,7 +7,7 @@ import type { OuterRates } from '../../outer/strategies.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { freeNow } from '../../util/floats.ts';
 import { type LoggedMerge, type MergeLog, NO_BLOB } from '../store/merge-log.ts';
-import type { AggregationSettings, MaskedSumInput } from './aggregation.ts';
+import type { AggregationSettings, MaskedSumInput, Weights } from './aggregation.ts';
 import { redoOf } from './merge-replay.ts';
 import type { Encoding, MergedSlice, Payload, Sending, SentPayload, SliceUpdate, StepRequest } from './slice-calls.ts';
 import { eachSlice, type OwnedSlice, type SliceMap } from './slice-map.ts';
@@ -66,7 +66,6 @@ export interface SliceMergesOptions {
 }
 
 type Decision = NonNullable<MergeLog['decision']>;
-type Weights = readonly { readonly island: string; readonly weight: number }[];
 
 interface Input {
   readonly island: string;

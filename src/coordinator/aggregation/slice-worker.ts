@@ -44,6 +44,8 @@ export interface SliceWorkerOptions {
 const LOG_TRAILER = new TextEncoder().encode('heliotrope log');
 const RANDOM_TRAILER_BYTES = 16;
 
+const logsUploads = ({ log }: StepRequest): boolean => log === 'uploads' || log === 'nothing';
+
 /** The bytes in a buffer of their own, which is aligned and can be freed or transferred. */
 export const ownBuffer = (bytes: Uint8Array): Payload =>
   bytes.byteLength === bytes.buffer.byteLength ? new Uint8Array(bytes.buffer as ArrayBuffer) : new Uint8Array(bytes);
@@ -118,9 +120,9 @@ export class SliceWorker {
     const given = 'name' in source ? await this.#blobs.transfers!.readUpload(source.name, source.bytes) : source;
     if (given === undefined) throw malformed('a slice that the island reported is not in the bucket');
     const payload = ownBuffer(given);
-    const squares = this.#of(unit).measure(0, { form, codec, payload });
+    const measured = this.#of(unit).measure(0, { form, codec, payload });
     if (!isStored) {
-      const taken = { squares, ...(isHashed && { hash: hashOf(payload) }) };
+      const taken = { ...measured, ...(isHashed && { hash: hashOf(payload) }) };
       this.#keep(key, payload);
       return taken;
     }
@@ -134,7 +136,7 @@ export class SliceWorker {
       this.release([key]);
       throw error;
     });
-    return { squares, hash, blob };
+    return { ...measured, hash, blob };
   }
 
   release(keys: readonly number[]): void {
@@ -147,7 +149,7 @@ export class SliceWorker {
   /** Merges one slice, for the first time or in a replay. */
   merge(request: MergeRequest): Promise<MergedSlice> {
     const { unit, updates, rule } = request;
-    return this.#withUpdates(request, () => this.#of(unit).merge(0, updates, [], rule));
+    return this.#withUpdates(request, () => this.#of(unit).merge(0, updates, [], rule, !logsUploads(request)));
   }
 
   /** See `Aggregation.mergeReduced`. The weights of the updates are their coefficients. */
@@ -296,7 +298,11 @@ export class SliceWorker {
     const fetched = new Map<SliceUpdate, KeptPayload>();
     try {
       await this.#fetch(updates, fetched);
-      const payloads = updates.map((update) => (fetched.get(update) ?? this.#kept.get(update.key!)!).read);
+      const kept = updates.map((update) => fetched.get(update) ?? this.#kept.get(update.key!)!);
+      // Logged uploads are smaller than Δ, so they may all be in memory at once.
+      const payloads = kept.map(({ read, isOnDisk }) =>
+        isOnDisk && logsUploads(request) ? () => read().slice() : read,
+      );
       for (const [i, { island, form, codec, squares }] of updates.entries())
         this.#of(unit).add(0, island, { form, codec, squares, payload: payloads[i]! });
       const merged = merge();

@@ -10,6 +10,7 @@ import type { PayloadBuffer } from './aggregation.ts';
 type Payload = EncodedFragment['payload'];
 
 export interface KeptPayload {
+  readonly isOnDisk: boolean;
   /** A payload on disk is read into a shared buffer, which is valid until the next read. */
   read(): Payload;
   release(): void;
@@ -66,6 +67,7 @@ export class SpillBuffer implements PayloadBuffer {
     const { length } = payload;
     this.#inMemoryBytes += length;
     return this.#register(
+      false,
       () => payload,
       () => {
         this.#inMemoryBytes -= length;
@@ -99,6 +101,7 @@ export class SpillBuffer implements PayloadBuffer {
   // A separate method: a closure created in `#write` would keep the payload in memory.
   #onDisk(file: SpillFile, at: number, length: number): KeptPayload {
     return this.#register(
+      true,
       () => this.#read(file.descriptor, at, length),
       () => {
         if (--file.payloads > 0) return;
@@ -108,8 +111,8 @@ export class SpillBuffer implements PayloadBuffer {
     );
   }
 
-  #register(read: KeptPayload['read'], free: () => void): KeptPayload {
-    const kept: KeptPayload = { read, release: () => void (this.#kept.delete(kept) && free()) };
+  #register(isOnDisk: boolean, read: KeptPayload['read'], free: () => void): KeptPayload {
+    const kept: KeptPayload = { isOnDisk, read, release: () => void (this.#kept.delete(kept) && free()) };
     this.#kept.add(kept);
     return kept;
   }

@@ -6,7 +6,6 @@ import { freeNow } from '../../util/floats.ts';
 import { requireCodec, type UpdateNorm } from './aggregation.ts';
 import type { Encoding, TakenSlice, TakeRequest } from './slice-calls.ts';
 import { eachSlice, type OwnedSlice, type SliceMap } from './slice-map.ts';
-import { ownBuffer } from './slice-worker.ts';
 import type { TransientBlobs } from './transient-blobs.ts';
 import { Limiter, type Turns } from './turns.ts';
 import { LANES, type WorkerPlace } from './worker-place.ts';
@@ -27,6 +26,8 @@ export interface SlicedUpload {
   drop(): void;
 }
 
+type Source = TakeRequest['source'];
+
 export interface Upload extends Encoding {
   readonly fragment: number;
   /** The size of the whole payload. */
@@ -43,6 +44,20 @@ export function squaresOfUpload({ slices }: Upload): number {
   return squares;
 }
 
+const NO_SAMPLE = new Float32Array(0);
+
+/** Joins the samples of the slices, and removes them from the upload. */
+function takeSample({ slices }: Upload): Float32Array {
+  const joined = new Float32Array([...slices.values()].reduce((sum, { sample }) => sum + sample.length, 0));
+  for (let slice = 0, at = 0; slice < slices.size; slice++) {
+    const taken = slices.get(slice)!;
+    joined.set(taken.sample, at);
+    at += taken.sample.length;
+    slices.set(slice, { ...taken, sample: NO_SAMPLE });
+  }
+  return joined;
+}
+
 /** The codec of a payload that can be cut into slices. */
 export const numbersOf = ({ form, codec }: Encoding): NumberCodecName =>
   form === 'parameters' ? 'f32' : codecParts(codec).numbers;
@@ -51,6 +66,8 @@ export interface UploadsOptions {
   readonly map: SliceMap;
   readonly turns: Turns;
   readonly transient: TransientBlobs;
+  /** Whether lost workers are replaced, and then need a payload again. */
+  readonly isDistributed: boolean;
   readonly accepted: readonly CodecName[];
   /** @param bytes the size of all uploads to the fragment, with the new one */
   readonly isStored: (fragment: number, bytes: number) => boolean;
@@ -88,8 +105,8 @@ export class Uploads {
           if (owner === undefined) throw malformed(`it has no slice ${slice}`);
           const bytes = encodedBytes(numbers, owner.end - owner.begin);
           try {
-            const given = 'name' in source ? { name: source.name, bytes } : ownBuffer(source.bytes);
-            return (await this.#take(upload, owner, given, { isHashed: true }))?.hash;
+            const read = (): Source => ('name' in source ? { name: source.name, bytes } : new Uint8Array(source.bytes));
+            return (await this.#take(upload, owner, read, true))?.hash;
           } finally {
             if ('name' in source) transient.deleteUpload(source.name);
           }
@@ -105,22 +122,21 @@ export class Uploads {
   /** Takes a whole update, and frees its payload. Call it in a turn. */
   async contribute(fragment: number, island: string, encoded: EncodedFragment, maxNorm: number): Promise<UpdateNorm> {
     const { form, codec, payload } = encoded;
-    const { map } = this.#options;
+    const { map, isDistributed } = this.#options;
     const slices = map.of(fragment);
     const { elements } = map.fragments[fragment]!;
     const upload = this.#begin(fragment, { form, codec }, payload.length);
     try {
-      if (slices.length === 1) await this.#take(upload, slices[0]!, payload, { handOver: [payload.buffer] });
+      if (slices.length === 1)
+        await this.#take(upload, slices[0]!, () => (isDistributed ? new Uint8Array(payload) : payload));
       else {
         const numbers = numbersOf(encoded);
         const bytes = encodedBytes(numbers, elements);
         if (payload.length !== bytes)
           throw malformed(`it has ${payload.length} bytes, but ${elements} elements in ${numbers} need ${bytes}`);
-        await eachSlice(slices, async (owner) => {
-          const cut = cutNumbers(numbers, elements, payload, owner.begin, owner.end);
-          await this.#take(upload, owner, cut, {});
-          freeNow(cut);
-        });
+        await eachSlice(slices, (owner) =>
+          this.#take(upload, owner, () => cutNumbers(numbers, elements, payload, owner.begin, owner.end)),
+        );
         if (payload.length === payload.buffer.byteLength) freeNow(payload);
       }
     } catch (error) {
@@ -164,17 +180,22 @@ export class Uploads {
     return upload;
   }
 
+  /** @param read is called for each attempt; its payload is transferred to the worker */
   async #take(
     upload: Upload,
     { place, unit, slice }: OwnedSlice,
-    source: TakeRequest['source'],
-    { isHashed = false, handOver = [] }: { readonly isHashed?: boolean; readonly handOver?: readonly ArrayBuffer[] },
+    read: () => Source,
+    isHashed = false,
   ): Promise<TakenSlice | undefined> {
     if (!this.#open.has(upload)) return undefined;
     const { form, codec, isStored } = upload;
     const key = this.#keys++;
-    const request = { unit, key, form, codec, source, isHashed, isStored };
-    const taken = { ...(await this.#limiters.get(place)!.run(() => place.call('take', [request], handOver))), key };
+    const call = (): Promise<TakenSlice> =>
+      place.callWith('take', () => {
+        const source = read();
+        return [[{ unit, key, form, codec, source, isHashed, isStored }], 'name' in source ? [] : [source.buffer]];
+      });
+    const taken = { ...(await this.#limiters.get(place)!.run(call)), key };
     const isOpen = this.#open.has(upload);
     const unused = isOpen ? upload.slices.get(slice) : taken;
     if (isOpen) upload.slices.set(slice, taken);
@@ -196,7 +217,7 @@ export class Uploads {
     const unused = kept ? pending.get(island) : upload;
     if (kept) pending.set(island, upload);
     if (unused !== undefined) this.#free(unused);
-    return { length, kept };
+    return kept ? { length, kept, sample: takeSample(upload) } : { length, kept };
   }
 
   #free(upload: Upload): void {

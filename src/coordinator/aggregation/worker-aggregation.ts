@@ -27,6 +27,7 @@ import {
   type ChunkSum,
   type UnmaskedSum,
   type UpdateNorm,
+  type Weights,
 } from './aggregation.ts';
 import { needsMaskThreads, sumMasksInThreads } from './mask-threads.ts';
 import { replayDelta, replayLog } from './merge-replay.ts';
@@ -116,7 +117,7 @@ export class WorkerAggregation {
     const map = new SliceMap(fragments, sliceElements, isDistributed ? workers.count : 1, open);
     const transient = new TransientBlobs(blobs, this.#turns);
     const uploads = new Uploads({
-      ...{ map, transient, turns: this.#turns, accepted: acceptedCodecsOf(settings, fragments) },
+      ...{ map, transient, isDistributed, turns: this.#turns, accepted: acceptedCodecsOf(settings, fragments) },
       isStored: (fragment, bytes) => isRemote || (isDistributed && this.#merges.expectsToLog(fragment, bytes)),
     });
     const setup = { settings, disk, bufferBytes: isRemote ? bufferBytes : bufferBytes / map.places.length };
@@ -211,7 +212,7 @@ export class WorkerAggregation {
   /** @see Aggregation.merge */
   merge(
     fragment: number,
-    weights: Parameters<Aggregation['merge']>[1],
+    weights: Weights,
     later: readonly string[] = [],
     rates?: OuterRates,
     options: MergeOptions = {},

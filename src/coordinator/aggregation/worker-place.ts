@@ -5,6 +5,8 @@ import { inLanes } from './turns.ts';
 type Method = Exclude<keyof SliceWorker, 'call' | 'close'>;
 type Result<M extends Method> = Awaited<ReturnType<SliceWorker[M]>>;
 
+type Prepare = () => readonly [args: readonly unknown[], handOver: readonly ArrayBuffer[]];
+
 /** Calls a `SliceWorker`. @param handOver buffers that the caller has no further use for */
 export type Call = <M extends Method>(
   method: M,
@@ -43,7 +45,15 @@ export class WorkerPlace {
   }
 
   /** For a call that changes nothing that the journal must restore. */
-  readonly call: Call = (method, args, handOver) => this.#call(method, args, handOver, () => {});
+  readonly call: Call = (method, args, handOver) => this.#call(method, this.#kept(args, handOver), () => {});
+
+  /** Like {@link call}. `prepare` is called for each attempt, so its buffers can be transferred. */
+  callWith<M extends Method>(
+    method: M,
+    prepare: () => readonly [args: Parameters<SliceWorker[M]>, handOver: readonly ArrayBuffer[]],
+  ): Promise<Result<M>> {
+    return this.#call(method, prepare, () => {});
+  }
 
   /** Makes one step of a change, and adds it to the journal. */
   change<M extends Method>(
@@ -53,7 +63,7 @@ export class WorkerPlace {
     redoOf: (result: Result<M>) => Redo,
     handOver?: readonly ArrayBuffer[],
   ): Promise<Result<M>> {
-    return this.#call(method, args, handOver, (result) => {
+    return this.#call(method, this.#kept(args, handOver), (result) => {
       if (!this.#isReplaced) return;
       if (!this.#journal.has(change)) this.#journal.set(change, []);
       this.#journal.get(change)!.push(redoOf(result));
@@ -75,17 +85,16 @@ export class WorkerPlace {
     await this.#worker?.end();
   }
 
-  async #call<T>(
-    method: Method,
-    args: readonly unknown[],
-    handOver: readonly ArrayBuffer[] | undefined,
-    onDone: (result: T) => void,
-  ): Promise<T> {
+  /** A call that may be repeated must keep its buffers. */
+  #kept(args: readonly unknown[], handOver: readonly ArrayBuffer[] = []): Prepare {
+    return () => [args, this.#isReplaced ? [] : handOver];
+  }
+
+  async #call<T>(method: Method, prepare: Prepare, onDone: (result: T) => void): Promise<T> {
     for (let losses = 1; ; losses++) {
       const ready = this.#ready;
       try {
-        // A call that may be repeated must keep its buffers.
-        const result = await (await ready).call<T>(method, args, this.#isReplaced ? [] : handOver);
+        const result = await (await ready).call<T>(method, ...prepare());
         // A worker that was given up may still answer, but its successor has not made this change.
         if (ready !== this.#ready) continue;
         onDone(result);

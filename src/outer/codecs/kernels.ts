@@ -27,13 +27,15 @@ export interface Loops {
   /** @param isNesterov 1 or 0 */
   stepMomentum(count: number, rate: number, momentum: number, isNesterov: number): void;
   squares(count: number): number;
-  finite(count: number): number;
+  /** @param place the byte offset of an array in kernel memory */
+  finite(count: number, place: number): number;
   encodeBf16(count: number): number;
   decodeBf16(count: number): void;
   encodeInt8(count: number): number;
   decodeInt8(count: number): void;
   encodeInt4(count: number): number;
   decodeInt4(count: number): void;
+  squaresInt4(count: number): number;
   encodeE3m0(count: number): number;
   decodeE3m0(count: number): void;
   /** @param elements number of values in the chunk, without padding */

@@ -46,7 +46,7 @@ function coderOf(name: NumberCodecName): NumberCoder {
   switch (name) {
     case 'f32':
       return {
-        encode: (count) => loops.finite(count) !== 0,
+        encode: (count) => loops.finite(count, wanted.byteOffset) !== 0,
         echo: (count) => decoded.set(wanted.subarray(0, count)),
         decode: () => {},
         written: bytesOf(wanted),
@@ -115,20 +115,58 @@ const nothing = (): void => {};
 
 /** Decodes a payload one chunk at a time. @throws HelioError HELIO-4004 if its size is wrong */
 export function readNumbers(name: NumberCodecName, elements: number, payload: Uint8Array, visit: Visitor): void {
+  const read = chunkReader(name, elements, payload);
+  for (let offset = 0; offset < elements; offset += CHUNK)
+    visit(read(offset, Math.min(elements, offset + CHUNK)), offset);
+}
+
+/**
+ * Returns a function that decodes at most {@link CHUNK} elements, from a block boundary on, into `kernels().decoded`.
+ *
+ * @throws HelioError HELIO-4004 if the payload's size is wrong
+ */
+export function chunkReader(
+  name: NumberCodecName,
+  elements: number,
+  payload: Uint8Array,
+): (begin: number, end: number) => Float32Array {
   const { front, all } = sizesOf(name, elements);
   if (payload.length !== all)
     throw malformed(`it has ${payload.length} bytes, but ${elements} elements in ${name} need ${all}`);
   const { decoded, scales } = kernels();
   const coder = coderOf(name);
-  for (let offset = 0; offset < elements; offset += CHUNK) {
-    const count = Math.min(CHUNK, elements - offset);
+  return (begin, end) => {
+    const count = end - begin;
     const blocks = wholeBlocks(count);
-    if (SCALED[name]) scales.set(payload.subarray((4 * offset) / BLOCK, (4 * (offset + blocks)) / BLOCK));
-    const start = front + (offset * BITS[name]) / 8;
+    if (SCALED[name]) scales.set(payload.subarray((4 * begin) / BLOCK, (4 * (begin + blocks)) / BLOCK));
+    const start = front + (begin * BITS[name]) / 8;
     coder.expected.set(payload.subarray(start, start + Math.ceil((count * BITS[name]) / 8)));
     coder.decode(blocks);
-    visit(decoded.subarray(0, count), offset);
+    return decoded.subarray(0, count);
+  };
+}
+
+/** Below this squared norm, every decoded value is far from overflowing float32. */
+const MAX_SURE_SQUARES = 1e60;
+
+/**
+ * The squared norm of a payload from its codes, several times faster than by decoding them. The two differ by the
+ * rounding of the decoded values to float32.
+ *
+ * @returns undefined unless the payload is whole int4 blocks of finite values
+ */
+export function squaresOfCodes(name: string, elements: number, payload: Uint8Array): number | undefined {
+  const { front, all } = sizesOf('int4', elements);
+  if (name !== 'int4' || elements % BLOCK !== 0 || payload.length !== all) return undefined;
+  const { loops, codes, scales } = kernels();
+  let squares = 0;
+  for (let begin = 0; begin < elements; begin += CHUNK) {
+    const end = Math.min(elements, begin + CHUNK);
+    scales.set(payload.subarray((4 * begin) / BLOCK, (4 * end) / BLOCK));
+    codes.set(payload.subarray(front + begin / 2, front + end / 2));
+    squares += loops.squaresInt4(end - begin);
   }
+  return squares < MAX_SURE_SQUARES ? squares : undefined;
 }
 
 /** The encoding of elements [begin, end) alone, cut from a payload. Both are block boundaries or the payload's end. */

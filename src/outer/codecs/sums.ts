@@ -62,6 +62,18 @@ export function squaresOf(chunk: Float32Array): number {
   return sum;
 }
 
+/** Whether no value is NaN or infinite. */
+export function allFinite(chunk: Float32Array): boolean {
+  const { loops, decoded } = kernels();
+  let areFinite = true;
+  eachPart(chunk, (part, _, count) => {
+    const isInKernel = part.buffer === decoded.buffer && count === wholeBlocks(count);
+    if (!isInKernel) decoded.fill(0, count, wholeBlocks(count)).set(part);
+    if (loops.finite(wholeBlocks(count), (isInKernel ? part : decoded).byteOffset) === 0) areFinite = false;
+  });
+  return areFinite;
+}
+
 /** Skips the copy if a codec has just decoded `part` into the same kernel memory. */
 function load(into: Float32Array, part: Float32Array): void {
   if (part.buffer !== into.buffer || part.byteOffset !== into.byteOffset) into.set(part);

@@ -8,28 +8,28 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-import numpy as np
 import torch
 import torch.distributed as dist
-from safetensors import safe_open
 from torch import nn
 
-from heliotrope import _platform
 from heliotrope.assignment import Assignment
+from heliotrope.builtin.checkpoints import (
+    damaged,
+    describe_checkpoint,
+    find_checkpoint,
+    load_checkpoint,
+    write_checkpoint,
+)
 from heliotrope.builtin.devices import device_name
 from heliotrope.builtin.preflight import check_job
 from heliotrope.builtin.trainer import BuiltinTrainer
-from heliotrope.errors import HelioError, explain_os_error
+from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation
 from heliotrope.island.clocks import Clock, Lease, Work
 from heliotrope.island.shared_memory import Floats
 from heliotrope.protocol.ranges import join_ranges
 from heliotrope.torch.loop import Loop
-from heliotrope.torch.model_file import load_model, write_model
 from heliotrope.torch.ranks import Ranks
-
-# Checkpoints to keep: as many as the run keeps, plus one in progress.
-_KEPT_CHECKPOINTS = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,49 +72,33 @@ class BuiltinLoop(Loop):
         self.trainer.renew_data(base_url, data_offer)
 
     def save(self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...]) -> None:
-        """Write a checkpoint atomically and delete the oldest ones."""
         numbers = {name: each for name, each in self.trainer.state().items() if not torch.is_tensor(each)}
-        arrays = {f"exchange/{i}": array for i, array in enumerate(exchange)}
-        about = {"run": self._run, "clocks": json.dumps([asdict(clock) for clock in clocks])}
-        try:
-            self._folder.mkdir(parents=True, exist_ok=True)
-            file = self._folder / f"checkpoint-{checkpoint}.safetensors"
-            unfinished = file.with_suffix(".tmp")
-            self._tell("write_checkpoint")
-            self._write_checkpoint(unfinished, arrays, {**about, "trainer": json.dumps(numbers)})
-            _platform.replace_file(unfinished, file)
-            for old in self._checkpoints()[:-_KEPT_CHECKPOINTS]:
-                _platform.delete_file(old)
-        except OSError as error:
-            raise explain_os_error(error, f"write a checkpoint into {self._folder}") from error
+        about = {
+            "run": self._run,
+            "clocks": json.dumps([asdict(clock) for clock in clocks]),
+            "trainer": json.dumps(numbers),
+        }
+        self._call("save", checkpoint, about, len(exchange), exchange=exchange)
 
     def restore(
         self, checkpoint: str | None, versions: tuple[int, ...], exchange: tuple[Floats, ...]
     ) -> tuple[Clock, ...] | None:
         """Restore everything if the global fragments are unchanged; otherwise only the optimizer state."""
-        known = self._checkpoints()
-        file = known[-1] if known else None
-        if checkpoint is not None:
-            file = next((each for each in known if each.stem == f"checkpoint-{checkpoint}"), None)
-        if file is None:
+        path = find_checkpoint(self._folder, checkpoint)
+        if path is None:
             return None
-        with _opened(file) as saved:
-            about = saved.metadata()
-            try:
-                if about["run"] != self._run:
-                    return None
-                clocks = tuple(_clock(each) for each in json.loads(about["clocks"]))
-                numbers = json.loads(about["trainer"])
-            except (KeyError, TypeError, ValueError) as error:
-                raise _damaged(file) from error
-            has_moved = tuple(clock.version for clock in clocks) != versions
-            for i, array in enumerate(exchange):
-                np.copyto(array, saved.get_tensor(f"exchange/{i}").numpy())
-            kinds = ("moment/",) if has_moved else ("moment/", "parameter/")
-            stored = set(saved.keys())
-            names = [name for name in self._checkpointed() if name.startswith(kinds) and name in stored]
-            self._tell("load", numbers, names)
-            self._load(numbers, names, saved.get_tensor)
+        about, stored = describe_checkpoint(path)
+        try:
+            if about["run"] != self._run:
+                return None
+            clocks = tuple(_clock(each) for each in json.loads(about["clocks"]))
+            numbers = json.loads(about["trainer"])
+        except (KeyError, TypeError, ValueError) as error:
+            raise damaged(path) from error
+        has_moved = tuple(clock.version for clock in clocks) != versions
+        kinds = ("moment/",) if has_moved else ("moment/", "parameter/")
+        names = [name for name in self._checkpointed() if name.startswith(kinds) and name in stored]
+        self._call("load", path.name, numbers, names, exchange=exchange)
         return None if has_moved else clocks
 
     def close(self) -> None:
@@ -159,7 +143,7 @@ class BuiltinLoop(Loop):
         self.trainer.follow_lease(lease, steps, place)
 
     def _checkpointed(self) -> dict[str, torch.Tensor]:
-        """The tensors of a checkpoint. A file has them whole, so any number of ranks can load it."""
+        """The tensors of a checkpoint."""
         trainer = self.trainer
         moments = {name: each for name, each in trainer.state().items() if isinstance(each, torch.Tensor)}
         return {
@@ -167,24 +151,23 @@ class BuiltinLoop(Loop):
             **{f"moment/{name}": moment for name, moment in moments.items()},
         }
 
-    def _write_checkpoint(
+    def _save(
         self,
-        file: Path | None = None,
-        arrays: Mapping[str, Floats] | None = None,
-        metadata: Mapping[str, str] | None = None,
+        checkpoint: str | None,
+        about: Mapping[str, str],
+        arrays: int,
+        exchange: tuple[Floats, ...] | None = None,
     ) -> None:
-        write_model(self._checkpointed(), self._ranks, file, arrays, metadata)
+        path = self._folder / f"checkpoint-{checkpoint}"
+        write_checkpoint(path, self._checkpointed(), self._codec_state(exchange), about, arrays, self._ranks)
 
     def _load(
-        self, numbers: dict[str, Any], names: list[str], read: Callable[[str], torch.Tensor] | None = None
+        self, name: str, numbers: dict[str, Any], names: list[str], exchange: tuple[Floats, ...] | None = None
     ) -> None:
         self.trainer.load(numbers)
         tensors = self._checkpointed()
-        load_model({name: tensors[name] for name in names}, self._ranks, read)
-
-    def _checkpoints(self) -> list[Path]:
-        """Existing checkpoints, oldest first."""
-        return sorted(self._folder.glob("checkpoint-*.safetensors"))
+        wanted = {each: tensors[each] for each in names}
+        load_checkpoint(self._folder / name, wanted, self._codec_state(exchange), self._ranks)
 
 
 def _needs_user_loop() -> HelioError:
@@ -193,21 +176,6 @@ def _needs_user_loop() -> HelioError:
         "This run trains a user-defined model (architecture: external), which the built-in trainer cannot "
         "build.",
         "Join it from your own training loop: `with heliotrope.join(link, model, optimizer):`.",
-    )
-
-
-def _opened(file: Path) -> Any:
-    try:
-        return safe_open(file, "pt")
-    except Exception as error:
-        raise _damaged(file) from error
-
-
-def _damaged(file: Path) -> HelioError:
-    return HelioError(
-        "HELIO-3001",
-        f"{file} is damaged.",
-        "Delete it. The island then continues with the run's model and a fresh optimizer state.",
     )
 
 

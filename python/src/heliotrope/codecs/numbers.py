@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -35,6 +35,32 @@ def encoded_bytes(name: str, elements: int) -> int:
 
 def _scale_bytes(name: str, elements: int) -> int:
     return 4 * -(-elements // BLOCK) if CODERS[name].scaled else 0
+
+
+def cut_numbers(name: str, payload: Bytes, elements: int, start: int, stop: int) -> Bytes:
+    """The payload of the values [start, stop), which are whole blocks unless they end the fragment.
+
+    Raises HELIO-4004 if the payload has the wrong size.
+    """
+    _require_size(name, elements, payload)
+    scales = payload[_scale_bytes(name, start) : _scale_bytes(name, stop)]
+    first, end = (
+        _scale_bytes(name, elements) + encoded_bytes(name, at) - _scale_bytes(name, at)
+        for at in (start, stop)
+    )
+    return np.concatenate([scales, payload[first:end]])
+
+
+def join_numbers(name: str, payloads: Sequence[Bytes], elements: Sequence[int]) -> Bytes:
+    """The inverse of :func:`cut_numbers`, for all slices in order and their numbers of values."""
+    cut = [(payload, _scale_bytes(name, count)) for payload, count in zip(payloads, elements, strict=True)]
+    return np.concatenate([*(each[:front] for each, front in cut), *(each[front:] for each, front in cut)])
+
+
+def _require_size(name: str, elements: int, payload: Bytes) -> None:
+    expected = encoded_bytes(name, elements)
+    if payload.size != expected:
+        raise malformed(f"it has {payload.size} bytes, but {elements} values in {name} need {expected}")
 
 
 class NumberWriter:
@@ -106,9 +132,7 @@ class NumberReader:
     """Decodes an untrusted payload. Raises HELIO-4004 if it is malformed."""
 
     def __init__(self, name: str, elements: int, payload: Bytes) -> None:
-        expected = encoded_bytes(name, elements)
-        if payload.size != expected:
-            raise malformed(f"it has {payload.size} bytes, but {elements} values in {name} need {expected}")
+        _require_size(name, elements, payload)
         self._coder = CODERS[name]
         front = _scale_bytes(name, elements)
         self._scales: FloatArray = payload[:front].view(np.float32)

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from heliotrope.connection.base_cache import BaseCache
 from heliotrope.connection.base_files import BaseFiles
 from heliotrope.connection.coordinator_socket import CoordinatorSocket
-from heliotrope.connection.incoming import Connected, InboundMessage, Incoming, Lost, Received
+from heliotrope.connection.incoming import Connected, Download, InboundMessage, Incoming, Lost, Received
 from heliotrope.connection.listening_clock import ListeningClock
 from heliotrope.connection.route_search import ConnectionResult, Route, RouteSearch
 from heliotrope.errors import HelioError
@@ -27,6 +27,7 @@ from heliotrope.protocol.frames import (
 )
 from heliotrope.protocol.hashes import PIECE_BYTES, Bytes
 from heliotrope.protocol.messages import IslandMessage, PartialTransferInfo, is_final
+from heliotrope.protocol.slices import MAX_SLICES, UploadUrls
 
 # Backpressure: stop reading from the socket at this many unread items or payload bytes.
 _MAX_UNREAD: Final = 256
@@ -79,6 +80,10 @@ class CoordinatorConnection:
         self._known: CoordinatorSocket | None = None
         self._partial_transfers: tuple[PartialTransfer, ...] = ()
         self._bases = BaseFiles(bases)
+        # The open socket's unfinished downloads, by number.
+        self._downloads: dict[int, Download] = {}
+        # Gets these messages at once, so that an upload does not wait for the session.
+        self.on_upload_urls: Callable[[UploadUrls], None] = lambda _: None
         self._fault: Exception | None = None
         self._faults = 0
         # Set by a `stop` or a final refusal, after which there is no reconnect.
@@ -94,10 +99,7 @@ class CoordinatorConnection:
         Raises HELIO-4002 if the coordinator stays unreachable, or HELIO-4004 if it violates the protocol.
         """
         if not self._inbox and self._fault is None and not self._closing.is_set():
-            self._inbox_changed.clear()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(timeout_s):
-                    await self._inbox_changed.wait()
+            await self.idle(timeout_s)
         if self._inbox:
             item, socket = self._inbox.popleft()
             self._unread_bytes -= _bytes_of(item)
@@ -114,6 +116,13 @@ class CoordinatorConnection:
             raise self._fault
         return None if self._closing.is_set() else "timeout"
 
+    async def idle(self, timeout_s: float) -> None:
+        """Wait for a new item, `wake` or the timeout, without taking an item."""
+        self._inbox_changed.clear()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self._inbox_changed.wait()
+
     def send(self, message: IslandMessage) -> None:
         if self._known is not None:
             self._known.send(message)
@@ -127,6 +136,42 @@ class CoordinatorConnection:
             total_bytes = memoryview(payload).nbytes
             can_be = from_bytes == total_bytes or (from_bytes < total_bytes and from_bytes % PIECE_BYTES == 0)
             await self._known.transfer(encode_frames(content, payload, hash, from_bytes if can_be else 0))
+
+    def end_download(self, download: Download, size_bytes: int = 0, busy_s: float = 0.0) -> None:
+        """Release a download's URLs, after fetching `size_bytes` in `busy_s`."""
+        if self._downloads.get(download.number) is download:
+            del self._downloads[download.number]
+        self.send(
+            {
+                "kind": "download-end",
+                "download": download.number,
+                "bytes": size_bytes,
+                "busyMs": round(1000 * busy_s),
+            }
+        )
+
+    def reconnect(self, why: str) -> None:
+        if self._known is not None:
+            self._known.end(why)
+
+    def abandon(self, why: str) -> None:
+        """Reconnect after a failed download, and drop the unread items that depend on it.
+
+        :raises HelioError: HELIO-4002 if the run has finished, so that its last version is not sent again
+        """
+        self.reconnect(why)
+        unread = [item for item, socket in self._inbox if socket is self._known]
+        if InboundMessage({"kind": "stop", "reason": "finished"}) in unread:
+            raise HelioError(
+                "HELIO-4002",
+                f"The run has finished, but its final parameters did not arrive ({why}).",
+                "The model here is out of date. Get the run's model from its host.",
+            )
+        self._inbox = deque(
+            each for each in self._inbox if each[1] is not self._known or _stands_alone(each[0])
+        )
+        self._unread_bytes = sum(_bytes_of(item) for item, _ in self._inbox)
+        self._inbox_has_space.set()
 
     @property
     def route(self) -> Route:
@@ -218,6 +263,8 @@ class CoordinatorConnection:
         ended = await socket.run()
         self._socket = None
         self._partial_transfers = socket.beginnings
+        while self._downloads:
+            self._downloads.popitem()[1].lost.set()
         if socket.is_opened:
             self._deliver(Lost(), socket)
         if self._is_over:
@@ -248,6 +295,16 @@ class CoordinatorConnection:
                 self._got_final_message = True
             elif item.message["kind"] == "admitted":
                 self._admitted()
+            elif item.message["kind"] == "upload-urls":
+                return self.on_upload_urls(item.message)
+            elif item.message["kind"] == "download-slice":
+                download = self._downloads.get(item.message["download"])
+                if download is not None and download.slices.qsize() < MAX_SLICES:
+                    download.slices.put_nowait(item.message)
+                return
+            elif item.message["kind"] == "download-begin":
+                item = Download(item.message["download"], item.message["content"])
+                self._downloads[item.number] = item
         self._deliver(item, socket)
 
     def _deliver(self, item: Incoming, socket: CoordinatorSocket) -> None:
@@ -315,6 +372,12 @@ class CoordinatorConnection:
         while True:
             await asyncio.sleep(_TICK_S)
             self._clock.tick(time.monotonic())
+
+
+def _stands_alone(item: Incoming) -> bool:
+    return isinstance(item, Lost) or (
+        isinstance(item, InboundMessage) and item.message["kind"] in ("receipt", "refused", "stop")
+    )
 
 
 def _bytes_of(item: Incoming) -> int:

@@ -1,10 +1,12 @@
 """Events that the connection delivers to the session."""
 
-from dataclasses import dataclass
+import asyncio
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from heliotrope.protocol.frames import Content
 from heliotrope.protocol.messages import CoordinatorMessage
+from heliotrope.protocol.slices import DownloadSlice
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,4 +36,16 @@ class Received:
     hash: str = ""
 
 
-Incoming = Connected | Lost | InboundMessage | Received
+@dataclass(frozen=True, slots=True)
+class Download:
+    """A transfer by slices has begun. The receiver ends it with `end_download` or `abandon`."""
+
+    number: int
+    content: Content
+    slices: asyncio.Queue[DownloadSlice] = field(default_factory=asyncio.Queue)
+    """The slices that are ready, which do not wait behind other messages."""
+    lost: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set when the connection closes, which ends the validity of the URLs."""
+
+
+Incoming = Connected | Lost | InboundMessage | Received | Download

@@ -1,4 +1,4 @@
-"""Background work of the exchange process: one codec thread, and asyncio tasks that wait for it."""
+"""Background work of the exchange process: asyncio tasks, and a thread for work on whole payloads."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ class Background:
     def __init__(self, failed: Callable[[], None]) -> None:
         """`failed` is called when a task fails. :meth:`check` then raises its error."""
         self._failed = failed
-        # A single thread, because codec calls share the exchange state.
         self._codecs = ThreadPoolExecutor(1, "codecs")
         self._tasks: set[asyncio.Task[None]] = set()
         self._fault: BaseException | None = None

@@ -10,11 +10,12 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol
 
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
 from heliotrope.island.clocks import Clock, Lease
+from heliotrope.island.partition import Partition
 from heliotrope.island.shared_memory import Floats
 from heliotrope.privacy.accountant import NoisySteps
 from heliotrope.privacy.data_sets import DataSet
@@ -48,6 +49,8 @@ class Options:
     requires_masking: bool = False
     # Whether the trainer reads the host's data at any position (`Trainer.follow_lease`).
     follows_ranges: bool = False
+    # The number of ranks that can own slices.
+    ranks: int = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,8 +90,16 @@ class Work:
     learning_rate: float = math.nan
 
 
+# The parameters from which local progress is measured: the last snapshot, or the last applied version.
+Origin = Literal["handing-in", "receipt"]
+
+
 class Trainer(Protocol):
-    """Methods that the exchange process calls. Each array is a flattened fragment in manifest order."""
+    """Methods that the exchange process calls.
+
+    Each array has rank 0's slices of a fragment, which is flattened in manifest order. The other ranks use
+    the corresponding arrays of their own `SliceOwner`.
+    """
 
     def write_model(self, file: Path) -> None:
         """Write the trainable parameters to a safetensors file, as the run's initial model.
@@ -102,13 +113,23 @@ class Trainer(Protocol):
     def prepare(self, assignment: Assignment) -> None:
         """Set up for the run. Raises HELIO-4006 if the local model does not match the run's fragments."""
 
+    def assign_slices(self, partition: Partition) -> None:
+        """Say which rank owns each slice. Until then, rank 0 owns whole fragments."""
+
     def read(self, fragment: int, into: Floats) -> bool:
         """Copy a fragment's current parameters.
 
         Returns False if the copy is asynchronous; `Copied` follows.
         """
 
-    def take(self, fragment: int, parameters: Floats, share: float, moved_from: Floats | None) -> None:
+    def take(
+        self,
+        fragment: int,
+        parameters: Floats,
+        share: float,
+        moved_from: Floats | None,
+        origin: Origin = "receipt",
+    ) -> None:
         """Apply global parameters: θ ← share · θ + (1 − share) · global, or θ ← global + (θ − moved_from)."""
 
     def evaluate(self, parameters: tuple[Floats, ...], part: int, of: int) -> Evaluation:
@@ -218,5 +239,27 @@ class Leave:
     reason: str
 
 
-Command = Call | ShareArray | Go | Finished
-Reply = CallResult | Poll | Copied | Leave
+@dataclass(frozen=True, slots=True)
+class OwnerCall:
+    """Call a `SliceOwner` method on another rank. It is forwarded and executed during training."""
+
+    number: int
+    rank: int
+    method: str
+    arguments: tuple[Any, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class OwnerResult:
+    number: int
+    value: Any = None
+    error: HelioError | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class RankFailed:
+    error: HelioError
+
+
+Command = Call | ShareArray | Go | Finished | OwnerCall
+Reply = CallResult | Poll | Copied | Leave | OwnerResult | RankFailed

@@ -1,4 +1,4 @@
-"""Pool of shared-memory arrays for global parameters: the latest, the base, and those being decoded."""
+"""A slice owner's pool of arrays: the latest global parameters, the base, the next version, and residuals."""
 
 from __future__ import annotations
 
@@ -45,11 +45,12 @@ class GlobalArrays:
         self._in_flight[fragment].append(array)
         return array
 
-    def begin(self, whole: Sequence[npt.NDArray[np.float32]]) -> None:
-        """Store the parameters received on joining."""
-        for fragment, parameters in enumerate(whole):
+    def begin(self, whole: Sequence[npt.NDArray[np.float32]] = ()) -> None:
+        """Allocate each fragment's first version, and copy these parameters to it, if any."""
+        for fragment in range(len(self._elements)):
             array = self.free(fragment)
-            np.copyto(array, parameters)
+            if whole:
+                np.copyto(array, whole[fragment])
             self.drop(fragment, array)
             self.newest.append(array)
             self.received.append(array)

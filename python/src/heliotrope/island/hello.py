@@ -11,9 +11,12 @@ from heliotrope.protocol.versions import CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL
 from heliotrope.version import VERSION
 
 
-def hello_of(options: Options, identity: Identity, invitation: str | None, nonce: str, run: str) -> Message:
+def hello_of(
+    options: Options, identity: Identity, invitation: str | None, nonce: str, run: str, slices: bool = False
+) -> Message:
     """Build the `hello` message.
 
+    :param slices: whether to offer the sliced exchange
     :raises HelioError: HELIO-4003 if the invitation is for a different run. The host must not obtain a
         signature that is valid elsewhere.
     """
@@ -28,7 +31,11 @@ def hello_of(options: Options, identity: Identity, invitation: str | None, nonce
         "kind": "hello",
         "protocol": PROTOCOL_VERSION,
         "oldest": OLDEST_PROTOCOL,
-        "capabilities": [*CAPABILITIES, *(["ranges"] if options.follows_ranges else [])],
+        "capabilities": [
+            *CAPABILITIES,
+            *(["ranges"] if options.follows_ranges else []),
+            *(["slices"] if slices else []),
+        ],
         "island": options.name,
         "key": identity.public_key,
         "signature": identity.sign(hello_text(nonce, run, options.name)),

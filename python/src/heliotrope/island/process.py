@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import math
 import os
+import queue
 import subprocess
 import sys
 import threading
@@ -24,6 +25,7 @@ from heliotrope.island.calls import (
     Go,
     Leave,
     Options,
+    OwnerCall,
     Poll,
     Reply,
     ShareArray,
@@ -37,17 +39,29 @@ from heliotrope.island.shared_memory import Floats, SharedCounters, new_file, re
 _EXIT_TIMEOUT_S = 5.0
 # Maximum single wait for a command. Between waits, `waiting` signals that this process is alive.
 _POLL_TIMEOUT_S = 5.0
+# On Windows, Ctrl-C does not interrupt a wait for a queue.
+_MAX_WAIT_S = 0.25
 
 
 class ExchangeProcess:
     """Runs the exchange process for a trainer. The trainer is called only between two steps."""
 
     def __init__(
-        self, options: Options, trainer: Trainer, waiting: Callable[[], None] = lambda: None
+        self,
+        options: Options,
+        trainer: Trainer,
+        waiting: Callable[[], None] = lambda: None,
+        forward: Callable[[OwnerCall], None] | None = None,
     ) -> None:
-        """`waiting` is called periodically while the trainer is idle."""
+        """`waiting` is called periodically while the trainer is idle.
+
+        `forward` gets the calls for other ranks, on another thread. It must not block.
+        """
         self._trainer = trainer
         self._waiting = waiting
+        self._forward = forward
+        # None: the pipe is closed.
+        self._commands: queue.SimpleQueue[Command | None] = queue.SimpleQueue()
         self._arrays: dict[int, Floats] = {}
         self._steps_left = 0
         self._is_asking = False
@@ -72,6 +86,8 @@ class ExchangeProcess:
         _platform.close_shared_memory(board)
         self._pipe.send(options)
         self._send_lock = threading.Lock()
+        self._reader = threading.Thread(target=self._read, name="exchange", daemon=True)
+        self._reader.start()
 
     def stepped(self, steps: int = 1) -> bool:
         """Record completed steps. Returns whether to call :meth:`ask` now, which is rare."""
@@ -110,28 +126,25 @@ class ExchangeProcess:
             board.cpu_s = time.process_time()
             board.peak_bytes = _platform.peak_memory_bytes()
             self._is_asking = True
-            self._send(Poll(saves))
-        until_s = time.monotonic() + timeout_s
+            self.send(Poll(saves))
+        until_s, alive_s = time.monotonic() + timeout_s, time.monotonic()
         while self._is_asking and self.ending is None:
-            wait_s = max(0.0, min(_POLL_TIMEOUT_S, until_s - time.monotonic()))
             try:
-                # On Windows, `poll` also raises once the pipe is closed.
-                command: Command | None = self._pipe.recv() if self._pipe.poll(wait_s) else None
-            except (EOFError, ConnectionError):
-                self._on_pipe_closed()
-                continue
-            if command is not None:
-                self._do(command)
-            elif time.monotonic() >= until_s:
-                return False
+                command = self._commands.get(timeout=max(0.0, min(_MAX_WAIT_S, until_s - time.monotonic())))
+            except queue.Empty:
+                if time.monotonic() >= until_s:
+                    return False
+                if time.monotonic() >= alive_s + _POLL_TIMEOUT_S:
+                    self._waiting()
+                    alive_s = time.monotonic()
             else:
-                self._waiting()
+                self._do(command)
         self._trained_since_s = time.perf_counter()
         return True
 
     def copied(self, fragment: int) -> None:
         """Report that an asynchronous `read` has finished. Thread-safe."""
-        self._send(Copied(fragment))
+        self.send(Copied(fragment))
 
     def close(self, reason: str) -> None:
         """Leave the run gracefully.
@@ -140,45 +153,60 @@ class ExchangeProcess:
         """
         try:
             if self.ending is None and not self._has_ended():
-                self._send(Leave(reason))
+                self.send(Leave(reason))
         finally:
             try:
                 self._process.wait(_EXIT_TIMEOUT_S)
             except subprocess.TimeoutExpired:
                 self._process.kill()
                 self._process.wait()
-            self._pipe.close()
+            self._reader.join(_EXIT_TIMEOUT_S)
+            with self._send_lock:
+                self._pipe.close()
+
+    def send(self, answer: Reply) -> None:
+        """Thread-safe. A closed pipe is reported by :meth:`ask`."""
+        with self._send_lock, contextlib.suppress(OSError):
+            self._pipe.send(answer)
+
+    def _read(self) -> None:
+        """Receive commands on a thread, because other ranks are called while this one trains."""
+        try:
+            while True:
+                command = self._pipe.recv()
+                if isinstance(command, ShareArray):
+                    self._arrays[command.number] = receive_floats(self._pipe, command.elements)
+                elif isinstance(command, OwnerCall) and self._forward is not None:
+                    self._forward(command)
+                else:
+                    self._commands.put(command)
+        except (EOFError, ConnectionError):
+            pass
+        except Exception as error:
+            what = f"The training process cannot receive from the exchange process: {error!r}."
+            remedy = "Check the limits on open files and memory (ulimit -a), and join again."
+            self._commands.put(Finished("failed", HelioError("HELIO-5002", what, remedy)))
+        finally:
+            self._commands.put(None)
 
     def _has_ended(self) -> bool:
         """Check for an unread final message from the exchange process, and raise its error if it has one."""
-        with contextlib.suppress(EOFError, OSError):
-            while self._pipe.poll():
-                command = self._pipe.recv()
-                if isinstance(command, Finished):
-                    self._do(command)
-                    return True
+        while not self._commands.empty():
+            command = self._commands.get()
+            if isinstance(command, Finished):
+                self._do(command)
+                return True
         return False
 
-    def _on_pipe_closed(self) -> None:
-        """Handle a closed pipe. Raises HelioError unless the exchange process ended cleanly."""
-        if self._has_ended():
-            return
-        self.ending = "failed"
-        raise HelioError(
-            "HELIO-5002",
-            f"The exchange process exited with status {self._process.wait()}.",
-            "See its output above. Join again to continue from the run's current model.",
-        )
-
-    def _send(self, answer: Reply) -> None:
-        try:
-            with self._send_lock:
-                self._pipe.send(answer)
-        except OSError:
-            self._on_pipe_closed()
-
-    def _do(self, command: Command) -> None:
+    def _do(self, command: Command | None) -> None:
         match command:
+            case None:
+                self.ending = "failed"
+                raise HelioError(
+                    "HELIO-5002",
+                    f"The exchange process exited with status {self._process.wait()}.",
+                    "See its output above. Join again to continue from the run's current model.",
+                )
             case Go(steps, place):
                 self._steps_left, self.place = steps, place
                 self._is_asking = False
@@ -187,10 +215,8 @@ class ExchangeProcess:
                 self._is_asking = False
                 if error is not None:
                     raise error
-            case ShareArray(number, elements):
-                self._arrays[number] = receive_floats(self._pipe, elements)
             case Call(method, arguments):
-                self._send(self._called(method, arguments))
+                self.send(self._called(method, arguments))
 
     def _called(self, method: str, arguments: tuple[Any, ...]) -> CallResult:
         try:
@@ -202,7 +228,7 @@ class ExchangeProcess:
         except Exception as error:
             # The user's code may catch this exception, but the island must leave the run regardless.
             detail = f"{type(error).__name__}: {error}"
-            self._send(
+            self.send(
                 CallResult(
                     error=HelioError(
                         "HELIO-2003",

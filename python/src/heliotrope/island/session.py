@@ -1,8 +1,9 @@
 """Executes the state machine's effects against the trainer process and the connection until the run ends.
 
-All decisions are made in `state_machine.py`; read that first. `global_model.py` holds the received
-parameters, `uploader.py` sends updates, and `model_offer.py` uploads a run's first model.
-`secure_aggregation.py` masks updates, and `disclosure.py` keeps the privacy ledger.
+All decisions are made in `state_machine.py`; read that first. Each rank's `slice_owner.py` holds a
+share of the exchange state. `uploader.py` directs the owners' updates, `downloader.py` their downloads, and
+`global_model.py` their versions. `model_offer.py` uploads a run's first model. `secure_aggregation.py` masks
+updates, and `disclosure.py` keeps the privacy ledger.
 """
 
 from __future__ import annotations
@@ -10,8 +11,9 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, Literal, TypeVar, cast
 
 import numpy as np
 
@@ -19,6 +21,7 @@ from heliotrope.assignment import Assignment
 from heliotrope.connection import (
     Connected,
     CoordinatorConnection,
+    Download,
     InboundMessage,
     Incoming,
     Lost,
@@ -30,19 +33,21 @@ from heliotrope.island.background import Background
 from heliotrope.island.calls import Options
 from heliotrope.island.clocks import inner_steps_at
 from heliotrope.island.disclosure import Disclosure
+from heliotrope.island.downloader import Arrived, Downloader
 from heliotrope.island.global_model import GlobalModel
 from heliotrope.island.governor import EnergyGovernor
 from heliotrope.island.hello import hello_of
 from heliotrope.island.model_offer import ModelOffer
 from heliotrope.island.naming import key_file
 from heliotrope.island.outbox import Outgoing
+from heliotrope.island.partition import partition_of
 from heliotrope.island.progress import Progress
 from heliotrope.island.receipts import ReceiptFile
 from heliotrope.island.rounds import is_newer_version
 from heliotrope.island.secure_aggregation import Hiding, SecureAggregation, mask_context
 from heliotrope.island.shared_memory import SharedCounters
 from heliotrope.island.state import Effect, Event, IslandState, Message
-from heliotrope.island.state_machine import activity, is_wanted, outer_of, steps_until_poll, transition
+from heliotrope.island.state_machine import activity, announced, outer_of, steps_until_poll, transition
 from heliotrope.island.trainer_port import TrainerPort
 from heliotrope.island.uploader import Uploader
 from heliotrope.protocol.frames import Contribution
@@ -57,6 +62,8 @@ T = TypeVar("T")
 _IDLE_S = 1.0
 # Messages that are handled while the trainer computes, so that no reconnect or sum waits for a step.
 _URGENT = ("challenge", "admitted", "standing", "alive", "witness", "unmask")
+# These precede a download, which must start during a step too.
+_BOOKKEEPING = ("place", "receipt")
 
 
 class Session:
@@ -95,7 +102,8 @@ class Session:
         # Content hashes of the transfers that the masks depend on.
         self._hashes = {"preparation": "", "base": ""}
         self._layout: tuple[Fragment, ...] = ()
-        self._model = GlobalModel(trainer.array, self._background, self._wake)
+        self._model = GlobalModel(trainer.array)
+        self._downloader: Downloader | None = None
         self._offer = ModelOffer(
             options, link.invitation, connection, trainer, say, self._disclosure.is_protected
         )
@@ -104,7 +112,7 @@ class Session:
         self._host_key = ""
         self._has_reviewed = False
         # An item that arrived while the trainer was busy and is handled next. None: the connection closed.
-        self._deferred: list[Incoming | None] = []
+        self._deferred: list[Incoming | Arrived | None] = []
         self._ending: str | None = None
 
     async def run(self) -> str:
@@ -118,12 +126,12 @@ class Session:
             # An idle session makes no trainer calls, so check explicitly that the trainer is still alive.
             self._trainer.require_there()
             await self._apply_policy()
-            await self._apply_decoded()
+            self._background.check()
             if self._ending is not None:
                 return await self._finish(self._ending)
             wait_s = self._wait_s()
             started_s = time.monotonic()
-            item = self._deferred.pop() if self._deferred else await self._connection.next(wait_s)
+            item = self._deferred.pop() if self._deferred else await self._next(wait_s)
             if self._state.training and self._state.rest is None and wait_s > 0:
                 self._progress.waited(time.monotonic() - started_s)
             if item is None:
@@ -149,6 +157,7 @@ class Session:
 
     async def close(self) -> None:
         self._background.close()
+        self._model.close()
 
     # Training.
 
@@ -156,7 +165,7 @@ class Session:
         steps, clock = steps_until_poll(self._state), self._state.clocks[0]
         if clock.lease is not None:
             await self._trainer.call("follow_lease", clock.lease, clock.steps, self._state.place)
-        self._board.asks = bool(self._model.decoded) or self._background.has_failed
+        self._board.asks = self._background.has_failed
         asks = await self._await_trainer(self._with_step_timeout(self._trainer.go(steps, self._state.place)))
         work = self._progress.trained()
         if work is not None:
@@ -171,15 +180,16 @@ class Session:
     async def _await_trainer(self, work: Awaitable[T]) -> T:
         """Await a trainer call that may take minutes.
 
-        Handshakes and unmasking are answered meanwhile. Other messages make the trainer poll after its step.
+        Handshakes, unmasking and downloads go on meanwhile. Other messages make the trainer poll after its
+        step.
         """
         task = asyncio.ensure_future(work)
         task.add_done_callback(lambda _: self._connection.wake())
         while not task.done() and not self._deferred:
-            item = await self._connection.next(_IDLE_S)
+            item = await self._next(_IDLE_S)
             if item == "timeout":
                 self._report_if_due()
-            elif item is not None and _is_urgent(item):
+            elif item is not None and self._is_urgent(item):
                 await self._handle(item)
             else:
                 self._deferred.append(item)
@@ -230,11 +240,27 @@ class Session:
 
     # Incoming messages.
 
-    async def _handle(self, item: Incoming) -> None:
+    async def _next(self, wait_s: float) -> Incoming | Arrived | Literal["timeout"] | None:
+        """The next item. Those behind a transfer wait until it is decoded."""
+        downloader = self._downloader
+        if downloader is not None and downloader.is_busy:
+            await self._connection.idle(wait_s)
+            return downloader.take() or "timeout"
+        return (downloader and downloader.take()) or await self._connection.next(wait_s)
+
+    def _is_urgent(self, item: Incoming | Arrived) -> bool:
+        if isinstance(item, InboundMessage):
+            return item.message["kind"] in _URGENT + _BOOKKEEPING
+        if isinstance(item, Received | Download):
+            return self._state.prepared and item.content["kind"] not in self._hashes
+        return not isinstance(item, Arrived)
+
+    async def _handle(self, item: Incoming | Arrived) -> None:
         match item:
             case Connected():
                 await self._dispatch(sm.Connected())
             case Lost():
+                self._uploader.disconnected()
                 await self._dispatch(sm.Lost())
             case InboundMessage(message):
                 if message["kind"] == "challenge" and "run" in message:
@@ -253,29 +279,40 @@ class Session:
                     await self._trainer.call("review", message["preview"]["job"])
                 if message["kind"] == "welcome":
                     await self._welcomed(message)
-                await self._dispatch(sm.InboundMessage(message))
-            case Received(content, payload):
-                if content["kind"] in self._hashes:
-                    self._hashes[content["kind"]] = item.hash
-                await self._received(content, payload)
+                with self._uploader.answering(message) if message["kind"] == "pull" else nullcontext():
+                    await self._dispatch(sm.InboundMessage(message))
+            case Received(content, payload) if content["kind"] in self._hashes:
+                self._hashes[content["kind"]] = item.hash
+                if isinstance(payload, Path):
+                    self._base = payload
+                else:
+                    self._preparation = bytes(payload).decode()
+                await self._dispatch(sm.Received(content))
+            case Received() | Download():
+                self._receive(item)
+            case Arrived(content):
+                await self._arrived(content)
 
-    async def _received(self, content: Message, payload: bytes | memoryview | Path) -> None:
-        match content["kind"]:
-            case "preparation":
-                assert not isinstance(payload, Path)
-                self._preparation = bytes(payload).decode()
-            case "base":
-                assert isinstance(payload, Path)
-                self._base = payload
-            case "global":
-                assert not isinstance(payload, Path)
-                if is_wanted(self._state, content):
-                    self._model.whole[content["fragment"]] = np.frombuffer(payload, "<f4")
-            case "merged":
-                assert not isinstance(payload, Path)
-                self._model.payloads[content["fragment"], content["version"]] = payload
-                if self._is_secure and self._state.run is not None:
-                    self._send({"kind": "masking", **self._secure.renew_masking_key(self._state.run)})
+    def _receive(self, item: Received | Download) -> None:
+        version = announced(self._state, item.content)
+        if version is not None:
+            assert self._downloader is not None
+            self._downloader.start(item, version, self._begin_version)
+        elif isinstance(item, Download):
+            self._connection.end_download(item)
+
+    async def _begin_version(self, content: sm.Global) -> None:
+        await self._uploader.encoded(content.fragment)
+        await self._model.begin_version(content)
+
+    async def _arrived(self, content: Message) -> None:
+        if content["kind"] == "merged" and self._is_secure and self._state.run is not None:
+            self._send({"kind": "masking", **self._secure.renew_masking_key(self._state.run)})
+        if not self._state.prepared:
+            version = announced(self._state, content)
+            assert version is not None
+            await self._model.store_whole(version, resets=True)
+        self._uploader.forget_interrupted(content["fragment"])
         await self._dispatch(sm.Received(content))
 
     async def _welcomed(self, welcome: Message) -> None:
@@ -285,7 +322,11 @@ class Session:
             raise HelioError(
                 "HELIO-4004", f"The run's manifest is invalid: {fault}.", "Report it to the host of the run."
             )
-        if self._state.prepared and fragments_in(manifest) != self._layout:
+        layout, slice_elements = fragments_in(manifest), manifest.get("sliceElements")
+        if self._model.has_begun and (
+            layout != self._layout
+            or slice_elements not in (None, self._model.owners.partition.slice_elements)
+        ):
             raise HelioError(
                 "HELIO-4006", "The run's tensors have changed since this island joined.", "Join again."
             )
@@ -294,22 +335,31 @@ class Session:
         self._job = welcome["job"]
         self._offer.may_describe = False
         self._has_reviewed = True
-        self._layout = fragments_in(manifest)
-        self._uploader.outbox.welcomed(welcome["beginnings"])
+        self._layout = layout
+        if not self._model.has_begun:
+            await self._begin_exchange(welcome)
+        self._uploader.welcomed(welcome)
         self._host_key = welcome["hostKey"]
         if self._state.prepared:
             await self._trainer.call("renew", self._connection.base_url, welcome["data"])
 
-    async def _apply_decoded(self) -> None:
-        while self._model.decoded:
-            content, parameters = self._model.decoded.pop(0)
-            if is_newer_version(self._state, content.fragment, content.version):
-                self._model.arrays.set_newest(content.fragment, parameters)
-                self._uploader.outbox.merged(content.fragment)
-            else:
-                self._model.arrays.drop(content.fragment, parameters)
-            await self._dispatch(sm.Decoded(content))
-        self._background.check()
+    async def _begin_exchange(self, welcome: Message) -> None:
+        """Assign the slices for as long as this island is in the run."""
+        outer = outer_of(welcome["job"])
+        partition = partition_of(
+            self._layout, outer, welcome["manifest"].get("sliceElements"), self._options.ranks
+        )
+        await self._model.begin(self._layout, outer, partition, self._trainer.call_owner)
+        owners = self._model.owners
+        self._uploader.begin(welcome["run"], self._layout, owners, outer.carry_over, self._connection)
+        self._downloader = Downloader(self._connection, owners, self._background)
+
+    async def _store_merged(self, content: sm.Global) -> None:
+        is_newest = is_newer_version(self._state, content.fragment, content.version)
+        await self._model.decode(content, is_newest)
+        if is_newest:
+            self._uploader.outbox.merged(content.fragment)
+        await self._dispatch(sm.Decoded(content))
 
     # Effects.
 
@@ -344,7 +394,7 @@ class Session:
             case sm.Prepare(welcome):
                 await self._prepare(welcome)
             case sm.Decode(content):
-                self._model.decode(content)
+                await self._store_merged(content)
             case sm.ApplyGlobal():
                 await self._take(effect)
             case sm.StoreGlobal(content):
@@ -352,7 +402,7 @@ class Session:
             case sm.Reset(content):
                 await self._model.store_whole(content, resets=True)
             case sm.Rebase(fragment, version):
-                self._model.rebase(fragment, version)
+                await self._model.rebase(fragment, version)
             case sm.Snapshot(fragment):
                 await self._read(fragment)
             case sm.Contribute():
@@ -369,7 +419,9 @@ class Session:
                 self._ending = reason
 
     def _hello(self, nonce: str, run: str) -> None:
-        hello = dict(hello_of(self._options, self._identity, self._link.invitation, nonce, run))
+        # Owners of whole fragments cannot switch to slices.
+        slices = not self._model.has_begun or self._model.owners.partition.slice_elements is not None
+        hello = dict(hello_of(self._options, self._identity, self._link.invitation, nonce, run, slices))
         if self._is_secure:
             hello["masking"] = self._secure.masking_key(run)
         if self._disclosure.is_capped:
@@ -423,11 +475,7 @@ class Session:
         await self._await_trainer(self._trainer.call("prepare", assignment))
         examples = await self._trainer.call("count_examples")
         self._examples = self._disclosure.reported_examples(welcome["job"]["outer"], examples)
-        self._uploader.own = [self._trainer.array(fragment.elements) for fragment in self._layout]
-        outer = self._state.outer
-        assert outer is not None
-        self._model.begin(self._layout, outer)
-        self._uploader.begin(welcome["run"], self._layout, self._model.exchange, outer.carry_over)
+        await self._trainer.call("assign_slices", self._model.owners.partition)
         clocks = await self._restore(welcome["restore"])
         if clocks is None:
             await self._take_newest()
@@ -440,7 +488,7 @@ class Session:
 
         Returns None if there is none or the run has moved on.
         """
-        kept = await self._model.codec_state()
+        kept = self._model.codec_state()
         versions = tuple(clock.version for clock in self._state.clocks)
         clocks: tuple[Any, ...] | None = await self._await_trainer(
             self._trainer.call("restore", checkpoint, versions, kept)
@@ -456,13 +504,15 @@ class Session:
         started_s = time.monotonic()
         moved_from = None
         if keep.moved_from == "handing-in":
-            moved_from = self._uploader.own[fragment]
+            moved_from = self._model.owners.first.snapshots[fragment]
         elif keep.moved_from == "receipt":
             moved_from = self._model.arrays.received[fragment]
         newest = self._model.arrays.newest[fragment]
-        await self._trainer.call("take", fragment, newest, keep.share, moved_from)
+        await self._trainer.call(
+            "take", fragment, newest, keep.share, moved_from, keep.moved_from or "receipt"
+        )
         await self._trainer.call("go_to", take.place, self._state.newest[0].data_lead)
-        self._model.arrays.set_received(fragment)
+        await self._model.applied(fragment)
         self._progress.exchanged(time.monotonic() - started_s)
 
     async def _take_newest(self) -> None:
@@ -543,12 +593,14 @@ class Session:
         self._progress.evaluated(time.monotonic() - started_s)
 
     async def _save(self, checkpoint: str | None, clocks: tuple[Any, ...]) -> None:
-        kept = await self._model.codec_state()
-        await self._await_trainer(self._trainer.call("save", checkpoint, clocks, kept))
+        async with self._model.residuals_lock:
+            await self._await_trainer(
+                self._trainer.call("save", checkpoint, clocks, self._model.codec_state())
+            )
 
     async def _finish(self, reason: str) -> str:
         """Leave the user's model with the run's final parameters."""
-        if reason == "finished" and self._model.has_begun:
+        if reason == "finished" and self._state.prepared:
             await self._take_newest()
         return reason
 
@@ -576,9 +628,3 @@ class Session:
     def _report_if_due(self) -> None:
         if self._state.training and self._progress.is_report_due:
             self._report()
-
-
-def _is_urgent(item: Incoming) -> bool:
-    return isinstance(item, Connected | Lost) or (
-        isinstance(item, InboundMessage) and item.message["kind"] in _URGENT
-    )

@@ -218,7 +218,7 @@ class Prepare:
 
 @dataclass(frozen=True, slots=True)
 class Decode:
-    """Decode a merged fragment in the background. Followed by an `Decoded` event."""
+    """Store a merged fragment as the next version. Followed by a `Decoded` event."""
 
     content: Global
 

@@ -322,15 +322,28 @@ def _receive(turn: Transition, content: Message) -> None:
             _finish_joining(turn)
         case "global":
             _receive_whole(turn, content)
-        case "merged":
-            fragment, version = content["fragment"], content["version"]
-            if fragment >= len(turn.state.clocks):
-                raise no_such_fragment(fragment)
-            _require_base(turn, content)
-            turn.update(arrived=turn.state.arrived + 1, came=with_item(turn.state.came, fragment, version))
-            turn.effect(Decode(_global_of(turn, content)))
         case _:
-            raise malformed("sent a contribution")
+            merged = announced(turn.state, content)
+            assert merged is not None
+            came = with_item(turn.state.came, merged.fragment, merged.version)
+            turn.update(arrived=turn.state.arrived + 1, came=came)
+            turn.effect(Decode(merged))
+
+
+def announced(state: IslandState, content: Message) -> Global | None:
+    """The version that a transfer brings; None if the island does not need it.
+
+    :raises HelioError: HELIO-4004 if the island cannot use it
+    """
+    turn = Transition(state)
+    if content["kind"] == "global":
+        return _global_of(turn, content) if is_wanted(state, content) else None
+    if content["kind"] != "merged":
+        raise malformed(f"sent a {content['kind']}")
+    if content["fragment"] >= len(state.clocks):
+        raise no_such_fragment(content["fragment"])
+    _require_base(turn, content)
+    return _global_of(turn, content)
 
 
 def is_wanted(state: IslandState, content: Message) -> bool:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from contextlib import suppress
+from itertools import count
 from typing import Any
 
 import numpy as np
@@ -13,11 +15,15 @@ from heliotrope.errors import HelioError
 from heliotrope.island.calls import (
     Call,
     CallResult,
+    Command,
     Copied,
     Finished,
     Go,
     Leave,
+    OwnerCall,
+    OwnerResult,
     Poll,
+    RankFailed,
     Reply,
     ShareArray,
     Shared,
@@ -41,7 +47,9 @@ class TrainerPort:
         self._trainer_pid = trainer_pid
         self._answers: deque[Reply] = deque()
         self._waiting: asyncio.Future[None] | None = None
-        self._left: TrainerLeftError | None = None
+        self._left: TrainerLeftError | HelioError | None = None
+        self._owner_calls: dict[int, asyncio.Future[Any]] = {}
+        self._numbers = count()
         self._arrays: dict[int, int] = {}
         # Asynchronous copies in progress, by fragment.
         self._copies: dict[int, asyncio.Future[None]] = {}
@@ -50,7 +58,7 @@ class TrainerPort:
         )
 
     def array(self, elements: int) -> Floats:
-        """Allocate an array shared with the training process, which must be polling or about to poll."""
+        """Allocate zeros that are shared with the training process."""
         number = len(self._arrays)
         self._send(ShareArray(number, elements))
         array = send_floats(self._connection, self._trainer_pid, elements)
@@ -66,8 +74,19 @@ class TrainerPort:
             raise answer.error
         return answer.value
 
+    def call_owner(self, rank: int, method: str, arguments: tuple[Any, ...]) -> asyncio.Future[Any]:
+        """Call a method of another rank's `SliceOwner`, whether or not the trainer is polling."""
+        result, number = asyncio.get_running_loop().create_future(), next(self._numbers)
+        try:
+            self.require_there()
+            self._send(OwnerCall(number, rank, method, arguments))
+            self._owner_calls[number] = result
+        except (TrainerLeftError, HelioError) as error:
+            result.set_exception(error)
+        return result
+
     def require_there(self) -> None:
-        """Raise TrainerLeftError if the training process is gone."""
+        """Raise TrainerLeftError if the training process is gone, or the error with which a rank failed."""
         if self._left is not None:
             raise self._left
 
@@ -89,15 +108,16 @@ class TrainerPort:
         return None if await self.call("read", fragment, into) else copying
 
     def over(self, reason: str, error: HelioError | None = None) -> None:
-        if self._left is None:
-            self._send(Finished(reason, error))
+        if not isinstance(self._left, TrainerLeftError):
+            with suppress(TrainerLeftError):
+                self._send(Finished(reason, error))
 
     def close(self) -> None:
         self._stop_reading()
         self._connection.close()
 
     def _named(self, argument: Any) -> Any:
-        if isinstance(argument, np.ndarray):
+        if isinstance(argument, np.ndarray) and argument.size > 0:
             return Shared(self._arrays[id(argument)])
         if isinstance(argument, tuple) and any(isinstance(each, np.ndarray) for each in argument):
             return tuple(self._named(each) for each in argument)
@@ -114,14 +134,30 @@ class TrainerPort:
     def _received(self, answer: Reply) -> None:
         if isinstance(answer, Copied):
             return self._copies.pop(answer.fragment).set_result(None)
-        if isinstance(answer, Leave):
-            self._left = TrainerLeftError(answer.reason)
+        if isinstance(answer, OwnerResult):
+            return self._resolve(answer.number, answer.value, answer.error)
+        if isinstance(answer, Leave | RankFailed):
+            left = TrainerLeftError(answer.reason) if isinstance(answer, Leave) else answer.error
+            self._left = self._left or left
+            for number in list(self._owner_calls):
+                self._resolve(number, None, self._left)
         else:
             self._answers.append(answer)
         if self._waiting is not None and not self._waiting.done():
             self._waiting.set_result(None)
 
-    def _send(self, order: Call | ShareArray | Go | Finished) -> None:
+    def _resolve(self, number: int, value: Any, error: Exception | None) -> None:
+        result = self._owner_calls.pop(number, None)
+        if result is None or result.done():
+            return
+        if error is None:
+            result.set_result(value)
+        else:
+            result.set_exception(error)
+            # One error fails many calls, and is reported once.
+            result.exception()
+
+    def _send(self, order: Command) -> None:
         try:
             self._connection.send(order)
         except (BrokenPipeError, ConnectionResetError):

@@ -3,30 +3,39 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any
 
-import numpy as np
-
-from heliotrope.errors import HelioError
-from heliotrope.exchange import FragmentExchange
+from heliotrope.codecs.coders import CODERS
+from heliotrope.codecs.numbers import join_numbers
+from heliotrope.connection import CoordinatorConnection
 from heliotrope.island.background import Background
 from heliotrope.island.outbox import Outbox, Outgoing
+from heliotrope.island.owners import Owners
+from heliotrope.island.partition import Slice
 from heliotrope.island.secure_aggregation import Hiding
-from heliotrope.island.shared_memory import Floats
-from heliotrope.island.state import Contribute
+from heliotrope.island.slice_owner import Encoded
+from heliotrope.island.slice_requests import SliceRequests, all_of
+from heliotrope.island.sliced_upload import SlicedUpload
+from heliotrope.island.state import Contribute, Message
 from heliotrope.island.trainer_port import TrainerPort
-from heliotrope.protocol.hashes import Bytes, content_hash
+from heliotrope.protocol.hashes import content_hash
 from heliotrope.protocol.identity import Identity, update_text
 from heliotrope.protocol.manifest import Fragment
+from heliotrope.protocol.slices import UploadUrls
 
-# Sends an update, starting at the given byte offset.
+# Sends an update in frames, starting at the given byte offset.
 Upload = Callable[[Outgoing, int], Coroutine[Any, Any, None]]
 # Called before each new update is encoded. Returns how to mask it, or raises if it must not leave the site.
 Release = Callable[[Contribute], Coroutine[Any, Any, Hiding | None]]
 
+_ENCODING_INTERVAL_S = 1.0
+
 
 class Uploader:
+    """The owners encode an update's slices, which travel by URL or, without `slices`, joined in frames."""
+
     def __init__(
         self,
         trainer: TrainerPort,
@@ -42,111 +51,183 @@ class Uploader:
         self._upload = upload
         self._release = release
         self._say = say
-        self._run = ""
-        self._layout: Sequence[Fragment] = ()
-        self._exchange: FragmentExchange | None = None
+        self._connection: CoordinatorConnection | None = None
+        # The manifest on the current connection.
+        self._manifest: Message = {}
         self._copying: dict[int, asyncio.Future[None] | None] = {}
-        self._packing: dict[int, asyncio.Future[Outgoing]] = {}
+        self._packing: dict[int, asyncio.Future[Any]] = {}
+        self._sliced: dict[int, SlicedUpload] = {}
+        # The fragments whose sliced upload began on an earlier connection.
+        self._interrupted: set[int] = set()
+        # The request that is being answered, and the tasks that report that an update is being prepared.
+        self._pull: Message = {}
+        self._reports: dict[int, asyncio.Task[None]] = {}
         self.outbox = Outbox()
-        self._sends_again = False
-        # The latest snapshot of each fragment's local parameters.
-        self.own: list[Floats] = []
 
     def begin(
-        self, run: str, layout: Sequence[Fragment], exchange: FragmentExchange, carries_over: bool
+        self,
+        run: str,
+        layout: Sequence[Fragment],
+        exchange: Owners,
+        carries_over: bool,
+        connection: CoordinatorConnection | None = None,
     ) -> None:
-        self._run, self._layout, self._exchange = run, layout, exchange
+        """Without a `connection`, updates travel only through `upload`."""
+        self._run, self._layout, self._owners, self._connection = run, layout, exchange, connection
         # With carry-over, carried work is measured from the latest snapshot, so every request needs a new
         # upload.
         self._sends_again = carries_over
+        if connection is not None:
+            self._requests = SliceRequests(connection, exchange, "put")
+            connection.on_upload_urls = self._offered
+
+    def welcomed(self, welcome: Message) -> None:
+        self._manifest = welcome["manifest"]
+        self.outbox.welcomed(welcome["beginnings"])
+
+    def disconnected(self) -> None:
+        for task in self._reports.values():
+            task.cancel()
+        self._reports.clear()
+        for upload in self._sliced.values():
+            upload.stop()
+        self._interrupted = set(self._sliced)
+
+    def forget_interrupted(self, fragment: int) -> None:
+        """A new version has arrived, so an interrupted upload is out of date."""
+        self._interrupted.discard(fragment)
+
+    @contextmanager
+    def answering(self, pull: Message) -> Iterator[None]:
+        """Tell the host that the island is not late, from now until the update is encoded."""
+        fragment, self._pull = pull["fragment"], pull
+        if fragment not in self._reports or self._reports[fragment].done():
+            self._reports[fragment] = asyncio.ensure_future(self._report_encoding(fragment))
+        try:
+            yield
+        finally:
+            self._pull = {}
+
+    async def encoded(self, fragment: int) -> None:
+        """Wait until the fragment's last update is encoded."""
+        if fragment in self._packing:
+            await asyncio.wait([self._packing[fragment]])
 
     async def read(self, fragment: int) -> None:
         """Snapshot a fragment, after its previous snapshot has been encoded."""
-        packing = self._packing.pop(fragment, None)
-        if packing is not None:
-            await asyncio.wait([packing])
-        self._copying[fragment] = await self._trainer.read(fragment, self.own[fragment])
+        await self.encoded(fragment)
+        self._copying[fragment] = await self._trainer.read(fragment, self._owners.first.snapshots[fragment])
 
     async def contribute(self, asked: Contribute, place: int) -> None:
         """Upload a fragment, or resume its interrupted upload. Returns as soon as training can continue."""
-        if self.outbox.is_leaving(asked) and not self._sends_again:
+        fragment = asked.fragment
+        if (self.outbox.is_leaving(asked) and not self._sends_again) or self._resume(asked):
             return
-        before = self.outbox.under_way(asked)
-        if before is not None:
-            return self._background.start(self.outbox.leave(asked, self._upload(*before)))
-        if not asked.was_read:
-            await self.read(asked.fragment)
+        if fragment in self._sliced:
+            self._sliced.pop(fragment).stop()
+        await (self.encoded(fragment) if asked.was_read else self.read(fragment))
         hiding = None if self._release is None else await self._release(asked)
-        packing = asyncio.ensure_future(self._packed(asked, place, hiding))
-        self._packing[asked.fragment] = packing
+        form, codec = (
+            self._owners.first.exchange.encoding(self._preferred_codec())
+            if hiding is None
+            else ("masked", "f32")
+        )
+        header = {**_work_of(asked), "form": form, "codec": codec}
+        encoded = await self._encode(asked, place, hiding, codec)
+        if self._connection is not None and "sliceElements" in self._manifest:
+            self._packing[fragment] = packing = asyncio.ensure_future(all_of(encoded))
+            self._background.start(_checked(packing))
+            return self._send_slices(
+                asked, SlicedUpload(self._connection, self._owners, self._requests, header, encoded)
+            )
+        self._packing[fragment] = joining = asyncio.ensure_future(self._joined(header, encoded, hiding))
 
         async def send() -> None:
-            outgoing = await packing
+            outgoing = await joining
             self.outbox.keep(outgoing)
             await self._upload(outgoing, 0)
 
         self._background.start(self.outbox.leave(asked, send()))
 
-    async def _packed(self, asked: Contribute, place: int, hiding: Hiding | None) -> Outgoing:
-        copying = self._copying.pop(asked.fragment, None)
-        if copying is not None:
-            await copying
-        return await self._background.in_codecs(self._pack, asked, self.own[asked.fragment], place, hiding)
+    def _resume(self, asked: Contribute) -> bool:
+        """Continue an upload that a lost connection interrupted, if it answers this request."""
+        if (frames := self.outbox.under_way(asked)) is not None:
+            self._background.start(self.outbox.leave(asked, self._upload(*frames)))
+            return True
+        was_interrupted = asked.fragment in self._interrupted and "sliceElements" in self._manifest
+        self._interrupted.discard(asked.fragment)
+        if not was_interrupted or not _work_of(asked).items() <= self._sliced[asked.fragment].header.items():
+            return False
+        self._send_slices(asked, self._sliced[asked.fragment].resumed())
+        return True
 
-    def _pack(self, asked: Contribute, own: Floats, place: int, hiding: Hiding | None) -> Outgoing:
-        _require_finite(own, self._layout[asked.fragment], place)
-        assert self._exchange is not None
-        payload: Bytes
-        if hiding is None:
-            encoded = self._exchange.contribute(asked.fragment, own, asked.round)
-            form, codec, payload = str(encoded.form), encoded.codec, encoded.payload
-        else:
-            delta = self._exchange.pseudo_gradient(asked.fragment, own)
-            _require_finite(delta, self._layout[asked.fragment], place)
-            if hiding.noise is None:
-                self._report_clamping(delta, self._layout[asked.fragment], hiding.range)
-            form, codec, payload = "masked", "f32", hiding.masked(delta).data.cast("B")
-        hash_ = content_hash(payload)
-        update = {
-            "kind": "contribution",
-            "fragment": asked.fragment,
-            "version": asked.version,
-            "round": asked.round,
-            "steps": asked.steps,
-            "tokens": asked.tokens,
-            "form": form,
-            "codec": codec,
-        }
-        signature = self._identity.sign(update_text(self._run, update, hash_))
-        shares = None if hiding is None else {**hiding.shares, "hash": hash_}
-        return Outgoing({**update, "signature": signature}, payload, hash_, shares)
+    def _preferred_codec(self) -> str | None:
+        """The codec that the request names, if the run allows it."""
+        codec: str | None = self._pull.get("thin", {}).get("codec")
+        is_dense = self._owners.first.exchange.encoding()[1] in CODERS
+        return codec if is_dense and codec in self._manifest.get("thriftyCodecs", ()) else None
 
-    def _report_clamping(self, delta: Floats, layout: Fragment, range_: float) -> None:
-        sizes = np.abs(delta)
-        if count := np.count_nonzero(sizes > range_):
-            at = int(sizes.argmax())
-            self._say(
-                f"{count:,} values changed by more than {range_:g} in this round and were clipped, such as "
-                f"{_name_at(layout, at)} by {sizes[at]:.4g}: raise outer.secureAggregation.range"
-            )
+    async def _encode(
+        self, asked: Contribute, place: int, hiding: Hiding | None, codec: str
+    ) -> list[asyncio.Future[Encoded]]:
+        """Fix the update's base, which the next effect may replace, and start to encode its slices."""
+        fragment = asked.fragment
+        await self._owners.each(fragment, "begin_update", fragment, asked.round, None if hiding else codec)
+        copying, hashes = self._copying.pop(fragment, None), "sliceElements" in self._manifest
 
+        async def encode(part: Slice) -> Encoded:
+            if copying is not None:
+                await copying
+            encoded: Encoded = await self._owners.call(part.owner, "encode", part, place, hiding, hashes)
+            if encoded.warning is not None:
+                self._say(encoded.warning)
+            return encoded
 
-def _name_at(layout: Fragment, at: int) -> str:
-    return next(tensor.name for tensor in reversed(layout.tensors) if tensor.offset <= at)
+        return [asyncio.ensure_future(encode(part)) for part in self._owners.partition.slices[fragment]]
 
+    def _send_slices(self, asked: Contribute, upload: SlicedUpload) -> None:
+        self._sliced[asked.fragment] = upload
+        sending = upload.send(lambda hash_: self._signature(upload.header, hash_))
+        self._background.start(self.outbox.leave(asked, sending))
 
-# Values checked at a time, sized to fit the CPU cache.
-_CHUNK = 65_536
+    def _offered(self, message: UploadUrls) -> None:
+        for upload in self._sliced.values():
+            if upload.name == message["upload"]:
+                upload.offered(message)
 
-
-def _require_finite(own: Floats, layout: Fragment, place: int) -> None:
-    for start in range(0, own.size, _CHUNK):
-        chunk = own[start : start + _CHUNK]
-        if np.isfinite(chunk).all():
-            continue
-        name = _name_at(layout, start + int(np.argmin(np.isfinite(chunk))))
-        raise HelioError(
-            "HELIO-2002",
-            f"Training diverged: {name} holds a number that is not finite, by step {place}.",
-            "Lower the learning rate, clip gradients, or skip steps whose gradient is not finite.",
+    async def _joined(
+        self, header: Message, encoded: Sequence[asyncio.Future[Encoded]], hiding: Hiding | None
+    ) -> Outgoing:
+        await all_of(encoded)
+        fragment, in_codecs = header["fragment"], self._background.in_codecs
+        payloads = await all_of(self._owners.each_slice(fragment, "take_payload"))
+        sizes = [part.elements for part in self._owners.partition.slices[fragment]]
+        payload = (
+            payloads[0]
+            if len(sizes) == 1
+            else await in_codecs(join_numbers, header["codec"], payloads, sizes)
         )
+        hash_ = await in_codecs(content_hash, payload.data)
+        content = {"kind": "contribution", **header, "signature": self._signature(header, hash_)}
+        return Outgoing(
+            content, payload.data, hash_, None if hiding is None else {**hiding.shares, "hash": hash_}
+        )
+
+    def _signature(self, header: Message, hash_: str) -> str:
+        return self._identity.sign(update_text(self._run, header, hash_))
+
+    async def _report_encoding(self, fragment: int) -> None:
+        while self._connection is not None and (
+            self._pull.get("fragment") == fragment
+            or (fragment in self._packing and not self._packing[fragment].done())
+        ):
+            self._connection.send({"kind": "encoding", "fragment": fragment})
+            await asyncio.sleep(_ENCODING_INTERVAL_S)
+
+
+def _work_of(asked: Contribute) -> dict[str, int]:
+    return {name: getattr(asked, name) for name in ("fragment", "version", "round", "steps", "tokens")}
+
+
+async def _checked(work: asyncio.Future[Any]) -> None:
+    await work

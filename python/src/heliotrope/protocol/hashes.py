@@ -43,10 +43,17 @@ class PieceHasher:
         self._piece, self._piece_bytes = hashlib.sha256(), 0
 
 
+def piece_digests(payload: Bytes) -> bytes:
+    """The digests of a payload's pieces. Those of its parts can be joined if the parts are whole pieces."""
+    whole = memoryview(payload).cast("B")
+    pieces = (whole[begin : begin + PIECE_BYTES] for begin in range(0, len(whole), PIECE_BYTES))
+    return b"".join(hashlib.sha256(piece).digest() for piece in pieces)
+
+
+def hash_of_digests(digests: bytes) -> str:
+    return hashlib.sha256(digests).hexdigest()
+
+
 def content_hash(payload: Bytes) -> str:
     """Hash a complete payload. An empty payload has no pieces."""
-    whole = memoryview(payload).cast("B")
-    hasher = PieceHasher()
-    for begin in range(0, len(whole), PIECE_BYTES):
-        hasher.add(whole[begin : begin + PIECE_BYTES])
-    return hasher.end()
+    return hash_of_digests(piece_digests(payload))

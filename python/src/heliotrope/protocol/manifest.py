@@ -13,6 +13,7 @@ _MAX_ELEMENTS: Final = 2**40
 _MAX_FRAGMENTS: Final = 1_000
 
 FragmentNumber = Annotated[int, Limits(0, _MAX_FRAGMENTS - 1)]
+NumberCodec = Literal["f32", "f16", "bf16", "int8", "int4", "e3m0", "int2", "sign"]
 Role = Literal["embedding", "other"]
 # Kinds of running statistics. Both are merged by a weighted mean; a variance also stays positive.
 Statistic = Literal["mean", "variance"]
@@ -31,6 +32,10 @@ class Manifest(TypedDict):
     """The manifest as sent in `welcome`."""
 
     tensors: Annotated[list[ManifestTensor], Limits(1, 100_000)]
+    # Codecs that a `pull` may ask for in place of the run's.
+    thriftyCodecs: NotRequired[Annotated[list[NumberCodec], Limits(most=8)]]
+    # Values per slice, if this connection uses the sliced exchange (`slices.py`).
+    sliceElements: NotRequired[Annotated[int, Limits(256, _MAX_ELEMENTS)]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from heliotrope.errors import HelioError
 from heliotrope.protocol.delivery import DataOffer
 from heliotrope.protocol.frames import MAX_PARTIAL_TRANSFERS, Counter, Hash, Signature
 from heliotrope.protocol.invitation import MAX_INVITATION_CHARACTERS
-from heliotrope.protocol.manifest import FragmentNumber, Manifest
+from heliotrope.protocol.manifest import FragmentNumber, Manifest, NumberCodec
 from heliotrope.protocol.receipts import IslandName, Key, Receipt, Run
 from heliotrope.protocol.schema import Limits, Malformed, UnknownKind, checker
 from heliotrope.protocol.secure_sum import (
@@ -26,6 +26,15 @@ from heliotrope.protocol.secure_sum import (
     SessionId,
     Sum,
     WitnessSignature,
+)
+from heliotrope.protocol.slices import (
+    DownloadBegin,
+    DownloadEnd,
+    DownloadSlice,
+    UploadBegin,
+    UploadEnd,
+    UploadSlice,
+    UploadUrls,
 )
 from heliotrope.protocol.status import Sentence, Status
 
@@ -200,11 +209,18 @@ class Wait(TypedDict):
     kind: Literal["wait"]
 
 
+class LinkSettings(TypedDict):
+    """The codec that the host prefers for this island's link."""
+
+    codec: NotRequired[NumberCodec]
+
+
 class Pull(TypedDict):
     kind: Literal["pull"]
     fragment: FragmentNumber
     version: Counter
     sum: NotRequired[Sum]
+    thin: NotRequired[LinkSettings]
 
 
 class _OfSum(TypedDict):
@@ -281,6 +297,9 @@ CoordinatorMessage = (
     | Paused
     | Wait
     | Pull
+    | UploadUrls
+    | DownloadBegin
+    | DownloadSlice
     | Witness
     | Unmask
     | Evaluate
@@ -381,6 +400,13 @@ class Due(TypedDict):
     slackMs: Annotated[float, Limits(0, 1e9)]
 
 
+class Encoding(TypedDict):
+    """Sent every second while the island prepares a requested update, so that the merge waits for it."""
+
+    kind: Literal["encoding"]
+    fragment: FragmentNumber
+
+
 class BaseStorage(TypedDict):
     """How the island holds the frozen base of a LoRA run."""
 
@@ -455,6 +481,11 @@ IslandMessage = (
     | Ready
     | Progress
     | Due
+    | Encoding
+    | UploadBegin
+    | UploadSlice
+    | UploadEnd
+    | DownloadEnd
     | Evaluated
     | Saved
     | IslandStatus

@@ -19,6 +19,11 @@ from heliotrope.torch.holdings import Holdings, TensorHoldings
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.regions import Intersection, Region, covers, intersections, is_inside, shape_of
 
+# The spans' worth of values that a rank buffers at once, on average.
+_SPANS_PER_RANK = 4
+# A loop may have changed PyTorch's default type and device.
+_ON_HOST: dict[str, Any] = {"dtype": torch.float32, "device": "cpu"}
+
 
 @dataclass(frozen=True, slots=True)
 class Span:
@@ -67,6 +72,17 @@ class ModelFragments:
         # Indexed by rank and name.
         self._regions: list[dict[str, tuple[Region, ...]]] = ranks.gathered(mine)
         self._require_covered()
+        self._gathers: dict[Span, dict[int, list[Piece]]] = {}
+        held = [
+            sum(math.prod(shape_of(each)) for regions in rank.values() for each in regions)
+            for rank in self._regions
+        ]
+        self._spans_at_once = _SPANS_PER_RANK * sum(each.elements for each in fragments) // max(1, *held)
+
+    def waves(self, spans: Sequence[Span]) -> Iterator[Sequence[Span]]:
+        """Group spans for :meth:`gather` and :meth:`scatter`, so that many ranks work, with small buffers."""
+        size = max(1, min(self._ranks.size, self._spans_at_once))
+        return (spans[first : first + size] for first in range(0, len(spans), size))
 
     def held(self, names: Sequence[str] | None = None) -> dict[str, Sequence[torch.Tensor]]:
         """This rank's values of the tensors of which it holds anything."""
@@ -79,7 +95,10 @@ class ModelFragments:
         me = self._ranks.rank
         sends, receives, arriving = [], [], []
         for span in spans:
-            for rank, pieces in self._sources(span).items():
+            if span not in self._gathers:
+                sources = self._sources(span).items()
+                self._gathers[span] = {rank: each for rank, each in sources if me in (rank, span.owner)}
+            for rank, pieces in self._gathers[span].items():
                 if rank == me == span.owner:
                     for piece in pieces:
                         piece.of_span(span, torch.from_numpy(into[span])).copy_(self.local(piece))
@@ -228,10 +247,6 @@ class ModelFragments:
                     f"No rank of this island holds {'the rest of ' if regions else ''}{name}.",
                     "Shard the model over all ranks of this island.",
                 )
-
-
-# A loop may have changed PyTorch's default type and device.
-_ON_HOST: dict[str, Any] = {"dtype": torch.float32, "device": "cpu"}
 
 
 def _elements(pieces: Sequence[Piece]) -> int:

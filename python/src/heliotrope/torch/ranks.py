@@ -6,7 +6,9 @@ Rank 0 talks to the coordinator; all ranks act at the same step.
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from datetime import timedelta
 from typing import Any, TypeVar, cast
 
@@ -17,6 +19,12 @@ from heliotrope.errors import HelioError
 
 T = TypeVar("T")
 
+# Point-to-point tags besides 0: that of `rank_links.py`, and one that is never sent.
+LINK_TAG = 1
+_UNUSED_TAG = 2
+# How long a failed collective waits to learn the cause from the rank that failed.
+_FAULT_WAIT_S = 2.0
+
 
 class Ranks:
     """Uses a separate gloo group, so it cannot disturb the order of the user's collectives."""
@@ -25,6 +33,11 @@ class Ranks:
         """Raises HELIO-2003 under torchrun without a process group, where each rank would be an island."""
         self._timeout_s = timeout_s
         self._group: dist.ProcessGroup | None = None
+        # The first error with which any rank has left the island.
+        self.fault: HelioError | None = None
+        self._has_fault = threading.Event()
+        self.has_links = False
+        self._shared_error: HelioError | None = None
         world = int(os.environ.get("WORLD_SIZE", "1"))
         if not (dist.is_available() and dist.is_initialized()):
             if world > 1:
@@ -55,6 +68,11 @@ class Ranks:
     @property
     def is_first(self) -> bool:
         return self.rank == 0
+
+    @property
+    def group(self) -> dist.ProcessGroup | None:
+        """None for a single rank."""
+        return self._group
 
     def told(self, value: T | None) -> T:
         """Broadcast an object from rank 0. The other ranks pass None."""
@@ -98,7 +116,28 @@ class Ranks:
             error = raised
         first = next((each for each in self.gathered(error) if each is not None), None)
         if first is not None:
+            self._shared_error = first
             raise first
+
+    def is_shared(self, error: BaseException) -> bool:
+        """Whether :meth:`together` has raised this error on all ranks."""
+        return error is self._shared_error
+
+    def set_fault(self, error: HelioError) -> None:
+        """Thread-safe."""
+        self.fault = self.fault or error
+        self._has_fault.set()
+
+    def abort(self) -> None:
+        """Close this rank's connections, so that no rank waits for it. The user's groups are not affected."""
+        if self.size > 1:
+            group: Any = self._group
+            # Gloo has no call for this, but closes them all when a receive times out.
+            for peer in (each for each in range(self.size) if each != self.rank):
+                with suppress(RuntimeError):
+                    group.recv([torch.zeros(1, device="cpu")], peer, _UNUSED_TAG).wait(
+                        timedelta(milliseconds=1)
+                    )
 
     def exchange(
         self, sends: Sequence[tuple[torch.Tensor, int]], receives: Sequence[tuple[torch.Tensor, int]]
@@ -128,9 +167,13 @@ class Ranks:
         try:
             work()
         except RuntimeError as error:
-            raise HelioError(
-                "HELIO-5001",
-                f"A rank of this island is gone, or did nothing for {self._timeout_s:.0f} s "
-                f"(seen by rank {self.rank} of {self.size}).",
-                "Restart all ranks, for example with torchrun --max-restarts. The run continues meanwhile.",
-            ) from error
+            self._has_fault.wait(_FAULT_WAIT_S if self.has_links else 0)
+            raise self.fault or self.gone() from error
+
+    def gone(self) -> HelioError:
+        return HelioError(
+            "HELIO-5001",
+            f"A rank of this island is gone, or did nothing for {self._timeout_s:.0f} s "
+            f"(seen by rank {self.rank} of {self.size}).",
+            "Restart all ranks, for example with torchrun --max-restarts. The run continues meanwhile.",
+        )

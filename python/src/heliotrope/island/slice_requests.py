@@ -1,0 +1,123 @@
+"""Schedules and retries the HTTP requests of an island's slice owners in one direction."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from typing import Any, TypeVar
+
+from heliotrope.connection import CoordinatorConnection
+from heliotrope.connection.slice_client import Location, RequestFailure, locate
+from heliotrope.errors import HelioError
+from heliotrope.island.owners import Owners
+from heliotrope.island.partition import Slice
+from heliotrope.island.slice_owner import connections_per_rank
+
+T = TypeVar("T")
+
+# Waits before each further attempt at a slice. After the last, the island reconnects.
+_RETRY_WAITS_S = (0.2, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0)
+# Client errors that a new URL, a cancellation or time can resolve.
+_RETRIED = (403, 408, 410, 429)
+# Consecutive transfers that may fail although the coordinator answers, as when a firewall blocks the bucket.
+_MAX_FAILED_TRANSFERS = 5
+
+
+class TransferError(Exception):
+    """A slice could not be transferred."""
+
+
+class SliceRequests:
+    def __init__(self, connection: CoordinatorConnection, owners: Owners, method: str) -> None:
+        """`method` is the owners' `put` or `fetch`."""
+        self._connection = connection
+        self._owners = owners
+        self._method = method
+        # Twice the connections, so that an owner has its next request before the last one is answered.
+        window = 2 * connections_per_rank(len(owners.partition.owners()))
+        self._windows: dict[int, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(window))
+        self._failed_transfers = 0
+        self._open = 0
+        self._since_s = 0.0
+        self._busy_s = 0.0
+
+    @property
+    def busy_s(self) -> float:
+        """The total time during which a request was open."""
+        return self._busy_s + (time.monotonic() - self._since_s if self._open else 0)
+
+    async def request(
+        self, part: Slice, url: Callable[[RequestFailure | None], Awaitable[str | None]], *arguments: Any
+    ) -> Any:
+        """Transfer a slice, and return the owner's result.
+
+        :param url: gets the previous failure, and returns the URL to try, or None if there is nothing to do
+        :raises TransferError: if all attempts fail
+        """
+        async with self._windows[part.owner]:
+            failure: RequestFailure | None = None
+            waits_s = iter(_RETRY_WAITS_S)
+            while (target := await url(failure)) is not None:
+                location = locate(target, self._connection.base_url, self._connection.route.fingerprint)
+                result = await self._attempt(part, location, *arguments)
+                if not isinstance(result, RequestFailure):
+                    return result
+                failure, wait_s = result, next(waits_s, None)
+                if wait_s is None or (400 <= failure.status < 500 and failure.status not in _RETRIED):
+                    raise TransferError(f"{location.origin}: {failure.why}")
+                await asyncio.sleep(wait_s * random.uniform(0.75, 1.25))
+        return None
+
+    def succeeded(self) -> None:
+        self._failed_transfers = 0
+
+    def failed(self, error: TransferError) -> str:
+        """Count a failed transfer, and return the reason to reconnect. Raises HELIO-4002 after too many."""
+        what = f"slices cannot be {'uploaded to' if self._method == 'put' else 'downloaded from'} {error}"
+        self._failed_transfers += 1
+        if self._failed_transfers >= _MAX_FAILED_TRANSFERS:
+            raise HelioError(
+                "HELIO-4002",
+                f"The coordinator answers, but {what}.",
+                "Every rank must reach that address. Check firewalls and HTTPS_PROXY on all nodes.",
+            )
+        return what
+
+    async def _attempt(self, part: Slice, location: Location, *arguments: Any) -> Any:
+        if self._open == 0:
+            self._since_s = time.monotonic()
+        self._open += 1
+        try:
+            return await self._owners.call(part.owner, self._method, part, location, *arguments)
+        finally:
+            self._open -= 1
+            if self._open == 0:
+                self._busy_s += time.monotonic() - self._since_s
+
+
+async def all_of(work: Iterable[Coroutine[Any, Any, T] | asyncio.Future[T]]) -> list[T]:
+    """Like `asyncio.gather`, but the first error cancels the rest."""
+    tasks = [asyncio.ensure_future(each) for each in work]
+    try:
+        return await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
+
+
+async def unless(event: asyncio.Event, work: Coroutine[Any, Any, None]) -> bool:
+    """Run `work`, and cancel it when `event` is set. Returns whether it finished."""
+    task, waiting = asyncio.ensure_future(work), asyncio.ensure_future(event.wait())
+    try:
+        await asyncio.wait([task, waiting], return_when=asyncio.FIRST_COMPLETED)
+        if not task.done():
+            return False
+        task.result()
+        return True
+    finally:
+        task.cancel()
+        waiting.cancel()
+        await asyncio.wait([task])

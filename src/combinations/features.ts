@@ -242,7 +242,10 @@ export const CIRCUMSTANCES = {
     name: "the strategy's upload compression",
     when: 'An `outer.strategy` that compresses uploads, such as `sparseloco`',
   },
-  'adaptive-compression': { name: 'adaptive compression', when: 'Automatic for an island with a slow uplink' },
+  'adaptive-compression': {
+    name: 'adaptive compression',
+    when: 'Automatic for an island with a slow uplink, and `outer.fastLinkCodec` for a fast one',
+  },
   'slow-downlinks': { name: 'slow-downlink handling', when: 'Automatic for an island with a slow downlink' },
   'automatic-precision': { name: 'automatic bf16 and TF32', when: 'Automatic in the PyTorch engine' },
   'spike-recovery': { name: 'rollback after a loss spike', when: 'Automatic if the validation loss stays high' },
@@ -262,6 +265,10 @@ export const CIRCUMSTANCES = {
   slices: {
     name: 'slicing',
     when: 'Automatic for a fragment larger than `outer.sliceElements`, without batch normalization or a plug-in optimizer',
+  },
+  'sliced-transfers': {
+    name: 'transfer of slices',
+    when: 'Automatic with slicing. An island without it exchanges whole fragments, which the host cuts and joins',
   },
   'merge-workers': { name: 'merge workers on other machines', when: '`heliotrope serve --merge-workers`' },
   failover: { name: 'failover', when: 'Several hosts that share one store' },

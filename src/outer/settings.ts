@@ -1,4 +1,4 @@
-import { type CodecName, codecParts } from '../protocol/codec-names.ts';
+import { type CodecName, codecParts, type NumberCodecName } from '../protocol/codec-names.ts';
 import type { TOPOLOGIES } from '../protocol/run-file/outer-names.ts';
 import type { Fragmentation } from './fragments/fragments.ts';
 import { isSynchronous } from './round-properties.ts';
@@ -101,6 +101,8 @@ export interface OuterSettings {
   readonly proximal: number;
   /** All codecs but f32 encode differences with error feedback. `downCodec` is ignored if {@link sendsWhole}. */
   readonly upCodec: CodecName;
+  /** Requested in its place from islands with a fast uplink. */
+  readonly fastLinkCodec?: NumberCodecName | undefined;
   readonly downCodec: CodecName;
   /** Add each payload's compression error to the next, in both directions. Default true (docs/design/decisions.md). */
   readonly errorFeedback?: boolean | undefined;

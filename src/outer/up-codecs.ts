@@ -12,7 +12,10 @@ export interface UpCodec {
 /** Fallbacks for slow links, most precise first. Sparse codecs would hold back too much (docs/design/decisions.md). */
 const FALLBACK_CODECS: readonly NumberCodecName[] = ['int8', 'int4', 'int2', 'sign'];
 
-export type Exchanging = Pick<OuterSettings, 'upCodec' | 'schedule' | 'secureAggregation' | 'sampling' | 'averaging'>;
+export type Exchanging = Pick<
+  OuterSettings,
+  'upCodec' | 'fastLinkCodec' | 'schedule' | 'secureAggregation' | 'sampling' | 'averaging'
+>;
 
 /**
  * The run's upload codec, followed by the smaller fallbacks. Empty if all islands must use the same codec: under secure
@@ -25,13 +28,15 @@ export function upCodecsOf(outer: Exchanging, fragments: readonly Fragment[]): r
     bytes: fragments.map((fragment) => codecFor(codec, fragment).mostBytes),
   });
   const usual = inCodec(outer.upCodec);
-  const mayDiffer =
-    outer.schedule !== 'fixed' &&
-    outer.secureAggregation === undefined &&
-    outer.sampling === undefined &&
-    NON_ROBUST_RULES.has(outer.averaging);
-  return mayDiffer ? [usual, ...FALLBACK_CODECS.map(inCodec).filter((each) => bytesOf(each) < bytesOf(usual))] : [];
+  if (!mayDifferInCodec(outer)) return [];
+  return [usual, ...FALLBACK_CODECS.map(inCodec).filter((each) => bytesOf(each) < bytesOf(usual))];
 }
+
+export const mayDifferInCodec = (outer: Exchanging): boolean =>
+  outer.schedule !== 'fixed' &&
+  outer.secureAggregation === undefined &&
+  outer.sampling === undefined &&
+  NON_ROBUST_RULES.has(outer.averaging);
 
 /** Averaging rules that do not try to exclude Byzantine islands. */
 export const NON_ROBUST_RULES: ReadonlySet<string> = new Set(['mean', 'radial-directional', 'onwards', 'heloco']);

@@ -2,6 +2,7 @@ import { dueStepOf } from '../../coordinator/core/schedule.ts';
 import { MAX_WEIGHT_RATIO } from '../../outer/example-weights.ts';
 import { keepsSecond, OUTER_OPTIMIZERS } from '../../outer/outer-optimizer.ts';
 import { type OuterSettings, sendsWhole, sparseCodecOf } from '../../outer/settings.ts';
+import { mayDifferInCodec } from '../../outer/up-codecs.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -97,6 +98,12 @@ export function checkOuter(job: Job): void {
       keys: ['outer.errorFeedback'],
       what: `The codec ${sparse} holds most of an update back for later, but with outer.errorFeedback false that part is never sent.`,
       remedy: 'Remove outer.errorFeedback, or choose a dense codec such as int2.',
+    },
+    {
+      broken: outer.fastLinkCodec !== undefined && !mayDifferInCodec(outer),
+      keys: ['outer.fastLinkCodec'],
+      what: 'outer.fastLinkCodec gives some islands another codec, but a fixed schedule, secure aggregation, client sampling and robust averaging need the same one for all.',
+      remedy: 'Remove outer.fastLinkCodec, and set outer.upCodec instead.',
     },
     ...samplingLimits(job),
     ...secureRules(job),

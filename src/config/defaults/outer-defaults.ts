@@ -53,7 +53,15 @@ function adaptiveDefaults(file: RunFile) {
  * which names them all. Unequal steps would favor the faster sites of a federation, and change what ε covers.
  */
 function isMeasuredByDefault({
-  outer: { strategy, handOver: _, dataAssignment: __, elastic: ___, sliceElements: ____, ...given },
+  outer: {
+    strategy,
+    handOver: _,
+    dataAssignment: __,
+    elastic: ___,
+    sliceElements: ____,
+    fastLinkCodec: _____,
+    ...given
+  },
   data,
   model,
   inner,
@@ -185,6 +193,7 @@ export const TWO_BIT_COMPATIBLE_KEYS: ReadonlySet<string> = new Set<keyof RunFil
   'elastic',
   'adaptiveOverlap',
   'sliceElements',
+  'fastLinkCodec',
 ]);
 
 /** 2-bit runs have shorter rounds, so they validate and checkpoint after twice as many merges, at equal cost. */

@@ -186,6 +186,7 @@ export class EffectExecutor {
     switch (effect.kind) {
       case 'send':
         if (effect.message.kind === 'lease') return this.#sendLease(effect.island, effect.message, decision);
+        if (effect.message.kind === 'pull') return this.#sendPull(effect.island, effect.message, decision);
         return this.#peerOf(effect.island, decision)?.channel.send(effect.message);
       case 'send-state':
         return this.#sendState(effect, decision);
@@ -387,6 +388,11 @@ export class EffectExecutor {
     const overlap = relay !== undefined || isRecomputed ? {} : (plannedOverlapOf(settings, state, island) ?? byLink());
     peer.channel.send({ kind: 'place', ...fragmentCursorOf(settings, state, fragment, island), ...overlap });
     return this.#onPlace(peer, state, fragment, island);
+  }
+
+  #sendPull(island: string, pull: CoordinatorMessage & { readonly kind: 'pull' }, decision: Decision): void {
+    const peer = this.#peerOf(island, decision);
+    peer?.channel.send(firstFeatureResult(this.#context.features(), (feature) => feature.pull?.(pull, peer)) ?? pull);
   }
 
   /** Verification learns a lease before the island does. Behind a relay, islands do not overlap merges. */

@@ -44,6 +44,8 @@ export interface ServerFeature {
     peer: Peer,
     island: Island,
   ): Kind<CoordinatorMessage, 'welcome'>;
+  /** Replaces a request for an update. */
+  pull?(message: Kind<CoordinatorMessage, 'pull'>, peer: Peer): Kind<CoordinatorMessage, 'pull'> | undefined;
 
   /** In a verified run: an island gets, or has kept, a fragment's current version. A returned promise is awaited. */
   onPlace?(peer: Peer, island: string, place: AssignedRound): Promise<void> | undefined;

@@ -257,6 +257,12 @@ export const outerFields = {
   upCodec: codec.describe(
     'Compression of uploads. f32 is lossless; other codecs (int4, e3m0, int2, sign …) quantize deltas with error feedback. top-1/64+int4 keeps the largest 1/64 of the values; low-rank-8+int4 factorizes matrices at rank 8 or less.',
   ),
+  fastLinkCodec: z
+    .enum(NUMBER_CODECS)
+    .optional()
+    .describe(
+      'Replaces upCodec for islands whose measured uplink is at least 1 Gbit/s, where encoding can take longer than sending. Changes no other default. Default: none.',
+    ),
   errorFeedback: z
     .boolean()
     .optional()

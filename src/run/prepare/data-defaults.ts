@@ -159,7 +159,8 @@ function withValidationInterval(file: RunFile, job: Job, data: Amounts): RunFile
   // Many epochs of a few steps each need not all be validated.
   const minInterval = Math.min(steps / ENOUGH_VALIDATIONS, job.outer.innerSteps);
   const interval = Math.ceil(Math.max(minInterval, Math.min(epoch, TRAINED_PER_VALIDATED * validated)));
-  const mayShorten = strategy === 'auto' && Object.keys(given).every((key) => key === 'sliceElements');
+  const mayShorten =
+    strategy === 'auto' && Object.keys(given).every((key) => key === 'sliceElements' || key === 'fastLinkCodec');
   const innerSteps = Math.min(job.outer.innerSteps, mayShorten ? Math.max(interval, Math.ceil(epoch)) : Infinity);
   const everyMerges = Math.max(1, Math.floor(interval / innerSteps));
   // These values are not the user's, so the schedule, hand-over and elasticity stay as they were resolved.

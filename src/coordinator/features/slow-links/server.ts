@@ -1,3 +1,4 @@
+import type { NumberCodecName } from '../../../protocol/codec-names.ts';
 import { islandOf } from '../../core/roster.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
@@ -5,13 +6,25 @@ import type { Peer } from '../../server/peer.ts';
 import { bandwidthChanged, fallbackCodecs } from './adaptive-compression.ts';
 import { detectsSlowDownlinks, downlinkEvents } from './slow-downlinks.ts';
 
-/** Reports measured bandwidth to the state machine, and announces the fallback codecs to islands. */
+/** The uplink from which an island is asked for `outer.fastLinkCodec`. */
+const FAST_BITS_PER_S = 1e9;
+
+/** Reports measured bandwidth to the state machine, and announces the codecs that islands may be asked for. */
 export function slowLinksFeature({ options, peers, state, take }: FeatureContext): ServerFeature {
   const { settings, checks } = options;
+  const { fastLinkCodec } = settings.outer;
 
-  function reportUplink({ link, upBitsPerS: cap, relay, relayed, capabilities }: Peer, name: string): void {
-    const known = [relayed?.upBitsPerS ?? link?.inBitsPerS ?? [], cap ?? []].flat();
-    const upBitsPerS = known.length === 0 ? null : Math.min(...known);
+  /** The codecs that the island may be asked for in place of the run's. A relay knows only the fallbacks. */
+  function otherCodecsOf({ capabilities, relay, slices }: Peer): readonly NumberCodecName[] {
+    const adapts = capabilities.includes('thin-link');
+    const fallbacks = adapts ? (fallbackCodecs(settings).thriftyCodecs ?? []) : [];
+    const isDirect = relay === undefined && (adapts || slices !== undefined);
+    return fastLinkCodec !== undefined && isDirect ? [...new Set([...fallbacks, fastLinkCodec])] : fallbacks;
+  }
+
+  function reportUplink(peer: Peer, name: string): void {
+    const { upBitsPerS: cap, relay, relayed, capabilities } = peer;
+    const upBitsPerS = uplinkOf(peer);
     const island = islandOf(state().islands, name);
     // An older relay reports no link, and supports only the run's own codec.
     if (island === undefined || (relay !== undefined && relayed === undefined) || !capabilities.includes('thin-link'))
@@ -30,14 +43,30 @@ export function slowLinksFeature({ options, peers, state, take }: FeatureContext
         reportUplink(peer, island);
       },
     },
-    welcome: (message, { capabilities }) =>
-      capabilities.includes('thin-link')
-        ? { ...message, manifest: { ...message.manifest, ...fallbackCodecs(settings) } }
-        : message,
+    welcome(message, peer) {
+      const thriftyCodecs = [...otherCodecsOf(peer)];
+      return thriftyCodecs.length === 0 ? message : { ...message, manifest: { ...message.manifest, thriftyCodecs } };
+    },
+    pull(message, peer) {
+      if (fastLinkCodec === undefined || message.thin !== undefined || message.direct !== undefined) return undefined;
+      const upBitsPerS = uplinkOf(peer);
+      // On this machine, the measurement shows the CPU load and not a link.
+      const isFast = upBitsPerS !== null && (upBitsPerS >= FAST_BITS_PER_S || (peer.isLocal && !peer.upBitsPerS));
+      const isVerified = checks?.isChecked(islandOf(state().islands, peer.name!)?.invitation ?? null) === true;
+      if (!isFast || isVerified || peer.relay !== undefined || !otherCodecsOf(peer).includes(fastLinkCodec))
+        return undefined;
+      return { ...message, thin: { codec: fastLinkCodec, merges: 1, upBitsPerS } };
+    },
     tick() {
       for (const [name, peer] of peers.sending) reportUplink(peer, name);
       if (detectsSlowDownlinks(settings.outer))
         for (const event of downlinkEvents(state().islands, peers.deliveries)) take(event);
     },
   };
+}
+
+/** The lower of the measured bandwidth and the owner's cap; null if neither is known. */
+function uplinkOf({ link, upBitsPerS: cap, relayed }: Peer): number | null {
+  const known = [relayed?.upBitsPerS ?? link?.inBitsPerS ?? [], cap ?? []].flat();
+  return known.length === 0 ? null : Math.min(...known);
 }

@@ -231,7 +231,7 @@ export class IslandSession {
     if (content.kind === 'preparation' || content.kind === 'base') this.#startup.store(content.kind, item);
     if (content.kind === 'global') this.#storeGlobal(content, item);
     if (content.kind === 'merged') {
-      this.#sync.store(content, payload);
+      this.#sync.store(content, item.slices ?? payload);
       platform.trace({ lane: 'download', name: 'merged', startMs: sinceMs, endMs: platform.nowMs() });
     }
     await this.#dispatch({ kind: 'received', content });

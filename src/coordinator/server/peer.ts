@@ -36,7 +36,7 @@ export interface Peer {
   readonly socket: WebSocket;
   /** The underlying TCP socket, whose byte counts include incomplete messages. */
   readonly wire: Socket;
-  /** `wire.bytesRead` at the last heartbeat check. */
+  /** {@link bytesFrom} at the last heartbeat check. */
   heardBytes: number;
   readonly address: string;
   /** Whether the peer runs on this machine. Its measured link then shows the CPU load, not a network. */
@@ -168,13 +168,16 @@ export function isStuck(peer: Peer, nowMs: number): boolean {
   return nowMs - peer.taken.atMs > STUCK_MS;
 }
 
+/** Slices fill the same link as the WebSocket, and delay its heartbeats as frames do. */
+export const bytesFrom = ({ wire, slices }: Peer): number => wire.bytesRead + (slices?.receivedBytes ?? 0);
+
 /**
  * Whether bytes have arrived since the last check. On a slow link, heartbeats queue behind a large frame, so this also
  * sends the island an unsolicited heartbeat reply.
  */
 export function isReceiving(peer: Peer | undefined): boolean {
-  if (peer === undefined || peer.wire.bytesRead === peer.heardBytes) return false;
-  peer.heardBytes = peer.wire.bytesRead;
+  if (peer === undefined || bytesFrom(peer) === peer.heardBytes) return false;
+  peer.heardBytes = bytesFrom(peer);
   peer.channel.sendAtOnce({ kind: 'alive' });
   return true;
 }

@@ -10,7 +10,16 @@ import type { ControlMessage, Event } from '../core/events.ts';
 import { Leases, timeoutReason } from '../core/leases.ts';
 import { relaySumName } from '../core/weights.ts';
 import type { ServerOptions } from './options.ts';
-import { isReceiving, isStuck, type Machine, type Peer, trafficOn, uploadShareOf, waitingBytesOf } from './peer.ts';
+import {
+  bytesFrom,
+  isReceiving,
+  isStuck,
+  type Machine,
+  type Peer,
+  trafficOn,
+  uploadShareOf,
+  waitingBytesOf,
+} from './peer.ts';
 
 /** Total memory for partial uploads, one per island. The oldest are dropped first. */
 const MAX_BYTES = 256 * 2 ** 20;
@@ -205,7 +214,7 @@ export class Peers {
   }
 
   heard(peer: Peer, island: string): void {
-    peer.heardBytes = peer.wire.bytesRead;
+    peer.heardBytes = bytesFrom(peer);
     this.#leases.seen(island, this.#nowMs());
   }
 

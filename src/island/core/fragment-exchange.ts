@@ -1,11 +1,14 @@
 import { type Codec, codecFor, malformed } from '../../outer/codecs/index.ts';
+import { numberCodec } from '../../outer/codecs/numbers.ts';
 import { openFragment, packWhole, streamUpdate } from '../../outer/encoded-fragment.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
+import { slicesOf } from '../../outer/slices.ts';
 import { type MaskedUpdate, type MaskingOptions, packMasked } from '../../privacy/secure-sum/masked.ts';
-import type { CodecName } from '../../protocol/codec-names.ts';
+import type { CodecName, NumberCodecName } from '../../protocol/codec-names.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { REGIONAL_CODEC } from '../../protocol/relay.ts';
+import { rangeOf } from '../../util/float-range.ts';
 import {
   eachPieceOf,
   type Floats,
@@ -25,6 +28,18 @@ export interface ExchangeState<F extends Floats = Floats> {
   /** Error-feedback residuals of lossy updates, as of the last merge. */
   readonly residuals: readonly F[];
   readonly memories: readonly Float32Array[];
+}
+
+/**
+ * With f32, the island sends its parameters, which needs no shared base. It sends deltas instead if bases may differ
+ * (staleness) or if peers sum the updates (butterfly).
+ */
+export function formatOf(
+  { upCodec, maxStaleness, topology }: ExchangeSettings,
+  fallback?: CodecName,
+): Pick<EncodedFragment, 'form' | 'codec'> {
+  const isWhole = fallback === undefined && upCodec === 'f32' && maxStaleness === 0 && topology !== 'butterfly';
+  return { form: isWhole ? 'parameters' : 'update', codec: fallback ?? upCodec };
 }
 
 /** The underlying buffers, for transfer to another thread. */
@@ -71,20 +86,11 @@ export class FragmentExchange<F extends Floats = Float32Array> {
       const codec = codecFor(settings.upCodec, layout);
       const codecState = {
         // A lossless codec leaves no residual.
-        residual: this.#sendsParameters ? EMPTY : zerosLike(parameters[i]!),
+        residual: formatOf(settings).form === 'parameters' ? EMPTY : zerosLike(parameters[i]!),
         memory: new Float32Array(codec.memoryElements),
       };
       return { layout, codec, base: retain(parameters[i]!), later: [], settled: codecState, pending: null };
     });
-  }
-
-  /**
-   * With f32, the island sends its parameters, which needs no shared base. It sends deltas instead if bases may differ
-   * (staleness) or if peers sum the updates (butterfly).
-   */
-  get #sendsParameters(): boolean {
-    const { upCodec, maxStaleness, topology } = this.#settings;
-    return upCodec === 'f32' && maxStaleness === 0 && topology !== 'butterfly';
   }
 
   /**
@@ -93,24 +99,46 @@ export class FragmentExchange<F extends Floats = Float32Array> {
    * @param fallback the codec to use instead of the run's codec on a slow link
    */
   contribute(fragment: number, own: Floats, round: number, fallback?: CodecName): EncodedFragment {
+    const [payload] = [...this.contributeSlices(fragment, own, round, fallback, undefined)];
+    return { ...formatOf(this.#settings, fallback), payload: payload! };
+  }
+
+  /**
+   * Like {@link contribute}, one slice at a time. No other method may be called until the generator is done.
+   * @param sliceElements undefined for one slice; otherwise the codec must be a number codec
+   */
+  *contributeSlices(
+    fragment: number,
+    own: Floats,
+    round: number,
+    fallback: CodecName | undefined,
+    sliceElements: number | undefined,
+  ): Generator<EncodedFragment['payload'], undefined> {
     const state = this.#fragments[fragment]!;
     const { layout, base, settled } = state;
-    const left = settled.residual;
-    if (fallback === undefined && this.#sendsParameters) {
-      // Upload the full parameters plus the error-feedback residual, which is then empty.
-      this.#update(fragment, { pending: { round, residual: EMPTY, memory: settled.memory } });
-      return packWhole(left.length === 0 ? own : difference(own, left));
-    }
-    const codec = fallback === undefined ? state.codec : codecFor(fallback, layout);
-    const residual = zerosLike(base);
+    const { form, codec: name } = formatOf(this.#settings, fallback);
+    const slices = slicesOf(layout.elements, sliceElements);
+    // Parameters are uploaded with the error-feedback residual, which is then empty.
+    const residual = form === 'parameters' ? EMPTY : zerosLike(base);
+    const left = settled.residual.length === 0 ? residual : settled.residual;
+    let { memory } = settled;
     try {
-      const { encoded, memory } = streamUpdate(
-        codec,
-        { parameters: own, base, sign: -1, residual: left.length === 0 ? residual : left, memory: settled.memory },
-        this.#settings.errorFeedback === false ? {} : { residual },
-      );
+      for (const { begin, end } of slices) {
+        const cut = (floats: Floats): Floats => rangeOf(floats, begin, end);
+        if (form === 'parameters') {
+          yield packWhole(left.length === 0 ? cut(own) : difference(cut(own), cut(left))).payload;
+          continue;
+        }
+        const whole = fallback === undefined ? state.codec : codecFor(fallback, layout);
+        const sent = streamUpdate(
+          slices.length === 1 ? whole : numberCodec(name as NumberCodecName, end - begin),
+          { parameters: cut(own), base: cut(base), sign: -1, residual: cut(left), memory },
+          this.#settings.errorFeedback === false ? {} : { residual: cut(residual) },
+        );
+        ({ memory } = sent);
+        yield sent.encoded.payload;
+      }
       this.#update(fragment, { pending: { round, residual, memory } });
-      return encoded;
     } finally {
       release(residual);
     }
@@ -158,10 +186,20 @@ export class FragmentExchange<F extends Floats = Float32Array> {
   receive(fragment: number, version: number, encoded: EncodedFragment, round: number): F {
     const state = this.#fragments[fragment]!;
     const codec = encoded.codec === state.codec.name ? state.codec : codecFor(encoded.codec, state.layout);
-    const parameters = openFragment(encoded, codec, state.later.at(-1)?.parameters ?? state.base);
-    const later = [...state.later, { version, parameters }];
-    this.#update(fragment, { later, ...settle(state, round) });
+    return this.receiveDecoded(fragment, version, openFragment(encoded, codec, this.newest(fragment)), round);
+  }
+
+  /** Like {@link receive}, for a version that the caller has decoded on top of {@link newest}. */
+  receiveDecoded(fragment: number, version: number, parameters: F, round: number): F {
+    const state = this.#fragments[fragment]!;
+    this.#update(fragment, { later: [...state.later, { version, parameters }], ...settle(state, round) });
     return parameters;
+  }
+
+  /** The version to which the next merge is a difference. */
+  newest(fragment: number): F {
+    const { later, base } = this.#fragments[fragment]!;
+    return later.at(-1)?.parameters ?? base;
   }
 
   /** Stores a fully downloaded fragment as the only version newer than the base that deltas are computed from. */

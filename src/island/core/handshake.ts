@@ -25,6 +25,7 @@ export type HelloFields = Pick<
   | 'place'
   | 'publicProfile'
   | 'exchangesDirectly'
+  | 'exchangesSlices'
   | 'fetchesResult'
   | 'upBitsPerS'
   | 'answers'
@@ -64,7 +65,7 @@ export async function helloOf(
         (kind !== 'tab' || !NOT_IN_BROWSERS.includes(name)) &&
         ((name !== 'hand-over' && name !== 'ranges') || platform.data.kind !== 'own') &&
         (name !== 'step-checks' || platform.answers !== undefined) &&
-        name !== 'slices' &&
+        (name !== 'slices' || platform.exchangesSlices === true) &&
         (name !== 'gather' || platform.exchangesDirectly === true) &&
         (name !== 'result' || platform.fetchesResult === true),
     ),

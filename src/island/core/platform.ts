@@ -13,6 +13,7 @@ import type { PublicProfile } from '../../protocol/public-profile.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
 import type { Role } from '../../protocol/rl.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import type { UploadBegin } from '../../protocol/slices.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import type { NoticeCode } from '../../util/notices.ts';
 import type { Terms } from './contract.ts';
@@ -40,6 +41,8 @@ export interface IslandPlatform {
   readonly evaluates: boolean;
   /** Whether the connection supports peer-to-peer exchange (butterfly). */
   readonly exchangesDirectly?: boolean;
+  /** Whether the connection supports the sliced exchange. */
+  readonly exchangesSlices?: boolean;
   /** Whether the island downloads the finished model if the host offers it. */
   readonly fetchesResult?: boolean | undefined;
   /** The owner's choice of role in reinforcement learning runs; undefined lets the host choose. */
@@ -159,6 +162,8 @@ export interface CoordinatorConnection {
   send(message: IslandMessage): void;
   /** Sends the bytes from offset `from`. Resolves once they have left this process or the connection is lost. */
   transfer(packed: Packed, from: number): Promise<void>;
+  /** Like `transfer`, if the manifest has `sliceElements`. */
+  upload?(update: SlicedUpdate): Promise<void>;
   /**
    * The next incoming item, `'timeout'` after `timeoutMs`, or null once this side has closed the connection.
    * @throws HelioError if the coordinator stays unreachable or refuses the island
@@ -178,8 +183,18 @@ export type Incoming =
   | { readonly kind: 'connected' }
   | { readonly kind: 'lost' }
   | { readonly kind: 'told'; readonly message: CoordinatorMessage }
-  /** @property sinceMs arrival time of the first frame */
-  | (Transfer & { readonly kind: 'received'; readonly sinceMs: number });
+  /**
+   * @property sinceMs arrival time of the first frame
+   * @property slices in place of the payload: the number under which the codec has the slices of a merged fragment
+   */
+  | (Transfer & { readonly kind: 'received'; readonly sinceMs: number; readonly slices?: number });
+
+/** An update whose slices resolve as they are encoded. */
+export interface SlicedUpdate {
+  readonly header: UploadBegin;
+  readonly slices: readonly Promise<{ readonly payload: Uint8Array; readonly hash: string }>[];
+  readonly signature: Promise<string>;
+}
 
 export interface Span {
   readonly lane: 'training' | 'exchange' | 'upload' | 'download';

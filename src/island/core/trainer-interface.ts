@@ -2,6 +2,7 @@ import type { DataAccess } from '../../data-loading/data-access.ts';
 import type { Provider } from '../../ml/engine/session.ts';
 import type { Evaluation, StepResult } from '../../ml/training/trainer.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
+import type { SliceBounds } from '../../outer/slices.ts';
 import type { MaskedUpdate, MaskingOptions } from '../../privacy/secure-sum/masked.ts';
 import type { CodecName } from '../../protocol/codec-names.ts';
 import type { DataOffer } from '../../protocol/delivery.ts';
@@ -152,7 +153,7 @@ export type KeptProgress =
   | { readonly kind: 'moved'; readonly from: Floats; readonly scale?: number };
 
 /** Asynchronous interface to `FragmentExchange`, so that encoding and decoding overlap with training. */
-export interface IslandExchange {
+export interface IslandExchange extends Partial<SlicedExchange> {
   prepare(fragments: readonly Fragment[], settings: ExchangeSettings, parameters: readonly Floats[]): Promise<void>;
   /** Encodes an update. The buffer of `own` is transferred. On a slow link, `fallback` replaces the run's codec. */
   contribute(fragment: number, own: Floats, round: number, fallback?: CodecName): Promise<EncodedFragment>;
@@ -179,6 +180,23 @@ export interface IslandExchange {
   /** Restores the codec state. The buffers of `state` are transferred, so the caller must not reuse them. */
   load(state: ExchangeState): Promise<void>;
   release(): Promise<void>;
+}
+
+/** The methods of an {@link IslandExchange} that encodes and decodes slice by slice. */
+export interface SlicedExchange {
+  /** Like `contribute`. Each slice resolves once it is encoded, and `done` after the last. */
+  contributeSlices(
+    fragment: number,
+    own: Floats,
+    round: number,
+    fallback: CodecName | undefined,
+    sliceElements: number,
+  ): { readonly slices: readonly Promise<EncodedFragment['payload']>[]; readonly done: Promise<void> };
+  /** Decodes a slice of the merged fragment with the number `id`. Its buffer is transferred. */
+  takeSlice(id: number, fragment: number, range: SliceBounds, encoded: EncodedFragment): Promise<void>;
+  /** Like `receive`, once all slices are taken. */
+  receiveSlices(id: number, fragment: number, version: number, round: number): Promise<Floats>;
+  dropSlices(id: number): Promise<void>;
 }
 
 export interface Assignment {

@@ -37,6 +37,7 @@ import { RemoteTrainer } from '../trainer/remote-trainer.ts';
 import type { OpenWire } from '../transport/coordinator-socket.ts';
 import { ReconnectingConnection } from '../transport/reconnecting-connection.ts';
 import type { Route } from '../transport/route-search.ts';
+import { SliceSession } from '../transport/slice-session.ts';
 import { deletePieceCache } from './data/piece-files.ts';
 import { PrivacyLedger } from './ledger/privacy-ledger.ts';
 import { answerFiles } from './storage/answer-files.ts';
@@ -247,6 +248,10 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     openedSums: options.openedSums,
     role: options.role,
     exchangesDirectly,
+    // A site with private data sends its updates to the host alone, and its audit log records whole transfers.
+    get exchangesSlices() {
+      return options.data.kind !== 'own' && slices.isUsable;
+    },
     fetchesResult: options.fetchResult !== undefined,
     place: options.place,
     publicProfile: options.publicProfile,
@@ -280,6 +285,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
       return new Uint8Array(bytes);
     return modelSink({ folder: options.stateFolder(runId), table: files.table }, bytes);
   };
+  const slices = new SliceSession(exchange, sink, options.log);
   const { link } = options;
   const direct = !exchangesDirectly
     ? undefined
@@ -314,6 +320,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
         paused()?.model(hash, () => sink({ kind: 'global' }, bytes)) ?? bases.cached(hash, bytes),
     },
     extend: butterflyExtension(direct),
+    slices,
   });
   const connection = over(own);
   const session = new IslandSession(host, connection, trainer, exchange);

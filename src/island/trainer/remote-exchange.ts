@@ -1,17 +1,19 @@
 import type { Fragment } from '../../outer/fragments/fragments.ts';
+import { type SliceBounds, slicesOf } from '../../outer/slices.ts';
 import type { MaskedUpdate, MaskingOptions } from '../../privacy/secure-sum/masked.ts';
 import type { CodecName } from '../../protocol/codec-names.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { type Floats, freeNow, isStored, transferable } from '../../util/floats.ts';
 import { answerCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
 import { buffersOf, type ExchangeSettings, type ExchangeState, FragmentExchange } from '../core/fragment-exchange.ts';
-import type { IslandExchange } from '../core/trainer-interface.ts';
+import { MergedSlices } from '../core/merged-slices.ts';
+import type { IslandExchange, SlicedExchange } from '../core/trainer-interface.ts';
 import { commitUpdate } from '../features/verification/update-commitment.ts';
 
 type Committed = Awaited<ReturnType<Required<IslandExchange>['contributeCommitted']>>;
 
 /** Runs the codecs in a separate thread, so that training never waits for them. */
-export class RemoteExchange implements IslandExchange {
+export class RemoteExchange implements IslandExchange, SlicedExchange {
   readonly #thread: Thread;
 
   constructor(thread: Thread) {
@@ -23,6 +25,28 @@ export class RemoteExchange implements IslandExchange {
   }
   contribute(fragment: number, own: Floats, round: number, fallback?: CodecName): Promise<EncodedFragment> {
     return this.#thread.call('contribute', [fragment, own, round, fallback], transferable(own));
+  }
+  /** All calls are queued at once, so that none comes between two slices. */
+  contributeSlices(
+    ...[fragment, own, round, fallback, sliceElements]: Parameters<SlicedExchange['contributeSlices']>
+  ): ReturnType<SlicedExchange['contributeSlices']> {
+    const { length } = own;
+    const begun = this.#thread.call('beginSlices', [fragment, own, round, fallback, sliceElements], transferable(own));
+    const next = () => this.#thread.call<EncodedFragment['payload']>('nextSlice', []);
+    const calls = slicesOf(length, sliceElements).map(next);
+    const done = Promise.all([begun, ...calls, next()]).then(() => {});
+    // After a slice has failed, the later ones are undefined.
+    const slices = calls.map(async (call) => (await call) ?? done.then(() => call));
+    return { slices, done };
+  }
+  takeSlice(id: number, fragment: number, range: SliceBounds, encoded: EncodedFragment): Promise<void> {
+    return this.#thread.call('takeSlice', [id, fragment, range, encoded], [encoded.payload.buffer]);
+  }
+  receiveSlices(id: number, fragment: number, version: number, round: number): Promise<Floats> {
+    return this.#thread.call('receiveSlices', [id, fragment, version, round]);
+  }
+  dropSlices(id: number): Promise<void> {
+    return this.#thread.call('dropSlices', [id]);
   }
   contributeCommitted(fragment: number, own: Floats, round: number): Promise<Committed> {
     return this.#thread.call('contributeCommitted', [fragment, own, round], transferable(own));
@@ -65,6 +89,8 @@ const copyOf = (floats: Floats): Floats => (isStored(floats) ? floats : floats.s
 /** Serves {@link RemoteExchange} calls inside the worker thread. */
 export function answerAsExchange(port: ThreadPort): void {
   let exchange: FragmentExchange<Floats> | undefined;
+  let encoding: ReturnType<FragmentExchange['contributeSlices']> | undefined;
+  const merged = new MergedSlices((fragment) => exchange?.newest(fragment));
 
   const calls = {
     prepare(fragments: readonly Fragment[], settings: ExchangeSettings, parameters: readonly Floats[]): void {
@@ -72,6 +98,14 @@ export function answerAsExchange(port: ThreadPort): void {
     },
     contribute: (fragment: number, own: Floats, round: number, fallback?: CodecName): EncodedFragment =>
       exchange!.contribute(fragment, own, round, fallback),
+    beginSlices(...given: Parameters<FragmentExchange['contributeSlices']>): void {
+      encoding = exchange!.contributeSlices(...given);
+    },
+    nextSlice: (): EncodedFragment['payload'] | undefined => encoding?.next().value,
+    takeSlice: (...given: Parameters<MergedSlices['add']>): void => merged.add(...given),
+    receiveSlices: (id: number, fragment: number, version: number, round: number): Floats =>
+      copyOf(exchange!.receiveDecoded(fragment, version, merged.finish(id), round)),
+    dropSlices: (id: number): void => merged.drop(id),
     async contributeCommitted(fragment: number, own: Floats, round: number): Promise<Committed> {
       const encoded = exchange!.contribute(fragment, own, round);
       if (encoded.form === 'parameters') return encoded;
@@ -103,7 +137,8 @@ export function answerAsExchange(port: ThreadPort): void {
       const { payload, committed } = result as Committed;
       return committed === undefined ? [payload.buffer] : [payload.buffer, committed.inputs.buffer];
     }
-    if (method === 'receive') return transferable(result as Floats);
+    if (method === 'nextSlice') return result === undefined ? [] : [(result as EncodedFragment['payload']).buffer];
+    if (method === 'receive' || method === 'receiveSlices') return transferable(result as Floats);
     if (method === 'save') return buffersOf(result as ExchangeState);
     return method === 'contributeMasked' ? [(result as MaskedUpdate).encoded.payload.buffer] : [];
   });

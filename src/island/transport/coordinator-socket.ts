@@ -1,4 +1,5 @@
 import type { BandwidthMeter } from '../../net/bandwidth-meter.ts';
+import { fragmentsIn } from '../../outer/fragments/fragments.ts';
 import { Channel, type SendScheduler, type Socket } from '../../protocol/channel.ts';
 import type { Packed, PartialTransfer, Reception } from '../../protocol/frame.ts';
 import { InOrder } from '../../protocol/in-order.ts';
@@ -13,16 +14,20 @@ import {
 import { transferMetered } from '../../protocol/metered.ts';
 import { isFinalToIsland } from '../../protocol/refusal.ts';
 import { RELAY_IS_BACK } from '../../protocol/relay.ts';
-import type { Incoming } from '../core/platform.ts';
+import type { Incoming, SlicedUpdate } from '../core/platform.ts';
 import { maxDownloadBytes } from './download-limits.ts';
 import { type ExtendSocket, LINK_OVER, type SocketExtension } from './extension.ts';
 import type { ConnectionEnd, Route, RouteError } from './route-search.ts';
+import type { SliceSession } from './slice-session.ts';
+import { type SliceRequests, SliceTransfers } from './slice-transfers.ts';
 
 /** Interval of the liveness check. The island sends its own heartbeat on every second check. */
 const POLL_MS = 1_000;
 /** Timeout from the challenge to admission. It is long because many islands may be queued. */
 const ADMISSION_TIMEOUT_MS = 30_000;
 const CLOSE_TIMEOUT_MS = 1_000;
+/** Parallel slice requests per direction, unless the route asks for more streams. */
+const SLICE_CONNECTIONS = 4;
 const LEASE_MS = { least: 1_000, most: 3_600_000 };
 
 /** Platform-neutral interface to a Node or browser WebSocket. */
@@ -36,8 +41,13 @@ export interface Wire extends Socket {
   readonly packetLoss?: number | undefined;
   /** Bandwidth and latency measurement, if the platform supports it. */
   readonly meter?:
-    | Pick<BandwidthMeter, 'arrived' | 'begins' | 'left' | 'look' | 'inBitsPerS' | 'outBitsPerS' | 'roundTripMs'>
+    | Pick<
+        BandwidthMeter,
+        'arrived' | 'begins' | 'measured' | 'left' | 'look' | 'inBitsPerS' | 'outBitsPerS' | 'roundTripMs'
+      >
     | undefined;
+  /** HTTP requests over the same route, if the platform supports the sliced exchange. */
+  readonly sliceRequests?: SliceRequests;
   /** Closes gracefully, after flushing pending data. */
   close(code: number): void;
   /** Aborts the connection or the connection attempt. `closed` is still called. */
@@ -68,6 +78,7 @@ export interface ConnectionOptions {
   readonly onWelcome?: ((message: CoordinatorMessage & { readonly kind: 'welcome' }) => void) | undefined;
   readonly cachedBase?: Reception['cachedBase'] | undefined;
   readonly extend?: ExtendSocket | undefined;
+  readonly slices?: SliceSession | undefined;
   /** Upload bandwidth limiter, if there is a cap. */
   readonly up?: SendScheduler | undefined;
   /** Timeout for the coordinator's first message. */
@@ -97,6 +108,7 @@ export class CoordinatorSocket {
   readonly #extension: SocketExtension | undefined;
   /** The model's tensor layout from the welcome message. It determines the size limits for downloads. */
   #manifest: Manifest | undefined;
+  #slices: SliceTransfers | undefined;
   readonly #connecting: Timer;
   #heartbeat: Timer | undefined;
   #heardBytes = 0;
@@ -187,6 +199,7 @@ export class CoordinatorSocket {
         this.#toFirst = code === RELAY_IS_BACK;
         this.#why ??= `closed: ${code}${reason.length === 0 ? '' : ` ${reason}`}`;
         this.#extension?.close();
+        this.#slices?.close();
         if (isOpen) inOrder.put({ kind: 'lost' });
         inOrder.put('ended');
       },
@@ -211,6 +224,10 @@ export class CoordinatorSocket {
     await transferMetered(this.#channel, this.#wire.meter, packed, from);
   }
 
+  async upload(update: SlicedUpdate): Promise<void> {
+    await this.#slices?.upload(update);
+  }
+
   /** Measured link quality; undefined if the platform cannot measure it. */
   get link(): LinkQuality | undefined {
     const { meter, packetLoss } = this.#wire;
@@ -225,7 +242,7 @@ export class CoordinatorSocket {
 
   /** Total bytes sent and received, excluding TLS and network overhead. */
   get bytes(): number {
-    return this.#wire.bytesRead + this.#wire.bytesWritten;
+    return this.#wire.bytesRead + this.#wire.bytesWritten + (this.#wire.sliceRequests?.bytes ?? 0);
   }
 
   get beginnings(): readonly PartialTransfer[] {
@@ -273,11 +290,35 @@ export class CoordinatorSocket {
     if (message.kind === 'welcome') {
       this.#manifest = message.manifest;
       this.#options.onWelcome?.(message);
+      this.#slices ??= this.#slicesFor(message.manifest);
     }
     const sinceMs = performance.now();
+    if (message.kind === 'upload-urls') return void this.#slices?.onUrls(message);
+    if (message.kind === 'download-slice') return void this.#slices?.onSlice(message);
+    if (message.kind === 'download-begin') {
+      const { content } = message;
+      return this.#slices?.begin(message).then((slices) => ({ kind: 'received', content, ...slices, sinceMs }));
+    }
     const instead = this.#extension?.told(message);
     if (instead === null) return undefined;
     return instead?.then((transfer) => ({ kind: 'received', ...transfer, sinceMs })) ?? { kind: 'told', message };
+  }
+
+  #slicesFor(manifest: Manifest): SliceTransfers | undefined {
+    const { slices: session, route, up } = this.#options;
+    const [{ sliceElements }, requests] = [manifest, this.#wire.sliceRequests];
+    if (sliceElements === undefined || session === undefined || requests === undefined) return undefined;
+    return new SliceTransfers({
+      requests,
+      session,
+      sliceElements,
+      elements: fragmentsIn(manifest).map(({ elements }) => elements),
+      connections: Math.max(SLICE_CONNECTIONS, route.streams ?? 1),
+      up,
+      send: (message) => this.send(message),
+      end: (why) => this.end(why),
+      measured: (...transfer) => this.#wire.meter?.measured(...transfer),
+    });
   }
 
   #track(message: CoordinatorMessage): void {
@@ -330,8 +371,8 @@ export class CoordinatorSocket {
     if (!this.#wire.isOpen) return;
     this.#wire.meter?.look(this.#channel.waitingBytes === 0);
     const { nowMs, ofLease } = this.#options;
-    const { bytesRead } = this.#wire;
-    // Incoming bytes count as a heartbeat on slow links. Silence does not count while reading is paused.
+    const bytesRead = this.#wire.bytesRead + (this.#wire.sliceRequests?.bytes ?? 0);
+    // Incoming bytes and slices count as a heartbeat on slow links. Silence does not count while reading is paused.
     if (this.#hasSpoken && (bytesRead !== this.#heardBytes || this.#wire.isPaused)) this.#heardMs = nowMs();
     this.#heardBytes = bytesRead;
     const silentMs = nowMs() - this.#heardMs;

@@ -11,7 +11,7 @@ import type { LinkQuality } from '../../protocol/link-quality.ts';
 import { ListeningClock } from '../../protocol/listening-clock.ts';
 import type { IslandMessage } from '../../protocol/messages.ts';
 import { HelioError } from '../../util/errors.ts';
-import type { CoordinatorConnection, Incoming } from '../core/platform.ts';
+import type { CoordinatorConnection, Incoming, SlicedUpdate } from '../core/platform.ts';
 import { type ConnectionOptions, CoordinatorSocket, type OpenWire } from './coordinator-socket.ts';
 import { type ConnectionEnd, describeRoute, type Route, RouteSearch } from './route-search.ts';
 
@@ -36,6 +36,7 @@ export interface ReconnectingConnectionOptions {
   /** Base models from earlier runs, which the coordinator need not send again. */
   readonly bases?: { tags(): readonly HeldBytes[]; cached(hash: string, bytes: number): Sink | undefined };
   readonly extend?: ConnectionOptions['extend'];
+  readonly slices?: ConnectionOptions['slices'];
   /** Upload bandwidth limiter, if there is a cap. */
   readonly up?: SendScheduler | undefined;
   readonly isFinal?: ConnectionOptions['isFinal'];
@@ -84,6 +85,10 @@ export class ReconnectingConnection implements CoordinatorConnection {
 
   async transfer(packed: Packed, from: number): Promise<void> {
     await this.#announced?.transfer(packed, from);
+  }
+
+  async upload(update: SlicedUpdate): Promise<void> {
+    await this.#announced?.upload(update);
   }
 
   /** Link quality of the current or last socket; undefined if not measured. */
@@ -169,6 +174,7 @@ export class ReconnectingConnection implements CoordinatorConnection {
           onWelcome: this.#options.onWelcome,
           cachedBase: (hash, bytes) => this.#options.bases?.cached(hash, bytes),
           extend: this.#options.extend,
+          slices: this.#options.slices,
           up: this.#options.up,
           isFinal: this.#options.isFinal,
           connectMs: this.#search.connectMs(this.#nowMs()),

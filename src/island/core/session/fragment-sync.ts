@@ -1,5 +1,9 @@
+import { slicesOf } from '../../../outer/slices.ts';
+import type { NumberCodecName } from '../../../protocol/codec-names.ts';
 import type { Content, EncodedFragment } from '../../../protocol/frame.ts';
 import { type Floats, hold, isStored, release, retain } from '../../../util/floats.ts';
+import { formatOf } from '../fragment-exchange.ts';
+import type { SlicedUpdate } from '../platform.ts';
 import { isNewerVersion } from '../rounds.ts';
 import type { IslandEffect, Merged, Welcome } from '../state.ts';
 import type { KeptProgress, StagingTrainer } from '../trainer-interface.ts';
@@ -9,7 +13,21 @@ import type { SessionHooks, UploadPlan } from './feature.ts';
 import { Outbox, type Outgoing, type UpdateId } from './outbox.ts';
 import { StagedTransfers } from './staged-transfers.ts';
 
+type Contribute = IslandEffect & { readonly kind: 'contribute' };
 type WithEncoding = UploadPlan & Required<Pick<UploadPlan, 'encoded'>>;
+
+/** An update that is being encoded. `signed` resolves when it is complete. */
+interface PreparedUpload {
+  readonly signed: Promise<unknown>;
+  send(): Promise<void>;
+}
+
+/** An update that is encoded sooner needs no report. */
+const FIRST_REPORT_MS = 250;
+const REPORT_MS = 1_000;
+
+/** On a slower uplink, parallel slices gain nothing, and a lost connection would cost minutes of upload. */
+const MIN_SLICED_BITS_PER_S = 1e7;
 
 const keyOf = ({ fragment, version }: Pick<Merged, 'fragment' | 'version'>): string => `${fragment}:${version}`;
 
@@ -28,11 +46,13 @@ export class FragmentSync {
   /** For overlap and carry-over: per fragment, the last snapshot and the global parameters last applied. */
   readonly #snapshots: Floats[] = [];
   readonly #applied: Floats[] = [];
-  /** Downloaded merged fragments, by fragment and version, until they are decoded. */
-  readonly #payloads = new Map<string, EncodedFragment['payload']>();
+  /** Downloaded merged fragments, by fragment and version, until they are decoded. A number names slices. */
+  readonly #payloads = new Map<string, EncodedFragment['payload'] | number>();
   /** Decoded merged fragments that wait for the end of the current step. */
   readonly #decoded: { readonly content: Merged; readonly parameters: Floats }[] = [];
   #staged: StagedTransfers | undefined;
+  /** Set if updates are uploaded in slices of this size. */
+  #sliceElements: number | undefined;
 
   constructor(context: SessionContext, features: readonly SessionHooks[]) {
     this.#context = context;
@@ -40,8 +60,11 @@ export class FragmentSync {
     this.#outbox = new Outbox(context.platform.identity);
   }
 
-  onWelcome({ beginnings }: Welcome): void {
-    this.#outbox.welcomed(beginnings);
+  onWelcome({ beginnings, uploads, manifest }: Welcome): void {
+    const { connection, exchange } = this.#context;
+    this.#outbox.welcomed(beginnings, uploads);
+    const canSlice = connection.upload !== undefined && exchange.contributeSlices !== undefined;
+    this.#sliceElements = canSlice ? manifest.sliceElements : undefined;
   }
 
   startFrom(parameters: readonly Floats[]): void {
@@ -81,7 +104,7 @@ export class FragmentSync {
   }
 
   /** Snapshots a fragment at this step boundary, then encodes, signs and uploads the update in the background. */
-  async contribute(effect: IslandEffect & { readonly kind: 'contribute' }): Promise<void> {
+  async contribute(effect: Contribute): Promise<void> {
     const context = this.#context;
     const { content } = effect;
     const { fragment, round } = content;
@@ -91,22 +114,83 @@ export class FragmentSync {
     if (!outer.carryOver && this.#outbox.isLeaving(id)) return;
     const partial = this.#outbox.underWay(content, id.session);
     if (partial !== undefined) return this.#enqueue(id, () => this.#upload(partial.outgoing, partial.from));
+    const partialSlices = this.#outbox.slicesUnderWay(content);
+    if (partialSlices !== undefined) return this.#enqueue(id, () => this.#uploadSlices(partialSlices));
 
     context.platform.privacy?.beforeUpload(run);
-    const plan = await this.#encode(effect);
-    const signed = this.#outbox.sign(run, content, plan.encoded, { session: id.session, work: plan.work ?? null });
-    this.#enqueue(id, async () => {
-      const outgoing = await signed;
-      plan.beforeUpload?.(outgoing.hash);
-      await this.#upload(outgoing, 0);
-    });
+    const isSlow = (context.state.thin?.upBitsPerS ?? Number.POSITIVE_INFINITY) < MIN_SLICED_BITS_PER_S;
+    const stopReports = this.#reportEncoding(fragment);
+    try {
+      const { signed, send } = await (this.#sliceElements === undefined || isSlow
+        ? this.#prepareWhole(effect, id)
+        : this.#prepareSlices(effect, this.#sliceElements));
+      this.#enqueue(id, async () => void (await Promise.all([signed.finally(stopReports), send()])));
+    } catch (error) {
+      stopReports();
+      throw error;
+    }
     context.reportProgress();
   }
 
-  /** Takes the snapshot, unless the round has one, and starts to encode it. */
-  async #encode(effect: IslandEffect & { readonly kind: 'contribute' }): Promise<WithEncoding> {
+  /** Keeps the merge waiting while an update is prepared. @returns a function that ends the reports */
+  #reportEncoding(fragment: number): () => void {
+    const report = (): void => {
+      this.#context.send({ kind: 'encoding', fragment });
+      timer = setTimeout(report, REPORT_MS);
+    };
+    let timer = setTimeout(report, FIRST_REPORT_MS);
+    return () => clearTimeout(timer);
+  }
+
+  async #prepareWhole(effect: Contribute, { session }: UpdateId): Promise<PreparedUpload> {
+    const { run } = this.#context.state.work!;
+    const plan = await this.#encode(effect);
+    const signed = this.#outbox.sign(run, effect.content, plan.encoded, { session, work: plan.work ?? null });
+    const send = async (): Promise<void> => {
+      const outgoing = await signed;
+      plan.beforeUpload?.(outgoing.hash);
+      await this.#upload(outgoing, 0);
+    };
+    return { signed, send };
+  }
+
+  /** The upload begins at once, and each slice leaves when it is encoded. Verified and masked updates are never sliced. */
+  async #prepareSlices(effect: Contribute, sliceElements: number): Promise<PreparedUpload> {
     const context = this.#context;
-    const { content, stepsSinceRead, thrifty } = effect;
+    const { content, thrifty } = effect;
+    const { fragment, version, round, steps, tokens } = content;
+    const { run, outer } = context.state.work!;
+    const encode = async (own: Floats) => {
+      const { slices, done } = context.exchange.contributeSlices!(fragment, own, round, thrifty, sliceElements);
+      context.inBackground(() => context.traced('exchange', 'pack', () => done).finally(() => release(own)));
+      return slices;
+    };
+    const own = await this.#snapshotFor(effect);
+    const { length } = context.newest[fragment]!;
+    const encoding = own === undefined ? this.#staged!.withSnapshot(fragment, length, encode) : encode(own);
+    const payloads = slicesOf(length, sliceElements).map(async (_, slice) => (await encoding)[slice]!);
+    const { form, codec } = formatOf(outer, thrifty);
+    const fields = { fragment, version, round, steps, tokens, form, codec: codec as NumberCodecName };
+    const update = this.#outbox.signSlices(run, fields, payloads);
+    return { signed: update.signature, send: () => this.#uploadSlices(update) };
+  }
+
+  /**
+   * Takes the snapshot, unless the round has one.
+   * @returns the snapshot, which the caller releases; undefined if the trainer's staging area holds it
+   */
+  async #snapshotFor({ content: { fragment }, stepsSinceRead }: Contribute): Promise<Floats | undefined> {
+    if (this.#staged !== undefined) return void (stepsSinceRead === null && (await this.read(fragment)));
+    if (stepsSinceRead !== null) return share(this.#snapshots[fragment]!);
+    const own = await this.#context.coldSnapshot(fragment);
+    if (this.#context.state.work!.outer.carryOver) this.#keepSnapshot(fragment, share(own));
+    return own;
+  }
+
+  /** Starts to encode a whole update. */
+  async #encode(effect: Contribute): Promise<WithEncoding> {
+    const context = this.#context;
+    const { content, thrifty } = effect;
     const { fragment, round } = content;
     const encode = (own: Floats): Promise<EncodedFragment> =>
       context.traced('exchange', 'pack', () => {
@@ -114,12 +198,9 @@ export class FragmentSync {
         for (const feature of this.#features) encoded ??= feature.encode?.(effect, own);
         return encoded ?? context.exchange.contribute(fragment, own, round, thrifty);
       });
-    if (this.#staged !== undefined) {
-      if (stepsSinceRead === null) await this.read(fragment);
-      return { encoded: this.#staged.withSnapshot(fragment, context.newest[fragment]!.length, encode) };
-    }
-    const own = stepsSinceRead === null ? await context.coldSnapshot(fragment) : share(this.#snapshots[fragment]!);
-    if (stepsSinceRead === null && context.state.work!.outer.carryOver) this.#keepSnapshot(fragment, share(own));
+    const own = await this.#snapshotFor(effect);
+    if (own === undefined)
+      return { encoded: this.#staged!.withSnapshot(fragment, context.newest[fragment]!.length, encode) };
     let plan: UploadPlan | undefined;
     for (const feature of this.#features) plan ??= await feature.planUpload?.(effect, own);
     return { ...plan, encoded: (plan?.encoded ?? encode(own)).finally(() => release(own)) };
@@ -136,8 +217,14 @@ export class FragmentSync {
     await this.#context.traced('upload', 'contribution', () => connection.transfer(outgoing, from));
   }
 
+  async #uploadSlices(update: SlicedUpdate): Promise<void> {
+    const { state, connection } = this.#context;
+    if (state.link !== 'joined') return;
+    await this.#context.traced('upload', 'contribution', () => connection.upload!(update));
+  }
+
   /** Holds a downloaded merged fragment until the state machine asks to decode it. */
-  store(content: Content & { readonly kind: 'merged' }, payload: EncodedFragment['payload']): void {
+  store(content: Content & { readonly kind: 'merged' }, payload: EncodedFragment['payload'] | number): void {
     const { fragment, sameAs } = content;
     const merged = sameAs === undefined ? payload : this.#outbox.payloadOf(fragment, sameAs);
     if (merged === undefined) throw malformedMessage('referred to an update that this island has not uploaded');
@@ -148,11 +235,14 @@ export class FragmentSync {
   decode(content: Merged): void {
     const { exchange, connection } = this.#context;
     const { fragment, version, round, form, codec } = content;
-    const encoded: EncodedFragment = { form, codec, payload: this.#payloads.get(keyOf(content))! };
+    const payload = this.#payloads.get(keyOf(content))!;
     this.#payloads.delete(keyOf(content));
     this.#context.inBackground(async () => {
       if (this.#staged !== undefined) await this.#staged.drained;
-      const decode = (): Promise<Floats> => exchange.receive(fragment, version, encoded, round);
+      const decode = (): Promise<Floats> =>
+        typeof payload === 'number'
+          ? exchange.receiveSlices!(payload, fragment, version, round)
+          : exchange.receive(fragment, version, { form, codec, payload }, round);
       const parameters = await this.#context.traced('exchange', 'open', decode);
       const staged = this.#staged;
       if (staged !== undefined)

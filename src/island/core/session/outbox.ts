@@ -1,7 +1,9 @@
 import type { Content, EncodedFragment, MaskedFragment, Packed } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';
-import { type Identity, updateText } from '../../../protocol/identity.ts';
+import { base64url, type Identity, updateText } from '../../../protocol/identity.ts';
+import { sliceHash, slicesHash, type UploadBegin } from '../../../protocol/slices.ts';
 import { type Work, workText } from '../../../protocol/work.ts';
+import type { SlicedUpdate } from '../platform.ts';
 import type { Welcome } from '../state.ts';
 
 /** A signed update that is being uploaded. */
@@ -24,6 +26,9 @@ export class Outbox {
   readonly #outgoing: Outgoing[] = [];
   /** Per fragment, an update that a repeated request has replaced. The coordinator may still merge it. */
   readonly #replaced: (Outgoing | undefined)[] = [];
+  readonly #sliced: SlicedUpdate[] = [];
+  /** The sliced uploads that the coordinator listed in its welcome message. */
+  #partialSlices = new Set<string>();
   /** Serializes signing, so that updates are sent in the order requested. */
   #signing: Promise<void> = Promise.resolve();
   /** Partial uploads that the coordinator listed in its welcome message. */
@@ -35,7 +40,8 @@ export class Outbox {
     this.#identity = identity;
   }
 
-  welcomed(beginnings: Welcome['beginnings']): void {
+  welcomed(beginnings: Welcome['beginnings'], uploads: Welcome['uploads'] = []): void {
+    this.#partialSlices = new Set(uploads);
     this.#partialUploads = beginnings;
     this.#inFlight.clear();
   }
@@ -61,6 +67,7 @@ export class Outbox {
   merged(fragment: number): void {
     delete this.#outgoing[fragment];
     delete this.#replaced[fragment];
+    delete this.#sliced[fragment];
   }
 
   /** A copy of the payload of an unmerged update. */
@@ -81,6 +88,33 @@ export class Outbox {
     return { outgoing, from: there.bytes };
   }
 
+  /** Like {@link underWay}, for a sliced update. */
+  slicesUnderWay({ fragment, round }: Pick<Contribution, 'fragment' | 'round'>): SlicedUpdate | undefined {
+    const update = this.#sliced[fragment];
+    return update?.header.round === round && this.#partialSlices.delete(update.header.upload) ? update : undefined;
+  }
+
+  /** Hashes each slice once it is encoded, and signs the update after the last. */
+  signSlices(
+    run: string,
+    fields: Omit<UploadBegin, 'kind' | 'upload'>,
+    payloads: readonly Promise<Uint8Array>[],
+  ): SlicedUpdate {
+    const upload = base64url(crypto.getRandomValues(new Uint8Array(12)));
+    const slices = payloads.map(async (encoding) => {
+      const payload = await encoding;
+      return { payload, hash: await sliceHash(payload) };
+    });
+    const signature = Promise.all(slices).then(async (all) =>
+      this.#identity.sign(updateText(run, fields, await slicesHash(all.map(({ hash }) => hash)))),
+    );
+    const update: SlicedUpdate = { header: { ...fields, kind: 'upload-begin', upload }, slices, signature };
+    this.#sliced[fields.fragment] = update;
+    // The codec's residual belongs to the latest encoding, so no other may be resumed.
+    delete this.#outgoing[fields.fragment];
+    return update;
+  }
+
   /** Signs an update, binding it to this run. `work` is the round's commitment, if the run verifies work. */
   sign(
     run: string,
@@ -88,6 +122,7 @@ export class Outbox {
     encoded: Promise<EncodedFragment | MaskedFragment>,
     { session, work = null }: { readonly session?: string | undefined; readonly work?: Work | null } = {},
   ): Promise<Outgoing> {
+    delete this.#sliced[content.fragment];
     const signed = this.#signing.then(async () => {
       const { form, codec, payload } = await encoded;
       const update = { ...content, form, codec };

@@ -68,8 +68,7 @@ export class DataRequests {
         resolve(responseOf(answer, this.#down && Readable.from(throttled(answer, this.#down)))),
       );
       request.on('error', reject);
-      if (fingerprint === undefined) request.end(body);
-      else sendIfPinned(request, fingerprint, body);
+      whenPinned(request, fingerprint, () => request.end(body));
     });
   }
 
@@ -90,11 +89,12 @@ export class DataRequests {
   }
 }
 
-/** Sends the request, with its token, only after the certificate matches the invitation's fingerprint. */
-function sendIfPinned(request: ClientRequest, fingerprint: string, body?: string): void {
+/** Calls `send`, which reveals the request's token, only after the certificate matches the invitation's fingerprint. */
+export function whenPinned(request: ClientRequest, fingerprint: string | undefined, send: () => void): void {
+  if (fingerprint === undefined) return send();
   request.on('socket', (socket: Socket) => {
     const verify = (): void => {
-      if (certificateOf(socket) === fingerprint) request.end(body);
+      if (certificateOf(socket) === fingerprint) send();
       else request.destroy(new Error(OTHER_CERTIFICATE.why));
     };
     if (certificateOf(socket) === undefined) socket.once('secureConnect', verify);

@@ -4,16 +4,19 @@ import type { Agent, IncomingMessage } from 'node:http';
 import type { RequestOptions } from 'node:https';
 import type { Socket } from 'node:net';
 import { WebSocket } from 'ws';
+import { isPrivateAddress } from '../../../net/address.ts';
 import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import { BandwidthMeter } from '../../../net/bandwidth-meter.ts';
 import { StreamBundle, streamsOf } from '../../../net/stream-bundle.ts';
 import { overWebSocket } from '../../../protocol/channel.ts';
 import { MAX_WELCOME_BYTES } from '../../../protocol/messages.ts';
 import { STREAMS, writeStreamHeader } from '../../../protocol/streams.ts';
+import { proxyFor } from '../../../util/http/proxy-rules.ts';
 import { createAgent, openRequest } from '../../../util/http/transport.ts';
 import type { Wire, WireHandlers } from '../../transport/coordinator-socket.ts';
 import type { Route } from '../../transport/route-search.ts';
 import { certificateOf, OTHER_CERTIFICATE, refusalOf, routeErrorOf } from './route-errors.ts';
+import { NodeSliceRequests } from './slice-requests.ts';
 
 /** Below this many segments, the loss rate is too noisy to report. */
 const MIN_SEGMENTS = 500;
@@ -167,8 +170,13 @@ export const openWebSocket = (route: Route, handlers: WireHandlers, down?: Bandw
     abort.abort();
     handlers.closed(code, reason.toString());
   });
+  const isHostNear = (): boolean => {
+    const address = opened && streamsOf(opened)[0]!.remoteAddress;
+    return address !== undefined && isPrivateAddress(address) && proxyFor(new URL(url)) === undefined;
+  };
   return {
     ...overWebSocket(socket),
+    sliceRequests: new NodeSliceRequests(route, down, isHostNear),
     pause: () => hold('reader'),
     resume: () => release('reader'),
     get isOpen() {

@@ -1,10 +1,11 @@
 import { deleteBlobs } from '../../coordinator/aggregation/transient-blobs.ts';
-import { isBetter } from '../../coordinator/core/divergence.ts';
+import { isRefuted } from '../../coordinator/core/confirmation.ts';
+import { isBetter, staysAsFallback } from '../../coordinator/core/divergence.ts';
 import type { ValidatedModel } from '../../coordinator/core/divergence-state.ts';
-import type { TrainingProgress } from '../../coordinator/core/rollback.ts';
+import { isDiscarded, type TrainingProgress } from '../../coordinator/core/rollback.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
-import type { RunStore, Snapshot } from '../../coordinator/store/run-store.ts';
+import type { Pins, RunStore, Snapshot } from '../../coordinator/store/run-store.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import type { FloatFolder } from '../../util/float-files.ts';
 import { initialParameters } from '../prepare/parameters.ts';
@@ -19,12 +20,12 @@ export interface KeptModel {
   readonly validated?: Pick<ValidatedModel, 'runStep' | 'loss' | 'accuracy' | 'sourceLosses'> | undefined;
 }
 
-/** The assumed standard deviation, in nats, of the difference between two models' losses on one token. */
-const TOKEN_DEVIATION = 1;
+/** A likelihood ratio of about 150, which is very strong evidence (Kass and Raftery, Bayes Factors, 1995). */
+const MIN_EVIDENCE_NATS = 5;
 
 /**
- * Whether an earlier model's validation loss makes it the result. On text, it must win by one standard error (Breiman et
- * al., 1984), because a few short answers can favor an undertrained model that is far worse on other records.
+ * Whether an earlier model's validation loss makes it the result. On text, its summed loss must be clearly lower,
+ * because a few short answers can favor an undertrained model that is far worse on other records.
  */
 export function beatsLastModel(
   loss: number,
@@ -32,8 +33,8 @@ export function beatsLastModel(
   isText: boolean,
 ): boolean {
   const tokens = partTokens.reduce((sum, count) => sum + count, 0);
-  const standardError = isText && tokens > 0 ? TOKEN_DEVIATION / Math.sqrt(tokens) : 0;
-  return lastLoss === null || !(lastLoss <= loss + standardError);
+  const margin = isText && tokens > 0 ? MIN_EVIDENCE_NATS / tokens : 0;
+  return lastLoss === null || !(lastLoss <= loss + margin);
 }
 
 /**
@@ -59,10 +60,16 @@ export class BestModel {
 
   /** Makes the candidate the best model if its loss is lower, and discards it otherwise. */
   async rankCandidate(model: ValidatedModel): Promise<void> {
-    const [candidate, best] = [await this.#store.pinned('candidate'), await this.#store.pinned('best')];
+    const candidate = await this.#store.pinned('candidate');
     if (candidate?.model.merges !== model.merges) return;
-    if (best === undefined || isBetter(model, best.model))
+    const best = await firstPinned(this.#store, (each) => !isRefuted(each, model.refuted));
+    if (best === undefined || isBetter(model, best.model)) {
+      if (best !== undefined && staysAsFallback(best.model, model))
+        await this.#delete(await this.#store.pin('confirmed', best));
       await this.#delete(await this.#store.pin('best', { ...candidate, model: { ...candidate.model, ...model } }));
+      if (best?.model.witness !== undefined && model.witness === undefined)
+        await this.#delete(await this.#store.pin('confirmed', undefined));
+    }
     await this.#delete(await this.#store.pin('candidate', undefined));
   }
 
@@ -77,7 +84,7 @@ export class BestModel {
    */
   async result(prepared: PreparedRun, state: RunState): Promise<KeptModel | undefined> {
     if (state.divergence?.diverged !== undefined) return this.read(prepared, state);
-    const best = prepared.job.checkpoints.keepBest === true ? await this.#store.pinned('best') : undefined;
+    const best = prepared.job.checkpoints.keepBest === true ? await soundBest(this.#store, state) : undefined;
     if (best === undefined || !beatsLastModel(best.model.loss, state, 'paths' in prepared.job.data)) return undefined;
     const parameters = await readWeights(this.#blobs, best.blobs, prepared, folderForCopy(this.#aggregation));
     return { parameters, validated: best.model };
@@ -88,12 +95,27 @@ export class BestModel {
   }
 }
 
+async function firstPinned(
+  store: Pick<RunStore, 'pinned'>,
+  counts: (model: ValidatedModel) => boolean,
+): Promise<Pins['best'] | undefined> {
+  const best = await store.pinned('best');
+  if (best === undefined || counts(best.model)) return best;
+  const confirmed = await store.pinned('confirmed');
+  return confirmed !== undefined && counts(confirmed.model) ? confirmed : undefined;
+}
+
+/** The best saved model whose validation other islands have not refuted. */
+export const soundBest = (store: Pick<RunStore, 'pinned'>, state: RunState): Promise<Pins['best'] | undefined> =>
+  firstPinned(store, (model) => !isRefuted(model, state.divergence?.refuted) && !isDiscarded(state, model.merges));
+
 /** The best saved model, or without `blobs` the initial one, if none is better. */
 export async function findBestModel(
   store: Pick<RunStore, 'pinned'>,
-  { firstLoss, firstAccuracy }: RunState,
+  state: RunState,
 ): Promise<Pick<KeptModel, 'validated'> & { readonly blobs?: Snapshot['blobs'] }> {
-  const best = await store.pinned('best');
+  const { firstLoss, firstAccuracy } = state;
+  const best = await soundBest(store, state);
   if (best !== undefined && (firstLoss === null || best.model.loss < firstLoss))
     return { blobs: best.blobs, validated: best.model };
   return { validated: firstLoss === null ? undefined : { runStep: 0, loss: firstLoss, accuracy: firstAccuracy } };

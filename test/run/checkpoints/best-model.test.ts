@@ -12,6 +12,8 @@ it('keeps the last model if a few validation tokens favor an earlier one', () =>
 
 it.each([
   ['more validation tokens', EARLIER, { lastLoss: LAST, partTokens: [160, 80] }, true],
+  // Measured by `npm run bench sft`, whose third epoch overfits.
+  ['a small difference on long answers', 1.0081, { lastLoss: 1.0187, partTokens: [3_891] }, true],
   ['a larger difference', EARLIER, { lastLoss: 1.5, partTokens: [16, 8] }, true],
   ['a table, whose loss has no unit', EARLIER, { lastLoss: LAST, partTokens: [16, 8] }, false],
   ['no last loss', EARLIER, { lastLoss: null, partTokens: [16, 8] }, true],

@@ -7,6 +7,9 @@ import { BLOB_NAME, type BlobStore, PIECE_BYTES, type Pieces } from './blobs.ts'
 import { verified, verify } from './pieces.ts';
 import { within } from './retry.ts';
 
+/** The latest write in progress, by file. */
+const WRITES = new Map<string, Promise<void>>();
+
 /** Blobs as files of a folder: each is written under a temporary name, synced and renamed. */
 export class FileBlobs implements BlobStore {
   readonly #folder: string;
@@ -77,8 +80,18 @@ export class FileBlobs implements BlobStore {
     return path.join(this.#folder, hash);
   }
 
-  async #write(hash: string, pieces: Pieces): Promise<void> {
+  /** Equal slices are the same blob. Their writes take turns, because they share a temporary name. */
+  #write(hash: string, pieces: Pieces): Promise<void> {
     const file = this.#file(hash);
+    const write = (): Promise<void> => this.#writeAlone(file, pieces);
+    const written: Promise<void> = (WRITES.get(file)?.then(write, write) ?? write()).finally(() => {
+      if (WRITES.get(file) === written) WRITES.delete(file);
+    });
+    WRITES.set(file, written);
+    return written;
+  }
+
+  async #writeAlone(file: string, pieces: Pieces): Promise<void> {
     const temporary = `${file}.${HOST}-${process.pid}-${startedMs()}.tmp`;
     try {
       await mkdir(this.#folder, { recursive: true });

@@ -28,7 +28,8 @@ describe.each(HAS_S3 ? STORES : STORES.slice(0, 1))('blobs in %s', (_, open) => 
     const blobs = open();
     expect(await blobs.list()).toEqual([]);
     for (const length of [0, 1, 5_000_000]) await blobs.put(hashOf(bytes(length)), bytes(length));
-    await blobs.put(hashOf(bytes(1)), bytes(1));
+    // Equal slices are written at the same time.
+    await Promise.all([1, 1, 1].map((length) => blobs.put(hashOf(bytes(length)), bytes(length))));
     for (const length of [0, 1, 5_000_000])
       expect(Buffer.compare(await blobs.get(hashOf(bytes(length))), bytes(length))).toBe(0);
     expect((await blobs.list()).toSorted()).toEqual([0, 1, 5_000_000].map((n) => hashOf(bytes(n))).toSorted());

@@ -15,6 +15,7 @@ const innerFor = (strategy: string): string =>
 describe('conflicting outer settings', () => {
   it.each([
     ['upCodec: top-1/64+int4, errorFeedback: false', /that part is never sent/],
+    ['fastLinkCodec: int8, schedule: fixed', /gives some islands another codec/],
     ['quorum: 5', /quorum 5 is more than the 4 islands/],
     ['innerSteps: 10, overlapSteps: 10', /overlapSteps 10 must be less than outer\.innerSteps 10/],
     ['innerSteps: 3, fragments: 4', /fragments 4 is more than outer\.innerSteps 3/],

@@ -16,6 +16,7 @@ import {
 } from '../../src/protocol/invitation.ts';
 import { coordinatorMessageSchema, islandMessageSchema, parseMessage } from '../../src/protocol/messages.ts';
 import { type Receipt, receiptText } from '../../src/protocol/receipts.ts';
+import { sliceHash, slicesHash } from '../../src/protocol/slices.ts';
 import { cutExamples, cutText } from '../../src/run/data/cut-shard.ts';
 import { batchVectors } from './batch-vectors.ts';
 import { butterfly } from './butterfly-vectors.ts';
@@ -99,6 +100,9 @@ async function signatures() {
     handedIn: await identity.sign(texts.update),
     claimed: { steps: UPDATE.steps, tokens: UPDATE.tokens, form: UPDATE.form, codec: UPDATE.codec },
   };
+  const sliceHashes = await Promise.all(
+    [1, -2].map((value) => sliceHash(new Uint8Array(Float32Array.of(value).buffer))),
+  );
   const signed = async (text: string) => ({ text, signature: await identity.sign(text) });
   return {
     about: 'Ed25519 (RFC 8032) of UTF-8 texts, with the secret key of RFC 8032, section 7.1, test 1.',
@@ -106,6 +110,7 @@ async function signatures() {
     key: identity.publicKey,
     hello: await signed(texts.hello),
     update: { update: UPDATE, hash, ...(await signed(texts.update)) },
+    slices: { about: 'The float32 slices (1) and (-2).', hashes: sliceHashes, hash: await slicesHash(sliceHashes) },
     receipt: { receipt, ...(await signed(receiptText(receipt))) },
     invitation: { invitation, text: await signInvitation(invitation, identity) },
     numbers: {

@@ -23,6 +23,7 @@ from heliotrope.protocol.invitation import read_link, run_invited_to
 from heliotrope.protocol.manifest import fragments_in, manifest_error
 from heliotrope.protocol.messages import read_coordinator_message, read_island_message
 from heliotrope.protocol.receipts import is_genuine, receipt_text
+from heliotrope.protocol.slices import slices_hash
 from tests.protocol.vectors import session, vectors
 
 SESSIONS = ["session", "session-resumed", "session-away", "session-refused"]
@@ -58,6 +59,7 @@ class TestSignatures:
         assert hello_text(nonce, run, island) == self.said["hello"]["text"]
         update = self.said["update"]
         assert update_text(run, update["update"], update["hash"]) == update["text"]
+        assert slices_hash(self.said["slices"]["hashes"]) == self.said["slices"]["hash"]
         receipt = self.said["receipt"]
         assert receipt_text(receipt["receipt"]) == receipt["text"]
         assert is_genuine(receipt["receipt"], receipt["signature"], self.said["key"])

@@ -92,8 +92,11 @@ function onMessage(turn: IslandTransition, message: InboundMessage): void {
       return turn.effect({ kind: 'say', sentence: describeStatus(message) });
     case 'admitted':
       return onAdmitted(turn, message);
-    // The connection handles heartbeats.
+    // The connection handles heartbeats and slices.
     case 'alive':
+    case 'upload-urls':
+    case 'download-begin':
+    case 'download-slice':
       return;
     case 'place':
       return turn.update({ places: withPlace(turn.state.places, message) });

@@ -60,14 +60,46 @@ it('a stalled upload times out, even if it is the only one', async () => {
   }
 });
 
+it('an island that reports encoding beyond the pull timeout is pulled once', async () => {
+  let skippedMs = 0;
+  const run = await hosted({ nowMs: () => performance.now() + skippedMs }, { leaseMs: 60_000 });
+  const slow = new Puppet(run.server.port, 'slow');
+  const answered = async (message: object): Promise<void> => {
+    const before = slow.told.length;
+    for (const each of [message, { kind: 'alive' }]) slow.say(each);
+    await slow.until(() => slow.told.slice(before).some(({ kind }) => kind === 'alive'));
+  };
+  const untilMs = (): number | undefined => run.server.state.fragments[0]!.stage.untilMs;
+  try {
+    await slow.untilPulled(run.invite());
+    const first = untilMs()!;
+    for (const ms of [35_000, 70_000]) {
+      await answered({ kind: 'encoding', fragment: 0 });
+      skippedMs = ms;
+    }
+    await expect.poll(untilMs).not.toBe(first);
+    await slow.contribute([1, 2, 3, 4, 5, 6]);
+    await slow.hears('receipt');
+    expect(slow.told.filter(({ kind }) => kind === 'pull')).toHaveLength(1);
+  } finally {
+    slow.close();
+    await run.close();
+  }
+});
+
 describe('a straggler', () => {
   const LEASE_MS = 4_000;
   const ROUND_MS = 10_000;
   const MERGES = 16;
   const usual = settingsFor({ innerSteps: 10 }, { leaseMs: LEASE_MS, steps: 1_000, expectedIslands: 3 });
 
-  /** Two islands answer at once; the third keeps making progress but never finishes. Returns each merge's wait. */
-  function waitsMs(settings = usual): readonly number[] {
+  /** Keeps making progress, but never finishes. */
+  const dawdling = (passedMs: number): { share: number; encodingAgoMs?: number } => ({
+    share: Math.min(0.99, passedMs / (passedMs + 500)),
+  });
+
+  /** Two islands answer at once, and the third progresses as given. Returns each merge's wait. */
+  function waitsMs(settings = usual, progressAt = dawdling, elements?: number): readonly number[] {
     const names = ['a', 'b', 'dawdler'];
     let state = initialState(settings);
     let nowMs = 0;
@@ -95,10 +127,10 @@ describe('a straggler', () => {
       const sinceMs = nowMs;
       while (state.merges < round) {
         nowMs += 250;
-        if (timedOutPulls(state, nowMs).length > 0) {
-          const share = Math.min(0.99, (nowMs - sinceMs) / (nowMs - sinceMs + 500));
-          tell({ kind: 'arriving', fragment: 0, shares: [{ island: 'dawdler', share }] });
-        }
+        const progress = { island: 'dawdler', ...progressAt(nowMs - sinceMs) };
+        if (progress.share >= 1) tell({ ...work, island: 'dawdler' });
+        if (timedOutPulls(state, nowMs).length > 0)
+          tell({ kind: 'arriving', fragment: 0, shares: [progress], ...(elements && { elements }) });
         tell({ kind: 'tick' });
         const { evaluation } = state;
         for (const part of evaluation === null ? [] : [0, 1])
@@ -114,6 +146,28 @@ describe('a straggler', () => {
     for (const ms of waits) expect(ms).toBeLessThanOrEqual(ROUND_MS + 500);
     expect(waits.filter((ms) => ms > LEASE_MS).length).toBeLessThan(5);
     expect(waits.filter((ms) => ms <= 1_500).length).toBeGreaterThan(MERGES / 2);
+  });
+
+  it('is not late while it encodes for three rounds, nor during the upload that follows', () => {
+    const progressAt = (ms: number) => ({
+      share: Math.max(0, ms - 30_000) / 3_500,
+      encodingAgoMs: ms <= 30_000 ? ms % 1_000 : ms - 30_000,
+    });
+    expect(new Set(waitsMs(usual, progressAt))).toEqual(new Set([33_500]));
+  });
+
+  it('that never stops encoding is awaited for a time that grows with the model, and less and less often', () => {
+    const encoding = () => ({ share: 0, encodingAgoMs: 0 });
+    // A minute, a second per ten million values, and one more timeout.
+    for (const [elements, maxMs] of [
+      [1e3, 60_000],
+      [1e9, 160_000],
+    ] as const) {
+      const waits = waitsMs(usual, encoding, elements);
+      expect(waits[0]).toBeGreaterThan(maxMs);
+      expect(Math.max(...waits)).toBeLessThan(maxMs + LEASE_MS + 500);
+      expect(waits.filter((ms) => ms > LEASE_MS).length).toBeLessThan(5);
+    }
   });
 
   it('is always awaited for a heartbeat timeout with a fixed schedule', () => {

@@ -204,3 +204,16 @@ it('a verified island keeps frames, and cannot avoid its checks by uploading sli
   island.say(HEADER);
   expect((await island.hears('refused')).what).toMatch(/no sliceElements/);
 });
+
+it.each([
+  [2e9, 'bf16'],
+  [1e8, undefined],
+])('with outer.fastLinkCodec, an uplink of %d bit/s is asked for %s', async (upBitsPerS, codec) => {
+  const run = await host({}, { outer: { fastLinkCodec: 'bf16' } });
+  const island = new Slicer(run, 'a');
+  await island.untilPulled(run.invite(), 0, { ...SLICED, upBitsPerS });
+  expect((await island.hears('welcome')).manifest.thriftyCodecs).toEqual(['bf16']);
+  expect((await island.hears('pull')).thin?.codec).toBe(codec);
+  const urls = await island.begin({ form: 'update', codec: 'bf16' });
+  expect(await island.put(urls[2]!, new Uint8Array(2 * 5))).toBe(204);
+});

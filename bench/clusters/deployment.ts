@@ -69,6 +69,7 @@ export class Deployment {
   readonly #port: number;
   readonly #invitation = Promise.withResolvers<string>();
   readonly #result = Promise.withResolvers<Summary>();
+  readonly #active = new Set<ChildProcess>();
   #isClosed = false;
 
   private constructor(options: DeploymentOptions, port: number) {
@@ -102,6 +103,17 @@ export class Deployment {
   /** Rejects if the coordinator or a worker fails. */
   get result(): Promise<Summary> {
     return this.#result.promise;
+  }
+
+  /** The workers that own slices, without the spares. */
+  get activeWorkers(): readonly ChildProcess[] {
+    return this.workers.filter((child) => this.#active.has(child));
+  }
+
+  /** Ends the run with a checkpoint and its model. */
+  stop(): Promise<Summary> {
+    this.#start(['runs', 'stop', NAME], () => {});
+    return this.result;
   }
 
   #kill(): Promise<unknown> {
@@ -142,7 +154,12 @@ export class Deployment {
   }
 
   #startWorker(index: number, link: string): void {
-    this.workers[index] = this.#start(['worker', link], () => this.#startWorker(index, link));
+    const child = this.#start(['worker', link], () => this.#startWorker(index, link));
+    this.workers[index] = child;
+    createInterface({ input: child.stderr! }).on('line', (line) => {
+      if (line.includes('merging share')) this.#active.add(child);
+      if (line.includes('waiting for slices')) this.#active.delete(child);
+    });
   }
 
   #take(line: ServeLine): void {

@@ -13,7 +13,7 @@ export const commandSchema = z.discriminatedUnion('kind', [
   z.strictObject({ kind: z.literal('resume'), steps: z.int().min(1).max(1e9).optional() }),
   /** Deletes the run's folder. The run must not be hosted. */
   z.strictObject({ kind: z.literal('remove') }),
-  /** `key` is a prefix of the public key, needed if several islands request the same name. */
+  /** Also readmits a suspended island. `key` is a prefix of the public key, needed if several islands request the same name. */
   z.strictObject({ kind: z.literal('admit'), island, letIn: z.boolean(), key: z.string().max(43).optional() }),
   /** Overrides the energy policy of the host machine's island, like `heliotrope pause`, `resume` and `drain`. */
   z.strictObject({ kind: z.literal('island'), island, what: z.enum(['pause', 'resume', 'drain']) }),

@@ -102,6 +102,8 @@ export const runSchema = runLineSchema.extend({
   /** Of a scheduled job that has ended: a sentence that compares its emissions with one machine's that starts at once. */
   comparison: z.string().optional(),
   joinRequests: z.array(z.object({ island: z.string(), key: z.string(), address: z.string() })),
+  /** The latest suspended islands, newest first. Absent if there is none. */
+  suspensions: z.array(z.object({ island: z.string(), step: z.int(), reason: z.string() })).optional(),
   /** The invitation link. Null if the visitor may not invite or the run has ended. */
   invitation: z.string().nullable(),
   /** If the host listens on loopback only, the command that makes it reachable from other machines. */

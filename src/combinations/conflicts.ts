@@ -581,7 +581,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
 
   'spike-recovery': [
     offWith(['site-dp', 'dp-sgd'], 'with {key}, repeating steps would spend more of the privacy budget', NONE),
-    offWith(['private-data', 'secure-aggregation'], 'with {key}, the host cannot skip or replace suspect data', NONE),
+    offWith('secure-aggregation', 'with {key}, the host cannot tell the updates of sites apart', NONE),
   ],
 
   'island-limit': [

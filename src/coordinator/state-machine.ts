@@ -14,6 +14,7 @@ import { reportOtherKeyRounds } from './core/sampling.ts';
 import { nextDue } from './core/schedule.ts';
 import { isOver, type RunSettings, type RunState } from './core/state.ts';
 import { validateBeforeStop, whyComplete } from './core/stop-rules.ts';
+import { readmit } from './core/suspension.ts';
 import { type MergeHooks, NEVER_MS, Transition } from './core/transition.ts';
 import { handleRejectedUpdate, handleUpdate } from './core/updates.ts';
 import { butterflyHooks, handleReachability, handleReduced } from './features/butterfly/merge.ts';
@@ -70,7 +71,7 @@ export function transition(
 
 /** Applies one event. `advance` then takes the decisions that the new state allows. */
 function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovered' | 'keys-forgotten' }>): void {
-  if ('island' in event && event.kind !== 'joined') {
+  if ('island' in event && event.kind !== 'joined' && event.kind !== 'readmitted') {
     const island = islandOf(tx.state.islands, event.island);
     // A verdict may come long after its island has left.
     const isVerdict = event.kind === 'offended' && event.bans === true;
@@ -107,6 +108,8 @@ function accept(tx: Transition, event: Exclude<Event, { readonly kind: 'recovere
       return judgeDeparture(tx, event.island, event.reason);
     case 'revoked':
       return revoke(tx, event.invitation, event.islands);
+    case 'readmitted':
+      return readmit(tx, event.island, "the run's owner has readmitted it");
     case 'offended':
       return recordViolation(tx, event.island, event.reason, event.bans);
     // Validation, checkpoints and stopping

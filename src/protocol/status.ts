@@ -68,6 +68,7 @@ export const REASONS = [
   'lease-expired',
   'coordinator-restarted',
   'offences',
+  'suspended',
   'invitation-revoked',
   'run-is-over',
 ] as const;

@@ -77,6 +77,10 @@ function sentenceOf(record: LiveRecord): string | undefined {
         : `${record.island} exchanges directly with islands ${record.reach === 'near' ? 'in its network' : 'that can reach it'}`;
     case 'offence':
       return `${record.island} violated the protocol (violation ${record.offences}): ${record.reason}${record.banned ? ' It is banned.' : ''}`;
+    case 'suspension':
+      return `${record.island} is suspended: ${record.reason}`;
+    case 'readmission':
+      return `${record.island} may join again: ${record.reason}`;
     case 'energy-refused':
       return `energy of ${record.island} is not counted (${record.rule}): ${record.reason}`;
     case 'rl-step':

@@ -39,7 +39,8 @@ export function jsonLog(): (line: ServeLine, run?: string) => void {
         const { kind, ...rest } = line.record;
         const sentence = describeRecord(line.record);
         if (kind === 'progress' || kind === 'merge') log.debug({ event: kind, ...rest }, sentence ?? kind);
-        else if (kind === 'offence' || kind === 'rollback') log.warn({ event: kind, ...rest }, sentence);
+        else if (kind === 'offence' || kind === 'rollback' || kind === 'suspension')
+          log.warn({ event: kind, ...rest }, sentence);
         else log.info({ event: kind, ...rest }, sentence);
         return;
       }

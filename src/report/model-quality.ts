@@ -122,3 +122,6 @@ export function overfittingNotice({
     return null;
   return `the loss was lowest at step ${lowestLoss.step}, ${lowestLoss.loss.toFixed(4)}, and has risen since: early stopping (stop.patience), a lower learning rate or more data may help`;
 }
+
+export const suspensionLines = ({ suspensions = [] }: Pick<Summary, 'suspensions'>): readonly string[] =>
+  suspensions.map(({ island, step, reason }) => `${island} was suspended at step ${step}: ${reason}.`);

@@ -27,6 +27,8 @@ export type ServeLine =
       readonly folder: string;
       /** Whether each island must bring its own data. */
       readonly isPrivate: boolean;
+      /** Set if no island may bring its own data. */
+      readonly refusesLocalData?: boolean;
       /** Whether each island must bring its own PyTorch model. */
       readonly isExternal: boolean;
       readonly islands: number;

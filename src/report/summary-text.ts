@@ -12,7 +12,14 @@ import { bytes, compact, count, duration, gramsCO2e, integer, percent, watthours
 import { runArgument } from '../util/run-argument.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { emissionsText, energyAccountingLines, summaryEmissions } from './energy-text.ts';
-import { divergenceLines, headlineOf, overfittingNotice, qualityOf, rollbackLines } from './model-quality.ts';
+import {
+  divergenceLines,
+  headlineOf,
+  overfittingNotice,
+  qualityOf,
+  rollbackLines,
+  suspensionLines,
+} from './model-quality.ts';
 import { answerLines } from './question-text.ts';
 import { rlResultOf } from './rl-text.ts';
 import { ENDLESS_WARNING, mergeText } from './saved-model-text.ts';
@@ -63,7 +70,9 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
         ` · ${count(s.islands, 'island')} · ${compact(s.parameters)} parameters · ${runStepsText(s)} · ${compact(s.work?.tokens ?? s.tokens)} ${counted} · ${duration(s.wallS)}`,
       ),
     ...(simulation === undefined ? [] : [simulationNotice(simulation)]),
-    ...[...rollbackLines(s), ...divergenceLines(s)].map((line) => sanitized(line, MAX_QUOTED_CHARS)),
+    ...[...suspensionLines(s), ...rollbackLines(s), ...divergenceLines(s)].map((line) =>
+      sanitized(line, MAX_QUOTED_CHARS),
+    ),
     '',
     ...(rl === undefined
       ? []

@@ -34,8 +34,10 @@ export interface Summary {
     readonly what: string;
     readonly remedy: string;
   };
-  /** Present if the run returned to an earlier step after a proven cheat. Tokens and energy include the undone steps. */
+  /** Present if the run returned to an earlier step after a loss spike or a proven cheat. Tokens and energy include the undone steps. */
   readonly rollbacks?: readonly { readonly fromStep: number; readonly toStep: number; readonly reason: string }[];
+  /** The islands that were suspended when the run ended, newest first. */
+  readonly suspensions?: readonly { readonly island: string; readonly step: number; readonly reason: string }[];
   readonly startedAt: string;
   /** For a simulated run, which has no model: the end time on the simulated clock. */
   readonly simulated?: { readonly endedAt: string };

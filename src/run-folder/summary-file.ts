@@ -19,6 +19,10 @@ const summarySchema = z.object({
   reason: z.string(),
   best: z.object({ step: z.int() }).optional().catch(undefined),
   diverged: z.object({ keptStep: z.int() }).optional().catch(undefined),
+  suspensions: z
+    .array(z.object({ island: z.string(), step: z.int(), reason: z.string() }))
+    .optional()
+    .catch(undefined),
   startedAt: z.string().refine((text) => !Number.isNaN(Date.parse(text))),
   /** End time on the simulated clock. For a real run, the file's modification time is used. */
   simulated: z.object({ endedAt: z.iso.datetime() }).optional(),

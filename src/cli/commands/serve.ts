@@ -374,7 +374,7 @@ function show(
         ? 'this run has an external PyTorch model: each island is your own training loop with its own data; see docs/guides/pytorch.md'
         : line.isPrivate
           ? 'this run trains on private data: each site adds --data FILES, which stay on its machine'
-          : 'an island downloads its part of the data; with --data FILES it trains on local files instead',
+          : `an island downloads its part of the data${line.refusesLocalData ? '' : '; with --data FILES it trains on local files instead'}`,
     );
     if (line.kind === 'serving') {
       if (line.code !== null && !isExternal)

@@ -55,7 +55,7 @@ export function registerStatus({ command, finish, context }: Registrar): void {
   ).action(async (run: string | undefined) => finish(await status(run, context())));
   command(
     'admit <run> <island>',
-    "accept an island's request to join a run that is hosted on this machine",
+    "accept an island's request to join a run on this machine, or readmit a suspended island",
     '  heliotrope admit my-run attic\n  heliotrope admit my-run garage --refuse',
   )
     .option('--refuse', 'refuse the request')
@@ -148,7 +148,9 @@ export async function status(named: string | undefined, context: CommandContext)
         print(
           `  ${' '.repeat(24)} its last energy report was rejected: ${sanitized(energy!.refused!, MAX_STATUS_CHARS)}`,
         );
-      print(`  ${' '.repeat(24)} ${why}${asleep}${fix === null ? '' : ` · ${fix}`}`);
+      print(
+        `  ${' '.repeat(24)} ${why}${asleep}${fix === null ? '' : ` · ${fix.replace(' RUN ', ` ${path.basename(folder)} `)}`}`,
+      );
     }
     const sites = siteLines(
       now.islands.flatMap(({ island, measured }) => (measured === undefined ? [] : [{ island, ...measured }])),

@@ -1,5 +1,6 @@
 import { stripVTControlCharacters } from 'node:util';
 import pc from 'picocolors';
+import { NOT_FINITE_LOSS } from '../../coordinator/api/run-totals.ts';
 import { entriesOf } from '../../coordinator/core/persistent-map.ts';
 import { emptyView, fold, islandThroughput, remainingS, stepsDone, type View } from '../../host/live/progress.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
@@ -49,7 +50,8 @@ export class ProgressDisplay {
     this.#view = fold(this.#view, record);
     if (record.kind === 'rl-validation' || record.kind === 'rl-rejected' || record.kind === 'rl-warning')
       return this.say(describeRecord(record)!);
-    if (record.kind === 'schedule' || record.kind === 'rollback') return this.say(describeRecord(record)!);
+    if (['schedule', 'rollback', 'suspension', 'readmission'].includes(record.kind))
+      return this.say(describeRecord(record)!);
     if (record.kind === 'examples' && record.examples === null) return this.say(describeRecord(record)!);
     if (!this.#live) return this.#printLine(record);
     // The extra panel already shows simulated homes joining and leaving.
@@ -115,7 +117,7 @@ export class ProgressDisplay {
           row.status.padEnd(8),
           `step ${String(row.step).padStart(5)}`,
           `${speedText(islandThroughput(this.#view, name)).padStart(7)} ${this.#unit}/s`,
-          `loss ${row.loss === null ? '    –' : row.loss.toFixed(3)}`,
+          `loss ${lossText(row.loss)}`,
           `sent ${bytes(row.sentBytes).padStart(7)}`,
         ].join('  '),
       );
@@ -170,6 +172,10 @@ const MAX_ROWS = 64;
 /** Steps between two tables in plain output, for an endless run. */
 const ENDLESS_TABLE_STEPS = 100;
 const LEVELS = '▁▂▃▄▅▆▇█';
+
+/** JSON has no NaN, so an island reports the largest loss that it can in its place. */
+const lossText = (loss: number | null): string =>
+  loss === null ? '    –' : Math.abs(loss) >= NOT_FINITE_LOSS ? '  NaN' : loss.toFixed(3);
 
 /** Validation losses so far as a row of bars, newest right. */
 function sparkline({ validation }: View): string {

@@ -1,6 +1,7 @@
 import type { IslandMessage } from '../../protocol/messages.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
 import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts';
+import { integer } from '../../util/format.ts';
 import { entryOf } from '../core/persistent-map.ts';
 import { isPicked } from '../core/sampling.ts';
 import {
@@ -12,6 +13,7 @@ import {
   runStepOf,
   STANDBY,
 } from '../core/state.ts';
+import { suspensionOf } from '../core/suspension.ts';
 import { leaseOf } from '../core/work-ledger.ts';
 import { hasUsualLink } from '../features/butterfly/merge.ts';
 import { CATCHING_UP } from '../features/slow-links/backpressure.ts';
@@ -27,12 +29,21 @@ export function islandStatusOf(
   state: RunState,
   island: Island,
   host: Host = 'process',
+  run = 'RUN',
 ): ExplainedStatus {
   const { status, told, key } = island;
   const banned = key === '' ? undefined : entryOf(state.banned, key);
   // A run moved to another host without the islands' keys records a ban only under the island's name.
   if (banned !== undefined || island.left === 'offences')
     return explainedStatus('banned', 'offences', banned ?? 'repeated protocol violations');
+  const suspension = suspensionOf(state, island.name);
+  if (suspension !== undefined)
+    return explainedStatus(
+      'gone',
+      'suspended',
+      `At step ${integer(suspension.runStep)}, ${suspension.reason}.`,
+      isOver(state.phase) ? null : `heliotrope admit ${run} ${island.name}`,
+    );
   // Once the run is over, every participant counts as finished, even if it left earlier.
   if (isOver(state.phase) && island.sentAway !== true) return RUN_IS_OVER;
   switch (status) {
@@ -118,6 +129,7 @@ const COMES_BACK: Readonly<Record<Host, string>> = {
 function goneStatus({ left = 'left', name, sentAway }: Island, host: Host): ExplainedStatus {
   if (sentAway === true)
     return explainedStatus('gone', 'invitation-revoked', 'It joined with an invitation that was revoked.');
+  if (left === 'suspended') return explainedStatus('gone', 'left', `It was readmitted. ${COMES_BACK[host]}`);
   if (left === 'reviewed') return explainedStatus('away', left, 'It has reviewed the run, and has not joined yet.');
   // A rejoin command can be suggested only for an island that runs the Heliotrope CLI.
   const runsCli = host === 'process' && (left === 'left' || left === 'lease-expired');

@@ -20,13 +20,17 @@ type Point = readonly [count: number, min: number, max: number, sum: number, las
 /** The name of a cost metric. Different currencies are never added. */
 export const costName = (currency: string): string => `cost ${currency}`;
 
-/** The mean of the islands' latest training losses; null if none has reported one. */
-export function meanLoss(islands: readonly Pick<Island, 'progress' | 'role'>[]): number | null {
+/** From this size on, a reported training loss stands for one that is not finite. */
+export const NOT_FINITE_LOSS = 1e300;
+
+/** The mean of the islands' latest finite training losses; null if none has reported one. */
+export function meanLoss(islands: readonly Pick<Island, 'progress' | 'role' | 'left'>[]): number | null {
   let [sum, count] = [0, 0];
-  for (const { progress, role } of islands) {
+  for (const { progress, role, left } of islands) {
+    if (left === 'suspended') continue;
     // The GRPO objective stays near zero, and says nothing about the model's quality.
     const loss = progress === null || role !== undefined ? null : reportedLoss(progress);
-    if (loss === null) continue;
+    if (loss === null || Math.abs(loss) >= NOT_FINITE_LOSS) continue;
     sum += loss;
     count++;
   }
@@ -44,7 +48,7 @@ export function runTotals({ islands, runStep, energy, sentBytes, wallS }: Totals
     training++;
     if (island.progress === null || island.progress.tokens === 0 || island.role !== undefined) continue;
     const own = reportedLoss(island.progress);
-    if (own === null) continue;
+    if (own === null || Math.abs(own) >= NOT_FINITE_LOSS) continue;
     const [count, least, greatest, sum] = loss ?? [0, own, own, 0];
     loss = [count + 1, Math.min(least, own), Math.max(greatest, own), sum + own, own];
   }

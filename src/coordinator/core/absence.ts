@@ -108,9 +108,9 @@ export const absenceAfterRestart = (nowMs: number) => ({
 export const isAnyoneExpectedBack = ({ islands }: RunState, nowMs: number): boolean =>
   keysOf(islands.away).some((name) => islandOf(islands, name)!.rest!.untilMs > nowMs);
 
-/** Whether a run that has no training island keeps waiting, with no timeout. */
+/** Whether a run that has no training island keeps waiting, with no timeout. A suspension must not end a run. */
 export const waitsWithoutIslands = (settings: RunSettings, state: RunState, nowMs: number): boolean =>
-  settings.waitsForIslands === true || isAnyoneExpectedBack(state, nowMs);
+  settings.waitsForIslands === true || (state.suspended?.size ?? 0) > 0 || isAnyoneExpectedBack(state, nowMs);
 
 const describeAbsence = ({ reason, next }: ExplainedStatus): string => next?.what ?? reason.replaceAll('-', ' ');
 

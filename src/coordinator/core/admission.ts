@@ -69,11 +69,11 @@ export function requireOwnKey(
  * Verifies an island's signature and invitation.
  *
  * @param state is read again after each await, because another island may have joined meanwhile
- * @throws HelioError HELIO-4003 if the signature or invitation is invalid, HELIO-4005 if the island is banned
+ * @throws HelioError HELIO-4003 if the signature or invitation is invalid, HELIO-4005 if the island is banned or suspended
  */
 export async function admission(
   { run, hostKey, nonce, nowS }: AdmissionContext,
-  state: () => Pick<RunState, 'islands' | 'banned' | 'revoked'>,
+  state: () => Pick<RunState, 'islands' | 'banned' | 'revoked' | 'suspended'>,
   hello: Pick<IslandMessage & { readonly kind: 'hello' }, 'island' | 'key' | 'signature' | 'invitation'>,
 ): Promise<Admission> {
   if (!(await isSignedBy(hello.key, helloText(nonce, run, hello.island), hello.signature))) {

@@ -1,5 +1,6 @@
 import { overlapScaleOf } from '../../outer/overlap-scale.ts';
 import { isMomentum } from '../../outer/shared-momentum.ts';
+import { noteMerge } from './blame.ts';
 import { fastestSpeed, medianPace } from './claims.ts';
 import { lateOf, settleLate } from './late-updates.ts';
 import { isConnected } from './membership.ts';
@@ -25,6 +26,11 @@ const voteOf = (island: Island, index: number, length: number, steps: number): N
   claimedTokensPerS: claimedSpeedOf(island),
 });
 
+function withPeaks(earlier: readonly NormSample[], votes: readonly NormSample[]): readonly NormSample[] {
+  const peaks = new Map(earlier.map(({ island, peak }) => [island, peak]));
+  return votes.map((vote) => ({ ...vote, peak: Math.max(vote.length, peaks.get(vote.island) ?? 0) }));
+}
+
 const mergedRoundOf = (
   { merged, fellBehind }: Island,
   index: number,
@@ -49,12 +55,11 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
   const { outer } = tx.settings;
   const stateBefore = tx.state;
   const version = tx.state.fragments[index]!.version + 1;
-  const lengths = withNormSamples(
-    tx.state.fragments[index]!.lengths,
-    contributions.flatMap(({ island, length, steps }) =>
-      length === undefined || steps === 0 ? [] : [voteOf(tx.islandOf(island), index, length, steps)],
-    ),
+  const earlier = tx.state.fragments[index]!.lengths;
+  const votes = contributions.flatMap(({ island, length, steps }) =>
+    length === undefined || steps === 0 ? [] : [voteOf(tx.islandOf(island), index, length, steps)],
   );
+  const lengths = withNormSamples(earlier, tx.settings.open === undefined ? votes : withPeaks(earlier, votes));
   const contributors = new Set(contributions.map(({ island }) => island));
   settleLate(tx, index, contributors);
   for (const feature of tx.features) feature.beforeMerge?.(tx, index, asked, contributions);
@@ -117,6 +122,7 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
     mergedTokens: tx.state.mergedTokens + (isMomentum(outer, index) ? 0 : tokens / outer.fragments),
     mergedAtMs: tx.trainedMs,
   });
+  if (!isMomentum(outer, index)) noteMerge(tx, contributions, earlier);
   const rates = ratesOf(tx.settings, contributions, tx.state.schedule?.plan?.rounds);
   if (tx.state.work !== undefined) {
     renewLeases(tx, stateBefore, contributions, receivers);

@@ -1,4 +1,5 @@
-import { has, withoutEntry } from './persistent-map.ts';
+import { isNewcomer } from './newcomers.ts';
+import { has, keysOf, withoutEntry } from './persistent-map.ts';
 import { canUpload, trainingNames } from './roster.ts';
 import type { PendingCheckpoint } from './state.ts';
 import type { Transition } from './transition.ts';
@@ -50,6 +51,9 @@ export function islandSaved(tx: Transition, island: string, checkpoint: string):
 export function waitsForIslands(tx: Transition, checkpoint: PendingCheckpoint): boolean {
   const { open, asked, sinceMs } = checkpoint;
   if (open === 0) return false;
+  // The count spares most events the scan. Newcomers are among the overdue islands.
+  const isAwaited = (name: string): boolean => canUpload(tx.islandOf(name)) && !isNewcomer(tx.islandOf(name));
+  if (open < asked && open <= tx.state.islands.overdue && !keysOf(checkpoint.waiting).some(isAwaited)) return false;
   const waitedMs = tx.nowMs - sinceMs;
   const halfMs = checkpoint.halfMs ?? (2 * open <= asked ? waitedMs : null);
   if (halfMs !== checkpoint.halfMs) tx.update({ checkpoint: { ...checkpoint, halfMs } });

@@ -1,4 +1,6 @@
-/** The state of divergence detection, as plain JSON. The logic is in `divergence.ts`. */
+import type { PersistentMap } from './persistent-map.ts';
+
+/** The state of divergence detection, as plain JSON. The logic is in `divergence.ts`, `confirmation.ts` and `blame.ts`. */
 
 /** A merged model and its validation result. */
 export interface ValidatedModel {
@@ -11,6 +13,73 @@ export interface ValidatedModel {
   readonly sourceLosses?: Readonly<Record<string, number>>;
   /** The upper median of the evaluators' losses, which one island cannot lower. */
   readonly medianLoss: number;
+  /** The lowest loss so far, if a later model that is nearly as good takes the place of the best. */
+  readonly minLoss?: number | undefined;
+  /** In an open run: the island that has measured the loss, if no other did. */
+  readonly witness?: string | undefined;
+  /** The results that had been withdrawn by then. This model replaces a better one that rests on them. */
+  readonly refuted?: readonly RefutedResults[] | undefined;
+}
+
+/** An island's validations up to a merge count, which other islands have contradicted, and the steps that they cover. */
+export interface RefutedResults {
+  readonly island: string;
+  readonly merges: number;
+  readonly fromStep: number;
+  readonly toStep: number;
+}
+
+/** A validation result, with what is needed to compare another with it. */
+export interface Measurement extends Pick<ValidatedModel, 'merges' | 'loss' | 'witness'> {
+  readonly trainingLoss?: number | undefined;
+  /** How the evaluators held the base model. */
+  readonly base?: string | undefined;
+}
+
+/** An island's merges since the last good validation, as merge counts. */
+export interface Unvalidated {
+  readonly first: number;
+  readonly last: number;
+  /** One of its updates dwarfed the others of its merge. */
+  readonly isDominant?: boolean;
+  /** One of its merges had no other update. */
+  readonly wasAlone?: boolean;
+}
+
+/** How a divergence began. */
+export interface Onset {
+  /** The islands that were merged between the last good validation and the first high one. */
+  readonly suspects: readonly string[];
+  /** The island that reported it, if no other did. */
+  readonly witness?: string | undefined;
+  /** Independent islands have already failed separately. */
+  readonly isShared?: boolean;
+}
+
+/** `island`: the cause is known. `open`: the run must try again to find it. `run`: no single island is the cause. */
+export type Blame = 'island' | 'open' | 'run';
+
+/** The search for the cause of a divergence. It lasts until the run has got past it. */
+export interface Inquiry {
+  readonly suspects: readonly string[];
+  readonly symptom: string;
+  /** The number of islands that had joined by then. */
+  readonly joinedIslands: number;
+  /** The islands that the present attempt leaves out, and those that have trained well in it so far. */
+  readonly benched: readonly string[];
+  readonly passed: readonly string[];
+  /** The step at which the attempt has succeeded, and the length of an attempt. */
+  readonly untilStep: number;
+  readonly attemptSteps: number;
+  /** The suspects have diverged without the other islands, or those have succeeded without the suspects. */
+  readonly isIsolated?: boolean;
+  readonly hasControl?: boolean;
+  /** Consecutive rollbacks that have cleared no suspect. */
+  readonly stalls?: number;
+  /** No single island is the cause. */
+  readonly isShared?: boolean;
+  /** The only witness against the suspect, which is suspended once that island has measured the restored model. */
+  readonly accuser?: string | undefined;
 }
 
 export interface Divergence {
@@ -37,4 +106,24 @@ export interface DivergenceWatch {
   readonly isFatal?: boolean | undefined;
   /** The rollback that takes the place of that end (`spike-recovery.ts`). */
   readonly recovery?: 'running' | 'impossible' | undefined;
+  // The remaining fields exist only in open runs.
+  /** The best model from before the present `best.witness` began to validate alone. */
+  readonly confirmed?: ValidatedModel | undefined;
+  /** The last validation that counted, and a later one that did not. */
+  readonly reference?: Measurement | undefined;
+  readonly unconfirmed?: Measurement | undefined;
+  readonly refuted?: readonly RefutedResults[] | undefined;
+  /** The island that has last validated on taking over the run alone. */
+  readonly loneIsland?: string | undefined;
+  /** The last validation loss was clearly above the best. */
+  readonly isWorse?: boolean | undefined;
+  /** The training losses of recent updates. */
+  readonly losses?: readonly { readonly island: string; readonly loss: number }[] | undefined;
+  readonly unvalidated?: PersistentMap<Unvalidated> | undefined;
+  /** Those of `failedIslands` that failed on a model that other islands had changed since its last validation. */
+  readonly unexplained?: readonly string[] | undefined;
+  readonly onset?: Onset | undefined;
+  readonly inquiry?: Inquiry | undefined;
+  /** Set during the rollback. */
+  readonly blame?: Blame | undefined;
 }

@@ -1,13 +1,17 @@
 import { reportedLoss } from '../../protocol/messages.ts';
 import { departureCode } from '../../protocol/released-sentences.ts';
-import type { Divergence, DivergenceWatch, ValidatedModel } from './divergence-state.ts';
+import { acquit, blameFailure, hasPrimeSuspect, holdsOnlyFaultyUpdates, pursueInquiry, suspectsAt } from './blame.ts';
+import { evaluatorsOf } from './confirmation.ts';
+import type { Divergence, Onset, ValidatedModel } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
 import { has } from './persistent-map.ts';
 import { trainingProgressOf } from './rollback.ts';
+import { allIslands } from './roster.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
 import { evaluatorLosses } from './source-losses.ts';
 import { type RunSettings, type RunState, runStepOf } from './state.ts';
+import { blamesIslands, changeWatch as change, isProven, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
 
 /**
@@ -15,8 +19,9 @@ import type { Transition } from './transition.ts';
  * persists without falling or belongs to the final model. Also decides when the best model is saved.
  *
  * Each evaluator has one vote. A loss is high only if a strict majority of at least two islands report so, unless one
- * island trains alone and so controls the model anyway. Nothing here acts without `settings.divergence` or
- * `settings.keepsBest`, so logs of earlier releases replay unchanged.
+ * island trains alone and so controls the model anyway. In an open run, `confirmation.ts` has checked the result, and
+ * `blame.ts` keeps the suspects. Nothing here acts without `settings.divergence` or `settings.keepsBest`, so logs of
+ * earlier releases replay unchanged.
  */
 
 /** A high loss exceeds the minimum by this factor and by this margin, and has lost half of the run's progress. */
@@ -32,10 +37,10 @@ const SPIKE_STEPS = 100;
 const SPIKE_SHARE = 0.05;
 /** A loss below this share of the spike's peak is recovering, and gets as much time again. */
 const RECOVERING_SHARE = 0.98;
+/** A loss is good within this share of the best, and shows harm beyond twice that share. */
 const CLOSE_SHARE = 0.05;
-
-const watchOf = ({ state }: Transition): DivergenceWatch => state.divergence ?? {};
-const change = (tx: Transition, to: DivergenceWatch): void => tx.update({ divergence: { ...watchOf(tx), ...to } });
+/** Within this share of the lowest loss, the later model is kept. A rollback would otherwise undo a whole plateau. */
+const PLATEAU_SHARE = 0.02;
 
 const lowerMedian = (values: readonly number[]): number | undefined =>
   values.toSorted((a, b) => a - b)[(values.length - 1) >> 1];
@@ -43,7 +48,15 @@ const upperMedian = (values: readonly number[]): number | undefined =>
   values.toSorted((a, b) => a - b)[values.length >> 1];
 
 /** The number of islands that must agree on a verdict. */
-const minWitnesses = ({ state }: Transition): number => (countTraining(state) > 1 ? 2 : 1);
+function minWitnesses({ settings, state }: Transition): number {
+  if (settings.open === undefined) return countTraining(state) > 1 ? 2 : 1;
+  if (settings.evaluation.own !== true) return 1;
+  // Each site measures its own data, so the loss of a few sites cannot be compared with that of all.
+  const sites = allIslands(state.islands).filter(
+    ({ name, measured }) => measured !== undefined && !(state.suspended && has(state.suspended, name)),
+  );
+  return Math.max(countTraining(state) > 1 ? 2 : 1, (sites.length >> 1) + 1);
+}
 
 export const ranksModels = ({ divergence, keepsBest }: RunSettings): boolean =>
   divergence !== undefined || keepsBest === true;
@@ -54,7 +67,8 @@ export function saveCandidate(tx: Transition): void {
   const { merges, evaluation } = tx.state;
   const interval = keepsBest === true ? 1 : divergence && divergence.saveEveryMerges * outer.fragments;
   if (interval === undefined || evaluation === null) return;
-  if (merges - (watchOf(tx).savedMerges ?? 0) < interval) return;
+  const { savedMerges = 0 } = watchOf(tx);
+  if (merges - savedMerges < (evaluation.isExtra ? 1 : interval)) return;
   change(tx, { savedMerges: merges });
   tx.effect({
     kind: 'save-candidate',
@@ -64,8 +78,13 @@ export function saveCandidate(tx: Transition): void {
 }
 
 /** Whether most evaluators have reported a loss that is not finite or too large, so that asking more is futile. */
-export function hasOverflowed(tx: Transition, { parts, overflowed = [] }: Evaluation): boolean {
-  if (overflowed.length < minWitnesses(tx)) return false;
+export function hasOverflowed(
+  tx: Transition,
+  { parts, overflowed = [] }: Evaluation,
+  countEvaluators = (): number => countTraining(tx.state),
+): boolean {
+  if (overflowed.length === 0) return false;
+  if (overflowed.length < (tx.settings.open ? Math.min(2, countEvaluators()) : minWitnesses(tx))) return false;
   const asked = parts.flatMap((part) => [...[...part.asked, ...part.answers].map((a) => a.island), ...part.passed]);
   return 2 * overflowed.length > new Set(asked).size;
 }
@@ -76,11 +95,16 @@ function votesOf({ settings }: Transition, { parts, overflowed = [] }: Evaluatio
   return [...means, ...overflowed.map(() => MAX_LOSS)];
 }
 
-/** Judges a completed validation. @param result null if the loss overflowed */
+/**
+ * Judges a completed validation.
+ * @param result null if the loss overflowed
+ * @param witness see {@link ValidatedModel.witness}
+ */
 export function judgeValidation(
   tx: Transition,
   evaluation: Evaluation,
   result: Pick<ValidatedModel, 'loss' | 'accuracy' | 'sourceLosses'> | null,
+  witness?: string,
 ): void {
   // The extra validation of an interrupted run does not count: a resumed run ends at the same merge.
   if (!ranksModels(tx.settings) || tx.state.checkpoint?.thenStop === true) return;
@@ -88,46 +112,106 @@ export function judgeValidation(
   const votes = votesOf(tx, evaluation);
   if (votes.length < minWitnesses(tx)) return;
   const { merges, runStep, label } = evaluation;
-  if (result !== null) rank(tx, { merges, runStep, ...result, medianLoss: upperMedian(votes)! });
+  const { best: bestBefore, refuted } = watchOf(tx);
+  const minLoss = bestBefore?.minLoss ?? bestBefore?.loss;
+  const prefersLater = result !== null && blamesIslands(tx) && tx.settings.keepsBest !== true;
+  const origin = {
+    ...(witness && { witness }),
+    ...(refuted && { refuted }),
+    ...(prefersLater && { minLoss: Math.min(result.loss, minLoss ?? result.loss) }),
+  };
+  if (result !== null) rank(tx, { merges, runStep, ...result, medianLoss: upperMedian(votes)!, ...origin });
   if (tx.settings.divergence === undefined) return;
   const loss = result === null ? MAX_LOSS : lowerMedian(votes)!;
   const trainingLoss = lowerMedian(
     trainingIslands(tx.state).flatMap(({ progress }) => (progress === null ? [] : (reportedLoss(progress) ?? []))),
   );
-  const isBad = isHigh(tx, loss, result?.accuracy ?? null, trainingLoss);
-  change(tx, { trainingLoss });
-  if (!isBad) return change(tx, { high: undefined, failedIslands: undefined, diverged: undefined });
-  if (label === 'after' || hasPersisted(tx, runStep, loss))
-    change(tx, { diverged: { runStep, loss: result?.loss ?? null }, isFatal: true });
+  const { best, onset = { suspects: suspectsAt(tx, merges), witness } } = watchOf(tx);
+  const isUrgent = hasPrimeSuspect(tx, onset.suspects);
+  const isBad = isHigh(tx, loss, result?.accuracy ?? null, trainingLoss, isUrgent);
+  const isOpen = tx.settings.open !== undefined;
+  const lowest = best?.medianLoss ?? loss;
+  change(tx, {
+    trainingLoss,
+    ...(isOpen && { onset: isBad ? onset : undefined, isWorse: loss > (1 + 2 * CLOSE_SHARE) * lowest }),
+  });
+  if (isBad) {
+    if (label === 'after' || isUrgent || hasPersisted(tx, runStep, loss))
+      declareDivergence(tx, runStep, result?.loss ?? null);
+    return;
+  }
+  change(tx, { high: undefined, failedIslands: undefined, diverged: undefined });
+  if (!isOpen || result === null) return;
+  const isGood = loss <= (1 + CLOSE_SHARE) * lowest;
+  const trained = isGood ? acquit(tx, merges, minLoss !== undefined && result.loss < minLoss) : onset.suspects;
+  pursueInquiry(tx, runStep, trained, evaluatorsOf(evaluation));
+  for (const island of watchOf(tx).unexplained ?? []) blameFailure(tx, island);
+  change(tx, { unexplained: undefined });
 }
+
+function declareDivergence(tx: Transition, runStep: number, loss: number | null, onset?: Onset): void {
+  change(tx, { diverged: { runStep, loss }, isFatal: true, ...(onset && { onset }) });
+}
+
+/** Undoes the updates of a suspended island that has left the run empty, because nobody is there to validate them. */
+export function undoFaultyUpdates(tx: Transition): void {
+  const { divergence } = tx.settings;
+  if (countTraining(tx.state) > 0 || divergence?.maxRollbacks === undefined || watchOf(tx).isFatal === true) return;
+  if (holdsOnlyFaultyUpdates(tx))
+    declareDivergence(tx, runStepOf(tx.state), null, { suspects: suspectsAt(tx, tx.state.merges) });
+}
+
+/** Whether the best model so far must be kept when `next` replaces it, because `next` rests on another island alone. */
+export const staysAsFallback = (best: ValidatedModel, next: ValidatedModel): boolean =>
+  next.witness !== undefined && next.witness !== best.witness;
 
 /** Compares two models by their loss if their medians are close, and otherwise by the medians, which resist a lie. */
 export const isBetter = (model: ValidatedModel, than: ValidatedModel): boolean =>
   Math.abs(model.medianLoss - than.medianLoss) <= CLOSE_SHARE * than.medianLoss
-    ? model.loss < than.loss
+    ? model.loss < Math.max(than.loss, (1 + PLATEAU_SHARE) * (model.minLoss ?? 0))
     : model.medianLoss < than.medianLoss;
 
 function rank(tx: Transition, model: ValidatedModel): void {
   const { first = model, best = model, savedMerges } = watchOf(tx);
   change(tx, { first, best: isBetter(model, best) ? model : best });
+  if (
+    tx.settings.open !== undefined &&
+    isBetter(model, best) &&
+    (model.witness === undefined || staysAsFallback(best, model))
+  )
+    change(tx, { confirmed: model.witness === undefined ? undefined : best });
   if (savedMerges === model.merges) tx.effect({ kind: 'rank-candidate', model });
 }
 
-function isHigh(tx: Transition, loss: number, accuracy: number | null, trainingLoss: number | undefined): boolean {
+/** @param isUrgent a rise would have an obvious cause other than overfitting */
+function isHigh(
+  tx: Transition,
+  loss: number,
+  accuracy: number | null,
+  trainingLoss: number | undefined,
+  isUrgent: boolean,
+): boolean {
   const { first, best, trainingLoss: previous = trainingLoss } = watchOf(tx);
+  if (loss >= MAX_LOSS && blamesIslands(tx) && runStepOf(tx.state) > 0) return true;
   if (first === undefined || best === undefined) return false;
   // If an earlier release began the run, `first` is not its initial model.
   const [initial, lowest] = [Math.max(first.medianLoss, tx.state.firstLoss ?? 0), best.medianLoss];
   if (loss <= Math.max(HIGH_FACTOR * lowest, lowest + HIGH_MARGIN)) return false;
   const isModerate = loss <= (lowest + initial) / 2;
-  if (isModerate && tx.settings.divergence?.isStrict !== true) return false;
+  if (isModerate && tx.settings.divergence?.isStrict !== true && !isUrgent) return false;
   if (loss >= Math.min(MAX_LOSS, MAX_OVERFIT_FACTOR * Math.max(1, initial))) return true;
   // An overconfident classifier has a high loss, but keeps most of the accuracy that it gained.
   const [before, reached] = [tx.state.firstAccuracy ?? first.accuracy, best.accuracy];
   if (accuracy !== null && before !== null && reached !== null && accuracy > Math.max(before, (before + reached) / 2))
     return false;
+  if (isUrgent && !isModerate && tx.settings.divergence?.isNoisy !== true) return true;
   const isNoisy = tx.settings.divergence?.isNoisy === true || trainingLoss === undefined;
   if (isNoisy && loss <= NOISY_FACTOR * initial) return false;
+  // A low training loss is no sign of overfitting on files of an island's own, or if it has never improved the model.
+  const suspects = blamesIslands(tx) ? suspectsAt(tx, tx.state.merges) : [];
+  if (suspects.length === 1 && !isProven(tx, suspects[0]!)) return true;
+  const hasLocalData = (name: string): boolean => tx.islandOf(name).follows === undefined;
+  if (tx.state.work !== undefined && suspects.some(hasLocalData)) return true;
   if (runStepOf(tx.state) <= (tx.settings.divergence?.firstEpochSteps ?? -1)) return true;
   // Overfitting: the training loss is below the minimum. After a large rise, it must be so by the factor of the rise,
   // because islands partly repair a diverged model in each round. One batch is noisy, so two count.
@@ -159,6 +243,8 @@ const MAX_FAILED_ISLANDS = 1_000;
 /**
  * Gives the verdict when the last training island leaves with a non-finite loss, if it is the only one or not the first.
  * In a run that can roll back, such islands rejoin, and do not count as training until a validation is good.
+ *
+ * In an open run, the failure is the island's own unless others have changed the model since its last good validation.
  */
 export function judgeDeparture(tx: Transition, island: string, reason: string): void {
   if (tx.settings.divergence === undefined || departureCode(reason) !== 'diverged') return;
@@ -166,9 +252,23 @@ export function judgeDeparture(tx: Transition, island: string, reason: string): 
   const failed = new Set([...(watchOf(tx).failedIslands ?? []), island]);
   const failedIslands = [...failed].slice(0, rejoins ? MAX_FAILED_ISLANDS : 2);
   change(tx, { failedIslands });
+  const suspects = suspectsAt(tx, tx.state.merges);
+  let onset: Onset | undefined;
+  if (blamesIslands(tx)) {
+    const isOwn = suspects.every((name) => name === island) && watchOf(tx).high === undefined;
+    if (isOwn && blameFailure(tx, island))
+      return declareDivergence(tx, runStepOf(tx.state), null, { suspects: failedIslands, isShared: true });
+    const { unexplained = [] } = watchOf(tx);
+    const isRepeated = unexplained.includes(island);
+    if (!isOwn && !isRepeated) change(tx, { unexplained: [...unexplained, island].slice(0, MAX_FAILED_ISLANDS) });
+    const isShared = failedIslands.filter((name) => isProven(tx, name)).length >= 2;
+    if (isOwn && !isShared) return;
+    onset = watchOf(tx).onset ?? { suspects: [...new Set([...suspects, ...failedIslands])], isShared: isOwn };
+    if (isRepeated && countTraining(tx.state) === 0) return declareDivergence(tx, runStepOf(tx.state), null, onset);
+  }
   const back = rejoins ? failedIslands.filter((name) => has(tx.state.islands.training, name)).length : 0;
   if (countTraining(tx.state) === back && failedIslands.length >= Math.min(2, tx.state.islands.all.size))
-    change(tx, { diverged: { runStep: runStepOf(tx.state), loss: null }, isFatal: true });
+    declareDivergence(tx, runStepOf(tx.state), null, onset);
 }
 
 /**
@@ -183,7 +283,7 @@ export function rolledBack(
   kept: Pick<ValidatedModel, 'loss' | 'accuracy' | 'sourceLosses'> | undefined,
 ): RunState {
   const { fragments, means = 0 } = state;
-  const { first, best } = state.divergence ?? {};
+  const { first, best, refuted } = state.divergence ?? {};
   const merges = state.merges + fragments.length;
   return {
     ...state,
@@ -191,7 +291,7 @@ export function rolledBack(
     ...{ merges, settled: merges, means: means + fragments.length },
     ...{ lastLoss: kept?.loss ?? null, lastAccuracy: kept?.accuracy ?? null },
     ...(state.lastSourceLosses && { lastSourceLosses: kept?.sourceLosses }),
-    divergence: { first, best },
+    divergence: { first, best, ...(refuted && { refuted }) },
   };
 }
 
@@ -204,7 +304,14 @@ export function resumeAfterDivergence(tx: Transition): void {
   // The verdict stays, so the rollback that a crash has interrupted begins again.
   if (isRecovering(tx.settings, tx.state)) return change(tx, { recovery: undefined });
   if (watchOf(tx).isFatal === true)
-    change(tx, { isFatal: undefined, recovery: undefined, high: undefined, failedIslands: undefined });
+    change(tx, {
+      isFatal: undefined,
+      recovery: undefined,
+      high: undefined,
+      failedIslands: undefined,
+      onset: undefined,
+      blame: undefined,
+    });
 }
 
 /** Whether a rollback after a loss spike has begun, and the run's settings still allow it. */

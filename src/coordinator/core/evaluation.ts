@@ -1,15 +1,18 @@
 import type { BaseStorage } from '../../protocol/base-storage.ts';
+import { confirmValidation, withSecondOpinions } from './confirmation.ts';
 import { hasOverflowed, judgeValidation, ranksModels, saveCandidate } from './divergence.ts';
 import { acceptedAnswer, initialEvaluators, isPlausible, MAX_LOSS, outliers } from './evaluation-answers.ts';
 import type { Evaluation, EvaluationPart, EvaluationRequest, TimedOutRequest } from './evaluation-state.ts';
 import { recordDuration, recordLateDuration, requestExtender, requestOf } from './evaluation-timeouts.ts';
 import type { Event } from './events.ts';
+import { isUntried } from './newcomers.ts';
 import { validationPanel } from './sampling.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
 import { type MeasuredSite, withSiteResult } from './site-quality.ts';
 import { siteTotalsOf } from './site-totals.ts';
 import { combineSources, recheckSources } from './source-losses.ts';
 import type { Island, RunState } from './state.ts';
+import { blamesIslands, changeWatch, conductOf, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
 
 /**
@@ -21,7 +24,7 @@ import type { Transition } from './transition.ts';
  * results still count. `evaluation-answers.ts` cross-checks the results, and `evaluation-timeouts.ts` tells slow
  * islands from stuck ones.
  */
-export function beginEvaluation(tx: Transition, label: Evaluation['label']): void {
+export function beginEvaluation(tx: Transition, label: Evaluation['label'], isExtra = false): void {
   const { settings, state } = tx;
   // Federated analytics has no model to evaluate.
   if (settings.evaluation.parts === 0) return;
@@ -46,10 +49,28 @@ export function beginEvaluation(tx: Transition, label: Evaluation['label']): voi
       parts: Array.from({ length: count }, () => part),
       untilMs: deadlineOf(tx),
       nextLookMs: 0,
+      ...(isExtra && { isExtra }),
     },
   });
   advanceEvaluation(tx);
   saveCandidate(tx);
+}
+
+/**
+ * Validates the model as an island takes over an open run alone. The result is compared with the previous island's, the
+ * weights are saved, and a later rise of the loss has only one suspect.
+ */
+export function validateOnTakeover(tx: Transition): void {
+  const { evaluation, islands, merges, stopRequested } = tx.state;
+  if (islands.training.size !== 1 || evaluation !== null || merges === 0 || stopRequested || !blamesIslands(tx)) return;
+  if (tx.settings.divergence === undefined || tx.settings.evaluation.own === true) return;
+  const [island] = trainingIslands(tx.state);
+  const { loneIsland, reference, unvalidated } = watchOf(tx);
+  if (island!.name === loneIsland || !island!.evaluates) return;
+  changeWatch(tx, { loneIsland: island!.name });
+  const isKnown = conductOf(island!).results !== undefined && (reference?.witness ?? island!.name) === island!.name;
+  const isRestored = tx.state.rollbacks?.at(-1)?.merges === merges;
+  if (!isKnown || isRestored || (unvalidated?.size ?? 0) > 0) beginEvaluation(tx, 'during', true);
 }
 
 /** Minimum time without any answer after which an evaluation is abandoned, in heartbeat timeouts. */
@@ -63,10 +84,10 @@ const NO_EVALUATOR =
 const NO_SCORED_TOKENS =
   'the validation data have no tokens to score: the prompts, or the text before the answers, fill the whole context';
 
-/** The islands that can evaluate. Those still downloading a merge are skipped if others can replace them. */
+/** The islands that can evaluate. Untried newcomers, and those still downloading a merge, are skipped if others can replace them. */
 function evaluators(tx: Transition): readonly Island[] {
   const able = trainingIslands(tx.state).filter(({ evaluates }) => evaluates);
-  const prompt = able.filter(({ downlink }) => downlink?.is !== 'receiving');
+  const prompt = able.filter((island) => island.downlink?.is !== 'receiving' && !isUntried(island));
   return validationPanel(tx, prompt.length === 0 || tx.settings.evaluation.own === true ? able : prompt);
 }
 
@@ -74,11 +95,13 @@ function evaluators(tx: Transition): readonly Island[] {
 export function advanceEvaluation(tx: Transition): void {
   const before = tx.state.evaluation;
   if (before === null || tx.nowMs < before.nextLookMs) return;
-  if (hasOverflowed(tx, before)) {
+  if (hasOverflowed(tx, before, () => evaluators(tx).length)) {
+    const confirmation = confirmValidation(tx, { ...before, parts: [] });
+    if ('objection' in confirmation) return giveUp(tx, before, confirmation.objection);
     giveUp(tx, before, `the loss is not finite or above ${MAX_LOSS}`);
     // The last loss describes earlier weights, and must not become the run's result.
     if (tx.settings.divergence === undefined) tx.update({ lastLoss: null, lastAccuracy: null });
-    return judgeValidation(tx, before, null);
+    return judgeValidation(tx, before, null, confirmation.witness);
   }
   if (tx.nowMs >= before.untilMs) return giveUp(tx, before, 'no island answered in time');
   expireRequests(tx);
@@ -122,7 +145,9 @@ function concludePast(tx: Transition, islands: number): void {
 
 /** Requests second opinions, except on private data. */
 const withRechecks = (tx: Transition, parts: readonly EvaluationPart[], islands: number): readonly EvaluationPart[] =>
-  tx.settings.evaluation.own === true ? parts : recheckSources(tx.settings.mixture, parts, islands, tokensKnown(tx));
+  tx.settings.evaluation.own === true
+    ? parts
+    : withSecondOpinions(tx, recheckSources(tx.settings.mixture, parts, islands, tokensKnown(tx)), islands);
 
 const isOpen = ({ wanted, answers }: EvaluationPart): boolean => answers.length < wanted;
 /** Whether a part needs another evaluator. */
@@ -300,7 +325,10 @@ const tokensKnown = ({ state, settings }: Transition): readonly number[] =>
   state.partTokens.length === settings.evaluation.parts ? state.partTokens : [];
 
 function conclude(tx: Transition): void {
-  const evaluation = tx.state.evaluation!;
+  const given = tx.state.evaluation!;
+  const confirmation = confirmValidation(tx, given);
+  if ('objection' in confirmation) return giveUp(tx, given, confirmation.objection);
+  const { evaluation, witness } = confirmation;
   const { parts: all, label, runStep, merges } = evaluation;
   // With private data, a part has no result if the island that holds the data has left.
   const parts = all.filter(({ answers }) => answers.length > 0);
@@ -319,9 +347,13 @@ function conclude(tx: Transition): void {
     lastLossMerges: merges,
     ...(sourceLosses && { lastSourceLosses: sourceLosses }),
     // The extra validation of an interrupted run does not count for early stopping: a resumed run ends at the same merge.
-    ...(tx.state.checkpoint?.thenStop === true ? {} : { lowest: lowestAfter(tx.state.lowest, robustLoss) }),
+    ...(tx.state.checkpoint?.thenStop === true || evaluation.isExtra
+      ? {}
+      : { lowest: lowestAfter(tx.state.lowest, robustLoss) }),
     ...(label === 'before' && sourceLosses && { firstSourceLosses: sourceLosses }),
-    ...(label === 'before' ? { firstLoss: loss, firstAccuracy: accuracy } : {}),
+    ...(label === 'before' || (runStep === 0 && evaluation.isExtra)
+      ? { firstLoss: loss, firstAccuracy: accuracy }
+      : {}),
   });
   const shape = metricsShape(tx, evaluation);
   if (shape !== undefined) tx.update({ siteTotals: siteTotalsOf(parts, shape, merges) });
@@ -338,7 +370,7 @@ function conclude(tx: Transition): void {
     ...basesOf(parts),
     ...(sites.length === 0 ? {} : { sites }),
   });
-  judgeValidation(tx, evaluation, { loss, accuracy, ...(sourceLosses && { sourceLosses }) });
+  judgeValidation(tx, evaluation, { loss, accuracy, ...(sourceLosses && { sourceLosses }) }, witness);
 }
 
 /** Further formats would add nothing: two already mean that no single model was validated. */

@@ -7,6 +7,7 @@ import type { Contributor, MaskingKey, Sum } from '../../protocol/secure-sum.ts'
 import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
 import type { ExplainedStatus, Reason } from '../../protocol/status.ts';
+import type { ConductEvent, ConductRecord, Cosines } from './conduct-state.ts';
 import type { ValidatedModel } from './divergence-state.ts';
 import type { EnergyClaim, EnergyRejection } from './energy-state.ts';
 import type { Evaluation, LimitedLoss } from './evaluation-state.ts';
@@ -81,6 +82,7 @@ export type Event =
       readonly steps: number;
       readonly tokens: number;
       readonly length?: number | undefined;
+      readonly cosines?: Cosines | undefined;
       /** Butterfly all-reduce: the update stays on the island, which reports its norm instead of uploading it. */
       readonly isOffered?: true;
       /** The relay that holds the update, if any. */
@@ -166,6 +168,7 @@ export type Event =
   | RlEvent
   | HandOverEvent
   | VerificationEvent
+  | ConductEvent
   | { readonly kind: 'tick' };
 
 export interface Region {
@@ -260,6 +263,7 @@ export type RunRecord =
   | RlRecord
   | ScheduleRecord
   | RollbackRecord
+  | ConductRecord
   | { readonly kind: 'phase'; readonly phase: Phase; readonly reason: string }
   | { readonly kind: 'island'; readonly island: string; readonly status: Island['status']; readonly reason: string }
   | { readonly kind: 'progress'; readonly island: string; readonly progress: Progress }

@@ -3,6 +3,7 @@ import type { Progress } from '../../protocol/messages.ts';
 import type { Reason } from '../../protocol/status.ts';
 import { disconnectWhileAway } from './absence.ts';
 import { startingAt, UNKNOWN_PACE } from './claims.ts';
+import type { Conduct } from './conduct-state.ts';
 import { releaseEvaluation } from './evaluation.ts';
 import type { Event } from './events.ts';
 import { forgetLate } from './late-updates.ts';
@@ -11,6 +12,7 @@ import { allIslands, countOf, islandOf, mapIslands } from './roster.ts';
 import { isFreshEnough } from './schedule.ts';
 import { abandonedShard, freeShard, MAX_SCANNED_ISLANDS } from './shards.ts';
 import type { Island, KnownRelay, LocalFragmentState, RunState } from './state.ts';
+import { barringSuspension, changeWatch, conductOf, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
 import { grantLeases, revokeLease } from './work-leases.ts';
 import { leaseOf } from './work-ledger.ts';
@@ -46,7 +48,7 @@ export const isKnown = ({ islands }: Pick<RunState, 'islands'>, name: string): b
 
 /** Why an island may not join, or null. Checked at handshake and at joining, as invitations can be revoked between. */
 export function joinRejection(
-  state: Pick<RunState, 'islands' | 'banned' | 'revoked'>,
+  state: Pick<RunState, 'islands' | 'banned' | 'revoked' | 'suspended'>,
   { island: name, key, invitation }: JoinCandidate,
   maxIslands = MAX_ISLANDS,
 ): JoinRejection | null {
@@ -59,6 +61,8 @@ export function joinRejection(
       // A ban applies to the island's key, so the host can admit the same machine with a new key.
       remedy: "Ask the run's host for a new invitation, and join with a different --name and --state.",
     };
+  const [barred, suspension] = barringSuspension(state, name, key, invitation) ?? [];
+  if (suspension !== undefined) return suspensionNotice(barred!, suspension.reason, name);
   const refused = (what: string, remedy: string): JoinRejection => ({ code: 'HELIO-4003', what, remedy });
   const named = islandOf(islands, name);
   if (named !== undefined && isKnown(state, name)) {
@@ -89,6 +93,24 @@ export function joinRejection(
   );
 }
 
+const suspensionNotice = (suspended: string, reason: string, name = suspended): JoinRejection => ({
+  code: 'HELIO-4005',
+  what: `The island ${suspended}${name === suspended ? '' : `, whose key or invitation ${name} uses,`} is suspended from this run: ${reason}.`,
+  remedy: `Check its data, training code and hardware. Then ask the run's owner to readmit it: \`heliotrope admit RUN ${suspended}\`.`,
+});
+
+/** Tells the islands that this event has suspended why, and disconnects them. */
+export function dismissSuspended(tx: Transition): void {
+  for (const effect of [...tx.effects]) {
+    if (effect.kind !== 'record' || effect.record.kind !== 'suspension') continue;
+    const { island, reason } = effect.record;
+    if (tx.islandOf(island).status === 'gone') continue;
+    tx.send(island, { kind: 'refused', ...suspensionNotice(island, reason) });
+    leave(tx, island, 'suspended', 'suspended');
+    tx.effect({ kind: 'disconnect', island });
+  }
+}
+
 /** Admits a new or returning island. It replaces any open connection under the same name. */
 export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }): void {
   const { island: name, key, invitation, holds, evaluates, masking, role } = event;
@@ -116,6 +138,7 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
     key,
     invitation: isKnown(tx.state, name) ? known!.invitation : (invitation?.id ?? null),
     offences: known?.offences ?? 0,
+    ...(tx.settings.open && { conduct: conductAtJoin(tx, known, holds.length === 0) }),
     evaluates: evaluates ?? true,
     lapses: known?.lapses ?? 0,
     shard: known?.shard ?? takeShard(tx, name),
@@ -151,6 +174,7 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
     ...(follows === undefined ? {} : { follows }),
   };
   tx.put(island);
+  if (holds.length === 0 && watchOf(tx).loneIsland === name) changeWatch(tx, { loneIsland: undefined });
   if (needsLease) grantLeases(tx, [name]);
   // A request that was sent on the replaced connection may be lost.
   if (known !== undefined) releaseEvaluation(tx, name);
@@ -163,6 +187,12 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
     fragments: fragments.flatMap((_, index) => (kept[index] ? [] : [index])),
     state: tx.state,
   });
+}
+
+/** A new process may run other code, so its validation results are compared anew. */
+function conductAtJoin({ state }: Transition, known: Island | undefined, isNewProcess: boolean): Conduct {
+  if (known === undefined) return { joinIndex: state.islands.all.size };
+  return isNewProcess ? { ...conductOf(known), results: undefined } : conductOf(known);
 }
 
 function hasPendingUpdate({ fragments }: RunState, name: string): boolean {

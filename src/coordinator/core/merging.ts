@@ -2,6 +2,7 @@ import { isAsynchronous } from '../../outer/round-properties.ts';
 import { applyMerge } from './apply-merge.ts';
 import { countEarly } from './due-reports.ts';
 import { hasArrivedLate, reopenLate, withLate } from './late-updates.ts';
+import { markNewcomer, regularsAmong } from './newcomers.ts';
 import { emptyMap, has, keysOf, mapFrom } from './persistent-map.ts';
 import { pullFor, pullTimeoutMs } from './pull.ts';
 import { canUpload } from './roster.ts';
@@ -9,6 +10,7 @@ import { planRound } from './round-plan.ts';
 import { currentPlan, isMeasured } from './round-state.ts';
 import { islandsToPull, isPicked, lacksIslands, pickMore } from './sampling.ts';
 import { nextDue, progressAfterAsyncMerge, progressAfterSyncMerge, trainingIslands } from './schedule.ts';
+import { screenUpdates } from './screening.ts';
 import { endOfSharedRound, sharedProgress, sharedRoundSteps, sharesSteps } from './shared-steps.ts';
 import type { FragmentState, Island, Pulling, RunSettings, RunState } from './state.ts';
 import { isMerging } from './stop-rules.ts';
@@ -22,7 +24,8 @@ import { doneStepsAfter } from './work-ledger.ts';
  * 1. Islands report that they have finished their inner steps (`due-reports.ts`).
  * 2. Once a quorum is due and the grace window has closed, {@link pull} requests their updates.
  * 3. The updates arrive (`updates.ts`), until all are in or the pull times out (`pull.ts`).
- * 4. {@link merge} weights them, and `apply-merge.ts` emits the `merge` effect that the server executes.
+ * 4. `screening.ts` leaves out faulty ones, in an open run.
+ * 5. {@link merge} weights them, and `apply-merge.ts` emits the `merge` effect that the server executes.
  */
 
 /**
@@ -104,6 +107,7 @@ function pull(tx: Transition, index: number, candidates: readonly Island[]): voi
       asked: mapFrom(islands.map(({ name }) => [name, true])),
       arrived: emptyMap,
       open: islands.length,
+      ...regularsAmong(islands),
       ...featureFields,
     },
   });
@@ -113,10 +117,13 @@ function pull(tx: Transition, index: number, candidates: readonly Island[]): voi
 /** Ends a pull, once all islands have answered or it has timed out. */
 function endPull(tx: Transition, index: number, stage: Pulling): void {
   const missing = unanswered(tx, stage);
-  for (const name of missing) tx.island(name, { missed: tx.islandOf(name).missed + 1 });
+  for (const name of missing) {
+    tx.island(name, { missed: tx.islandOf(name).missed + 1 });
+    markNewcomer(tx, name);
+  }
   const complete = { ...stage, arrived: withLate(tx.state.fragments[index]!, stage.arrived) };
   if (missing.length > 0) for (const feature of tx.features) feature.pullTimedOut?.(tx, index, complete, missing);
-  aggregateUpdates(tx, index, complete);
+  aggregateUpdates(tx, index, screenUpdates(tx, index, complete));
 }
 
 /** Merges the collected updates, unless a feature has to process them first. */

@@ -1,6 +1,7 @@
 /**
- * Rejects updates with an outlying norm. The bound is a multiple of the median norm. Each island counts once, with its
- * latest update, so no single island can move the bound. Claimed steps can only widen it.
+ * The islands' recent norms, and the bound above which the server does not even store an update. `screening.ts` judges
+ * the stored ones. The bound is a multiple of the median norm. Each island counts once, with its latest update, so no
+ * single island can move the bound. Claimed steps can only widen it.
  *
  * The norms are part of the fragment's state, so snapshots and log replay restore them.
  */
@@ -10,6 +11,8 @@ export interface NormSample {
   /** The L2 norm of the island's update, as measured by the coordinator. */
   readonly length: number;
   readonly steps: number;
+  /** In an open run: the largest norm of the island's merged updates. */
+  readonly peak?: number;
   /** Measured training speed (`claims.ts`); null if unknown. */
   readonly stepsPerMs?: number | null;
   /** Self-reported throughput; 0 if not reported. */

@@ -1,14 +1,22 @@
 import { countFragments, isMomentum } from '../../outer/shared-momentum.ts';
 import { restoredReason } from '../../protocol/released-sentences.ts';
 import { joinOpenPulls, waitsWithoutIslands } from './absence.ts';
+import { awaitsValidation } from './blame.ts';
 import { beginCheckpoint, waitsForIslands } from './checkpoint.ts';
 import { startingAt, UNKNOWN_PACE } from './claims.ts';
-import { describeDivergence } from './divergence.ts';
-import { advanceEvaluation, beginEvaluation, overtakeEvaluation, wakeEvaluation } from './evaluation.ts';
+import { describeDivergence, undoFaultyUpdates } from './divergence.ts';
+import {
+  advanceEvaluation,
+  beginEvaluation,
+  overtakeEvaluation,
+  validateOnTakeover,
+  wakeEvaluation,
+} from './evaluation.ts';
 import { isResumedAfterStop, isStillWaiting } from './gathering.ts';
 import { isCheckpointDue, isValidationDue, noteBeginning, noteCheckpointTime } from './intervals.ts';
-import { connectedIslands } from './membership.ts';
+import { connectedIslands, dismissSuspended } from './membership.ts';
 import { advanceFragments } from './merging.ts';
+import { markNewcomer } from './newcomers.ts';
 import { emptyMap, has, keysOf } from './persistent-map.ts';
 import { pullFor } from './pull.ts';
 import { emptyRoster, islandOf } from './roster.ts';
@@ -32,7 +40,8 @@ import { newWork } from './work-ledger.ts';
 /**
  * The phases of a run: gathering → measuring (initial validation) → training ⇄ paused → concluding → finished.
  * A run that has merged unverified work stays in `concluding` until the checks are done.
- * A stop request ends a run as interrupted; a run that diverges or has no islands ends as failed.
+ * A stop request ends a run as interrupted; a run that diverges or has no islands ends as failed. A run whose last
+ * island is suspended pauses.
  */
 
 /** The state of a new run. Fragments are staggered over the first H steps. */
@@ -103,6 +112,7 @@ export function islandReady(tx: Transition, name: string, claimed: string | null
     expected: midway ? expected : expected.map(() => true),
     due: expected.map(() => null),
   });
+  if (midway && !expected.some(Boolean)) markNewcomer(tx, name);
   // Only a first join extends the wait for other islands: in a large run, some island is always reconnecting.
   const isFirstBack = countTraining(tx.state) === 1 && isResumedAfterStop(tx.settings, tx.state);
   if (tx.state.phase !== 'gathering' || joins === 1 || isFirstBack) tx.update({ aloneSinceMs: null });
@@ -130,8 +140,10 @@ export function islandReady(tx: Transition, name: string, claimed: string | null
 export function advance(tx: Transition): void {
   for (const feature of tx.features) feature.beforeAdvance?.(tx);
   advanceEvaluation(tx);
+  dismissSuspended(tx);
+  undoFaultyUpdates(tx);
   if (tx.state.divergence?.isFatal === true) {
-    if (tx.state.verification === undefined) return recoverFromSpike(tx) ? undefined : failAsDiverged(tx);
+    if (tx.state.verification === undefined) return answerDivergence(tx);
     // False work may be the cause, which a rollback would undo.
     if (tx.state.verification === 'due') beginVerification(tx);
   }
@@ -146,6 +158,7 @@ export function advance(tx: Transition): void {
     case 'training':
     case 'paused': {
       checkQuorum(tx);
+      validateOnTakeover(tx);
       if (advanceFragments(tx)) afterMerge(tx);
       const why = whyComplete(tx);
       if (why !== null && !tx.features.some((feature) => feature.delaysEnd?.(tx))) {
@@ -159,7 +172,9 @@ export function advance(tx: Transition): void {
       if (tx.state.verification === 'running') break;
       checkQuorum(tx);
       if (isUnsettled(tx)) settle(tx);
-      else if (tx.state.evaluation === null && !isStopping(tx)) conclude(tx);
+      else if (tx.state.evaluation !== null || isStopping(tx)) break;
+      else if (!awaitsValidation(tx)) conclude(tx);
+      else if (trainingIslands(tx.state).some(({ evaluates }) => evaluates)) beginEvaluation(tx, 'after');
       break;
     default:
       break;
@@ -169,8 +184,20 @@ export function advance(tx: Transition): void {
   for (const feature of tx.features) feature.afterAdvance?.(tx);
 }
 
+/** A suspended island must hear its reason before the rollback disconnects it. */
+function answerDivergence(tx: Transition): void {
+  if (tx.state.divergence?.recovery === 'running') return;
+  if (!recoverFromSpike(tx)) return failAsDiverged(tx);
+  dismissSuspended(tx);
+  tx.effect({ kind: 'recover' });
+}
+
 function gather(tx: Transition): void {
   const ready = countTraining(tx.state);
+  if (ready === 0 && isLeftEmptyByRollback(tx.state)) {
+    tx.update({ trainingSinceMs: tx.nowMs });
+    return enterPhase(tx, 'paused', describeEmptyRun(tx.state));
+  }
   const waited = tx.state.aloneSinceMs === null ? 0 : tx.nowMs - tx.state.aloneSinceMs;
   if (tx.state.aloneSinceMs === null) tx.update({ aloneSinceMs: tx.nowMs });
   const { expectedIslands, awaitedIslands = expectedIslands } = tx.settings;
@@ -186,6 +213,10 @@ function gather(tx: Transition): void {
   enterPhase(tx, 'measuring', `${ready} of ${awaitedIslands} islands are ready; validating the initial model`);
   beginEvaluation(tx, 'before');
 }
+
+/** Nobody is about to reconnect, so the first island to come can train at once. */
+const isLeftEmptyByRollback = ({ rollbacks, merges, returning, suspended }: RunState): boolean =>
+  rollbacks?.at(-1)?.merges === merges && returning.length === 0 && (suspended?.size ?? 0) > 0;
 
 function begin(tx: Transition): void {
   const islands = countTraining(tx.state);
@@ -237,6 +268,11 @@ function checkQuorum(tx: Transition): void {
     );
   if (phase === 'paused' && hasQuorum) enterPhase(tx, 'training', 'quorum reached again');
   if (there > 0) return;
+  const { suspended, divergence, checkpoint, checkpointMerges, merges, stopRequested } = tx.state;
+  // A rollback deletes checkpoints, and the run may now wait for days.
+  const isSound = (suspended?.size ?? 0) > 0 && divergence?.high === undefined && !divergence?.isFatal;
+  if (isSound && tx.state.phase === 'paused' && checkpoint === null && checkpointMerges !== merges && !stopRequested)
+    beginCheckpoint(tx, false);
   if (waitsWithoutIslands(tx.settings, tx.state, tx.nowMs)) {
     if (tx.state.aloneSinceMs !== null) tx.update({ aloneSinceMs: null });
     return;

@@ -6,7 +6,7 @@ import { withoutLeases } from './work-ledger.ts';
 
 /**
  * Returns a run's training progress to a restore point. Everything that accounts for the past stays: islands and their
- * merged rounds, bans, energy, privacy budgets, and the numbering of versions, checkpoints and validations.
+ * merged rounds, bans, suspensions, time, energy, privacy budgets, and the numbering of versions, checkpoints and validations.
  */
 
 const PROGRESS = [
@@ -15,7 +15,6 @@ const PROGRESS = [
   'mergedTokens',
   'mergedSteps',
   'mergedByIsland',
-  'mergedAtMs',
   'clipScale',
   'schedule',
   'work',
@@ -49,7 +48,7 @@ export function returnedTo(
   const skipped = outer.maxStaleness + 1;
   const skippedMerges = skipped * state.fragments.length;
   const merges = state.merges + skippedMerges;
-  const { first = point.divergence?.first } = state.divergence ?? {};
+  const { refuted, first = refuted ? undefined : point.divergence?.first } = state.divergence ?? {};
   const returned: RunState = {
     ...state,
     ...trainingProgressOf(point),
@@ -61,10 +60,10 @@ export function returnedTo(
       version: state.fragments[index]!.version + skipped,
       stage: { kind: 'open' },
     })),
-    // `stop.minutes` and the schedule count on this clock.
-    trainedMs: point.mergedAtMs,
+    // Undone training counts toward `stop.minutes`.
+    trainedMs: Math.max(state.trainedMs, state.mergedAtMs),
     trainingSinceMs: null,
-    divergence: { first, best: point.divergence?.best ?? first },
+    divergence: { first, best: point.divergence?.best ?? first, ...(refuted && { refuted }) },
     ...(state.schedule && { schedule: scheduleAt(point.schedule, state.schedule) }),
     handOver: state.handOver && {
       ...NO_HAND_OVERS,

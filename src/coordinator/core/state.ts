@@ -7,6 +7,7 @@ import type { Role } from '../../protocol/rl.ts';
 import type { MaskingKey, Sum } from '../../protocol/secure-sum.ts';
 import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
 import { type ExplainedStatus, explainedStatus, type Reason } from '../../protocol/status.ts';
+import type { Conduct, Cosines, OpenRunSettings, Suspension } from './conduct-state.ts';
 import type { DivergenceWatch } from './divergence-state.ts';
 import type { IslandEnergy } from './energy-state.ts';
 import type { Evaluation, LimitedLoss, TimedOutRequest } from './evaluation-state.ts';
@@ -67,6 +68,8 @@ export interface RunSettings {
     /** The step at which the data begin to repeat. Before it, a low training loss shows degenerate data, not overfitting. */
     readonly firstEpochSteps?: number;
   };
+  /** Set if faults are blamed on islands (`suspension.ts`). Absent in simulations, and in logs from earlier versions. */
+  readonly open?: OpenRunSettings | undefined;
   /** Saves every validated model as a candidate for the best, also without `divergence`. */
   readonly keepsBest?: boolean;
   /** Without `divergence`: skips a validation whose loss overflows, instead of waiting for another island. */
@@ -187,7 +190,7 @@ export interface RunState {
   /** The run's merge count at the time of the last validation loss. */
   readonly lastLossMerges: number;
   /** For early stopping: the best loss, and the number of validations since. */
-  readonly lowest?: { readonly loss: number; readonly validations: number };
+  readonly lowest?: { readonly loss: number; readonly validations: number } | undefined;
   readonly divergence?: DivergenceWatch;
   readonly rl?: RlState;
   readonly handOver?: HandOverState | undefined;
@@ -203,6 +206,8 @@ export interface RunState {
   readonly committed: { readonly id: string; readonly merges: number; readonly missing?: readonly string[] } | null;
   /** Banned keys, with the reason. */
   readonly banned: PersistentMap<string>;
+  /** By island name. */
+  readonly suspended?: PersistentMap<Suspension> | undefined;
   /** IDs of revoked invitations. */
   readonly revoked?: Readonly<Record<string, true>>;
   /** Admitted relays, newest last. */
@@ -258,6 +263,8 @@ export interface Island {
   readonly invitation: string | null;
   /** The number of protocol errors by this island, such as malformed frames or wrong signatures. */
   readonly offences: number;
+  /** Set in an open run. */
+  readonly conduct?: Conduct;
   readonly evaluates: boolean;
   /** Evaluation parts that the island missed or got wrong. Islands with fewer are asked first. */
   readonly lapses: number;
@@ -399,6 +406,8 @@ export interface FragmentState {
         readonly arrived: PersistentMap<ArrivedUpdate>;
         /** The number of islands that were asked for an update and can still upload it, but have not. */
         readonly open: number;
+        /** If newcomers were asked too: the number of other islands whose updates are missing. */
+        readonly regulars?: number | undefined;
         /** The sum of all islands' uploaded fractions when the upload timeout was last extended. */
         readonly cameShares?: number;
         /** Set if this merge uses secure aggregation. */
@@ -437,6 +446,7 @@ export interface ArrivedUpdate {
   readonly steps: number;
   readonly tokens: number;
   readonly length?: number | undefined;
+  readonly cosines?: Cosines;
   /** Staleness: the number of merges since the model version on which this update was trained, if any. */
   readonly behind?: number;
   /** Butterfly all-reduce: the update stays on its island instead of being uploaded. */
@@ -456,7 +466,7 @@ export interface LateUpdate {
 }
 
 /** An island's part in a merge. Its round counts as merged even if the weight is 0. */
-export interface MergedUpdate extends Omit<ArrivedUpdate, 'behind' | 'isOffered'> {
+export interface MergedUpdate extends Omit<ArrivedUpdate, 'behind' | 'isOffered' | 'cosines'> {
   readonly island: string;
   readonly weight: number;
 }

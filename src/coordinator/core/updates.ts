@@ -3,12 +3,14 @@ import { explainedStatus } from '../../protocol/status.ts';
 import { boundedClaim, type Claim, cappedClaim, withMeasuredSpeed } from './claims.ts';
 import type { Event } from './events.ts';
 import { lateOf, receiveLateUpdate } from './late-updates.ts';
-import { isConnected, leave } from './membership.ts';
+import { dismissSuspended, isConnected, leave } from './membership.ts';
+import { notePunctualUpdate } from './newcomers.ts';
 import { withNormSamples } from './norm-outliers.ts';
 import { entryOf, has, withEntry, withoutEntry } from './persistent-map.ts';
 import { canUpload } from './roster.ts';
 import { isAwaited } from './schedule.ts';
 import type { Island, Pulling } from './state.ts';
+import { strike, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
 import { leaseOfUpdate } from './work-ledger.ts';
 import type { MergedWork } from './work-state.ts';
@@ -21,7 +23,7 @@ export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'co
   // A butterfly offer only announces an update. This one answers an earlier request; the upload will follow.
   if (late !== undefined && event.isOffered) return;
   const { sinceMs } = late ?? (fragment.stage as Pulling);
-  const { island, round, steps: claimedSteps, tokens: claimedTokens, length, isOffered, relay } = event;
+  const { island, round, steps: claimedSteps, tokens: claimedTokens, length, isOffered, relay, cosines } = event;
   const own = tx.islandOf(island);
   const { paces } = own;
   const pace = paces[event.fragment]!;
@@ -35,6 +37,7 @@ export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'co
     steps,
     tokens,
     length,
+    ...(cosines && { cosines }),
     ...(behind > 0 ? { behind } : {}),
     ...(isOffered ? { isOffered } : {}),
     ...(relay === undefined ? {} : { relay }),
@@ -56,6 +59,7 @@ export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'co
     paces: paces.with(event.fragment, { ...pace, stepsPerMs, workSinceMs: sinceMs }),
     answerMs: Math.max(answerMs, 0.75 * before + 0.25 * answerMs),
   });
+  notePunctualUpdate(tx, event.fragment, island, steps);
 }
 
 /** A lease bounds a claim in place of the elapsed time: batches that were trained but not counted would be repeated. */
@@ -70,8 +74,8 @@ function countedWork(tx: Transition, { name, paces, follows }: Island, index: nu
 }
 
 /**
- * Handles an update that is rejected without penalty. The island reconnects and restarts from the current fragment. The
- * merge does not wait for it, but its norm still counts toward the median.
+ * Handles an update that the server has not stored. The island reconnects and restarts from the current fragment. The
+ * merge does not wait for it, but its norm still counts toward the median. A norm above the bound is a strike.
  */
 export function handleRejectedUpdate(tx: Transition, event: Event & { readonly kind: 'left-out' }): void {
   const { island, fragment: index, round, steps, length, reason } = event;
@@ -89,6 +93,8 @@ export function handleRejectedUpdate(tx: Transition, event: Event & { readonly k
       open: stage.open - (canUpload(tx.islandOf(island)) && !has(stage.arrived, island) ? 1 : 0),
     },
   });
+  if (length !== undefined && watchOf(tx).high === undefined)
+    strike(tx, island, 'updates', `its update was left out, because ${reason}`);
   discardRound(tx, island, index, round, reason);
 }
 
@@ -96,6 +102,7 @@ export function discardRound(tx: Transition, island: string, index: number, roun
   const { merged } = tx.islandOf(island);
   tx.island(island, { merged: merged.with(index, round) });
   tx.record({ kind: 'left-out', island, fragment: index, reason });
+  dismissSuspended(tx);
   if (!isConnected(tx.islandOf(island))) return;
   const what = `HELIO-4007: an update to fragment ${index} was left out: ${reason}.`;
   tx.send(island, { kind: 'standing', ...explainedStatus('joining', 'contribution-left-out', what) });

@@ -15,7 +15,7 @@ export function withMergeWeights(tx: Transition, arrived: PersistentMap<ArrivedU
   // Leased batches without a loss target must be merged too, or they would be leased again forever.
   const tokensOf = ({ steps, tokens }: ArrivedUpdate): number =>
     tx.state.work !== undefined && steps > 0 ? Math.max(1, tokens) : tokens;
-  return updates.map(([island, { behind, isOffered: _, ...contribution }], i) => ({
+  return updates.map(([island, { behind, isOffered: _, cosines: _cosines, ...contribution }], i) => ({
     island,
     ...contribution,
     weight: weightInMerge(outer, {

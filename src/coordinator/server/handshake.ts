@@ -10,6 +10,7 @@ import type { Event } from '../core/events.ts';
 import { leaseOf } from '../core/leases.ts';
 import { countOf, islandOf } from '../core/roster.ts';
 import type { LocalFragmentState, RunState } from '../core/state.ts';
+import { suspensionOf } from '../core/suspension.ts';
 import { hashOf } from '../store/blobs.ts';
 import { requireCapabilities } from './capabilities.ts';
 import { requireEncoding } from './encoding-readers.ts';
@@ -17,6 +18,7 @@ import { JOIN_REQUEST_MS, type JoinRequest, JoinRequests } from './join-requests
 import { leaseSupportOf } from './lease-support.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello, Peer, Resume } from './peer.ts';
+import { requireRunData } from './run-data.ts';
 import { BaseOffers } from './served-base.ts';
 import { requireSplitRule } from './split-readers.ts';
 import { requireTableReader } from './table-readers.ts';
@@ -96,12 +98,16 @@ export class Handshake {
   }
 
   /**
-   * Approves or declines a join request. Returns false if there is no such request.
+   * Approves or declines a join request, or readmits a suspended island. Returns false if there is neither.
    * @throws HelioError HELIO-4003 if the name is ambiguous
    */
   answer(island: string, letIn: boolean, key?: string): boolean {
     const request = this.#joinRequests.take(island, key);
-    if (request === undefined) return false;
+    if (request === undefined) {
+      if (!letIn || suspensionOf(this.#context.state(), island) === undefined) return false;
+      this.#context.take({ kind: 'readmitted', island });
+      return true;
+    }
     const { peer, hello } = request;
     if (!letIn) {
       this.#joinRequests.decline(request);
@@ -247,6 +253,7 @@ export class Handshake {
         'The island joins the run directly instead.',
       );
     this.#context.inspect(peer, hello, isVerified);
+    requireRunData(settings, hello);
     requireCapabilities(this.#options, hello);
     requireTableReader(this.#options, hello);
     requireEncoding(this.#options, hello);

@@ -4,6 +4,7 @@ import { workText } from '../../protocol/work.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { UpdateNorm } from '../aggregation/aggregation.ts';
 import { isConsistent, maxUpdateNorm } from '../core/claims.ts';
+import { Directions } from '../core/directions.ts';
 import type { Event } from '../core/events.ts';
 import { lateOf } from '../core/late-updates.ts';
 import { has } from '../core/persistent-map.ts';
@@ -39,6 +40,7 @@ export class UpdateReceiver {
   readonly #options: ServerOptions;
   readonly #effects: EffectExecutor;
   readonly #receipts: Receipts;
+  readonly #directions = new Directions();
   readonly #context: UpdateReceiverContext;
 
   constructor(options: ServerOptions, effects: EffectExecutor, receipts: Receipts, context: UpdateReceiverContext) {
@@ -231,7 +233,9 @@ export class UpdateReceiver {
     const claimed = { steps, tokens, form, codec };
     this.#receipts.handedIn(fragment, island, { key: peer.key, version, round, claimed, hash, signature });
     accepted?.();
-    this.#context.take(peer, { kind: 'contributed', island, fragment, version, round, steps, tokens, length });
+    const sample = this.#options.settings.open && measured.sample;
+    const cosines = this.#directions.compare(fragment, now.version, island, sample);
+    this.#context.take(peer, { kind: 'contributed', island, fragment, version, round, steps, tokens, length, cosines });
   }
 
   #leaveOut(peer: Peer, island: string, { fragment, round, steps }: Claimed, reason: string, length?: number): void {

@@ -76,6 +76,8 @@ export interface RunStore {
 /** What outlives checkpoints: the best weights, those being validated, a hand-over's state, and stream positions. */
 export interface Pins {
   readonly best: { readonly model: ValidatedModel & Resumable; readonly blobs: Snapshot['blobs'] };
+  /** The best model from before the results of one island alone, in case those prove false. */
+  readonly confirmed: Pins['best'];
   readonly candidate: {
     readonly model: Pick<ValidatedModel, 'merges'> & Resumable;
     readonly blobs: Snapshot['blobs'];

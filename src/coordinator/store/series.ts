@@ -36,6 +36,8 @@ const KINDS: Readonly<Record<RecordKind, true>> = {
   checkpoint: true,
   sample: true,
   offence: true,
+  suspension: true,
+  readmission: true,
   energy: true,
   'energy-refused': true,
   'rl-step': true,

@@ -74,6 +74,11 @@ function entriesOfRecord(record: LiveRecord, memory: RunMemory): readonly LogEnt
           ? `The machine ${nameOf(record.island, memory)} sent invalid work, and is excluded from the job.`
           : undefined,
       );
+    case 'suspension':
+      return withDetail(
+        'warn',
+        `The machine ${nameOf(record.island, memory)} is suspended from the job: ${record.reason}.`,
+      );
     case 'rollback':
       return withDetail(
         'warn',

@@ -28,6 +28,7 @@ import type { RunHandle } from '../../run/lifecycle/run-handle.ts';
 import { homeOf } from '../../run/views/home-days.ts';
 import { machineOf, publicProfilesOf } from '../../run/views/islands.ts';
 import type { IslandHome, RunAction, RunNow, RunSource } from '../../run/views/run-source.ts';
+import { suspensionsIn } from '../../run/views/suspensions.ts';
 import { mergedIn, workOf } from '../../run/views/work.ts';
 import { recordInvitation } from '../../run-folder/invitations-file.ts';
 import { readRental } from '../../run-folder/rental-file.ts';
@@ -219,6 +220,7 @@ export class LiveRun implements RunSource {
       },
       energy: server.energy,
       joinRequests: [...server.joinRequests],
+      ...suspensionsIn(state),
       invitation: isOver(state.phase) || invitation === '' ? null : invitation,
       onlyHere: isLoopbackOnly(served) ? openingCommand(this.folder) : null,
     };
@@ -272,7 +274,7 @@ export class LiveRun implements RunSource {
         if (this.#handle.server.answerJoinRequest(island, letIn, key)) return;
         throw new HelioError(
           'HELIO-1005',
-          `No island ${island} is waiting to join.`,
+          `No island ${island} is waiting to join, or is suspended.`,
           'It may have withdrawn its request. Refresh the list.',
         );
       }
@@ -365,7 +367,7 @@ export class LiveRun implements RunSource {
     return {
       island: island.name,
       status: island.status,
-      standing: islandStatusOf(server.settings, state, island, machine?.host),
+      standing: islandStatusOf(server.settings, state, island, machine?.host, this.run),
       ...machineOf(machine),
       step: total.step,
       tokens,

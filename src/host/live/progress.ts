@@ -155,6 +155,8 @@ export function fold(before: View, record: LiveRecord): View {
     case 'energy':
     case 'energy-refused':
     case 'offence':
+    case 'suspension':
+    case 'readmission':
     case 'rl-step':
     case 'rl-validation':
     case 'rl-rejected':

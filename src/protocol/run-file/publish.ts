@@ -12,6 +12,12 @@ const pageSchema = z.strictObject({
     .optional()
     .describe('Islands whose public name is not shown, by their island name or that public name.'),
   checkpoints: z.boolean().default(true).describe('Let visitors download a recent checkpoint from the host.'),
+  allowLocalData: z
+    .boolean()
+    .optional()
+    .describe(
+      'Admit islands that train on their own files (`join --data`). Default: false, unless the data are private.',
+    ),
 });
 
 const hubSchema = z.strictObject({
@@ -21,6 +27,12 @@ const hubSchema = z.strictObject({
 });
 
 export type HubSettings = z.output<typeof hubSchema>;
+
+/** Whether a run admits only islands that train on its own data, as its public page claims of the model. */
+export const refusesLocalData = (job: {
+  readonly data: { readonly private: boolean };
+  readonly publish?: { readonly page?: { readonly allowLocalData?: boolean | undefined } | undefined } | undefined;
+}): boolean => job.publish?.page !== undefined && job.publish.page.allowLocalData !== true && !job.data.private;
 
 /** An invitation admits any holder, and a sign-in link opens the dashboard. `none` only asks the host. */
 const SECRET_LINK = /[#&](?:invitation=(?!none\b)|open=)/;

@@ -41,6 +41,7 @@ export class Checkpoints {
   /** Called with every record. Samples each completed checkpoint, within the time budget. */
   saw(record: RunRecord): void {
     if (record.kind === 'evaluation') this.#validationLoss = record.loss;
+    if (record.kind === 'rollback') this.#validationLoss = null;
     if (record.kind !== 'checkpoint') return;
     this.#newest = { ...record, validationLoss: this.#validationLoss };
     if (this.#isSampling || performance.now() < this.#nextSampleMs) return;
@@ -105,14 +106,18 @@ export async function checkpointsIn(
 ): Promise<readonly Checkpoint[]> {
   const records = await history.records({ kinds: ['checkpoint', 'evaluation', 'sample', 'rollback'] });
   const samples = new Map<string, NonNullable<Checkpoint['sample']>>();
+  const losses = new Map<number, number>();
   let checkpoints: Checkpoint[] = [];
   let validationLoss: number | null = null;
   for (const { atS, record } of records) {
-    if (record.kind === 'evaluation') validationLoss = record.loss;
+    if (record.kind === 'evaluation') {
+      validationLoss = record.loss;
+      losses.set(record.runStep, record.loss);
+    }
     if (record.kind === 'sample') samples.set(record.checkpoint, { prompt: record.prompt, text: record.text });
     if (record.kind === 'rollback') {
       checkpoints = checkpoints.filter(({ runStep }) => runStep <= record.toStep);
-      validationLoss = null;
+      validationLoss = losses.get(record.toStep) ?? null;
     }
     if (record.kind !== 'checkpoint') continue;
     const { checkpoint: id, runStep } = record;

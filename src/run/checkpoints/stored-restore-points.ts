@@ -1,12 +1,17 @@
+import type { StatePieces } from '../../coordinator/aggregation/state-pieces.ts';
 import { deleteBlobs } from '../../coordinator/aggregation/transient-blobs.ts';
 import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
+import { initialState } from '../../coordinator/core/phases.ts';
 import { returnedTo, type TrainingProgress, trainingProgressOf } from '../../coordinator/core/rollback.ts';
 import type { RollbackRecord } from '../../coordinator/core/rollback-state.ts';
-import { progressAtBest, returnedFromSpike } from '../../coordinator/core/spike-recovery.ts';
+import { progressAtBest, progressAtStart, returnedFromSpike } from '../../coordinator/core/spike-recovery.ts';
 import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
 import type { RollbackControl } from '../../coordinator/features/rollback/server.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
+import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
+import { soundBest } from './best-model.ts';
+import { stateFrom } from './model-state.ts';
 import type { RestorePoints } from './restore-points.ts';
 import { openCheckpoint, saveCheckpoint, saveRestorePoint } from './run-checkpoint.ts';
 
@@ -82,19 +87,30 @@ export class StoredRestorePoints implements RestorePoints {
   }
 
   /**
-   * Returns the run to its best saved weights after a loss spike, with new optimizer state.
+   * Returns the run to its best saved weights after a loss spike, with new optimizer state. An open run returns to
+   * its initial weights if it has saved none that are better.
    *
    * @returns false if no such weights are saved
    */
-  async recover(): Promise<boolean> {
-    const { settings, store } = this.#options;
-    const best = await store.pinned('best');
-    if (best?.model.progress === undefined) return false;
-    const { progress, ...model } = best.model;
-    const point = { progress: progressAtBest(progress, model), blobs: best.blobs, best, optimizer: undefined };
-    await store.saveRestorePoint(BEST_MODEL, point);
+  async recover(now: RunState, initial: () => ParameterArrays): Promise<boolean> {
+    const { settings, store, aggregation } = this.#options;
+    const best = await soundBest(store, now);
+    const isInitial =
+      settings.open !== undefined && (best === undefined || best.model.loss >= (now.firstLoss ?? Infinity));
+    if (isInitial) {
+      const progress = progressAtStart(initialState(settings), now);
+      await store.saveRestorePoint(BEST_MODEL, { progress, blobs: {}, best: undefined, optimizer: undefined });
+    } else {
+      if (best?.model.progress === undefined) return false;
+      const { progress, ...model } = best.model;
+      const point = { progress: progressAtBest(progress, model), blobs: best.blobs, best, optimizer: undefined };
+      await store.saveRestorePoint(BEST_MODEL, point);
+    }
+    const tensors = isInitial ? () => stateFrom(initial(), aggregation.fragments) : undefined;
     this.#call((control) =>
-      control.restart((state) => this.#restore(BEST_MODEL, (saved) => returnedFromSpike(settings, state, saved))),
+      control.restart((state) =>
+        this.#restore(BEST_MODEL, (saved) => returnedFromSpike(settings, state, saved), tensors),
+      ),
     );
     return true;
   }
@@ -116,13 +132,23 @@ export class StoredRestorePoints implements RestorePoints {
     this.#newest = { id, merges: state.merges };
   }
 
-  /** Until the last transaction commits, the store holds the run as it was, with the restore point. */
-  async #restore(id: string, stateAt: (point: TrainingProgress) => RunState): Promise<RunState> {
+  /**
+   * Until the last transaction commits, the store holds the run as it was, with the restore point.
+   * @param tensors replaces those of the restore point
+   */
+  async #restore(
+    id: string,
+    stateAt: (point: TrainingProgress) => RunState,
+    tensors?: () => StatePieces,
+  ): Promise<RunState> {
     const { store, blobs, aggregation, record } = this.#options;
     const point = (await store.restorePoint(id))!;
     const state = stateAt(point.progress);
     const versions = state.fragments.map(({ version }) => version);
-    await aggregation.restore(await openCheckpoint(blobs, point.blobs, aggregation.fragments), versions);
+    await aggregation.restore(
+      tensors?.() ?? (await openCheckpoint(blobs, point.blobs, aggregation.fragments)),
+      versions,
+    );
     const snapshot = { state, blobs: await saveCheckpoint(blobs, aggregation) };
     const { keptMerges: _kept, merges: _merges, ...rollback } = state.rollbacks!.at(-1)!;
     await record({ kind: 'rollback', ...rollback });

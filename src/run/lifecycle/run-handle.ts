@@ -53,6 +53,7 @@ import type { WorkerPool } from '../merge-workers/pool.ts';
 import { offerBases } from '../prepare/base-offer.ts';
 import { settingsOf } from '../prepare/coordinator-settings.ts';
 import { noticesOf } from '../prepare/notices.ts';
+import { initialParameters } from '../prepare/parameters.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
 import { HubPusher } from '../publish/hub-pusher.ts';
 import { OfferedCheckpoints } from '../publish/offered-checkpoints.ts';
@@ -70,6 +71,8 @@ export interface StartRunOptions {
   readonly gatherS: number;
   /** Whether a run without islands waits for them, instead of failing after `gatherS`. */
   readonly waitsForIslands?: boolean | undefined;
+  /** Whether one command has started the host and all its islands, as `train` does. */
+  readonly hasLocalIslands?: boolean | undefined;
   /** Whether islands are rented. A new run then waits only briefly for those that the market cannot supply yet. */
   readonly rentsIslands?: boolean | undefined;
   /** A community job admits only the islands of its leases, so it gets no open invitation. */
@@ -199,7 +202,11 @@ async function openParts(
   if (opened.secretsNotice !== undefined) tellOperator(opened.secretsNotice);
   const patience = { forMs: options.storePatienceS * 1000, say: tellOperator, isWorthIt };
   const { store, blobs } = await openStores(options, folder, run, patience, options.given?.());
-  const settings = { ...settingsOf(prepared, options), awaitedIslands: rl ? undefined : opened.awaitedIslands };
+  const isOpen = options.hasLocalIslands !== true;
+  const settings = {
+    ...settingsOf(prepared, { ...options, isOpen }),
+    awaitedIslands: rl ? undefined : opened.awaitedIslands,
+  };
   // A host on a network may also run one island, as a home does.
   const localIslands = port.isOnNetwork ? 1 : prepared.job.islands;
   const loaded = await loadRunState({
@@ -290,7 +297,7 @@ async function openParts(
       store,
       blobs,
       bestModel,
-      recover: () => restorePoints.recover(),
+      recover: () => restorePoints.recover(server.state, () => initialParameters(prepared)),
       keepCheckpoints: prepared.job.checkpoints.keep,
       hostKey: identity.publicKey,
       sign: identity.sign,
@@ -377,6 +384,7 @@ async function openParts(
     port: port.listener.port,
     folder,
     isPrivate: job.data.private,
+    ...(settings.open?.refusesLocalData && { refusesLocalData: true }),
     isExternal: runKindOf(job).name === 'external',
     islands: opened.awaitedIslands ?? prepared.job.islands,
     steps: prepared.job.stop.steps,

@@ -1,6 +1,8 @@
 /** Decides which weights a run saves, and makes its summary's losses those of the saved files. */
 
+import { islandOf } from '../../coordinator/core/roster.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
+import { conductOf } from '../../coordinator/core/suspension.ts';
 import type { Ending } from '../../coordinator/run-server.ts';
 import { keepsHalf } from '../../ml/models/hugging-face.ts';
 import { isLanguage, parametersOf } from '../../ml/models/model.ts';
@@ -50,7 +52,8 @@ export async function chooseSavedModel(
   const after = validationWith(loss);
   const outdated = after === undefined || kept.validated !== undefined ? undefined : whyOutdated(prepared, state);
   if (model === null || !isLanguage(model) || model.lora === undefined) {
-    const notice = outdated && `The final loss was measured ${outdated}, and may differ from that of the saved model.`;
+    const stale = outdated && `The final loss was measured ${outdated}, and may differ from that of the saved model.`;
+    const notice = [stale, unconfirmedNotice(state)].filter(Boolean).join(' ');
     return { base: ORIGINAL_BASE, describe: (summary) => ({ ...summary, ...(notice && { lossNotice: notice }) }) };
   }
   if (job.rl !== undefined) {
@@ -85,11 +88,24 @@ export async function chooseSavedModel(
       base: async () => (mayMeasure ? host.measure(undefined, ORIGINAL_BASE) : undefined),
     },
   ).finally(() => host.close());
-  const notice = lossNoticeOf(choice, refusal ?? host.failure);
+  const isOwn = choice.after === undefined;
+  const notice = [lossNoticeOf(choice, refusal ?? host.failure), isOwn && unconfirmedNotice(state)]
+    .filter(Boolean)
+    .join(' ');
   return { base: choice.base, describe: (summary) => withChoice(summary, choice, notice) };
 }
 
 const RL_NOTICE = 'Islands may have measured the reward on a quantized base. The saved model has the original base.';
+
+/** Says so if no second island stands behind the last validation of a run that had several. */
+function unconfirmedNotice({ divergence, islands }: RunState): string | undefined {
+  const { reference, unconfirmed } = divergence ?? {};
+  if (unconfirmed !== undefined)
+    return 'The last validation is not reported, because one island measured it alone and the result is implausible.';
+  const witness = reference?.witness === undefined ? undefined : islandOf(islands, reference.witness);
+  if (witness === undefined || islands.all.size === 1 || conductOf(witness).results === 'confirmed') return undefined;
+  return 'One island measured the final loss, and no other has confirmed its results.';
+}
 
 /** How the last validated weights differ from the run's last ones. */
 function whyOutdated({ job }: PreparedRun, { lastLossMerges, merges, settled }: RunState): string | undefined {

@@ -15,6 +15,7 @@ import { byName, count } from '../../util/format.ts';
 import { sourceResults } from '../data/mixture-results.ts';
 import { settingsOf } from '../prepare/coordinator-settings.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
+import { suspensionsIn } from '../views/suspensions.ts';
 import { mergedIn, workOf } from '../views/work.ts';
 import { type Costs, meanInitialBytes } from './costs.ts';
 import { privacySummary } from './privacy-summary.ts';
@@ -80,6 +81,7 @@ export function summarize(
     ...(state.rollbacks && {
       rollbacks: state.rollbacks.map(({ fromStep, toStep, reason }) => ({ fromStep, toStep, reason })),
     }),
+    ...suspensionsIn(state),
     startedAt: costs.startedAt,
     islands: trained.length,
     parameters: parameterCount,
@@ -104,7 +106,7 @@ export function summarize(
     ...(job.data.private ? { privateData: true } : {}),
     trainingLoss: meanLoss(islands),
     ...(model === null ? { external: { unit: unitOf(job) } } : {}),
-    lowestLoss: lowestOf(validation),
+    lowestLoss: lowestOf(validation.filter(([step]) => !isRefutedStep(state, step))),
     ...(job.dpo === undefined ? {} : { dpo: job.dpo }),
     perplexity:
       language === null || job.dpo !== undefined ? null : { before: perplexity(before), after: perplexity(after) },
@@ -150,6 +152,9 @@ export function hardwareOf(machines: readonly Machine[]): string {
   }
   return [...counts].map(([label, n]) => `${n} × ${label}`).join(', ');
 }
+
+const isRefutedStep = ({ divergence }: RunState, step: number): boolean =>
+  divergence?.refuted?.some(({ fromStep, toStep }) => fromStep <= step && step <= toStep) === true;
 
 type Lowest = NonNullable<Summary['lowestLoss']> | null;
 

@@ -14,6 +14,7 @@ import {
   totalStepsOf,
 } from '../../protocol/run-file/job.ts';
 import { isMixture, sourcesOf } from '../../protocol/run-file/mixture.ts';
+import { refusesLocalData } from '../../protocol/run-file/publish.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { type RunKind, runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { mixtureSettingsOf } from '../data/mixture-plan.ts';
@@ -27,6 +28,8 @@ interface Timeouts {
   readonly waitsForIslands?: boolean | undefined;
   readonly rentsIslands?: boolean | undefined;
   readonly briefGatherS?: number;
+  /** Whether other people may start the run's islands. */
+  readonly isOpen?: boolean | undefined;
 }
 
 export function settingsOf(
@@ -41,7 +44,7 @@ export function settingsOf(
     trainedCount,
     targets,
   }: PreparedRun & Partial<Pick<BuiltinRun, 'targets'>>,
-  { gatherS, leaseS, waitsForIslands, rentsIslands, briefGatherS = BRIEF_GATHER_S }: Timeouts,
+  { gatherS, leaseS, waitsForIslands, rentsIslands, briefGatherS = BRIEF_GATHER_S, isOpen }: Timeouts,
 ): RunSettings {
   const kind = runKindOf(job);
   // `evaluation.tokens` counts a whole record as `context` tokens, however short it is.
@@ -74,6 +77,13 @@ export function settingsOf(
     ...(hasLoss && job.stop.divergence !== false
       ? { divergence: divergenceOf(job, trainedCount, isPretraining, epochSteps) }
       : {}),
+    ...(isOpen === true && {
+      open: {
+        expectsOthers: rentsIslands === true || job.publish?.page !== undefined,
+        hasOwnValidation: kind.name === 'external',
+        refusesLocalData: refusesLocalData(job),
+      },
+    }),
     ...(job.stop.divergence === false ? { skipsOverflow: true } : {}),
     ...(job.checkpoints.keepBest === true ? { keepsBest: true } : {}),
     leaseMs: leaseS * 1000,
@@ -121,7 +131,7 @@ const MAX_SMALL_PARAMETERS = 2 ** 24;
 /** Larger ones add at most a tenth to what merges write. At the default intervals, they share a checkpoint's blobs. */
 const LARGE_SAVE_MERGES = 10;
 
-/** A cause that survives this many rollbacks lies in the settings or in an island, not in a few batches. */
+/** A cause that survives this many rollbacks lies in the settings, not in a few batches. */
 const MAX_SPIKE_ROLLBACKS = 3;
 
 const divergenceOf = (

@@ -209,6 +209,7 @@ function concluded(
     },
     energy: summary.energy ?? null,
     joinRequests: [],
+    ...(summary.suspensions && { suspensions: summary.suspensions }),
     invitation: null,
     onlyHere: null,
   };

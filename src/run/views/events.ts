@@ -125,6 +125,10 @@ function severityOf(record: RunRecord, { run, state, fix }: CurrentRun): Pick<Ev
       return of(record.missing.length > 0 ? 'attention' : 'good');
     case 'offence':
       return of('problem', record.banned ? null : `heliotrope status ${run}`);
+    case 'suspension':
+      return of('problem', `heliotrope admit ${run} ${record.island}`);
+    case 'readmission':
+      return of('info');
     case 'energy-refused':
       return of('attention', 'heliotrope doctor');
     case 'examples':

@@ -88,6 +88,7 @@ export type RunNow = Pick<
   | 'bytes'
   | 'energy'
   | 'joinRequests'
+  | 'suspensions'
   | 'invitation'
   | 'onlyHere'
 > & {

@@ -14,6 +14,7 @@
   import Downloads from './Downloads.svelte';
   import Invite from './Invite.svelte';
   import Requests from './Requests.svelte';
+  import Suspensions from './Suspensions.svelte';
 
   /** The run's status, progress, downloads and available commands. */
   const { run, formats, canTry, changed }: { run: Run; formats: readonly DownloadFormat[]; canTry: boolean; changed: () => void } = $props();
@@ -57,6 +58,7 @@
     <div class="buttons"><Commands {run} {changed} />{#if !over}<Invite {run} isNeeded={suggestsInvite && run.state === 'gathering'} />{/if}</div>
   {/if}
   <Requests {run} {changed} />
+  <Suspensions {run} {changed} />
 </div>
 
 <style>

@@ -1,0 +1,280 @@
+import type { Blame, Inquiry, Onset, Unvalidated } from './divergence-state.ts';
+import type { NormSample } from './norm-outliers.ts';
+import {
+  emptyMap,
+  entriesOf,
+  entryOf,
+  has,
+  keysOf,
+  mapFrom,
+  type PersistentMap,
+  withEntries,
+} from './persistent-map.ts';
+import { allIslands } from './roster.ts';
+import { trainingIslands } from './schedule.ts';
+import { type Island, type MergedUpdate, runStepOf } from './state.ts';
+import {
+  blamesIslands,
+  changeConduct,
+  changeWatch,
+  conductOf,
+  isProven,
+  readmit,
+  strike,
+  suspend,
+  suspensionOf,
+  suspensionsOf,
+  watchOf,
+} from './suspension.ts';
+import type { Transition } from './transition.ts';
+
+/**
+ * Finds the island that has made a run diverge. The suspects are the islands that were merged between the last good
+ * validation and the first high one. One is blamed only if it was alone in that time, or its update dwarfed the others.
+ * Otherwise the run isolates the cause after each rollback, by leaving out half of the suspects (group testing). The
+ * divergence is the run's own if it happens to independent islands separately.
+ */
+
+/** An update dominates its merge at this multiple of the largest other norm. */
+const DOMINANT_FACTOR = 10;
+/** After this many rollbacks that clear no suspect, the unproven ones are blamed, or else the run. */
+const MAX_STALLS = 3;
+
+const unvalidatedOf = (tx: Transition): PersistentMap<Unvalidated> => watchOf(tx).unvalidated ?? emptyMap;
+
+/** Notes the islands of the merge that was just counted. @param earlier the fragment's norms before it */
+export function noteMerge(tx: Transition, updates: readonly MergedUpdate[], earlier: readonly NormSample[]): void {
+  if (tx.settings.open === undefined || tx.settings.divergence === undefined) return;
+  const merged = updates.filter(({ weight }) => weight > 0);
+  const [largest, second] = merged.toSorted((a, b) => (b.length ?? 0) - (a.length ?? 0));
+  // Beside an island whose updates vanish, a sound one dominates every merge.
+  const usual = earlier.find(({ island }) => island === largest?.island && isProven(tx, island));
+  const otherNorm =
+    second?.length === undefined ? undefined : second.length * Math.max(1, largest!.steps / second.steps);
+  const bound = DOMINANT_FACTOR * Math.max(otherNorm ?? Number.POSITIVE_INFINITY, usual?.peak ?? 0);
+  const { merges } = tx.state;
+  const known = unvalidatedOf(tx);
+  const entries = merged.map(({ island, length = 0 }): [string, Unvalidated] => {
+    const before = entryOf(known, island);
+    const isDominant = before?.isDominant === true || length > bound;
+    const wasAlone = before?.wasAlone === true || merged.length === 1;
+    return [island, { first: before?.first ?? merges, last: merges, isDominant, wasAlone }];
+  });
+  changeWatch(tx, { unvalidated: withEntries(known, entries) });
+}
+
+/** Makes an island a suspect although its merges have passed validations. */
+export function reopenMerges(tx: Transition, island: string): void {
+  const { last = 0 } = entryOf(unvalidatedOf(tx), island) ?? {};
+  changeWatch(tx, { unvalidated: withEntries(unvalidatedOf(tx), [[island, { first: 0, last }]]) });
+}
+
+/** The islands whose updates are in the model of this merge count, and have passed no validation. */
+export const suspectsAt = (tx: Transition, merges: number): readonly string[] =>
+  entriesOf(unvalidatedOf(tx)).flatMap(([island, { first }]) => (first <= merges ? [island] : []));
+
+/** Whether an island is suspended or banned for its updates. */
+function isConvicted(tx: Transition, name: string): boolean {
+  const cause = suspensionOf(tx.state, name)?.cause;
+  return (cause !== undefined && cause !== 'validation') || has(tx.state.banned, tx.islandOf(name).key);
+}
+
+/** The suspect whose update dwarfed the others, or the only unproven one if it has trained where nobody could validate. */
+function dominantAmong(tx: Transition, suspects: readonly string[]): string | undefined {
+  const dominant = suspects.filter((name) => entryOf(unvalidatedOf(tx), name)?.isDominant === true);
+  if (dominant.length === 1) return dominant[0];
+  const unproven = suspects.filter((name) => !isProven(tx, name));
+  const isBlind = unproven.length === 1 && suspects.length > 1 && !tx.islandOf(unproven[0]!).evaluates;
+  return isBlind && entryOf(unvalidatedOf(tx), unproven[0]!)?.wasAlone === true ? unproven[0] : undefined;
+}
+
+const hasProven = (tx: Transition): boolean =>
+  allIslands(tx.state.islands).some((island) => conductOf(island).isProven === true);
+
+/** Whether a rise of the loss would have an obvious cause, so that the run need not wait for it to pass. */
+export const hasPrimeSuspect = (tx: Transition, suspects: readonly string[]): boolean =>
+  blamesIslands(tx) &&
+  (suspects.some((name) => isConvicted(tx, name)) ||
+    dominantAmong(tx, suspects) !== undefined ||
+    (suspects.length === 1 && !isProven(tx, suspects[0]!) && hasProven(tx)));
+
+/** Whether all updates since the last good validation come from islands that are now suspended for them. */
+export function holdsOnlyFaultyUpdates(tx: Transition): boolean {
+  const unvalidated = unvalidatedOf(tx);
+  if (unvalidated.size === 0 || unvalidated.size > (tx.state.suspended?.size ?? 0)) return false;
+  return keysOf(unvalidated).every((name) => suspensionOf(tx.state, name) !== undefined && isConvicted(tx, name));
+}
+
+/** A run waits this long for an island that can validate its last merges. It covers a night. */
+const MAX_VALIDATION_WAIT_MS = 24 * 3_600_000;
+
+/** Whether a complete run must not finish yet, because a newcomer that cannot validate has trained its last steps. */
+export function awaitsValidation(tx: Transition): boolean {
+  const { merges, lastLossMerges, mergedAtMs } = tx.state;
+  const { unconfirmed, reference } = watchOf(tx);
+  if (reference === undefined || unconfirmed !== undefined || lastLossMerges === merges) return false;
+  if (tx.trainedMs - mergedAtMs >= MAX_VALIDATION_WAIT_MS) return false;
+  const suspects = suspectsAt(tx, merges);
+  const isBlind = (name: string): boolean => !isProven(tx, name) && !tx.islandOf(name).evaluates;
+  return suspects.some(isBlind) && hasProven(tx);
+}
+
+/** Clears the islands whose updates are in a model with a good loss. With `isBest`, they have proven themselves. */
+export function acquit(tx: Transition, merges: number, isBest: boolean): readonly string[] {
+  if (tx.settings.open === undefined) return [];
+  const acquitted = suspectsAt(tx, merges);
+  for (const name of isBest ? acquitted : []) if (!isProven(tx, name)) changeConduct(tx, name, { isProven: true });
+  const later = entriesOf(unvalidatedOf(tx)).flatMap(([island, entry]) =>
+    entry.last > merges
+      ? [[island, entry.first > merges ? entry : { first: merges + 1, last: entry.last }] as const]
+      : [],
+  );
+  changeWatch(tx, { unvalidated: mapFrom(later) });
+  return acquitted;
+}
+
+/**
+ * Whether two groups of islands have failed independently. An island that joined on a suspect's invitation after its
+ * fault may be the same machine, and newcomers cannot end a run that other islands have trained well.
+ */
+function areIndependent(
+  tx: Transition,
+  earlier: Pick<Inquiry, 'suspects' | 'joinedIslands'>,
+  later: readonly string[],
+): boolean {
+  const mayBeSame = (one: Island, other: Island): boolean =>
+    one.key === other.key || (one.invitation === other.invitation && conductOf(one).joinIndex >= earlier.joinedIslands);
+  const islandsOf = (names: readonly string[]): readonly Island[] => names.map((name) => tx.islandOf(name));
+  const suspended = islandsOf(earlier.suspects.filter((name) => suspensionOf(tx.state, name) !== undefined));
+  if (islandsOf(later).some((one) => suspended.some((other) => mayBeSame(one, other)))) return false;
+  const needsProven = hasProven(tx);
+  const witnesses = (names: readonly string[]) => islandsOf(names.filter((name) => !needsProven || isProven(tx, name)));
+  const others = witnesses(earlier.suspects);
+  return witnesses(later).some((one) => others.some((other) => !mayBeSame(one, other)));
+}
+
+const SHARED = 'other islands have diverged too, so the cause is not this island';
+const NOT_FINITE = 'its training diverged to numbers that are not finite, from a model with a good validation loss';
+
+/**
+ * Blames an island whose training became non-finite on a sound model.
+ * @returns whether an independent island has failed in the same way, so that the run's settings are at fault
+ */
+export function blameFailure(tx: Transition, island: string): boolean {
+  if (isProven(tx, island)) strike(tx, island, 'not-finite', NOT_FINITE);
+  else suspend(tx, island, 'not-finite', NOT_FINITE);
+  if (suspensionOf(tx.state, island) === undefined || tx.state.islands.training.size > 0) return false;
+  const sinceMerges = watchOf(tx).best?.merges ?? 0;
+  const failed = suspensionsOf(tx.state).filter(
+    ([, { cause, merges }]) => cause === 'not-finite' && merges >= sinceMerges,
+  );
+  const earlier = failed.filter(([name]) => name !== island);
+  const joinedIslands = earlier.reduce((min, [, each]) => Math.min(min, each.joinedIslands), Number.POSITIVE_INFINITY);
+  if (!areIndependent(tx, { suspects: earlier.map(([name]) => name), joinedIslands }, [island])) return false;
+  for (const [name] of failed) readmit(tx, name, SHARED);
+  return true;
+}
+
+/**
+ * Decides whose fault a divergence is, and which islands the next attempt leaves out.
+ * @param symptom a clause such as "the loss was not finite"
+ */
+export function assignBlame(tx: Transition, { suspects, witness, isShared }: Onset, symptom: string): Blame {
+  if (!blamesIslands(tx) || suspects.length === 0) return 'run';
+  const { inquiry: before, best } = watchOf(tx);
+  const runStep = runStepOf(tx.state);
+  const open = (change: Partial<Inquiry>): void => {
+    const attempt = { untilStep: runStep, attemptSteps: runStep - (best?.runStep ?? 0), passed: [] };
+    const inquiry = { suspects, benched: [], joinedIslands: tx.state.islands.all.size, symptom, ...attempt, ...change };
+    changeWatch(tx, { inquiry });
+  };
+  const convicted = suspects.filter((name) => isConvicted(tx, name));
+  if (convicted.length > 0 && isShared !== true) {
+    open({ suspects: convicted });
+    return 'island';
+  }
+  const earlier = new Set(before?.suspects);
+  const common = suspects.filter((name) => earlier.has(name));
+  const dominant = dominantAmong(tx, suspects);
+  const isRepeated = before !== undefined && common.length === 0 && areIndependent(tx, before, suspects);
+  const isStalled = (before?.stalls ?? 0) >= MAX_STALLS && suspects.length > 1;
+  const unproven = common.filter((name) => !isProven(tx, name));
+  if (isStalled && unproven.length > 0 && hasProven(tx)) {
+    for (const name of unproven)
+      suspend(tx, name, 'divergence', `after each of several merges with its updates, ${symptom}`);
+    open({ suspects: unproven });
+    return 'island';
+  }
+  if (isShared === true || before?.isShared === true || (dominant === undefined && (isRepeated || isStalled))) {
+    for (const name of earlier) if (suspensionOf(tx.state, name)?.cause === 'divergence') readmit(tx, name, SHARED);
+    open({ isShared: true });
+    return 'run';
+  }
+  const present = new Set(suspects);
+  const hasLeftOut = common.length > 0 && before!.benched.some((name) => !present.has(name));
+  if (dominant === undefined && hasLeftOut && before!.hasControl !== true) {
+    // These islands diverge without the others, who now show whether they do too.
+    open({ benched: suspects, isIsolated: true });
+    return 'open';
+  }
+  const culprit = dominant ?? (suspects.length === 1 ? suspects[0] : undefined);
+  if (culprit !== undefined) {
+    // One island's word does not convict another until it has measured the restored model correctly.
+    const accuser = witness === culprit ? undefined : witness;
+    open({ suspects: [culprit], accuser });
+    if (accuser === undefined) suspend(tx, culprit, 'divergence', `after its updates, ${symptom}`);
+    return 'island';
+  }
+  const remaining = common.length > 0 ? common : suspects;
+  // A first spike among proven islands is most likely due to the data, which the rollback skips.
+  const isUsual = before === undefined && suspects.every((name) => isProven(tx, name));
+  const stalls = remaining.length === earlier.size ? (before?.stalls ?? 0) + 1 : 0;
+  open({ suspects: remaining, benched: isUsual ? [] : likelierHalf(tx, remaining), stalls });
+  return 'open';
+}
+
+/** The unproven islands if others are proven, and otherwise the half that joined last. */
+function likelierHalf(tx: Transition, names: readonly string[]): readonly string[] {
+  const unproven = names.filter((name) => !isProven(tx, name));
+  if (unproven.length > 0 && unproven.length < names.length) return unproven;
+  const joinIndex = (name: string): number => conductOf(tx.islandOf(name)).joinIndex;
+  return names.toSorted((a, b) => joinIndex(b) - joinIndex(a)).slice(0, Math.ceil(names.length / 2));
+}
+
+/**
+ * Advances an inquiry after a validation whose loss is not high.
+ * @param trained the islands whose updates are in the validated model
+ */
+export function pursueInquiry(
+  tx: Transition,
+  runStep: number,
+  trained: readonly string[],
+  witnesses: readonly string[],
+): void {
+  let { inquiry } = watchOf(tx);
+  if (inquiry === undefined) return;
+  const convict = ({ suspects, symptom }: Inquiry): void =>
+    suspend(tx, suspects[0]!, 'divergence', `after its updates, ${symptom}`);
+  if (inquiry.accuser !== undefined && witnesses.includes(inquiry.accuser)) {
+    convict(inquiry);
+    inquiry = { ...inquiry, accuser: undefined };
+  }
+  const passed = new Set([...inquiry.passed, ...trained]);
+  if (runStep < inquiry.untilStep) return changeWatch(tx, { inquiry: { ...inquiry, passed: [...passed] } });
+  const suspects = inquiry.suspects.filter((name) => !passed.has(name));
+  const isOver = inquiry.benched.length === 0 || suspects.length === 0 || inquiry.hasControl === true;
+  const isFound = !isOver && inquiry.isIsolated === true && inquiry.suspects.length === 1;
+  if (isFound) convict(inquiry);
+  if (isOver || isFound) return changeWatch(tx, { inquiry: undefined });
+  // The run has got past the spike without these suspects. They now train without the others.
+  const untilStep = runStep + inquiry.attemptSteps;
+  changeWatch(tx, { inquiry: { ...inquiry, suspects, benched: [...passed], passed: [], untilStep, hasControl: true } });
+}
+
+/** Returns a test for whether an inquiry leaves out an island's updates. It does so only while another island trains. */
+export function isBenched(tx: Transition): (island: string) => boolean {
+  const benched = new Set(watchOf(tx).inquiry?.benched);
+  const hasOther =
+    benched.size > 0 && trainingIslands(tx.state).some(({ name, overdue }) => !benched.has(name) && overdue !== true);
+  return (island) => hasOther && benched.has(island);
+}

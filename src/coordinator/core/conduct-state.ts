@@ -1,0 +1,46 @@
+/** What an open run knows about faulty islands, as plain JSON. `suspension.ts` states the rule. */
+
+/** Settings of a run whose islands other people start, and which therefore blames islands for faults. */
+export interface OpenRunSettings {
+  /** Whether further islands may come, although the run has had only one: it is public, or rents its islands. */
+  readonly expectsOthers: boolean;
+  /** Whether each island's own program validates, possibly on data of its own. */
+  readonly hasOwnValidation: boolean;
+  /** Whether islands with files of their own are refused. */
+  readonly refusesLocalData?: boolean;
+}
+
+/** An island's track record. */
+export interface Conduct {
+  /** The number of islands that joined before it. */
+  readonly joinIndex: number;
+  /** It joined during training, and has yet to deliver an update in time. Nothing waits for it. */
+  readonly isNewcomer?: boolean;
+  /** Its updates have led to a new best model. */
+  readonly isProven?: boolean;
+  /** Its recent faults. Each merged update cancels one. */
+  readonly strikes?: number;
+  /** How its process's validation results compare with other islands'; absent before the first. */
+  readonly results?: 'plausible' | 'confirmed' | 'doubted' | undefined;
+}
+
+export interface Suspension {
+  readonly key: string;
+  readonly invitation: string | null;
+  readonly cause: 'updates' | 'divergence' | 'not-finite' | 'validation';
+  /** A clause about the island, such as "its training loss was not finite". */
+  readonly reason: string;
+  /** The run's step, its merge count and its number of islands at the time. */
+  readonly runStep: number;
+  readonly merges: number;
+  readonly joinedIslands: number;
+}
+
+export type ConductEvent = { readonly kind: 'readmitted'; readonly island: string };
+
+export type ConductRecord =
+  | { readonly kind: 'suspension'; readonly island: string; readonly reason: string }
+  | { readonly kind: 'readmission'; readonly island: string; readonly reason: string };
+
+/** The cosine similarity of an update with earlier ones of the same merge, by island. */
+export type Cosines = Readonly<Record<string, number>>;

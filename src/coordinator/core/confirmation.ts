@@ -1,0 +1,264 @@
+import { reopenMerges } from './blame.ts';
+import type { Measurement, ValidatedModel } from './divergence-state.ts';
+import { acceptedAnswer, MAX_LOSS } from './evaluation-answers.ts';
+import type { Evaluation, EvaluationPart, PartAnswer } from './evaluation-state.ts';
+import { combineSources } from './source-losses.ts';
+import {
+  blamesIslands,
+  changeConduct,
+  changeWatch,
+  conductOf,
+  isProven,
+  suspend,
+  trainingLossOf,
+  watchOf,
+} from './suspension.ts';
+import type { Transition } from './transition.ts';
+
+/**
+ * Decides whether a validation of an open run counts. It does if two islands agree. An island that validates alone must
+ * agree with the result before it: closely if the model is the same, and otherwise as far as the training loss allows.
+ * Such results are provisional. If they are refuted later, the best model is again the one from before them.
+ */
+
+/** Two results differ beyond this factor, which allows for other parts, precisions and quantizations. */
+const AGREEMENT_FACTOR = 1.25;
+/** The factor by which a result may be lower than another island's for the same weights. */
+const SAME_MODEL_FACTOR = 1.05;
+/** How much further the validation loss of one island may fall than its training loss. */
+const MAX_FALL_FACTOR = 4;
+/** A result is false at this factor from the training loss and from another island's result for the same model. */
+const FALSE_FACTOR = 5;
+/** The same for the result of an earlier model, and for the training loss alone. */
+const FALSE_FALL_FACTOR = 20;
+const IMPLAUSIBLE_FACTOR = 50;
+/** Below this, the loss of one batch says too little about its scale. */
+const MIN_TRAINING_LOSS = 0.1;
+/** On the host's validation data, two islands that agree refute a third at this factor. */
+const OUTVOTED_FACTOR = 2;
+const MAX_REFUTED = 8;
+
+const lossOf = ({ lossSum, tokens }: PartAnswer): number => lossSum / tokens;
+const ratioOf = (a: number, b: number): number => (a === b ? 1 : Math.max(a / b, b / a));
+const lossText = (loss: number): string => (loss >= MAX_LOSS ? 'not finite' : String(Number(loss.toPrecision(3))));
+const resultsOf = (tx: Transition, island: string) => conductOf(tx.islandOf(island)).results;
+const isTrusted = (tx: Transition, island: string): boolean => (resultsOf(tx, island) ?? 'doubted') !== 'doubted';
+const scoredAnswers = ({ answers }: EvaluationPart): readonly PartAnswer[] =>
+  answers.filter(({ tokens }) => tokens > 0);
+
+const checksValidations = (tx: Transition): boolean =>
+  tx.settings.open !== undefined && tx.settings.evaluation.own !== true;
+
+/** The islands that have scored a part. */
+export const evaluatorsOf = ({ parts }: Pick<Evaluation, 'parts'>): readonly string[] => [
+  ...new Set(parts.flatMap(scoredAnswers).map(({ island }) => island)),
+];
+
+/** Asks for a second result of each part that cannot otherwise be compared with another island's. */
+export function withSecondOpinions(
+  tx: Transition,
+  parts: readonly EvaluationPart[],
+  islands: number,
+): readonly EvaluationPart[] {
+  if (!checksValidations(tx) || islands < 2 || parts.some(({ answers }) => answers.length > 1)) return parts;
+  const [first, ...others] = parts.flatMap(scoredAnswers);
+  const isAlone = evaluatorsOf({ parts }).length === 1;
+  // With more islands, `evaluation-answers.ts` rechecks outliers.
+  const differ = islands === 2 && others.some((other) => ratioOf(lossOf(other), lossOf(first!)) > AGREEMENT_FACTOR);
+  if (!isAlone && !differ) return parts;
+  return parts.map((part, index) => (differ || index === 0 ? { ...part, wanted: Math.max(part.wanted, 2) } : part));
+}
+
+export type Confirmation =
+  /** `witness` is set if the result rests on that island alone. */
+  { readonly evaluation: Evaluation; readonly witness?: string | undefined } | { readonly objection: string };
+
+/** Checks a completed validation. If it counts, it becomes the reference for the next, without the answers found false. */
+export function confirmValidation(tx: Transition, given: Evaluation): Confirmation {
+  if (!checksValidations(tx)) return { evaluation: given };
+  const { evaluation, dissenters } = settleDisputes(tx, given);
+  const finite = combineSources(tx.settings.mixture, evaluation.parts)?.loss;
+  const scorers = finite === undefined ? (evaluation.overflowed ?? []) : evaluatorsOf(evaluation);
+  const witnesses = scorers.filter((island) => !dissenters.has(island));
+  if (witnesses.length === 0) return { evaluation };
+  const witness = witnesses.length === 1 ? witnesses[0] : undefined;
+  const bases = evaluation.parts.flatMap(scoredAnswers).map(({ base }) => JSON.stringify(base ?? null));
+  const result: Measurement = {
+    merges: evaluation.merges,
+    loss: finite ?? MAX_LOSS,
+    witness,
+    trainingLoss: trainingLossOf(tx.islandOf(witnesses[0]!)),
+    base: [...new Set(bases)].join(),
+  };
+  const objection = blamesIslands(tx) ? objectionTo(tx, result, evaluation.isExtra === true) : undefined;
+  if (objection !== undefined) return { objection };
+  const { reference } = watchOf(tx);
+  const isRepeated = reference?.merges === result.merges && reference.witness !== witness;
+  const isConfirmed = witness === undefined || isRepeated || resultsOf(tx, witness) === 'confirmed';
+  for (const island of witnesses) changeConduct(tx, island, { results: isConfirmed ? 'confirmed' : 'plausible' });
+  changeWatch(tx, { reference: result, unconfirmed: undefined });
+  return { evaluation, witness };
+}
+
+/** Finds the islands that others contradict on the same part. Of two answers, one is dropped only for a reason. */
+function settleDisputes(
+  tx: Transition,
+  evaluation: Evaluation,
+): { readonly evaluation: Evaluation; readonly dissenters: ReadonlySet<string> } {
+  const dissenters = new Set<string>();
+  const parts = evaluation.parts.map((part) => {
+    const answers = scoredAnswers(part);
+    if (answers.length < 2) return part;
+    const accepted = acceptedAnswer({ ...part, answers });
+    const apart = answers.filter((answer) => ratioOf(lossOf(answer), lossOf(accepted)) > AGREEMENT_FACTOR);
+    if (apart.length === 0) return part;
+    if (answers.length > 2) {
+      const hasMajority = answers.length - apart.length >= 2;
+      for (const { island } of apart) dissenters.add(island);
+      for (const each of hasMajority ? apart : []) contradict(tx, each.island, lossOf(each), lossOf(accepted), true);
+      return part;
+    }
+    const [lower, higher] = [apart[0]!, accepted];
+    const isWrong = (one: PartAnswer, other: PartAnswer): boolean =>
+      isFalse(tx, one.island, lossOf(one), lossOf(other));
+    // Without evidence, the island that has validated before is believed, and among equals the higher loss.
+    const isHigherWrong =
+      isWrong(higher, lower) ||
+      (!isWrong(lower, higher) &&
+        isTrusted(tx, lower.island) &&
+        !isTrusted(tx, higher.island) &&
+        !isNearer(lossOf(higher), lossOf(lower), trainingLossOf(tx.islandOf(lower.island))));
+    const [kept, dropped] = isHigherWrong ? [lower, higher] : [higher, lower];
+    dissenters.add(dropped.island);
+    contradict(tx, dropped.island, lossOf(dropped), lossOf(kept), false);
+    return { ...part, answers: [kept] };
+  });
+  const loss = combineSources(tx.settings.mixture, parts)?.loss;
+  if (loss === undefined) return { evaluation, dissenters };
+  for (const island of evaluation.overflowed ?? []) contradict(tx, island, MAX_LOSS, loss, false);
+  return { evaluation: { ...evaluation, parts, overflowed: [] }, dissenters };
+}
+
+/** Whether a loss is clearly nearer to a training loss than another is. */
+const isNearer = (loss: number, than: number, trainingLoss: number | undefined): boolean =>
+  trainingLoss !== undefined && AGREEMENT_FACTOR * ratioOf(loss, trainingLoss) < ratioOf(than, trainingLoss);
+
+/** Whether an island's own training loss sides with another island's result, `other`, against its own. */
+function isFalse(tx: Transition, island: string, loss: number, other: number): boolean {
+  const trainingLoss = trainingLossOf(tx.islandOf(island));
+  // A damaged model may overflow on one device and not on another.
+  if (loss >= MAX_LOSS)
+    return other <= AGREEMENT_FACTOR * (watchOf(tx).best?.loss ?? other) && !isProven(tx, island) && other < MAX_LOSS;
+  if (trainingLoss === undefined || 2 * trainingLoss < other) return false;
+  return FALSE_FACTOR * loss < Math.min(other, trainingLoss) || loss > FALSE_FACTOR * Math.max(other, trainingLoss);
+}
+
+/** Stops believing an island, and suspends it if its result is clearly false. @param isOutvoted by two that agree */
+function contradict(tx: Transition, island: string, loss: number, other: number, isOutvoted: boolean): void {
+  const isOut = isOutvoted && !tx.settings.open!.hasOwnValidation && ratioOf(loss, other) > OUTVOTED_FACTOR;
+  if (isOut || isFalse(tx, island, loss, other)) suspendForResult(tx, island, loss, other);
+  if (isTrusted(tx, island)) withdrawResults(tx, island);
+  changeConduct(tx, island, { results: 'doubted' });
+  if (watchOf(tx).inquiry?.accuser === island) changeWatch(tx, { inquiry: undefined });
+}
+
+function suspendForResult(tx: Transition, island: string, loss: number, other: number): void {
+  const reason = `its validation loss was ${lossText(loss)} where other islands measured ${lossText(other)}`;
+  suspend(tx, island, 'validation', reason);
+}
+
+/** Forgets the models that only this island has measured. */
+function withdrawResults(tx: Transition, island: string): void {
+  const { first, best, confirmed, reference, refuted = [] } = watchOf(tx);
+  const kept = <T extends Pick<ValidatedModel, 'witness'>>(model: T | undefined): T | undefined =>
+    model?.witness === island ? undefined : model;
+  if (![first, best, reference].some((model) => model?.witness === island)) return;
+  const since = kept(best) ?? kept(confirmed);
+  const steps = { fromStep: since === undefined ? 0 : since.runStep + 1, toStep: tx.state.fragments[0]!.runStep };
+  changeWatch(tx, {
+    ...{ first: kept(first), best: since, confirmed: kept(confirmed), reference: kept(reference) },
+    refuted: [...refuted, { island, merges: tx.state.merges, ...steps }].slice(-MAX_REFUTED),
+  });
+  tx.update({ lowest: undefined });
+  if (reference?.witness === island) tx.update({ lastLoss: null, lastAccuracy: null });
+  if (first?.witness === island) tx.update({ firstLoss: null, firstAccuracy: null });
+  changeConduct(tx, island, { isProven: false });
+  reopenMerges(tx, island);
+}
+
+/** Compares a result with the one before it. @returns why it does not count */
+function objectionTo(tx: Transition, result: Measurement, isTakeover: boolean): string | undefined {
+  const { reference, best } = watchOf(tx);
+  const { witness, loss, trainingLoss } = result;
+  const contradicts = reference !== undefined && isContradiction(result, reference);
+  if (contradicts && (witness === undefined || prevails(tx, result, reference))) {
+    if (reference.witness === undefined) return undefined;
+    withdrawResults(tx, reference.witness);
+    contradict(tx, reference.witness, reference.loss, loss, witness === undefined);
+    return undefined;
+  }
+  if (witness === undefined) return undefined;
+  const object = (why: string): string => {
+    changeWatch(tx, { unconfirmed: result });
+    return `only ${witness} has measured it, and its loss (${lossText(loss)}) ${why}`;
+  };
+  const results = resultsOf(tx, witness);
+  if (reference !== undefined && (contradicts || (results === 'doubted' && reference.merges !== result.merges))) {
+    contradict(tx, witness, loss, reference.loss, false);
+    return object(`contradicts the last confirmed one (${lossText(reference.loss)})`);
+  }
+  if (reference !== undefined && reference.merges !== result.merges) {
+    const last = Math.min(reference.loss, best?.loss ?? reference.loss);
+    const expected = expectedLoss(last, reference.trainingLoss, trainingLoss);
+    if (FALSE_FALL_FACTOR * loss < expected && isFalse(tx, witness, loss, last))
+      suspendForResult(tx, witness, loss, last);
+    // Without training losses, the loss may have fallen far since the last validation.
+    const isBlind = trainingLoss === undefined && !isTakeover;
+    const known = reference.trainingLoss === undefined ? IMPLAUSIBLE_FACTOR : MAX_FALL_FACTOR;
+    const factor = results !== undefined ? known : isBlind ? MAX_FALL_FACTOR : AGREEMENT_FACTOR;
+    if (factor * loss < expected) return object(`is too far below the last confirmed one (${lossText(last)})`);
+  }
+  const isImplausible =
+    trainingLoss !== undefined && trainingLoss > Math.max(MIN_TRAINING_LOSS, IMPLAUSIBLE_FACTOR * loss);
+  if (!isImplausible || results === 'confirmed' || reference?.merges === result.merges) return undefined;
+  // Its result for the initial model had no training loss to be compared with.
+  if (best?.runStep === 0) withdrawResults(tx, witness);
+  return object(`is too far below its training loss (${lossText(trainingLoss)})`);
+}
+
+/** The lowest validation loss that the last one and the training losses then and now suggest. */
+function expectedLoss(last: number, before: number | undefined, now: number | undefined): number {
+  if (now === undefined) return last;
+  // A result far above its own training loss may be false, and then must not keep true ones from counting.
+  return before === undefined || last > FALSE_FALL_FACTOR * before
+    ? Math.min(last, now)
+    : last * Math.min(1, now / before);
+}
+
+/** Whether two results for the same model differ. */
+function isContradiction(result: Measurement, reference: Measurement): boolean {
+  if (result.merges !== reference.merges) return false;
+  const isAlike = result.base === reference.base && result.witness !== undefined;
+  const lowFactor = isAlike ? SAME_MODEL_FACTOR : AGREEMENT_FACTOR;
+  return result.loss > AGREEMENT_FACTOR * reference.loss || lowFactor * result.loss < reference.loss;
+}
+
+/**
+ * Whether one island's result displaces another's. That takes two of three arguments: the training loss is nearer to it,
+ * it is the higher loss, and its island measured the model that the other took over. The first suffices if it is glaring.
+ */
+function prevails(tx: Transition, { witness, loss, trainingLoss }: Measurement, reference: Measurement): boolean {
+  if (reference.witness === undefined || reference.witness === witness) return false;
+  const { best, confirmed } = watchOf(tx);
+  const earlier = best?.witness === reference.witness ? confirmed : best;
+  const isSenior =
+    earlier !== undefined && (earlier.witness === undefined ? isProven(tx, witness!) : earlier.witness === witness);
+  const scale = reference.trainingLoss ?? trainingLossOf(tx.islandOf(reference.witness)) ?? trainingLoss;
+  if (scale !== undefined && ratioOf(reference.loss, scale) > FALSE_FALL_FACTOR && ratioOf(loss, scale) < FALSE_FACTOR)
+    return true;
+  return [isNearer(loss, reference.loss, scale), loss > reference.loss, isSenior].filter(Boolean).length >= 2;
+}
+
+/** Whether a saved model's loss was measured by an island whose results have been withdrawn since. */
+export const isRefuted = (model: ValidatedModel, refuted: ValidatedModel['refuted'] = []): boolean =>
+  refuted.some(({ island, merges }) => model.witness === island && model.merges <= merges);

@@ -1,0 +1,248 @@
+import { isMomentum } from '../../outer/shared-momentum.ts';
+import { isBenched, suspectsAt } from './blame.ts';
+import type { DivergenceWatch } from './divergence-state.ts';
+import { lateOf } from './late-updates.ts';
+import type { NormSample } from './norm-outliers.ts';
+import { entriesOf, entryOf, has, type PersistentMap, withoutEntry } from './persistent-map.ts';
+import type { ArrivedUpdate, Pulling } from './state.ts';
+import {
+  blamesIslands,
+  changeConduct,
+  changeWatch,
+  conductOf,
+  isProven,
+  strike,
+  suspensionOf,
+  trainingLossOf,
+  watchOf,
+} from './suspension.ts';
+import { lowerMedian, upperMedian } from './timing.ts';
+import type { Transition } from './transition.ts';
+import { discardRound } from './updates.ts';
+
+/**
+ * Leaves out the updates of a merge that are far from the other islands' in norm, direction or training loss.
+ *
+ * Islands that train on leased batches sample one distribution with one optimizer, so their updates must be alike.
+ * Islands with data of their own need not be: at the optimum of a federation, an unusual site has the largest norm and
+ * loss, and opposes all others. Such an update is left out only if it dwarfs the largest that the others ever sent, or
+ * if the validation loss shows harm. An island that trains alone is left to validation, unless it plainly learns nothing.
+ */
+
+/** Norm limits: of the others' latest norms on leased data, and of their largest norms without and with harm. */
+const LEASED_NORM_FACTOR = 10;
+const OWN_NORM_FACTOR = 30;
+const HARMFUL_NORM_FACTOR = 5;
+/** An update below this share of a proven island's norm only dilutes the merge: on leased data, and otherwise. */
+const LEASED_IDLE_SHARE = 0.01;
+const IDLE_SHARE = 1e-5;
+/** Limits of a lone island's training loss, relative to the initial model's: of a newcomer on leased data, and otherwise. */
+const LONE_LOSS_FACTORS = { leased: 3, other: 30 };
+/** A training loss above this multiple of the others' supports other evidence. */
+const HIGHER_LOSS_FACTOR = 1.25;
+/** An island has not learned its own data if its loss is above this share of the initial model's. */
+const UNTRAINED_SHARE = 0.9;
+/** On leased data: the smallest distances from the range of the others' recent losses. A wide range raises them. */
+const HIGH_LOSS_FACTOR = 2;
+const LOW_LOSS_FACTOR = 4;
+const MIN_LOSSES = 6;
+const MAX_LOSSES = 32;
+/** Directions say nothing unless the others' cosine is well above the error of its sample. */
+const MIN_COMMON_COSINE = 0.15;
+/** From this cosine on, an update that is merely unrelated to the others is far too. */
+const STRONG_COSINE = 0.4;
+/** Each update is compared with this many islands at most. */
+const MAX_PEERS = 16;
+
+/** An update, or the latest one of an island that is not in this merge. */
+interface Peer extends Pick<NormSample, 'island' | 'length' | 'steps'> {
+  readonly peak: number;
+  /** The smaller of its last two norms. */
+  readonly usual: number;
+  readonly loss: number | undefined;
+  readonly isPresent: boolean;
+}
+
+/** @returns the pull without the updates that were left out. Their islands reconnect and download the model. */
+export function screenUpdates(tx: Transition, index: number, stage: Pulling): Pulling {
+  if (!blamesIslands(tx)) return stage;
+  const { updates, peers } = peersOf(tx, index, stage.arrived);
+  // Norms and losses on a damaged model say nothing about the islands.
+  const isComparable = watchOf(tx).high === undefined && !isMomentum(tx.settings.outer, index);
+  const faults = new Map<string, string>();
+  for (const update of isComparable ? updates : []) {
+    const others = peers.filter(({ island }) => island !== update.island);
+    const isAlone = !others.some(({ isPresent }) => isPresent);
+    const fault = isAlone ? loneFault(tx, update, others) : faultOf(tx, update, others, stage.arrived);
+    if (fault !== undefined) faults.set(update.island, fault);
+  }
+  const losses = updates.flatMap(({ island, loss }) =>
+    loss === undefined || faults.has(island) ? [] : [{ island, loss }],
+  );
+  // This change also makes the server log the progress reports that a replay needs.
+  changeWatch(tx, { losses: [...recentLosses(tx), ...losses.slice(0, MAX_PEERS)].slice(-MAX_LOSSES) });
+  const isOnBench = isBenched(tx);
+  let { asked, arrived } = stage;
+  for (const [island, { round }] of entriesOf(stage.arrived)) {
+    const fault = faults.get(island);
+    if (fault !== undefined) strike(tx, island, 'updates', `its update was left out, because ${fault}`);
+    const reason = fault ?? suspensionOf(tx.state, island)?.reason ?? (isOnBench(island) ? BENCHED : undefined);
+    if (reason === undefined) {
+      const { strikes = 0 } = conductOf(tx.islandOf(island));
+      if (strikes > 0 && index === 0) changeConduct(tx, island, { strikes: strikes - 1 });
+      continue;
+    }
+    [asked, arrived] = [withoutEntry(asked, island), withoutEntry(arrived, island)];
+    const late = lateOf(tx.state.fragments[index]!);
+    if (has(late, island)) tx.fragment(index, { late: withoutEntry(late, island) });
+    discardRound(tx, island, index, round, reason);
+  }
+  return { ...stage, asked, arrived };
+}
+
+const BENCHED = 'the run is trying some merges without this island, to find the cause of a loss spike';
+
+const isLeased = (tx: Transition, island: string): boolean => tx.islandOf(island).follows !== undefined;
+
+/** The updates of this merge that can be judged, and the islands to compare them with. */
+function peersOf(
+  tx: Transition,
+  index: number,
+  arrived: PersistentMap<ArrivedUpdate>,
+): { readonly updates: readonly Peer[]; readonly peers: readonly Peer[] } {
+  const { lengths } = tx.state.fragments[index]!;
+  const samples = new Map(lengths.map((sample) => [sample.island, sample]));
+  const peerOf = (island: string, length: number, steps: number, isPresent: boolean): Peer => ({
+    ...{ island, length, steps, isPresent },
+    peak: Math.max(length, samples.get(island)?.peak ?? 0),
+    usual: Math.min(length, samples.get(island)?.length ?? length),
+    loss: isPresent ? trainingLossOf(tx.islandOf(island)) : undefined,
+  });
+  const updates = entriesOf(arrived).flatMap(([island, { length, steps }]) =>
+    length === undefined || steps === 0 ? [] : [peerOf(island, length, steps, true)],
+  );
+  const stride = Math.ceil(updates.length / MAX_PEERS);
+  const earlier = lengths
+    .filter(({ island }) => !has(arrived, island))
+    .toReversed()
+    .map(({ island, length, steps }) => peerOf(island, length, steps, has(tx.state.islands.training, island)));
+  const peers = [...updates.filter((_, i) => i % stride === 0), ...earlier]
+    .filter(({ island }) => suspensionOf(tx.state, island) === undefined)
+    .slice(0, MAX_PEERS);
+  return { updates, peers };
+}
+
+function faultOf(
+  tx: Transition,
+  update: Peer,
+  others: readonly Peer[],
+  arrived: PersistentMap<ArrivedUpdate>,
+): string | undefined {
+  const alike = isLeased(tx, update.island) ? others.filter(({ island }) => isLeased(tx, island)) : [];
+  if (!alike.some(({ isPresent }) => isPresent)) return ownDataFault(tx, update, others);
+  const ratio = normRatio(update, alike, 'length');
+  if (ratio > LEASED_NORM_FACTOR && isOutvoted(update, alike)) return largeNorm(ratio);
+  const present = alike.filter(({ isPresent }) => isPresent);
+  return (
+    idleFault(tx, update, present, LEASED_IDLE_SHARE) ?? lossFault(tx, update) ?? directionFault(update, alike, arrived)
+  );
+}
+
+function ownDataFault(tx: Transition, update: Peer, others: readonly Peer[]): string | undefined {
+  const ratio = normRatio(update, others, 'peak');
+  if (ratio > OWN_NORM_FACTOR && isOutvoted(update, others)) return largeNorm(ratio);
+  if (!showsHarm(tx, update.island) || !hasHigherLoss(update, others)) return idleFault(tx, update, others, IDLE_SHARE);
+  if (ratio > HARMFUL_NORM_FACTOR) return `${largeNorm(ratio)}, and the validation loss has risen`;
+  const { firstLoss } = tx.state;
+  const isUntrained = firstLoss !== null && update.loss! > UNTRAINED_SHARE * firstLoss;
+  const isNew = !isProven(tx, update.island) && others.some(({ island }) => isProven(tx, island));
+  if (!isUntrained || !isNew) return undefined;
+  return `its training loss of ${lossText(update.loss!)} is no better than the initial model's, and the validation loss has risen`;
+}
+
+function loneFault(tx: Transition, update: Peer, others: readonly Peer[]): string | undefined {
+  const { island, loss = 0 } = update;
+  const { firstLoss, merges } = tx.state;
+  const factor = LONE_LOSS_FACTORS[isLeased(tx, island) && !isProven(tx, island) ? 'leased' : 'other'];
+  // The initial loss may be false, or on another scale than a training loss.
+  const usual = upperMedian(recentLosses(tx).map((each) => each.loss));
+  const isFar = firstLoss !== null && usual > 0 && loss > factor * Math.max(firstLoss, usual);
+  if (!isFar || suspectsAt(tx, merges).some((other) => other !== island))
+    return idleFault(tx, update, others, IDLE_SHARE);
+  return `its training loss of ${lossText(loss)} is far above the initial model's of ${lossText(firstLoss)}`;
+}
+
+function idleFault(
+  tx: Transition,
+  { length, steps }: Peer,
+  others: readonly Peer[],
+  share: number,
+): string | undefined {
+  // A sound update is tiny beside one that has just blown up, so the others' earlier norms count too.
+  const norms = others.flatMap((other) =>
+    isProven(tx, other.island) ? [other.usual * Math.min(1, steps / other.steps)] : [],
+  );
+  const isIdle = length < share * lowerMedian(norms);
+  return isIdle ? `its norm is ${lossText(length / lowerMedian(norms))} times that of the other islands` : undefined;
+}
+
+/** The update's norm relative to the median of the others. More steps than theirs may add up in a straight line. */
+const normRatio = ({ length, steps }: Peer, others: readonly Peer[], norm: 'length' | 'peak'): number =>
+  length / upperMedian(others.map((other) => other[norm] * Math.max(1, steps / other.steps)));
+
+/** Of two islands, the one with the smaller norm may be at fault, so a larger one needs further evidence. */
+const isOutvoted = (update: Peer, others: readonly Peer[]): boolean =>
+  others.length >= 2 || hasHigherLoss(update, others);
+
+const hasHigherLoss = ({ loss }: Peer, others: readonly Peer[]): boolean => {
+  const losses = others.flatMap((other) => other.loss ?? []);
+  return loss !== undefined && losses.length > 0 && loss > HIGHER_LOSS_FACTOR * upperMedian(losses);
+};
+
+/** The model recovers while an island is left out, so its strikes stand in for the harm. */
+const showsHarm = (tx: Transition, island: string): boolean =>
+  watchOf(tx).isWorse === true || (conductOf(tx.islandOf(island)).strikes ?? 0) > 0;
+
+const largeNorm = (ratio: number): string =>
+  Number.isFinite(ratio)
+    ? `its norm is ${Number(ratio.toPrecision(2))} times that of the other islands`
+    : 'its norm is not zero, unlike that of the other islands';
+
+const lossText = (loss: number): string => String(Number(loss.toPrecision(3)));
+
+const recentLosses = (tx: Transition): NonNullable<DivergenceWatch['losses']> =>
+  (watchOf(tx).losses ?? []).filter(({ island }) => suspensionOf(tx.state, island) === undefined);
+
+/** A loss is that of one batch, so the limits follow the range of the others' recent ones. */
+function lossFault(tx: Transition, { island, loss }: Peer): string | undefined {
+  const recent = recentLosses(tx).filter((each) => each.island !== island && isLeased(tx, each.island));
+  if (loss === undefined || recent.length < MIN_LOSSES) return undefined;
+  const witnesses = [...new Set(recent.map((each) => each.island))];
+  if (witnesses.length < 2 && (isProven(tx, island) || !isProven(tx, witnesses[0]!))) return undefined;
+  const [min, max] = [Math.min(...recent.map((each) => each.loss)), Math.max(...recent.map((each) => each.loss))];
+  const spread = max / min;
+  const isFar = loss > max * Math.max(HIGH_LOSS_FACTOR, spread) || loss < min / Math.max(LOW_LOSS_FACTOR, spread ** 2);
+  if (!isFar) return undefined;
+  return `its training loss is ${lossText(loss)}, and that of the other islands ${lossText(min)} to ${lossText(max)}`;
+}
+
+function directionFault(
+  update: Peer,
+  others: readonly Peer[],
+  arrived: PersistentMap<ArrivedUpdate>,
+): string | undefined {
+  const cosineOf = (one: string, other: string): readonly number[] =>
+    [entryOf(arrived, one)?.cosines?.[other] ?? entryOf(arrived, other)?.cosines?.[one]].filter(
+      (cosine) => typeof cosine === 'number',
+    );
+  const compared = others.filter(({ island }) => cosineOf(update.island, island).length > 0);
+  // A short or stale update is mostly noise, or answers another model.
+  const isShort = 2 * update.steps < upperMedian(compared.map(({ steps }) => steps));
+  if (isShort || entryOf(arrived, update.island)?.behind !== undefined) return undefined;
+  const common = lowerMedian(
+    compared.flatMap((one, i) => compared.slice(0, i).flatMap((other) => cosineOf(one.island, other.island))),
+  );
+  const own = upperMedian(compared.flatMap(({ island }) => cosineOf(update.island, island)));
+  if (common < MIN_COMMON_COSINE || own > (common >= STRONG_COSINE ? common / 10 : -common / 2)) return undefined;
+  return `its cosine with the other updates is ${own.toFixed(2)}, and theirs with each other ${common.toFixed(2)}`;
+}

@@ -1,0 +1,103 @@
+import { reportedLoss } from '../../protocol/messages.ts';
+import type { Conduct, Suspension } from './conduct-state.ts';
+import type { DivergenceWatch } from './divergence-state.ts';
+import { emptyMap, entriesOf, entryOf, has, withEntry, withoutEntry } from './persistent-map.ts';
+import { countOf, islandOf } from './roster.ts';
+import { type Island, type RunState, runStepOf } from './state.ts';
+import type { Transition } from './transition.ts';
+
+/**
+ * The rule for faults in an open run: whatever one island does, the worst outcome is that it is suspended and its
+ * updates are undone. A suspended island cannot join until the owner readmits it.
+ *
+ * - `screening.ts` leaves out an update that is far from the others.
+ * - `confirmation.ts` keeps a false validation from counting.
+ * - `divergence.ts` notices a damaged model, `blame.ts` finds the island, and `spike-recovery.ts` undoes its updates.
+ *
+ * Islands that one command has started share their machine and settings. Their run is not open, and every fault is the
+ * run's. The same holds for a run's only island.
+ */
+
+/** Faults after which an island is suspended, if none of them is conclusive alone. */
+const MAX_STRIKES = 3;
+/** An invitation for more islands is shared among strangers, who must not be locked out by the first of them. */
+const MAX_PERSONAL_USES = 10;
+
+export const watchOf = ({ state }: Transition): DivergenceWatch => state.divergence ?? {};
+export const changeWatch = (tx: Transition, to: DivergenceWatch): void =>
+  tx.update({ divergence: { ...watchOf(tx), ...to } });
+
+export const conductOf = ({ conduct }: Island): Conduct => conduct ?? { joinIndex: 0 };
+export const changeConduct = (tx: Transition, name: string, to: Partial<Conduct>): void =>
+  tx.island(name, { conduct: { ...conductOf(tx.islandOf(name)), ...to } });
+
+export const isProven = (tx: Transition, name: string): boolean => conductOf(tx.islandOf(name)).isProven === true;
+
+/** The loss of the island's latest training step; undefined if it reports none that can be compared by its ratio. */
+export function trainingLossOf({ progress }: Island): number | undefined {
+  const loss = progress && reportedLoss(progress);
+  return loss !== null && loss > 0 ? loss : undefined;
+}
+
+/** Whether a fault can be an island's rather than the run's. */
+export const blamesIslands = ({ settings: { open, expectedIslands }, state }: Transition): boolean =>
+  open !== undefined && (open.expectsOthers || expectedIslands > 1 || state.islands.all.size > 1);
+
+type Suspended = Pick<RunState, 'suspended'>;
+
+export const suspensionOf = ({ suspended = emptyMap }: Suspended, name: string): Suspension | undefined =>
+  entryOf(suspended, name);
+
+/** By island name. */
+export const suspensionsOf = ({ suspended = emptyMap }: Suspended): readonly (readonly [string, Suspension])[] =>
+  entriesOf(suspended);
+
+/** `dismissSuspended` in `membership.ts` then disconnects the island. */
+export function suspend(tx: Transition, island: string, cause: Suspension['cause'], reason: string): void {
+  const { suspended = emptyMap, merges, islands } = tx.state;
+  if (has(suspended, island)) return;
+  const { key, invitation } = tx.islandOf(island);
+  const when = { runStep: runStepOf(tx.state), merges, joinedIslands: islands.all.size };
+  tx.update({ suspended: withEntry(suspended, island, { key, invitation, cause, reason, ...when }) });
+  tx.record({ kind: 'suspension', island, reason });
+}
+
+/** Counts a fault. An unproven island on the invitation of a suspended one may be that island, and gets no second chance. */
+export function strike(tx: Transition, name: string, cause: Suspension['cause'], reason: string): void {
+  if (!blamesIslands(tx)) return;
+  const island = tx.islandOf(name);
+  const strikes = (conductOf(island).strikes ?? 0) + 1;
+  changeConduct(tx, name, { strikes });
+  const isOnProbation =
+    !isProven(tx, name) &&
+    island.invitation !== null &&
+    suspensionsOf(tx.state).some(([, { invitation }]) => invitation === island.invitation);
+  if (strikes >= MAX_STRIKES || isOnProbation) suspend(tx, name, cause, reason);
+}
+
+/** Lifts an island's suspension, if it has one. */
+export function readmit(tx: Transition, island: string, reason: string): void {
+  const { suspended = emptyMap } = tx.state;
+  if (!has(suspended, island)) return;
+  tx.update({ suspended: withoutEntry(suspended, island) });
+  changeConduct(tx, island, { strikes: 0, results: undefined });
+  tx.record({ kind: 'readmission', island, reason });
+}
+
+/**
+ * The suspension that bars an island from joining: that of its name, of its key, or of all islands that have used its
+ * personal invitation.
+ */
+export function barringSuspension(
+  state: Pick<RunState, 'islands' | 'suspended'>,
+  name: string,
+  key: string,
+  invitation: { readonly id: string; readonly uses: number } | null,
+): readonly [string, Suspension] | undefined {
+  const all = suspensionsOf(state);
+  const own = all.find(([island, each]) => island === name || (each.key === key && key !== ''));
+  if (own !== undefined || invitation === null || invitation.uses > MAX_PERSONAL_USES) return own;
+  if (islandOf(state.islands, name) !== undefined) return undefined;
+  const invited = all.filter(([, each]) => each.invitation === invitation.id);
+  return invited.length >= countOf(state.islands.byInvitation, invitation.id) ? invited[0] : undefined;
+}

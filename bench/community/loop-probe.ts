@@ -17,14 +17,20 @@ function now(): Stall {
 
 function watch(): void {
   unsubscribe(LISTENS, watch);
-  let [last, longestS] = [now(), 0];
+  let [last, longestS, suspensions] = [now(), 0, 0];
+  // The audit suspends the server, which is no stall of its own. The signal is handled after the overdue timer.
+  process.on('SIGCONT', () => suspensions++);
   setInterval(() => {
     const [before, after] = [last, now()];
     const stall: Stall = { wallS: after.wallS - before.wallS - TICK_MS / 1000, cpuS: after.cpuS - before.cpuS };
     last = after;
     if (stall.wallS <= longestS) return;
-    longestS = stall.wallS;
-    appendFileSync(process.env.BENCH_STALL_FILE!, `${JSON.stringify(stall)}\n`);
+    const known = suspensions;
+    setImmediate(() => {
+      if (suspensions > known) return;
+      longestS = stall.wallS;
+      appendFileSync(process.env.BENCH_STALL_FILE!, `${JSON.stringify(stall)}\n`);
+    });
   }, TICK_MS).unref();
 }
 

@@ -11,6 +11,7 @@ import { Audit } from './audit.ts';
 import { SharedClock } from './clock.ts';
 import { HOMES, Home } from './home.ts';
 import { isSound, isWithinHours, planJobs } from './jobs.ts';
+import { loopDelayFigure, sendLargeInputs, withLoopProbe } from './loop-delay.ts';
 import type { World } from './machine.ts';
 import { type Network, processesIn } from './network.ts';
 import { Server } from './server.ts';
@@ -50,7 +51,7 @@ export async function runWeek(plan: WeekPlan, network: Network, base: World): Pr
   const startMs = Date.UTC(new Date().getUTCFullYear() + 1, 5, 1);
   const clock = new SharedClock(base.folder, startMs);
   const world = { ...base, environment: { ...base.environment, ...clock.environment } };
-  const server = await Server.start(network, world);
+  const server = await Server.start(network, withLoopProbe(world));
   await server.machine.heliotrope('community', 'providers', 'approved');
   const [homes, tenants]: [Home[], Tenant[]] = [[], []];
   for (const setup of HOMES) homes.push(await Home.connect(setup, server, network, world));
@@ -77,6 +78,7 @@ export async function runWeek(plan: WeekPlan, network: Network, base: World): Pr
     const areHomesKnown = homes.every((home) => home.setup.flaw !== undefined || stepsOf([home]) > 0);
     for (const job of jobs.filter(({ night }) => night === day))
       community.submitted.push({ job, areHomesKnown, ...(await tenants[job.tenant]!.submit(job)) });
+    if (day === 0) await sendLargeInputs(server.machine, tenants[0]!.machine);
     for (const [hour, group] of Map.groupBy(homes, ({ setup }) => setup.opensUtcHour)) {
       const names = group.map(({ setup }) => setup.name).join(', ');
       console.error(`day ${day + 1}, ${hour}:00 UTC, after ${(process.uptime() / 60).toFixed(1)} min: ${names}`);
@@ -88,7 +90,7 @@ export async function runWeek(plan: WeekPlan, network: Network, base: World): Pr
   await skipTo(community, clock.nowMs + 25 * HOUR_MS);
   const figures = await figuresOf(plan, community);
   for (const { machine } of [server, ...homes]) machine.cutPower();
-  return figures;
+  return [...figures, loopDelayFigure(world)];
 }
 
 async function skipTo({ clock, audit }: Community, timeMs: number): Promise<void> {

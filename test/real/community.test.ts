@@ -26,6 +26,7 @@ it.runIf(canRunCommunity())(
       { id: 'community.quote-range' },
       { id: 'community.quote-range.width' },
       { id: 'community.mishandled', value: 0 },
+      { id: 'community.loop-delay' },
     ]);
   },
 );

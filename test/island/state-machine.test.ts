@@ -122,6 +122,19 @@ it('refuses to sign a challenge for another run', () => {
   expect(() => new Island({}).told(challenge)).toThrow(/now hosts run another/);
 });
 
+it('offers an upload again that a sleep has cut off, although it wakes in its quiet hours', () => {
+  const island = new Island({ overlapSteps: 0 });
+  island.steps(10);
+  island.told({ kind: 'pull', fragment: 0, version: 0 });
+  island.happens({ kind: 'lost' });
+  island.happens({ kind: 'ruled', rest: explainedStatus('away', 'quiet-hours', 'Quiet hours until 10:00.') });
+  island.happens({ kind: 'connected' });
+  expect(island.told(welcomeTo(island.state.work!.outer)).at(-1)).toMatchObject({
+    message: { kind: 'standing', due: [{ fragment: 0, version: 0 }] },
+  });
+  expect(island.told({ kind: 'pull', fragment: 0, version: 0 })).toMatchObject([{ kind: 'contribute' }]);
+});
+
 it('refuses to weaken secure aggregation after joining', () => {
   const island = new Island({ secureAggregation: { minSites: 4, range: 8 } });
   island.steps(10);

@@ -160,7 +160,7 @@ function* moneyItems({ settling = [], decisions: { payouts, disputes } }: Server
         level: 'problem',
         title: `The settlement of “${name}” failed`,
         detail: `${settlementError.replace(/\.?$/, '.')} Its providers are paid for the work that they have proved, without its last checks. The server's log has details.`,
-        page: `/runs/${id}`,
+        page: `/jobs/${id}`,
         command: `heliotrope receipts ${id}`,
       };
   const page = '/admin/payouts';

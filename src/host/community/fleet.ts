@@ -1,7 +1,7 @@
 import { DAY_HOURS, EmissionsHistory, HOUR_S, OUTLOOK_HOURS } from '../../energy/queue/outlook.ts';
 import { RecentLoad } from '../../energy/queue/recent-load.ts';
 import { type Fit, type Machine, SLEEP_POLL_S } from '../../energy/queue/supply.ts';
-import { MIN_LEASE_S } from '../../market/core/matching/bidding.ts';
+import { HEADROOMS, MIN_LEASE_S } from '../../market/core/matching/bidding.ts';
 import { reliabilityOf } from '../../market/core/matching/reputation.ts';
 import { fittingIn, screen, workPriceMicro } from '../../market/core/matching/screen.ts';
 import type { Lease, Market, Offer } from '../../market/core/model/state.ts';
@@ -113,9 +113,9 @@ export class Fleet {
   /** Records the current rates and load, and the speeds of the jobs' leases, also while no job waits. */
   observe(market: Market, leasesOf: (provider: string) => readonly Lease[], nowS: number): void {
     const reports = new Map<string, number[]>();
-    const wantsOf = ({ order }: Lease): OrderRequirements | undefined => {
-      const wants = market.orders.get(order)?.wants;
-      return wants && { ...wants, providers: undefined };
+    const contextOf = ({ order, provider }: Lease): Pick<SpeedSample, 'wants' | 'accelerator'> => {
+      const [wants, offer] = [market.orders.get(order)?.wants, this.#providers.get(provider)?.offer];
+      return { wants: wants && { ...wants, providers: undefined }, accelerator: offer?.terms.accelerator };
     };
     for (const [provider, offer] of market.offers.entries()) {
       if (this.sleepsUntilS(market, provider, nowS) !== undefined) continue;
@@ -127,7 +127,7 @@ export class Fleet {
     }
     // A machine's last lease often ends after its offer.
     for (const [provider, known] of this.#providers)
-      this.#providers.set(provider, { ...known, samples: withSamples(known.samples, leasesOf(provider), wantsOf) });
+      this.#providers.set(provider, { ...known, samples: withSamples(known.samples, leasesOf(provider), contextOf) });
     // A sleeping machine has the rate of its neighbors. The median limits the effect of a false report.
     for (const [provider, known] of this.#providers) {
       const rates = known.seenS < nowS ? reports.get(known.offer?.terms.emissions?.grid ?? '') : undefined;
@@ -242,7 +242,9 @@ export class Supply {
     const windows = fittingIn(terms, ahead, nowS);
     const current = windows.find(({ fromS, untilS }) => fromS <= nowS && nowS + LEAVE_S < untilS);
     const offeredTokensPerS = speedFor(terms, wants);
-    const { time, cost } = correctionOf(this.#market, machine.id, machine.samples, offeredTokensPerS);
+    const { time, cost: usual } = correctionOf(this.#market, machine.id, machine.samples, offeredTokensPerS);
+    // A machine that is on bids by this offer. One that is off tests its speed again first.
+    const cost = machine.isPresent ? Math.min(HEADROOMS[0], usual) : usual;
     const priceOf = ({ perHourMicro }: Pick<Window, 'perHourMicro'>): number =>
       (cost * workPriceMicro(terms, wants, perHourMicro)) / 1e6;
     const backS = machine.isPresent ? nowS : machine.wakeAtS && Math.max(nowS + 1, machine.wakeAtS);

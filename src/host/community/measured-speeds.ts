@@ -2,7 +2,7 @@ import { HEADROOMS, perHourMicroOf } from '../../market/core/matching/bidding.ts
 import { speedKeptBy } from '../../market/core/matching/reputation.ts';
 import { BROKEN, type LeaseEnd } from '../../market/core/model/lifecycles.ts';
 import type { Lease, Market } from '../../market/core/model/state.ts';
-import { type OfferTerms, type OrderRequirements, speedFor } from '../../market/core/model/terms.ts';
+import { type OfferTerms, speedFor } from '../../market/core/model/terms.ts';
 import type { SpeedSample } from './placer-memory.ts';
 
 /** What a machine's finished leases say about its next one. An offer's speed was measured once, on an idle machine. */
@@ -14,10 +14,12 @@ const DECAY = 0.7;
 const PRIOR_S = 60;
 /** A smaller bill is mostly rounding, so it does not tell how long the machine trained. */
 const MIN_BILL_MICRO = 10;
-/** A speed test that differs by more than this factor from an earlier one shows other hardware, not other load. */
-const MAX_TEST_NOISE = 2;
+/** A speed test that differs by more than this factor from an earlier one shows another machine, not other load. */
+const MAX_TEST_NOISE = 4;
 /** A lease says half as much about a model whose speed differs by this many doublings: other costs dominate there. */
 const HALF_RELEVANT_DOUBLINGS = 3;
+/** After any other end, the machine may have been asleep or without power for most of the lease. */
+const ORDERLY: ReadonlySet<LeaseEnd> = new Set(['run-is-over', 'closed-by-tenant']);
 const CUTS: ReadonlySet<LeaseEnd> = new Set([...BROKEN, 'reclaimed', 'replaced']);
 
 /** A sample in terms of the machine's current offer. `offeredS` is what the offer of its time had promised. */
@@ -27,13 +29,13 @@ export type CurrentSample = SpeedSample & { readonly offeredS?: number };
 export function withSamples(
   known: readonly SpeedSample[],
   leases: readonly Lease[],
-  wantsOf: (lease: Lease) => OrderRequirements | undefined = () => undefined,
+  contextOf: (lease: Lease) => Pick<SpeedSample, 'wants' | 'accelerator'> = () => ({}),
 ): readonly SpeedSample[] {
   const ended = leases
     .filter(({ life, tokens }) => life.state === 'closed' && tokens > 0)
     .map((lease) => ({
+      ...(known.find((each) => each.lease === lease.id) ?? contextOf(lease)),
       ...sampleOf(lease),
-      wants: known.find((each) => each.lease === lease.id)?.wants ?? wantsOf(lease),
     }));
   const byLease = new Map([...known, ...ended].map((sample) => [sample.lease, sample]));
   return [...byLease.values()].sort((a, b) => b.atS - a.atS).slice(0, MAX_SAMPLES);
@@ -42,11 +44,14 @@ export function withSamples(
 function sampleOf(lease: Lease): SpeedSample {
   const { id, life, beganS, islands, idleS = 0, tokens, tokensPerS, billedMicro } = lease;
   const [promisedS, perHourMicro] = [tokens / tokensPerS, perHourMicroOf(lease)];
+  const isRounded = (perHourMicro * promisedS) / 3_600 < MIN_BILL_MICRO;
+  const billedS = isRounded ? promisedS : (3_600 * billedMicro) / perHourMicro;
+  const heldS = Math.max(1, islands * (life.sinceS - beganS) - idleS);
+  const hasEnd = (ends: ReadonlySet<LeaseEnd>): boolean => life.state === 'closed' && ends.has(life.end);
   return {
-    ...{ lease: id, atS: life.sinceS, tokensPerS, promisedS },
-    wasCut: life.state === 'closed' && CUTS.has(life.end),
-    trainedS: Math.max(1, islands * (life.sinceS - beganS) - idleS),
-    billedS: (perHourMicro * promisedS) / 3_600 < MIN_BILL_MICRO ? promisedS : (3_600 * billedMicro) / perHourMicro,
+    ...{ lease: id, atS: life.sinceS, tokensPerS, promisedS, billedS },
+    trainedS: hasEnd(ORDERLY) ? heldS : Math.min(heldS, Math.max(1, billedS)),
+    wasCut: hasEnd(CUTS) || (!hasEnd(ORDERLY) && heldS > 2 * billedS),
   };
 }
 
@@ -57,7 +62,8 @@ function sampleOf(lease: Lease): SpeedSample {
 export function forOffer(samples: readonly SpeedSample[], terms: OfferTerms): readonly CurrentSample[] {
   return samples.map((sample) => {
     const gain = sample.wants === undefined ? 1 : speedFor(terms, sample.wants) / sample.tokensPerS;
-    if (!(gain <= MAX_TEST_NOISE && gain >= 1 / MAX_TEST_NOISE)) return sample;
+    const isSameMachine = (sample.accelerator ?? null) === terms.accelerator;
+    if (!(isSameMachine && gain <= MAX_TEST_NOISE && gain >= 1 / MAX_TEST_NOISE)) return sample;
     const { tokensPerS, promisedS } = sample;
     return { ...sample, tokensPerS: tokensPerS * gain, promisedS: promisedS / gain, offeredS: promisedS };
   });

@@ -15,6 +15,7 @@ const sampleSchema = z.object({
   billedS: z.number(),
   /** The job's requirements, from which a later offer's speed for it follows. */
   wants: orderRequirementsSchema.optional(),
+  accelerator: z.string().nullish(),
   /** Whether the machine left before its job or its hours had ended. */
   wasCut: z.boolean().optional(),
 });

@@ -23,7 +23,7 @@ it.each([0, 1])('learns nothing from a bill that was rounded to %i micro-credits
 
 /** 100 s of offered work, which took and cost 150 s. */
 const SLOW = {
-  ...{ lease: 'lease', atS: 0, wants: WANTS, tokensPerS: speedFor(OFFER, WANTS) },
+  ...{ lease: 'lease', atS: 0, wants: WANTS, accelerator: OFFER.accelerator, tokensPerS: speedFor(OFFER, WANTS) },
   ...{ promisedS: 100, trainedS: 150, billedS: 150 },
 };
 
@@ -40,6 +40,15 @@ it('does not price a large model by the bills of one that is a thousand times as
   expect(correctionOf({} as Market, 'home', [SLOW], SLOW.tokensPerS / 1_000).cost).toBeCloseTo(1, 2);
 });
 
-it('takes a speed test that is five times as fast for new hardware', () => {
+it('takes another GPU, or a speed test that is five times as fast, for new hardware', () => {
   expect(forOffer([SLOW], { ...OFFER, flopPerS: 5 * OFFER.flopPerS })).toEqual([SLOW]);
+  expect(forOffer([SLOW], { ...OFFER, flopPerS: 2 * OFFER.flopPerS, accelerator: 'rtx-4090' })).toEqual([SLOW]);
+});
+
+it('does not count the hours that a machine has slept through as slow training', () => {
+  const lease = {
+    ...{ id: 'lease', life: { state: 'closed', end: 'hours-over', sinceS: 25_000 }, beganS: 0, islands: 1 },
+    ...{ tokens: 60_000, tokensPerS: 100, billedMicro: 900, price: { perHourMicro: 3_600, perMTokensMicro: 0 } },
+  };
+  expect(withSamples([], [lease as unknown as Lease])).toMatchObject([{ promisedS: 600, trainedS: 900, wasCut: true }]);
 });

@@ -78,6 +78,18 @@ it('a provider leaves a run on which its island keeps crashing, and takes the ne
   expect(leases.toSorted()).toEqual(['a-run closed', 'next-run active']);
 });
 
+it('a provider that has slept with a lease offers again at once', async () => {
+  const market = new VirtualMarket();
+  market.provide('A', unseen);
+  void market.rent({}, STANDING);
+  await market.pass(20);
+  const sent: string[] = [];
+  market.refuse = ({ kind }) => void sent.push(kind);
+  vi.setSystemTime(Date.now() + 8 * 3_600_000);
+  await market.pass(3);
+  expect([market.starts.length, sent.includes('offer')]).toEqual([1, true]);
+});
+
 it('an island that was sent away joins again while its lease lasts', async () => {
   const market = new VirtualMarket();
   market.exitStatus = () => (market.starts.length === 1 ? 0 : undefined);

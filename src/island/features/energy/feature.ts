@@ -64,7 +64,7 @@ export const energyFeature: IslandFeature = {
   messages: { plan: (turn, { plan }) => turn.effect({ kind: 'planned', plan }) },
   events: { ruled: (turn, { rest }) => applyPause(turn, rest) },
   onReady(turn) {
-    if (turn.state.rest !== null) reportPause(turn, turn.state.rest);
+    if (turn.state.rest !== null) reportPause(turn, turn.state.rest, true);
   },
   // The coordinator asks a paused island for an update only if the island has reported work in this round.
   onOverlapKept(turn) {

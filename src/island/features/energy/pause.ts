@@ -24,9 +24,13 @@ export function applyPause(turn: IslandTransition, rest: ExplainedStatus | null)
 
 const RESUMED = explainedStatus('training', 'at-work', "The owner's rules allow training again.");
 
-export function reportPause(turn: IslandTransition, rest: ExplainedStatus): void {
-  const due = turn.state.clocks.flatMap((clock, fragment) =>
-    hasWork(clock) ? [{ fragment, version: clock.version }] : [],
+/** @param hasReconnected an upload that is not merged may then have been lost with the last connection */
+export function reportPause(turn: IslandTransition, rest: ExplainedStatus, hasReconnected = false): void {
+  const { clocks, came } = turn.state;
+  const due = clocks.flatMap((clock, fragment) =>
+    hasWork(clock) || (hasReconnected && clock.steps > 0 && came[fragment] === clock.version)
+      ? [{ fragment, version: clock.version }]
+      : [],
   );
   turn.effect({ kind: 'send', message: { kind: 'standing', ...rest, due } });
 }

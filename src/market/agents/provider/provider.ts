@@ -101,7 +101,7 @@ export class Provider {
       while (!(this.#isLeaving && this.#islands.size === 0)) {
         try {
           // After a sleep, the pending poll's connection is dead, and the market has dropped the offer.
-          if (Math.abs(Date.now() - loopedMs) > SLEPT_MS && this.#islands.size === 0) {
+          if (Math.abs(Date.now() - loopedMs) > SLEPT_MS) {
             poll?.catch(() => {});
             poll = version = undefined;
             this.#offeredMs = Number.NEGATIVE_INFINITY;

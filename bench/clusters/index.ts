@@ -17,6 +17,8 @@ export function clusters(options: BenchOptions): Promise<boolean> {
   const cache = new FigureCache(
     path.join(import.meta.dirname, `../../runs/bench/clusters${options.short ? '-short' : ''}.jsonl`),
   );
+  // The handlers of `exit` kill the processes of a section.
+  for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(1));
   const measured: Figure[] = [];
   const cached = SECTIONS.map(({ id, figures }) => ({
     id,

@@ -66,6 +66,7 @@ const IN_SIMULATION = { reportedIn: 'src/launch/simulated/open-learning.ts' };
 const IN_EMBEDDED_ENGINE = { reportedIn: 'src/island/trainer/embedded-engine.ts' };
 const IN_PYTORCH_ENGINE = { reportedIn: 'src/island/node/trainer/pytorch-engine.ts' };
 
+const IN_SLICED_EXCHANGE = { reportedIn: 'src/coordinator/server/sliced-exchange.ts' };
 const IN_HAND_OVER = { reportedIn: 'src/coordinator/features/hand-over/server.ts' };
 const USE_SHARDS = 'Remove outer.dataAssignment.';
 const REMOVE_HAND_OVER = 'Remove outer.handOver.';
@@ -764,6 +765,33 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   slices: [
     offWith(WHOLE_FRAGMENTS, '{setting} needs whole fragments, so one thread merges each of them', NONE, {
       reportedIn: 'src/run/lifecycle/load-state.ts',
+    }),
+  ],
+  'sliced-transfers': [
+    offWith('verification', 'the host checks an update as a whole', NONE, IN_SLICED_EXCHANGE),
+    offWith('relay', 'a relay averages whole updates', NONE, IN_SLICED_EXCHANGE),
+    offWith(
+      'hand-over',
+      'an island recognizes its stored model, and in float32 its own update, by the hash of the whole fragment',
+      NONE,
+      IN_SLICED_EXCHANGE,
+    ),
+    offWith(
+      ['private-text', 'private-examples'],
+      'a site sends its updates only to the host, and its audit log records whole transfers',
+      NONE,
+      { reportedIn: 'src/island/node/run-island.ts' },
+    ),
+    offWith(
+      'adaptive-compression',
+      'below 10 Mbit/s, a full island uploads whole fragments, which resume more finely',
+      NONE,
+      {
+        reportedIn: 'src/island/core/session/fragment-sync.ts',
+      },
+    ),
+    offWith('browser-island', 'a browser island uses only its WebSocket', NONE, {
+      reportedIn: 'src/island/core/handshake.ts',
     }),
   ],
   'merge-workers': [

@@ -32,6 +32,7 @@ API = (
     ("heliotrope.Island", "torch/island.py", True),
     ("heliotrope.hf.HeliotropeCallback", "hf.py", False),
     ("heliotrope.lightning.HeliotropeCallback", "lightning.py", False),
+    ("heliotrope.torchtitan.as_island", "torchtitan/trainer.py", False),
     ("heliotrope.HelioError", "errors.py", False),
 )
 

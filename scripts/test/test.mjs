@@ -50,6 +50,8 @@ const REAL_PROGRAMS = {
   'home-assistant': 'Home Assistant',
   'modbus-server': 'pymodbus for the Modbus tests',
   kernels: 'Liger Kernel and flash-linear-attention for the kernel tests',
+  torchtitan: 'torchtitan for the cluster loop tests',
+  deepspeed: 'DeepSpeed for the cluster loop tests',
   'akash-sdk': "Akash's SDL validator",
   'openadr-vtn': 'OpenLEADR for the OpenADR tests',
   desktops: 'mutter and Xvfb for the idle detection tests',

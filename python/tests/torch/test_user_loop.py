@@ -34,8 +34,10 @@ class Scaled(nn.Module):
         return self.scale * self.frozen(self.first(x))
 
 
-def prepared(model: nn.Module, measure: Measure | None = None, **outer: Any) -> tuple[UserLoop, Any]:
-    optimizer = torch.optim.SGD(model.parameters(), 1.0)
+def prepared(
+    model: nn.Module, measure: Measure | None = None, optimizer: Any = None, **outer: Any
+) -> tuple[UserLoop, Any]:
+    optimizer = optimizer or torch.optim.SGD(model.parameters(), 1.0)
     named = trained_parameters(model, [optimizer])
     loop = UserLoop(model, named, [optimizer], Ranks(5), measure)
     end, tensors = 0, []

@@ -77,7 +77,7 @@ class PreferencePasses(Passes):
         device: torch.device,
         ranks: Ranks,
         beta: float,
-        activations: Activations,
+        activations: Activations | None = None,
         sharing: PrefixSharing | None = None,
     ) -> None:
         super().__init__(model, device, ranks, 0, activations, sharing=sharing)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -46,25 +47,37 @@ class Conversion:
 
     def _trace(self, name: str, shape: Shape) -> dict[str, torch.Tensor]:
         """For each result, the source row of each of its rows. The rows of a vector are its values."""
-        count = math.prod(_leading(shape))
-        numbers = torch.arange(count, dtype=torch.float64, device="cpu").view(_leading(shape))
-        # Two columns show whether the columns stay in place.
-        probe = torch.stack([numbers, numbers + 0.5], -1) if len(shape) > 1 else numbers
+        numbers = torch.arange(math.prod(_leading(shape)), dtype=torch.int32, device="cpu").view(
+            _leading(shape)
+        )
         try:
-            results = dict(self.convert({name: probe}))
+            results = self._convert_rows(name, numbers, shape[-1] if len(shape) > 1 else None)
         except Exception as error:
             raise _untraceable(name, f"fails with {type(error).__name__}: {error}") from error
-        if len(shape) > 1:
-            if not all(each.ndim > 1 and each.shape[-1] == 2 for each in results.values()) or not all(
-                torch.equal(each[..., 0] + 0.5, each[..., 1]) for each in results.values()
-            ):
-                raise _untraceable(name, "changes its columns")
-            results = {new: each[..., 0] for new, each in results.items()}
         if results:
             found = torch.cat([each.flatten() for each in results.values()]).sort().values
-            if not torch.equal(found, numbers.flatten()):
+            if not torch.equal(found, numbers.flatten().to(found.dtype)):
                 raise _untraceable(name, "changes, repeats or omits values")
         return {new: each.long() for new, each in results.items()}
+
+    def _convert_rows(
+        self, name: str, numbers: torch.Tensor, columns: int | None
+    ) -> Mapping[str, torch.Tensor]:
+        if columns is None:
+            return self.convert({name: numbers})
+        # Two columns are enough, unless the conversion expects the real number.
+        with suppress(Exception):
+            return self._convert_matrix(name, numbers, 2)
+        return self._convert_matrix(name, numbers, columns)
+
+    def _convert_matrix(self, name: str, numbers: torch.Tensor, columns: int) -> dict[str, torch.Tensor]:
+        # Values rise along one axis and fall along the other, so a transposition shows.
+        offsets = torch.arange(columns, dtype=numbers.dtype, device="cpu")
+        results = self.convert({name: numbers[..., None] - offsets})
+        for each in results.values():
+            if each.ndim < 2 or each.shape[-1] != columns or not torch.equal(each[..., :1] - offsets, each):
+                raise ValueError("its columns do not stay in place")
+        return {new: each[..., 0].clone() for new, each in results.items()}
 
 
 def _leading(shape: Shape) -> Shape:

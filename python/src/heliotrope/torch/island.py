@@ -63,20 +63,12 @@ def join(
     """Join a run from a PyTorch training loop. Use the result as a context manager.
 
     An optimizer hook uploads updates and applies merged parameters when the run requests it. Under torchrun,
-    every rank calls this. Example::
-
-        with heliotrope.join(link, model, optimizer) as island:
-            for batch in loader:
-                model(**batch).loss.backward()
-                optimizer.step()
-                optimizer.zero_grad()
-                if island.should_stop:
-                    break
+    every rank calls this.
 
     :param link: invitation link; None reads HELIOTROPE_INVITATION. Without a link, the script trains alone.
-    :param model: a float32 model, a list of this rank's pipeline stages, or a DeepSpeed engine
+    :param model: a float32 model, this rank's pipeline stages, or a DeepSpeed engine
     :param optimizer: a `torch.optim.Optimizer`, an accelerate or Opacus wrapper, or a list in stepping order
-    :param name: the island's name in the run; defaults to a stable name derived from the hostname
+    :param name: the island's name in the run; by default derived from the hostname
     :param tokens: returns this rank's tokens (or examples) in the last step; by default they are counted
         from the model's inputs
     :param evaluate: `evaluate(part, of) -> (loss_sum, tokens)` evaluates the model, which then holds the
@@ -269,7 +261,7 @@ class Island:
 
     @property
     def is_in_run(self) -> bool:
-        """Whether the loop is part of a run. False without an invitation."""
+        """False without an invitation."""
         return self._is_in_run
 
     @property
@@ -288,13 +280,13 @@ class Island:
 
     @property
     def global_step(self) -> int:
-        """The run's current step as this island knows it. Available on rank 0 only."""
+        """The run's last known step, on rank 0 only."""
         process = None if self._parts is None else self._parts.process
         return 0 if process is None else process.place
 
     @property
     def data_shard(self) -> tuple[int, int]:
-        """`(index, count)`: the part of a common data set that this island should read."""
+        """`(index, count)`: this island's part of a common data set."""
         self._require_entered()
         return (0, 1) if self._user_loop is None else self._user_loop.shard
 
@@ -309,7 +301,7 @@ class Island:
         return self.global_step
 
     def tokens(self, count: int) -> None:
-        """Report the tokens (or examples) of the current step. This turns off automatic counting."""
+        """Report this step's tokens (or examples), instead of automatic counting."""
         if self._parts is not None:
             self._parts.counter.tell(count)
 
@@ -360,19 +352,17 @@ class Island:
             self._poll(self._work())
 
     def may_train(self, *, wait: bool = True) -> bool:
-        """Whether the energy policy and the run allow training now. With `wait`, blocks until they do."""
+        """Whether the energy policy and the run allow training. With `wait`, blocks until they do."""
         parts = self._parts
         if parts is None or self._ending is not None:
             return True
         return self._poll(self._work(), timeout_s=None if wait else 0.0)
 
     def state_dict(self, *, full: bool = False) -> State:
-        """This rank's part of the island's state, to save with the model and optimizer. A collective.
+        """This rank's state, to save with the model and optimizer. A collective.
 
-        Restoring it resumes exactly, unless the run has advanced meanwhile. The island can be passed to
-        `torch.distributed.checkpoint.save`, and to `load` before it is entered, also with other ranks.
-
-        :param full: give rank 0 the whole state, a float32 copy of the model, and the other ranks nothing
+        Restoring it resumes exactly, unless the run has advanced. With `full`, rank 0 gets all of it. The
+        island is also a `Stateful` for `torch.distributed.checkpoint`.
         """
         loop = self._user_loop
         if loop is None:
@@ -382,7 +372,7 @@ class Island:
         return loop.take_state(full=full)
 
     def load_state_dict(self, state: State) -> None:
-        """Restore the result of `state_dict`. Call this before entering the context."""
+        """Restore the result of `state_dict`, before entering the context."""
         if self._user_loop is not None and not self._user_loop.is_prepared and state:
             self._user_loop.load_state(state)
 

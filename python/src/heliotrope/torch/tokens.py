@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable
 from typing import Any
 
@@ -58,7 +59,9 @@ class TokenCounter:
             self._seen.zero_()
 
     def _see(self, module: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
-        if is_training_pass(module) and not (self._is_pipeline and has_activations(args, kwargs)):
+        if self._is_pipeline and (has_activations(args, kwargs) or _infers_shapes()):
+            return
+        if is_training_pass(module):
             self._seen.add_(tokens_in(args, kwargs))
 
 
@@ -101,6 +104,16 @@ def has_activations(args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
         for each in (given if isinstance(given, list | tuple) else [given])
     ]
     return any(isinstance(each, torch.Tensor) and each.requires_grad for each in inputs)
+
+
+def _infers_shapes() -> bool:
+    """Whether this is the trial pass that `torch.distributed.pipelining` runs before its first step."""
+    frame = None if torch.compiler.is_compiling() else inspect.currentframe()
+    while frame is not None:
+        if frame.f_code.co_name.endswith("_inference") and "pipelining" in frame.f_code.co_filename:
+            return True
+        frame = frame.f_back
+    return False
 
 
 def tokens_in(args: tuple[Any, ...], kwargs: dict[str, Any]) -> torch.Tensor | int:

@@ -63,6 +63,13 @@ def _require_size(name: str, elements: int, payload: Bytes) -> None:
         raise malformed(f"it has {payload.size} bytes, but {elements} values in {name} need {expected}")
 
 
+def _scratch(blocks: int) -> FloatArray:
+    """Blocks that are aligned to a cache line. Vector stores that cross one take up to twice as long."""
+    memory = np.empty(blocks * BLOCK + 16, np.float32)
+    start = -memory.ctypes.data % 64 // 4
+    return memory[start : start + blocks * BLOCK].reshape(blocks, BLOCK)
+
+
 class NumberWriter:
     """Encodes values into a payload, chunk by chunk."""
 
@@ -74,7 +81,7 @@ class NumberWriter:
         self._codes = self.payload[front:]
         self._elements = elements
         blocks = -(-min(elements, CHUNK) // BLOCK)
-        self._spare = np.empty((2, blocks, BLOCK), np.float32)
+        self._spare = _scratch(2 * blocks).reshape(2, blocks, BLOCK)
         self._gathered = np.empty(min(elements, CHUNK), np.float32)
         self._held = self._written = 0
 
@@ -140,7 +147,7 @@ class NumberReader:
             raise malformed("a scale is not finite")
         self._codes = payload[front:]
         # One extra block, because a chunk may start and end in the middle of a block.
-        self._numbers = np.empty((-(-min(elements, CHUNK) // BLOCK) + 1, BLOCK), np.float32)
+        self._numbers = _scratch(-(-min(elements, CHUNK) // BLOCK) + 1)
 
     def read(self, start: int, count: int) -> FloatArray:
         """Decode up to one chunk of values from any index. The result is valid until the next call."""

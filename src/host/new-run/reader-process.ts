@@ -8,6 +8,7 @@ import { type Submission, submittedJob } from '../../config/submitted-run.ts';
 import { factsOf } from '../../data/tokenizer/lazy-tokenizer.ts';
 import { tokenizerOf } from '../../data-loading/preparation.ts';
 import { nameOfModel } from '../../hub/model.ts';
+import { addPluginRules } from '../../outer/plugin-rules.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { RunDescription } from '../../run/checkpoints/run-description.ts';
 import { hostedWorkloadOf } from '../../run/market/workload.ts';
@@ -15,6 +16,7 @@ import { matchModel } from '../../run/model-upload/model-description.ts';
 import { keyWarnings } from '../../run/prepare/key-warnings.ts';
 import { IN_THIS_PROCESS } from '../../run/prepare/preparer.ts';
 import { type ErrorJson, HelioError } from '../../util/errors.ts';
+import { loadPlugins } from '../../util/plugins.ts';
 import { answerPool } from '../../util/pool-worker.ts';
 import { SettingError } from '../../util/setting-error.ts';
 import { readClassList } from '../community/class-list.ts';
@@ -23,10 +25,10 @@ import { readTenantSweep, requireTenantRunFile } from '../community/run-file-lim
 import type { Upload, Weights } from '../inference/tasks.ts';
 import { hasPairs, readForm } from '../openai/uploads.ts';
 import { type DraftOptions, draftOf } from './draft.ts';
-import { requireSmallBase } from './header-limit.ts';
 import { planJob } from './job-plan.ts';
 import { placeableOf } from './placeable.ts';
 import { previewOf, requireBuiltin } from './preview.ts';
+import { requireSmallJob } from './size-limits.ts';
 
 /** Runs `read`, and shortens the paths in its notices and errors to the names that the data list shows. */
 async function withShortPaths<T extends { readonly notices: readonly string[] }>(
@@ -67,7 +69,7 @@ const calls = {
     const { base, placeable, sharing, needs, ...preview } = await withShortPaths(roots, async () => {
       const planned = await planJob(submission, roots);
       const job = planned.written;
-      requireSmallBase(job);
+      requireSmallJob(job);
       const collect = (file: string): string => paths[paths.push(file) - 1]!;
       movePaths(job, collect);
       moveTokenizerPaths(job, collect);
@@ -89,7 +91,7 @@ const calls = {
   },
   async submitted(submission: Submission, roots: readonly string[]): Promise<Job> {
     const job = await submittedJob(submission, roots);
-    requireSmallBase(job);
+    requireSmallJob(job);
     return job;
   },
   async prepare(job: Job, dataFolder: string, isResumed: boolean) {
@@ -106,4 +108,6 @@ const calls = {
 };
 export type ReaderCalls = typeof calls;
 
+// A run file may name a plug-in's rule.
+addPluginRules(await loadPlugins());
 answerPool(calls);

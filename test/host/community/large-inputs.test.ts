@@ -3,7 +3,8 @@ import { mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from '
 import { Session } from 'node:inspector/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { afterAll, beforeAll, expect, it, vi } from 'vitest';
+import { Reader } from '../../../src/host/new-run/reader.ts';
 import type { DataList, Draft, Preview } from '../../../src/host/new-run/schema.ts';
 import { rowOf, workbookOf } from '../../formats/workbook-writer.ts';
 import { CONVERSATIONS, writeTinyBase } from '../new-run/fixtures.ts';
@@ -86,6 +87,12 @@ it('refuses what its main thread would have to parse, if it is oversized', async
   await expect(quote('config')).rejects.toThrow(/^400 .*more than 8 MiB/);
   await expect(quote('header')).rejects.toThrow(/^400 .*safetensors headers of header have/);
 
+  const schema = `{ enum: [&long ${'a'.repeat(50_000)}${', *long'.repeat(30)}] }`;
+  const aliases = `model: tiny\ndata: chats.jsonl\nislands: 2\nrl: { reward: { kind: json, schema: ${schema} } }`;
+  await expect(server.operator.ask('POST', '/v1/runs', { name: 'a', file: aliases })).rejects.toThrow(
+    /^400 .*written out/,
+  );
+
   const parameters = Object.fromEntries(Array.from({ length: 200 }, (_, i) => [`data.columns.c${i}`, [1]]));
   const sweep = runFile(4, { sweep: { parameters: { seed: [1, 2], ...parameters } } });
   await expect(alice.ask('POST', '/v1/quotes', { file: sweep })).rejects.toThrow(/^400 .*has 201 keys/);
@@ -108,4 +115,12 @@ it("names shared folders without their paths, and drafts a run from one of them 
   expect(JSON.stringify(shown)).not.toMatch(/large-inputs-|heliotrope-community-/);
   const outside = `model: data-root:1/../${path.basename(server.folder)}\ndata: own.jsonl`;
   await expect(alice.ask('POST', '/v1/quotes', { file: outside })).rejects.toThrow(/^403/);
+});
+
+it("accepts the rules of the host's plug-ins", async () => {
+  const [plugin, file] = [path.join(shared, 'plugin.mjs'), runFile(4, { outer: { averaging: 'own' } })];
+  await expect(new Reader().call('parse', [file])).rejects.toThrow('If a plug-in defines it');
+  writeFileSync(plugin, 'export default { averaging: { own() {} } };');
+  vi.stubEnv('HELIOTROPE_PLUGINS', plugin);
+  expect((await new Reader().call('parse', [file])).outer.averaging).toBe('own');
 });

@@ -1,7 +1,11 @@
-/** A host parses the headers of a model's weight files on its main thread, so their size is checked in a reader first. */
+/**
+ * A host's main thread parses the run file that it has stored, and the headers of the base model's weight files. So a
+ * reader checks their sizes first.
+ */
 import { closeSync, openSync, readdirSync, readSync } from 'node:fs';
 import path from 'node:path';
 import { modelChain } from '../../config/model-chain.ts';
+import { writeRunFile } from '../../config/run-file.ts';
 import { placeOfModel } from '../../hub/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
@@ -10,6 +14,9 @@ import { bytes } from '../../util/format.ts';
 
 /** About 100,000 tensors. A dense 70 B model has 700. */
 const MAX_HEADER_BYTES = 2 ** 24;
+
+/** Aliases, indentation and absolute paths can make the stored file far larger than the submitted one. */
+const MAX_RUN_FILE_CHARS = 2 ** 20;
 
 /** Zero for a damaged file, which the reader of the weights reports. */
 function headerBytesOf(file: string): number {
@@ -24,8 +31,16 @@ function headerBytesOf(file: string): number {
   }
 }
 
-/** Checks the base model of a submitted job, which must have been downloaded. @throws HelioError HELIO-3001 */
-export function requireSmallBase({ model: { base } }: Job): void {
+/** @param job a submitted one, whose base model has been downloaded @throws HelioError HELIO-1001, HELIO-3001 */
+export function requireSmallJob(job: Job): void {
+  const { length } = writeRunFile(job);
+  if (length > MAX_RUN_FILE_CHARS)
+    throw new HelioError(
+      'HELIO-1001',
+      `With its aliases and paths written out, the run file has ${bytes(length)}, and the limit is ${bytes(MAX_RUN_FILE_CHARS)}.`,
+      'Name a folder or a pattern instead of many files, and shorten long lists.',
+    );
+  const { base } = job.model;
   if (base === undefined) return;
   const files = modelChain(placeOfModel(base, '/')).flatMap((folder) =>
     (orUndefined(() => readdirSync(folder)) ?? [])

@@ -106,6 +106,27 @@ it.each(['', 'oneStepDelay: true, maxStaleness: 1, overlapSteps: 5'])(
   },
 );
 
+it('an island reports that it is encoding until its update is ready', async () => {
+  const script = [...joining(''), told({ kind: 'start' }), told({ kind: 'pull', fragment: 0, version: 0 })];
+  const reported = Promise.withResolvers<void>();
+  const sent: string[] = [];
+  const connection = connectionOf({
+    send({ kind }) {
+      if (kind !== 'encoding') return;
+      if (sent.push(kind) === 2) reported.resolve();
+    },
+    async transfer({ content }) {
+      sent.push(content.kind);
+      script.push(told({ kind: 'stop', reason: 'finished' }));
+    },
+    next: async () => script.shift() ?? sleep(5, 'timeout' as const),
+  });
+  const contribute: IslandExchange['contribute'] = (...update) =>
+    reported.promise.then(() => idleExchange.contribute(...update));
+  await new IslandSession(host, connection, trainer, { ...exchange, contribute }).run();
+  expect(sent.join()).toMatch(/^(encoding,){2,}contribution$/);
+});
+
 it('an island that leaves while it waits for its data ends at once', async () => {
   const script = joining('');
   let isClosed = false;

@@ -28,6 +28,8 @@ export interface TestIsland {
   /** Wraps the slice requests of each connection. */
   readonly requests?: (real: SliceRequests, wire: Wire) => Partial<SliceRequests>;
   readonly up?: BandwidthLimiter;
+  /** Whether its trainer has a staging area, as the PyTorch engine does. */
+  readonly stages?: boolean;
 }
 
 export interface TrainedIsland {
@@ -110,7 +112,14 @@ async function train(run: Hosted, island: TestIsland, index: number, fingerprint
   const load = async (global: Floats): Promise<void> => {
     seen.weights = loadFloats(global).slice();
   };
+  const [captured, staged] = [new Float32Array(ELEMENTS), new Float32Array(ELEMENTS)];
   const trainer = fakeTrainer({
+    canStage: async () => island.stages === true,
+    capture: async () => captured.set(seen.weights),
+    readCaptured: async (_, begin, end) => captured.slice(begin, end),
+    stage: async (_, __, begin, piece) => staged.set(piece, begin),
+    takeStaged: () => load(staged),
+    saved: async () => {},
     prepare: (_, [first]) => load(first!),
     async step() {
       seen.weights = seen.weights.map((weight, i) => 0.9 * weight + ((i * (index + 3)) % 257) / 1_000);

@@ -32,7 +32,7 @@ it('a mixed fleet ends with the model of a run without slices, over TLS and unde
     send();
   };
   const run = { hosting: { threads: 2 }, change: { tls: { cert, key } }, fingerprint };
-  const [sliced, whole] = await trainSliced([{ slices: true, up }, WHOLE], run);
+  const [sliced, whole] = await trainSliced([{ slices: true, up, stages: true }, WHOLE], run);
   expect((await expected()).some((weight) => weight > 0.1)).toBe(true);
   expect([isSame(sliced!.weights, await expected()), isSame(whole!.weights, await expected())]).toEqual([true, true]);
   expect([sliced!.sliceBytes, whole!.sliceBytes]).toEqual([SLICE_BYTES, 0]);

@@ -27,8 +27,7 @@ import type { ServerOptions } from './options.ts';
 import { type Peer, waitingBytesOf } from './peer.ts';
 import type { Receipts } from './receipts.ts';
 import { servedBase } from './served-base.ts';
-import type { SliceDownloads } from './slice-downloads.ts';
-import { handsOver } from './sliced-exchange.ts';
+import { handsOver, type SliceDownloads } from './slice-downloads.ts';
 import { WholeFragments } from './whole-fragments.ts';
 import { checkMethodOf } from './work-checks.ts';
 

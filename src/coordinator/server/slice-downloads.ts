@@ -16,6 +16,10 @@ import type { GrantedUrls, SliceRoutes } from './slice-routes.ts';
 type SlicedContent = Content & { readonly kind: 'merged' | 'global' };
 type Options = Pick<ServerOptions, 'aggregation' | 'blobs' | 'nowMs'>;
 
+/** An island that hands over may have the model on its disk, and knows it by the hash of the whole fragment. */
+export const handsOver = (settings: ServerOptions['settings'], { capabilities }: Peer): boolean =>
+  settings.handsOver === true && capabilities.includes('hand-over');
+
 /** A slice that is ready to send. */
 interface ReadySlice extends Pick<SentSlice, 'slice' | 'hash' | 'release'> {
   /** Absent if the slice is the blob `hash`. */

@@ -3,7 +3,7 @@ import type { FeatureContext } from './context.ts';
 import type { ServerFeature } from './feature.ts';
 import type { ServerOptions } from './options.ts';
 import type { Peer } from './peer.ts';
-import { SliceDownloads } from './slice-downloads.ts';
+import { handsOver, SliceDownloads } from './slice-downloads.ts';
 import { SliceLink } from './slice-link.ts';
 import { SliceRoutes } from './slice-routes.ts';
 import { SliceUploads, UPLOAD_URL_S } from './slice-uploads.ts';
@@ -85,7 +85,3 @@ const canUseSlices = ({ aggregation, settings }: ServerOptions, peer: Peer): boo
   peer.capabilities.includes('slices') &&
   peer.relay === undefined &&
   !(handsOver(settings, peer) && settings.outer.upCodec === 'f32');
-
-/** Such an island may have the model on its disk, which it knows by the hash of the whole fragment. */
-export const handsOver = (settings: ServerOptions['settings'], { capabilities }: Peer): boolean =>
-  settings.handsOver === true && capabilities.includes('hand-over');

@@ -2,13 +2,16 @@ import { createHash } from 'node:crypto';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, expect, it } from 'vitest';
 import { mergeThreads } from '../../../src/coordinator/aggregation/merge-threads.ts';
+import { lateOf } from '../../../src/coordinator/core/late-updates.ts';
+import { entryOf } from '../../../src/coordinator/core/persistent-map.ts';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import { connectionLimits } from '../../../src/net/limits.ts';
 import { updateText } from '../../../src/protocol/identity.ts';
 import type { CoordinatorMessage } from '../../../src/protocol/messages.ts';
-import { FIRST_UPDATE, type Hosted, hosted, Puppet, patientLimits, RUN } from '../hosted.ts';
+import { FIRST_UPDATE, type Hosted, helloOf, hosted, Puppet, patientLimits, RUN } from '../hosted.ts';
 
 /** A scripted island follows "Slices" in docs/reference/protocol-extensions.md, with its own hashes and requests. */
 
@@ -74,8 +77,8 @@ class Slicer extends Puppet {
     this.say({ kind: 'upload-slice', upload: HEADER.upload, slice, hash: sha256(PARTS[slice]!) });
   }
 
-  async end(hash = UPDATE_HASH): Promise<void> {
-    const signature = await (await this.identity).sign(updateText(RUN, HEADER, hash));
+  async end(hash = UPDATE_HASH, change: object = {}): Promise<void> {
+    const signature = await (await this.identity).sign(updateText(RUN, { ...HEADER, ...change }, hash));
     this.say({ kind: 'upload-end', upload: HEADER.upload, signature });
   }
 
@@ -175,6 +178,51 @@ it('an upload resumes on the next connection', async () => {
   await other.contribute(new Uint8Array(VALUES.slice().buffer));
   expect((await after.hears('receipt')).receipt).toMatchObject({ hash: UPDATE_HASH, share: 0.5 });
   expect((await after.download('merged')).equals(Buffer.concat(PARTS))).toBe(true);
+});
+
+it('an upload that a merge has not waited for goes on, and enters the next merge', async () => {
+  let skippedMs = 0;
+  const upCodecs = [{ codec: 'f32', bytes: [4 * ELEMENTS] }] as const;
+  const more = { islands: 2, leaseMs: 1e7, outer: { maxStaleness: 1 }, rest: { upCodecs } };
+  const run = await host({ nowMs: () => performance.now() + skippedMs }, more);
+  const [slow, fast] = await Promise.all([pulled(run, 'slow'), pulled(run, 'fast')]);
+  const update = { form: 'update' };
+  const urls = await slow.begin(update);
+  await slow.sendSlice(urls, 2);
+  await fast.contribute(new Uint8Array(VALUES.slice().buffer), update, true);
+  await expect.poll(() => run.server.state.fragments[0]!.stage).toMatchObject({ open: 1 });
+  // The islands stay connected while the pull times out.
+  for (skippedMs = 4e6; run.server.state.merges === 0; skippedMs += 2e6) {
+    for (const island of [slow, fast]) island.say({ kind: 'alive' });
+    await sleep(300);
+  }
+  const rest = await slow.begin(update);
+  for (const slice of [0, 1]) await slow.sendSlice(rest, slice);
+  await slow.end(UPDATE_HASH, update);
+  await expect.poll(() => entryOf(lateOf(run.server.state.fragments[0]!), 'slow')?.arrived).toBeDefined();
+  fast.say({ kind: 'due', fragment: 0, version: 1, slackMs: 0 });
+  await fast.until(() => fast.all('pull').length === 2);
+  await fast.contribute(new Uint8Array(VALUES.slice().buffer), { ...update, version: 1, round: 2 }, true);
+  expect((await slow.hears('receipt')).receipt).toMatchObject({ hash: UPDATE_HASH, version: 0, merged: 2 });
+});
+
+it('a relay gets the whole merge although every island gets slices', async () => {
+  const run = await host();
+  const relay = new Slicer(run, 'relay');
+  const { nonce } = await relay.hears('challenge');
+  const hello = await helloOf('relay', await relay.identity, nonce, await run.invite());
+  relay.resume = null;
+  relay.say({ ...hello, kind: 'relay', name: 'relay' });
+  await relay.hears('relaying');
+  relay.say({ kind: 'ready', restored: null });
+  const island = await pulled(run);
+  const urls = await island.begin();
+  for (const slice of [0, 1, 2]) await island.sendSlice(urls, slice);
+  await island.end();
+  // The model and the merge are three frames each.
+  await relay.until(() => relay.frames.length === 6);
+  for (const [slice, part] of PARTS.entries())
+    expect(relay.frames[3 + slice]!.subarray(-part.length).equals(part)).toBe(true);
 });
 
 type Mistake = (island: Slicer, urls: readonly (string | null)[]) => Promise<unknown>;

@@ -12,13 +12,14 @@ import { type Figure, publish } from '../common/figures.ts';
 import { crowd, type Database, databaseBehindProxy, injectDatabaseFaults } from './hostile.ts';
 import { lossGap, MAX_LOSS_GAP_PERCENT } from './loss-gap.ts';
 import { auditMerges, type MergeAudit } from './merge-audit.ts';
+import { oneFaultyFigures } from './one-faulty.ts';
 import { Processes, type Setup } from './processes.ts';
 import { uptimeMs } from './uptime.ts';
 
 /**
  * `npm run chaos -- [--minutes N] [--seed S] [--json FILE] [--only PART] [--strategy NAME] [--settings FILE]`: kills,
  * suspends and disconnects real processes during training with the default settings, or with another strategy or the
- * run-file keys in FILE. There are eleven runs; N is the duration of an undisturbed one.
+ * run-file keys in FILE. There are fifteen runs; N is the duration of an undisturbed one.
  * An interrupted benchmark resumes after its last finished run. Exits with status 1 if a merge was lost or duplicated.
  */
 const { values } = parseArgs({
@@ -319,6 +320,7 @@ if (wanted('liars')) {
     return [...report('liars', outcome, baseline), ...reportByzantine('liars', outcome)];
   });
 }
+if (wanted('one-faulty')) await part('one-faulty', () => oneFaultyFigures(2 * steps, SETTINGS, SEED));
 if (wanted('hostile')) {
   const database = await databaseBehindProxy();
   if (database === undefined)
@@ -329,5 +331,7 @@ if (wanted('hostile')) {
 }
 
 publish('chaos', startedAt, figures, values.json);
-const isWrong = figures.some(({ id, value }) => /\.(lost-or-doubled|honest-offences)$/.test(id) && value !== 0);
+const isWrong = figures.some(
+  ({ id, value }) => /\.(lost-or-doubled|honest-offences|honest-suspended)$/.test(id) && value !== 0,
+);
 process.exitCode = isWrong ? 1 : 0;

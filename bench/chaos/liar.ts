@@ -18,6 +18,8 @@ const { values, positionals } = parseArgs({
     seed: { type: 'string', default: '1' },
     /** Use this one attack throughout. */
     lie: { type: 'string' },
+    /** Tell no lie, but train with this multiple of the run's learning rates. */
+    'rate-factor': { type: 'string' },
   },
 });
 const EVERY_MS = 5_000;
@@ -32,6 +34,7 @@ const names = (Object.keys(LIES) as LieName[]).filter((lie) => !SKIPPED.includes
 const chosen = (): LieName => (values.lie as LieName | undefined) ?? names[random.integer(names.length)]!;
 let [name, sinceMs] = [chosen(), performance.now()];
 const lie = (): Lie => {
+  if (values['rate-factor'] !== undefined) return { rateFactor: Number(values['rate-factor']) };
   if (performance.now() - sinceMs > EVERY_MS) {
     [name, sinceMs] = [chosen(), performance.now()];
     log(`switching to attack: ${name}`);

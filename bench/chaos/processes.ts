@@ -18,6 +18,8 @@ const BYZANTINE_ISLAND = path.join(import.meta.dirname, 'liar.ts');
 /** A run that goes this long without a merge hangs. The faults delay a merge by a minute or two at most. */
 const STALL_MS = 600_000;
 
+export const FAULTY_ISLAND = 'faulty';
+
 export interface Setup {
   readonly name: string;
   readonly islands: number;
@@ -27,6 +29,9 @@ export interface Setup {
   readonly settings?: object;
   /** Number of Byzantine islands; the last islands take this role. */
   readonly liars?: number;
+  /** If set, {@link FAULTY_ISLAND} joins in addition after the first merge, with this multiple of the learning rates. */
+  readonly rateFactor?: number;
+  readonly joinArguments?: (island: string) => readonly string[];
   /** A postgres:// URL to use instead of SQLite. */
   readonly store?: string;
 }
@@ -231,6 +236,12 @@ export class Processes {
       this.#members.push(member);
       this.#startIsland(member);
     }
+    if (this.#setup.rateFactor === undefined) return;
+    while (!this.isMerging && !this.#over) await sleep(100);
+    if (this.#over) return;
+    const proxy = await CuttableProxy.open(port);
+    this.#members.push({ name: FAULTY_ISLAND, lies: true, proxy, child: undefined, stopped: false });
+    this.#startIsland(this.#members.at(-1)!);
   }
 
   #startIsland(member: Member): void {
@@ -240,7 +251,8 @@ export class Processes {
     const state = path.join(this.folder, name);
     mkdirSync(state, { recursive: true });
     const log = openSync(path.join(state, 'island.log'), 'a');
-    const args = [link.href, '--name', name, '--state', state];
+    const args = [link.href, '--name', name, '--state', state, ...(this.#setup.joinArguments?.(name) ?? [])];
+    if (name === FAULTY_ISLAND) args.push('--rate-factor', String(this.#setup.rateFactor));
     const program = lies ? [BYZANTINE_ISLAND, ...args] : [MAIN, 'join', ...args, '--threads', '1'];
     const child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', ...program], {
       cwd: this.folder,
@@ -252,6 +264,8 @@ export class Processes {
       if (this.#over || member.child !== child || code === 0) return;
       // An island that returns after the end of the run is refused.
       if (this.records.some(({ record }) => record.kind === 'phase' && record.phase === 'finished')) return;
+      const isSuspended = this.records.some(({ record }) => record.kind === 'suspension' && record.island === name);
+      if (isSuspended) return;
       if (lies) return void setTimeout(() => this.#over || this.#startIsland(member), 1_000);
       // An unexpected island exit fails the benchmark.
       this.#done.reject(

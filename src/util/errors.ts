@@ -89,7 +89,7 @@ export const ERROR_CODES = {
   'HELIO-4002': 3, // coordinator unreachable or connection lost
   'HELIO-4003': 4, // protocol: the peer refused the connection, or uses another version
   'HELIO-4004': 4, // protocol: malformed or oversized message
-  'HELIO-4005': 4, // protocol: the island is banned from the run
+  'HELIO-4005': 4, // protocol: the island is banned or suspended from the run
   'HELIO-4006': 4, // protocol: the peers have no protocol version or required feature in common
   'HELIO-4007': 4, // protocol: an update was excluded from a merge; the island continues
   'HELIO-4008': 4, // protocol: an update has an invalid signature or non-finite values

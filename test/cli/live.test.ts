@@ -61,6 +61,16 @@ describe('the live display of a run with many islands', () => {
   });
 });
 
+it('shows the stand-in for a loss that is not finite as NaN, and says why an island is suspended', () => {
+  let written = '';
+  const out = { isTTY: true, columns: 200, write: (text: string) => (written += text) };
+  const display = new ProgressDisplay(out as never, { steps: 100, fromStep: 0, unit: 'tokens' }, {});
+  display.take({ kind: 'progress', island: 'a', progress: { ...NO_PROGRESS, tokens: 1, loss: 1e300 }, atS: 1 });
+  display.take({ kind: 'merge', fragment: 0, version: 1, runStep: 10, contributions: [], missing: [], atS: 3 });
+  display.take({ kind: 'suspension', island: 'a', reason: 'its training diverged', atS: 4 });
+  expect(written).toMatch(/loss +NaN.*a is suspended: its training diverged/s);
+});
+
 describe('redirected output within one long round', () => {
   /** The times at which a line is printed, for one step every ten seconds. */
   function printedAtS(steps: number): number[] {

@@ -14,6 +14,8 @@ export interface Lie {
   readonly contributes?: (content: Claim, known: Known) => Claim | null;
   /** A factor on the update's values. */
   readonly scale?: number;
+  /** A factor on the learning rates that a real island trains with. */
+  readonly rateFactor?: number;
   /** Unsolicited messages that it sends now and then. */
   readonly volunteers?: (known: Known) => readonly IslandMessage[];
   /** How long it keeps a connection before reconnecting. */

@@ -115,6 +115,10 @@ export class LyingConnection implements CoordinatorConnection {
     if (message.kind === 'evaluate') [this.#evaluation, this.#parts] = [message.evaluation, message.of];
     if (message.kind !== 'welcome') return;
     this.#run = message.run;
+    const { rateFactor } = this.#options.lie();
+    const inner = message.job.inner as Record<string, unknown>;
+    for (const key of ['rate', 'adamRate'])
+      if (rateFactor !== undefined && typeof inner[key] === 'number') inner[key] = rateFactor * inner[key];
     const { job } = readJob(message.job);
     this.#innerSteps = job.outer.innerSteps;
     this.#tokensPerStep = job.batch * ('paths' in job.data ? job.context : 1);

@@ -79,13 +79,21 @@ function isConvicted(tx: Transition, name: string): boolean {
   return (cause !== undefined && cause !== 'validation') || has(tx.state.banned, tx.islandOf(name).key);
 }
 
-/** The suspect whose update dwarfed the others, or the only unproven one if it has trained where nobody could validate. */
-function dominantAmong(tx: Transition, suspects: readonly string[]): string | undefined {
+/**
+ * The suspect whose update dwarfed the others. Or the only unproven one, if it has trained where nobody could validate,
+ * or may be an island that has already damaged the model.
+ */
+function likelyCulprit(tx: Transition, suspects: readonly string[]): string | undefined {
   const dominant = suspects.filter((name) => entryOf(unvalidatedOf(tx), name)?.isDominant === true);
   if (dominant.length === 1) return dominant[0];
-  const unproven = suspects.filter((name) => !isProven(tx, name));
-  const isBlind = unproven.length === 1 && suspects.length > 1 && !tx.islandOf(unproven[0]!).evaluates;
-  return isBlind && entryOf(unvalidatedOf(tx), unproven[0]!)?.wasAlone === true ? unproven[0] : undefined;
+  const [unproven, other] = suspects.filter((name) => !isProven(tx, name));
+  if (unproven === undefined || other !== undefined || suspects.length === 1) return undefined;
+  const { evaluates, invitation } = tx.islandOf(unproven);
+  const wasBlind = !evaluates && entryOf(unvalidatedOf(tx), unproven)?.wasAlone === true;
+  const mayHaveReturned = suspensionsOf(tx.state).some(
+    ([, each]) => each.cause === 'divergence' && invitation !== null && each.invitation === invitation,
+  );
+  return wasBlind || mayHaveReturned ? unproven : undefined;
 }
 
 const hasProven = (tx: Transition): boolean =>
@@ -95,7 +103,7 @@ const hasProven = (tx: Transition): boolean =>
 export const hasPrimeSuspect = (tx: Transition, suspects: readonly string[]): boolean =>
   blamesIslands(tx) &&
   (suspects.some((name) => isConvicted(tx, name)) ||
-    dominantAmong(tx, suspects) !== undefined ||
+    likelyCulprit(tx, suspects) !== undefined ||
     (suspects.length === 1 && !isProven(tx, suspects[0]!) && hasProven(tx)));
 
 /** Whether all updates since the last good validation come from islands that are now suspended for them. */
@@ -195,7 +203,7 @@ export function assignBlame(tx: Transition, { suspects, witness, isShared }: Ons
   }
   const earlier = new Set(before?.suspects);
   const common = suspects.filter((name) => earlier.has(name));
-  const dominant = dominantAmong(tx, suspects);
+  const likely = likelyCulprit(tx, suspects);
   const isRepeated = before !== undefined && common.length === 0 && areIndependent(tx, before, suspects);
   const isStalled = (before?.stalls ?? 0) >= MAX_STALLS && suspects.length > 1;
   const unproven = common.filter((name) => !isProven(tx, name));
@@ -205,19 +213,19 @@ export function assignBlame(tx: Transition, { suspects, witness, isShared }: Ons
     open({ suspects: unproven });
     return 'island';
   }
-  if (isShared === true || before?.isShared === true || (dominant === undefined && (isRepeated || isStalled))) {
+  if (isShared === true || before?.isShared === true || (likely === undefined && (isRepeated || isStalled))) {
     for (const name of earlier) if (suspensionOf(tx.state, name)?.cause === 'divergence') readmit(tx, name, SHARED);
     open({ isShared: true });
     return 'run';
   }
   const present = new Set(suspects);
   const hasLeftOut = common.length > 0 && before!.benched.some((name) => !present.has(name));
-  if (dominant === undefined && hasLeftOut && before!.hasControl !== true) {
+  if (likely === undefined && hasLeftOut && before!.hasControl !== true) {
     // These islands diverge without the others, who now show whether they do too.
     open({ benched: suspects, isIsolated: true });
     return 'open';
   }
-  const culprit = dominant ?? (suspects.length === 1 ? suspects[0] : undefined);
+  const culprit = likely ?? (suspects.length === 1 ? suspects[0] : undefined);
   if (culprit !== undefined) {
     // One island's word does not convict another until it has measured the restored model correctly.
     const accuser = witness === culprit ? undefined : witness;

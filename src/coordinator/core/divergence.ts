@@ -204,11 +204,14 @@ function isHigh(
   const [before, reached] = [tx.state.firstAccuracy ?? first.accuracy, best.accuracy];
   if (accuracy !== null && before !== null && reached !== null && accuracy > Math.max(before, (before + reached) / 2))
     return false;
+  const suspects = blamesIslands(tx) ? suspectsAt(tx, tx.state.merges) : [];
+  // A new site moves the optimum of a federation, which raises the loss of the others.
+  const hasNewSite = tx.settings.evaluation.own === true && suspects.some((name) => !isProven(tx, name));
+  if (hasNewSite && loss <= NOISY_FACTOR * initial) return false;
   if (isUrgent && !isModerate && tx.settings.divergence?.isNoisy !== true) return true;
   const isNoisy = tx.settings.divergence?.isNoisy === true || trainingLoss === undefined;
   if (isNoisy && loss <= NOISY_FACTOR * initial) return false;
   // A low training loss is no sign of overfitting on files of an island's own, or if it has never improved the model.
-  const suspects = blamesIslands(tx) ? suspectsAt(tx, tx.state.merges) : [];
   if (suspects.length === 1 && !isProven(tx, suspects[0]!)) return true;
   const hasLocalData = (name: string): boolean => tx.islandOf(name).follows === undefined;
   if (tx.state.work !== undefined && suspects.some(hasLocalData)) return true;

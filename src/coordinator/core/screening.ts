@@ -199,9 +199,13 @@ const hasHigherLoss = ({ loss }: Peer, others: readonly Peer[]): boolean => {
   return loss !== undefined && losses.length > 0 && loss > HIGHER_LOSS_FACTOR * upperMedian(losses);
 };
 
-/** The model recovers while an island is left out, so its strikes stand in for the harm. */
+/**
+ * The model recovers while an island is left out, so its strikes stand in for the harm. Sites that validate on their own
+ * data all lose a little to an unusual one, which is no harm.
+ */
 const showsHarm = (tx: Transition, island: string): boolean =>
-  watchOf(tx).isWorse === true || (conductOf(tx.islandOf(island)).strikes ?? 0) > 0;
+  tx.settings.evaluation.own !== true &&
+  (watchOf(tx).isWorse === true || (conductOf(tx.islandOf(island)).strikes ?? 0) > 0);
 
 const largeNorm = (ratio: number): string =>
   Number.isFinite(ratio)

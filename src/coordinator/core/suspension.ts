@@ -62,17 +62,19 @@ export function suspend(tx: Transition, island: string, cause: Suspension['cause
   tx.record({ kind: 'suspension', island, reason });
 }
 
-/** Counts a fault. An unproven island on the invitation of a suspended one may be that island, and gets no second chance. */
+/** An unproven island on the invitation of a suspended one may be that island, and gets no second chance. */
+function isOnProbation(tx: Transition, name: string): boolean {
+  const { invitation } = tx.islandOf(name);
+  if (invitation === null || isProven(tx, name)) return false;
+  return suspensionsOf(tx.state).some(([, each]) => each.invitation === invitation);
+}
+
+/** Counts a fault, and suspends the island if it has had too many. */
 export function strike(tx: Transition, name: string, cause: Suspension['cause'], reason: string): void {
   if (!blamesIslands(tx)) return;
-  const island = tx.islandOf(name);
-  const strikes = (conductOf(island).strikes ?? 0) + 1;
+  const strikes = (conductOf(tx.islandOf(name)).strikes ?? 0) + 1;
   changeConduct(tx, name, { strikes });
-  const isOnProbation =
-    !isProven(tx, name) &&
-    island.invitation !== null &&
-    suspensionsOf(tx.state).some(([, { invitation }]) => invitation === island.invitation);
-  if (strikes >= MAX_STRIKES || isOnProbation) suspend(tx, name, cause, reason);
+  if (strikes >= MAX_STRIKES || isOnProbation(tx, name)) suspend(tx, name, cause, reason);
 }
 
 /** Lifts an island's suspension, if it has one. */

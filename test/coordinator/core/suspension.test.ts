@@ -1,0 +1,233 @@
+import { describe, expect, it } from 'vitest';
+import { joinRejection } from '../../../src/coordinator/core/membership.ts';
+import { runStepOf } from '../../../src/coordinator/core/state.ts';
+import { requireRunData } from '../../../src/coordinator/server/run-data.ts';
+import { CAPABILITIES } from '../../../src/protocol/versions.ts';
+import { seededRandom } from '../../../src/util/random.ts';
+import { seeds } from '../../soak.ts';
+import { type Fault, INNER_STEPS, OpenWorld, openSettings, type Volunteer } from '../open-world.ts';
+
+const FAULTS = {
+  'a learning rate that is far too high': { jitter: 250 },
+  'corrupt uploads': { upload: 1e4 },
+  'reversed updates': { upload: -3 },
+  'empty updates': { upload: 1e-9 },
+  'a loss that is not finite': { isNotFinite: true },
+  'a broken device': { isNotFinite: true, reports: () => 1e300 },
+  'a mean in place of a sum': { reports: (loss) => loss / 500 },
+  'an inflated validation': { reports: (loss) => 100 * loss },
+  'files of its own': { shift: 2 },
+  'a high rate and no validation': { jitter: 250, evaluates: false },
+  'a high rate and plausible validations': { jitter: 250, reports: (_, last) => 0.99 * last },
+} as const satisfies Record<string, Fault>;
+const HANGS: Fault = { hangs: true };
+
+const always = (): boolean => true;
+const honest = (name: string, change: Partial<Volunteer> = {}): Volunteer => ({
+  name,
+  stepsPerS: 10,
+  isThere: always,
+  ...change,
+});
+const faulty = (fault: Fault, change: Partial<Volunteer> = {}): Volunteer => honest('faulty', { fault, ...change });
+const [EVENING_S, MORNING_S] = [30, 70];
+const byDay = (second: number): boolean => second < EVENING_S || second >= MORNING_S;
+const atNight = (second: number): boolean => !byDay(second);
+const STEPS = 1_200;
+const recordsOf = <Kind extends string>({ records }: OpenWorld, kind: Kind) =>
+  records.filter((record): record is Extract<OpenWorld['records'][number], { kind: Kind }> => record.kind === kind);
+
+describe.each([
+  ['leased data', false],
+  ["the user's own loop", true],
+])('a public run on %s', (_, hasOwnData) => {
+  it.each(Object.entries(FAULTS))('survives a night alone with %s, and says why it is suspended', (_, fault) => {
+    const morning = honest('ben', { isThere: (second) => second >= MORNING_S });
+    const volunteers = [honest('ada', { isThere: byDay }), morning, faulty(fault, { isThere: atNight })];
+    const world = new OpenWorld(openSettings(hasOwnData, STEPS), volunteers).run(MORNING_S);
+    expect([world.state.phase, world.suspended]).toEqual(['paused', ['faulty']]);
+    expect(world.state.committed?.merges).toBe(world.state.merges);
+    expect(world.trueLoss).toBeLessThan(1.1);
+    world.run();
+    expect([world.state.phase, world.suspended]).toEqual(['finished', ['faulty']]);
+    // The quadratic's minimum is 1.
+    expect(world.trueLoss).toBeLessThan(1.02);
+    expect(world.state.lastLoss).toBeCloseTo(world.trueLoss, 6);
+    // A result within 5 % of another island's passes as a difference of hardware.
+    expect(Math.min(...recordsOf(world, 'evaluation').map(({ loss }) => loss))).toBeGreaterThan(0.95);
+    const candidate = { island: 'faulty', key: 'key of faulty', invitation: null };
+    expect(joinRejection(world.state, candidate)?.what).toContain(recordsOf(world, 'suspension')[0]!.reason);
+  });
+});
+
+/** Up to three honest islands of unequal speeds work by day. The faulty one comes at night, at dusk too, or at any time. */
+function randomRun(seed: number, fault: Fault | undefined): OpenWorld {
+  const random = seededRandom(seed);
+  const pick = <T>(all: readonly T[]): T => all[random.integer(all.length)]!;
+  const periodS = 60 + random.integer(60);
+  const isDay = (second: number): boolean => (second + periodS) % periodS < 0.6 * periodS;
+  const volunteers = Array.from({ length: pick([1, 2, 3]) }, (_, i) => {
+    const [lateS, earlyS] = [i * random.integer(10), random.integer(15)];
+    const stepsPerS = pick(i === 0 ? [8, 10, 20] : [4, 10, 20]);
+    return honest(`honest-${i}`, { stepsPerS, isThere: (second) => isDay(second - lateS) && isDay(second + earlyS) });
+  });
+  const hasOwnData = pick([false, true]);
+  const fromS = 8 + random.integer(2) * random.integer(100);
+  const nights = (second: number): boolean => !isDay(second) && !isDay(second + 1);
+  // Beside other sites, one with odd data of its own is an unusual member of a federation.
+  const hours =
+    fault?.shift === undefined
+      ? [nights, (second: number) => nights(second) || nights(second + 20), always]
+      : [nights, nights, nights];
+  const isThere = pick(hours);
+  const other = {
+    renames: pick([false, true]),
+    isThere: (second: number) => second >= fromS && isThere(second) && !isEnding(),
+  };
+  // Damage below the threshold of a spike is not undone, but trained away.
+  const isEnding = (): boolean => runStepOf(world.state) > 0.75 * STEPS;
+  const evaluation = { everyMerges: pick([1, 2, 5]), parts: hasOwnData ? 1 : 2 };
+  const settings = openSettings(hasOwnData, STEPS, { evaluation });
+  const world: OpenWorld = new OpenWorld(
+    settings,
+    fault === undefined ? volunteers : [...volunteers, faulty(fault, other)],
+    seed,
+  );
+  return world.run();
+}
+
+it.each(seeds(40))(
+  'finishes as well as without one faulty island of any kind, under the arrivals of seed %i',
+  (seed) => {
+    const baseline = randomRun(seed, undefined);
+    for (const [kind, fault] of Object.entries({ ...FAULTS, hangs: HANGS })) {
+      const { state, suspended, trueLoss } = randomRun(seed, fault);
+      expect([state.phase, suspended.filter((name) => name.startsWith('honest'))], kind).toEqual(['finished', []]);
+      expect(trueLoss / baseline.trueLoss, kind).toBeLessThan(1.02);
+      expect(Math.abs(state.lastLoss! / trueLoss - 1), kind).toBeLessThan(0.02);
+    }
+  },
+);
+
+describe('beside two sound islands', () => {
+  const later = { isThere: (second: number) => second >= 4 };
+  it.each([
+    ['norm', { jitter: 250 }],
+    ['norm', { upload: 1e-3 }],
+    ['cosine', { upload: -1 }],
+  ])('an update that is far in its %s is never merged', (evidence, fault) => {
+    const volunteers = [honest('ada'), honest('ben'), faulty(fault, later)];
+    const world = new OpenWorld(openSettings(false, STEPS), volunteers).run(20);
+    const merged = recordsOf(world, 'merge').flatMap(({ contributions }) =>
+      contributions.filter(({ steps }) => steps >= INNER_STEPS / 2),
+    );
+    expect(merged.map(({ island }) => island)).not.toContain('faulty');
+    expect(recordsOf(world, 'left-out')[0]?.reason).toContain(evidence);
+  });
+
+  it('a fault that no single update shows is isolated by rollbacks', () => {
+    const volunteers = [honest('ada'), honest('ben'), faulty({ upload: -6 }, { faultyFromS: 15 })];
+    const world = new OpenWorld(openSettings(true, 2 * STEPS), volunteers).run();
+    expect([world.state.phase, world.suspended]).toEqual(['finished', ['faulty']]);
+    expect(world.state.rollbacks!.length).toBeGreaterThan(1);
+  });
+
+  it.each([
+    ['hung', { fault: HANGS }],
+    ['very slow', { stepsPerS: 0.05 }],
+  ])('a %s newcomer delays no merge by more than a moment', (_, kind) => {
+    const secondsOf = (volunteers: readonly Volunteer[]) => {
+      const world = new OpenWorld(openSettings(true, 600), [honest('ada'), honest('ben'), ...volunteers]).run();
+      const seconds = recordsOf(world, 'merge').map(({ second }) => second);
+      return Math.max(...seconds.slice(1).map((second, i) => second - seconds[i]!));
+    };
+    expect(secondsOf([honest('late', { ...later, ...kind })])).toBeLessThanOrEqual(secondsOf([]) + 1);
+  });
+});
+
+it.each(seeds(20))('suspends no site of a federation with unequal data and speeds (seed %i)', (seed) => {
+  const usual = { spread: 0.1, floor: 0.05, gradient: 1 };
+  const odd = { spread: 2, floor: 3, gradient: 4 };
+  const sites = [
+    honest('a', { site: usual }),
+    honest('b', { site: usual, stepsPerS: 20 }),
+    honest('c', { site: usual, stepsPerS: 3 }),
+    honest('odd', { site: odd, isThere: (second) => second >= 20 * (seed % 2) }),
+  ];
+  const settings = openSettings(true, 600, { evaluation: { everyMerges: 1, parts: 4, own: true } });
+  const world = new OpenWorld(settings, sites, seed).run();
+  expect([world.state.phase, world.suspended, recordsOf(world, 'left-out')]).toEqual(['finished', [], []]);
+});
+
+describe('a run ends', () => {
+  it.each([1, 2, 5])('if the merges of all its %i islands diverge, and nobody stays suspended', (islands) => {
+    const open = { expectsOthers: false, hasOwnValidation: false };
+    const settings = openSettings(false, 100 * STEPS, { open, expectedIslands: islands });
+    const world = new OpenWorld(
+      settings,
+      Array.from({ length: islands }, (_, i) => honest(`honest-${i}`)),
+    ).run(20);
+    world.outerRate = 9;
+    expect([world.run().state.phase, world.state.suspended?.size ?? 0]).toEqual(['failed', 0]);
+  });
+
+  it('if two islands fail on the initial model, but not if one machine does under many names', () => {
+    const broken = (name: string, change = {}) => honest(name, { fault: { isNotFinite: true }, ...change });
+    const phaseWith = (...volunteers: Volunteer[]) =>
+      new OpenWorld(openSettings(true, STEPS), volunteers).run(100).state.phase;
+    expect([phaseWith(broken('a'), broken('b')), phaseWith(broken('a', { renames: true }))]).toEqual([
+      'failed',
+      'paused',
+    ]);
+  });
+});
+
+describe('a suspended island', () => {
+  const suspendedOn = (invitation: Volunteer['invitation'] & {}) =>
+    new OpenWorld(openSettings(true, STEPS), [
+      honest('ada', { isThere: (second) => second < EVENING_S }),
+      faulty({ shift: 2 }, { isThere: (second) => second >= EVENING_S, invitation }),
+    ]).run(MORNING_S);
+
+  it('is told why, and cannot return with its key or on its personal invitation', () => {
+    const invitation = { id: 'friends', uses: 5 };
+    const { state, refusals } = suspendedOn(invitation);
+    expect(refusals.get('faulty')).toMatch(/faulty is suspended .*: after its updates, the validation loss rose/);
+    const codeFor = (key: string, id: string, uses: number) =>
+      joinRejection(state, { island: 'other', key, invitation: { id, uses } })?.code;
+    expect([
+      codeFor('key of faulty', 'open', 1_000),
+      codeFor('new', 'friends', 5),
+      codeFor('new', 'open', 1_000),
+    ]).toEqual(['HELIO-4005', 'HELIO-4005', undefined]);
+  });
+
+  it('trains again once the owner has readmitted it', () => {
+    const world = suspendedOn({ id: 'own', uses: 1 });
+    const { merges } = world.state;
+    world.take({ kind: 'readmitted', island: 'faulty' });
+    world.restart('faulty');
+    expect(recordsOf(world.run(2 * MORNING_S), 'merge').at(-1)!.second).toBeGreaterThan(MORNING_S);
+    expect(world.state.merges).toBeGreaterThan(merges);
+  });
+});
+
+it('counts undone training toward stop.minutes', () => {
+  const settings = openSettings(true, 100 * STEPS, { stop: { minutes: 2 }, evaluation: { everyMerges: 10, parts: 1 } });
+  const world = new OpenWorld(settings, [
+    honest('ada', { isThere: byDay }),
+    faulty({ shift: 2 }, { isThere: atNight }),
+  ]).run();
+  expect([world.state.phase, world.state.rollbacks?.length]).toEqual(['finished', 1]);
+  expect(world.second).toBeLessThan(130);
+});
+
+it('refuses an island with files of its own only where the run file says so', () => {
+  const hello = { host: 'process', software: 'heliotrope 0.4.0', capabilities: [...CAPABILITIES] } as const;
+  const withData = { ...hello, capabilities: CAPABILITIES.filter((name) => name !== 'hand-over' && name !== 'ranges') };
+  const runWith = (refusesLocalData: boolean) =>
+    openSettings(false, STEPS, { open: { expectsOthers: true, hasOwnValidation: false, refusesLocalData } });
+  requireRunData(runWith(true), { ...hello, capabilities: [...hello.capabilities] });
+  requireRunData(runWith(false), withData);
+  expect(() => requireRunData(runWith(true), withData)).toThrow(/publish\.page\.allowLocalData/);
+});

@@ -1,5 +1,12 @@
-/** The coordinator's memory and disk, with the default settings. `test/plan/host-size.test.ts` measures a real run. */
+/** The memory and disk of a coordinator and of merge workers, with the default settings. `test/plan/host-size.test.ts` measures a real run. */
+import { DEFAULT_SLICE_ELEMENTS } from '../outer/slices.ts';
+import { MAX_SLICES } from '../protocol/slices.ts';
 import { type Exchange, updateBytes } from './exchange.ts';
+
+interface MachineBytes {
+  readonly memoryBytes: number;
+  readonly diskBytes: number;
+}
 
 const FLOAT_BYTES = 4;
 /** The process without a model. `npm run bench memory` measures the whole for 135 M parameters. */
@@ -31,23 +38,50 @@ const DISK_COPIES = {
   working: STATE_ARRAYS + 2,
   /** The oldest is deleted once a new one is complete. */
   checkpoints: (KEPT_CHECKPOINTS + 1) * (1 + STATE_ARRAYS),
-  /** A resumed run replays the pseudo-gradients since a checkpoint. */
-  mergeLog: KEPT_CHECKPOINTS * MERGES_PER_CHECKPOINT,
   /** The best validated weights, the next candidate, and the result. */
   models: 3,
 };
 
+/** A resumed run replays the merges since a checkpoint. With slices, the log has the uploads if they are smaller than their mean. */
+const logBytes = (parameters: number, uploadBytes = Number.POSITIVE_INFINITY): number =>
+  KEPT_CHECKPOINTS * MERGES_PER_CHECKPOINT * Math.min(FLOAT_BYTES * parameters, uploadBytes);
+
 export function hostDiskBytes(parameters: number, islands: number, exchange: Exchange): number {
   const copies = Object.values(DISK_COPIES).reduce((sum, each) => sum + each);
-  const spilled = Math.max(0, islands * updateBytes(parameters, exchange) - QUEUED_UPDATES_BYTES);
-  return copies * FLOAT_BYTES * parameters + spilled;
+  const uploadBytes = islands * updateBytes(parameters, exchange);
+  const isSliced = exchange.topology !== 'butterfly' && parameters / exchange.fragments > DEFAULT_SLICE_ELEMENTS;
+  const logged = logBytes(parameters, isSliced ? uploadBytes : undefined);
+  return copies * FLOAT_BYTES * parameters + logged + Math.max(0, uploadBytes - QUEUED_UPDATES_BYTES);
 }
+
+/** With merge workers. The disk holds the first model, the final weights as they are gathered, and the saved result. */
+export const coordinatorBytesWithWorkers = (parameters: number): MachineBytes => ({
+  // It gathers four slices at once, and a slice has up to twice its share of the values.
+  memoryBytes: PROCESS_BYTES + (4 * 2 * FLOAT_BYTES * parameters) / MAX_SLICES,
+  diskBytes: 3 * FLOAT_BYTES * parameters,
+});
+
+/** The slices that a worker is reading, merging and writing, at 2²⁵ values each. */
+const SLICES_IN_FLIGHT_BYTES = 2e9;
+
+/** A merge worker with `values`, and its share of one merge's uploads. */
+export const workerBytes = (values: number, uploadBytes: number): MachineBytes => {
+  const [weights, state] = [FLOAT_BYTES * values, STATE_ARRAYS * FLOAT_BYTES * values];
+  const buffers = PROCESS_BYTES + QUEUED_UPDATES_BYTES + SLICES_IN_FLIGHT_BYTES;
+  return weights < WORKER_SPILL_BYTES
+    ? { memoryBytes: buffers + weights + state, diskBytes: uploadBytes }
+    : { memoryBytes: buffers + weights, diskBytes: uploadBytes + state };
+};
+
+/** Checkpoints, the best weights and their next candidate, a joining island's weights, the log, and one merge's uploads. */
+export const bucketBytes = (parameters: number, uploadBytes: number): number =>
+  (DISK_COPIES.checkpoints + 3) * FLOAT_BYTES * parameters + logBytes(parameters, uploadBytes) + 2 * uploadBytes;
 
 /** From this size of its weights on, a merge worker keeps the state arrays on disk. */
 const WORKER_SPILL_BYTES = 2 ** 31;
 
 /** What a merge worker refuses to start without: its weights, and on disk at least the outer momentum. */
-export function minWorkerBytes(values: number): { readonly memoryBytes: number; readonly diskBytes: number } {
+export function minWorkerBytes(values: number): MachineBytes {
   const bytes = FLOAT_BYTES * values;
   return { memoryBytes: bytes, diskBytes: bytes < WORKER_SPILL_BYTES ? 0 : bytes };
 }

@@ -10,10 +10,13 @@
 export const COORDINATOR_VALUES_PER_S = (8 * 1e8) / 8.4;
 
 /**
- * One merge worker, from four uploads in the bucket to the broadcast in the bucket, with the S3 server on the other core
- * (`npm run bench clusters -- --only worker`).
+ * One merge worker, from four uploads in the bucket to the broadcast in the bucket: 4 × 134 M values took 11.7 s of its
+ * CPU time on a busy machine (`npm run bench clusters -- --short --only worker`).
  */
-export const WORKER_VALUES_PER_S = 50e6;
+export const WORKER_VALUES_PER_S = 46e6;
 
-/** One rank of a Python island, on one core (`npm run bench clusters -- --only exchange`). */
-export const RANK_VALUES_PER_S = { encode: 200e6, decode: 400e6 } as const;
+/**
+ * One thread of a Python island's rank, by its CPU time for 16.8 M values on a busy machine. Per value, the snapshot,
+ * encoding and SHA-256 took 12.8 ns, and SHA-256, decoding and the write 8.6 ns.
+ */
+export const RANK_VALUES_PER_S = { encode: 80e6, decode: 115e6 } as const;

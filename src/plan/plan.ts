@@ -3,8 +3,10 @@ import { streamingS } from '../util/streaming-time.ts';
 import type { Device } from './devices.ts';
 import { canReduce, type Exchange, exchangeTime, type Host, type Link, trafficOf, usefulShare } from './exchange.ts';
 import { type GpuPlan, ISLAND_HOST_BYTES } from './gpu-plan.ts';
-import { hostDiskBytes, hostMemoryBytes } from './host-size.ts';
+import { coordinatorBytesWithWorkers, hostDiskBytes, hostMemoryBytes } from './host-size.ts';
 import { clusterLoss, type Gap, gapOf, tokensFor } from './loss.ts';
+import { COORDINATOR_VALUES_PER_S } from './measured-rates.ts';
+import { rankCodecS, rankExchangeBytes, type WorkersPlan, workersFor } from './merge-workers.ts';
 import {
   batchTokens,
   type DeviceLayout,
@@ -58,6 +60,8 @@ export interface IslandPlan {
   readonly hostBytes?: number | undefined;
   /** Set if the built-in engine cannot train the model on any number of these GPUs. */
   readonly needsOwnLoop?: true | undefined;
+  /** With merge workers: the RAM of each rank for the exchange. An island has one rank per device. */
+  readonly rankBytes?: number | undefined;
   readonly tokensPerS: number;
   /** Goodput: the share of its time spent on steps that are merged. */
   readonly usefulShare: number;
@@ -93,6 +97,8 @@ export interface FoundPlan {
   readonly hostMemoryBytes: number;
   /** The peak of the run's folder, without a frozen base and its merged copy. */
   readonly hostDiskBytes?: number;
+  /** Set if the model is too large for one coordinator. The host's bandwidth is then that of the bucket. */
+  readonly workers?: WorkersPlan | undefined;
 }
 
 /** Model FLOPs utilization. INTELLECT-1 reached 43 % on 8 H100s without communication (arXiv 2412.01152). */
@@ -100,11 +106,8 @@ const MFU = 0.4;
 /** Assumed factor for CPUs, fans and cooling on top of GPU power. */
 export const POWER_OVERHEAD = 1.3;
 
-/**
- * Measured merge throughput: an outer step with 8 islands and 10⁸ parameters took 8.4 s on two cores that also ran the
- * islands (`npm run bench coordinator`).
- */
-export const MEASURED_NUMBERS_PER_S = (8 * 1e8) / 8.4;
+/** The reference for `Host.numbersPerS`. */
+export const MEASURED_NUMBERS_PER_S = COORDINATOR_VALUES_PER_S;
 
 /** Evaluates one configuration. Undefined if communication cannot keep up or the target loss is unreachable. */
 export function planWith(
@@ -133,8 +136,14 @@ export function planWith(
 
   const speeds = groups.map((group) => speedOf(model, group) * busyShare(model, group, batch));
   const roundS = (innerSteps * batch * count) / sum(groups, (group, i) => group.count * speeds[i]!);
+  // A single island needs a coordinator too, to which it sends the default 4-bit updates.
+  const stored: Exchange = isAlone ? { ...exchange, codec: 'int4' } : exchange;
+  const workers = workersFor(trained, count, stored, host, roundS);
+  const merging = workers === undefined ? host : { ...host, numbersPerS: workers.valuesPerS };
+  const codecS = (group: IslandGroup): number =>
+    workers === undefined || isAlone ? 0 : rankCodecS(trained / exchange.fragments, devicesOf(model, group));
   const timesOf = (way: Exchange): readonly number[] =>
-    groups.map(({ link }) => exchangeTime(trained, count, way, link, host).allS);
+    groups.map((group) => exchangeTime(trained, count, way, group.link, merging).allS + codecS(group));
   const exchanged = timesOf(exchange);
   const slowestS = Math.max(...exchanged);
   const islands = groups.map((group, i): IslandPlan => {
@@ -153,6 +162,7 @@ export function planWith(
       gpuPlan: plan,
       hostBytes,
       needsOwnLoop,
+      rankBytes: workers && rankExchangeBytes(trained, devices),
       tokensPerS: speeds[i]!,
       usefulShare: usefulShare(exchange, roundS / stepS, stepS, waitedS),
     };
@@ -165,8 +175,7 @@ export function planWith(
   const energyWh = (group: IslandGroup): number => (deviceS(group) * group.device.watts * POWER_OVERHEAD) / 3_600;
   const { islandBytes, hostBytes } = trafficOf(trained, count, exchange);
   const betweenS = exchange.kind === 'rounds' ? roundS + slowestS : Math.max(roundS, slowestS);
-  // A single island needs a coordinator too, to which it sends the default 4-bit updates.
-  const stored: Exchange = isAlone ? { ...exchange, codec: 'int4' } : exchange;
+  const coordinator = workers && coordinatorBytesWithWorkers(trained);
   return {
     islands,
     innerSteps,
@@ -195,8 +204,9 @@ export function planWith(
           host.bitsPerS,
           sum(groups, (group) => group.count * group.link.upBitsPerS),
         ),
-    hostMemoryBytes: hostMemoryBytes(trained, count, stored),
-    hostDiskBytes: hostDiskBytes(trained, count, stored),
+    hostMemoryBytes: coordinator?.memoryBytes ?? hostMemoryBytes(trained, count, stored),
+    hostDiskBytes: coordinator?.diskBytes ?? hostDiskBytes(trained, count, stored),
+    workers,
   };
 }
 

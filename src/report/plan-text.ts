@@ -45,6 +45,7 @@ export function planLines(question: Question, plan: FoundPlan, verdict: Verdict)
       'host',
       `${bytes(plan.hostMemoryBytes)} of memory and ${bytes(plan.hostDiskBytes ?? 0)} of disk${question.model.adapter === undefined ? '' : ', and disk for the base and the merged model'}`,
     ),
+    ...workerLines(plan),
     fact('batch', `${large(plan.batchTokens)} tokens per step and island, ${integer(plan.steps)} steps`),
     fact(
       'loss',
@@ -192,15 +193,34 @@ function partLine(question: Question, plan: FoundPlan, all: NonNullable<Verdict[
 function exchangeLines(plan: FoundPlan): readonly string[] {
   const { fragments } = plan.exchange;
   return [
-    fact('run file', `outer: ${settingsOf(plan)}`),
+    fact('run file', `outer: ${outerSettingsOf(plan)}`),
     fact(
       'exchange',
       `${bytes(plan.bytesPerMerge * fragments)} in each direction, every ${days(plan.roundS)}${fragments > 1 ? `, in ${fragments} fragments` : ''}`,
     ),
     fact(
-      'coordinator',
+      plan.workers === undefined ? 'coordinator' : 'bucket link',
       `${rate(plan.hostMeanBitsPerS)} each way on average, ${rate(plan.hostPeakBitsPerS)} at its peak`,
     ),
+  ];
+}
+
+function workerLines({ workers, islands, exchange, exchangeS }: FoundPlan): readonly string[] {
+  if (workers === undefined) return [];
+  const { memoryBytes, diskBytes, bucketBytes } = workers;
+  const ranks = islands.map(({ devices, rankBytes = 0 }) => `${integer(devices)} with ${bytes(rankBytes)} of RAM each`);
+  const share = percent(Math.min(...islands.map(({ usefulShare }) => usefulShare)));
+  return [
+    fact(
+      'workers',
+      `${count(workers.count, 'merge worker')}, each with 2 cores, ${bytes(memoryBytes)} of memory and ${bytes(diskBytes)} of disk`,
+    ),
+    fact('bucket', bytes(bucketBytes)),
+    fact('ranks', `per island, ${[...new Set(ranks)].join(', or ')} for the exchange`),
+    ...(exchange.kind === 'alone'
+      ? []
+      : [fact('computing', `${share} of the time; an exchange takes ${seconds(exchangeS)}`)]),
+    fact('launch files', 'save this plan with --json, then: heliotrope deploy plan PLAN.json'),
   ];
 }
 
@@ -253,7 +273,7 @@ function hostReason({ times, plan }: NonNullable<Verdict['fasterHost']>, sooner:
     sooner === undefined || plan.calendarS < 0.9 * sooner.calendarS
       ? ''
       : `, instead of ${(100 * sooner.gap.likely).toFixed(1)} % without`;
-  return `The coordinator is the bottleneck. If it and its link were ${times} times as fast ${HOST_OPTIONS}, ${count(islandsIn(plan.islands), 'island')} would take ${days(plan.calendarS)}${lossText(plan)}${inPlaceOf}.`;
+  return `${plan.workers === undefined ? 'The coordinator is the bottleneck. If it and its link' : 'The host is the bottleneck. If its workers and the bucket’s link'} were ${times} times as fast ${HOST_OPTIONS}, ${count(islandsIn(plan.islands), 'island')} would take ${days(plan.calendarS)}${lossText(plan)}${inPlaceOf}.`;
 }
 
 function obstacleText(obstacle: Obstacle, { model, groups, deadlineS }: Question, plan: FoundPlan): string | undefined {
@@ -286,7 +306,11 @@ function obstacleText(obstacle: Obstacle, { model, groups, deadlineS }: Question
 }
 
 /** The `outer` settings in run-file syntax. */
-function settingsOf({ exchange, innerSteps, overlapSteps }: FoundPlan): string {
+export function outerSettingsOf({
+  exchange,
+  innerSteps,
+  overlapSteps,
+}: Pick<FoundPlan, 'exchange' | 'innerSteps' | 'overlapSteps'>): string {
   const topology = exchange.topology === 'butterfly' ? ', topology: butterfly' : '';
   const codecs = `upCodec: ${exchange.codec}, downCodec: ${exchange.codec}${topology}`;
   switch (exchange.kind) {

@@ -27,7 +27,8 @@ const REVIEWED: Readonly<Record<string, string>> = {
     memoryGb maxChats new dryRun removeCredits remove replace`,
   join: 'selected simulatedHome siteClock runFolder config priority service',
   site: 'cap delta name data out threads patience state html',
-  deploy: 'name gpus script island out image nodes cpus memory maxPrice namespace claim',
+  deploy:
+    'name gpus script island out image nodes cpus memory maxPrice namespace claim announce blobs store islandImage',
   invite: 'list name',
   receipts: 'island host',
   provide: 'page lan port standby yes uninstall',

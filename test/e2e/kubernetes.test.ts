@@ -9,7 +9,7 @@ import type { Served } from '../../src/listener/addresses.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
 import { signInvitation, writeLink } from '../../src/protocol/invitation.ts';
 import { invitationOf, type Launched, launch } from '../cli/deploy/installed.ts';
-import { ROOT, scratch, start, tinyRun } from './command.ts';
+import { ROOT, run, scratch, start, tinyRun } from './command.ts';
 
 /** Checks deploy/kubernetes without a cluster: the manifests match the Kubernetes schemas, and their commands work. */
 
@@ -36,7 +36,9 @@ interface Manifest {
 
 function rendered(overlay: string): string {
   const [program, ...args] = tools!.render;
-  const { status, stdout, stderr } = spawnSync(program!, [...args, path.join(FOLDER, overlay)], { encoding: 'utf8' });
+  const { status, stdout, stderr } = spawnSync(program!, [...args, path.resolve(FOLDER, overlay)], {
+    encoding: 'utf8',
+  });
   expect([status, stderr]).toEqual([0, '']);
   return stdout;
 }
@@ -70,6 +72,28 @@ const answersOf = (port: string, probes: readonly Probe[]): Promise<readonly unk
 describe.skipIf(tools === undefined)('the manifests', () => {
   it.each(OVERLAYS)('of %s pass Kubernetes schema validation', (overlay) => {
     const { status, output } = validated(rendered(overlay));
+    expect([status, output]).toEqual([0, expect.stringContaining('passed')]);
+  });
+
+  it('that `deploy plan` writes have the sizes of the plan, and pass schema validation', async () => {
+    const folder = scratch();
+    const { stdout } = await run(['plan', '107B', '--islands', '4', '--up', '10Gbit/s', '--json'], folder);
+    writeFileSync(path.join(folder, 'plan.json'), stdout);
+    const { count, memoryBytes } = JSON.parse(stdout).plan.workers;
+    const place = ['--announce', 'train.example.org:443', '--blobs', 's3://large/runs', '--out', 'out'];
+    const images = ['--image', 'r.example.org/host:1', '--island-image', 'r.example.org/island:1'];
+    expect(await run(['deploy', 'plan', 'plan.json', ...place, ...images], folder)).toMatchObject({ status: 0 });
+    const host = rendered(path.join(folder, 'out/host'));
+    for (const text of [
+      `HELIOTROPE_MERGE_WORKERS: "${count}"`,
+      `parallelism: ${count + 1}`,
+      `memory: ${Math.ceil(memoryBytes / 2 ** 30)}Gi`,
+      'islands: 4',
+      'port: 443',
+    ])
+      expect(host).toContain(text);
+    expect(host).not.toMatch(/registry\.example\.org|HELIOTROPE_STORE/);
+    const { status, output } = validated(`${host}---\n${readFileSync(path.join(folder, 'out/island-4.yaml'), 'utf8')}`);
     expect([status, output]).toEqual([0, expect.stringContaining('passed')]);
   });
 

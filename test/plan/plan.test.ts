@@ -30,7 +30,8 @@ describe('a plan', () => {
   });
 
   it('finds the fastest subset of 20 islands at 1 Gbit/s for 107 B parameters, the bottleneck, and the remedy', () => {
-    const question = asked(107e9, { count: 20, uplinkMbitPerS: 1_000 });
+    // The bucket's link is no faster than one island's.
+    const question = asked(107e9, { count: 20, uplinkMbitPerS: 1_000 }, { host: { ...HOST, bitsPerS: 1e9 } });
     const plan = findPlan(question)!;
     const verdict = judge(question, plan);
     expect(plan.islands).toMatchObject([{ count: 10, devices: 32, fits: true }]);
@@ -39,9 +40,9 @@ describe('a plan', () => {
     expect(verdict.allIslands!.plan.islands[0]).toMatchObject({ count: 20 });
     expect(verdict.allIslands!.obstacles).not.toEqual([]);
     const { times, plan: faster } = verdict.fasterHost!;
-    const host = { bitsPerS: times * HOST.bitsPerS, numbersPerS: times * HOST.numbersPerS };
+    const host = { bitsPerS: times * 1e9, numbersPerS: times * HOST.numbersPerS };
     expect(judge({ ...question, host }, faster).works).toBe(true);
-    expect(faster.islands[0]!.usefulShare).toBeGreaterThan(0.9);
+    expect(faster.islands[0]).toMatchObject({ count: 20, usefulShare: expect.closeTo(0.9, 1) });
   });
 
   it('chooses butterfly all-reduce if the coordinator’s bandwidth is the bottleneck', () => {
@@ -84,7 +85,7 @@ describe('a plan', () => {
 
   it.each([
     ['training takes years', { hoursPerDay: 7 }],
-    ['a single island reaches a lower loss', {}],
+    ['a single island reaches a lower loss', { uplinkMbitPerS: 5 }],
   ])('is impractical where %s, and suggests faster links and host, or a smaller model', (_, islands) => {
     const question = asked(107e9, { count: 20, uplinkMbitPerS: 20, ...islands });
     const { works, remedies } = judge(question, findPlan(question)!);
@@ -116,11 +117,22 @@ describe('a plan', () => {
     expect(planned({ isReached: true })).toEqual(['butterfly', undefined]);
   });
 
-  it('reports the host’s memory, which a single island needs too', () => {
+  it('spreads a large model over merge workers of 16 GB, which a single island needs too', () => {
+    expect(findPlan(asked(8e9, {}))!.workers).toBeUndefined();
     for (const count of [1, 4]) {
-      const question = asked(1e12, { count });
-      expect(judge(question, findPlan(question)!).obstacles.map(({ kind }) => kind)).toContain('host-memory');
+      const { workers, hostMemoryBytes, islands } = findPlan(asked(107e9, { count }))!;
+      expect(hostMemoryBytes).toBeLessThan(2e9);
+      expect(workers!.memoryBytes).toBeLessThanOrEqual(16e9);
+      // Float32 weights; and two checkpoints with the momentum.
+      expect(workers!.count * workers!.memoryBytes).toBeGreaterThan(4 * 107e9);
+      expect(workers!.bucketBytes).toBeGreaterThan(2 * 8 * 107e9);
+      expect(islands[0]!.rankBytes! * islands[0]!.devices).toBeGreaterThan(4 * 107e9);
     }
+  });
+
+  it('adds merge workers as the islands grow in number', () => {
+    const [few, many] = [4, 16].map((count) => findPlan(asked(107e9, { count, uplinkMbitPerS: 10_000 }))!);
+    expect(many!.workers!.count / few!.workers!.count).toBeGreaterThan(2);
   });
 
   it('has no communication for a single island', () => {

@@ -38,28 +38,30 @@ it('begins with the verdict', () => {
   );
 });
 
-const large = (islands: object): readonly string[] => {
+const large = (islands: object, bitsPerS = question.host.bitsPerS): readonly string[] => {
   const groups = [groupOf({ count: 20, ...islands }, {}, 0)];
-  const asked = { ...question, model: { parameters: 107e9 }, until: { tokens: 2.14e12 }, groups };
+  const host = { ...question.host, bitsPerS };
+  const asked = { ...question, model: { parameters: 107e9 }, until: { tokens: 2.14e12 }, groups, host };
   const found = findPlan(asked)!;
   return planLines(asked, found, judge(asked, found));
 };
 
 it('mentions a faster alternative, with its deadline and its cost', () => {
-  const lines = large({});
+  const lines = large({}, 1e9);
   expect(lines[0]).toMatch(/^Yes, with 10 of the 20: .* take 10 islands \(32 H100 each\) 133 days, /);
   expect(lines[1]).toMatch(
-    /^ {2}sooner +14 islands 93 days \(--deadline 93d\), and end 4\.8 % above the loss of one cluster$/,
+    /^ {2}sooner +15 islands 86 days \(--deadline 87d\), and end 5\.1 % above the loss of one cluster$/,
   );
-  expect(lines.join('\n')).toMatch(/8 times as fast .*, 20 islands would take 68 days, and end 4\.3 % above the loss/);
+  expect(lines.join('\n')).toMatch(/8 times as fast .*, 20 islands would take 72 days, and end 4\.2 % above the loss/);
+  expect(lines.join('\n')).toMatch(
+    /workers +36 merge workers.*\n +bucket +[\d.]+ TB\n +ranks +per island, 32 .*\n +computing +\d+.%/,
+  );
 });
 
 it('starts with a negative verdict if training takes years, then suggests remedies', () => {
   const [first, second, third] = large({ uplinkMbitPerS: 20, hoursPerDay: 7 });
-  expect(first).toMatch(/^Not in practice: .* take 2 islands \(32 H100 each\) 6\.1 years at the soonest, /);
-  expect(second).toMatch(
-    /^ {2}would work +with links 4 times as fast and a coordinator 4 times as fast .*: 13 islands/,
-  );
+  expect(first).toMatch(/^Not in practice: .* take 4 islands \(32 H100 each\) 3\.1 years at the soonest, /);
+  expect(second).toMatch(/^ {2}would work +with links 4 times as fast: 18 islands/);
   expect(third).toMatch(/^ +with a model of 10 B parameters on the same devices: 16 islands/);
 });
 

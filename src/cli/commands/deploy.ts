@@ -8,6 +8,7 @@ import { hostScript, slurmScript, stateFolder } from '../deploy/host.ts';
 import type { DeployedIsland } from '../deploy/island.ts';
 import { PYTHON_ISLAND_LACKS, pythonIslandReason, startsFullIsland } from '../deploy/island-type.ts';
 import { asYaml, type ClusterTarget, job, jobSet, secretOf, trainJob } from '../deploy/kubernetes.ts';
+import { addPlanCommand } from '../deploy/plan-command.ts';
 import { posixQuote } from '../deploy/shell.ts';
 
 export type DeployKind = 'torchrun' | 'slurm' | 'kubernetes' | 'jobset' | 'trainjob' | 'akash';
@@ -36,14 +37,13 @@ const CORES_PER_RANK = 4;
 
 export function registerDeploy(registrar: Registrar): void {
   const { command } = registrar;
-  addDeployCommands(
-    command(
-      'deploy',
-      'generate a file that starts an island on a GPU host, on Slurm or on Kubernetes',
-      '  heliotrope deploy torchrun --gpus 8 --out island.sh\n  heliotrope deploy slurm --nodes 2 --gpus 8 --script train.py --out island.sbatch -- --epochs 3\n  heliotrope deploy kubernetes --gpus 8 --image registry.example.org/me/island:1 | kubectl apply -f -',
-    ),
-    registrar,
+  const deploying = command(
+    'deploy',
+    'generate the files that start an island, or a planned run, on a GPU host, on Slurm or on Kubernetes',
+    '  heliotrope deploy torchrun --gpus 8 --out island.sh\n  heliotrope deploy slurm --nodes 2 --gpus 8 --script train.py --out island.sbatch -- --epochs 3\n  heliotrope deploy kubernetes --gpus 8 --image registry.example.org/me/island:1 | kubectl apply -f -\n  heliotrope deploy plan plan.json --announce train.example.org:7420 --blobs s3://runs --out large',
   );
+  addDeployCommands(deploying, registrar);
+  addPlanCommand(deploying, registrar);
 }
 
 /** Prints or writes a file that starts an island. It omits the invitation; stderr says how to supply it. */

@@ -1,12 +1,15 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { WebSocket } from 'ws';
 import { initialOf, OUTER, replay, SLICE_ELEMENTS } from '../../bench/clusters/replay.ts';
 import { syntheticIsland, uploadModel } from '../../bench/clusters/synthetic-island.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
+import { HostPort } from '../../src/listener/port.ts';
 import { layOutSafetensors } from '../../src/ml/tensor/safetensors-layout.ts';
 import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
 import { readWorkerLink } from '../../src/run/merge-workers/link.ts';
+import { WorkerPool } from '../../src/run/merge-workers/pool.ts';
 import { WORKER_PATH } from '../../src/run/merge-workers/protocol.ts';
 import { runMergeWorker } from '../../src/run/merge-workers/worker.ts';
 import { HAS_S3, type S3Server, startS3 } from '../services/s3.ts';
@@ -138,6 +141,34 @@ describe.runIf(HAS_S3)('merge workers', () => {
     expect((await runWarm(['status', 'large'], folder)).stdout).toMatch(/^large: waiting for merge workers\n +0 of 2/);
     host.child.kill('SIGTERM');
     expect(await host.done).toMatchObject({ status: 0 });
+  });
+
+  it('leave with a reason if their share does not fit, or their bucket is not the host’s', async () => {
+    for (const [name, value] of Object.entries(s3.environment)) vi.stubEnv(name, value);
+    onTestFinished(() => void vi.unstubAllEnvs());
+    const folder = scratch();
+    const said: string[] = [];
+    const say = (sentence: string): void => void said.push(sentence);
+    const job = resolveJob(parseRunFile('model: { architecture: external }', 'run.yaml'), 'huge');
+    const pool = new WorkerPool({ count: 1, folder, job, blobs: 's3://runs/huge', timeoutMs: 60_000, say });
+    const port = await HostPort.open({
+      ...{ host: '127.0.0.1', port: 0, announced: [], origins: [], tls: {}, folder, say, onFault: () => {} },
+      ...{ front: async () => {}, absent: () => undefined },
+    });
+    onTestFinished(() => port.close());
+    pool.listen(port);
+    const work = (change: NodeJS.ProcessEnv): Promise<unknown> =>
+      runMergeWorker({
+        ...{ link: readWorkerLink(WORKER_LINK.exec(said.join('\n'))![1]!), name: 'small', folder, reconnectS: 0 },
+        ...{ say: () => {}, environment: { ...s3.environment, ...change }, signal: new AbortController().signal },
+      });
+    const place = pool.placesFor({ trainedCount: 1e14 }).open(0, new AbortController().signal, () => {});
+    // SeaweedFS takes the first segment of this endpoint's path as the bucket, so the probe gets another key.
+    await expect(work({ AWS_ENDPOINT_URL: `${s3.environment.AWS_ENDPOINT_URL}/runs` })).rejects.toThrow('different S3');
+    await expect(work({})).rejects.toThrow(/needs at least 400 TB of memory.*more --merge-workers/);
+    await expect.poll(() => said.at(-1)).toMatch(/small left: .*400 TB/);
+    pool.close(false);
+    await expect(place).rejects.toThrow('stopped while it waited');
   });
 
   it.each([

@@ -21,7 +21,7 @@ export function registerWorker({ command, finish, context }: Registrar): void {
       '--state <folder>',
       'folder on a fast disk for temporary optimizer state; default: in $HELIOTROPE_HOME, or ~/.local/state/heliotrope',
     )
-    .addOption(reconnectTimeoutOption(86_400))
+    .addOption(reconnectTimeoutOption(3_600))
     .action(async (link: string | undefined, options: WorkerOptions) => finish(await worker(link, options, context())));
 }
 

@@ -97,8 +97,9 @@ export class S3Blobs implements BlobStore {
   }
 
   async get(hash: string): Promise<Uint8Array> {
-    const size = await this.#sizeOf(hash);
-    return joined(size, verified(hash, size, this.#ranges(hash, size), this.#place(hash)));
+    const whole = new Uint8Array(await this.#sizeOf(hash));
+    for await (const _ of verified(hash, whole.length, this.#ranges(hash, whole.length, whole), this.#place(hash)));
+    return whole;
   }
 
   async *getPieces(hash: string): AsyncGenerator<Uint8Array> {
@@ -207,11 +208,13 @@ export class S3Blobs implements BlobStore {
     await this.#client.request({ method: 'DELETE', at: `${at}?${query}`, accepts: [404, 405, 501] });
   }
 
-  /** Downloads an object by ranges, so that a broken connection costs only one piece. */
-  async *#ranges(hash: string, size: number): AsyncGenerator<Uint8Array> {
+  /** Downloads an object by ranges, so that a broken connection costs only one piece. @param whole receives them */
+  async *#ranges(hash: string, size: number, whole?: Uint8Array): AsyncGenerator<Uint8Array> {
     for (let at = 0; at < size; ) {
-      const range = `bytes=${at}-${Math.min(size, at + PIECE_BYTES) - 1}`;
-      const { bytes } = await this.#client.request({ method: 'GET', at: this.#at(hash), headers: { range } });
+      const end = Math.min(size, at + PIECE_BYTES);
+      const headers = { range: `bytes=${at}-${end - 1}` };
+      const into = whole && { into: whole.subarray(at, end) };
+      const { bytes } = await this.#client.request({ method: 'GET', at: this.#at(hash), headers, ...into });
       at += bytes.length;
       if (bytes.length === 0) return;
       yield bytes;

@@ -2,6 +2,7 @@ import { AwsV4Signer } from 'aws4fetch';
 import { HelioError } from '../../util/errors.ts';
 import { foreignCode } from '../../util/foreign-errors.ts';
 import { fetchWithProxy } from '../../util/http/fetch.ts';
+import { sendRequest } from '../../util/http/transport.ts';
 import { type Attempt, DEFAULT_RETRY, ResponseTimeoutError, type RetryPolicy, withRetries } from './retry.ts';
 import type { CredentialSource, S3Credentials } from './s3-credentials.ts';
 
@@ -27,6 +28,8 @@ export interface S3Request {
   readonly at: string;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: Uint8Array | string;
+  /** Receives the body of a successful response, which must fit. The answer's `bytes` are then a view of it. */
+  readonly into?: Uint8Array;
   /** Error statuses that are returned instead of thrown. */
   readonly accepts?: readonly number[];
 }
@@ -41,6 +44,7 @@ export interface S3Answer {
 const SLOWEST_BYTES_PER_S = 256 * 1024;
 /** Maximum response size. No request needs more than one piece or one listing page. */
 const MAX_BYTES = 2 ** 30;
+const BULK_BYTES = 2 ** 20;
 /** The S3 limit on a presigned URL's lifetime. */
 const MAX_VALID_S = 7 * 86_400;
 /** Error codes that are retryable despite a 4xx status. */
@@ -164,7 +168,7 @@ export class S3Client {
   }
 
   async #send(
-    { method, at, headers, body, accepts = [] }: S3Request,
+    { method, at, headers, body, into, accepts = [] }: S3Request,
     credentials: S3Credentials,
     { heard }: Attempt,
     answerMs: number,
@@ -192,17 +196,16 @@ export class S3Client {
       // A redirect would invalidate the signature, and carry the session token to another host.
       // The signal goes to fetch itself. A Request object, as aws4fetch's own fetch makes, stops forwarding its
       // signal once it is garbage collected, and the request then never times out.
-      const response = await fetchWithProxy(signed.url, {
-        method,
-        headers: signed.headers,
-        signal: abort.signal,
-        redirect: 'manual',
-        ...content,
-      });
-      const bytes = await readAll(response, () => {
+      const sending = { method, headers: signed.headers, signal: abort.signal };
+      const response =
+        into !== undefined || (body?.length ?? 0) >= BULK_BYTES
+          ? await sendBulk(signed.url, sending, body)
+          : await fetchWithProxy(signed.url, { ...sending, redirect: 'manual', ...content });
+      const onBytes = (): void => {
         heard();
         expect(answerMs);
-      });
+      };
+      const bytes = await readAll(response, onBytes, response.ok ? into : undefined);
       const answer = { status: response.status, headers: response.headers, bytes };
       if (response.ok) return answer;
       const refusal = new RefusedError(answer, method, region);
@@ -217,8 +220,22 @@ export class S3Client {
   }
 }
 
+type Received = Pick<Response, 'ok' | 'status' | 'headers'> & { readonly body: AsyncIterable<Uint8Array> | null };
+
+/** Like `fetch`, which copies a body twice in each direction. That took a third of a merge worker's time. */
+async function sendBulk(
+  url: URL,
+  { method, headers, signal }: { readonly method: string; readonly headers: Headers; readonly signal: AbortSignal },
+  body: Uint8Array | string | undefined,
+): Promise<Received> {
+  const message = await sendRequest(url, { method, headers: Object.fromEntries(headers), signal }, body);
+  const { statusCode: status = 502 } = message;
+  const received = Object.entries(message.headers).map(([name, value]): [string, string] => [name, String(value)]);
+  return { ok: status >= 200 && status < 300, status, headers: new Headers(received), body: message };
+}
+
 /** Reads the whole body, and throws if it is truncated. */
-async function readAll(response: Response, onBytes: () => void): Promise<Uint8Array> {
+async function readAll(response: Received, onBytes: () => void, into: Uint8Array | undefined): Promise<Uint8Array> {
   const promised = Number(response.headers.get('content-length') ?? Number.NaN);
   const chunks: Uint8Array[] = [];
   let length = 0;
@@ -226,7 +243,9 @@ async function readAll(response: Response, onBytes: () => void): Promise<Uint8Ar
   const startMs = performance.now();
   for await (const chunk of response.body ?? []) {
     onBytes();
-    chunks.push(chunk);
+    if (into === undefined) chunks.push(chunk);
+    else if (length + chunk.length <= into.length) into.set(chunk, length);
+    else throw new Error(`the response exceeds the requested ${into.length} bytes`);
     length += chunk.length;
     if (length > MAX_BYTES) throw new Error(`the response exceeds ${MAX_BYTES} bytes`);
     // A response that only trickles counts as a timeout.
@@ -238,7 +257,7 @@ async function readAll(response: Response, onBytes: () => void): Promise<Uint8Ar
   if (!compressed && !bodiless && Number.isFinite(promised) && promised !== length) {
     throw Object.assign(new Error(`${length} bytes of ${promised}`), { code: 'ECONNRESET' });
   }
-  return Buffer.concat(chunks, length);
+  return into?.subarray(0, length) ?? Buffer.concat(chunks, length);
 }
 
 class RefusedError extends Error {

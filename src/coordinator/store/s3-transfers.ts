@@ -34,10 +34,16 @@ export class S3Transfers implements DirectTransfers {
     for (let at = 0; at < bytes; at += PIECE_BYTES) {
       const end = Math.min(bytes, at + PIECE_BYTES);
       const headers = { range: `bytes=${at}-${end - 1}` };
-      const answer = await this.#client.request({ method: 'GET', at: this.#at(name), headers, accepts: [404, 416] });
+      const into = whole.subarray(at, end);
+      const answer = await this.#client.request({
+        method: 'GET',
+        at: this.#at(name),
+        headers,
+        into,
+        accepts: [404, 416],
+      });
       const total = Number(answer.headers.get('content-range')?.split('/')[1] ?? answer.bytes.length);
       if (answer.status >= 400 || total !== bytes || answer.bytes.length !== end - at) return undefined;
-      whole.set(answer.bytes, at);
     }
     return whole;
   }

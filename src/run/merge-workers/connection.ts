@@ -63,9 +63,11 @@ export class WorkerConnection {
     this.#pending.clear();
   }
 
-  drop(reason: string): void {
+  /** @param code tells a worker that still responds why */
+  drop(reason: string, code?: number): void {
     if (!this.#end(reason)) return;
-    this.#socket.terminate();
+    if (code === undefined) this.#socket.terminate();
+    else this.#socket.close(code);
     this.#onLost(reason);
   }
 

@@ -17,7 +17,15 @@ import { VERSION } from '../../util/package.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { WorkerConnection } from './connection.ts';
 import { workerSecretOf, writeWorkerLink } from './link.ts';
-import { type Bucket, helloSchema, probesOf, type Share, WORKER_PATH, type WorkerAnswer } from './protocol.ts';
+import {
+  type Bucket,
+  helloSchema,
+  OTHER_BUCKET,
+  probesOf,
+  type Share,
+  WORKER_PATH,
+  type WorkerAnswer,
+} from './protocol.ts';
 import { writeWorkersStatus } from './status.ts';
 
 export interface WorkerPoolOptions {
@@ -158,7 +166,7 @@ export class WorkerPool {
       await this.#probes.get(hash);
     } catch (error) {
       if (!(error instanceof HelioError) || error.code !== 'HELIO-3001') throw error;
-      return worker.drop('it writes to another S3 server than the host; check its AWS_ENDPOINT_URL');
+      return worker.drop('it writes to another S3 server than the host', OTHER_BUCKET);
     }
     await this.#probes.delete(hash);
     if (worker.isLost) return;

@@ -6,6 +6,7 @@ import { DefaultDeserializer, DefaultSerializer } from 'node:v8';
 import { z } from 'zod';
 import type { Socket } from '../../protocol/channel.ts';
 import { PIECE_BYTES } from '../../protocol/hash.ts';
+import { freeNow } from '../../util/floats.ts';
 import type { ThreadPort } from '../../util/remote-calls.ts';
 
 export const WORKER_PATH = '/v1/merge-worker';
@@ -57,6 +58,8 @@ export interface WorkerCalls {
 
 /** WebSocket close code: the run is over, and the worker exits. */
 export const RUN_OVER = 4000;
+/** WebSocket close code: the host cannot find the worker's probe in its own bucket. */
+export const OTHER_BUCKET = 4001;
 
 const ARRAYS = [Uint8Array, Float32Array, Float64Array, Int32Array, Uint32Array] as const;
 const NO_HEAD = new Uint8Array(0);
@@ -122,11 +125,16 @@ export class ClonePort implements ThreadPort {
     const arrays = serializer.arrays.map((array) =>
       handOver.includes(array.buffer as ArrayBuffer) ? bytesOf(array) : bytesOf(array).slice(),
     );
+    const copies = new Set(arrays.filter(({ buffer }) => !handOver.includes(buffer as ArrayBuffer)));
     const parts = [serializer.releaseBuffer(), ...arrays];
     this.#socket.send(JSON.stringify(parts.map(({ length }) => length)));
     for (const part of parts)
-      for (let at = 0; at < part.length; at += PIECE_BYTES)
-        this.#socket.sendFrame({ head: NO_HEAD, piece: part.subarray(at, at + PIECE_BYTES) }, () => {});
+      for (let at = 0; at < part.length; at += PIECE_BYTES) {
+        const isFreed = copies.has(part) && at + PIECE_BYTES >= part.length;
+        const piece = part.subarray(at, at + PIECE_BYTES);
+        // A failed write may be reported while earlier pieces are still queued.
+        this.#socket.sendFrame({ head: NO_HEAD, piece }, (error?: unknown) => isFreed && !error && freeNow(part));
+      }
   }
 
   listen(take: (message: unknown) => void): void {

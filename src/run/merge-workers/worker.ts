@@ -29,6 +29,7 @@ import {
   answerSchema,
   type Bucket,
   ClonePort,
+  OTHER_BUCKET,
   probesOf,
   RUN_OVER,
   type Share,
@@ -54,6 +55,13 @@ const FATAL: readonly ErrorCode[] = ['HELIO-1006', 'HELIO-2003', 'HELIO-3002', '
 const BUCKET_RETRY_MS = 120_000;
 const PROBE_RETRY_MS = 10_000;
 const MORE_WORKERS = 'or restart the host with more --merge-workers.';
+
+const otherBucket = (): HelioError =>
+  new HelioError(
+    'HELIO-3006',
+    'The host cannot read what this worker has written, so they use different S3 servers.',
+    "Set AWS_ENDPOINT_URL to the host's S3 server, or unset it to take the host's address.",
+  );
 
 /**
  * Works until the run is over or `signal` is aborted.
@@ -123,6 +131,7 @@ class Session implements WorkerCalls {
       notBefore: () => {},
       closed: (code) => {
         if (code === RUN_OVER) this.#outcome = 'over';
+        if (code === OTHER_BUCKET) this.#outcome = otherBucket();
         clearTimeout(timer);
         signal.removeEventListener('abort', stop);
         closed.resolve();

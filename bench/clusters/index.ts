@@ -3,15 +3,18 @@ import { FigureCache } from '../common/figure-cache.ts';
 import type { Figure } from '../common/figures.ts';
 import { type BenchOptions, runSections, type Section } from '../common/sections.ts';
 import { coordinatorMemory } from './coordinator-memory.ts';
+import { exchange } from './exchange.ts';
 import { faults } from './faults.ts';
 import { hundredBillion } from './hundred-billion.ts';
+import { islandMemory } from './island-memory.ts';
+import { sameResult } from './same-result.ts';
 import { worker } from './worker.ts';
 
 /**
  * `npm run bench clusters`: the sliced exchange, with merge workers, PostgreSQL and SeaweedFS as real processes on this
  * machine. `--only` selects sections, and an interrupted benchmark resumes at the next section.
  */
-const SECTIONS: readonly Section[] = [faults, coordinatorMemory, worker];
+const SECTIONS: readonly Section[] = [exchange, islandMemory, sameResult, faults, coordinatorMemory, worker];
 
 export function clusters(options: BenchOptions): Promise<boolean> {
   const cache = new FigureCache(

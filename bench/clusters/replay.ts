@@ -54,7 +54,7 @@ export interface Replayed {
 /** Checks a finished run whose model is one tensor, `weight`. @param announced the records that its hosts printed */
 export async function replay(folder: string, islands: number, announced: readonly LiveRecord[]): Promise<Replayed> {
   const merges: Merge[] = [];
-  for await (const record of streamMetrics(folder, ['merge'])) merges.push(record);
+  for await (const record of streamMetrics(folder, ['merge'])) merges.push(record as Merge);
   const textOf = ({ version, contributions }: Merge): string =>
     JSON.stringify([version, contributions.map(({ island, round, steps, weight }) => [island, round, steps, weight])]);
   const logged = new Set(merges.map(textOf));

@@ -1,11 +1,12 @@
-"""A bandwidth-limited TCP proxy, so that a test can act in the middle of a transfer."""
+"""A bandwidth-limited TCP proxy, so that a test can act in the middle of a transfer, or cut it."""
 
 from __future__ import annotations
 
 import asyncio
+import re
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 
 from tests.hosts import HANG_TIMEOUT_S
@@ -16,7 +17,13 @@ _PIECE_S = 0.05
 class SlowLink:
     """Listens on its own port and limits the upload rate."""
 
-    def __init__(self, port: int, bytes_per_s: int) -> None:
+    def __init__(self, port: int, bytes_per_s: int, cuts: Sequence[tuple[bytes, int]] = ()) -> None:
+        """Each of `cuts` in turn closes all connections: after a request with this pattern, once its
+        connection has carried this many more bytes."""
+        self.cuts = list(cuts)
+        self._writers: list[asyncio.StreamWriter] = []
+        # The connections that the next cut applies to, and the bytes that each has left.
+        self._left_bytes: dict[object, int] = {}
         self._to = port
         self._piece = max(1, int(bytes_per_s * _PIECE_S))
         self._ready = threading.Event()
@@ -48,11 +55,17 @@ class SlowLink:
 
     async def _connected(self, up: asyncio.StreamReader, back: asyncio.StreamWriter) -> None:
         down, on = await asyncio.open_connection("127.0.0.1", self._to)
-        await asyncio.gather(self._carry(up, on, slowly=True), self._carry(down, back, slowly=False))
+        self._writers += (on, back)
+        await asyncio.gather(
+            self._carry(up, on, back, slowly=True), self._carry(down, back, back, slowly=False)
+        )
 
-    async def _carry(self, source: asyncio.StreamReader, to: asyncio.StreamWriter, *, slowly: bool) -> None:
+    async def _carry(
+        self, source: asyncio.StreamReader, to: asyncio.StreamWriter, client: object, *, slowly: bool
+    ) -> None:
         with suppress(OSError):
             while piece := await source.read(self._piece if slowly else 65_536):
+                self._cut_if_due(client, piece)
                 to.write(piece)
                 await to.drain()
                 if slowly and len(piece) == self._piece:
@@ -60,10 +73,23 @@ class SlowLink:
                     await asyncio.sleep(_PIECE_S)
         to.close()
 
+    def _cut_if_due(self, client: object, piece: bytes) -> None:
+        if self.cuts and re.match(self.cuts[0][0], piece):
+            self._left_bytes.setdefault(client, self.cuts[0][1])
+        if client not in self._left_bytes:
+            return
+        self._left_bytes[client] -= len(piece)
+        if self._left_bytes[client] < 0:
+            self._left_bytes.clear()
+            del self.cuts[0]
+            while self._writers:
+                self._writers.pop().transport.abort()
+            raise ConnectionResetError
+
 
 @contextmanager
-def slow_link(port: int, bytes_per_s: int) -> Iterator[SlowLink]:
-    road = SlowLink(port, bytes_per_s)
+def slow_link(port: int, bytes_per_s: int, cuts: Sequence[tuple[bytes, int]] = ()) -> Iterator[SlowLink]:
+    road = SlowLink(port, bytes_per_s, cuts)
     try:
         yield road
     finally:

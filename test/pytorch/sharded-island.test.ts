@@ -79,7 +79,7 @@ async function trained(first: Join) {
 async function expectSameModel(first: Join): Promise<void> {
   const [found, expected] = [await trained(first), await trained(embedded)];
   expect(found.stderr).toContain('float32, sharded');
-  expect(found.files).toMatch(/checkpoint-\w+\.safetensors/);
+  expect(found.files).toMatch(/checkpoint-\w+\.(safetensors|dcp)/);
   const difference = found.values.reduce((max, x, i) => Math.max(max, Math.abs(x - expected.values[i]!)), 0);
   expect(difference).toBeLessThan(1e-3);
 }

@@ -231,13 +231,21 @@ def test_a_python_islands_checkpoint_resumes_on_another_number_of_ranks(tmp_path
     first.step(batch_of())
     loop_of(first, tmp_path).save("1", (), (residual,))
     on_ranks(_resume_and_save, tmp_path)
-    last, restored = learner_of(job, tmp_path, sharded=False), np.zeros(5, np.float32)
-    assert loop_of(last, tmp_path).restore("2", (), (restored,)) == ()
-    assert restored.tolist() == residual.tolist()
-    shapes = [{n: t.shape for n, t in load_file(file).items()} for file in tmp_path.glob("checkpoint-*")]
+    files = sorted(tmp_path.glob("checkpoint-*"))
+    assert [each.suffix for each in files] == [".safetensors", ".safetensors", ".dcp"]
+    shapes = [{n: t.shape for n, t in load_file(file).items()} for file in files[:2]]
     assert shapes[0] == shapes[1]
     first.step(batch_of())
-    assert_trains_alike(last, first, batch_of(), steps=1)
+    for name in ("2", "3"):
+        last, restored = learner_of(job, tmp_path, sharded=False), np.zeros(5, np.float32)
+        assert loop_of(last, tmp_path).restore(name, (), (restored,)) == ()
+        assert restored.tolist() == residual.tolist()
+        assert_trains_alike(last, first, batch_of(), steps=1)
+        first = learner_of(job, tmp_path, sharded=False)
+        loop_of(first, tmp_path).restore("2", (), (restored,))
+    (files[2] / "__1_0.distcp").unlink()
+    with pytest.raises(HelioError, match=r"checkpoint-3\.dcp is damaged"):
+        loop_of(last, tmp_path).restore(None, (), (restored,))
 
 
 def loop_of(learner: Any, folder: Path) -> BuiltinLoop:
@@ -249,7 +257,7 @@ def loop_of(learner: Any, folder: Path) -> BuiltinLoop:
 def _resume_and_save(folder: Path) -> None:
     learner, residual = learner_of(own_job(**MUON), folder), np.zeros(5, np.float32)
     assert learner.plan.sharded
-    # Only the first rank reads and writes files.
+    # Without a shared folder, only the first rank reads and writes files.
     loop = loop_of(learner, folder.parent if dist.get_rank() == 0 else folder / "missing")
 
     def call(method: Callable[..., object], checkpoint: str) -> None:
@@ -262,6 +270,11 @@ def _resume_and_save(folder: Path) -> None:
     call(loop.restore, "1")
     learner.step(batch_of())
     call(loop.save, "2")
+    loop._folder = folder.parent
+    call(loop.save, "3")
+    learner.step(batch_of())
+    call(loop.restore, "3")
+    call(loop.save, "3")
 
 
 def test_a_failure_on_one_rank_never_leaves_the_others_waiting(tmp_path: Path) -> None:

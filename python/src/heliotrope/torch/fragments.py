@@ -93,7 +93,8 @@ class ModelFragments:
     def gather(self, spans: Sequence[Span], into: Mapping[Span, Floats]) -> None:
         """Copy the model's values into the arrays of their owners. Each rank passes its own arrays."""
         me = self._ranks.rank
-        sends, receives, arriving = [], [], []
+        sends, receives = [], []
+        arriving: list[tuple[torch.Tensor, torch.Tensor]] = []
         for span in spans:
             if span not in self._gathers:
                 sources = self._sources(span).items()
@@ -120,7 +121,8 @@ class ModelFragments:
     ) -> list[tuple[Piece, torch.Tensor]]:
         """Send the owners' arrays to the ranks that hold their values. Returns this rank's, on the CPU."""
         me = self._ranks.rank
-        sends, receives, mine = [], [], []
+        sends, receives = [], []
+        mine: list[tuple[Piece, torch.Tensor]] = []
         for span in spans:
             if span.owner != me:
                 if pieces := self._pieces(span, me):
@@ -266,5 +268,5 @@ def _packed(views: Sequence[torch.Tensor]) -> torch.Tensor:
 
 
 def _unpacked(pieces: Sequence[Piece], flat: torch.Tensor) -> list[torch.Tensor]:
-    parts = flat.split([math.prod(piece.shared.shape) for piece in pieces])
+    parts = torch.split(flat, [math.prod(piece.shared.shape) for piece in pieces])
     return [part.view(piece.shared.shape) for piece, part in zip(pieces, parts, strict=True)]

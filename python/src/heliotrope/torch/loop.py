@@ -7,6 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -61,7 +62,7 @@ class Loop(ABC):
             if process is not None:
                 process.send(message)
             elif links is not None:
-                answer(self._owner, message, lambda result: links.send(0, result))
+                answer(self._owner, message, partial(links.send, 0))
 
         def failed(error: HelioError) -> None:
             if process is not None:

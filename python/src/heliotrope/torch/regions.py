@@ -48,8 +48,8 @@ def intersections(shape: Shape, region: Region, start: int, stop: int) -> Iterat
     if isinstance(region, FlatRange):
         start, stop = max(start, region.start), min(stop, region.stop)
         if start < stop:
-            in_local = slice(start - region.start, stop - region.start)
-            yield Intersection(start, (stop - start,), (slice(0, stop - start),), (in_local,))
+            held = slice(start - region.start, stop - region.start)
+            yield Intersection(start, (stop - start,), (slice(0, stop - start),), (held,))
         return
     for block in _blocks(shape, start, stop):
         in_block, in_local = [], []

@@ -62,7 +62,7 @@ export function beginEvaluation(tx: Transition, label: Evaluation['label'], isEx
  */
 export function validateOnTakeover(tx: Transition): void {
   const { evaluation, islands, merges, stopRequested } = tx.state;
-  if (islands.training.size !== 1 || evaluation !== null || merges === 0 || stopRequested || !blamesIslands(tx)) return;
+  if (islands.training.size !== 1 || evaluation !== null || stopRequested || !blamesIslands(tx)) return;
   if (tx.settings.divergence === undefined || tx.settings.evaluation.own === true) return;
   const [island] = trainingIslands(tx.state);
   const { loneIsland, reference, unvalidated } = watchOf(tx);

@@ -1,5 +1,6 @@
 import { has, keysOf } from './persistent-map.ts';
 import { isRetryDue } from './pull.ts';
+import { takesPart } from './roster.ts';
 import { stepsUntilDue } from './schedule.ts';
 import type { Island, Pulling } from './state.ts';
 import { changeConduct, conductOf } from './suspension.ts';
@@ -29,7 +30,7 @@ export function markNewcomer(tx: Transition, name: string): void {
   const { open, outer } = tx.settings;
   if (open === undefined || outer.sampling !== undefined || outer.secureAggregation !== undefined) return;
   const { answerMs, missed } = tx.islandOf(name);
-  if (answerMs !== null && missed < 2) return;
+  if ((answerMs !== null && missed < 2) || !takesPart(tx.islandOf(name))) return;
   changeConduct(tx, name, { isNewcomer: true });
   tx.island(name, { overdue: true });
 }

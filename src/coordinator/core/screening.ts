@@ -187,8 +187,10 @@ function idleFault(
 }
 
 /** The update's norm relative to the median of the others. More steps than theirs may add up in a straight line. */
-const normRatio = ({ length, steps }: Peer, others: readonly Peer[], norm: 'length' | 'peak'): number =>
-  length / upperMedian(others.map((other) => other[norm] * Math.max(1, steps / other.steps)));
+function normRatio({ length, steps }: Peer, others: readonly Peer[], norm: 'length' | 'peak'): number {
+  const usual = upperMedian(others.map((other) => other[norm] * Math.max(1, steps / other.steps)));
+  return usual === 0 ? 1 : length / usual;
+}
 
 /** Of two islands, the one with the smaller norm may be at fault, so a larger one needs further evidence. */
 const isOutvoted = (update: Peer, others: readonly Peer[]): boolean =>
@@ -208,9 +210,7 @@ const showsHarm = (tx: Transition, island: string): boolean =>
   (watchOf(tx).isWorse === true || (conductOf(tx.islandOf(island)).strikes ?? 0) > 0);
 
 const largeNorm = (ratio: number): string =>
-  Number.isFinite(ratio)
-    ? `its norm is ${Number(ratio.toPrecision(2))} times that of the other islands`
-    : 'its norm is not zero, unlike that of the other islands';
+  `its norm is ${Number(ratio.toPrecision(2))} times that of the other islands`;
 
 const lossText = (loss: number): string => String(Number(loss.toPrecision(3)));
 

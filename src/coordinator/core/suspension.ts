@@ -27,7 +27,9 @@ export const watchOf = ({ state }: Transition): DivergenceWatch => state.diverge
 export const changeWatch = (tx: Transition, to: DivergenceWatch): void =>
   tx.update({ divergence: { ...watchOf(tx), ...to } });
 
-export const conductOf = ({ conduct }: Island): Conduct => conduct ?? { joinIndex: 0 };
+/** An island that has trained before the run kept records counts as proven. */
+export const conductOf = ({ conduct, merged }: Island): Conduct =>
+  conduct ?? { joinIndex: 0, isProven: merged.some((round) => round > 0) };
 export const changeConduct = (tx: Transition, name: string, to: Partial<Conduct>): void =>
   tx.island(name, { conduct: { ...conductOf(tx.islandOf(name)), ...to } });
 

@@ -3,7 +3,12 @@
 export interface Tuning {
   readonly learningRate: number;
   readonly batchSize: number;
+  /** Tuned only if the search starts with one. Otherwise the run uses its default. */
+  readonly weightDecay?: number;
 }
+
+/** Below this, weight decay has no measurable effect. */
+const MIN_WEIGHT_DECAY = 0.005;
 
 /** Halves or doubles one value at a time, until no such change lowers the loss. */
 export async function tune(
@@ -11,12 +16,14 @@ export async function tune(
   lossOf: (tuning: Tuning) => Promise<number>,
   allowsBatch: (batchSize: number) => boolean,
 ): Promise<Tuning> {
-  const { learningRate, batchSize } = start;
+  const { learningRate, batchSize, weightDecay } = start;
+  const decays = weightDecay === undefined ? [] : [weightDecay / 2, weightDecay * 2];
   const neighbors = [
-    ...[learningRate / 2, learningRate * 2].map((learningRate) => ({ learningRate, batchSize })),
+    ...decays.filter((decay) => decay >= MIN_WEIGHT_DECAY).map((weightDecay) => ({ ...start, weightDecay })),
+    ...[learningRate / 2, learningRate * 2].map((learningRate) => ({ ...start, learningRate })),
     ...[batchSize / 2, batchSize * 2]
       .filter((size) => Number.isInteger(size) && allowsBatch(size))
-      .map((batchSize) => ({ learningRate, batchSize })),
+      .map((batchSize) => ({ ...start, batchSize })),
   ];
   const loss = await lossOf(start);
   for (const neighbor of neighbors) if ((await lossOf(neighbor)) < loss) return tune(neighbor, lossOf, allowsBatch);

@@ -6,7 +6,7 @@ import { type Corpus, otherCorpus, PRETRAINING, runFileOf, shortened, type Trial
 
 const DEFAULT_BATCH_SIZE = 8;
 
-/** Islands take one island's learning rate. They keep the default batch size, unless the tuned one is smaller. */
+/** Islands take one island's learning rate. They keep the default weight decay, and batch size unless the tuned one is smaller. */
 const forIslands = ({ learningRate, batchSize }: Tuning): Tuning => ({
   learningRate,
   batchSize: Math.min(batchSize, DEFAULT_BATCH_SIZE),
@@ -14,7 +14,8 @@ const forIslands = ({ learningRate, batchSize }: Tuning): Tuning => ({
 
 const equalMachines = (length: number): readonly Machine[] => Array.from({ length }, () => ({ stepMs: 1_000 }));
 const mean = (values: readonly number[]): number => values.reduce((sum, value) => sum + value, 0) / values.length;
-const describe = ({ learningRate, batchSize }: Tuning): string => `batch ${batchSize} at ${learningRate}`;
+const describe = ({ learningRate, batchSize, weightDecay }: Tuning): string =>
+  `batch ${batchSize} at ${learningRate}${weightDecay === undefined ? '' : `, weight decay ${weightDecay}`}`;
 
 /** Compares runs of one workload with those of one tuned island. Each run is stored, and computed only once. */
 export class Study {

@@ -29,7 +29,11 @@ export const LORA: Workload = {
   tuned: { learningRate: 0.02, batchSize: 16 },
 };
 export const ADAMW: Workload = { ...LORA, optimizer: 'adamw', tuned: { learningRate: 0.01, batchSize: 16 } };
-export const LONG: Workload = { ...LORA, sequences: 4 * LORA.sequences, tuned: { learningRate: 0.02, batchSize: 32 } };
+/** Several islands get a lower weight decay by default, which also helps one island in a long run. */
+export const LONG: Workload = {
+  ...{ ...LORA, sequences: 4 * LORA.sequences },
+  tuned: { learningRate: 0.01, batchSize: 16, weightDecay: 0.0125 },
+};
 export const PRETRAINING: Workload = {
   ...{ ...LORA, model: 'new', corpus: 'moby-dick', sequences: 16_384 },
   tuned: { learningRate: 0.04, batchSize: 16 },
@@ -55,7 +59,7 @@ export interface Trial extends Tuning {
 
 /** A run file without `outer` keys. It validates only before and after training. @param base folder of a tiny base */
 export function runFileOf(workload: Workload, trial: Trial, base: string | undefined): object {
-  const { corpus, seed, islands, share, batchSize, learningRate } = trial;
+  const { corpus, seed, islands, share, batchSize, learningRate, weightDecay } = trial;
   const models = {
     new: { model: { layers: 2, width: 32, heads: 1 }, tokenizer: { vocabularySize: 512 } },
     'tiny-base': { model: { base, lora: { rank: 4 } } },
@@ -65,7 +69,7 @@ export function runFileOf(workload: Workload, trial: Trial, base: string | undef
     ...models[workload.model],
     data: path.join(PACKAGE_FOLDER, 'data', corpus, '*.txt'),
     ...{ context: CONTEXT, batchSize, islands, seed },
-    inner: { learningRate, optimizer: workload.optimizer },
+    inner: { learningRate, weightDecay, optimizer: workload.optimizer },
     stop: { totalSteps: Math.ceil((share * workload.sequences) / batchSize) },
     evaluation: { everyMerges: 1_000_000, tokens: workload.testTokens },
   };

@@ -26,7 +26,7 @@
   const next = $derived(shownState === run.state ? run.standing.next?.what : undefined);
   /** A longer reason is shown below the headline. */
   const MAX_HEADLINE_REASON = 120;
-  const headline = $derived((next?.length ?? 0) > MAX_HEADLINE_REASON ? run.sentence.replace(`: ${next}`, '') : run.sentence);
+  const headline = $derived((next?.length ?? 0) > MAX_HEADLINE_REASON ? run.sentence.replace(`: ${next}`, '').replace(` ${next}`, '') : run.sentence);
   const canInvite = $derived(run.may.length > 0 && (run.invitation !== null || run.may.includes('invite')));
   const suggestsInvite = $derived(canInvite && /\binvite \S+$/.test(run.standing.fix ?? ''));
 </script>

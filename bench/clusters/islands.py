@@ -25,6 +25,7 @@ from torch.distributed.tensor import DTensor, distribute_tensor
 
 import heliotrope
 import heliotrope.torch.island
+from heliotrope._platform import trim_heap
 
 SETUP = json.loads(sys.argv[1])
 FOLDER = Path(SETUP["folder"])
@@ -56,6 +57,8 @@ def train(island: int, rank: int, ranks: int) -> dict[str, Any]:
         store = f"file://{FOLDER}/ranks-{island}"
         dist.init_process_group("gloo", init_method=store, rank=rank, world_size=ranks)
     model, optimizer = build(island, ranks)
+    # Otherwise the exchange could reuse freed pages unnoticed.
+    trim_heap()
     (FOLDER / f"built-{os.getpid()}").write_text(str(memory_of(os.getpid())["RssAnon"]))
     name, steps_s, began_s = f"island-{island}", [], time.monotonic()
     with heliotrope.join(

@@ -355,9 +355,15 @@ def return_freed_memory() -> None:
     if sys.platform == "linux":
         # musl has no mallopt. -3 is M_MMAP_THRESHOLD.
         with contextlib.suppress(AttributeError):
-            libc = ctypes.CDLL(None)
-            libc.mallopt(-3, 2**20)
-            libc.malloc_trim(0)
+            ctypes.CDLL(None).mallopt(-3, 2**20)
+    trim_heap()
+
+
+def trim_heap() -> None:
+    """Return the free pages of glibc's heaps to the system."""
+    if sys.platform == "linux":
+        with contextlib.suppress(AttributeError):
+            ctypes.CDLL(None).malloc_trim(0)
 
 
 def peak_memory_bytes() -> int:

@@ -14,6 +14,7 @@ from typing import Any
 import torch
 from torch import nn
 
+from heliotrope import _platform
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation, HostWeights, Options, Origin, OwnerCall, RankFailed
@@ -258,6 +259,8 @@ class Loop(ABC):
 
     def _assign_slices(self, partition: Partition) -> None:
         self._partition = partition
+        # Joining gathers whole tensors, whose memory would stay resident beside the slices.
+        _platform.trim_heap()
 
     def _read(self, fragment: int, into: Floats | None = None) -> bool:
         self._before_read()
@@ -287,6 +290,8 @@ class Loop(ABC):
             for piece, values in new:
                 if anchors := self._anchors_of(piece.tensor.name):
                     piece.of_regions(anchors).copy_(values)
+            # Free these buffers before the next are allocated.
+            new.clear()
         self._holdings.written(self._names[fragment])
         self._after_take(fragment)
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 
 import torch
+from torch.distributed.fsdp import FSDPModule
 from torchtitan.tools import utils
 
 IS_NEEDED = not torch.accelerator.is_available()
@@ -24,6 +25,14 @@ if IS_NEEDED:
         memory_stats=lambda _: {},
     )
     utils.get_local_device = lambda: torch.device("cpu")
+    set_divide_factor = FSDPModule.set_gradient_divide_factor
+
+    def set_divide_factor_for_gloo(module: FSDPModule, factor: float) -> None:
+        """Only NCCL can scale gradients while it reduces them."""
+        set_divide_factor(module, factor)
+        module.set_force_sum_reduction_for_comms(True)
+
+    FSDPModule.set_gradient_divide_factor = set_divide_factor_for_gloo
 
 from torchtitan.models.common.attention import InnerAttention  # noqa: E402
 

@@ -41,7 +41,7 @@ class Conversion:
             return {name: source}
         if not rows:
             raise _untraceable(name, "omits it")
-        if len(rows) == 1 and _is_identity(*rows.values(), source.shape):
+        if len(rows) == 1 and _is_identity(next(iter(rows.values())), source.shape):
             return dict.fromkeys(rows, source)
         return {new: Rearranged(source, numbers) for new, numbers in rows.items()}
 
@@ -147,7 +147,7 @@ class Rearranged(Stored):
             for box, view in zip(self._source.regions(), self._source.views(stand_in), strict=False):
                 assert isinstance(box, Shard)
                 if view.numel() > 0:
-                    offsets = np.unravel_index(view.storage_offset(), tuple(local.shape))
+                    offsets = np.unravel_index(int(view.storage_offset()), tuple(local.shape))
                     self._found += self._runs_in(box, Shard(tuple(map(int, offsets)), box.shape), positions)
         return self._found
 

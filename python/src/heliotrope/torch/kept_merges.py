@@ -211,7 +211,7 @@ class _Track:
 def _is_rewritten(before: np.ndarray, after: np.ndarray) -> bool:
     """Whether nearly all values changed, other than by clipping, masking or scaling."""
     change = after - before
-    return (
+    return bool(
         np.count_nonzero(change) >= 0.9 * len(after)
         and len(np.unique(np.abs(after))) >= max(_MIN_VALUES, 0.9 * len(after))
         and not _is_scaled(before, after)

@@ -105,7 +105,7 @@ class Replicas:
             return
         tensors = state.tensors()
         held = {name: stored(tensors[name]) for name in state.statistics}
-        own = {(name, *each.regions()): each.local().cpu().numpy() for name, each in held.items()}
+        own = {(name, tuple(each.regions())): each.local().cpu().numpy() for name, each in held.items()}
         every = self._ranks.gathered(own)
         for key, values in own.items():
             copies = [each[key] for each in every if key in each]

@@ -49,7 +49,8 @@ class IslandDataLoader(BaseDataLoader):  # type: ignore[misc]
         self._place = rank, size
 
     def __iter__(self) -> Iterator[Any]:
-        return iter(self._loader)
+        batches: Iterator[Any] = iter(self._loader)
+        return batches
 
     def state_dict(self) -> dict[str, Any]:
         """One opaque value: a checkpoint loads only the keys that exist before the loader is built."""

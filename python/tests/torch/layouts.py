@@ -1,0 +1,296 @@
+"""Run by torchrun on four ranks: each parallel layout trains rightly in a real run, or is refused.
+
+Usage: layouts.py [NAME…]
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import torch
+import torch.distributed as dist
+import torch.nn.functional as F  # noqa: N812
+from safetensors.torch import load_file
+from torch import nn
+from torch.distributed.device_mesh import init_device_mesh
+from torch.distributed.fsdp import fully_shard
+from torch.distributed.pipelining import PipelineStage, ScheduleGPipe
+from torch.distributed.tensor import DTensor, Shard, distribute_tensor
+from torch.distributed.tensor.parallel import ColwiseParallel, RowwiseParallel, parallelize_module
+from torch.distributed.tensor.placement_types import _StridedShard
+
+import heliotrope
+from heliotrope.errors import HelioError
+from heliotrope.protocol.manifest import Fragment, Tensor
+from heliotrope.torch.conversion import Conversion
+from heliotrope.torch.fragments import ModelFragments
+from heliotrope.torch.holdings import StoredHoldings
+from heliotrope.torch.ranks import Ranks
+from heliotrope.torch.stored import stored
+from tests.hosts import MODEL_RUN, Host
+from tests.torch.test_refusals import NOWHERE
+from tests.warm_hosts import warm_hosting
+
+STEPS, TOKENS = 4, 4 * 6
+LAYOUTS: dict[str, Callable[[], None]] = {}
+
+
+def layout(check: Callable[[], None]) -> Callable[[], None]:
+    LAYOUTS[check.__name__] = check
+    return check
+
+
+class Net(nn.Module):
+    """Or one pipeline stage of it."""
+
+    def __init__(self, *kept: str) -> None:
+        super().__init__()
+        torch.manual_seed(0)
+        every = {"embed": nn.Embedding(16, 8), "up": nn.Linear(8, 12), "act": nn.Tanh()}
+        every |= {"down": nn.Linear(12, 8), "head": nn.Linear(8, 16)}
+        self.layers = nn.ModuleDict({name: each for name, each in every.items() if name in (kept or every)})
+
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        for layer in self.layers.values():
+            x = layer(x)
+        return x
+
+
+def ids_of(replica: int) -> torch.Tensor:
+    return torch.randint(16, (4, 6), generator=torch.Generator().manual_seed(replica))
+
+
+def loss_of(logits: torch.Tensor, ids: torch.Tensor) -> torch.Tensor:
+    return F.cross_entropy(logits.flatten(0, 1), ids.flatten())
+
+
+def mesh_of(*names: str) -> Any:
+    return init_device_mesh("cpu", (2, 2) if len(names) == 2 else (4,), mesh_dim_names=names)
+
+
+def joining(link: str, model: Any, **options: Any) -> tuple[heliotrope.Island, torch.optim.Optimizer]:
+    parts = nn.ModuleList(model if isinstance(model, list) else [model])
+    optimizer = torch.optim.Adam(parts.parameters(), 1e-2, foreach=False)
+    return heliotrope.join(link, model, optimizer, quiet=True, step_timeout_s=120, **options), optimizer
+
+
+def train(link: str, model: Any, backward: Callable[[], Any], steps: int = STEPS, **options: Any) -> None:
+    island, optimizer = joining(link, model, **options)
+    with island:
+        for _ in range(steps):
+            if (loss := backward()) is not None:
+                island.loss(loss)
+            optimizer.step()
+            optimizer.zero_grad()
+            if island.should_stop:
+                break
+
+
+def step_of(model: nn.Module, ids: torch.Tensor) -> Callable[[], torch.Tensor]:
+    def backward() -> torch.Tensor:
+        loss = loss_of(model(ids), ids)
+        loss.backward()
+        return loss
+
+    return backward
+
+
+@contextmanager
+def hosted(**outer: Any) -> Iterator[tuple[str, Host | None]]:
+    """The link of a new run and, on rank 0, its host."""
+    run = {**MODEL_RUN, "outer": {"innerSteps": 2, "fragments": 1, **outer}, "stop": {"steps": STEPS}}
+    with ExitStack() as stack:
+        host = None
+        if dist.get_rank() == 0:
+            folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            host = stack.enter_context(warm_hosting(folder, run))
+        link = [host and host.link]
+        dist.broadcast_object_list(link)
+        yield link[0], host
+        dist.barrier()
+
+
+def require_result(host: Host | None, model: nn.Module, tokens_per_step: int) -> None:
+    """Every rank's weights are the saved ones, which load into the whole model."""
+    result: list[Any] = [None]
+    if host is not None:
+        saved = {name: each.clone() for name, each in load_file(host.final_model()).items()}
+        result = [(saved, json.loads((host.model.parent / "summary.json").read_text())["tokens"])]
+    dist.broadcast_object_list(result)
+    saved, tokens = result[0]
+    assert tokens == STEPS * tokens_per_step, tokens
+    if "layers.embed.weight" in saved:
+        assert saved.keys() == Net().state_dict().keys()
+        assert not any(torch.equal(each, saved[name]) for name, each in Net().state_dict().items())
+    for name, tensor in model.state_dict().items():
+        own = tensor.full_tensor() if isinstance(tensor, DTensor) else tensor
+        assert "batches" in name or torch.equal(own, saved[name]), name
+
+
+def reported_losses(host: Host) -> list[float]:
+    records = map(json.loads, (host.model.parent / "metrics.jsonl").read_text().splitlines())
+    return [each["progress"]["loss"] for each in records if each["kind"] == "progress"]
+
+
+def refused(model: Any, said: str) -> None:
+    """No host listens at this link, so the refusal precedes any upload."""
+    with pytest.raises(HelioError, match=said), joining(NOWHERE, model, reconnect_timeout_s=1)[0]:
+        pass
+
+
+@layout
+def refusals() -> None:
+    rank = dist.get_rank()
+    torch.manual_seed(rank)
+    refused(nn.Linear(4, 4), "ranks 0 and 1 hold different values as weight, bias.*DTensor")
+    refused(nn.Linear(4, 4 + rank // 2), r"weight has the shape \(4, 4\) on rank 0, and \(5, 4\) on rank 2")
+    refused([nn.Linear(4, 4), nn.Linear(4, 4)], "Two pipeline stages have a tensor named weight")
+    refused(Net().to(torch.bfloat16 if rank == 3 else torch.float32), "stored in bfloat16")
+    frozen = Net()
+    frozen.layers.up.requires_grad_(False).weight.data[3, 3] += 1e-3 * (rank == 2)
+    refused(frozen, r"ranks 0 and 2 hold different values as layers\.up\.weight,")
+    tied = Net("embed" if rank < 2 else "head")
+    next(tied.parameters()).data = Net().layers.embed.weight.data
+    refused(tied, r"layers\.embed\.weight equals layers\.head\.weight on another pipeline stage")
+
+
+@layout
+def shards_that_start_equal() -> None:
+    model = Net()
+    with hosted() as (link, host):
+        with pytest.raises(HelioError, match=r"Training has made layers\.embed\.weight.* differ"):
+            train(link, model, step_of(model, ids_of(dist.get_rank())))
+        assert host is None or host.count("merge 1") == 0
+
+
+@layout
+def strided_shards() -> None:
+    """Against `distribute_tensor`, also through a conversion that splits a tensor and reorders its rows."""
+
+    def convert(state: dict[str, torch.Tensor]) -> dict[str, torch.Tensor]:
+        rows = state["w"]
+        return {"a": rows[:8].view(2, 2, 2, -1).transpose(1, 2).flatten(0, 2), "b": rows[8:].flip(0)}
+
+    mesh, ranks = mesh_of("dp", "tp"), Ranks(60)
+    whole = torch.arange(12.0 * 5).view(12, 5)
+    for placements in (
+        (_StridedShard(0, split_factor=2), Shard(0)),
+        (_StridedShard(0, split_factor=3), Shard(1)),
+        (Shard(1), Shard(1)),
+    ):
+        for is_converted in (False, True):
+            tensor = distribute_tensor(whole.clone(), mesh, placements)
+            held = Conversion(convert).parts("w", tensor) if is_converted else {"w": stored(tensor)}
+            expected = convert({"w": whole}) if is_converted else {"w": whole}
+            tensors = [
+                Tensor(name, tuple(expected[name].shape), "other", i, 0) for i, name in enumerate(held)
+            ]
+            fragments = [Fragment(each.elements, (each,)) for each in tensors]
+            model = ModelFragments(StoredHoldings(held.copy, lambda: None), fragments, ranks)
+            for number, (name, values) in enumerate(expected.items()):
+                assert torch.equal(held[name].whole(), values)
+                into = torch.zeros(values.numel()).numpy() if ranks.is_first else None
+                model.read(number, into)
+                assert into is None or into.tolist() == values.flatten().tolist()
+                model.write(model.received(number, None if into is None else -into), 0.0, None)
+            assert torch.equal(tensor.full_tensor(), -whole)
+
+
+@layout
+def pipeline_then_hybrid() -> None:
+    """Two stages of two replicas start a run. FSDP2 with tensor parallelism finishes it."""
+    mesh = mesh_of("pp", "dp")
+    is_last, ids = mesh["pp"].get_local_rank() == 1, ids_of(mesh["dp"].get_local_rank())
+    stage = fully_shard(Net("down", "head") if is_last else Net("embed", "up", "act"), mesh=mesh["dp"])
+    piece = PipelineStage(stage, int(is_last), 2, torch.device("cpu"), group=mesh["pp"].get_group())
+    schedule = ScheduleGPipe(piece, 2, loss_fn=loss_of)
+
+    def backward() -> torch.Tensor | None:
+        losses: list[torch.Tensor] = []
+        schedule.step(target=ids, losses=losses) if is_last else schedule.step(ids)
+        return sum(losses) / 2 if is_last else None
+
+    with hosted() as (link, host):
+        train(link, stage, backward, steps=2, name="pipeline")
+        mesh, model = mesh_of("dp", "tp"), Net()
+        parallelize_module(model.layers, mesh["tp"], {"up": ColwiseParallel(), "down": RowwiseParallel()})
+        fully_shard(model, mesh=mesh["dp"])
+        # Equal batches of two data-parallel ranks count twice.
+        train(link, model, step_of(model, ids_of(0)), name="hybrid", trainable_later=["layers.head"])
+        require_result(host, model, 2 * TOKENS)
+        if host is not None:
+            first = sum(loss_of(Net()(ids_of(replica)), ids_of(replica)).item() for replica in (0, 1)) / 2
+            assert first - 0.2 < next(each for each in reported_losses(host) if each > 0) <= first + 1e-6
+
+
+@layout
+def hybrid_sharding() -> None:
+    model = fully_shard(Net(), mesh=mesh_of("replicate", "shard"))
+    with hosted() as (link, host):
+        train(link, model, step_of(model, ids_of(dist.get_rank())), tokens=lambda: TOKENS)
+        require_result(host, model, 4 * TOKENS)
+
+
+@layout
+def tensor_parallel_with_reported_tokens() -> None:
+    model = Net()
+    parallelize_module(model.layers, mesh_of("tp"), {"up": ColwiseParallel(), "down": RowwiseParallel()})
+    with hosted() as (link, host):
+        train(link, model, step_of(model, ids_of(0)), tokens=lambda: TOKENS)
+        require_result(host, model, TOKENS)
+
+
+@layout
+def context_parallel() -> None:
+    """Each rank gets the whole batch, and computes a part of its positions."""
+    mesh = mesh_of("dp", "cp")
+    model, ids = fully_shard(Net(), mesh=mesh), ids_of(mesh["dp"].get_local_rank())
+    mine = slice(mesh["cp"].get_local_rank(), None, 2)
+    with hosted() as (link, host):
+        train(link, model, lambda: loss_of(model(ids)[:, mine], ids[:, mine]).backward())
+        require_result(host, model, 2 * TOKENS)
+
+
+@layout
+def experts_with_own_names() -> None:
+    rank = dist.get_rank()
+    torch.manual_seed(0)
+    model = nn.Sequential()
+    model.add_module("embed", nn.Embedding(16, 8))
+    model.add_module(f"expert_{rank}", nn.Linear(8, 16))
+    backward = step_of(model, ids_of(rank))
+    with hosted() as (link, host):
+        train(link, model, lambda: [backward(), dist.all_reduce(model.embed.weight.grad)][0])
+        require_result(host, model, 4 * TOKENS)
+
+
+@layout
+def unsynchronized_statistics() -> None:
+    torch.manual_seed(0)
+    model = nn.Sequential(nn.BatchNorm1d(3, momentum=1.0), nn.Linear(3, 1))
+    wrapped = nn.parallel.DistributedDataParallel(model, broadcast_buffers=False)
+    x = torch.tensor([[-1.0] * 3, [1.0] * 3]) + dist.get_rank()
+    with hosted() as (link, host):
+        train(link, wrapped, lambda: wrapped(x).square().mean().backward())
+        require_result(host, model, 4 * 2)
+    assert model[0].running_mean.tolist() == [(0 + 1 + 2 + 3) / 4] * 3
+
+
+def main() -> None:
+    dist.init_process_group("gloo")
+    for name in sys.argv[1:] or LAYOUTS:
+        LAYOUTS[name]()
+        if dist.get_rank() == 0:
+            print(f"passed {name}", flush=True)
+    dist.destroy_process_group()
+
+
+if __name__ == "__main__":
+    main()

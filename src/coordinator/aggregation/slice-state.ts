@@ -1,5 +1,6 @@
 /** Moves the state of the merge workers to and from checkpoints. */
 
+import { freeNow } from '../../util/floats.ts';
 import type { WorkerSetup } from './slice-calls.ts';
 import { eachSlice, type OwnedSlice, type SliceMap } from './slice-map.ts';
 import { STATE_PARTS, StateLoader, type StatePart, type StatePieces } from './state-pieces.ts';
@@ -118,7 +119,9 @@ export class SliceState {
         const call = callers.get(owner.place);
         if (call === undefined) continue;
         const own = 4 * (end - begin) === data.buffer.byteLength ? data : data.slice(begin - offset, end - offset);
-        placing.push(call('place', [owner.unit, part, begin - owner.begin, own], [own.buffer]));
+        placing.push(
+          call('place', [owner.unit, part, begin - owner.begin, own], [own.buffer]).then(() => freeNow(own)),
+        );
         // A failure is thrown when its turn comes.
         placing.at(-1)!.catch(() => {});
         if (placing.length >= LANES) await placing.shift();

@@ -1,5 +1,6 @@
 /** Expected values come from `Aggregation` on whole fragments, which `test/outer` checks against references. */
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { parseRunFile, resolveJob } from '../../../src/config/run-file.ts';
 import { Aggregation, type AggregationSettings } from '../../../src/coordinator/aggregation/aggregation.ts';
 import {
   type MergeHosting,
@@ -13,6 +14,7 @@ import { sliceElementsOf } from '../../../src/outer/slices.ts';
 import type { NumberCodecName } from '../../../src/protocol/codec-names.ts';
 import { contentHash } from '../../../src/protocol/hash.ts';
 import { openCheckpoint, readModel, saveCheckpoint } from '../../../src/run/checkpoints/run-checkpoint.ts';
+import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 import { scratch } from '../../e2e/command.ts';
 import {
   FRAGMENTS,
@@ -83,6 +85,14 @@ describe('the size of a slice', () => {
     const sizes = [2 ** 22, 2 ** 22 + 1, 2 ** 34, 2 ** 34 + 1, 107e9];
     const expected = [undefined, 2 ** 22, 2 ** 22, 2 ** 23, 2 ** 25];
     expect(sizes.map((elements) => sliceElementsOf(outer, sized(elements)))).toEqual(expected);
+  });
+
+  it('is set by a key that changes no other default, and that islands do not see', () => {
+    const jobOf = (more: string) => resolveJob(parseRunFile(`data: a\nislands: 2\n${more}`, 'run.yaml'), 'run');
+    const [plain, sliced] = [jobOf(''), jobOf('outer: { sliceElements: 524288 }')];
+    expect(sliced).toEqual({ ...plain, outer: { ...plain.outer, sliceElements: 524_288 } });
+    expect(sharedJob(sliced)).toEqual(sharedJob(plain));
+    expect(() => jobOf('outer: { sliceElements: 1000 }')).toThrow('262144');
   });
 
   it.each<Partial<AggregationSettings>>([

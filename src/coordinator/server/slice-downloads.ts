@@ -17,7 +17,7 @@ type SlicedContent = Content & { readonly kind: 'merged' | 'global' };
 type Options = Pick<ServerOptions, 'aggregation' | 'blobs' | 'nowMs'>;
 
 /** An island that hands over may have the model on its disk, and knows it by the hash of the whole fragment. */
-export const handsOver = (settings: ServerOptions['settings'], { capabilities }: Peer): boolean =>
+export const handsOver = (settings: ServerOptions['settings'], { capabilities }: Pick<Peer, 'capabilities'>): boolean =>
   settings.handsOver === true && capabilities.includes('hand-over');
 
 /** A slice that is ready to send. */

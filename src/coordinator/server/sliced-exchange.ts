@@ -1,4 +1,7 @@
 import type { Socket } from 'node:net';
+import { totalmem } from 'node:os';
+import { HelioError } from '../../util/errors.ts';
+import { bytes } from '../../util/format.ts';
 import type { FeatureContext } from './context.ts';
 import type { ServerFeature } from './feature.ts';
 import type { ServerOptions } from './options.ts';
@@ -37,15 +40,18 @@ export class SlicedExchange {
     const { sliceElements } = options.aggregation;
     const bucket = bucketOf(options);
     const uploads = new SliceUploads(context, this.routes, bucket);
-    const verified = new WeakSet<Peer>();
+    const sliced = new WeakSet<Peer>();
     let sweptMs = options.nowMs();
     // The next sweep repeats one that fails.
     const sweep = (olderThanMs: number): void => void bucket?.deleteUploads(olderThanMs).catch(() => {});
     return {
-      inspectHello: (peer, _, isVerified) => void (isVerified && verified.add(peer)),
-      onAdmitted(peer) {
+      inspectHello(peer, { capabilities }, isVerified) {
         // Verification reads an update as a whole.
-        if (!verified.has(peer) && canUseSlices(options, peer)) peer.slices = new SliceLink(peer.link!);
+        if (!isVerified && canUseSlices(options, { relay: peer.relay, capabilities })) sliced.add(peer);
+        else requireMemoryForWholeFragments(options, 'island');
+      },
+      onAdmitted(peer) {
+        if (sliced.has(peer)) peer.slices = new SliceLink(peer.link!);
       },
       welcome(welcome, { slices }, { name }) {
         if (slices === undefined) return welcome;
@@ -80,8 +86,25 @@ const SWEEP_MS = 600_000;
 const bucketOf = ({ aggregation, blobs }: ServerOptions) => (aggregation.isRemote ? blobs.transfers : undefined);
 
 /** A relay holds whole updates. An island that hands over in float32 is spared the download of its own update. */
-const canUseSlices = ({ aggregation, settings }: ServerOptions, peer: Peer): boolean =>
+const canUseSlices = ({ aggregation, settings }: ServerOptions, peer: Pick<Peer, 'capabilities' | 'relay'>): boolean =>
   aggregation.sliceElements !== undefined &&
   peer.capabilities.includes('slices') &&
   peer.relay === undefined &&
   !(handsOver(settings, peer) && settings.outer.upCodec === 'f32');
+
+/**
+ * A whole fragment passes through the coordinator's memory in each direction. With remote merge workers, nothing else
+ * has checked that it fits.
+ *
+ * @throws HelioError HELIO-4006 if it does not
+ */
+export function requireMemoryForWholeFragments({ aggregation }: ServerOptions, client: 'island' | 'relay'): void {
+  if (!aggregation.isRemote || aggregation.sliceElements === undefined) return;
+  const fragmentBytes = Math.max(...aggregation.mostBytes);
+  if (2 * fragmentBytes <= Math.min(totalmem(), process.constrainedMemory() || totalmem())) return;
+  throw new HelioError(
+    'HELIO-4006',
+    `This ${client} exchanges whole fragments of up to ${bytes(fragmentBytes)}, for which the host has too little memory.`,
+    "Join without a relay, with the host's version of Heliotrope, from a machine that can reach the host's bucket.",
+  );
+}

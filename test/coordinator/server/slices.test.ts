@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { afterEach, expect, it } from 'vitest';
+import { afterEach, expect, it, vi } from 'vitest';
 import { mergeThreads } from '../../../src/coordinator/aggregation/merge-threads.ts';
 import { lateOf } from '../../../src/coordinator/core/late-updates.ts';
 import { entryOf } from '../../../src/coordinator/core/persistent-map.ts';
@@ -223,6 +223,22 @@ it('a relay gets the whole merge although every island gets slices', async () =>
   await relay.until(() => relay.frames.length === 6);
   for (const [slice, part] of PARTS.entries())
     expect(relay.frames[3 + slice]!.subarray(-part.length).equals(part)).toBe(true);
+});
+
+it('a host with remote workers refuses whole fragments that its memory cannot hold', async () => {
+  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-slices-'));
+  cleanUps.push(() => rmSync(folder, { recursive: true }));
+  const blobs = new FileBlobs(folder);
+  const run = await host({ blobs }, { hosting: { workers: { ...mergeThreads(1, blobs), isRemote: true } } });
+  const memory = vi.spyOn(process, 'constrainedMemory').mockReturnValue(4 * ELEMENTS);
+  cleanUps.push(() => memory.mockRestore());
+  for (const [name, change] of Object.entries({ island: {}, relay: { kind: 'relay', name: 'relay' } })) {
+    const client = new Slicer(run, name);
+    const { nonce } = await client.hears('challenge');
+    client.say({ ...(await helloOf(name, await client.identity, nonce, await run.invite())), ...change });
+    expect((await client.hears('refused')).what).toContain(`This ${name} exchanges whole fragments`);
+  }
+  await pulled(run);
 });
 
 type Mistake = (island: Slicer, urls: readonly (string | null)[]) => Promise<unknown>;

@@ -23,6 +23,7 @@ import { OWN_VERSIONS } from '../../server/handshake.ts';
 import type { ServerOptions } from '../../server/options.ts';
 import type { Peer } from '../../server/peer.ts';
 import type { Receipts } from '../../server/receipts.ts';
+import { requireMemoryForWholeFragments } from '../../server/sliced-exchange.ts';
 import { bandwidthChanged } from '../slow-links/adaptive-compression.ts';
 import { RelaySums } from './server-sums.ts';
 
@@ -133,6 +134,7 @@ export class Relays {
         'The run merges running statistics (batch normalization), which this relay cannot sum.',
         'Install a newer Heliotrope on the relay.',
       );
+    requireMemoryForWholeFragments(this.#options, 'relay');
     this.#authenticate(peer, greeting)
       .then((relay) => {
         if (peer.socket.readyState !== peer.socket.OPEN) return;

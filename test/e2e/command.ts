@@ -180,11 +180,11 @@ export function run(args: readonly string[], cwd: string, env: NodeJS.ProcessEnv
  * @param join further options of each island
  */
 export const trainInOneProcess = (runFile: string, cwd: string, join: readonly string[] = []): Promise<Outcome> =>
-  inServer({ serve: [runFile], join }, cwd, {}).done;
+  inServer({ serve: [runFile, '--local-islands'], join }, cwd, {}).done;
 
 /** Like {@link trainInOneProcess}, for `train --resume RUN --json`. */
 export const resumeInOneProcess = (run: string, cwd: string): Promise<Outcome> =>
-  inServer({ serve: ['--resume', run], join: [] }, cwd, {}).done;
+  inServer({ serve: ['--resume', run, '--local-islands'], join: [] }, cwd, {}).done;
 
 export const scratch = (): string => mkdtempSync(path.join(tmpdir(), 'heliotrope-e2e-'));
 

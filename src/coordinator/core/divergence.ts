@@ -143,8 +143,9 @@ export function judgeValidation(
   change(tx, { high: undefined, failedIslands: undefined, diverged: undefined });
   if (!isOpen || result === null) return;
   const isGood = loss <= (1 + CLOSE_SHARE) * lowest;
-  const trained = isGood ? acquit(tx, merges, minLoss !== undefined && result.loss < minLoss) : onset.suspects;
-  pursueInquiry(tx, runStep, trained, evaluatorsOf(evaluation));
+  const trained = isGood ? acquit(tx, merges, minLoss !== undefined && result.loss < minLoss) : [];
+  // A loss that is neither good nor high clears nobody.
+  if (isGood) pursueInquiry(tx, runStep, trained, evaluatorsOf(evaluation));
   for (const island of watchOf(tx).unexplained ?? []) blameFailure(tx, island);
   change(tx, { unexplained: undefined });
 }

@@ -84,9 +84,9 @@ describe('a plan', () => {
   });
 
   it.each([
-    ['training takes years', { hoursPerDay: 7 }],
-    ['a single island reaches a lower loss', { uplinkMbitPerS: 5 }],
-  ])('is impractical where %s, and suggests faster links and host, or a smaller model', (_, islands) => {
+    ['training takes years', { hoursPerDay: 7 }, 10e9],
+    ['a single island reaches a lower loss', { uplinkMbitPerS: 19 }, 9e9],
+  ])('is impractical where %s, and suggests faster links and host, or a smaller model', (_, islands, smaller) => {
     const question = asked(107e9, { count: 20, uplinkMbitPerS: 20, ...islands });
     const { works, remedies } = judge(question, findPlan(question)!);
     expect(works).toBe(false);
@@ -96,7 +96,7 @@ describe('a plan', () => {
     expect(judge(faster, plan).works).toBe(true);
     const half = withSpeedup(question, links / 2, host);
     expect(judge(half, findPlan(half)!).works).toBe(false);
-    expect(remedies!.smallerModel!.parameters).toBe(10e9);
+    expect(remedies!.smallerModel!.parameters).toBe(smaller);
   });
 
   it('never returns a plan that a single island would beat on loss', () => {

@@ -99,7 +99,6 @@ const UNWEIGHTED_RULES = offWith(
   { ...IN_IGNORED_KEYS, exceptWith: 'geometric-median' },
 );
 
-/** The first matching row is reported, so a row precedes those of the features that it implies. */
 /** The features behind `canSlice` in `outer/slices.ts`. */
 const WHOLE_FRAGMENTS = [
   'sparse-upload',
@@ -109,6 +108,7 @@ const WHOLE_FRAGMENTS = [
   'butterfly',
 ] as const;
 
+/** The first matching row is reported, so a row precedes those of the features that it implies. */
 const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   rl: [
     refuses(

@@ -1,5 +1,5 @@
 import { FloatFile, type FloatFolder } from '../../util/float-files.ts';
-import type { StoredFloats } from '../../util/floats.ts';
+import { rangeOf } from '../../util/float-range.ts';
 import type { ColdStorage } from './global-state.ts';
 
 /** A worker may own thousands of slices, more than it may open files. */
@@ -15,20 +15,6 @@ export function sharedFileStorage(folder: FloatFolder, elements: number): ColdSt
       used = 0;
     }
     used += length;
-    return rangeOf(file, used - length, length);
+    return rangeOf(file, used - length, used);
   };
 }
-
-const rangeOf = (file: FloatFile, begin: number, length: number): StoredFloats => ({
-  length,
-  bytes: {
-    length: 4 * length,
-    set: (piece, offset) => file.bytes.set(piece, 4 * begin + offset),
-    subarray: (from, to) => file.bytes.subarray(4 * begin + from, 4 * begin + Math.min(to, 4 * length)),
-  },
-  readInto: (target, offset) => file.readInto(target, begin + offset),
-  set: (data, offset) => file.set(data, begin + offset),
-  allocate: (elements) => file.allocate(elements),
-  retain: () => file.retain(),
-  release: () => file.release(),
-});

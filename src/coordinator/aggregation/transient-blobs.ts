@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { Limiter } from '../../util/limiter.ts';
 import type { BlobStore } from '../store/blobs.ts';
-import { inLanes, Limiter, type Turns } from './turns.ts';
+import { inLanes, type Turns } from './turns.ts';
 
 const MAX_DELETIONS = 32;
 const CLOSE_MS = 5_000;

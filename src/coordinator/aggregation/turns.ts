@@ -24,28 +24,6 @@ export class Turns {
   }
 }
 
-/** Runs a limited number of tasks at once, in the order of the calls. */
-export class Limiter {
-  #free: number;
-  readonly #waiting: (() => void)[] = [];
-
-  constructor(maxTasks: number) {
-    this.#free = maxTasks;
-  }
-
-  async run<T>(work: () => Promise<T>): Promise<T> {
-    if (this.#free > 0) this.#free--;
-    else await new Promise<void>((resolve) => this.#waiting.push(resolve));
-    try {
-      return await work();
-    } finally {
-      const next = this.#waiting.shift();
-      if (next === undefined) this.#free++;
-      else next();
-    }
-  }
-}
-
 /** Like `Promise.all`, but rejects only once nothing is running. */
 export async function allEnded(tasks: readonly Promise<unknown>[]): Promise<void> {
   for (const result of await Promise.allSettled(tasks)) if (result.status === 'rejected') throw result.reason;

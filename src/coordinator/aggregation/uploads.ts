@@ -3,11 +3,12 @@ import { cutNumbers, encodedBytes } from '../../outer/codecs/numbers.ts';
 import { type CodecName, codecParts, type NumberCodecName } from '../../protocol/codec-names.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { freeNow } from '../../util/floats.ts';
+import { Limiter } from '../../util/limiter.ts';
 import { requireCodec, type UpdateNorm } from './aggregation.ts';
 import type { Encoding, TakenSlice, TakeRequest } from './slice-calls.ts';
 import { eachSlice, type OwnedSlice, type SliceMap } from './slice-map.ts';
 import type { TransientBlobs } from './transient-blobs.ts';
-import { Limiter, type Turns } from './turns.ts';
+import type { Turns } from './turns.ts';
 import { LANES, type WorkerPlace } from './worker-place.ts';
 
 /** An update that arrives slice by slice. It outlasts merges. Once it is dropped, its calls return undefined. */

@@ -6,6 +6,7 @@ import type { CoordinatorMessage, IslandMessage } from '../../protocol/messages.
 import { sliceHash, slicesHash } from '../../protocol/slices.ts';
 import { backoffMs } from '../../util/backoff.ts';
 import { HelioError } from '../../util/errors.ts';
+import { Limiter } from '../../util/limiter.ts';
 import type { SlicedUpdate } from '../core/platform.ts';
 import { LINK_OVER } from './extension.ts';
 import type { AssembledSlices, SliceAssembly, SliceSession } from './slice-session.ts';
@@ -55,28 +56,6 @@ const [GONE, FORBIDDEN] = [410, 403];
 const isTransient = (error: unknown): boolean =>
   !(error instanceof SliceRefused) || [408, 429].includes(error.status ?? 0) || (error.status ?? 0) >= 500;
 
-/** Runs a limited number of requests at once, in the order of their calls. */
-class Lanes {
-  readonly #waiting: (() => void)[] = [];
-  #free: number;
-
-  constructor(count: number) {
-    this.#free = count;
-  }
-
-  async run<T>(work: () => Promise<T>): Promise<T> {
-    if (this.#free > 0) this.#free--;
-    else await new Promise<void>((resolve) => this.#waiting.push(resolve));
-    try {
-      return await work();
-    } finally {
-      const next = this.#waiting.shift();
-      if (next === undefined) this.#free++;
-      else next();
-    }
-  }
-}
-
 /** Times a transfer without the gaps in which it waits for the codec or the merge. */
 class BusyTime {
   ms = 0;
@@ -121,14 +100,14 @@ interface OpenDownload {
 /** One connection's side of `protocol/slices.ts`: sends each slice once it is encoded, and fetches each once it is merged. */
 export class SliceTransfers {
   readonly #options: SliceTransfersOptions;
-  readonly #lanes: { readonly up: Lanes; readonly down: Lanes };
+  readonly #lanes: { readonly up: Limiter; readonly down: Limiter };
   readonly #uploads = new Map<string, OpenUpload>();
   readonly #downloads = new Map<number, OpenDownload>();
   readonly #closing = new AbortController();
 
   constructor(options: SliceTransfersOptions) {
     this.#options = options;
-    this.#lanes = { up: new Lanes(options.connections), down: new Lanes(options.connections) };
+    this.#lanes = { up: new Limiter(options.connections), down: new Limiter(options.connections) };
   }
 
   /** Resolves once the update is sent or cancelled, or the connection is lost. Rejects if encoding fails. */

@@ -134,9 +134,13 @@ def require_result(host: Host | None, model: nn.Module, tokens_per_step: int) ->
         assert "batches" in name or torch.equal(own, saved[name]), name
 
 
-def reported_losses(host: Host) -> list[float]:
+def records_of(host: Host, kind: str) -> list[dict[str, Any]]:
     records = map(json.loads, (host.model.parent / "metrics.jsonl").read_text().splitlines())
-    return [each["progress"]["loss"] for each in records if each["kind"] == "progress"]
+    return [each for each in records if each["kind"] == kind]
+
+
+def reported_losses(host: Host) -> list[float]:
+    return [each["progress"]["loss"] for each in records_of(host, "progress")]
 
 
 def refused(model: Any, said: str) -> None:
@@ -167,7 +171,7 @@ def shards_that_start_equal() -> None:
     with hosted() as (link, host):
         with pytest.raises(HelioError, match=r"Training has made layers\.embed\.weight.* differ"):
             train(link, model, step_of(model, ids_of(dist.get_rank())))
-        assert host is None or host.count("merge 1") == 0
+        assert host is None or not records_of(host, "merge")
 
 
 @layout
@@ -275,7 +279,7 @@ def experts_with_own_names() -> None:
 def unsynchronized_statistics() -> None:
     torch.manual_seed(0)
     model = nn.Sequential(nn.BatchNorm1d(3, momentum=1.0), nn.Linear(3, 1))
-    wrapped = nn.parallel.DistributedDataParallel(model, broadcast_buffers=False)
+    wrapped = nn.parallel.DistributedDataParallel(model, forward_sync_buffers=False)
     x = torch.tensor([[-1.0] * 3, [1.0] * 3]) + dist.get_rank()
     with hosted() as (link, host):
         train(link, wrapped, lambda: wrapped(x).square().mean().backward())

@@ -1,0 +1,47 @@
+"""Parallel layouts of four ranks train rightly or are refused. `layouts.py` has the cases."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.forks import FORKED_PYTHON
+from tests.hosts import HANG_TIMEOUT_S, ROOT, needs_host
+from tests.soak import in_soak
+
+pytest.importorskip("torch", reason="PyTorch is not installed", exc_type=ImportError)
+
+NAMES = [
+    *("refusals", "strided_shards", "shards_that_start_equal", "pipeline_then_hybrid"),
+    "unsynchronized_statistics",
+    *in_soak(
+        [
+            "tensor_parallel_with_reported_tokens",
+            "hybrid_sharding",
+            "context_parallel",
+            "experts_with_own_names",
+        ]
+    ),
+]
+
+
+@needs_host
+def test_each_layout_trains_rightly_or_is_refused(tmp_path: Path) -> None:
+    torchrun = (FORKED_PYTHON, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node", "4")
+    ended = subprocess.run(
+        [*torchrun, "-m", "tests.torch.layouts", *NAMES],
+        env={
+            **os.environ,
+            "OMP_NUM_THREADS": "1",
+            "HELIOTROPE_STATE": str(tmp_path),
+            "PYTHONPATH": os.pathsep.join([str(ROOT / "python/src"), str(ROOT / "python")]),
+        },
+        capture_output=True,
+        text=True,
+        timeout=HANG_TIMEOUT_S,
+    )
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    assert [line.split()[1] for line in ended.stdout.splitlines() if line.startswith("passed")] == NAMES

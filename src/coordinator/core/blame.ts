@@ -99,9 +99,10 @@ function likelyCulprit(tx: Transition, suspects: readonly string[]): string | un
 const hasProven = (tx: Transition): boolean =>
   allIslands(tx.state.islands).some((island) => conductOf(island).isProven === true);
 
-/** Whether a rise of the loss would have an obvious cause, so that the run need not wait for it to pass. */
+/** Whether a rise of the loss would have an obvious cause that a rollback undoes, so that the run need not wait for it to pass. */
 export const hasPrimeSuspect = (tx: Transition, suspects: readonly string[]): boolean =>
   blamesIslands(tx) &&
+  tx.settings.divergence?.maxRollbacks !== undefined &&
   (suspects.some((name) => isConvicted(tx, name)) ||
     likelyCulprit(tx, suspects) !== undefined ||
     (suspects.length === 1 && !isProven(tx, suspects[0]!) && hasProven(tx)));
@@ -116,14 +117,19 @@ export function holdsOnlyFaultyUpdates(tx: Transition): boolean {
 /** A run waits this long for an island that can validate its last merges. It covers a night. */
 const MAX_VALIDATION_WAIT_MS = 24 * 3_600_000;
 
+/** Whether an island validates, and no other has contradicted its results. */
+export const canValidate = (island: Island): boolean => island.evaluates && conductOf(island).results !== 'doubted';
+
 /** Whether a complete run must not finish yet, because a newcomer that cannot validate has trained its last steps. */
 export function awaitsValidation(tx: Transition): boolean {
   const { merges, lastLossMerges, mergedAtMs } = tx.state;
   const { unconfirmed, reference } = watchOf(tx);
-  if (reference === undefined || unconfirmed !== undefined || lastLossMerges === merges) return false;
+  if (reference === undefined || lastLossMerges === merges) return false;
+  // Asking that island again would give the same result.
+  if (unconfirmed?.merges === merges && canValidate(tx.islandOf(unconfirmed.witness!))) return false;
   if (tx.trainedMs - mergedAtMs >= MAX_VALIDATION_WAIT_MS) return false;
   const suspects = suspectsAt(tx, merges);
-  const isBlind = (name: string): boolean => !isProven(tx, name) && !tx.islandOf(name).evaluates;
+  const isBlind = (name: string): boolean => !isProven(tx, name) && !canValidate(tx.islandOf(name));
   return suspects.some(isBlind) && hasProven(tx);
 }
 

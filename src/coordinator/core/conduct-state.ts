@@ -2,7 +2,7 @@
 
 /** Settings of a run whose islands other people start, and which therefore blames islands for faults. */
 export interface OpenRunSettings {
-  /** Whether further islands may come, although the run has had only one: it is public, or rents its islands. */
+  /** Whether further islands may come, although the run has had only one, because it is public. */
   readonly expectsOthers: boolean;
   /** Whether each island's own program validates, possibly on data of its own. */
   readonly hasOwnValidation: boolean;

@@ -209,13 +209,15 @@ function isHigh(
   // A new site moves the optimum of a federation, which raises the loss of the others.
   const hasNewSite = tx.settings.evaluation.own === true && suspects.some((name) => !isProven(tx, name));
   if (hasNewSite && loss <= NOISY_FACTOR * initial) return false;
-  if (isUrgent && !isModerate && tx.settings.divergence?.isNoisy !== true) return true;
+  const hasLocalData = suspects.some((name) => tx.islandOf(name).follows === undefined);
+  // On leased batches, a low training loss shows overfitting, also if a newcomer takes over just as it begins.
+  const mayOverfit = !hasLocalData && trainingLoss !== undefined;
+  if (isUrgent && !isModerate && !mayOverfit && tx.settings.divergence?.isNoisy !== true) return true;
   const isNoisy = tx.settings.divergence?.isNoisy === true || trainingLoss === undefined;
   if (isNoisy && loss <= NOISY_FACTOR * initial) return false;
   // A low training loss is no sign of overfitting on files of an island's own, or if it has never improved the model.
-  if (suspects.length === 1 && !isProven(tx, suspects[0]!)) return true;
-  const hasLocalData = (name: string): boolean => tx.islandOf(name).follows === undefined;
-  if (tx.state.work !== undefined && suspects.some(hasLocalData)) return true;
+  if (!mayOverfit && suspects.length === 1 && !isProven(tx, suspects[0]!)) return true;
+  if (tx.state.work !== undefined && hasLocalData) return true;
   if (runStepOf(tx.state) <= (tx.settings.divergence?.firstEpochSteps ?? -1)) return true;
   // Overfitting: the training loss is below the minimum. After a large rise, it must be so by the factor of the rise,
   // because islands partly repair a diverged model in each round. One batch is noisy, so two count.

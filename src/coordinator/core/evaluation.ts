@@ -1,4 +1,5 @@
 import type { BaseStorage } from '../../protocol/base-storage.ts';
+import { canValidate } from './blame.ts';
 import { confirmValidation, withSecondOpinions } from './confirmation.ts';
 import { hasOverflowed, judgeValidation, ranksModels, saveCandidate } from './divergence.ts';
 import { acceptedAnswer, initialEvaluators, isPlausible, MAX_LOSS, outliers } from './evaluation-answers.ts';
@@ -86,7 +87,10 @@ const NO_SCORED_TOKENS =
 
 /** The islands that can evaluate. Untried newcomers, and those still downloading a merge, are skipped if others can replace them. */
 function evaluators(tx: Transition): readonly Island[] {
-  const able = trainingIslands(tx.state).filter(({ evaluates }) => evaluates);
+  const all = trainingIslands(tx.state);
+  // A final validation that did not count is repeated without the islands that were contradicted.
+  const isRepeated = tx.state.phase === 'concluding' && watchOf(tx).unconfirmed !== undefined && all.some(canValidate);
+  const able = all.filter(isRepeated ? canValidate : ({ evaluates }) => evaluates);
   const prompt = able.filter((island) => island.downlink?.is !== 'receiving' && !isUntried(island));
   return validationPanel(tx, prompt.length === 0 || tx.settings.evaluation.own === true ? able : prompt);
 }
@@ -327,7 +331,12 @@ const tokensKnown = ({ state, settings }: Transition): readonly number[] =>
 function conclude(tx: Transition): void {
   const given = tx.state.evaluation!;
   const confirmation = confirmValidation(tx, given);
-  if ('objection' in confirmation) return giveUp(tx, given, confirmation.objection);
+  if ('objection' in confirmation) {
+    // The last loss describes earlier weights, and must not become the run's result.
+    if (given.label === 'after' && tx.state.lastLossMerges !== given.merges)
+      tx.update({ lastLoss: null, lastAccuracy: null });
+    return giveUp(tx, given, confirmation.objection);
+  }
   const { evaluation, witness } = confirmation;
   const { parts: all, label, runStep, merges } = evaluation;
   // With private data, a part has no result if the island that holds the data has left.

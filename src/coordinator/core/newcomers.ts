@@ -52,11 +52,12 @@ export function notePunctualUpdate(tx: Transition, index: number, name: string, 
   if (stage.kind !== 'pulling' || stage.regulars === undefined) return;
   const regulars = stage.regulars - 1;
   if (regulars > 0) return tx.fragment(index, { stage: { ...stage, regulars } });
-  // Newcomers get as long again as the others took, less and less often if they miss it. `pull.ts` extends the wait for
-  // an upload that is in progress.
-  const isAwaited = keysOf(stage.asked).some(
-    (each) => !has(stage.arrived, each) && isRetryDue(tx.islandOf(each), version),
-  );
+  // Newcomers get as long again as the others took: always if they have finished their steps, and otherwise less and less
+  // often. `pull.ts` extends the wait for an upload that is in progress.
+  const isAwaited = keysOf(stage.asked).some((each) => {
+    const island = tx.islandOf(each);
+    return !has(stage.arrived, each) && (island.due[index] !== null || isRetryDue(island, version));
+  });
   const waitMs = isAwaited ? Math.max(MIN_WAIT_MS, tx.nowMs - stage.sinceMs) : 0;
   tx.fragment(index, { stage: { ...stage, regulars: undefined, untilMs: Math.min(stage.untilMs, tx.nowMs + waitMs) } });
 }

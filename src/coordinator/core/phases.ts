@@ -1,7 +1,7 @@
 import { countFragments, isMomentum } from '../../outer/shared-momentum.ts';
 import { restoredReason } from '../../protocol/released-sentences.ts';
 import { joinOpenPulls, waitsWithoutIslands } from './absence.ts';
-import { awaitsValidation } from './blame.ts';
+import { awaitsValidation, canValidate } from './blame.ts';
 import { beginCheckpoint, waitsForIslands } from './checkpoint.ts';
 import { startingAt, UNKNOWN_PACE } from './claims.ts';
 import { describeDivergence, undoFaultyUpdates } from './divergence.ts';
@@ -174,7 +174,7 @@ export function advance(tx: Transition): void {
       if (isUnsettled(tx)) settle(tx);
       else if (tx.state.evaluation !== null || isStopping(tx)) break;
       else if (!awaitsValidation(tx)) conclude(tx);
-      else if (trainingIslands(tx.state).some(({ evaluates }) => evaluates)) beginEvaluation(tx, 'after');
+      else if (trainingIslands(tx.state).some(canValidate)) beginEvaluation(tx, 'after');
       break;
     default:
       break;

@@ -4,7 +4,7 @@ import type { DivergenceWatch } from './divergence-state.ts';
 import { lateOf } from './late-updates.ts';
 import type { NormSample } from './norm-outliers.ts';
 import { entriesOf, entryOf, has, type PersistentMap, withoutEntry } from './persistent-map.ts';
-import type { ArrivedUpdate, Pulling } from './state.ts';
+import { type ArrivedUpdate, type Pulling, runStepOf } from './state.ts';
 import {
   blamesIslands,
   changeConduct,
@@ -36,6 +36,8 @@ const HARMFUL_NORM_FACTOR = 5;
 /** An update below this share of a proven island's norm only dilutes the merge: on leased data, and otherwise. */
 const LEASED_IDLE_SHARE = 0.01;
 const IDLE_SHARE = 1e-5;
+/** From this share of the run's steps on, a learning rate that decays to zero explains any small norm. */
+const DECAYED_SHARE = 0.99;
 /** Limits of a lone island's training loss, relative to the initial model's: of a newcomer on leased data, and otherwise. */
 const LONE_LOSS_FACTORS = { leased: 3, other: 30 };
 /** A training loss above this multiple of the others' supports other evidence. */
@@ -178,6 +180,7 @@ function idleFault(
   others: readonly Peer[],
   share: number,
 ): string | undefined {
+  if (runStepOf(tx.state) >= DECAYED_SHARE * tx.settings.steps) return undefined;
   // A sound update is tiny beside one that has just blown up, so the others' earlier norms count too.
   const norms = others.flatMap((other) =>
     isProven(tx, other.island) ? [other.usual * Math.min(1, steps / other.steps)] : [],

@@ -79,7 +79,7 @@ export function settingsOf(
       : {}),
     ...(isOpen === true && {
       open: {
-        expectsOthers: rentsIslands === true || job.publish?.page !== undefined,
+        expectsOthers: job.publish?.page !== undefined,
         hasOwnValidation: kind.name === 'external',
         refusesLocalData: refusesLocalData(job),
       },

@@ -60,6 +60,63 @@ describe.each([
   });
 });
 
+describe('a newcomer that trains the last steps alone', () => {
+  it('cannot finish the run on other data if its validations were contradicted', () => {
+    const world = new OpenWorld(openSettings(true, STEPS), [
+      honest('ada', { isThere: (second) => second < EVENING_S || second >= 200 }),
+      faulty({ shift: 2, reports: () => 3 }, { isThere: (second) => second >= EVENING_S && second < 200 }),
+    ]).run();
+    expect([world.state.phase, world.suspended]).toEqual(['finished', ['faulty']]);
+    expect(world.trueLoss).toBeLessThan(1.02);
+  });
+
+  it("leaves no final loss, rather than an earlier model's, until another island has validated", () => {
+    const world = new OpenWorld(openSettings(true, STEPS), [
+      honest('ada', { isThere: (second) => second < EVENING_S }),
+      faulty({ reports: (loss) => 2 * loss }, { isThere: (second) => second >= EVENING_S }),
+      honest('ben', { isThere: (second) => second >= 200 }),
+    ]).run(199);
+    expect([world.state.phase, world.state.lastLoss]).toEqual(['concluding', null]);
+    expect([world.run().state.phase, world.state.rollbacks]).toEqual(['finished', undefined]);
+    expect(world.state.lastLoss).toBeCloseTo(world.trueLoss, 6);
+  });
+
+  it('is not blamed for overfitting on leased batches', () => {
+    const overfits = {
+      site: { spread: 0, floor: 0.1, gradient: 1 },
+      fault: { reports: (loss: number) => loss * (1 + Math.max(0, runStepOf(world.state) - 400) / 300) },
+    };
+    const divergence = { saveEveryMerges: 1, isNoisy: false, maxRollbacks: 3 };
+    const world: OpenWorld = new OpenWorld(openSettings(false, STEPS, { divergence }), [
+      honest('ada', { ...overfits, isThere: () => runStepOf(world.state) < 400 }),
+      honest('ben', { ...overfits, isThere: () => runStepOf(world.state) >= 400 }),
+    ]);
+    expect([world.run().state.phase, world.suspended]).toEqual(['finished', []]);
+  });
+
+  it('is not blamed for a learning rate that has decayed to zero', () => {
+    const steps = 2 * STEPS;
+    const isLast = (): boolean => runStepOf(world.state) >= steps - INNER_STEPS;
+    const world: OpenWorld = new OpenWorld(openSettings(true, steps), [
+      honest('ada', { isThere: () => !isLast() }),
+      honest('ben', { isThere: isLast, fault: { upload: 1e-9 } }),
+    ]);
+    expect([world.run(600).state.phase, world.suspended]).toEqual(['finished', []]);
+  });
+});
+
+it('waits for a spike to pass if it cannot roll back', () => {
+  const divergence = { saveEveryMerges: 1, isNoisy: false };
+  const world = new OpenWorld(openSettings(true, STEPS, { divergence }), [
+    honest('ada', { isThere: (second) => second < EVENING_S || second >= EVENING_S + 8 }),
+    faulty({ shift: 2 }, { isThere: (second) => second >= EVENING_S && second < EVENING_S + 8 }),
+  ]).run();
+  expect(
+    Math.max(...recordsOf(world, 'evaluation').flatMap((each) => (each.runStep > 0 ? each.loss : []))),
+  ).toBeGreaterThan(5);
+  expect(world.state.phase).toBe('finished');
+});
+
 /** Up to three honest islands of unequal speeds work by day. The faulty one comes at night, at dusk too, or at any time. */
 function randomRun(seed: number, fault: Fault | undefined): OpenWorld {
   const random = seededRandom(seed);
@@ -130,6 +187,15 @@ describe('beside two sound islands', () => {
     const world = new OpenWorld(openSettings(true, 2 * STEPS), volunteers).run();
     expect([world.state.phase, world.suspended]).toEqual(['finished', ['faulty']]);
     expect(world.state.rollbacks!.length).toBeGreaterThan(1);
+  });
+
+  it('a newcomer that has missed merges is awaited once it finishes its steps', () => {
+    const fault: { hangs?: true } = { hangs: true };
+    const volunteers = [honest('ada'), honest('ben'), honest('late', { ...later, stepsPerS: 20, fault })];
+    const world = new OpenWorld(openSettings(true, STEPS), volunteers).run(20);
+    delete fault.hangs;
+    const { contributions } = recordsOf(world.run(28), 'merge').at(-1)!;
+    expect(contributions.map(({ island }) => island)).toContain('late');
   });
 
   it.each([

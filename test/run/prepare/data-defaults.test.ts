@@ -247,6 +247,12 @@ it('a run with a public page does not wait for all planned islands', async () =>
   ]);
 });
 
+it("the divergence of a run's only island is the island's fault in a public run, but not in a rented one", async () => {
+  const blamesIt = async (more: object) =>
+    settingsOf(await prepare(more), { gatherS: 1, leaseS: 1, isOpen: true, rentsIslands: true }).open!.expectsOthers;
+  expect([await blamesIt({ publish: { page: {} } }), await blamesIt({})]).toEqual([true, false]);
+});
+
 describe('the work of a new run', () => {
   const workOf = async (more: object) => settingsOf(await prepare(more), { gatherS: 1, leaseS: 1 }).work;
 

@@ -8,6 +8,7 @@ from heliotrope.island import state as sm
 from heliotrope.island.clocks import Outer, received
 from heliotrope.island.state_machine import activity, steps_until_poll, transition
 from heliotrope.protocol.status import make_status
+from tests.protocol.vectors import vectors
 
 OUTER = Outer(10, 1, 0, 30, 0, 0, False, False, False, "present", "f32", True)
 
@@ -85,6 +86,19 @@ def test_reports_the_kept_steps_if_the_owner_has_paused_it() -> None:
     report = island.merged(version=2, round_=2)[-1]
     assert isinstance(report, sm.Send)
     assert report.message["due"] == [{"fragment": 0, "version": 2}]
+
+
+def test_offers_a_lost_upload_again_if_it_reconnects_while_paused() -> None:
+    island = Island()
+    island.pulled()
+    island.happens(sm.Lost())
+    island.happens(sm.PolicyChanged(make_status("away", "policy", "The sun has set.")))
+    island.happens(sm.Connected())
+    job = {"outer": vectors("decisions")["islands"][0]["outer"], "model": {}}
+    welcome = {"kind": "welcome", "run": "run", "job": job, "fragments": []}
+    report = island.happens(sm.InboundMessage(welcome))[-1]
+    assert isinstance(report, sm.Send)
+    assert report.message["due"] == [{"fragment": 0, "version": 1}]
 
 
 def test_keeps_the_data_lead_of_the_newest_version_only() -> None:

@@ -38,11 +38,13 @@ def apply_policy(turn: Transition, rest: Status | None) -> None:
     report_due(turn)
 
 
-def report_paused(turn: Transition, rest: Status) -> None:
+def report_paused(turn: Transition, rest: Status, has_reconnected: bool = False) -> None:
+    """After a reconnect, an upload that is not merged may have been lost with the last connection."""
+    came = turn.state.came
     due = [
         {"fragment": fragment, "version": clock.version}
         for fragment, clock in enumerate(turn.state.clocks)
-        if _has_work(clock)
+        if _has_work(clock) or (has_reconnected and clock.steps > 0 and came[fragment] == clock.version)
     ]
     turn.effect(Send({"kind": "standing", **rest, "due": due}))
 

@@ -506,4 +506,4 @@ def _become_ready(turn: Transition, restored: str | None) -> None:
     turn.update(link="joined", awaited=None)
     turn.effect(Send({"kind": "ready", "restored": restored}))
     if turn.state.rest is not None:
-        report_paused(turn, turn.state.rest)
+        report_paused(turn, turn.state.rest, has_reconnected=True)

@@ -21,6 +21,9 @@ class SlowLink:
         """Each of `cuts` in turn closes all connections: after a request with this pattern, once its
         connection has carried this many more bytes."""
         self.cuts = list(cuts)
+        # Like a reverse proxy with a limit on request bodies.
+        self.refuses_uploads = False
+        self.refused = 0
         self._writers: list[asyncio.StreamWriter] = []
         # The connections that the next cut applies to, and the bytes that each has left.
         self._left_bytes: dict[object, int] = {}
@@ -54,7 +57,15 @@ class SlowLink:
         self._loop.run_forever()
 
     async def _connected(self, up: asyncio.StreamReader, back: asyncio.StreamWriter) -> None:
+        first = await up.read(4) if self.refuses_uploads else b""
+        if first == b"PUT ":
+            self.refused += 1
+            back.write(b"HTTP/1.1 413 Content Too Large\r\nContent-Length: 0\r\n\r\n")
+            with suppress(OSError):
+                await up.read()
+            return back.close()
         down, on = await asyncio.open_connection("127.0.0.1", self._to)
+        on.write(first)
         self._writers += (on, back)
         await asyncio.gather(
             self._carry(up, on, back, slowly=True), self._carry(down, back, back, slowly=False)

@@ -129,6 +129,18 @@ def test_overlap_fragments_and_evaluation_change_no_bit(ran: Ran, tmp_path: Path
     assert f"{loss:.4f}" in ran.overlapped.until("finished: validation loss")
 
 
+def test_an_island_behind_a_proxy_that_refuses_uploads_returns_to_frames(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        host = hosted(stack, tmp_path / "sliced", PLAIN | SLICED)
+        proxy = stack.enter_context(slow_link(host.port, 10**9))
+        proxy.refuses_uploads = True
+        training = Training(host.link.replace(f":{host.port}", f":{proxy.port}"), tmp_path / "sliced")
+        with training.island:
+            training.train()
+    assert proxy.refused > 0
+    assert_equal(training.whole(), unsliced_model(tmp_path, PLAIN))
+
+
 def test_the_host_learns_why_one_rank_failed(ran: Ran) -> None:
     ran.failing.until("one of its processes hung or exited")
     ran.failing.until("its training diverged")

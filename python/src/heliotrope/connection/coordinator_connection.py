@@ -84,6 +84,8 @@ class CoordinatorConnection:
         self._downloads: dict[int, Download] = {}
         # Gets these messages at once, so that an upload does not wait for the session.
         self.on_upload_urls: Callable[[UploadUrls], None] = lambda _: None
+        # False once requests for slices keep failing.
+        self.passes_slices = True
         self._fault: Exception | None = None
         self._faults = 0
         # Set by a `stop` or a final refusal, after which there is no reconnect.

@@ -421,6 +421,7 @@ class Session:
     def _hello(self, nonce: str, run: str) -> None:
         # Owners of whole fragments cannot switch to slices.
         slices = not self._model.has_begun or self._model.owners.partition.slice_elements is not None
+        slices &= self._connection.passes_slices
         hello = dict(hello_of(self._options, self._identity, self._link.invitation, nonce, run, slices))
         if self._is_secure:
             hello["masking"] = self._secure.masking_key(run)

@@ -24,6 +24,9 @@ _RETRY_WAITS_S = (0.2, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0)
 _RETRIED = (403, 408, 410, 429)
 # Consecutive transfers that may fail although the coordinator answers, as when a firewall blocks the bucket.
 _MAX_FAILED_TRANSFERS = 5
+# Those after which the island returns to frames, if the slices go through the host's own port. A proxy may
+# pass only the WebSocket, or only rank 0 may reach the host. A host with a bucket may be too small for that.
+_MAX_FAILED_AT_HOST = 2
 
 
 class TransferError(Exception):
@@ -40,6 +43,7 @@ class SliceRequests:
         window = 2 * connections_per_rank(len(owners.partition.owners()))
         self._windows: dict[int, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(window))
         self._failed_transfers = 0
+        self._is_at_host = False
         self._open = 0
         self._since_s = 0.0
         self._busy_s = 0.0
@@ -61,6 +65,7 @@ class SliceRequests:
             failure: RequestFailure | None = None
             waits_s = iter(_RETRY_WAITS_S)
             while (target := await url(failure)) is not None:
+                self._is_at_host = target.startswith("/")
                 location = locate(target, self._connection.base_url, self._connection.route.fingerprint)
                 result = await self._attempt(part, location, *arguments)
                 if not isinstance(result, RequestFailure):
@@ -84,6 +89,9 @@ class SliceRequests:
                 f"The coordinator answers, but {what}.",
                 "Every rank must reach that address. Check firewalls and HTTPS_PROXY on all nodes.",
             )
+        if self._is_at_host and self._failed_transfers >= _MAX_FAILED_AT_HOST:
+            self._connection.passes_slices = False
+            return f"{what}; from now on, this island exchanges whole fragments over its WebSocket"
         return what
 
     async def _attempt(self, part: Slice, location: Location, *arguments: Any) -> Any:

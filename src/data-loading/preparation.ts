@@ -1,10 +1,10 @@
 import { END_OF_TEXT } from '../data/bpe-training.ts';
 import type { Scaling } from '../data/examples.ts';
+import { lazyTokenizer, type TokenizerFacts } from '../data/lazy-tokenizer.ts';
 import type { SplitRule } from '../data/row-order.ts';
 import type { TableLayout } from '../data/tables/layout.ts';
 import type { PiecewiseEncoding } from '../data/tables/piecewise.ts';
 import { type ReadOptions, TEXT_READER_VERSION } from '../data/text/corpus.ts';
-import { lazyTokenizer, type TokenizerFacts } from '../data/tokenizer/lazy-tokenizer.ts';
 import type { FilesBeside } from '../data/tokenizer/special-tokens.ts';
 import { loadTokenizer, type Tokenizer } from '../data/tokenizer.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';

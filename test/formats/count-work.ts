@@ -14,7 +14,7 @@ const { z } = await import('zod');
 const { parseYaml } = await import('../../src/formats/yaml-document.ts');
 const { parseTableBytes } = await import('../../src/formats/table-file.ts');
 const { parseWorkbook } = await import('../../src/formats/workbook.ts');
-const { readClassList } = await import('../../src/host/community/class-list.ts');
+const { readClassList } = await import('../../src/host/user-input/class-list.ts');
 const { HelioError } = await import('../../src/util/errors.ts');
 
 const list = (count: number, item: (i: number) => string, between = ''): string =>

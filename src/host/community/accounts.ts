@@ -11,16 +11,16 @@ import type { MarketHost } from '../../market/server/market-host.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
 import { Reader } from '../new-run/reader.ts';
-import { accountNameFor } from './account-name.ts';
+import { listingOf } from '../user-input/import-plan.ts';
+import { accountNameFor, displayNameOf } from '../user-input/person-names.ts';
 import { inTurn, KeyedQueue } from './background.ts';
 import { Credits } from './credits.ts';
 import { SERVER_ZONE } from './daily-hours.ts';
-import { listingOf } from './import-plan.ts';
 import type { Jobs } from './jobs.ts';
 import { totalNeedOf } from './resource-quotas.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { Services } from './services.ts';
-import { DEFAULT_QUOTAS, displayNameOf, type Tenant } from './tenants.ts';
+import { DEFAULT_QUOTAS, type Tenant } from './tenants.ts';
 
 const withQuotas = (quotas: Quotas, change: TenantChange['quotas'] = {}): Quotas => ({
   ...quotas,

@@ -7,10 +7,11 @@ import { formatCredits } from '../../market/core/ledger/money.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import { newIdentity } from '../../protocol/identity.ts';
 import { HelioError } from '../../util/errors.ts';
+import { displayNameOf } from '../user-input/person-names.ts';
 import { setOnce } from './database.ts';
 import { JOB_STAGES } from './job-record.ts';
 import type { Services } from './services.ts';
-import { displayNameOf, type Tenant } from './tenants.ts';
+import type { Tenant } from './tenants.ts';
 
 type Memo = Pick<TenantChange, 'note' | 'key'>;
 type Kind = 'grant' | 'correction';

@@ -11,6 +11,7 @@ import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
 import { newIdentity } from '../../protocol/identity.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
+import { displayNameOf } from '../user-input/person-names.ts';
 import { forOperator } from './attention.ts';
 import { orTimeout } from './background.ts';
 import { transferOf } from './budgets.ts';
@@ -19,7 +20,7 @@ import { noSuchJobError } from './job-store.ts';
 import { requireResultQuota } from './resource-quotas.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { Services } from './services.ts';
-import { displayNameOf, type Tenant } from './tenants.ts';
+import type { Tenant } from './tenants.ts';
 
 const DAY_S = 86_400;
 export const DEFAULT_DEADLINE_S = 14 * DAY_S;

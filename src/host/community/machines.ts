@@ -26,12 +26,12 @@ import type { RunSource } from '../../run/views/run-source.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
+import { displayNameOf } from '../user-input/person-names.ts';
 import { Ticker } from './background.ts';
 import type { FleetHealth } from './fleet-health.ts';
 import { noSuchJobError } from './job-store.ts';
 import { findMachine, holdersOf, machineListOf } from './machine-views.ts';
 import type { Services } from './services.ts';
-import { displayNameOf } from './tenants.ts';
 
 const READERS =
   "The server's operator can read the files that you upload. So can the providers who train your job, and they also see its model.";

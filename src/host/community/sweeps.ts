@@ -6,11 +6,11 @@ import { worstQuality } from '../../energy/figure.ts';
 import { newIdentity } from '../../protocol/identity.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { count } from '../../util/format.ts';
+import type { TenantSweep } from '../user-input/run-file-limits.ts';
 import { orTimeout } from './background.ts';
 import { transferOf } from './budgets.ts';
 import { hasEnded, type JobRecord, newSweepId, trialIdOf } from './job-record.ts';
 import { type Jobs, RESPONSE_MS } from './jobs.ts';
-import type { TenantSweep } from './run-file-limits.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { Services } from './services.ts';
 

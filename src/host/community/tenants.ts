@@ -7,24 +7,15 @@ import {
   UNLIMITED_BYTES,
 } from '../../api-schemas/community.ts';
 import type { Row } from '../../coordinator/store/database.ts';
-import { foldName } from '../../formats/cells.ts';
 import { newIdentity } from '../../protocol/identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import { RENEWAL_S } from '../auth/grants.ts';
 import type { SqlQuery } from '../failover/tables.ts';
+import { displayNameOf, nameKey, type Person } from '../user-input/person-names.ts';
 import type { Usage } from './fair-share.ts';
 
-export interface Tenant {
+export interface Tenant extends Person {
   readonly id: string;
-  /** The account name, which commands and URLs use. */
-  readonly name: string;
-  readonly displayName?: string | undefined;
-  readonly group?: string | undefined;
-  readonly email?: string | undefined;
-  /** The row of a class list that last named this tenant. See `listingOf`. */
-  readonly listedAs?: string | undefined;
-  /** Credits from a class list that may not be in the ledger yet. */
-  readonly startingMicro?: number | undefined;
   readonly lastSeenAtS?: number | undefined;
   /** The tenant's account in the ledger. Its private key is not kept, so only the operator's commands move credits. */
   readonly account: string;
@@ -48,12 +39,6 @@ export const DEFAULT_QUOTAS: Quotas = {
   running: 4,
   shares: 1,
 };
-
-export const displayNameOf = ({ displayName, name }: Pick<Tenant, 'name' | 'displayName'>): string =>
-  displayName ?? name;
-
-/** Equal for the spellings of a name that differ in case, spacing or the form of the apostrophe. */
-export const nameKey = (name: string): string => foldName(name).replaceAll('’', "'");
 
 /** The owner of the sessions that were started with the operator's password. */
 export const OPERATOR = 'operator';

@@ -1,7 +1,7 @@
 import { openBase } from '../../config/model-chain.ts';
 import { deferTokenizer } from '../../data-loading/preparation.ts';
 import { descriptionOf } from '../../run/checkpoints/run-description.ts';
-import type { Preparer } from '../../run/prepare/preparer.ts';
+import type { Preparer } from '../../run/lifecycle/preparer.ts';
 import type { Reader } from './reader.ts';
 
 /** Prepares a run in a reader's process. The host then opens only what that process has accepted. */

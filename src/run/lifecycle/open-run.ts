@@ -28,11 +28,11 @@ import {
 } from '../prepare/external/prepare-external.ts';
 import { prepareQuestion } from '../prepare/prepare-question.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
-import { IN_THIS_PROCESS, type Preparer } from '../prepare/preparer.ts';
 import { checkHubLogin } from '../publish/hub-pusher.ts';
 import { checkTrackers } from '../trackers/trackers.ts';
 import { findingsIn } from '../verification/findings-file.ts';
 import { hasCosts } from './costs.ts';
+import { IN_THIS_PROCESS, type Preparer } from './preparer.ts';
 
 /** The source of a run: a run file, a parsed job, or a folder to resume. */
 export type RunOrigin =

@@ -7,7 +7,7 @@ import { ignoredKeyWarnings } from '../../../src/config/ignored-keys.ts';
 import { disableUntrustedSettings } from '../../../src/config/imported-run.ts';
 import { resolveRunFile, storedJobOf, writeRunFile } from '../../../src/config/run-file.ts';
 import { submittedJob } from '../../../src/config/submitted-run.ts';
-import { requireTenantRunFile } from '../../../src/host/community/run-file-limits.ts';
+import { requireTenantRunFile } from '../../../src/host/user-input/run-file-limits.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 import { checkHubLogin } from '../../../src/run/publish/hub-pusher.ts';
 import { newRuns } from '../../host/api/fixtures.ts';

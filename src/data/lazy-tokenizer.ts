@@ -1,5 +1,5 @@
 /** Parsing a large tokenizer takes seconds, and a host needs only a few facts about it to coordinate a run. */
-import type { Tokenizer } from '../tokenizer.ts';
+import type { Tokenizer } from './tokenizer.ts';
 
 type Field =
   | 'vocabularySize'

@@ -1,3 +1,25 @@
+/** The names of a community's people. */
+import { foldName } from '../../formats/cells.ts';
+
+/** The part of an account that a class list describes. */
+export interface Person {
+  /** The account name, which commands and URLs use. */
+  readonly name: string;
+  readonly displayName?: string | undefined;
+  readonly group?: string | undefined;
+  readonly email?: string | undefined;
+  /** The row of a class list that last named this tenant. See `listingOf`. */
+  readonly listedAs?: string | undefined;
+  /** Credits from a class list that may not be in the ledger yet. */
+  readonly startingMicro?: number | undefined;
+}
+
+export const displayNameOf = ({ displayName, name }: Pick<Person, 'name' | 'displayName'>): string =>
+  displayName ?? name;
+
+/** Equal for the spellings of a name that differ in case, spacing or the form of the apostrophe. */
+export const nameKey = (name: string): string => foldName(name).replaceAll('’', "'");
+
 /** Latin letters that Unicode does not decompose. */
 const LETTERS: Readonly<Record<string, string>> = {
   ß: 'ss',

@@ -3,12 +3,10 @@
  * row that fits several accounts, or an account that fits several rows, is an error.
  */
 import type { ImportedRow } from '../../api-schemas/administration.ts';
-import { accountNameFor } from './account-name.ts';
 import type { ListedPerson } from './class-list.ts';
-import { displayNameOf, nameKey, type Tenant } from './tenants.ts';
+import { accountNameFor, displayNameOf, nameKey, type Person } from './person-names.ts';
 
-type Known = Pick<Tenant, 'name' | 'displayName' | 'group' | 'email' | 'listedAs' | 'startingMicro'>;
-type Person = Pick<Known, 'group' | 'email'>;
+type Contact = Pick<Person, 'group' | 'email'>;
 
 const DISTINGUISH = 'add an Account or Email column with a different value for each person';
 
@@ -18,19 +16,19 @@ export const listingOf = ({ displayName, group }: Pick<ListedPerson, 'displayNam
 
 const differ = (a: string | undefined, b: string | undefined): boolean =>
   a !== undefined && b !== undefined && nameKey(a) !== nameKey(b);
-const areDistinct = (a: Person, b: Person): boolean => differ(a.email, b.email) || differ(a.group, b.group);
+const areDistinct = (a: Contact, b: Contact): boolean => differ(a.email, b.email) || differ(a.group, b.group);
 /** Whether more than a name says that two people are the same. */
-const agree = (a: Person, b: Person): boolean =>
+const agree = (a: Contact, b: Contact): boolean =>
   (['email', 'group'] as const).some((key) => a[key] !== undefined && b[key] !== undefined && !differ(a[key], b[key]));
 const labelOf = ({ displayName, account, email }: ListedPerson): string => displayName ?? account ?? email ?? '';
 
-export function planImport(people: readonly ListedPerson[], tenants: readonly Known[]): ImportedRow[] {
+export function planImport(people: readonly ListedPerson[], tenants: readonly Person[]): ImportedRow[] {
   const byAccount = Map.groupBy(tenants, ({ name }) => name);
   const byEmail = Map.groupBy(tenants, ({ email }) => email);
   const byListing = Map.groupBy(tenants, ({ listedAs }) => listedAs);
   const byName = Map.groupBy(tenants, (tenant) => nameKey(displayNameOf(tenant)));
-  const namesakesOf = (person: ListedPerson): readonly Known[] => byName.get(nameKey(labelOf(person))) ?? [];
-  const matchesOf = (person: ListedPerson): readonly Known[] => {
+  const namesakesOf = (person: ListedPerson): readonly Person[] => byName.get(nameKey(labelOf(person))) ?? [];
+  const matchesOf = (person: ListedPerson): readonly Person[] => {
     if (person.account !== undefined) return byAccount.get(person.account) ?? [];
     const candidates = [
       person.email === undefined ? undefined : byEmail.get(person.email),
@@ -89,7 +87,7 @@ export function planImport(people: readonly ListedPerson[], tenants: readonly Kn
   });
 }
 
-function doubtAbout(displayName: string, [namesake]: readonly Known[]): string | null {
+function doubtAbout(displayName: string, [namesake]: readonly Person[]): string | null {
   if (/[?\ufffd]|Ã[\u00a0-\u00bf]/.test(displayName))
     return 'Letters of this name may be damaged. If so, save the list as "CSV UTF-8".';
   if (namesake === undefined) return null;
@@ -98,7 +96,7 @@ function doubtAbout(displayName: string, [namesake]: readonly Known[]): string |
 }
 
 /** @param isByName whether only an earlier list with the same name, and without a group, connects the two */
-function updateOf(person: ListedPerson, tenant: Known, isByName: boolean): ImportedRow {
+function updateOf(person: ListedPerson, tenant: Person, isByName: boolean): ImportedRow {
   const before = { displayName: displayNameOf(tenant), group: tenant.group ?? null, email: tenant.email ?? null };
   // An unchanged row does not undo the operator's edits.
   const listed = tenant.listedAs === listingOf(person) ? undefined : person;

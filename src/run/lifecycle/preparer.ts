@@ -5,7 +5,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { savePreparation } from '../checkpoints/save-model.ts';
-import { type BuiltinRun, folderPreparation, type PreparedRun, prepareRun } from './prepare-run.ts';
+import { type BuiltinRun, folderPreparation, type PreparedRun, prepareRun } from '../prepare/prepare-run.ts';
 
 /** The steps of opening a run that read its data, or use its tokenizer and chat template. */
 export interface Preparer {

@@ -35,10 +35,10 @@ from heliotrope.torch.holdings import StoredHoldings
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.stored import stored
 from tests.hosts import MODEL_RUN, Host
-from tests.torch.test_refusals import NOWHERE
 from tests.warm_hosts import warm_hosting
 
 STEPS, TOKENS = 4, 4 * 6
+NOWHERE = "http://127.0.0.1:9/join/run#invitation=eyJydW4iOiJydW4ifQ.AA"
 LAYOUTS: dict[str, Callable[[], None]] = {}
 
 

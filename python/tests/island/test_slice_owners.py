@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import os
 import pickle
 import threading
 from collections.abc import Iterator
@@ -17,6 +18,7 @@ import pytest
 
 from heliotrope.connection import Download, Received
 from heliotrope.connection.route_search import Route
+from heliotrope.connection.web_socket import is_near
 from heliotrope.errors import HelioError
 from heliotrope.exchange import FragmentExchange
 from heliotrope.island import slice_requests
@@ -167,11 +169,11 @@ def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bucket]:
         server.shutdown()
 
 
-def download_of(numbers: tuple[int, ...] = (2, 0, 3, 1)) -> Download:
+def download_of(numbers: tuple[int, ...] = (2, 0, 3, 1), origin: str = "") -> Download:
     download = Download(0, {"kind": "global", "fragment": 0, "version": 0, "runStep": 0})
     for number in numbers:
         hash_ = hashlib.sha256(FIRST[number * SLICE : (number + 1) * SLICE]).hexdigest()
-        download.slices.put_nowait({"slice": number, "url": f"/objects/{number}", "hash": hash_})
+        download.slices.put_nowait({"slice": number, "url": f"{origin}/objects/{number}", "hash": hash_})
     return download
 
 
@@ -195,6 +197,29 @@ def test_a_download_that_failed_keeps_its_slices_but_is_never_used(bucket: Bucke
             await island.receive(download_of(), JOINED)
 
     asyncio.run(download())
+
+
+@pytest.mark.parametrize("is_host_near", [True, False])
+def test_only_a_near_host_may_name_a_bucket_without_tls(bucket: Bucket, is_host_near: bool) -> None:
+    async def download() -> None:
+        island, bucket.faults = Island("int4"), {}
+        island.connection.is_host_near = is_host_near
+        await island.begin()
+        announced = download_of(origin=f"http://127.0.0.1:{bucket.server_port}")
+        assert await island.receive(announced, JOINED) == is_host_near
+        assert ("must use TLS" in str(island.events[-1])) != is_host_near
+
+    asyncio.run(download())
+
+
+def test_a_host_is_near_at_a_private_address_without_a_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
+    route = Route("wss://host.example/v1/run", None)
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+    assert all(is_near(route, address) for address in ("127.0.0.1", "10.1.2.3", "fd00::1"))
+    assert not any(is_near(route, address) for address in ("8.8.8.8", "::ffff:8.8.8.8"))
+    monkeypatch.setenv("https_proxy", "http://10.1.2.3:3128")
+    assert not is_near(route, "10.1.2.3")
 
 
 def test_a_slice_that_is_announced_twice_is_refused(bucket: Bucket) -> None:

@@ -187,6 +187,11 @@ class CoordinatorConnection:
         return f"{'https' if url.scheme == 'wss' else 'http'}://{url.netloc}"
 
     @property
+    def is_host_near(self) -> bool:
+        """Whether the island is connected to a host in its own network."""
+        return self._socket is not None and self._socket.is_host_near
+
+    @property
     def beginnings(self) -> list[PartialTransferInfo]:
         """Partially received transfers and cached bases, in the format of the `resume` message."""
         partial: list[PartialTransferInfo] = [

@@ -17,6 +17,7 @@ from heliotrope.connection.web_socket import (
     CLOSE_TIMEOUT_S,
     CountingWebSocket,
     UpgradeRefused,
+    is_near,
     open_web_socket,
 )
 from heliotrope.errors import HelioError
@@ -67,6 +68,7 @@ class CoordinatorSocket:
         `put` receives items in order. `has_room` returns when the inbox has space.
         """
         self.is_opened = False
+        self.is_host_near = False
         self.fault: HelioError | None = None
         """The protocol violation or local error that closed the socket."""
         self.route = route
@@ -106,6 +108,8 @@ class CoordinatorSocket:
             async with self._deadline:
                 wire = await open_web_socket(self.route)
                 self.is_opened = True
+                peer = wire.remote_address
+                self.is_host_near = bool(peer) and is_near(self.route, peer[0])
                 self._put(Connected())
                 await self._run_tasks(wire)
         except Exception as error:

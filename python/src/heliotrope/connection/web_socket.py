@@ -1,8 +1,11 @@
 """Opens a WebSocket, with proxy support and certificate pinning."""
 
 import hashlib
+import ipaddress
 import ssl
 from typing import Any, Final
+from urllib.parse import urlsplit
+from urllib.request import getproxies, proxy_bypass
 
 from websockets.asyncio.client import ClientConnection, connect
 from websockets.exceptions import InvalidStatus
@@ -68,6 +71,13 @@ async def open_web_socket(route: Route) -> CountingWebSocket:
     )
     assert isinstance(connection, CountingWebSocket)
     return connection
+
+
+def is_near(route: Route, address: str) -> bool:
+    """Whether a host whose socket has this peer address is in this machine's own network."""
+    is_direct = getproxies().keys() <= {"no"} or proxy_bypass(urlsplit(route.url).hostname or "")
+    peer = ipaddress.ip_address(address)
+    return bool(is_direct) and not (getattr(peer, "ipv4_mapped", None) or peer).is_global
 
 
 def _pinned(fingerprint: str) -> ssl.SSLContext:

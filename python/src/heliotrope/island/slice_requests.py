@@ -67,6 +67,10 @@ class SliceRequests:
             while (target := await url(failure)) is not None:
                 self._is_at_host = target.startswith("/")
                 location = locate(target, self._connection.base_url, self._connection.route.fingerprint)
+                # A distant host must not reach devices in the owner's network, which have no trusted
+                # certificate.
+                if not (self._is_at_host or target.startswith("https://") or self._connection.is_host_near):
+                    raise TransferError(f"{location.origin}: the bucket of a distant host must use TLS")
                 result = await self._attempt(part, location, *arguments)
                 if not isinstance(result, RequestFailure):
                     return result

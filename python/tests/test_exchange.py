@@ -113,6 +113,17 @@ def test_lists_the_arrays_still_in_use(codec: str) -> None:
         other.rebase(0, round)
 
 
+@pytest.mark.parametrize("name", ["int8", "int4", "int2"])
+def test_rejects_a_finite_scale_whose_values_overflow(name: str) -> None:
+    fragment = FRAGMENTS[0]
+    exchange = begin("int4", numbers_of(1, fragment))
+    payload = encode_numbers(name, numbers_of(3, fragment))
+    payload[4:8].view(np.float32)[0] = -3e38
+    with pytest.raises(HelioError, match="not finite") as refused:
+        exchange.receive(0, 1, EncodedFragment("update", name, payload.data), 1)
+    assert refused.value.code == "HELIO-4008"
+
+
 def test_a_rejected_fragment_leaves_the_state_unchanged() -> None:
     fragment = FRAGMENTS[0]
     exchange = begin("int4", numbers_of(1, fragment))

@@ -85,8 +85,10 @@ class Decoder:
         """
         codec = _codec_of(self.codec, self.layout, part)
         with np.errstate(all="ignore"):
+            is_finite = codec.is_surely_finite(payload)
             for start, chunk in codec.read(payload):
-                _require_finite(chunk)
+                if not is_finite:
+                    _require_finite(chunk)
                 place = slice(part.start + start, part.start + start + chunk.size)
                 if self.previous is None or start >= codec.statistics_offset:
                     self.into[place] = chunk

@@ -92,6 +92,10 @@ class Codec(ABC):
         Each chunk is valid only until the next is requested. Raises HELIO-4004 if the payload is malformed.
         """
 
+    def is_surely_finite(self, payload: Buffer) -> bool:
+        """Whether a payload is known, without decoding it, to hold no NaN or infinity."""
+        return False
+
     def subtract(self, payload: Bytes, left: FloatArray) -> None:
         """left ← left − the decoded payload."""
         for start, chunk in self.read(payload.data):

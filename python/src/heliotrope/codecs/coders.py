@@ -16,7 +16,7 @@ from typing import Final
 
 import numpy as np
 
-from heliotrope.codecs.codec import BLOCK, Bytes, FloatArray, not_finite
+from heliotrope.codecs.codec import BLOCK, CHUNK, Bytes, FloatArray, not_finite
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +34,8 @@ _SMALLEST_NORMAL: Final = 2.0**-126
 _LARGEST_BF16: Final = float(np.uint32(0x7F7F0000).view(np.float32))
 # Values at or above this round to infinity in f16.
 _BEYOND_F16: Final = 65_520.0
+_INFINITY_BITS: Final = 0x7F800000
+_BLOCK_STARTS: Final = np.arange(0, CHUNK, BLOCK)
 
 
 def _require_below(limit: float, numbers: FloatArray, spare: FloatArray) -> float:
@@ -113,13 +115,16 @@ def _decode_bf16(codes: Bytes, _scales: FloatArray, numbers: FloatArray) -> None
 def _divide(numbers: FloatArray, steps: int, scales: FloatArray, quotients: FloatArray) -> FloatArray:
     """scales ← max / steps per block; quotients ← numbers · (1 / scale). Returns the scales as a column."""
     # Non-negative floats sort like their bit patterns (infinity and NaN last), and integers compare faster.
-    magnitudes = np.abs(numbers, out=quotients).view(np.int32)
-    largest = np.maximum.reduce(magnitudes, axis=1).view(np.float32)
-    if not np.isfinite(largest).all():
+    magnitudes = np.abs(numbers, out=quotients).view(np.int32).reshape(-1)
+    # Twice as fast as reducing along an axis.
+    largest = np.maximum.reduceat(magnitudes, _BLOCK_STARTS[: len(numbers)])
+    if largest.max() >= _INFINITY_BITS:
         raise not_finite()
-    scale = _store_scales(largest / np.float32(steps), scales)
-    inverse = np.divide(1, scale, out=np.zeros_like(scale), where=scale > 0)
-    np.multiply(numbers, inverse, out=quotients)
+    scale = _store_scales(largest.view(np.float32) / np.float32(steps), scales)
+    inverse = np.divide(1, scale, out=np.zeros(scale.shape, np.float32), where=scale > 0)
+    # Faster than a multiplication that broadcasts.
+    quotients[...] = inverse
+    quotients *= numbers
     return scale
 
 
@@ -154,6 +159,19 @@ def _encode_int4(
     chosen += 8
     _pack_nibbles(chosen.view(np.uint8), codes)
     quotients *= scale
+
+
+def _decode_int4(codes: Bytes, scales: FloatArray, numbers: FloatArray) -> None:
+    # Spreading the nibbles over bytes is faster than a lookup table.
+    pairs = codes.astype(np.uint16)
+    pairs |= pairs << 4
+    pairs &= 0x0F0F
+    chosen = pairs.view(np.int8)
+    # Code 0 is never sent; it decodes like code 1.
+    if chosen.min() == 0:
+        np.maximum(chosen, 1, out=chosen)
+    chosen -= 8
+    _decode_int8(chosen.view(np.uint8), scales, numbers)
 
 
 def _encode_e3m0(
@@ -247,8 +265,6 @@ def _levels(*levels: float) -> Callable[[Bytes, FloatArray, FloatArray], None]:
 
 
 _POWERS: Final = tuple(2.0**exponent for exponent in range(-6, 1))
-# Code 0 is never sent; it decodes like code 1.
-_decode_int4: Final = _levels(-7, *range(-7, 8))
 _decode_e3m0: Final = _levels(0, *_POWERS, -0.0, *(-power for power in _POWERS))
 _decode_int2: Final = _levels(-3, -1, 1, 3)
 _decode_sign: Final = _levels(1, -1)

@@ -10,6 +10,9 @@ import numpy as np
 from heliotrope.codecs.codec import BLOCK, CHUNK, Buffer, Bytes, Codec, FloatArray, Update, malformed
 from heliotrope.codecs.coders import CODERS
 
+# No code stands for more than 2^7 times its scale, so smaller scales cannot overflow float32.
+_MAX_SAFE_SCALE = 2.0**120
+
 
 @dataclass(frozen=True)
 class NumberCodec(Codec):
@@ -27,6 +30,12 @@ class NumberCodec(Codec):
         reader = NumberReader(self.numbers, self.elements, np.frombuffer(payload, np.uint8))
         for start in range(0, self.elements, CHUNK):
             yield start, reader.read(start, min(CHUNK, self.elements - start))
+
+    def is_surely_finite(self, payload: Buffer) -> bool:
+        data = np.frombuffer(payload, np.uint8)
+        _require_size(self.numbers, self.elements, data)
+        scales = data[: _scale_bytes(self.numbers, self.elements)].view(np.float32)
+        return scales.size > 0 and bool(np.abs(scales).max() < _MAX_SAFE_SCALE)
 
 
 def encoded_bytes(name: str, elements: int) -> int:

@@ -91,12 +91,12 @@ export function stepMomentum(count: u32, rate: f64, momentum: f64, isNesterov: b
   }
 }
 
-/** The sum of squares of DECODED in float64; not finite if any value is not. */
-export function squares(count: u32): f64 {
+/** The float64 sum of squares of the values from the address `place` on; not finite if any value is not. */
+export function squares(count: u32, place: u32): f64 {
   let low = f64x2.splat(0);
   let high = f64x2.splat(0);
-  for (let i: u32 = 0; i < 4 * count; i += 16) {
-    const x = v128.load(DECODED + i);
+  for (let i: u32 = place; i < place + 4 * count; i += 16) {
+    const x = v128.load(i);
     const a = f64x2.promote_low_f32x4(x);
     const b = f64x2.promote_low_f32x4(i32x4.shuffle(x, x, 2, 3, 2, 3));
     low = f64x2.add(low, f64x2.mul(a, a));
@@ -108,14 +108,20 @@ export function squares(count: u32): f64 {
 
 /** Whether all values from the address `place` on are finite. */
 export function finite(count: u32, place: u32): bool {
-  const infinity = f32x4.splat(Infinity);
-  let a = i32x4.splat(-1);
-  let b = i32x4.splat(-1);
-  for (let i: u32 = 0; i < 4 * count; i += 32) {
-    a = v128.and(a, f32x4.lt(f32x4.abs(v128.load(place + i)), infinity));
-    b = v128.and(b, f32x4.lt(f32x4.abs(v128.load(place + i, 16)), infinity));
+  let a = i32x4.splat(0);
+  let b = i32x4.splat(0);
+  for (let i: u32 = place; i < place + 4 * count; i += 64) {
+    a = v128.or(a, v128.or(zeroIfFinite(v128.load(i)), zeroIfFinite(v128.load(i, 16))));
+    b = v128.or(b, v128.or(zeroIfFinite(v128.load(i, 32)), zeroIfFinite(v128.load(i, 48))));
   }
-  return i32x4.all_true(v128.and(a, b));
+  return !v128.any_true(v128.or(a, b));
+}
+
+/** x − x is +0 for a finite x, and NaN otherwise. */
+// @ts-ignore: decorator
+@inline
+function zeroIfFinite(x: v128): v128 {
+  return f32x4.sub(x, x);
 }
 
 /** The largest magnitude in a block of WANTED. Magnitudes compare like their bit patterns, with NaN above infinity. */
@@ -162,9 +168,9 @@ const ROUNDER: f32 = 12582912;
 
 // @ts-ignore: decorator
 @inline
-function rounded(place: u32, inverse: v128): v128 {
+function rounded(place: u32, inverse: v128, bias: i32 = 0): v128 {
   const shifted = f32x4.add(f32x4.mul(v128.load(place), inverse), f32x4.splat(ROUNDER));
-  return i32x4.sub(shifted, i32x4.splat(0x4b400000));
+  return i32x4.sub(shifted, i32x4.splat(0x4b400000 - bias));
 }
 
 export function encodeInt8(count: u32): bool {
@@ -205,7 +211,7 @@ function nibbles(a: v128, b: v128, c: v128, d: v128): v128 {
 // @ts-ignore: decorator
 @inline
 function int4Code(place: u32, inverse: v128): v128 {
-  return i32x4.add(rounded(place, inverse), i32x4.splat(8));
+  return rounded(place, inverse, 8);
 }
 
 export function encodeInt4(count: u32): bool {

@@ -1,7 +1,8 @@
 import type { DeltaReader } from '../../outer/chunked-mean.ts';
+import type { Outputs } from '../../outer/codecs/codec.ts';
 import { addChunk, type Codec, codecFor } from '../../outer/codecs/index.ts';
 import { CHUNK, kernels } from '../../outer/codecs/kernels.ts';
-import { encodedBytes, encodeInto, numberCodec, pasteNumbers } from '../../outer/codecs/numbers.ts';
+import { encodedBytes, encodeInto, updateWriter } from '../../outer/codecs/numbers.ts';
 import { packWhole, streamUpdate } from '../../outer/encoded-fragment.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { statisticsOffset } from '../../outer/fragments/statistics.ts';
@@ -215,14 +216,13 @@ export class GlobalState {
     // The step's kernel writes there, and the encoder reads there.
     const { wanted } = kernels();
     const payload = new Uint8Array(encodedBytes(codec, elements));
+    const write = updateWriter(codec, elements, payload);
     for (let begin = 0; begin < elements; begin += CHUNK) {
       const end = Math.min(elements, begin + CHUNK);
       const theta = this.parameters.subarray(begin, end);
       const next = isWhole || delta === undefined ? theta : wanted.subarray(0, theta.length);
-      const adopt = (residual: Float32Array): void => {
-        const encoded = this.#adopt(numberCodec(codec, theta.length), next, theta, residual);
-        pasteNumbers(codec, elements, payload, begin, end, encoded.payload);
-      };
+      const adopt = (residual: Float32Array): void =>
+        write({ parameters: next, base: theta, residual, sign: 1 }, this.#adopted(theta, residual), begin);
       this.#averaging(begin, end, steps, () => {
         if (delta !== undefined) this.#step(delta, step, begin, next);
         if (isWhole) encodeInto('f32', theta, payload.subarray(4 * begin, 4 * end));
@@ -249,17 +249,16 @@ export class GlobalState {
     });
   }
 
-  /**
-   * Encodes the change from `base` to `next`. The coordinator adopts the decoded value and carries the residual to the
-   * next merge, so that all sides hold the same bits.
-   */
+  /** Encodes the change from `base` to `next`. */
   #adopt(down: Codec, next: Float32Array, base: Float32Array, residual: Floats): EncodedFragment {
-    const { encoded, memory } = streamUpdate(
-      down,
-      { parameters: next, base, residual, sign: 1, memory: this.memory },
-      { arrives: base, residual: this.#settings.errorFeedback === false ? undefined : residual },
-    );
+    const update = { parameters: next, base, residual, sign: 1, memory: this.memory } as const;
+    const { encoded, memory } = streamUpdate(down, update, this.#adopted(base, residual));
     this.memory = memory;
     return encoded;
+  }
+
+  /** The coordinator adopts the decoded value and carries the residual forward, so that all sides hold the same bits. */
+  #adopted(base: Float32Array, residual: Floats): Outputs {
+    return { arrives: base, residual: this.#settings.errorFeedback === false ? undefined : residual };
   }
 }

@@ -50,15 +50,13 @@ const logsUploads = ({ log }: StepRequest): boolean => log === 'uploads' || log 
 export const ownBuffer = (bytes: Uint8Array): Payload =>
   bytes.byteLength === bytes.buffer.byteLength ? new Uint8Array(bytes.buffer as ArrayBuffer) : new Uint8Array(bytes);
 
-function concatenate(parts: readonly (() => Uint8Array)[], length: number, trailer: Uint8Array): Payload {
-  const bytes = new Uint8Array(length + trailer.length);
+function concatenate(parts: readonly Uint8Array[], trailer: Uint8Array): Payload {
+  const bytes = new Uint8Array(parts.reduce((sum, { length }) => sum + length, trailer.length));
   let at = 0;
-  for (const read of parts) {
-    const part = read();
+  for (const part of [...parts, trailer]) {
     bytes.set(part, at);
     at += part.length;
   }
-  bytes.set(trailer, length);
   return bytes;
 }
 
@@ -70,7 +68,7 @@ function concatenate(parts: readonly (() => Uint8Array)[], length: number, trail
 export class SliceWorker {
   readonly #options: SliceWorkerOptions;
   readonly #files = new FloatFiles();
-  readonly #kept = new Map<number, KeptPayload & { readonly bytes: number }>();
+  readonly #kept = new Map<number, KeptPayload>();
   #buffer = new SpillBuffer(0);
   /** By unit. */
   readonly #slices: Aggregation[] = [];
@@ -130,7 +128,7 @@ export class SliceWorker {
     const trailer = randomBytes(RANDOM_TRAILER_BYTES);
     const sum = createHash('sha256').update(payload);
     const [hash, blob] = [sum.copy().digest('hex'), sum.update(trailer).digest('hex')];
-    const bytes = concatenate([() => payload], payload.length, trailer);
+    const bytes = concatenate([payload], trailer);
     this.#keep(key, payload);
     await this.#put(bytes, blob).catch((error: unknown) => {
       this.release([key]);
@@ -278,8 +276,7 @@ export class SliceWorker {
   }
 
   #keep(key: number, payload: Payload): void {
-    const bytes = payload.length;
-    this.#kept.set(key, { ...this.#buffer.keep(payload), bytes });
+    this.#kept.set(key, this.#buffer.keep(payload));
   }
 
   async #get(blob: string): Promise<Payload> {
@@ -300,15 +297,20 @@ export class SliceWorker {
       await this.#fetch(updates, fetched);
       const kept = updates.map((update) => fetched.get(update) ?? this.#kept.get(update.key!)!);
       // Logged uploads are smaller than Δ, so they may all be in memory at once.
-      const payloads = kept.map(({ read, isOnDisk }) =>
-        isOnDisk && logsUploads(request) ? () => read().slice() : read,
-      );
+      const copies: Payload[] = [];
+      const payloads = kept.map(({ read, isOnDisk }) => {
+        if (!isOnDisk || !logsUploads(request)) return read;
+        const copy = read().slice();
+        copies.push(copy);
+        return () => copy;
+      });
       for (const [i, { island, form, codec, squares }] of updates.entries())
         this.#of(unit).add(0, island, { form, codec, squares, payload: payloads[i]! });
       const merged = merge();
-      if (log !== 'uploads') return await this.#finish(request, merged);
-      const length = updates.reduce((sum, { key, stored }) => sum + (stored ?? this.#kept.get(key!)!).bytes, 0);
-      return await this.#finish(request, merged, concatenate(payloads, length, LOG_TRAILER));
+      const uploads = log === 'uploads' ? payloads.map((read) => read()) : undefined;
+      const logged = uploads && concatenate(uploads, LOG_TRAILER);
+      for (const copy of copies) freeNow(copy);
+      return await this.#finish(request, merged, logged);
     } finally {
       for (const payload of fetched.values()) payload.release();
     }
@@ -336,8 +338,7 @@ export class SliceWorker {
     const delta = new Uint8Array(values.buffer as ArrayBuffer);
     if (log === 'returned-delta')
       return { ...statistics, steps, delta, logged: hashOf(delta), ...(await this.#send(encoded.payload, sending)) };
-    const kept =
-      log === 'whole-delta' ? delta : log === 'delta' ? concatenate([() => delta], delta.length, LOG_TRAILER) : uploads;
+    const kept = log === 'whole-delta' ? delta : log === 'delta' ? concatenate([delta], LOG_TRAILER) : uploads;
     if (kept !== delta) freeNow(delta);
     const [logged, sent] = await Promise.all([kept && this.#put(kept), this.#send(encoded.payload, sending)]);
     return { ...statistics, steps, ...(logged !== undefined && { logged }), ...sent };

@@ -26,8 +26,8 @@ export interface Loops {
   accumulateDifference(count: number, weight: number): void;
   /** @param isNesterov 1 or 0 */
   stepMomentum(count: number, rate: number, momentum: number, isNesterov: number): void;
-  squares(count: number): number;
   /** @param place the byte offset of an array in kernel memory */
+  squares(count: number, place: number): number;
   finite(count: number, place: number): number;
   encodeBf16(count: number): number;
   decodeBf16(count: number): void;

@@ -108,10 +108,13 @@ export function encodeNumbers(name: NumberCodecName, values: Floats): Uint8Array
 /** Like {@link encodeNumbers}, into an existing buffer of {@link encodedBytes} bytes. */
 export function encodeInto(name: NumberCodecName, values: Floats, payload: Uint8Array): void {
   const { wanted } = kernels();
-  encodeChunks(name, values.length, payload, (offset, count) => load(wanted, values, offset, count), nothing);
+  const write = chunkWriter(name, values.length, payload);
+  for (let offset = 0; offset < values.length; offset += CHUNK) {
+    const count = Math.min(CHUNK, values.length - offset);
+    load(wanted, values, offset, count);
+    write(offset, count);
+  }
 }
-
-const nothing = (): void => {};
 
 /** Decodes a payload one chunk at a time. @throws HelioError HELIO-4004 if its size is wrong */
 export function readNumbers(name: NumberCodecName, elements: number, payload: Uint8Array, visit: Visitor): void {
@@ -219,53 +222,62 @@ export function numberCodec(name: NumberCodecName, elements: number): Codec {
   };
 }
 
-/** Computes the difference, the codes and the residual in one pass, while each chunk is in the CPU cache. */
 function sendNumbers(name: NumberCodecName, update: StreamedUpdate, into: Outputs): EncodedUpdate['payload'] {
-  const { parameters, base, residual, sign } = update;
-  const { length } = parameters;
+  const { length } = update.parameters;
   const payload = new Uint8Array(encodedBytes(name, length));
-  const { loops, ...chunk } = kernels();
-  const prepare = (offset: number, count: number): void => {
-    load(chunk.wanted, parameters, offset, count);
-    load(chunk.base, base, offset, count);
-    load(chunk.residual, residual, offset, count);
-    loops.prepare(wholeBlocks(count), sign);
-  };
-  const { echo } = coderOf(name);
-  encodeChunks(name, length, payload, prepare, (offset, count) => {
-    if (into.arrives === undefined && into.residual === undefined) return;
-    echo(wholeBlocks(count));
-    loops.settle(wholeBlocks(count), sign);
-    into.arrives?.set(chunk.decoded.subarray(0, count), offset);
-    into.residual?.set(chunk.residual.subarray(0, count), offset);
-  });
+  updateWriter(name, length, payload)(update, into, 0);
   return payload;
 }
 
-/** For each chunk, `prepare` fills `wanted`, zero-padded to whole blocks, and `settle` is called after encoding. */
-function encodeChunks(
+/**
+ * Returns a function that encodes the part of an update that starts at the block boundary `begin`; its arrays hold only
+ * that part. It computes the difference, the codes and the residual in one pass, while each chunk is in the CPU cache.
+ */
+export function updateWriter(
   name: NumberCodecName,
   elements: number,
   payload: Uint8Array,
-  prepare: (offset: number, count: number) => void,
-  settle: (offset: number, count: number) => void,
-): void {
+): (part: Omit<StreamedUpdate, 'memory'>, into: Outputs, begin: number) => void {
+  const { loops, ...chunk } = kernels();
+  const { echo } = coderOf(name);
+  const write = chunkWriter(name, elements, payload);
+  return ({ parameters, base, residual, sign }, into, begin) => {
+    for (let offset = 0; offset < parameters.length; offset += CHUNK) {
+      const count = Math.min(CHUNK, parameters.length - offset);
+      load(chunk.wanted, parameters, offset, count);
+      load(chunk.base, base, offset, count);
+      load(chunk.residual, residual, offset, count);
+      loops.prepare(wholeBlocks(count), sign);
+      write(begin + offset, count);
+      if (into.arrives === undefined && into.residual === undefined) continue;
+      echo(wholeBlocks(count));
+      loops.settle(wholeBlocks(count), sign);
+      into.arrives?.set(chunk.decoded.subarray(0, count), offset);
+      into.residual?.set(chunk.residual.subarray(0, count), offset);
+    }
+  };
+}
+
+/** Returns a function that encodes `wanted`, zero-padded to whole blocks, as the `count` elements from `begin` on. */
+function chunkWriter(
+  name: NumberCodecName,
+  elements: number,
+  payload: Uint8Array,
+): (begin: number, count: number) => void {
   const { front } = sizesOf(name, elements);
   const coder = coderOf(name);
   const { scales } = kernels();
-  for (let offset = 0; offset < elements; offset += CHUNK) {
-    const count = Math.min(CHUNK, elements - offset);
+  return (begin, count) => {
     const blocks = wholeBlocks(count);
-    prepare(offset, count);
     if (!coder.encode(blocks, count)) throw notFinite();
-    if (SCALED[name]) payload.set(scales.subarray(0, (4 * blocks) / BLOCK), (4 * offset) / BLOCK);
-    const start = front + (offset * BITS[name]) / 8;
-    payload.set(coder.written.subarray(0, Math.ceil((count * BITS[name]) / 8)), start);
-    settle(offset, count);
-  }
-  // Clear the padding bits of the last byte, so that equal values give equal payloads.
-  const bits = (elements * BITS[name]) % 8;
-  if (bits > 0) payload[payload.length - 1]! &= 2 ** bits - 1;
+    if (SCALED[name]) payload.set(scales.subarray(0, (4 * blocks) / BLOCK), (4 * begin) / BLOCK);
+    const start = front + (begin * BITS[name]) / 8;
+    const bytes = Math.ceil((count * BITS[name]) / 8);
+    payload.set(coder.written.subarray(0, bytes), start);
+    // Clear the padding bits of the last byte, so that equal values give equal payloads.
+    const bits = (count * BITS[name]) % 8;
+    if (bits > 0) payload[start + bytes - 1]! &= 2 ** bits - 1;
+  };
 }
 
 /** Copies a slice into kernel memory and zero-pads it to whole blocks. */

@@ -54,24 +54,27 @@ export function differenceTo(base: Float32Array, chunk: Float32Array, offset: nu
 export function squaresOf(chunk: Float32Array): number {
   let sum = 0;
   eachPart(chunk, (part, _, count) => {
-    const { loops, decoded } = kernels();
-    load(decoded, part);
-    decoded.fill(0, count, wholeBlocks(count));
-    sum += loops.squares(wholeBlocks(count));
+    sum += kernels().loops.squares(wholeBlocks(count), placeInKernel(part));
   });
   return sum;
 }
 
 /** Whether no value is NaN or infinite. */
 export function allFinite(chunk: Float32Array): boolean {
-  const { loops, decoded } = kernels();
   let areFinite = true;
   eachPart(chunk, (part, _, count) => {
-    const isInKernel = part.buffer === decoded.buffer && count === wholeBlocks(count);
-    if (!isInKernel) decoded.fill(0, count, wholeBlocks(count)).set(part);
-    if (loops.finite(wholeBlocks(count), (isInKernel ? part : decoded).byteOffset) === 0) areFinite = false;
+    if (kernels().loops.finite(wholeBlocks(count), placeInKernel(part)) === 0) areFinite = false;
   });
   return areFinite;
+}
+
+/** The address of `part` in kernel memory, as whole blocks. If necessary, it is copied to `decoded` and zero-padded. */
+function placeInKernel(part: Float32Array): number {
+  const { decoded } = kernels();
+  const count = wholeBlocks(part.length);
+  if (part.buffer === decoded.buffer && part.length === count) return part.byteOffset;
+  load(decoded, part);
+  return decoded.fill(0, part.length, count).byteOffset;
 }
 
 /** Skips the copy if a codec has just decoded `part` into the same kernel memory. */

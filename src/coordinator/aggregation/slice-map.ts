@@ -13,8 +13,8 @@ export interface OwnedSlice extends SliceBounds {
   readonly place: WorkerPlace;
 }
 
-/** The most values that one call reads or places. */
-const RANGE_ELEMENTS = 2 ** 22;
+/** The most values that one call reads or places. The coordinator holds a few such ranges at once. */
+const RANGE_ELEMENTS = 2 ** 20;
 
 /** Which worker owns which slice. Slices are dealt in turn, so the workers finish a fragment roughly in order. */
 export class SliceMap {

@@ -115,7 +115,8 @@ export class SliceState {
       const { part, fragment, offset, data } = piece;
       if (this.elements(part, fragment) === 0) continue;
       loader.put(piece);
-      for (const { owner, begin, end } of [...this.#map.ranges(fragment, offset, offset + data.length)]) {
+      const ranges = [...this.#map.ranges(fragment, offset, offset + data.length)];
+      for (const { owner, begin, end } of ranges) {
         const call = callers.get(owner.place);
         if (call === undefined) continue;
         const own = 4 * (end - begin) === data.buffer.byteLength ? data : data.slice(begin - offset, end - offset);
@@ -126,6 +127,7 @@ export class SliceState {
         placing.at(-1)!.catch(() => {});
         if (placing.length >= LANES) await placing.shift();
       }
+      if (ranges.length > 1 && data.byteLength === data.buffer.byteLength) freeNow(data);
     }
     await allEnded(placing);
     loader.requireAll();

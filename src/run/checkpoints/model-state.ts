@@ -13,7 +13,7 @@ import type { FloatFolder } from '../../util/float-files.ts';
 import type { Floats } from '../../util/floats.ts';
 import type { Checkpointed } from './run-checkpoint.ts';
 
-const PIECE_ELEMENTS = 2 ** 22;
+const PIECE_ELEMENTS = 2 ** 20;
 /** A model with this many values (256 MiB) is read from disk when the run ends. */
 const LARGE_ELEMENTS = 2 ** 26;
 

@@ -48,14 +48,15 @@ export async function parseSheets(
     if (onProgress === undefined) return parseXml(xml, state, onOpen, onClose, onText);
     sheetChars += xml.length;
     if (sheetChars > textBytes) throw new Error('several sheets name the same file');
-    const { rows, filledRows, filled } = extentOf(xml);
+    const { filledRows, filled } = extentOf(xml);
     const moved = withoutGaps(filled);
     const columns = moved?.columns ?? filled.at(-1) ?? 0;
-    allRows += rows;
-    cells += filledRows * Math.max(1, columns) + rows - filledRows;
+    allRows += filledRows;
+    cells += filledRows * Math.max(1, columns);
     checkTableSize(columns, cells, limits.source, limits.maxCells);
     checkTableMemory(allRows, cells, limits, WORKBOOK_COPIES, textBytes);
-    const [open, close] = moved === undefined ? [onOpen, onClose] : movingCells(moved.letters, onOpen, onClose);
+    const trimmed = untilRow(filledRows, onOpen, onClose);
+    const [open, close] = moved === undefined ? trimmed : movingCells(moved.letters, ...trimmed);
     return parseXml(xml, state, open, close, onText).then(() => onProgress(true));
   };
   return parseContents(undefined, bounded, files, reading);
@@ -65,19 +66,32 @@ const columnOf = (letters: string): number => [...letters].reduce((n, letter) =>
 const lettersOf = (column: number): string =>
   column === 0 ? '' : lettersOf(Math.floor((column - 1) / 26)) + String.fromCharCode(65 + ((column - 1) % 26));
 
-/** A sheet's last row, its last row with content, and its columns with content in ascending order. All count from 1. */
-function extentOf(xml: string): { rows: number; filledRows: number; filled: readonly number[] } {
+/** A sheet's last row with content, and its columns with content in ascending order. All count from 1. */
+function extentOf(xml: string): { filledRows: number; filled: readonly number[] } {
   let [rows, filledRows] = [0, 0];
   const letters = new Set<string>();
   for (const [tag] of xml.matchAll(/<(?:\w+:)?(?:c|row)\s[^<>]*>/g)) {
-    const [, column = '', row] = /\sr=["']([^\d"']*)([^"']*)/.exec(tag) ?? [];
+    const [, column = '', row] = /\sr\s*=\s*["']([^\d"']*)([^"']*)/.exec(tag) ?? [];
     rows = Math.max(rows, Number(row) || 0);
     // A cell that only has a style has no content.
     if (column === '' || tag.endsWith('/>')) continue;
     letters.add(column);
     filledRows = rows;
   }
-  return { rows, filledRows, filled: [...letters].map(columnOf).sort((a, b) => a - b) };
+  return { filledRows, filled: [...letters].map(columnOf).sort((a, b) => a - b) };
+}
+
+/** Omits the rows after `lastRow`, up to which the package would pad. LibreOffice often saves an empty row 1,048,576. */
+function untilRow(lastRow: number, onOpen: OnOpen, onClose: OnOther): [OnOpen, OnOther] {
+  let isPast = false;
+  const open: OnOpen = (tag, attributes, state) => {
+    if (tag === 'row' || tag === 'c') isPast ||= Number(attributes.r?.replace(/^\D*/, '')) > lastRow;
+    if (!isPast || tag !== 'row') onOpen(tag, attributes, state);
+  };
+  const close: OnOther = (tag, state) => {
+    if (!isPast || tag !== 'row') onClose(tag, state);
+  };
+  return [open, close];
 }
 
 /** The new letters of each column with content; undefined if no gap is wide enough. */

@@ -11,6 +11,7 @@ import { TABLE_LIMITS } from '../../src/formats/problems.ts';
 import { columnCells } from '../../src/formats/raw-table.ts';
 import { parseTableBytes, readTableFile } from '../../src/formats/table-file.ts';
 import { chunkDecoder, decodeText } from '../../src/formats/text-encoding.ts';
+import { parseWorkbook } from '../../src/formats/workbook.ts';
 import { randomDialect, randomRows, writeTable } from './random-table.ts';
 import { rowOf, workbookOf } from './workbook-writer.ts';
 
@@ -273,4 +274,17 @@ it('refuses tables that the old generation of a small heap cannot hold', () => {
   expect(execFileSync(process.execPath, [...flags, script, ...files]).toString()).toMatch(
     /its 300,000 lines need about 229 MiB of memory\.\n.*its 70,000 lines need about \d+ MiB of memory\.\n.*its 1,000,000 lines need/,
   );
+});
+
+it.each([
+  '<row r="1048575" ht="12.8"/><row r="1048576" ht="12.8"></row>',
+  '<row r="1048576"><c r="A1048576" s="0"/></row>',
+  '<row><c r="A1048576" s="0"/></row>',
+])('does not count the formatted empty rows at the end of a sheet: %s', async (empty) => {
+  const bytes = workbookOf({ Data: rowOf(1, ['a', 'b']) + rowOf(2, ['x', 1]) + rowOf(4, ['y', 2]) + empty });
+  const { rows } = await parseWorkbook(bytes, { source, maxCells: 100 }, 2 ** 20);
+  expect(rows.map(({ line, cells }) => [line, ...cells])).toEqual([
+    [2, 'x', 1],
+    [4, 'y', 2],
+  ]);
 });

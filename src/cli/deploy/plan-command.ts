@@ -1,11 +1,11 @@
-import { existsSync, readdirSync } from 'node:fs';
+import { existsSync, readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
 import type { Command } from 'commander';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { JSON_OPTION, like } from '../common/arguments.ts';
 import { type CommandCallbacks, type CommandContext, print, printJson, tell } from '../common/context.ts';
-import { type PlannedRunOptions, plannedFiles, readPlan } from './planned-run.ts';
+import { type PlannedRunOptions, plannedFiles, portOf, readPlan } from './planned-run.ts';
 import { posixQuote } from './shell.ts';
 
 type DeployPlanOptions = PlannedRunOptions & { readonly out: string };
@@ -71,6 +71,11 @@ export function deployPlan(file: string, options: DeployPlanOptions, { json }: C
       '--store contains a secret, which would be in the files.',
       'Set PGPASSWORD instead.',
     );
+  const port = portOf(options);
+  if (port < 1 || port > 65_535)
+    throw new HelioError('HELIO-1006', `--announce has the port ${port}.`, 'Use a port from 1 to 65535, such as 7420.');
+  if (existsSync(out) && !statSync(out).isDirectory())
+    throw new HelioError('HELIO-1006', `--out ${out} is a file.`, 'Name a new folder.');
   if (existsSync(out) && readdirSync(out).length > 0)
     throw new HelioError('HELIO-1006', `--out ${out} is not empty.`, 'Name a new folder.');
   const plan = readPlan(file);

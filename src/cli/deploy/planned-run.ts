@@ -19,7 +19,7 @@ const positive = z.int().min(1);
 const size = z.number().min(0);
 
 const planSchema = z.object({
-  islands: z.array(z.object({ count: positive, devices: positive })).min(1),
+  islands: z.array(z.object({ count: positive.max(1e6), devices: positive, fits: z.boolean() })).min(1),
   innerSteps: positive,
   overlapSteps: z.int().min(0),
   steps: positive,
@@ -53,8 +53,19 @@ const CORES_PER_RANK = 4;
 /** @throws HelioError HELIO-1006 unless the file holds a plan that Python islands can follow */
 export function readPlan(file: string): DeployedPlan {
   const text = readSource(file, { code: 'HELIO-1006', what: 'plan', where: WRITE_PLAN });
-  const plan = z.object({ plan: planSchema }).safeParse(tryParseJson(text)).data?.plan;
-  if (plan === undefined) throw new HelioError('HELIO-1006', `${file} is not the JSON output of a plan.`, WRITE_PLAN);
+  const { data, error } = z.object({ plan: planSchema }).safeParse(tryParseJson(text));
+  if (data === undefined) {
+    const at = error.issues[0]!.path;
+    const why = at.length > 1 ? `: ${at.join('.')} is missing or invalid` : '';
+    throw new HelioError('HELIO-1006', `${file} is not the JSON output of a plan${why}.`, WRITE_PLAN);
+  }
+  const { plan } = data;
+  if (!plan.islands.every(({ fits }) => fits))
+    throw new HelioError(
+      'HELIO-1006',
+      `The model of the plan in ${file} does not fit the memory of an island's devices.`,
+      'Plan again with more or larger devices. Without --json, `heliotrope plan` says how much memory they need.',
+    );
   if (plan.exchange.topology !== 'butterfly') return plan;
   throw new HelioError(
     'HELIO-1006',
@@ -99,7 +110,7 @@ const islandsOf = ({ islands }: DeployedPlan, { script }: PlannedRunOptions): re
       return { name: `island-${i + 1}`, ...machines, script, arguments: [] };
     });
 
-const portOf = ({ announce }: PlannedRunOptions): number => Number(announce.split(':').at(-1));
+export const portOf = ({ announce }: PlannedRunOptions): number => Number(announce.split(':').at(-1));
 const gibibytes = (bytes: number): number => Math.ceil(bytes / 2 ** 30);
 /** A spare takes a lost worker's place without waiting for the scheduler. */
 const withSpare = (workers: DeployedPlan['workers']): number => (workers === undefined ? 0 : workers.count + 1);

@@ -40,3 +40,16 @@ it('refuses another file, a secret and a missing image', () => {
   expect(() => deployPlan(file, { ...other, store: 'postgres://db/x?password=p' }, CONTEXT)).toThrow('PGPASSWORD');
   expect(() => deployPlan(file, { ...other, image: 'host:1' }, CONTEXT)).toThrow('--island-image is missing');
 });
+
+it('refuses a damaged plan, a model that does not fit, a wrong port and a file as the folder', () => {
+  const other = { ...OPTIONS, out: path.join(folder, 'other') };
+  const changed = (from: string, to: string) => () => {
+    const copy = path.join(folder, 'changed.json');
+    writeFileSync(copy, readFileSync(file, 'utf8').replace(from, to));
+    deployPlan(copy, other, CONTEXT);
+  };
+  expect(changed('"innerSteps":', '"innerSteps":-')).toThrow('plan.innerSteps is missing or invalid');
+  expect(changed('"fits":true', '"fits":false')).toThrow('does not fit the memory');
+  expect(() => deployPlan(file, { ...other, announce: 'a:74200' }, CONTEXT)).toThrow('the port 74200');
+  expect(() => deployPlan(file, { ...other, out: file }, CONTEXT)).toThrow('is a file');
+});

@@ -89,8 +89,14 @@ function tensorAt(bytes: ByteSource, { dtype, shape, begin, end }: Entry, name: 
     };
     return { shape, read, stored, place };
   }
-  if (dtype === 'F32')
-    return { shape, place, read: (from, to) => new Float32Array(bytes.read(begin + 4 * from, begin + 4 * to).buffer) };
+  if (dtype === 'F32') {
+    const read: TensorSource['read'] = (from, to) =>
+      new Float32Array(bytes.read(begin + 4 * from, begin + 4 * to).buffer);
+    if (copyInto === undefined) return { shape, place, read };
+    const readInto = ({ buffer, byteOffset, byteLength }: Float32Array, from: number): void =>
+      copyInto.readInto(new Uint8Array(buffer, byteOffset, byteLength), 4 * from);
+    return { shape, place, read, readInto };
+  }
   const [width, widen] = OTHER_FLOATS[dtype as keyof typeof OTHER_FLOATS];
   const readInto = (target: Float32Array, from: number): void => {
     for (let at = 0; at < target.length; at += WIDEN_ELEMENTS) {

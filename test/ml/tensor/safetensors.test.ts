@@ -36,6 +36,20 @@ describe('safetensors', () => {
     );
   });
 
+  it('reads a range of a float32 tensor from a file into part of an array', () => {
+    const file = path.join(mkdtempSync(path.join(tmpdir(), 'safetensors-')), 'model.safetensors');
+    const written = new Map([
+      ['a', { shape: [1], data: Float32Array.of(9) }],
+      ['b', { shape: [4], data: Float32Array.of(1, 2, 3, 4) }],
+    ]);
+    writeFileSync(file, encodeSafetensors(written));
+    const opened = openSafetensors(file);
+    const target = new Float32Array(4);
+    opened.tensors.get('b')!.readInto!(target.subarray(1, 3), 2);
+    opened.close();
+    expect([...target]).toEqual([0, 3, 4, 0]);
+  });
+
   it('follows the format’s specification', () => {
     const file = encodeSafetensors(new Map([['a', { shape: [1, 2], data: Float32Array.of(1, -2) }]]));
     const headerBytes = Number(new DataView(file.buffer).getBigUint64(0, true));

@@ -32,6 +32,8 @@ export const publicRunSchema = z.object({
   endsAtS: known,
   trainingIslands: count,
   validationLoss: known,
+  /** Set if one island alone has measured `validationLoss`. */
+  isLossUnconfirmed: z.literal(true).optional(),
   /** The validations that led to the current model, at most 300. Those that a rollback discarded are left out. */
   curve: z.object({ step: z.array(count), loss: z.array(z.number()) }),
   /** The latest ten. */

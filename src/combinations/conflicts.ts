@@ -581,7 +581,12 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   ],
 
   'spike-recovery': [
-    offWith(['site-dp', 'dp-sgd'], 'with {key}, repeating steps would spend more of the privacy budget', NONE),
+    offWith('site-dp', 'with {key}, repeating steps would spend more of the privacy budget', NONE),
+    offWith(
+      'dp-sgd',
+      'with {key}, repeated steps spend privacy budget, so a served run repeats them only to undo a faulty site',
+      NONE,
+    ),
     offWith('secure-aggregation', 'with {key}, the host cannot tell the updates of sites apart', NONE),
   ],
 

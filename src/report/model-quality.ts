@@ -57,7 +57,15 @@ export interface Headline {
 export function headlineOf(
   s: Pick<
     Summary,
-    'validationLoss' | 'trainingLoss' | 'perplexity' | 'accuracy' | 'external' | 'personal' | 'privateData' | 'dpo'
+    | 'validationLoss'
+    | 'trainingLoss'
+    | 'perplexity'
+    | 'accuracy'
+    | 'external'
+    | 'personal'
+    | 'privateData'
+    | 'dpo'
+    | 'isLossUnconfirmed'
   >,
 ): Headline {
   const { before, after, limited } = s.validationLoss;
@@ -70,7 +78,7 @@ export function headlineOf(
       name: 'validation loss',
       before,
       after,
-      of: `${qualityOf(s).lossUnit}, on held-out data of ${s.personal === undefined ? (s.privateData === true ? 'its sites' : 'the run') : 'each island, by its own model'}${limited === undefined ? '' : `; ${describeLimitedLoss(limited)}`}`,
+      of: `${qualityOf(s).lossUnit}, on held-out data of ${s.personal === undefined ? (s.privateData === true ? 'its sites' : 'the run') : 'each island, by its own model'}${limited === undefined ? '' : `; ${describeLimitedLoss(limited)}`}${s.isLossUnconfirmed ? '; unconfirmed' : ''}`,
     };
   return {
     name: 'training loss',

@@ -21,8 +21,8 @@ export interface Summary {
   readonly status: 'finished' | 'interrupted' | 'failed';
   readonly reason: string;
   /**
-   * Set with `checkpoints.keepBest`. The saved model and the `after` figures are those of `step`; `lastLoss` is the
-   * run's last validation loss.
+   * Set with `checkpoints.keepBest`, or if an island may have damaged an open run's last model. The saved model and
+   * the `after` figures are those of `step`; `lastLoss` is the run's last validation loss.
    */
   readonly best?: { readonly step: number; readonly lastLoss: number | null };
   /** Set if training diverged. The saved model and the `after` figures are then those of step `keptStep`. */
@@ -66,6 +66,8 @@ export interface Summary {
     /** The islands' own figures, if the host replaced one by measuring the saved model or the unquantized base. */
     readonly onIslands?: { readonly before: number | null; readonly after: number | null };
   };
+  /** Set in an open run if one island alone has measured the `after` figures, and may have invented them. */
+  readonly isLossUnconfirmed?: true;
   /** Of a data mixture. */
   readonly sources?: readonly SourceResult[];
   /** Set if a figure is not that of the base, or of the saved files: how it was measured instead. */

@@ -34,6 +34,7 @@ const summarySchema = z.object({
   work: workSchema.optional().catch(undefined),
   wallS: amount,
   validationLoss: z.object({ before: known.optional(), after: known }),
+  isLossUnconfirmed: z.literal(true).optional().catch(undefined),
   lossNotice: z.string().optional().catch(undefined),
   adapterMerge: z
     .object({

@@ -1,6 +1,7 @@
 import { isRefuted } from '../../src/coordinator/core/confirmation.ts';
 import { Directions } from '../../src/coordinator/core/directions.ts';
 import type { Effect, Event, RunRecord } from '../../src/coordinator/core/events.ts';
+import { endsDamaged } from '../../src/coordinator/core/final-model.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
 import type { TrainingProgress } from '../../src/coordinator/core/rollback.ts';
 import { islandOf } from '../../src/coordinator/core/roster.ts';
@@ -124,6 +125,14 @@ export class OpenWorld {
 
   get trueLoss(): number {
     return lossAt(this.#weights, COMMON_OPTIMUM);
+  }
+
+  /** The true and the reported loss of the model that the host would save. */
+  get result(): { readonly trueLoss: number; readonly loss: number | null } {
+    const { divergence, lastLoss } = this.state;
+    const best = endsDamaged(this.state) ? divergence!.best! : undefined;
+    if (best === undefined || best.loss >= lastLoss!) return { trueLoss: this.trueLoss, loss: lastLoss };
+    return { trueLoss: lossAt(this.#saved.get(best.merges)!.weights, COMMON_OPTIMUM), loss: best.loss };
   }
 
   /** Every island that was ever suspended. */

@@ -1,3 +1,4 @@
+import type { Suspension } from './conduct-state.ts';
 import type { Blame, Inquiry, Onset, Unvalidated } from './divergence-state.ts';
 import type { NormSample } from './norm-outliers.ts';
 import {
@@ -120,17 +121,18 @@ const MAX_VALIDATION_WAIT_MS = 24 * 3_600_000;
 /** Whether an island validates, and no other has contradicted its results. */
 export const canValidate = (island: Island): boolean => island.evaluates && conductOf(island).results !== 'doubted';
 
-/** Whether a complete run must not finish yet, because a newcomer that cannot validate has trained its last steps. */
+/** Whether a complete run must not finish yet, because its last validation was false, or a newcomer could make none. */
 export function awaitsValidation(tx: Transition): boolean {
   const { merges, lastLossMerges, mergedAtMs } = tx.state;
   const { unconfirmed, reference } = watchOf(tx);
   if (reference === undefined || lastLossMerges === merges) return false;
+  const witness = unconfirmed?.merges === merges ? unconfirmed.witness : undefined;
   // Asking that island again would give the same result.
-  if (unconfirmed?.merges === merges && canValidate(tx.islandOf(unconfirmed.witness!))) return false;
+  if (witness !== undefined && canValidate(tx.islandOf(witness))) return false;
   if (tx.trainedMs - mergedAtMs >= MAX_VALIDATION_WAIT_MS) return false;
   const suspects = suspectsAt(tx, merges);
   const isBlind = (name: string): boolean => !isProven(tx, name) && !canValidate(tx.islandOf(name));
-  return suspects.some(isBlind) && hasProven(tx);
+  return (witness !== undefined || suspects.some(isBlind)) && hasProven(tx);
 }
 
 /** Clears the islands whose updates are in a model with a good loss. With `isBest`, they have proven themselves. */
@@ -149,22 +151,42 @@ export function acquit(tx: Transition, merges: number, isBest: boolean): readonl
 
 /**
  * Whether two groups of islands have failed independently. An island that joined on a suspect's invitation after its
- * fault may be the same machine, and newcomers cannot end a run that other islands have trained well.
+ * fault may be the same machine. So may two newcomers on one invitation, who therefore cannot end a run that other
+ * islands have trained well.
  */
 function areIndependent(
   tx: Transition,
   earlier: Pick<Inquiry, 'suspects' | 'joinedIslands'>,
   later: readonly string[],
 ): boolean {
+  const wasSound = hasProven(tx);
+  const isNew = ({ name }: Island): boolean => wasSound && !isProven(tx, name);
   const mayBeSame = (one: Island, other: Island): boolean =>
     one.key === other.key || (one.invitation === other.invitation && conductOf(one).joinIndex >= earlier.joinedIslands);
+  const differ = (one: Island, other: Island): boolean =>
+    !mayBeSame(one, other) && (one.invitation !== other.invitation || !(isNew(one) || isNew(other)));
   const islandsOf = (names: readonly string[]): readonly Island[] => names.map((name) => tx.islandOf(name));
   const suspended = islandsOf(earlier.suspects.filter((name) => suspensionOf(tx.state, name) !== undefined));
   if (islandsOf(later).some((one) => suspended.some((other) => mayBeSame(one, other)))) return false;
-  const needsProven = hasProven(tx);
-  const witnesses = (names: readonly string[]) => islandsOf(names.filter((name) => !needsProven || isProven(tx, name)));
-  const others = witnesses(earlier.suspects);
-  return witnesses(later).some((one) => others.some((other) => !mayBeSame(one, other)));
+  const others = islandsOf(earlier.suspects);
+  return islandsOf(later).some((one) => others.some((other) => differ(one, other)));
+}
+
+/** The suspensions for this cause that the run has not trained past, and that no sound island has contradicted. */
+const unresolved = (tx: Transition, cause: Suspension['cause']): readonly (readonly [string, Suspension])[] =>
+  suspensionsOf(tx.state).filter(
+    ([, each]) =>
+      each.cause === cause &&
+      (each.wasAlone === true || cause === 'not-finite') &&
+      each.runStep >= (watchOf(tx).best?.runStep ?? 0),
+  );
+
+/** Whether independent islands have failed as these have, so that the run's settings are at fault. */
+export function isSharedFault(tx: Transition, islands: readonly string[], cause: Suspension['cause']): boolean {
+  if (watchOf(tx).inquiry?.isShared === true) return true;
+  const earlier = unresolved(tx, cause).filter(([name]) => !islands.includes(name));
+  const joinedIslands = earlier.reduce((min, [, each]) => Math.min(min, each.joinedIslands), Number.POSITIVE_INFINITY);
+  return earlier.length > 0 && areIndependent(tx, { suspects: earlier.map(([name]) => name), joinedIslands }, islands);
 }
 
 const SHARED = 'other islands have diverged too, so the cause is not this island';
@@ -178,14 +200,8 @@ export function blameFailure(tx: Transition, island: string): boolean {
   if (isProven(tx, island)) strike(tx, island, 'not-finite', NOT_FINITE);
   else suspend(tx, island, 'not-finite', NOT_FINITE);
   if (suspensionOf(tx.state, island) === undefined || tx.state.islands.training.size > 0) return false;
-  const sinceMerges = watchOf(tx).best?.merges ?? 0;
-  const failed = suspensionsOf(tx.state).filter(
-    ([, { cause, merges }]) => cause === 'not-finite' && merges >= sinceMerges,
-  );
-  const earlier = failed.filter(([name]) => name !== island);
-  const joinedIslands = earlier.reduce((min, [, each]) => Math.min(min, each.joinedIslands), Number.POSITIVE_INFINITY);
-  if (!areIndependent(tx, { suspects: earlier.map(([name]) => name), joinedIslands }, [island])) return false;
-  for (const [name] of failed) readmit(tx, name, SHARED);
+  if (!isSharedFault(tx, [island], 'not-finite')) return false;
+  for (const [name] of unresolved(tx, 'not-finite')) readmit(tx, name, SHARED);
   return true;
 }
 
@@ -198,7 +214,9 @@ export function assignBlame(tx: Transition, { suspects, witness, isShared }: Ons
   const { inquiry: before, best } = watchOf(tx);
   const runStep = runStepOf(tx.state);
   const open = (change: Partial<Inquiry>): void => {
-    const attempt = { untilStep: runStep, attemptSteps: runStep - (best?.runStep ?? 0), passed: [] };
+    // Validating the restored model is no attempt.
+    const attemptSteps = Math.max(1, runStep - (best?.runStep ?? 0));
+    const attempt = { untilStep: (best?.runStep ?? 0) + attemptSteps, attemptSteps, passed: [] };
     const inquiry = { suspects, benched: [], joinedIslands: tx.state.islands.all.size, symptom, ...attempt, ...change };
     changeWatch(tx, { inquiry });
   };
@@ -210,7 +228,9 @@ export function assignBlame(tx: Transition, { suspects, witness, isShared }: Ons
   const earlier = new Set(before?.suspects);
   const common = suspects.filter((name) => earlier.has(name));
   const likely = likelyCulprit(tx, suspects);
-  const isRepeated = before !== undefined && common.length === 0 && areIndependent(tx, before, suspects);
+  const isRepeated =
+    (before !== undefined && common.length === 0 && areIndependent(tx, before, suspects)) ||
+    isSharedFault(tx, suspects, 'updates');
   const isStalled = (before?.stalls ?? 0) >= MAX_STALLS && suspects.length > 1;
   const unproven = common.filter((name) => !isProven(tx, name));
   if (isStalled && unproven.length > 0 && hasProven(tx)) {
@@ -221,6 +241,7 @@ export function assignBlame(tx: Transition, { suspects, witness, isShared }: Ons
   }
   if (isShared === true || before?.isShared === true || (likely === undefined && (isRepeated || isStalled))) {
     for (const name of earlier) if (suspensionOf(tx.state, name)?.cause === 'divergence') readmit(tx, name, SHARED);
+    for (const [name] of unresolved(tx, 'updates')) readmit(tx, name, SHARED);
     open({ isShared: true });
     return 'run';
   }
@@ -256,7 +277,7 @@ function likelierHalf(tx: Transition, names: readonly string[]): readonly string
 }
 
 /**
- * Advances an inquiry after a validation whose loss is not high.
+ * Advances an inquiry after a good validation.
  * @param trained the islands whose updates are in the validated model
  */
 export function pursueInquiry(
@@ -283,6 +304,13 @@ export function pursueInquiry(
   // The run has got past the spike without these suspects. They now train without the others.
   const untilStep = runStep + inquiry.attemptSteps;
   changeWatch(tx, { inquiry: { ...inquiry, suspects, benched: [...passed], passed: [], untilStep, hasControl: true } });
+}
+
+/** Lets all islands train again if an attempt has long shown neither a spike nor a good loss, as when the run overfits. */
+export function endBenching(tx: Transition, runStep: number): void {
+  const { inquiry } = watchOf(tx);
+  if (inquiry === undefined || inquiry.benched.length === 0) return;
+  if (runStep >= inquiry.untilStep + inquiry.attemptSteps) changeWatch(tx, { inquiry: { ...inquiry, benched: [] } });
 }
 
 /** Returns a test for whether an inquiry leaves out an island's updates. It does so only while another island trains. */

@@ -22,6 +22,8 @@ export interface Conduct {
   readonly strikes?: number;
   /** How its process's validation results compare with other islands'; absent before the first. */
   readonly results?: 'plausible' | 'confirmed' | 'doubted' | undefined;
+  /** The lowest result of the validations that it took part in. */
+  readonly minLoss?: number;
 }
 
 export interface Suspension {
@@ -34,6 +36,8 @@ export interface Suspension {
   readonly runStep: number;
   readonly merges: number;
   readonly joinedIslands: number;
+  /** No other island was training, so none has shown that the run's settings work. */
+  readonly wasAlone?: boolean;
 }
 
 export type ConductEvent = { readonly kind: 'readmitted'; readonly island: string };

@@ -3,6 +3,7 @@ import type { Measurement, ValidatedModel } from './divergence-state.ts';
 import { acceptedAnswer, MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation, EvaluationPart, PartAnswer } from './evaluation-state.ts';
 import { combineSources } from './source-losses.ts';
+import type { RunSettings, RunState } from './state.ts';
 import {
   blamesIslands,
   changeConduct,
@@ -10,6 +11,7 @@ import {
   conductOf,
   isProven,
   suspend,
+  suspensionOf,
   trainingLossOf,
   watchOf,
 } from './suspension.ts';
@@ -92,11 +94,13 @@ export function confirmValidation(tx: Transition, given: Evaluation): Confirmati
   };
   const objection = blamesIslands(tx) ? objectionTo(tx, result, evaluation.isExtra === true) : undefined;
   if (objection !== undefined) return { objection };
-  const { reference } = watchOf(tx);
-  const isRepeated = reference?.merges === result.merges && reference.witness !== witness;
+  const { reference, unconfirmed } = watchOf(tx);
+  const isRepeated = [reference, seconded(tx, result, unconfirmed)].some(
+    (each) => each?.merges === result.merges && (each.witness !== witness || each.isRepeated === true),
+  );
   const isConfirmed = witness === undefined || isRepeated || resultsOf(tx, witness) === 'confirmed';
   for (const island of witnesses) changeConduct(tx, island, { results: isConfirmed ? 'confirmed' : 'plausible' });
-  changeWatch(tx, { reference: result, unconfirmed: undefined });
+  changeWatch(tx, { reference: { ...result, ...(isRepeated && { isRepeated }) }, unconfirmed: undefined });
   return { evaluation, witness };
 }
 
@@ -198,6 +202,11 @@ function objectionTo(tx: Transition, result: Measurement, isTakeover: boolean): 
     return undefined;
   }
   if (witness === undefined) return undefined;
+  if (reference !== undefined && overturns(tx, result, reference)) {
+    withdrawResults(tx, reference.witness!);
+    changeConduct(tx, reference.witness!, { results: 'doubted' });
+    return undefined;
+  }
   const object = (why: string): string => {
     changeWatch(tx, { unconfirmed: result });
     return `only ${witness} has measured it, and its loss (${lossText(loss)}) ${why}`;
@@ -210,8 +219,9 @@ function objectionTo(tx: Transition, result: Measurement, isTakeover: boolean): 
   if (reference !== undefined && reference.merges !== result.merges) {
     const last = Math.min(reference.loss, best?.loss ?? reference.loss);
     const expected = expectedLoss(last, reference.trainingLoss, trainingLoss);
-    if (FALSE_FALL_FACTOR * loss < expected && isFalse(tx, witness, loss, last))
-      suspendForResult(tx, witness, loss, last);
+    const isGlaring = FALSE_FALL_FACTOR * loss < expected;
+    if (isGlaring && isFalse(tx, witness, loss, last)) suspendForResult(tx, witness, loss, last);
+    if (isGlaring && tx.state.phase === 'concluding') changeConduct(tx, witness, { results: 'doubted' });
     // Without training losses, the loss may have fallen far since the last validation.
     const isBlind = trainingLoss === undefined && !isTakeover;
     const known = reference.trainingLoss === undefined ? IMPLAUSIBLE_FACTOR : MAX_FALL_FACTOR;
@@ -224,6 +234,33 @@ function objectionTo(tx: Transition, result: Measurement, isTakeover: boolean): 
   // Its result for the initial model had no training loss to be compared with.
   if (best?.runStep === 0) withdrawResults(tx, witness);
   return object(`is too far below its training loss (${lossText(trainingLoss)})`);
+}
+
+/** The result that did not count, if another island that is not suspended has measured it, and `result` agrees with it. */
+function seconded(tx: Transition, result: Measurement, earlier: Measurement | undefined): Measurement | undefined {
+  if (earlier?.witness === undefined || result.witness === undefined) return undefined;
+  const isOther = tx.islandOf(earlier.witness).key !== tx.islandOf(result.witness).key;
+  const counts = isOther && suspensionOf(tx.state, earlier.witness) === undefined && result.loss < MAX_LOSS;
+  return counts && ratioOf(result.loss, earlier.loss) <= AGREEMENT_FACTOR ? earlier : undefined;
+}
+
+/**
+ * An island is not right because it came first. Until another has confirmed it, its result yields to a lower one that
+ * a second island backs, or its own training loss.
+ */
+function overturns(tx: Transition, result: Measurement, { witness, loss, trainingLoss, merges }: Measurement): boolean {
+  if (witness === undefined || witness === result.witness || resultsOf(tx, witness) === 'confirmed') return false;
+  if (AGREEMENT_FACTOR * result.loss >= loss) return false;
+  if (loss >= MAX_LOSS && result.merges === merges) return true;
+  const scale = trainingLoss ?? trainingLossOf(tx.islandOf(witness));
+  // One faulty machine may have measured twice, under two names.
+  if (FALSE_FACTOR * result.loss < loss || isNearer(loss, result.loss, scale)) return false;
+  const second = seconded(tx, result, watchOf(tx).unconfirmed);
+  if (second !== undefined && second.witness !== witness) return true;
+  // An island that has not trained yet measures what the other has left. Training explains a small fall since.
+  const isInherited = result.trainingLoss === undefined || result.merges === merges;
+  const isBacked = isNearer(result.loss, loss, scale) && ratioOf(result.loss, scale!) < OUTVOTED_FACTOR;
+  return isInherited && isBacked && OUTVOTED_FACTOR * result.loss < AGREEMENT_FACTOR * loss;
 }
 
 /** The lowest validation loss that the last one and the training losses then and now suggest. */
@@ -257,6 +294,16 @@ function prevails(tx: Transition, { witness, loss, trainingLoss }: Measurement, 
   if (scale !== undefined && ratioOf(reference.loss, scale) > FALSE_FALL_FACTOR && ratioOf(loss, scale) < FALSE_FACTOR)
     return true;
   return [isNearer(loss, reference.loss, scale), loss > reference.loss, isSenior].filter(Boolean).length >= 2;
+}
+
+/**
+ * Whether a loss of an open run rests on one island's word. A private run's only island is its owner's choice.
+ * @param model by default, the last validated one
+ */
+export function isUnconfirmed(settings: RunSettings, state: RunState, model?: Pick<Measurement, 'witness'>): boolean {
+  const { witness, isRepeated }: Pick<Measurement, 'witness' | 'isRepeated'> =
+    model ?? state.divergence?.reference ?? {};
+  return witness !== undefined && isRepeated !== true && blamesIslands({ settings, state });
 }
 
 /** Whether a saved model's loss was measured by an island whose results have been withdrawn since. */

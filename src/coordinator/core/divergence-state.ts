@@ -34,6 +34,8 @@ export interface Measurement extends Pick<ValidatedModel, 'merges' | 'loss' | 'w
   readonly trainingLoss?: number | undefined;
   /** How the evaluators held the base model. */
   readonly base?: string | undefined;
+  /** Before `witness`, another island has measured the same model alone. */
+  readonly isRepeated?: boolean;
 }
 
 /** An island's merges since the last good validation, as merge counts. */
@@ -117,6 +119,8 @@ export interface DivergenceWatch {
   readonly loneIsland?: string | undefined;
   /** The last validation loss was clearly above the best. */
   readonly isWorse?: boolean | undefined;
+  /** The merge count of a final model that is not the run's result, because an island may have damaged it. */
+  readonly damagedMerges?: number | undefined;
   /** The training losses of recent updates. */
   readonly losses?: readonly { readonly island: string; readonly loss: number }[] | undefined;
   readonly unvalidated?: PersistentMap<Unvalidated> | undefined;

@@ -1,10 +1,19 @@
 import { reportedLoss } from '../../protocol/messages.ts';
 import { departureCode } from '../../protocol/released-sentences.ts';
-import { acquit, blameFailure, hasPrimeSuspect, holdsOnlyFaultyUpdates, pursueInquiry, suspectsAt } from './blame.ts';
+import {
+  acquit,
+  blameFailure,
+  endBenching,
+  hasPrimeSuspect,
+  holdsOnlyFaultyUpdates,
+  pursueInquiry,
+  suspectsAt,
+} from './blame.ts';
 import { evaluatorsOf } from './confirmation.ts';
 import type { Divergence, Onset, ValidatedModel } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
+import { judgeFinalModel } from './final-model.ts';
 import { has } from './persistent-map.ts';
 import { trainingProgressOf } from './rollback.ts';
 import { allIslands } from './roster.ts';
@@ -73,7 +82,7 @@ export function saveCandidate(tx: Transition): void {
   tx.effect({
     kind: 'save-candidate',
     merges,
-    ...(divergence?.maxRollbacks && { progress: trainingProgressOf(tx.state) }),
+    ...(divergence?.maxRollbacks !== undefined && { progress: trainingProgressOf(tx.state) }),
   });
 }
 
@@ -142,10 +151,11 @@ export function judgeValidation(
   }
   change(tx, { high: undefined, failedIslands: undefined, diverged: undefined });
   if (!isOpen || result === null) return;
-  const isGood = loss <= (1 + CLOSE_SHARE) * lowest;
-  const trained = isGood ? acquit(tx, merges, minLoss !== undefined && result.loss < minLoss) : [];
+  const evaluators = evaluatorsOf(evaluation);
+  judgeFinalModel(tx, { merges, isFinal: label === 'after' }, result.loss, evaluators);
   // A loss that is neither good nor high clears nobody.
-  if (isGood) pursueInquiry(tx, runStep, trained, evaluatorsOf(evaluation));
+  if (loss > (1 + CLOSE_SHARE) * lowest) endBenching(tx, runStep);
+  else pursueInquiry(tx, runStep, acquit(tx, merges, minLoss !== undefined && result.loss < minLoss), evaluators);
   for (const island of watchOf(tx).unexplained ?? []) blameFailure(tx, island);
   change(tx, { unexplained: undefined });
 }
@@ -254,7 +264,7 @@ const MAX_FAILED_ISLANDS = 1_000;
  */
 export function judgeDeparture(tx: Transition, island: string, reason: string): void {
   if (tx.settings.divergence === undefined || departureCode(reason) !== 'diverged') return;
-  const rejoins = tx.settings.divergence.maxRollbacks !== undefined;
+  const rejoins = (tx.settings.divergence.maxRollbacks ?? 0) > 0;
   const failed = new Set([...(watchOf(tx).failedIslands ?? []), island]);
   const failedIslands = [...failed].slice(0, rejoins ? MAX_FAILED_ISLANDS : 2);
   change(tx, { failedIslands });

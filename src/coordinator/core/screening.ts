@@ -1,5 +1,5 @@
 import { isMomentum } from '../../outer/shared-momentum.ts';
-import { isBenched, suspectsAt } from './blame.ts';
+import { isBenched, isSharedFault, suspectsAt } from './blame.ts';
 import type { DivergenceWatch } from './divergence-state.ts';
 import { lateOf } from './late-updates.ts';
 import type { NormSample } from './norm-outliers.ts';
@@ -120,8 +120,11 @@ function peersOf(
     usual: Math.min(length, samples.get(island)?.length ?? length),
     loss: isPresent ? trainingLossOf(tx.islandOf(island)) : undefined,
   });
-  const updates = entriesOf(arrived).flatMap(([island, { length, steps }]) =>
-    length === undefined || steps === 0 ? [] : [peerOf(island, length, steps, true)],
+  // A site whose privacy budget is spent counts steps, but no tokens.
+  const updates = entriesOf(arrived).flatMap(([island, { length, steps, tokens }]) =>
+    length === undefined || steps === 0 || (tokens === 0 && tx.settings.divergence?.isNoisy === true)
+      ? []
+      : [peerOf(island, length, steps, true)],
   );
   const stride = Math.ceil(updates.length / MAX_PEERS);
   const earlier = lengths
@@ -169,7 +172,8 @@ function loneFault(tx: Transition, update: Peer, others: readonly Peer[]): strin
   // The initial loss may be false, or on another scale than a training loss.
   const usual = upperMedian(recentLosses(tx).map((each) => each.loss));
   const isFar = firstLoss !== null && usual > 0 && loss > factor * Math.max(firstLoss, usual);
-  if (!isFar || suspectsAt(tx, merges).some((other) => other !== island))
+  // A fault that islands share is left to validation, which can end the run.
+  if (!isFar || suspectsAt(tx, merges).some((other) => other !== island) || isSharedFault(tx, [island], 'updates'))
     return idleFault(tx, update, others, IDLE_SHARE);
   return `its training loss of ${lossText(loss)} is far above the initial model's of ${lossText(firstLoss)}`;
 }

@@ -30,8 +30,8 @@ export function recoverFromSpike(tx: Transition): boolean {
   const { settings, state } = tx;
   const watch = state.divergence!;
   if (watch.recovery === 'impossible') return false;
-  const { maxRollbacks = 0 } = settings.divergence ?? {};
-  if (maxRollbacks === 0) return false;
+  const { maxRollbacks } = settings.divergence ?? {};
+  if (maxRollbacks === undefined) return false;
   // If training has never improved the model, the settings are at fault, and other data will not help.
   const hasImproved = (watch.best?.merges ?? 0) > 0;
   // A verdict that a crash has interrupted is not judged twice.

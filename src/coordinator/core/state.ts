@@ -61,7 +61,7 @@ export interface RunSettings {
     readonly saveEveryMerges: number;
     /** Whether differential privacy adds noise, which makes the loss wander. */
     readonly isNoisy: boolean;
-    /** How often the run rolls back from one loss spike before it stops. Absent: never. */
+    /** How often the run rolls back from one loss spike before it stops. 0: only to undo an island's fault. Absent: never. */
     readonly maxRollbacks?: number;
     /** Whether a loss is high long before it has lost half of the run's progress, and need not have stopped falling. */
     readonly isStrict?: boolean;

@@ -13,6 +13,7 @@ import type { Transition } from './transition.ts';
  * - `screening.ts` leaves out an update that is far from the others.
  * - `confirmation.ts` keeps a false validation from counting.
  * - `divergence.ts` notices a damaged model, `blame.ts` finds the island, and `spike-recovery.ts` undoes its updates.
+ * - `final-model.ts` keeps smaller damage out of the run's result.
  *
  * Islands that one command has started share their machine and settings. Their run is not open, and every fault is the
  * run's. The same holds for a run's only island.
@@ -42,7 +43,10 @@ export function trainingLossOf({ progress }: Island): number | undefined {
 }
 
 /** Whether a fault can be an island's rather than the run's. */
-export const blamesIslands = ({ settings: { open, expectedIslands }, state }: Transition): boolean =>
+export const blamesIslands = ({
+  settings: { open, expectedIslands },
+  state,
+}: Pick<Transition, 'settings' | 'state'>): boolean =>
   open !== undefined && (open.expectsOthers || expectedIslands > 1 || state.islands.all.size > 1);
 
 type Suspended = Pick<RunState, 'suspended'>;
@@ -60,7 +64,8 @@ export function suspend(tx: Transition, island: string, cause: Suspension['cause
   if (has(suspended, island)) return;
   const { key, invitation } = tx.islandOf(island);
   const when = { runStep: runStepOf(tx.state), merges, joinedIslands: islands.all.size };
-  tx.update({ suspended: withEntry(suspended, island, { key, invitation, cause, reason, ...when }) });
+  const wasAlone = islands.training.size === (has(islands.training, island) ? 1 : 0);
+  tx.update({ suspended: withEntry(suspended, island, { key, invitation, cause, reason, ...when, wasAlone }) });
   tx.record({ kind: 'suspension', island, reason });
 }
 

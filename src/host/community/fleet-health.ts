@@ -3,7 +3,7 @@
  * the machine admits it, the job then trains elsewhere, or unrelated jobs fail there too; otherwise against the job.
  */
 
-import { isStalled, type MachineHealth } from '../../market/core/model/health.ts';
+import { isStalled, isSuspended, type MachineHealth } from '../../market/core/model/health.ts';
 import type { Lease, Market } from '../../market/core/model/state.ts';
 import { backoffS } from '../../util/backoff.ts';
 import { count } from '../../util/format.ts';
@@ -145,8 +145,9 @@ export class FleetHealth {
       const failed = failuresIn(own);
       const retryS = failed.length === 0 ? 0 : endS(failed.at(-1)!) + backoffS(failed.length - 1, ...RETRY_S);
       if (retryS > nowS) avoided.set(provider, retryS);
-      // The job's agent accepts no further bid of a provider whose work failed verification.
-      if (own.some(({ rejected }) => rejected !== undefined)) avoided.set(provider, Number.POSITIVE_INFINITY);
+      // The job's agent accepts no further bid of a provider whose work failed verification, or was suspended.
+      if (own.some((lease) => lease.rejected !== undefined || isSuspended(lease)))
+        avoided.set(provider, Number.POSITIVE_INFINITY);
       // A machine that was benched stays suspect until it trains, so that no sound machine idles while it fails again.
       const isTrusted = (lease: Lease): boolean =>
         this.benchings.has(provider) ? lease.health?.state === 'ready' : !isStalled(lease);

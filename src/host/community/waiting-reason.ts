@@ -56,6 +56,8 @@ export function whyNotReady({ job, fits, queued, health }: Candidate, nowS: numb
       'The job waits for a cheaper machine: on those that are available, its budget would not last. To use them, add to the budget.',
     );
   const retryS = Math.min(...health.avoided.values());
+  if (health.avoided.size > 0 && !Number.isFinite(retryS) && openIn(fits) >= minIslands)
+    return waiting('benched', 'The job waits for another machine: it has excluded an available one for faulty work.');
   if (health.what !== undefined && health.avoided.size > 0)
     return waiting('crashing', `${health.what} The server tries again.`, retryS);
   if (openIn(fits) >= minIslands)

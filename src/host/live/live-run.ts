@@ -6,6 +6,7 @@ import { islandStatusOf } from '../../coordinator/api/island-status.ts';
 import { dataParallelBytes, meanLoss, workMergesOf } from '../../coordinator/api/run-totals.ts';
 import { RUN_VERIFIES, verificationStatusOf } from '../../coordinator/api/verification-status.ts';
 import { tokenCounter } from '../../coordinator/core/computed-tokens.ts';
+import { isUnconfirmed } from '../../coordinator/core/confirmation.ts';
 import { totalProgress } from '../../coordinator/core/membership.ts';
 import { allIslands, islandOf } from '../../coordinator/core/roster.ts';
 import { type Island, isOver, nextMergeStepOf, type RunState, runStepOf } from '../../coordinator/core/state.ts';
@@ -204,6 +205,7 @@ export class LiveRun implements RunSource {
       trainedStep: Math.max(runStep, Math.floor(stepsDone(this.#view))),
       islands: counts,
       validationLoss: state.lastLoss,
+      ...(state.lastLoss !== null && isUnconfirmed(server.settings, state) && { isLossUnconfirmed: true }),
       trainingLoss: meanLoss(all),
       accuracy: state.lastAccuracy,
       tokens,

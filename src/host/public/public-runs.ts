@@ -131,7 +131,8 @@ export class PublicRuns {
     const final = page.checkpoints && offered === undefined ? await finalModelOf(source) : undefined;
     const newest = page.checkpoints ? (final ?? (await offered?.newest())) : undefined;
     const archiveOf = (model: OfferedModel): Pick<PublicDownload, 'name' | 'archive'> => {
-      const facts = { ...model, parameters: source.parameters, ending: final && source.now().state };
+      const { state, isLossUnconfirmed } = source.now();
+      const facts = { ...model, parameters: source.parameters, ...(final && { ending: state, isLossUnconfirmed }) };
       const name = `${source.job.name}-step-${model.runStep}`;
       // Without the goal, which can be edited: `curl -C -` resumes without checking that the archive is the same.
       const files = publicFilesOf(

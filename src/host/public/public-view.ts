@@ -51,6 +51,7 @@ export async function publicViewOf(
     endsAtS: now.endsAtS,
     trainingIslands: now.islands.training,
     validationLoss: Number.isFinite(now.validationLoss) ? now.validationLoss : null,
+    ...(now.isLossUnconfirmed && { isLossUnconfirmed: true }),
     curve: { step: points.map(({ step }) => step), loss: points.map(({ loss }) => Number(loss.toPrecision(6))) },
     rollbacks: rollbacks.flatMap(({ record }) =>
       record.kind === 'rollback' ? [{ fromStep: record.fromStep, toStep: record.toStep }] : [],

@@ -2,6 +2,7 @@ import { deleteBlobs } from '../../coordinator/aggregation/transient-blobs.ts';
 import { isRefuted } from '../../coordinator/core/confirmation.ts';
 import { isBetter, staysAsFallback } from '../../coordinator/core/divergence.ts';
 import type { ValidatedModel } from '../../coordinator/core/divergence-state.ts';
+import { endsDamaged } from '../../coordinator/core/final-model.ts';
 import { isDiscarded, type TrainingProgress } from '../../coordinator/core/rollback.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
@@ -16,8 +17,8 @@ import { type Checkpointed, readModel, readModelToDisk, saveParameters } from '.
 /** The weights that a run ends with. */
 export interface KeptModel {
   readonly parameters: ParameterArrays;
-  /** Set if they are those of an earlier validation, because the run diverged or keeps its best model. */
-  readonly validated?: Pick<ValidatedModel, 'runStep' | 'loss' | 'accuracy' | 'sourceLosses'> | undefined;
+  /** Set if they are those of an earlier validation, because the run diverged, ends damaged or keeps its best model. */
+  readonly validated?: Pick<ValidatedModel, 'runStep' | 'loss' | 'accuracy' | 'sourceLosses' | 'witness'> | undefined;
 }
 
 /** A likelihood ratio of about 150, which is very strong evidence (Kass and Raftery, Bayes Factors, 1995). */
@@ -84,7 +85,8 @@ export class BestModel {
    */
   async result(prepared: PreparedRun, state: RunState): Promise<KeptModel | undefined> {
     if (state.divergence?.diverged !== undefined) return this.read(prepared, state);
-    const best = prepared.job.checkpoints.keepBest === true ? await soundBest(this.#store, state) : undefined;
+    const prefersBest = prepared.job.checkpoints.keepBest === true || endsDamaged(state);
+    const best = prefersBest ? await soundBest(this.#store, state) : undefined;
     if (best === undefined || !beatsLastModel(best.model.loss, state, 'paths' in prepared.job.data)) return undefined;
     const parameters = await readWeights(this.#blobs, best.blobs, prepared, folderForCopy(this.#aggregation));
     return { parameters, validated: best.model };

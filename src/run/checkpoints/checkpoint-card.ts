@@ -13,6 +13,8 @@ export interface CardFacts {
   readonly runStep: number;
   /** For a checkpoint, that of the latest validation before it. */
   readonly validationLoss: number | null;
+  /** One island alone has measured the loss of a run that has ended. */
+  readonly isLossUnconfirmed?: true | undefined;
   /** Set for the model of a run that has ended. */
   readonly ending?: string | undefined;
 }
@@ -25,7 +27,7 @@ export const publicBaseOf = ({ model }: Job): string | undefined => hubNameOf(mo
  * @param source the argument of `from_pretrained`
  */
 export function checkpointCard(folder: string, job: Job, facts: CardFacts, source = '.'): string {
-  const { parameters, runStep, validationLoss, ending } = facts;
+  const { parameters, runStep, validationLoss, isLossUnconfirmed, ending } = facts;
   const base = publicBaseOf(job);
   const config = readConfigFile(path.join(folder, 'config.json'));
   const isLanguage = config !== undefined && job.model.architecture !== 'external' && hasTokenizer(folder);
@@ -44,7 +46,7 @@ export function checkpointCard(folder: string, job: Job, facts: CardFacts, sourc
       : `The model of ${at}. The run ${ending === 'finished' ? 'has finished' : 'ended before it was finished'}.`,
     `It has ${integer(parameters)} parameters, and was trained with Heliotrope.`,
     validationLoss !== null &&
-      `${ending === undefined ? 'Latest validation loss up to this step' : 'Validation loss'}: ${validationLoss.toFixed(4)}.`,
+      `${ending === undefined ? 'Latest validation loss up to this step' : 'Validation loss'}: ${validationLoss.toFixed(4)}${isLossUnconfirmed ? ' (unconfirmed: one island measured it)' : ''}.`,
     isLanguage && usage(autoClassOf(config), source),
   ];
   return `${paragraphs.filter(Boolean).join('\n\n')}\n`;

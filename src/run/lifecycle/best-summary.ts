@@ -24,7 +24,7 @@ export function withKeptFigures(summary: Summary, { validated }: KeptModel): Sum
   };
 }
 
-/** Makes the summary of a run with `checkpoints.keepBest` describe the saved model, and name its step. */
+/** Makes the summary of a run that delivers its best model describe the saved model, and name its step. */
 export function withBestModel(summary: Summary, kept: KeptModel): Summary {
   if (summary.diverged !== undefined) return summary;
   const best = { step: kept.validated?.runStep ?? summary.steps, lastLoss: summary.validationLoss.after };

@@ -32,7 +32,7 @@ import type { CostCounter } from './costs.ts';
 import { withDivergence } from './diverged-summary.ts';
 import { finalMetrics } from './final-metrics.ts';
 import type { OpenedRun } from './open-run.ts';
-import { chooseSavedModel } from './saved-model.ts';
+import { chooseSavedModel, withConfirmation } from './saved-model.ts';
 import { sampleBoth, summarize } from './summarize.ts';
 
 /** From this size on, the outputs take long enough to be announced. */
@@ -90,9 +90,10 @@ export async function conclude(
       ? await tryOptionalOutput('the metrics', say, () => finalMetrics(prepared, server.state, { ...kept, parameters }))
       : undefined;
   const outcome = withDivergence(withRlResult(totals, prepared.job, server.state), prepared.job, server.state, kept);
+  const isBest = prepared.job.checkpoints.keepBest === true || kept.validated !== undefined;
   const title = readTitle(folder);
   const summary: Summary = {
-    ...saved.describe(prepared.job.checkpoints.keepBest === true ? withBestModel(outcome, kept) : outcome),
+    ...withConfirmation(saved.describe(isBest ? withBestModel(outcome, kept) : outcome), server, kept),
     ...metrics,
     ...(weightsSha256 === undefined ? {} : { weightsSha256 }),
     ...(title === undefined ? {} : { title }),

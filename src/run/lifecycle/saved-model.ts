@@ -1,9 +1,8 @@
 /** Decides which weights a run saves, and makes its summary's losses those of the saved files. */
 
-import { islandOf } from '../../coordinator/core/roster.ts';
+import { isUnconfirmed } from '../../coordinator/core/confirmation.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
-import { conductOf } from '../../coordinator/core/suspension.ts';
-import type { Ending } from '../../coordinator/run-server.ts';
+import type { Ending, RunServer } from '../../coordinator/run-server.ts';
 import { keepsHalf } from '../../ml/models/hugging-face.ts';
 import { isLanguage, parametersOf } from '../../ml/models/model.ts';
 import type { BaseStorage } from '../../ml/models/quantization.ts';
@@ -53,7 +52,7 @@ export async function chooseSavedModel(
   const outdated = after === undefined || kept.validated !== undefined ? undefined : whyOutdated(prepared, state);
   if (model === null || !isLanguage(model) || model.lora === undefined) {
     const stale = outdated && `The final loss was measured ${outdated}, and may differ from that of the saved model.`;
-    const notice = [stale, unconfirmedNotice(state)].filter(Boolean).join(' ');
+    const notice = [stale, rejectionNotice(state)].filter(Boolean).join(' ');
     return { base: ORIGINAL_BASE, describe: (summary) => ({ ...summary, ...(notice && { lossNotice: notice }) }) };
   }
   if (job.rl !== undefined) {
@@ -89,7 +88,7 @@ export async function chooseSavedModel(
     },
   ).finally(() => host.close());
   const isOwn = choice.after === undefined;
-  const notice = [lossNoticeOf(choice, refusal ?? host.failure), isOwn && unconfirmedNotice(state)]
+  const notice = [lossNoticeOf(choice, refusal ?? host.failure), isOwn && rejectionNotice(state)]
     .filter(Boolean)
     .join(' ');
   return { base: choice.base, describe: (summary) => withChoice(summary, choice, notice) };
@@ -97,14 +96,22 @@ export async function chooseSavedModel(
 
 const RL_NOTICE = 'Islands may have measured the reward on a quantized base. The saved model has the original base.';
 
-/** Says so if no second island stands behind the last validation of a run that had several. */
-function unconfirmedNotice({ divergence, islands }: RunState): string | undefined {
-  const { reference, unconfirmed } = divergence ?? {};
-  if (unconfirmed !== undefined)
-    return 'The last validation is not reported, because one island measured it alone and the result is implausible.';
-  const witness = reference?.witness === undefined ? undefined : islandOf(islands, reference.witness);
-  if (witness === undefined || islands.all.size === 1 || conductOf(witness).results === 'confirmed') return undefined;
-  return 'One island measured the final loss, and no other has confirmed its results.';
+const rejectionNotice = ({ divergence }: RunState): string | undefined =>
+  divergence?.unconfirmed &&
+  'The last validation is not reported, because one island measured it alone and the result is implausible.';
+
+const UNCONFIRMED_NOTICE = 'The final loss is unconfirmed: one island measured it, and no other measured that model.';
+
+/** Marks the final loss of an open run if neither a second island nor the host has measured the saved model. */
+export function withConfirmation(
+  summary: Summary,
+  { settings, state }: Pick<RunServer, 'settings' | 'state'>,
+  kept: Pick<KeptModel, 'validated'>,
+): Summary {
+  const { after, onIslands = { after } } = summary.validationLoss;
+  if (after === null || after !== onIslands.after || !isUnconfirmed(settings, state, kept.validated)) return summary;
+  const lossNotice = [summary.lossNotice, UNCONFIRMED_NOTICE].filter(Boolean).join(' ');
+  return { ...summary, isLossUnconfirmed: true, lossNotice };
 }
 
 /** How the last validated weights differ from the run's last ones. */

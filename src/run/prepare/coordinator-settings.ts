@@ -75,7 +75,7 @@ export function settingsOf(
     checkpointEveryMerges: job.checkpoints.everyMerges,
     ...(isScheduleMeasured(job) ? { measured: measuredSettingsOf(job, parameterCount, trainedCount) } : {}),
     ...(hasLoss && job.stop.divergence !== false
-      ? { divergence: divergenceOf(job, trainedCount, isPretraining, epochSteps) }
+      ? { divergence: divergenceOf(job, trainedCount, isPretraining, epochSteps, isOpen === true) }
       : {}),
     ...(isOpen === true && {
       open: {
@@ -139,9 +139,12 @@ const divergenceOf = (
   trainedCount: number,
   isPretraining: boolean,
   epochSteps: number | undefined,
+  isOpen: boolean,
 ): RunSettings['divergence'] & {} => ({
   saveEveryMerges: trainedCount <= MAX_SMALL_PARAMETERS ? 1 : LARGE_SAVE_MERGES,
   isNoisy: (job.outer.differentialPrivacy ?? job.inner.differentialPrivacy) !== undefined,
+  // With DP-SGD, each site accounts for the steps that it repeats. A secure sum hides whose update was harmful.
+  ...(isOpen && (job.outer.secureAggregation ?? job.outer.differentialPrivacy) === undefined && { maxRollbacks: 0 }),
   ...(whyNoSpikeRecovery(job) === undefined && {
     maxRollbacks: MAX_SPIKE_ROLLBACKS,
     isStrict: isPretraining,

@@ -80,7 +80,8 @@ export class HubPusher {
   async pushResult(summary: Summary, signal: AbortSignal): Promise<void> {
     const { folder, say } = this.#options;
     const runStep = summary.best?.step ?? summary.steps;
-    const facts = { runStep, validationLoss: summary.validationLoss.after, ending: summary.status };
+    const { validationLoss, isLossUnconfirmed, status } = summary;
+    const facts = { runStep, validationLoss: validationLoss.after, isLossUnconfirmed, ending: status };
     for (let failures = 1; !signal.aborted; failures++) {
       try {
         if (!this.#isStillWanted()) return;

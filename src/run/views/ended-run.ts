@@ -189,6 +189,7 @@ function concluded(
     ...(summary.best && { bestStep: summary.best.step }),
     islands: { training: 0, away: 0, joining: 0, gone: islands },
     validationLoss: summary.validationLoss.after,
+    ...(summary.isLossUnconfirmed && { isLossUnconfirmed: true }),
     ...(modelNotices.length > 0 && { modelNotices: [...modelNotices] }),
     trainingLoss: summary.trainingLoss ?? null,
     ...(summary.tasks === undefined ? {} : { tasks: summary.tasks }),

@@ -58,7 +58,7 @@ async function newestLosses({ history }: RunSource): Promise<readonly number[]> 
 export async function runOf(source: RunSource, may: (action: Run['may'][number]) => boolean): Promise<Run> {
   const line = await lineOf(source);
   const { job } = source;
-  const { bestStep: _, damage = [], ...now } = source.now();
+  const { bestStep: _, isLossUnconfirmed: _unconfirmed, damage = [], ...now } = source.now();
   const { energy, joinRequests, invitation } = now;
   const heldOutReward = await heldOutRewardOf(source);
   const comparison = readComparison(source.folder);

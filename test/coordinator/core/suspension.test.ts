@@ -1,4 +1,6 @@
 import { describe, expect, it } from 'vitest';
+import { isUnconfirmed } from '../../../src/coordinator/core/confirmation.ts';
+import { endsDamaged } from '../../../src/coordinator/core/final-model.ts';
 import { joinRejection } from '../../../src/coordinator/core/membership.ts';
 import { runStepOf } from '../../../src/coordinator/core/state.ts';
 import { requireRunData } from '../../../src/coordinator/server/run-data.ts';
@@ -91,7 +93,39 @@ describe('a newcomer that trains the last steps alone', () => {
       honest('ada', { ...overfits, isThere: () => runStepOf(world.state) < 400 }),
       honest('ben', { ...overfits, isThere: () => runStepOf(world.state) >= 400 }),
     ]);
-    expect([world.run().state.phase, world.suspended]).toEqual(['finished', []]);
+    expect([world.run().state.phase, world.suspended, endsDamaged(world.state)]).toEqual(['finished', [], false]);
+  });
+
+  it.each([false, true])('cannot leave damage below a spike in the result (own loop: %s)', (hasOwnData) => {
+    const isLast = (): boolean => runStepOf(world.state) >= STEPS - 2 * INNER_STEPS;
+    const world: OpenWorld = new OpenWorld(openSettings(hasOwnData, STEPS), [
+      honest('ada', { isThere: () => !isLast() }),
+      faulty({ jitter: 2 }, { isThere: isLast }),
+    ]);
+    expect([world.run().state.phase, world.state.rollbacks]).toEqual(['finished', undefined]);
+    expect(world.trueLoss).toBeGreaterThan(1.04);
+    expect(world.result.trueLoss).toBeLessThan(1.02);
+  });
+
+  it('is not taken for harmful because its own validation data are harder', () => {
+    const world = new OpenWorld(openSettings(true, STEPS), [
+      honest('ada', { isThere: (second) => second < EVENING_S }),
+      honest('ben', { isThere: (second) => second >= EVENING_S, fault: { reports: (loss) => 1.1 * loss } }),
+    ]).run();
+    expect([world.state.phase, endsDamaged(world.state)]).toEqual(['finished', false]);
+  });
+
+  it('leaves a final loss that is unconfirmed, unlike that of two islands or of a private run', () => {
+    const endsUnconfirmed = (volunteers: readonly Volunteer[], expectsOthers = true): boolean => {
+      const open = { expectsOthers, hasOwnValidation: true };
+      const { settings, state } = new OpenWorld(openSettings(true, 600, { open }), volunteers).run();
+      return isUnconfirmed(settings, state);
+    };
+    const inventor = faulty({ reports: (_, last) => 0.99 * last }, { isThere: (second) => second >= EVENING_S });
+    expect(endsUnconfirmed([honest('ada', { isThere: (second) => second < EVENING_S }), inventor])).toBe(true);
+    expect(endsUnconfirmed([honest('ada')])).toBe(true);
+    expect(endsUnconfirmed([honest('ada')], false)).toBe(false);
+    expect(endsUnconfirmed([honest('ada'), honest('ben')])).toBe(false);
   });
 
   it('is not blamed for a learning rate that has decayed to zero', () => {
@@ -103,6 +137,50 @@ describe('a newcomer that trains the last steps alone', () => {
     ]);
     expect([world.run(600).state.phase, world.suspended]).toEqual(['finished', []]);
   });
+});
+
+describe('a first island whose validation is twice too high', () => {
+  const first = (untilS: number, change: Partial<Volunteer> = {}) =>
+    faulty({ reports: (loss) => 2 * loss }, { isThere: (second) => second < untilS, ...change });
+
+  it.each([30, 32])('yields to a successor that its training loss backs (it leaves at %i s)', (untilS) => {
+    const volunteers = [first(untilS), honest('ada', { isThere: (second) => second >= untilS })];
+    const world = new OpenWorld(openSettings(true, STEPS), volunteers).run(300);
+    expect([world.state.phase, world.suspended]).toEqual(['finished', []]);
+    expect(world.state.lastLoss).toBeCloseTo(world.trueLoss, 6);
+  });
+
+  it('yields to two successors that agree, if its training loss says nothing', () => {
+    const site = { spread: 0, floor: 1.42, gradient: 1 };
+    const world = new OpenWorld(openSettings(true, STEPS), [
+      first(EVENING_S, { site }),
+      honest('ada', { site, isThere: (second) => second >= EVENING_S && second < 200 }),
+      honest('ben', { site, isThere: (second) => second >= 200 }),
+    ]).run(300);
+    expect([world.state.phase, world.suspended]).toEqual(['finished', []]);
+    expect(world.state.lastLoss).toBeCloseTo(world.trueLoss, 6);
+  });
+});
+
+it('keeps a true validation against one that is twice too low and repeated under another name', () => {
+  const half = (name: string, fromS: number) =>
+    honest(name, { fault: { reports: (loss) => loss / 2 }, isThere: (s) => s >= fromS && s < fromS + 10 });
+  const volunteers = [honest('ada', { isThere: byDay }), half('one', EVENING_S), half('two', EVENING_S + 15)];
+  const world = new OpenWorld(openSettings(true, STEPS), volunteers).run();
+  expect(Math.min(...recordsOf(world, 'evaluation').map(({ loss }) => loss))).toBeGreaterThan(0.95);
+});
+
+it('undoes a faulty site under DP-SGD, but repeats no steps for a divergence of the run itself', () => {
+  const divergence = { saveEveryMerges: 1, isNoisy: true, maxRollbacks: 0 };
+  const night = new OpenWorld(openSettings(true, STEPS, { divergence }), [
+    honest('ada', { isThere: byDay }),
+    faulty({ shift: 2 }, { isThere: atNight }),
+  ]).run(MORNING_S);
+  expect([night.state.phase, night.suspended, night.trueLoss < 1.1]).toEqual(['paused', ['faulty'], true]);
+  const open = { expectsOthers: false, hasOwnValidation: false };
+  const own = new OpenWorld(openSettings(true, STEPS, { divergence, open }), [honest('ada')]).run(20);
+  own.outerRate = 9;
+  expect([own.run().state.phase, own.state.rollbacks]).toEqual(['failed', undefined]);
 });
 
 it('waits for a spike to pass if it cannot roll back', () => {
@@ -139,17 +217,11 @@ function randomRun(seed: number, fault: Fault | undefined): OpenWorld {
   const isThere = pick(hours);
   const other = {
     renames: pick([false, true]),
-    isThere: (second: number) => second >= fromS && isThere(second) && !isEnding(),
+    isThere: (second: number) => second >= fromS && isThere(second),
   };
-  // Damage below the threshold of a spike is not undone, but trained away.
-  const isEnding = (): boolean => runStepOf(world.state) > 0.75 * STEPS;
   const evaluation = { everyMerges: pick([1, 2, 5]), parts: hasOwnData ? 1 : 2 };
   const settings = openSettings(hasOwnData, STEPS, { evaluation });
-  const world: OpenWorld = new OpenWorld(
-    settings,
-    fault === undefined ? volunteers : [...volunteers, faulty(fault, other)],
-    seed,
-  );
+  const world = new OpenWorld(settings, fault === undefined ? volunteers : [...volunteers, faulty(fault, other)], seed);
   return world.run();
 }
 
@@ -158,10 +230,10 @@ it.each(seeds(40))(
   (seed) => {
     const baseline = randomRun(seed, undefined);
     for (const [kind, fault] of Object.entries({ ...FAULTS, hangs: HANGS })) {
-      const { state, suspended, trueLoss } = randomRun(seed, fault);
+      const { state, suspended, result } = randomRun(seed, fault);
       expect([state.phase, suspended.filter((name) => name.startsWith('honest'))], kind).toEqual(['finished', []]);
-      expect(trueLoss / baseline.trueLoss, kind).toBeLessThan(1.02);
-      expect(Math.abs(state.lastLoss! / trueLoss - 1), kind).toBeLessThan(0.02);
+      expect(result.trueLoss / baseline.result.trueLoss, kind).toBeLessThan(1.02);
+      expect(Math.abs(result.loss! / result.trueLoss - 1), kind).toBeLessThan(0.02);
     }
   },
 );
@@ -187,6 +259,21 @@ describe('beside two sound islands', () => {
     const world = new OpenWorld(openSettings(true, 2 * STEPS), volunteers).run();
     expect([world.state.phase, world.suspended]).toEqual(['finished', ['faulty']]);
     expect(world.state.rollbacks!.length).toBeGreaterThan(1);
+  });
+
+  it('a search for the culprit leaves nobody out for good if the run then overfits', () => {
+    const hasSpiked = (): boolean => world.state.rollbacks !== undefined;
+    const fault = {
+      reports: (loss: number) => loss * (hasSpiked() ? 1.15 : runStepOf(world.state) > 400 ? 4 : 1),
+    };
+    const world: OpenWorld = new OpenWorld(openSettings(true, 2 * STEPS), [
+      honest('ada', { fault }),
+      honest('ben', { fault }),
+      honest('late', { fault, isThere: () => hasSpiked() || runStepOf(world.state) >= 400 }),
+    ]);
+    const { contributions } = recordsOf(world.run(), 'merge').at(-2)!;
+    expect(recordsOf(world, 'left-out')[0]?.reason).toContain('to find the cause');
+    expect(contributions.map(({ island }) => island).toSorted()).toEqual(['ada', 'ben', 'late']);
   });
 
   it('a newcomer that has missed merges is awaited once it finishes its steps', () => {
@@ -235,6 +322,24 @@ describe('a run ends', () => {
     ).run(20);
     world.outerRate = 9;
     expect([world.run().state.phase, world.state.suspended?.size ?? 0]).toEqual(['failed', 0]);
+  });
+
+  it.each([
+    ['diverge', { upload: 30 }],
+    ['are left out', { jitter: 250 }],
+    ['are not finite', { isNotFinite: true }],
+  ] as const)('if the updates of newcomers %s in turn, unless they share an invitation', (_, fault) => {
+    const phaseWith = (invitationOf: (i: number) => string): string => {
+      const newcomers = Array.from({ length: 6 }, (_, i) =>
+        honest(`new-${i}`, {
+          ...{ fault, invitation: { id: invitationOf(i), uses: 1_000 } },
+          isThere: (second) => Math.floor(second / 100) === i + 1,
+        }),
+      );
+      const volunteers = [honest('ada', { isThere: (second) => second < EVENING_S }), ...newcomers];
+      return new OpenWorld(openSettings(false, STEPS), volunteers).run(700).state.phase;
+    };
+    expect([phaseWith((i) => `lease ${i}`), phaseWith(() => 'open')]).toEqual(['failed', 'paused']);
   });
 
   it('if two islands fail on the initial model, but not if one machine does under many names', () => {

@@ -5,8 +5,10 @@ import { hoursOfJob, rangeAt } from '../../../src/host/community/daily-hours.ts'
 import { JobPlacer } from '../../../src/host/community/job-placer.ts';
 import type { JobPlan } from '../../../src/host/community/job-record.ts';
 import { DEFAULT_QUOTAS } from '../../../src/host/community/tenants.ts';
+import { LeaseMonitor } from '../../../src/market/agents/tenant/lease-monitor.ts';
 import { freeIslandsOf } from '../../../src/market/core/matching/capacity.ts';
 import { reliabilityOf } from '../../../src/market/core/matching/reputation.ts';
+import { explainedStatus } from '../../../src/protocol/status.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { BEGIN_S, bidTerms, keyOf, OFFER, World } from '../../market/world.ts';
 import { seeds } from '../../soak.ts';
@@ -220,6 +222,20 @@ describe('failures', () => {
     // A new machine counts as having kept two of three leases.
     expect([crashing.outcomes.size, reliability(crashing)]).toEqual([1, [2 / 3, 2 / 3]]);
     expect(reliability(broken)).toEqual([2 / 4, 3 / 4]);
+  });
+
+  it('keep a job from the machine that its run has suspended, which still trains other jobs', () => {
+    const server = serverWith({ P: {} }, { seconds: DAY_S });
+    server.run(10);
+    const lease = server.leasesOf('P')[0]!;
+    const island = { standing: explainedStatus('gone', 'suspended', null), tokens: 1 };
+    const health = new LeaseMonitor(0).observe(lease, [island], 0, 0)!;
+    server.world.do('a', { kind: 'report-health', lease: lease.id, ...health });
+    server.world.do('P', { kind: 'close-lease', lease: lease.id, fault: { what: 'Exit 4.', isOfMachine: false } });
+    server.run(600);
+    expect(server.leasesOf('a')).toHaveLength(1);
+    expect(server.placer.placementOf('a')!.what).toContain('waits for another machine');
+    runJobs(server, 'b');
   });
 
   it('keep a broken machine out of quotes, also while it is not benched', () => {

@@ -18,7 +18,7 @@
   const figures = $derived([
     ...(view.parameters === null ? [] : [{ name: 'Parameters', value: compact(view.parameters), note: view.base === null ? undefined : `from ${view.base}` }]),
     ...(tokens === null ? [] : [{ name: `${UNITS[unit]} merged`, value: compact(tokens), note: tokensPerS ? `${compact(tokensPerS)} a second` : undefined }]),
-    { name: 'Validation loss', value: view.validationLoss?.toFixed(3) ?? '–' },
+    { name: 'Validation loss', value: view.validationLoss?.toFixed(3) ?? '–', note: view.isLossUnconfirmed ? 'unconfirmed: measured by one island' : undefined },
     { name: 'Islands training', value: integer(view.trainingIslands) },
     ...(energy === null
       ? []

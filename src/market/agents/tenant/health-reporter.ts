@@ -1,7 +1,7 @@
 import { setTimeout as wait } from 'node:timers/promises';
 import { HelioError } from '../../../util/errors.ts';
 import { sanitized } from '../../../util/terminal-text.ts';
-import { isStalled } from '../../core/model/health.ts';
+import { isStalled, isSuspended } from '../../core/model/health.ts';
 import type { LeaseView } from '../../server/schema.ts';
 import type { LeaseMonitor, SeenIsland } from './lease-monitor.ts';
 import type { TenantOptions } from './options.ts';
@@ -37,7 +37,8 @@ export class HealthReporter {
   async #report(lease: LeaseView, islands: readonly SeenIsland[]): Promise<void> {
     const { client, say } = this.#options;
     const health = this.#monitor.observe(lease, islands, performance.now() / 1000, Date.now() / 1000);
-    if (health === undefined || health.state === lease.health?.state) return;
+    if (health === undefined) return;
+    if (health.state === lease.health?.state && isSuspended({ health }) === isSuspended(lease)) return;
     if (this.#unsupported.get(lease.id) === health.state) return;
     try {
       await client.send({ kind: 'report-health', lease: lease.id, ...health });

@@ -1,6 +1,6 @@
 import type { ExplainedStatus } from '../../../protocol/status.ts';
 import { backoffS } from '../../../util/backoff.ts';
-import type { HealthState, LeaseHealth } from '../../core/model/health.ts';
+import { type HealthState, type LeaseHealth, SUSPENDED } from '../../core/model/health.ts';
 import type { LeaseView } from '../../server/schema.ts';
 
 /**
@@ -112,6 +112,7 @@ export class LeaseMonitor {
       return { state: 'ready' };
     }
     track.troubledS = nowS;
+    if (phase === 'disconnected' && islands.some(({ standing }) => standing.reason === 'suspended')) return SUSPENDED;
     const strikes = this.#replacements.get(provider)?.count ?? 0;
     const backoff = 2 ** Math.max(strikes, this.#replacedInARow - MAX_QUICK_REPLACEMENTS);
     if (phase === 'loading') {

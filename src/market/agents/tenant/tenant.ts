@@ -4,7 +4,7 @@ import { HelioError } from '../../../util/errors.ts';
 import { count, duration } from '../../../util/format.ts';
 import { sanitized } from '../../../util/terminal-text.ts';
 import { formatCredits } from '../../core/ledger/money.ts';
-import { isStalled } from '../../core/model/health.ts';
+import { isStalled, isSuspended } from '../../core/model/health.ts';
 import { flopPerTokenOf } from '../../core/model/throughput.ts';
 import type { LeaseView, ParticipantView } from '../../server/schema.ts';
 import { BidSelector, type Obstacle } from './bid-selector.ts';
@@ -259,7 +259,9 @@ export class Tenant {
     if (own !== undefined && (this.#state === 'closed' || warnings.includes(own.standing.reason)))
       this.#logStatus('deployment', own);
     const ofRun = await this.settlement.leases(mine);
-    const excluded = new Set(ofRun.flatMap((lease) => (this.settlement.isRejected(lease) ? [lease.provider] : [])));
+    const excluded = new Set(
+      ofRun.flatMap((lease) => (this.settlement.isRejected(lease) || isSuspended(lease) ? [lease.provider] : [])),
+    );
     for (const order of mine.orders)
       if (order.deployment === deployment && order.standing.state === 'open')
         await this.#bids.decide(

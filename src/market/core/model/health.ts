@@ -16,6 +16,12 @@ export interface LeaseHealth {
   readonly detail?: string | undefined;
 }
 
+/** The run has suspended the lease's islands. Under a new lease, the machine would return with a new name and key. */
+export const SUSPENDED = { state: 'disconnected', detail: 'The run has suspended its island.' } as const;
+
+export const isSuspended = ({ health }: { readonly health?: LeaseHealth | null | undefined }): boolean =>
+  health?.state === SUSPENDED.state && health.detail === SUSPENDED.detail;
+
 export const MAX_FAULT_CHARS = 400;
 
 /** Why a provider gave up a lease. Untrusted text. `isOfMachine`: any other run would fail too. */

@@ -114,6 +114,12 @@ export function readLink(text: string): InvitationLink {
     (fingerprint === undefined || FINGERPRINT.test(fingerprint)) &&
     beyond !== null &&
     (invitation === null || INVITATION_PATTERN.test(invitation));
+  if (isLink && !isComplete && secrets.has('worker'))
+    throw new HelioError(
+      'HELIO-1006',
+      'This link is for a merge worker, and does not invite an island.',
+      'Start a worker with `heliotrope worker LINK`, or print an invitation: `heliotrope invite RUN`.',
+    );
   if (!isLink || !isComplete) {
     // Redact the part of the URL after `#`: it grants access and must not reach logs. Mail programs may encode the `#`.
     const shown = text.replace(/(?:#|%23|[?&]?invitation(?:=|%3D)).*/is, '#…').slice(0, 200);

@@ -99,6 +99,7 @@ describe('an invitation', async () => {
     const relayed = writeLink({ ...link, beyond });
     expect(readLink(relayed)).toEqual({ ...link, beyond });
     expect(() => readLink(relayed.replace('https%3A%2F%2F1', 'ftp%3A%2F%2F1'))).toThrow(/is incomplete/);
+    expect(() => readLink('https://a.example.org/join/run#worker=secret')).toThrow(/is for a merge worker/);
     expect(readLink('http://a:1/join').invitation).toBeNull();
     for (const bad of [
       '',

@@ -162,6 +162,11 @@ describe.runIf(HAS_S3)('merge workers', () => {
         ...{ link: readWorkerLink(WORKER_LINK.exec(said.join('\n'))![1]!), name: 'small', folder, reconnectS: 0 },
         ...{ say: () => {}, environment: { ...s3.environment, ...change }, signal: new AbortController().signal },
       });
+    // Two slices of the default size.
+    const small = { trainedCount: 2 ** 23, fragments: [{ index: 0, tensors: [], elements: 2 ** 23 }] };
+    const three = new WorkerPool({ count: 3, folder, job, blobs: 's3://runs/huge', timeoutMs: 60_000, say });
+    expect(three.placesFor(small).count).toBe(2);
+    expect(said.at(-1)).toContain('only 2 of 3 merge workers');
     const place = pool.placesFor({ trainedCount: 1e14 }).open(0, new AbortController().signal, () => {});
     // SeaweedFS takes the first segment of this endpoint's path as the bucket, so the probe gets another key.
     await expect(work({ AWS_ENDPOINT_URL: `${s3.environment.AWS_ENDPOINT_URL}/runs` })).rejects.toThrow('different S3');

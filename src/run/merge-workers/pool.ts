@@ -5,6 +5,7 @@ import { type MergeWorker, type MergeWorkers, WorkerLost } from '../../coordinat
 import { S3Blobs, s3Options } from '../../coordinator/store/s3-blobs.ts';
 import { writeServed } from '../../listener/addresses.ts';
 import type { HostPort } from '../../listener/port.ts';
+import { sliceElementsOf, slicesOf } from '../../outer/slices.ts';
 import { minWorkerBytes } from '../../plan/host-size.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { nameIn, runIdentity } from '../../run-folder/run-identity.ts';
@@ -39,6 +40,8 @@ export interface WorkerPoolOptions {
   /** Tells the operator. A sentence may contain the workers' secret. */
   readonly say: (sentence: string) => void;
 }
+
+type PlacedModel = Pick<PreparedRun, 'trainedCount'> & Partial<Pick<PreparedRun, 'fragments'>>;
 
 /** A wrong address must fail the start soon. */
 const CHECK_RETRY = { forMs: 10_000 };
@@ -94,16 +97,23 @@ export class WorkerPool {
     say(`heliotrope worker '${writeWorkerLink(served, this.#secret)}'`);
   }
 
-  /** The places of one session of the run. */
-  placesFor({ trainedCount }: Pick<PreparedRun, 'trainedCount'>): MergeWorkers {
-    const { folder, say } = this.#options;
+  /** The places of one session of the run. Each holds at least one slice. */
+  placesFor({ trainedCount, fragments = [] }: PlacedModel): MergeWorkers {
+    const { folder, job, count: wanted, say } = this.#options;
+    const sliceElements = sliceElementsOf(job.outer, fragments);
+    const slices = fragments.flatMap(({ elements }) => slicesOf(elements, sliceElements)).length || wanted;
+    const places = Math.min(wanted, slices);
+    if (places < wanted)
+      say(
+        `the model has ${count(slices, 'slice')}, so only ${places} of ${wanted} merge workers hold a part of it, and the others are spares; a lower outer.sliceElements spreads it further`,
+      );
     // The weights are gathered in a file, from which the result is written.
     const [neededBytes, freeBytes] = [2 * 4 * trainedCount, freeDiskBytes(folder)];
     if (neededBytes > freeBytes)
       say(`saving the result will need ${bytes(neededBytes)} in ${folder}, and only ${bytes(freeBytes)} are free`);
-    const values = Math.floor(trainedCount / this.#options.count);
+    const values = Math.floor(trainedCount / places);
     return {
-      count: this.#options.count,
+      count: places,
       isRemote: true,
       open: (place, signal, onLost) => this.#open({ place, values, ...minWorkerBytes(values) }, signal, onLost),
     };

@@ -12,6 +12,7 @@ export const COMMANDS = [
   'simulate',
   'run',
   'join',
+  'worker',
   'site',
   'deploy',
   'invite',

@@ -113,7 +113,10 @@ export async function status(named: string | undefined, context: CommandContext)
     if (now.sourceLosses !== undefined)
       print(`  validation loss by source: ${sanitized(sourceLossesText(now.sourceLosses), 4_000)}`);
     if (simulation !== undefined) print(`  ${simulation.label}; the energy below is that of this computer`);
-    if (now.waiting?.next != null) print(`  ${sanitized(now.waiting.next.what)} To add an island: ${now.waiting.fix}`);
+    if (now.waiting?.next != null) {
+      const { next, fix } = now.waiting;
+      print(`  ${sanitized(next.what)}${fix === null ? '' : ` To add an island: ${fix}`}`);
+    }
     if (mergeWorkers !== undefined) printIndented(workersLines(path.basename(folder), mergeWorkers));
     if (now.checkpoint !== null && now.checkpointMissing.length > 0)
       print(`  checkpoint ${now.checkpoint} lacks the state of ${abbreviatedList(now.checkpointMissing)}`);

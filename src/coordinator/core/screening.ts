@@ -87,7 +87,8 @@ export function screenUpdates(tx: Transition, index: number, stage: Pulling): Pu
   let { asked, arrived } = stage;
   for (const [island, { round }] of entriesOf(stage.arrived)) {
     const fault = faults.get(island);
-    if (fault !== undefined) strike(tx, island, 'updates', `its update was left out, because ${fault}`);
+    if (fault !== undefined && !isExcused(tx, island))
+      strike(tx, island, 'updates', `its update was left out, because ${fault}`);
     const reason = fault ?? suspensionOf(tx.state, island)?.reason ?? (isOnBench(island) ? BENCHED : undefined);
     if (reason === undefined) {
       const { strikes = 0 } = conductOf(tx.islandOf(island));
@@ -101,6 +102,10 @@ export function screenUpdates(tx: Transition, index: number, stage: Pulling): Pu
   }
   return { ...stage, asked, arrived };
 }
+
+/** A proven island is not at fault on a model that another may have damaged while its validations did not count. */
+const isExcused = (tx: Transition, island: string): boolean =>
+  isProven(tx, island) && (watchOf(tx).unconfirmed?.witness ?? island) !== island;
 
 const BENCHED = 'the run is trying some merges without this island, to find the cause of a loss spike';
 

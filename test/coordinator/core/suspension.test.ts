@@ -154,8 +154,8 @@ describe('a first island whose validation is twice too high', () => {
     const site = { spread: 0, floor: 1.42, gradient: 1 };
     const world = new OpenWorld(openSettings(true, STEPS), [
       first(EVENING_S, { site }),
-      honest('ada', { site, isThere: (second) => second >= EVENING_S && second < 200 }),
-      honest('ben', { site, isThere: (second) => second >= 200 }),
+      honest('ada', { site, isThere: (second) => second >= EVENING_S && second < MORNING_S }),
+      honest('ben', { site, isThere: (second) => second >= MORNING_S }),
     ]).run(300);
     expect([world.state.phase, world.suspended]).toEqual(['finished', []]);
     expect(world.state.lastLoss).toBeCloseTo(world.trueLoss, 6);
@@ -225,7 +225,8 @@ function randomRun(seed: number, fault: Fault | undefined): OpenWorld {
   return world.run();
 }
 
-it.each(seeds(40))(
+// With seed 54, sound islands return to a model that was ruined while no validation counted.
+it.each([...seeds(40), 54])(
   'finishes as well as without one faulty island of any kind, under the arrivals of seed %i',
   (seed) => {
     const baseline = randomRun(seed, undefined);

@@ -296,6 +296,7 @@ const BY_PLACE: Rules = [
       'reportTo',
       'publish.page.goal',
       'publish.page.join',
+      'publish.page.allowLocalData',
       'publish.page.anonymous',
       'publish.page.checkpoints',
       'publish.hub.repo',

@@ -211,12 +211,15 @@ export class WorkerAggregation {
 
   /** @see Aggregation.merge */
   merge(
-    fragment: number,
-    weights: Weights,
-    later: readonly string[] = [],
-    rates?: OuterRates,
-    options: MergeOptions = {},
+    ...given: [
+      fragment: number,
+      weights: Weights,
+      later?: readonly string[],
+      rates?: OuterRates | undefined,
+      options?: MergeOptions,
+    ]
   ): Promise<MergeResult> {
+    const [fragment, weights, later = [], rates, options = {}] = given;
     return this.#changing(fragment, () =>
       this.#merges.merge(fragment, weights, rates, options).finally(() => this.#uploads.keepOnly(fragment, later)),
     );

@@ -27,12 +27,13 @@ from heliotrope.torch.parameters import MASTER_WEIGHTS, listed, local_tensor, no
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.replicas import Replicas
 from heliotrope.torch.stored import Stored
-from heliotrope.torch.user_checkpoint import State as State
 from heliotrope.torch.user_checkpoint import UserCheckpointLoop
 
 # Evaluates the held-out batches whose index modulo `of` is `part`. Returns the summed loss and the number of
 # tokens (or examples).
 Measure = Callable[[int, int], tuple[float, int]]
+# The result of `Island.state_dict`.
+State = dict[str, Any]
 
 
 class UserLoop(UserCheckpointLoop):

@@ -29,6 +29,9 @@ export const LEFT_OUT: Readonly<Partial<Record<FeatureId, string>>> = {
   'private-examples': 'stands for two other features, which the runs have',
   'private-text': 'stands for two other features, which the runs have',
   'round-verification': 'needs an island without step-checks, which test/e2e/step-checks.test.ts has',
+  slices: 'needs more than 262,144 trained values, which test/coordinator/aggregation/slices.test.ts has',
+  'sliced-transfers': 'needs as many values and a real host, which test/island/slices.test.ts has',
+  'merge-workers': 'needs a bucket and worker processes, which test/e2e/merge-workers.test.ts has',
   failover: 'needs several hosts and PostgreSQL',
   uploads: 'only puts files into a data folder',
 };

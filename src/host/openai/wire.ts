@@ -81,18 +81,21 @@ export function parseJson<T>(schema: z.ZodType<T>, body: Buffer): T {
 /** Validation runs on the main thread, and recurses. A request with a hundred tools has about 10,000 values. */
 const JSON_LIMITS = { values: 50_000, depth: 64 } as const;
 
+const childrenOf = (value: unknown): unknown[] =>
+  typeof value === 'object' && value !== null ? Object.values(value) : [];
+
 function requireSmall(root: unknown): void {
-  let [level, values] = [[root], 1];
-  for (let depth = 0; level.length > 0; depth++) {
-    level = level.flatMap((value) => (typeof value === 'object' && value !== null ? Object.values(value) : []));
-    values += level.length;
-    if (values > JSON_LIMITS.values || depth > JSON_LIMITS.depth)
-      throw new FieldError(
-        null,
-        `The body has more than ${JSON_LIMITS.values} values, or more than ${JSON_LIMITS.depth} levels of nesting.`,
-        'Shorten it.',
-      );
-  }
+  let values = 0;
+  for (const [field, value] of Object.entries(typeof root === 'object' ? (root ?? {}) : {}))
+    for (let [level, depth] = [[value], 1]; level.length > 0; level = level.flatMap(childrenOf), depth++) {
+      values += level.length;
+      if (values > JSON_LIMITS.values || depth > JSON_LIMITS.depth)
+        throw new FieldError(
+          field.slice(0, 200),
+          `The body has more than ${JSON_LIMITS.values} values, or more than ${JSON_LIMITS.depth} levels of nesting.`,
+          'Shorten it.',
+        );
+    }
 }
 
 const MAX_DEPTH = 6;

@@ -3,12 +3,12 @@ import path from 'node:path';
 import { readWorkerLink } from '../../run/merge-workers/link.ts';
 import { runMergeWorker } from '../../run/merge-workers/worker.ts';
 import { stateFolder } from '../../util/state-folder.ts';
-import { reconnectTimeoutOption } from '../common/arguments.ts';
+import { seconds } from '../common/arguments.ts';
 import { type CommandContext, printJson, type Registrar, stopSignal, tell } from '../common/context.ts';
 
 export interface WorkerOptions {
   readonly state?: string;
-  readonly patience: number;
+  readonly reconnectTimeout: number;
 }
 
 export function registerWorker({ command, finish, context }: Registrar): void {
@@ -21,7 +21,12 @@ export function registerWorker({ command, finish, context }: Registrar): void {
       '--state <folder>',
       'folder on a fast disk for temporary optimizer state; default: in $HELIOTROPE_HOME, or ~/.local/state/heliotrope',
     )
-    .addOption(reconnectTimeoutOption(3_600))
+    .option(
+      '--reconnect-timeout <seconds>',
+      'how long to retry while the coordinator is unreachable',
+      seconds(0, 1e7),
+      3_600,
+    )
     .action(async (link: string | undefined, options: WorkerOptions) => finish(await worker(link, options, context())));
 }
 
@@ -39,7 +44,7 @@ export async function worker(
     link: readWorkerLink((link ?? environment.HELIOTROPE_WORKER_LINK ?? '').trim()),
     name,
     folder: options.state ?? path.join(stateFolder(environment), 'merge-worker'),
-    reconnectS: options.patience,
+    reconnectS: options.reconnectTimeout,
     environment,
     say: (sentence) => tell(`${name}: ${sentence}`),
     signal: stopSignal(),

@@ -21,7 +21,7 @@ import type { Transition } from './transition.ts';
 
 /** Faults after which an island is suspended, if none of them is conclusive alone. */
 const MAX_STRIKES = 3;
-/** An invitation for more islands is shared among strangers, who must not be locked out by the first of them. */
+/** An invitation for more islands is shared among unrelated volunteers, who must not be locked out by the first of them. */
 const MAX_PERSONAL_USES = 10;
 
 export const watchOf = ({ state }: Transition): DivergenceWatch => state.divergence ?? {};

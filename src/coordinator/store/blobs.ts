@@ -26,7 +26,7 @@ export interface BlobStore {
 }
 
 /**
- * URLs with which an island moves one object without credentials. Whoever holds an upload's URL can overwrite the
+ * URLs with which an island moves one object without credentials. The holder of an upload's URL can overwrite the
  * upload until the URL expires, so an upload is not a blob: read it once, check its hash, and `put` those bytes.
  */
 export interface DirectTransfers {

@@ -33,7 +33,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   receipts: 'island host',
   provide: 'page lan port standby yes uninstall',
   relay: `${ADDRESS} name state merges dataCache patience streams`,
-  worker: 'state patience',
+  worker: 'state reconnectTimeout',
   pause: 'for until',
   resume: 'for until',
   drain: 'for until',

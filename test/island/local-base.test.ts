@@ -10,6 +10,7 @@ import { fetchBase } from '../../src/island/node/storage/fetch-base.ts';
 import { localBaseOf, openLocalBase } from '../../src/island/node/storage/local-base.ts';
 import { loadWeights, saveWeights } from '../../src/ml/models/hugging-face.ts';
 import type { LanguageConfig } from '../../src/ml/models/model.ts';
+import { openShards } from '../../src/ml/models/shards.ts';
 import { openSafetensors, writeSafetensors } from '../../src/ml/tensor/safetensors-file.ts';
 import { inMemory } from '../../src/ml/tensor/tensor-source.ts';
 import { resumeOffset, withCacheTag } from '../../src/protocol/cached-base.ts';
@@ -31,22 +32,30 @@ function scratch(): string {
   return folder;
 }
 
-it('is neither sent nor copied nor ever deleted, and is not used once its file has changed', async () => {
+it.each([
+  ['model.safetensors', 'model.safetensors', undefined],
+  ['model.safetensors.index.json', 'model-00002-of-00002.safetensors', 6 * LARGE_ELEMENTS],
+])('%s is neither sent, copied nor deleted, and is not used once %s has changed', async (name, changed, shardBytes) => {
   const folder = scratch();
   const [base, state] = [path.join(folder, 'base'), path.join(folder, 'state')];
   vi.stubEnv('HELIOTROPE_HOME', state);
   writeTinyBase('llama-untied-mha', base);
   const tiny = loadWeights(base);
   const { width } = tiny.model as LanguageConfig;
-  const vocabularySize = Math.ceil(LARGE_ELEMENTS / 2 / width);
+  const vocabularySize = Math.ceil(LARGE_ELEMENTS / width);
   const parameters = new Map(tiny.parameters);
-  for (const name of ['model.embed_tokens.weight', 'lm_head.weight'])
-    parameters.set(name, new Float32Array(vocabularySize * width).fill(0.5));
-  saveWeights(base, { model: { ...(tiny.model as LanguageConfig), vocabularySize }, parameters });
+  for (const table of ['model.embed_tokens.weight', 'lm_head.weight'])
+    parameters.set(table, new Float32Array(vocabularySize * width).fill(0.5));
+  saveWeights(
+    base,
+    { model: { ...(tiny.model as LanguageConfig), vocabularySize }, parameters },
+    undefined,
+    shardBytes,
+  );
   writeFileSync(path.join(folder, 'a.txt'), 'The sun rose over the roof.\n\n'.repeat(100));
   const source = JSON.stringify({ model: { base, lora: { rank: 2 } }, data: 'a.txt', context: 8, stop: { steps: 2 } });
   const { offered } = offerBases(await prepareRun(resolveRunFile(source, 'run.yaml', folder), folder), signal);
-  const [offer, file] = [await offered!.offer, path.join(base, 'model.safetensors')];
+  const [offer, file] = [await offered!.offer, path.join(base, name)];
 
   const cache = new BaseCache(path.join(state, 'bases'));
   const bases = new BaseFiles(cache);
@@ -58,11 +67,17 @@ it('is neither sent nor copied nor ever deleted, and is not used once its file h
   const assembler = new FrameAssembler({ most: 2 ** 30, sink: bases.sink, cachedBase: bases.cached.bind(bases) });
   const { sink } = (await assembler.accept(joined(frames[0]!)))!;
   expect(sink!.file).toBe(file);
+  const opened = openShards(sink!.file!);
+  expect(new Map([...opened.tensors.keys()].map((each) => [each, opened.read(each).length]))).toEqual(
+    new Map([...parameters].map(([each, values]) => [each, values.length])),
+  );
+  expect(opened.read('model.norm.weight')).toEqual(parameters.get('model.norm.weight'));
+  opened.close();
   sink!.checked!(null);
   bases.close(true);
   expect([existsSync(file), cache.list(), cache.downloads()]).toEqual([true, [], []]);
 
-  utimesSync(file, 1, 1);
+  utimesSync(path.join(base, changed), 1, 1);
   expect(fromDisk()).toBeUndefined();
 });
 

@@ -3,6 +3,8 @@ import path from 'node:path';
 import { orUndefined } from '../../util/attempt.ts';
 import { bytesOf as fileBytes, type Writing, writeFileAtomic, writeNow, writingPieces } from '../../util/files.ts';
 import { elementsOf } from '../tensor/parameters.ts';
+import type { Safetensors } from '../tensor/safetensors.ts';
+import { openSafetensors } from '../tensor/safetensors-file.ts';
 import { layOutSafetensors } from '../tensor/safetensors-layout.ts';
 import type { TensorSource } from '../tensor/tensor-source.ts';
 import { unusableModel } from './config-reader.ts';
@@ -108,6 +110,35 @@ export function weightFiles(folder: string): readonly string[] {
       throw unusableModel(index, `it names ${String(name)}`);
     return path.join(folder, name);
   });
+}
+
+/** The index of a folder's shards, whether or not it exists. */
+export const indexIn = (folder: string): string => path.join(folder, INDEX);
+
+/** The safetensors files that a file stands for: itself, or the shards that it lists if it is an index. */
+export const filesBehind = (file: string): readonly string[] =>
+  path.basename(file) === INDEX ? weightFiles(path.dirname(file)) : [file];
+
+/** Opens a safetensors file, or all shards of an index as one. */
+export function openShards(file: string): Safetensors {
+  const shards: Safetensors[] = [];
+  const close = (): void => {
+    for (const shard of shards) shard.close();
+  };
+  try {
+    for (const each of filesBehind(file)) shards.push(openSafetensors(each));
+  } catch (error) {
+    close();
+    throw error;
+  }
+  return {
+    metadata: Object.fromEntries(shards.flatMap(({ metadata }) => Object.entries(metadata))),
+    shapes: new Map(shards.flatMap(({ shapes }) => [...shapes])),
+    types: new Map(shards.flatMap(({ types }) => [...types])),
+    tensors: new Map(shards.flatMap(({ tensors }) => [...tensors])),
+    read: (name) => (shards.findLast(({ tensors }) => tensors.has(name)) ?? shards[0]!).read(name),
+    close,
+  };
 }
 
 /** @throws HelioError HELIO-3001 if the file cannot be read */

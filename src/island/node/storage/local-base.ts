@@ -1,11 +1,15 @@
 /**
- * Lets an island that shares its host's disk read the base from the host's own model file, in place of a copy. The host
- * records which file has the tensors of which content hash. A record holds while its file has the same fingerprint.
+ * Lets an island that shares its host's disk read the base from the host's own model files, in place of a copy. The host
+ * records which file, or which index of shards, has the tensors of which content hash. A record holds while the files
+ * have the same fingerprint.
  */
+import { createHash } from 'node:crypto';
+import { readFileSync } from 'node:fs';
 import path from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
+import { filesBehind, indexIn, openShards } from '../../../ml/models/shards.ts';
 import { elementsOf } from '../../../ml/tensor/parameters.ts';
-import { openSafetensors } from '../../../ml/tensor/safetensors-file.ts';
 import type { TensorSource } from '../../../ml/tensor/tensor-source.ts';
 import type { BaseOffer } from '../../../protocol/base-offer.ts';
 import { orUndefined } from '../../../util/attempt.ts';
@@ -26,15 +30,26 @@ export const baseHashesFolder = (stateFolder: string): string => path.join(state
 const recordFile = (stateFolder: string, hash: string): string =>
   path.join(baseHashesFolder(stateFolder), `${hash}.place.json`);
 
-/** Undefined unless one large file has all these tensors, unchanged and under these names. */
+/** Covers a file, or an index and its shards. Undefined if they are small or unreadable. */
+function fingerprintOfShards(file: string): string | undefined {
+  return orUndefined(() => {
+    const files = [...new Set([file, ...filesBehind(file)])];
+    const large = files.map(fingerprintOf);
+    if (large.every((each) => each === undefined)) return undefined;
+    return large.map((each, i) => each ?? createHash('sha256').update(readFileSync(files[i]!)).digest('hex')).join();
+  });
+}
+
+/** Undefined unless one large file or the shards of one folder have all these tensors, unchanged and under these names. */
 export function localBaseOf(tensors: ReadonlyMap<string, TensorSource>): LocalBase | undefined {
-  const file = tensors.values().next().value?.place?.file;
-  const fingerprint = file && fingerprintOf(file);
-  const opened = fingerprint ? orUndefined(() => openSafetensors(file!)) : undefined;
+  const [first, ...others] = new Set([...tensors.values()].map(({ place }) => place?.file));
+  const file = first && others.length > 0 ? indexIn(path.dirname(first)) : first;
+  const fingerprint = file && fingerprintOfShards(file);
+  const opened = fingerprint ? orUndefined(() => openShards(file!)) : undefined;
   if (opened === undefined) return undefined;
   const isStored = ([name, tensor]: readonly [string, TensorSource]): boolean => {
     const stored = opened.tensors.get(name);
-    if (tensor.place?.file !== file || stored?.place?.begin !== tensor.place!.begin) return false;
+    if (stored?.place === undefined || !isDeepStrictEqual(stored.place, tensor.place)) return false;
     const sample = (source: TensorSource): string =>
       source.read(0, Math.min(SAMPLE_ELEMENTS, elementsOf(source))).join();
     return stored.shape.join() === tensor.shape.join() && sample(stored) === sample(tensor);
@@ -59,6 +74,6 @@ class LocalBaseFile extends BaseFile {
 /** Only for a run on this machine: any other host could have an island train on a private model whose hash it knows. */
 export function openLocalBase(stateFolder: string, { hash, bytes }: BaseOffer): BaseFile | undefined {
   const record = readRebuildable(recordFile(stateFolder, hash), recordSchema);
-  if (record === undefined || fingerprintOf(record.file) !== record.fingerprint) return undefined;
+  if (record === undefined || fingerprintOfShards(record.file) !== record.fingerprint) return undefined;
   return orUndefined(() => new LocalBaseFile(record.file, bytes, { isCached: true, verifiedHash: hash }));
 }

@@ -13,6 +13,7 @@ import { expandPublished } from '../../../ml/models/dequantize.ts';
 import { saveWeights } from '../../../ml/models/hugging-face.ts';
 import { inOriginalUnits } from '../../../ml/models/mlp.ts';
 import type { ModelConfig } from '../../../ml/models/model.ts';
+import { openShards } from '../../../ml/models/shards.ts';
 import { type EngineChoice, FALLBACK_NOTICE, type PyTorchChoice } from '../../../ml/pytorch/engine-choice.ts';
 import type { PyTorchFacts, PyTorchTrainer } from '../../../ml/pytorch/pytorch-trainer.ts';
 import { PyTorchPolicy } from '../../../ml/rl/pytorch-policy.ts';
@@ -221,7 +222,7 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
         'Start the island again; it downloads the base.',
       );
     const opened =
-      'file' in base ? openSafetensors(base.file) : readSafetensors(base, 'the base model sent by the coordinator');
+      'file' in base ? openShards(base.file) : readSafetensors(base, 'the base model sent by the coordinator');
     const expanded = expandPublished(opened, 'the base model');
     const tensors = [...expanded].map(([name, each]) => [name, interruptible(each, this.mustYield)] as const);
     return { ...opened, tensors: new Map(tensors) };

@@ -5,15 +5,21 @@
   `quantize` or `quantize_nf4`, NAME:scales its scales, and the metadata's `quantization` names the format.
 - As it was published, with the suffixes of MXFP4, FP8 or bitsandbytes (`src/ml/models/dequantize.ts`). The
   metadata then has a `quantization_config`.
+
+An island on its host's machine may be given the index of a model's shards in place of the file.
 """
 
 from __future__ import annotations
 
 import json
 import math
+import os
+from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
 from io import BufferedReader
+from itertools import accumulate
 from pathlib import Path
 from typing import Any
 
@@ -33,7 +39,20 @@ _BITS = {"nf4": 4, "int8": 8}
 # The limit of the safetensors format.
 _MAX_HEADER_BYTES = 100_000_000
 _MX_BLOCK = 32
+_INDEX = "model.safetensors.index.json"
 _QUANT_STATE = ".quant_state.bitsandbytes__"
+
+
+def files_behind(base: Path) -> list[Path]:
+    """The file itself, or the shards that it lists if it is an index."""
+    if base.name != _INDEX:
+        return [base]
+    names = json.loads(base.read_text(encoding="utf-8"))["weight_map"].values()
+    return [base.parent / name for name in dict.fromkeys(names)]
+
+
+def stored_bytes(base: Path) -> int:
+    return sum(each.stat().st_size for each in files_behind(base))
 
 
 @dataclass(frozen=True)
@@ -51,8 +70,8 @@ def stored_form(job: Mapping[str, Any], base: Path | None) -> StoredForm:
     published = job["model"].get("published")
     if base is not None and base.exists():
         try:
-            with base.open("rb") as opened:
-                file = BaseFile(opened)
+            with ExitStack() as files:
+                file = BaseFile(*(files.enter_context(each.open("rb")) for each in files_behind(base)))
         except OSError as error:
             raise explain_os_error(error, f"read the base weights in {base}") from error
         if file.bits is not None:
@@ -82,19 +101,26 @@ class Located:
 class BaseFile:
     """:raises HelioError: HELIO-4004 from any method, if the file is damaged or has another shape"""
 
-    def __init__(self, file: BufferedReader) -> None:
-        self.tensors = TensorFile(file)
-        header_bytes = int.from_bytes(file.read(8), "little")
-        self._data_offset = 8 + header_bytes
+    def __init__(self, file: BufferedReader, *more_shards: BufferedReader) -> None:
+        shards = (file, *more_shards)
+        starts = [0, *accumulate(os.fstat(each.fileno()).st_size for each in shards[:-1])]
+        self.tensors: TensorFile = _Shards(shards, starts)
+        self._header: dict[str, Any] = {}
+        self._data_offsets: dict[str, int] = {}
+        metadata: dict[str, Any] = {}
         try:
-            self._header = json.loads(file.read(min(header_bytes, _MAX_HEADER_BYTES)))
-            metadata = self._header.pop("__metadata__", {})
+            for shard, start in zip(shards, starts, strict=True):
+                header_bytes = int.from_bytes(shard.read(8), "little")
+                header = json.loads(shard.read(min(header_bytes, _MAX_HEADER_BYTES)))
+                metadata |= header.pop("__metadata__", {})
+                self._header |= header
+                self._data_offsets |= dict.fromkeys(header, start + 8 + header_bytes)
             self._settings = json.loads(metadata.get("quantization_config", "null"))
         except (ValueError, AttributeError, TypeError):
             raise invalid_base("sent base weights that are not a safetensors file") from None
         self.is_published = self._settings is not None
         # Of a file that was quantized while it was downloaded.
-        self.bits = _BITS.get(metadata.get("quantization"))
+        self.bits = _BITS.get(metadata.get("quantization", ""))
         self.names: set[str] = {*self._header, *(name.removesuffix("_blocks") for name in self._header)}
 
     def has_floats(self, name: str) -> bool:
@@ -216,7 +242,7 @@ class BaseFile:
             case {"dtype": str(kind), "shape": stored, "data_offsets": [int(begin), int(end)]} if (
                 kind in types and stored == list(shape) and begin >= 0
             ) and end - begin == math.prod(shape) * _TYPES[kind].itemsize:
-                return self._data_offset + begin, _TYPES[kind]
+                return self._data_offsets[name] + begin, _TYPES[kind]
             case _:
                 wanted = "floats" if types is _FLOATS else " or ".join(types)
                 raise invalid_base(f"sent {name}, but not as {wanted} of shape {list(shape)}")
@@ -231,6 +257,18 @@ def _coded(
     levels: Levels, rounding: torch.dtype = torch.bfloat16
 ) -> Callable[[Sequence[Tensor], int], FrozenMatrix]:
     return lambda parts, inputs: CodedMatrix(parts[0], parts[1], inputs, levels, rounding)
+
+
+class _Shards(TensorFile):
+    """Reads files as if they followed each other. No tensor spans two."""
+
+    def __init__(self, files: Sequence[BufferedReader], starts: Sequence[int]) -> None:
+        super().__init__(None)
+        self._shards, self._starts = [TensorFile(each) for each in files], starts
+
+    def read_into(self, tensor: Tensor, offset: int) -> bool:
+        number = bisect_right(self._starts, offset) - 1
+        return self._shards[number].read_into(tensor, offset - self._starts[number])
 
 
 class _ComputedRows(TensorFile):

@@ -24,7 +24,7 @@ from typing import Any, Literal, Protocol
 import torch
 from torch import Tensor, nn
 
-from heliotrope.builtin.models.base_file import BaseFile, Located, invalid_base
+from heliotrope.builtin.models.base_file import BaseFile, Located, files_behind, invalid_base, stored_bytes
 from heliotrope.builtin.models.experts import FrozenExperts, holds_experts
 from heliotrope.builtin.models.frozen import FrozenMatrix, TransposedMatrix, quantize
 from heliotrope.builtin.models.layers import Dense, Embedding
@@ -125,7 +125,7 @@ def quantizable_tensors(model: nn.Module, bits: int) -> dict[str, int]:
 def frozen_bytes(model: nn.Module, base: Path | None, *, quantized: bool, four_bit: bool = False) -> int:
     """About the memory that `materialize` needs for the frozen weights. Without `base`, they have 16 bits."""
     if not quantized and base is not None and base.exists():
-        return base.stat().st_size
+        return stored_bytes(base)
     total = 0
     for _, _, meta, sources in _frozen_parameters(model):
         each = [s.quantized_bytes(4 if four_bit else 8) if quantized else 2 * s.weights for s in sources]
@@ -242,7 +242,11 @@ def _opened(
     is_needed = model is None or any(not p.requires_grad for p in model.parameters())
     try:
         with ExitStack() as files:
-            yield (BaseFile(files.enter_context(base.open("rb"))) if is_needed and base else None), files
+            if base is None or not is_needed:
+                yield None, files
+                return
+            shards: Sequence[Openable] = files_behind(base) if isinstance(base, Path) else [base]
+            yield BaseFile(*(files.enter_context(each.open("rb")) for each in shards)), files
     except OSError as error:
         raise explain_os_error(error, f"read the base weights in {base}") from error
 
@@ -380,7 +384,7 @@ def _streamed(
     others = {source: located[source] for source in sources if source not in stored}
     folder = folder or (base.parent if base else Path(tempfile.gettempdir()))
     # A verifier shares its disk with the host, which will write a merged model of the base's size.
-    reserve_bytes = _DISK_RESERVE_BYTES + (base.stat().st_size if base and holding.streamed_rows else 0)
+    reserve_bytes = _DISK_RESERVE_BYTES + (stored_bytes(base) if base and holding.streamed_rows else 0)
     copies = _copied(others, folder, reserve_bytes, device, bits) if others else {}
     loads: dict[_Source, Callable[[int, int], FrozenMatrix]] = {}
     if copies is None and base is None:

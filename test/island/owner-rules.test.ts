@@ -51,6 +51,7 @@ async function running(steps = 100_000) {
   const invitation = await coordinator.invite();
   const owner = new Owner();
   const steps_ = [0, 0];
+  const spans: { beganMs: number; endedMs: number }[] = [];
   const connections = await Promise.all(
     [undefined, owner].map(async (rules, i) => {
       const connection = new ReconnectingConnection({ openWire: openWebSocket, routes, patienceS: 10, log: () => {} });
@@ -58,7 +59,9 @@ async function running(steps = 100_000) {
       const host = fakeHost({ name: `island-${i + 1}`, identity, invitation, software: 'heliotrope 0.0.0', rules });
       const trainer = fakeTrainer({
         step: async () => {
+          const beganMs = performance.now();
           await sleep(10);
+          if (rules !== undefined) spans.push({ beganMs, endedMs: performance.now() });
           steps_[i]!++;
           return { loss: 1, gradNorm: 1, tokens: 10, skipped: false };
         },
@@ -75,6 +78,7 @@ async function running(steps = 100_000) {
     owner,
     coordinator,
     steps: () => steps_[1]!,
+    spans,
     island,
     mergedOf: (name: string) =>
       coordinator.records
@@ -114,17 +118,13 @@ it('a paused island stops stepping, uploads its work and disconnects', async () 
 it('respects the owner’s duty cycle', async () => {
   const run = await running();
   try {
-    const stepsIn = async (ms: number): Promise<number> => {
-      const before = run.steps();
-      await sleep(ms);
-      return run.steps() - before;
-    };
-    const whole = await stepsIn(2_000);
     run.owner.allows(0.25);
-    await sleep(200);
-    const quarter = await stepsIn(2_000);
-    expect(quarter / whole).toBeGreaterThan(0.05);
-    expect(quarter / whole).toBeLessThan(0.5);
+    const before = run.steps();
+    await expect.poll(run.steps, { timeout: 30_000 }).toBeGreaterThan(before + 20);
+    // A busy machine can only lengthen a rest. A timer may fire up to a millisecond early.
+    const steps = run.spans.slice(before + 1, before + 20);
+    const busyMs = steps.slice(0, -1).reduce((sum, { beganMs, endedMs }) => sum + endedMs - beganMs, 0);
+    expect(steps.at(-1)!.beganMs - steps[0]!.beganMs).toBeGreaterThan(4 * busyMs - 2 * steps.length);
   } finally {
     await run.end();
   }

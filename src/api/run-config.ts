@@ -47,9 +47,13 @@ async function withDataDefaults(job: Job, folder: string): Promise<Job> {
  * Validates `config` and writes it to a file that is deleted when this process exits.
  *
  * @param islands overrides `config.islands`, on which other defaults depend
+ * @param folder the base of relative paths
  */
-export async function temporaryRunFile(config: object, islands: number | undefined): Promise<string> {
-  const folder = process.cwd();
+export async function temporaryRunFile(
+  config: object,
+  islands: number | undefined,
+  folder = process.cwd(),
+): Promise<string> {
   const expand = (document: unknown): unknown => withImageShorthand(document, folder);
   const resolve = (): Job => {
     try {

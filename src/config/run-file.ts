@@ -16,6 +16,7 @@ import { aliasesOf } from '../util/aliases.ts';
 import { HelioError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { withHint } from '../util/located-error.ts';
+import { parsedFile } from '../util/parsed-files.ts';
 import { isFineTune, withFineTuneOptimizer } from './defaults/fine-tune-defaults.ts';
 import { withImageShorthand } from './defaults/image-shorthand.ts';
 import { resolveInner } from './defaults/inner-defaults.ts';
@@ -89,15 +90,17 @@ export const readRunFile = (file: string, islands?: number): { readonly job: Job
 };
 
 /** Without .txt, which Notepad appends to the name of a run file. */
-const DATA_FILE = /\.(jsonl|ndjson|csv|tsv|parquet|xlsx)(\.gz)?$/i;
+export const DATA_FILE = /\.(jsonl|ndjson|csv|tsv|parquet|xlsx)(\.gz)?$/i;
 
 /**
  * The job stored in a run folder. Unknown averaging rules and optimizers are accepted, so that the model is usable
  * without their code.
  * @throws HelioError as {@link readRunFile}
  */
-export const storedJobOf = (folder: string): Job =>
-  readJob(path.join(folder, 'run.yaml'), { schema: withAnyRules }).job;
+export function storedJobOf(folder: string): Job {
+  const file = path.join(folder, 'run.yaml');
+  return parsedFile(file, () => readJob(file, { schema: withAnyRules }).job);
+}
 
 function readJob(file: string, overrides: Overrides) {
   const source = readSource(file, {

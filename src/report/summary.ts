@@ -53,6 +53,8 @@ export interface Summary {
   readonly personal?: 'head';
   readonly vocabularySize: number | null;
   readonly steps: number;
+  /** Set if the checkpoint of an interrupted local run is ahead of its model. A resume continues from this step. */
+  readonly checkpointStep?: number;
   readonly merges: number;
   /** Computed by the islands, including rounds that were lost or rejected. */
   readonly tokens: number;

@@ -6,10 +6,11 @@ import { homes } from './homes.ts';
 import { marginal } from './marginal/index.ts';
 import { schedule } from './schedule.ts';
 import { signals } from './signals.ts';
+import { solarShare } from './solar-share.ts';
 import { sun } from './sun.ts';
 import { waste } from './waste.ts';
 
-const SECTIONS: readonly Section[] = [sun, homes, schedule, marginal, fedzero, curtail, signals, waste];
+const SECTIONS: readonly Section[] = [sun, homes, solarShare, schedule, marginal, fedzero, curtail, signals, waste];
 
 /** Energy benchmarks: emissions in simulated homes, accuracy against published results, and run time. */
 export async function energy(options: BenchOptions): Promise<boolean> {

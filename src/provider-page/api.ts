@@ -19,6 +19,7 @@ import { deviceTemperatureC } from '../provider/inputs/device-temperature.ts';
 import { writeOverride } from '../provider/inputs/manual-override.ts';
 import { markWatched } from '../provider/overview/live.ts';
 import { DiskQuota } from '../provider/run-state/disk-quota.ts';
+import { detectHardware } from '../provider/setup/hardware.ts';
 import { suggestTowns, townsAround } from '../provider/setup/towns.ts';
 import { changeMode, readSiteFile } from '../provider/site-file.ts';
 import { HelioError } from '../util/errors.ts';
@@ -173,6 +174,7 @@ function addSetupRoutes(app: Api, { siteFile, folder }: ProviderHome): void {
   });
   app.get('/v1/home/machine', async (c) =>
     c.json({
+      ...(await detectHardware()),
       threads: availableParallelism(),
       diskUsedBytes: new DiskQuota(path.dirname(folder), site()?.name ?? 'home').usedBytes,
       temperatureC: (await deviceTemperatureC(thisSystem)) ?? null,

@@ -9,11 +9,13 @@ import type { ExplainedStatus } from '../protocol/status.ts';
 import { readOverride } from '../provider/inputs/manual-override.ts';
 import { activityOf } from '../provider/overview/activity.ts';
 import { localDate } from '../provider/overview/daily-counts.ts';
+import { gridShareOf } from '../provider/overview/grid-share.ts';
 import { marketProblemOf, type PowerFlow } from '../provider/overview/live.ts';
 import { readMarketAccount } from '../provider/overview/market-account.ts';
 import { TotalsReader } from '../provider/overview/totals.ts';
 import { readRunHistory, runNameOf } from '../provider/run-state/run-history.ts';
-import { type DayForecast, expectedEndMs, forecastToday } from '../provider/setup/day-forecast.ts';
+import { type DayForecast, expectedEndMs, followsEstimate, forecastToday } from '../provider/setup/day-forecast.ts';
+import { hasMeter } from '../provider/setup/simulate-site.ts';
 import { modeObstacles } from '../provider/site-file.ts';
 import { readSleepProblem } from '../provider/sleep/watch-sleep.ts';
 import { isRunning, readSiteStatus, type SiteStatus } from '../provider/status-file.ts';
@@ -50,7 +52,10 @@ export class OverviewReader {
     this.site = site;
     this.#folder = folder;
     this.#totals = new TotalsReader(folder, site.location.timeZone);
-    this.#obstacles = modeObstacles(site);
+    const obstacles = modeObstacles(site);
+    // A site file may name this mode without a meter, but it then trains as mode sun does.
+    const unmetered = hasMeter(site) ? null : 'no meter reports the charge of the battery.';
+    this.#obstacles = { ...obstacles, 'sun-and-battery': obstacles['sun-and-battery'] ?? unmetered };
   }
 
   read({ status, observed, joined, warnings = [] }: OverviewInput, nowMs: number): HomeOverview {
@@ -78,6 +83,7 @@ export class OverviewReader {
     const damage: string[] = [];
     const onDamage = (notice: string): void => void damage.push(notice);
     const totals = this.#totals.read(nowMs, undefined, onDamage);
+    const days = this.#totals.days(nowMs);
     const work = workOf(this.#folder, status, onDamage);
     const program = now?.standing.reason === 'gpu-busy' ? status?.machine?.otherGpuUse?.program : undefined;
     const detail = program ? `Another program is using the GPU: ${program}.` : activity.detail;
@@ -96,7 +102,7 @@ export class OverviewReader {
       modeObstacles: this.#obstacles,
       device: engine === undefined ? null : describeEngine(engine),
       ...work,
-      days: this.#totals.days(nowMs),
+      days,
       feedIn:
         feedInPerKWh === undefined
           ? null
@@ -106,6 +112,11 @@ export class OverviewReader {
       joined: joined ?? null,
       pricePerHour: site.market?.pricePerHour ?? DEFAULT_PRICE_PER_HOUR,
       forecast,
+      gridShare: {
+        expected: forecast === null ? undefined : gridShareOf(forecast.energyWh),
+        past: gridShareOf(...days.map(({ energyWh }) => energyWh)),
+        isEstimated: followsEstimate(site),
+      },
       warnings: [
         ...warnings,
         ...damage,

@@ -60,7 +60,7 @@ function textOf(file: string): string {
 /** The file that the terminal setup writes for the same answers. */
 function firstText({ location, arrays, battery, meters, trainW, idleOnly, gridRegion }: SiteForm): string {
   const hasSun = arrays.length > 0 || meters.length > 0;
-  const hasBattery = battery !== null && battery.reservePercent < 100;
+  const mayUseBattery = battery !== null && battery.reservePercent < 100 && meters.length > 0;
   return siteText({
     name: 'home',
     ...location,
@@ -72,7 +72,7 @@ function firstText({ location, arrays, battery, meters, trainW, idleOnly, gridRe
     reservePercent: battery?.reservePercent ?? DEFAULT_RESERVE_PERCENT,
     quiet: [],
     trainW,
-    mode: !hasSun ? 'always' : hasBattery ? 'sun-and-battery' : 'sun',
+    mode: !hasSun ? 'always' : mayUseBattery ? 'sun-and-battery' : 'sun',
     idleOnly,
   });
 }

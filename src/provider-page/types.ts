@@ -2,11 +2,13 @@
 import type { Emissions } from '../energy/accounting/emissions.ts';
 import type { Mode } from '../energy/policy/index.ts';
 import type { Activity } from '../provider/overview/activity.ts';
+import type { GridShare } from '../provider/overview/grid-share.ts';
 import type { PowerFlow } from '../provider/overview/live.ts';
 import type { MarketAccount } from '../provider/overview/market-account.ts';
 import type { DayTotals, HomeTotals } from '../provider/overview/totals.ts';
 import type { RunRecord } from '../provider/run-state/run-history.ts';
 import type { DayForecast } from '../provider/setup/day-forecast.ts';
+import type { Hardware } from '../provider/setup/hardware.ts';
 
 /** The run or market that was joined on the page. It never contains the invitation. */
 export interface JoinedView {
@@ -40,7 +42,7 @@ export interface CurrentRun extends RunView {
 /** `other`: a service that runs an island without the page. */
 export type StartAtBoot = 'on' | 'off' | 'other';
 
-export interface MachineFacts {
+export interface MachineFacts extends Hardware {
   readonly threads: number;
   readonly diskUsedBytes: number;
   /** Null if no sensor can be read. */
@@ -78,6 +80,7 @@ export interface HomeOverview extends HomeTotals {
   readonly joined: JoinedView | null;
   readonly pricePerHour: number;
   readonly forecast: DayForecast | null;
+  readonly gridShare: GridShare;
   /** Problems that do not stop the page, such as an invalid edit of the site file. */
   readonly warnings: readonly string[];
 }

@@ -8,6 +8,7 @@ import { constants, setPriority } from 'node:os';
 import path from 'node:path';
 import type { MachineFootprint } from '../energy/accounting/index.ts';
 import { type LinkCaps, linkCapsAt, type SiteForecast, type SiteNow } from '../energy/policy/index.ts';
+import { loadForecast } from '../energy/site/home.ts';
 import { metersOf, type Site } from '../energy/site/site-schema.ts';
 import { modelledPvW, plantOf, pvForecast } from '../energy/site/solar.ts';
 import { Evcc } from '../energy/sources/evcc.ts';
@@ -345,7 +346,7 @@ function writer(what: string, say: (sentence: string) => void): (write: () => vo
   };
 }
 
-/** Modelled solar output, and the forecast of solar output, carbon intensity and price. */
+/** Modelled solar output, and the forecast of solar output, household load, carbon intensity and price. */
 export function sunOf(site: Site, grid: GridNow) {
   const plant = plantOf(site);
   let made: { readonly atMs: number; readonly forecast: SiteForecast } | undefined;
@@ -354,7 +355,12 @@ export function sunOf(site: Site, grid: GridNow) {
     const origin = { ...weather, quality: 'modelled', method: `PVWatts v5 on ${weather.method}` } as const;
     const [intensity, price] = [grid.intensity(), grid.price()];
     return {
-      ...(plant === undefined ? {} : { pvW: pvForecast(plant, at, nowMs, FORECAST_HOURS, origin) }),
+      ...(plant === undefined
+        ? {}
+        : {
+            pvW: pvForecast(plant, at, nowMs, FORECAST_HOURS, origin),
+            loadW: loadForecast(site, nowMs, FORECAST_HOURS),
+          }),
       ...(intensity === undefined ? {} : { intensityGPerKWh: intensity }),
       ...(price === undefined ? {} : { pricePerKWh: price }),
     };

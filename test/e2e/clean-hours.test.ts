@@ -69,7 +69,7 @@ it.skipIf(findChromium() === undefined)(
     const { page, errors, press, sees } = await openHomePage(provider.link);
     await page.getByLabel('Town', { exact: true }).fill('fresno');
     await press('Fresno, CA, US');
-    await page.getByText('Marginal emissions of Pacific Gas & Electric').waitFor();
+    await page.getByText('emissions of extra demand at Pacific Gas & Electric').waitFor();
     await press('Continue');
     await page.getByLabel('I have solar panels').uncheck();
     for (const _ of ['Solar', 'Meter']) await press('Continue');

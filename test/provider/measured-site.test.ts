@@ -1,9 +1,11 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { decide, newMemory } from '../../src/energy/policy/index.ts';
 import { siteSchema } from '../../src/energy/site/site-schema.ts';
+import { assumedWeather, modelledPvW, plantOf } from '../../src/energy/site/solar.ts';
 import { MeterSet, overlapNotes, readTemplate, type Settings } from '../../src/meters/index.ts';
 import { openMeter } from '../../src/meters/meter.ts';
-import { MeasuredSite } from '../../src/provider/inputs/measured-site.ts';
+import { MeasuredSite, type SiteInputs } from '../../src/provider/inputs/measured-site.ts';
+import { simulateSite } from '../../src/provider/setup/simulate-site.ts';
 import { httpDevice } from '../services/http-device.ts';
 
 /** Shipped templates, the meter set and the policy together, in virtual time. The home is in Freiburg. */
@@ -18,6 +20,17 @@ interface Device {
   readonly settings?: Settings;
   reply: unknown;
 }
+
+const NO_INPUTS: SiteInputs = {
+  pvW: () => 0,
+  forecast: () => ({}),
+  intensityGPerKWh: () => undefined,
+  pricePerKWh: () => undefined,
+  idleSinceMs: () => undefined,
+  signals: () => [],
+  override: () => null,
+  dataThisMonthBytes: () => 0,
+};
 
 const cleanUps: (() => Promise<unknown>)[] = [];
 afterEach(async () => {
@@ -43,16 +56,7 @@ async function homeWith(devices: readonly Device[], startMs: number, file: Reado
   }
   const log: string[] = [];
   const meters = new MeterSet(opened, { monotonicMs: () => nowMs, say: (line) => log.push(line) });
-  const view = new MeasuredSite(site, meters, {
-    pvW: () => 0,
-    forecast: () => ({}),
-    intensityGPerKWh: () => undefined,
-    pricePerKWh: () => undefined,
-    idleSinceMs: () => undefined,
-    signals: () => [],
-    override: () => null,
-    dataThisMonthBytes: () => 0,
-  });
+  const view = new MeasuredSite(site, meters, NO_INPUTS);
   let memory = newMemory(nowMs);
   const step = async () => {
     nowMs += 60_000;
@@ -129,6 +133,32 @@ describe('a home that lacks a part', () => {
   it('does not take the discharge of a battery that reports only its charge for surplus', async () => {
     const home = await homeWith([evcc({ battery: { power: null, soc: 50 }, pvPower: 100, grid: { power: 0 } })], NOON);
     expect(await home.later()).toMatchObject({ reason: 'no-sun', batteryW: 400 });
+  });
+});
+
+describe('a battery without a meter', () => {
+  const site = siteSchema.parse({
+    location: { latitudeDeg: 48, longitudeDeg: 7.85 },
+    solar: { arrays: [{ peakW: 5_000, tiltDeg: 30, azimuthDeg: 180 }] },
+    battery: BATTERY,
+  });
+  const [plant, weatherAt] = [plantOf(site)!, assumedWeather(site, 0.7)];
+  const opened = () =>
+    new MeasuredSite(site, new MeterSet([]), { ...NO_INPUTS, pvW: (atMs) => modelledPvW(plant, weatherAt, atMs) });
+
+  it('is full when the forecast starts training, also after a restart, a sleep or a clock correction', () => {
+    const midnightMs = Date.parse('2026-06-10T00:00Z');
+    const { fromMs } = simulateSite(site, midnightMs, midnightMs + 86_400_000).spans[0]!;
+    const view = opened();
+    const percentAt = (minutes: number, of = view) => of.now(fromMs + 60_000 * minutes, 0).estimatedBattery!.percent;
+    for (const minutes of [-600, -15]) expect(percentAt(minutes)).toBeLessThan(99);
+    expect([percentAt(5), percentAt(5, opened())]).toEqual([100, 100]);
+    expect(percentAt(-15)).toBeLessThan(99);
+  });
+
+  it('charges with the solar power that an inverter reports', async () => {
+    const home = await homeWith([fronius({ P_Grid: null, P_Load: null })], NOON, { battery: BATTERY });
+    expect(await home.later()).toMatchObject({ reason: 'no-sun', pvW: 3_500, batteryPercent: undefined });
   });
 });
 

@@ -8,9 +8,11 @@ import { explainedStatus } from '../../src/protocol/status.ts';
 import { openSite } from '../../src/provider/control-loop.ts';
 import { activityOf } from '../../src/provider/overview/activity.ts';
 import { MergedWork, writeEarnings } from '../../src/provider/overview/daily-counts.ts';
+import { gridShareOf, gridShareText } from '../../src/provider/overview/grid-share.ts';
 import { marketProblemOf, markOffered, powerFlowOf } from '../../src/provider/overview/live.ts';
 import { TotalsReader, totalWhOf } from '../../src/provider/overview/totals.ts';
 import { expectedEndMs, forecastToday } from '../../src/provider/setup/day-forecast.ts';
+import { hardwareWith } from '../../src/provider/setup/hardware.ts';
 import { suggestTowns, townsAround } from '../../src/provider/setup/towns.ts';
 
 const ZONE = 'Pacific/Auckland';
@@ -127,6 +129,21 @@ battery: { capacityWh: 10000, chargeW: 5000, dischargeW: 5000 }\n`;
       .map(({ pvW }) => pvW === 0);
   expect(new Set(trainsInTheDark(home))).toEqual(new Set([false]));
   expect(trainsInTheDark(`${home}evcc: { host: evcc.local }`)).toContain(true);
+});
+
+it('counts energy of unknown source toward the grid share, and has no share without training', () => {
+  const past = gridShareOf({ pv: 500, battery: 100, grid: 100 }, { pv: 150, battery: 0, grid: 0, unallocated: 150 });
+  expect(gridShareText({ expected: gridShareOf({ pv: 0, battery: 0, grid: 0 }), past, isEstimated: false })).toBe(
+    'no training expected today, 25 % in the last four weeks',
+  );
+});
+
+it('names every GPU, and offers choices only for a usable one', () => {
+  const hidden = { vendor: 'nvidia', name: 'RTX 4070', integrated: false, problem: 'its driver is missing' } as const;
+  const { parts, ...choices } = hardwareWith([hidden, { vendor: 'amd', name: 'RX 7800', integrated: false }]);
+  expect(parts[0]).toEqual(['Graphics card', 'RTX 4070, not usable: its driver is missing; RX 7800']);
+  expect(choices).toEqual({ hasGpu: true, hasNvidiaGpu: false });
+  expect(hardwareWith([hidden]).hasGpu).toBe(false);
 });
 
 it('completes town names, and finds the nearest town', () => {

@@ -92,7 +92,7 @@ describe.runIf(process.platform === 'linux')(`Home Assistant ${VERSION}`, { time
     const island = heliotrope(['join', link.exec(host.output.stderr)![1]!, '--site', siteFile!, '--threads', '1']);
     expect(await island.done).toMatchObject({
       status: 0,
-      stderr: expect.stringMatching(/training: Using 3\d{3} W of solar surplus.*trained 60 steps/s),
+      stderr: expect.stringMatching(/training: Using \d+ W of the 3\d{3} W of solar surplus.*trained 60 steps/s),
     });
     expect((await host.done).status).toBe(0);
     const summary = JSON.parse(readFileSync(path.join(folder, 'runs/sunny/summary.json'), 'utf8')) as Summary;

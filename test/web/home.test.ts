@@ -2,6 +2,7 @@ import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
 import { findChromium } from '../../scripts/install/chromium.mjs';
+import { detectHardware } from '../../src/provider/setup/hardware.ts';
 import { readSiteFile } from '../../src/provider/site-file.ts';
 import { run, scratch, start, tinyRun } from '../e2e/command.ts';
 import { httpDevice } from '../services/http-device.ts';
@@ -24,6 +25,7 @@ it.skipIf(findChromium() === undefined)(
     const provider = await startProvider([], folder);
     const { page, errors, press, sees } = await openHomePage(provider.link);
 
+    await page.getByText('There is no central pool of work').waitFor();
     // The middle of the world map is in the Gulf of Guinea's time zones.
     await page.getByRole('img', { name: /^Map/ }).click();
     await page.getByText('The nearest town in the list is').waitFor();
@@ -31,6 +33,7 @@ it.skipIf(findChromium() === undefined)(
     await page.getByLabel('Town', { exact: true }).fill('denv');
     await press('Denver, CO, US');
     await page.locator('svg text', { hasText: 'Denver' }).waitFor();
+    expect(await page.getByLabel('Your electricity grid').count()).toBe(0);
     await check(page, 'location');
     await press('Continue');
 
@@ -59,8 +62,11 @@ it.skipIf(findChromium() === undefined)(
     await press('Continue');
 
     await page.getByLabel('Name').fill('Müller attic');
-    await page.getByLabel('Train on').selectOption('CPU only');
-    await page.getByLabel('CPU threads').fill('1');
+    await page.getByText(/, \d+ threads$/).waitFor();
+    const { hasGpu } = await detectHardware();
+    expect(await page.getByLabel('Train on').count()).toBe(hasGpu ? 1 : 0);
+    if (hasGpu) await page.getByLabel('Train on').selectOption('Processor only');
+    await page.getByLabel('Processor threads').fill('1');
     await page.getByLabel('Disk').fill('20 GB');
     await page.getByLabel('Data').fill('1 TB');
     await check(page, 'machine');
@@ -87,7 +93,7 @@ it.skipIf(findChromium() === undefined)(
       battery: { capacityWh: 10_000, reservePercent: 20 },
       meters: [{ template: 'evcc', host: '127.0.0.1', port: Number(evcc.host.split(':')[1]) }],
       name: 'muller-attic',
-      machine: { device: 'cpu', threads: 1, diskGB: 20 },
+      machine: { device: hasGpu ? 'cpu' : 'auto', threads: 1, diskGB: 20 },
       policy: { monthlyDataGB: 1_000, mode: 'sun-and-battery', quietHours: [quiet] },
       market: { pricePerHour: 0.12 },
     });
@@ -119,6 +125,7 @@ it.skipIf(findChromium() === undefined)(
     await sees(/^Training until about \d\d:\d\d$|^Training$/);
     await page.locator('[data-figure="Merged work today"]', { hasText: /^[1-9]/ }).waitFor();
     await page.locator('[data-figure="Energy this month"]', { hasText: /[1-9].*Wh/ }).waitFor();
+    expect(await page.textContent('[data-figure="Grid share"]')).toMatch(/% expected today, [\d.]+ % in the last four/);
     expect(await page.textContent('[data-figure=Purpose]')).toBe('Training a language model');
     await page.getByText(/^Step [1-9][\d,]* of 1,000,000$/).waitFor();
     if (SCREENSHOTS !== undefined) await check(page, 'training');

@@ -11,7 +11,9 @@ import { selfTestFolder } from '../../engine-choice/self-test.ts';
 import { pricesOf } from '../../market/agents/provider/prices.ts';
 import { readLink } from '../../protocol/invitation.ts';
 import { forgetIsland, type Remaining } from '../../provider/setup/forget-island.ts';
+import { detectHardware } from '../../provider/setup/hardware.ts';
 import { installService, removeService, serviceOf } from '../../provider/setup/install-service.ts';
+import { INTRODUCTION } from '../../provider/setup/introduction.ts';
 import { serviceEnvironment } from '../../provider/setup/service-environment.ts';
 import { siteText } from '../../provider/setup/site-text.ts';
 import { changeMode, readSiteFile, withMachineLimits } from '../../provider/site-file.ts';
@@ -245,6 +247,10 @@ async function setUp(file: string, options: ProvideOptions, { json }: CommandCon
   );
   const location = options.homeAssistant === undefined ? undefined : await homeAssistantLocation(meters[0]!);
   const place = location && { ...location, label: 'as set in Home Assistant' };
+  if (isInteractive) {
+    const { parts } = await detectHardware();
+    tell([INTRODUCTION, '', ...parts.map((part) => part.join(': ')), ''].join('\n'));
+  }
   const terminal = isInteractive ? openTerminal(process.stdin, process.stderr) : undefined;
   const answers = await askAll(options, terminal?.ask, { ...metered, place }).finally(() => terminal?.close());
   const text = siteText(answers, meters, evcc);

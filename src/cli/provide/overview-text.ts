@@ -1,6 +1,7 @@
 /** The provider's page as text, for `heliotrope status`. */
 import { watts } from '../../energy/policy/rules.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
+import { gridShareText, UNMETERED_WARNING } from '../../provider/overview/grid-share.ts';
 import type { PowerFlow } from '../../provider/overview/live.ts';
 import { type PeriodTotals, totalWhOf } from '../../provider/overview/totals.ts';
 import type { HomeOverview } from '../../provider-page/types.ts';
@@ -22,6 +23,7 @@ export function overviewLines({
   month,
   account,
   warnings,
+  ...added
 }: HomeOverview): readonly string[] {
   const row = (name: string, text: string): string => `${`${name}:`.padEnd(12)}${text}`;
   const state = joined === null || joined.state === 'running' ? undefined : joined.state;
@@ -29,6 +31,7 @@ export function overviewLines({
   const work = [run ?? joined?.run, joined?.address, state, message].filter(Boolean).join(' · ');
   // After an upgrade, the provider that answers may still run an earlier version.
   const { emissions }: Partial<typeof month> = month;
+  const { gridShare }: Partial<HomeOverview> = added;
   const accountAgeS = account ? (Date.now() - account.atMs) / 1000 : 0;
   return [
     ...(flow === null ? [] : [row('Power', flowText(flow))]),
@@ -37,6 +40,8 @@ export function overviewLines({
     ...(device === null ? [] : [row('Device', device)]),
     row('Today', totalsText(today)),
     row('This month', totalsText(month)),
+    ...(gridShare ? [row('Grid share', gridShareText(gridShare))] : []),
+    ...(gridShare?.isEstimated ? [row('Note', UNMETERED_WARNING)] : []),
     ...(emissions?.gCO2e ? [row('Emissions', `${emissionsText(emissions)} this month`)] : []),
     ...(account?.unverifiedMicro
       ? [row('Pending', `${formatCredits(account.unverifiedMicro)} credits wait for verification`)]
@@ -51,7 +56,7 @@ export function overviewLines({
   ];
 }
 
-function flowText({ solar, battery, grid, home, training, batteryPercent }: PowerFlow): string {
+function flowText({ solar, battery, grid, home, training, batteryPercent, isChargeEstimated }: PowerFlow): string {
   const part = (flow: PowerFlow['solar'], name: string, reversed = name): readonly string[] =>
     flow === null
       ? []
@@ -59,7 +64,9 @@ function flowText({ solar, battery, grid, home, training, batteryPercent }: Powe
   return [
     ...part(solar, 'solar'),
     ...part(battery, battery?.powerW === 0 ? 'battery' : 'battery discharging', 'battery charging'),
-    ...(batteryPercent === null ? [] : [`battery at ${Math.round(batteryPercent)} %`]),
+    ...(batteryPercent === null
+      ? []
+      : [`battery at ${isChargeEstimated ? 'about ' : ''}${Math.round(batteryPercent)} %`]),
     ...part(grid, 'grid import', 'grid export'),
     ...part(home, 'home'),
     ...part(training, 'training'),

@@ -2,9 +2,17 @@
 import { watts } from '../../energy/policy/rules.ts';
 import { minTrainPowerW } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
-import { isMeteredOnly, METERED_ONLY, startOfDay, usesSun, whyNot } from '../../provider/setup/day-forecast.ts';
+import { gridShareOf, UNMETERED_WARNING } from '../../provider/overview/grid-share.ts';
+import {
+  followsEstimate,
+  isMeteredOnly,
+  METERED_ONLY,
+  startOfDay,
+  usesSun,
+  whyNot,
+} from '../../provider/setup/day-forecast.ts';
 import { assumedCloudFactor, type SiteSimulation, simulateSite } from '../../provider/setup/simulate-site.ts';
-import { count, watthours } from '../../util/format.ts';
+import { count, percent, watthours } from '../../util/format.ts';
 import { dayChart } from './chart.ts';
 import type { Readings } from './check-meters.ts';
 
@@ -49,10 +57,17 @@ export function previewOf(site: Site, readings: Readings, nowMs: number, colorfu
       '',
       ...dayChart('tomorrow', tomorrow.slots, timeZone, nowMs, colorful),
       '',
+      ...gridShareLines(site, gridShareOf(today.computeWh, tomorrow.computeWh)),
       `Assumed: an average household, ${clouds}, and an otherwise idle machine.`,
       ...(site.policy.mode === 'waste' && site.grid.tariff !== undefined ? ['Negative prices are not simulated.'] : []),
     ],
   };
+}
+
+function gridShareLines(site: Site, share: number | null): readonly string[] {
+  if (share === null) return [];
+  const expected = `Expected from the grid, today and tomorrow: ${percent(share)} of the training energy.`;
+  return followsEstimate(site) ? [expected, UNMETERED_WARNING] : [expected];
 }
 
 const summaryOf = (rehearsal: SiteSimulation, site: Site) => ({

@@ -136,7 +136,7 @@ function parseGridRegion(flag: string, text: string): GridRegion | undefined {
 async function askGridRegion(given: string | undefined, answer: Answer, proposed: GridRegion | undefined) {
   if (given === undefined && proposed === undefined) return undefined;
   const others = proposed === 'GB' ? 'GB' : GRID_REGIONS.filter((each) => each !== 'GB').join(', ');
-  const question = `Grid region for live emission rates, probably ${REGION_NAMES[proposed!]} (${others}, or none)`;
+  const question = `Your electricity grid, for live data on its emissions: probably ${REGION_NAMES[proposed!]} (${others}, or none)`;
   return answer('--grid-region', given, question, proposed, parseGridRegion);
 }
 
@@ -206,13 +206,20 @@ export async function askAll(flags: Flags, ask: Ask | undefined, metered: Metere
   const hasMeter = metered.power || metered.isPowerMeterSilent === true;
   const hasSun = roofW > 0 || hasMeter;
   const hasBattery = (batteryWh > 0 || metered.battery) && reservePercent < 100;
+  const isBatteryMetered = hasMeter || metered.battery;
   const lacks: Partial<Record<Mode, string | undefined>> = {
     sun: hasSun ? undefined : 'solar panels',
-    'sun-and-battery': !hasSun ? 'solar panels' : hasBattery ? undefined : 'a battery that training may use',
+    'sun-and-battery': !hasSun
+      ? 'solar panels'
+      : !hasBattery
+        ? 'a battery that training may use'
+        : isBatteryMetered
+          ? undefined
+          : 'a meter for the battery',
     waste: exportLimitW !== undefined && hasMeter ? undefined : 'a grid meter and --export-limit',
   };
   const offered = MODES.filter((mode) => lacks[mode] === undefined);
-  const defaultMode: Mode = !hasSun ? 'always' : hasBattery ? 'sun-and-battery' : 'sun';
+  const defaultMode: Mode = !hasSun ? 'always' : offered.includes('sun-and-battery') ? 'sun-and-battery' : 'sun';
   const mode = await answer(
     '--mode',
     flags.mode,

@@ -40,10 +40,10 @@ export const REGION_NAMES: Readonly<Record<GridRegion, string>> = {
 /** What a home gets in a region, or without one. */
 export function regionText(region: GridRegion | 'none'): string {
   if (region === 'none')
-    return 'No grid signal. Jobs can wait only for solar surplus or a cheaper price, unless the server’s operator supplies a signal.';
+    return 'Without live data on your grid’s emissions, work can wait only for solar power or a lower price, unless your community supplies such data.';
   return region === 'GB'
-    ? 'Average intensity of Great Britain from carbonintensity.org.uk, without an account. Jobs can wait for cleaner hours, but claim no marginal saving.'
-    : `Marginal emissions of ${REGION_NAMES[region]} from California’s MIDAS, without an account. Jobs can wait for cleaner hours.`;
+    ? 'Work can wait for hours with cleaner power. The average emissions of Great Britain’s grid come from carbonintensity.org.uk, without an account.'
+    : `Work can wait for hours with cleaner power. The emissions of extra demand at ${REGION_NAMES[region]} come from California’s MIDAS service, without an account.`;
 }
 
 /** The site file's `grid.intensity` for a region. */

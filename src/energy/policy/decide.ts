@@ -1,6 +1,4 @@
 import { type ExplainedStatus, explainedStatus, type Reason } from '../../protocol/status.ts';
-import { duration } from '../../util/format.ts';
-import { valueAt } from '../series.ts';
 import { clockTime } from './local-time.ts';
 import type { Policy } from './policy-schema.ts';
 import {
@@ -17,7 +15,7 @@ import {
   watts,
 } from './rules.ts';
 import type { PolicyMemory, SiteForecast, SiteNow, Vehicle } from './site-now.ts';
-import { homeSurplusW, surplusW, takenFirst } from './surplus.ts';
+import { chargePercent, homeSurplusW, nextSurplusMs, priorityChargingW, surplusW, takenFirst } from './surplus.ts';
 import { decideByCurtailment } from './waste.ts';
 
 export interface Decision {
@@ -122,7 +120,7 @@ function decideBySurplus(situation: Situation, memory: PolicyMemory): Decision {
   const deficitW = battery ? 0 : Math.max(0, share * site.power.computeW - surplus);
   const next = memory.isOn ? running(situation, memory, isEnough, deficitW) : waiting(situation, memory, isEnough);
   if (next.isOn)
-    return trains(situation, next, 'at-work', surplusExplanation(situation, surplus, battery, next), powerW);
+    return trains(situation, next, 'at-work', surplusExplanation(situation, surplus, powerW, battery, next), powerW);
   return stopped(situation, next, surplusStop(situation, next, surplus, neededW));
 }
 
@@ -193,12 +191,14 @@ const gridAllowed = (situation: Situation): boolean =>
 function surplusExplanation(
   { site, policy }: Situation,
   surplus: number,
+  powerW: number,
   battery: boolean,
   { importWh }: PolicyMemory,
 ): string {
   if (battery)
     return `Using the battery at ${site.batteryPercent!.toFixed(0)} %; training stops at ${Math.max(policy.batteryStopPercent, site.reservePercent).toFixed(0)} %.`;
-  if (surplus >= site.machine.leastW) return `Using ${watts(surplus)} of solar surplus.`;
+  const available = `${site.power.gridW === undefined ? 'an estimated' : 'the'} ${watts(surplus)} of solar surplus`;
+  if (surplus >= site.machine.leastW) return `Using ${powerW < surplus ? watts(powerW) : 'all'} of ${available}.`;
   return `Low solar surplus: ${watts(surplus)} of ${watts(site.machine.leastW)}; training stops after importing ${policy.importToleranceWh} Wh (now ${importWh.toFixed(0)}).`;
 }
 
@@ -220,37 +220,25 @@ function surplusStop(situation: Situation, memory: PolicyMemory, surplus: number
           untilMs: atMs,
         };
   }
-  const untilMs = nextSurplusMs(forecast, neededW, policy, nowMs);
-  const battery =
-    policy.mode === 'sun-and-battery' && site.batteryPercent !== undefined
-      ? `, battery at ${site.batteryPercent.toFixed(0)} % of ${Math.max(policy.batteryStartPercent, site.reservePercent).toFixed(0)} %`
-      : '';
+  const untilMs = nextSurplusMs(site, forecast, policy, neededW, nowMs);
+  const { leastW, mostW } = site.machine;
+  const speed = leastW < mostW ? ` to train at reduced speed (full speed takes ${watts(mostW)})` : '';
   return {
     reason: 'no-sun',
-    what: `${has}${battery}; needs ${watts(neededW)} for ${duration(policy.startDelayS)}${expected(untilMs, timeZone)}.`,
+    what: `${has}${batteryClause(situation)}; needs ${watts(neededW)}${speed}${expected(untilMs, timeZone)}.`,
     untilMs,
   };
 }
 
-/** Start of the next forecast surplus that lasts the minimum on time. Skips the current step, measured as too low. */
-function nextSurplusMs(
-  { pvW, loadW }: SiteForecast,
-  neededW: number,
-  { minOnMinutes }: Policy,
-  nowMs: number,
-): number | null {
-  if (pvW === undefined) return null;
-  const { startMs, stepMs, values } = pvW.mid;
-  const first = Math.max(0, Math.floor((nowMs - startMs) / stepMs) + 1);
-  const minSteps = Math.max(1, Math.ceil((60_000 * minOnMinutes) / stepMs));
-  let run = 0;
-  for (let i = first; i < values.length; i++) {
-    const atMs = startMs + i * stepMs;
-    const load = loadW === undefined ? 0 : valueAt(loadW, atMs);
-    run = values[i]! - (Number.isNaN(load) ? 0 : load) >= neededW ? run + 1 : 0;
-    if (run === minSteps) return Math.max(nowMs, startMs + (i - minSteps + 1) * stepMs);
-  }
-  return null;
+/** The part that the battery plays in a wait for solar surplus. */
+function batteryClause({ site, policy }: Situation): string {
+  const { batteryPercent, reservePercent } = site;
+  if (policy.mode === 'sun-and-battery' && batteryPercent !== undefined)
+    return `, battery at ${batteryPercent.toFixed(0)} % of ${Math.max(policy.batteryStartPercent, reservePercent).toFixed(0)} %`;
+  if (priorityChargingW(site, policy) === 0) return '';
+  const percent = chargePercent(site);
+  const known = batteryPercent === undefined ? 'estimated at' : 'at';
+  return ` while the battery charges${percent === undefined ? '' : ` (${known} ${Math.floor(percent)} %)`}`;
 }
 
 function trains(situation: Situation, memory: PolicyMemory, reason: Reason, what: string, powerW: number): Decision {

@@ -6,6 +6,7 @@ import { HOUR_MS, meanOver, type Series } from '../series.ts';
 import { isWithin, localTime } from './local-time.ts';
 import type { Policy } from './policy-schema.ts';
 import type { SiteForecast, SiteNow } from './site-now.ts';
+import { chargePercent } from './surplus.ts';
 import { curtailmentAhead } from './waste-forecast.ts';
 
 /** Maximum intensity that an island may report, g/kWh. Leaves room for battery losses on top of the dirtiest grid. */
@@ -82,7 +83,8 @@ export function shareOf(
   { policy, timeZone }: { readonly policy: Policy; readonly timeZone: string },
   nowMs: number,
 ): SiteShare {
-  const { machine, isGridConnected, power, home, batteryPercent } = site;
+  const { machine, isGridConnected, power, home } = site;
+  const batteryPercent = chargePercent(site);
   const startMs = Math.floor(nowMs / HOUR_MS) * HOUR_MS;
   const hours = Array.from({ length: HOURS }, (_, hour) => startMs + hour * HOUR_MS);
   const mostW = Math.min(machine.mostW, policy.powerCapW ?? machine.mostW);
@@ -106,7 +108,7 @@ export function shareOf(
   // Solar power that charges the battery is not surplus. In mode always, the plan may still use it, at the emissions
   // that it causes later: none if the battery fills anyway.
   const toBatteryW =
-    storedWh !== undefined && policy.mode === 'always' && policy.batteryFirst
+    storedWh !== undefined && policy.batteryFirst && (policy.mode === 'always' || site.estimatedBattery !== undefined)
       ? chargingW(home!, storedWh, midPvW, loadW)
       : [];
   const sun = (pvW: Series | undefined): readonly number[] => {

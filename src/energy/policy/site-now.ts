@@ -21,6 +21,8 @@ export interface SiteNow {
   /** Set by simulators that know `curtailedW`. At a real site it is an estimate, so mode `waste` probes instead. */
   readonly isCurtailmentExact?: boolean | undefined;
   readonly batteryPercent?: number | undefined;
+  /** Set if no meter reports the power of the battery or the grid. It can delay training, but never allows any. */
+  readonly estimatedBattery?: EstimatedBattery | undefined;
   /** How long the battery alone can supply the average household load. */
   readonly batteryLastsHours?: number | undefined;
   /** Battery reserve: the owner's setting, 100 in an outage, 0 without a battery. */
@@ -53,6 +55,12 @@ export interface SiteNow {
   readonly plan?: GridPlan | undefined;
   /** A required meter that has stopped reporting, and since when. */
   readonly silentMeter?: { readonly name: string; readonly sinceMs: number } | undefined;
+}
+
+export interface EstimatedBattery {
+  readonly percent: number;
+  /** Positive for discharge. */
+  readonly powerW: number;
 }
 
 /** An electric vehicle or other evcc load that has priority over training. */

@@ -1,5 +1,7 @@
+import { balanceInto, emptyFlows, emptyStep } from '../home/index.ts';
+import { HOUR_MS, valueAt } from '../series.ts';
 import type { Policy } from './policy-schema.ts';
-import type { SiteNow, Vehicle } from './site-now.ts';
+import type { SiteForecast, SiteNow, Vehicle } from './site-now.ts';
 
 /**
  * Solar surplus available to training. Follows evcc's control law (core/loadpoint.go `pvMaxCurrent`, core/site.go
@@ -9,6 +11,10 @@ import type { SiteNow, Vehicle } from './site-now.ts';
 
 /** State of charge at which the battery counts as full. */
 export const FULL_PERCENT = 95;
+/** A battery's controller holds the grid within about this distance of 0 W. */
+const METER_NOISE_W = 50;
+/** Export that training leaves beside an unmetered battery, so that the grid meter keeps showing the surplus. */
+const KEPT_EXPORT_W = 2 * METER_NOISE_W;
 
 /** Surplus left after the household and priority vehicles, W; undefined if unknown. */
 export function surplusW(site: SiteNow, policy: Policy): number | undefined {
@@ -32,19 +38,66 @@ export function takenFirst(vehicles: readonly Vehicle[], surplusW: number): read
  * Surplus before vehicles, W: feed-in, curtailed power, the machine's own draw, and battery charging power unless the
  * battery has priority. Undefined if unknown.
  */
-export function homeSurplusW(
-  { power, batteryPercent, reservePercent }: SiteNow,
-  { batteryFirst }: Policy,
-): number | undefined {
-  const { pvW, gridW, batteryW = 0, loadW, computeW, curtailedW = 0 } = power;
-  const chargingW = Math.max(0, -batteryW);
-  const dischargingW = Math.max(0, batteryW);
-  const isFull = batteryPercent !== undefined && batteryPercent >= FULL_PERCENT;
-  // Below its reserve level, the battery always gets surplus solar power before training does.
-  const isBatteryFirst = !isFull && (batteryFirst || (batteryPercent !== undefined && batteryPercent < reservePercent));
-  const yieldsW = isBatteryFirst ? 0 : chargingW;
-  if (gridW !== undefined) return computeW - gridW - dischargingW + yieldsW + curtailedW;
-  if (pvW === undefined || loadW === undefined) return undefined;
-  // Without a grid meter, derive the surplus from PV power and household load.
-  return pvW - loadW - (isBatteryFirst ? chargingW : 0) + curtailedW;
+export function homeSurplusW(site: SiteNow, policy: Policy): number | undefined {
+  const { pvW, gridW, batteryW, loadW, computeW, curtailedW = 0 } = site.power;
+  if (gridW === undefined) {
+    if (pvW === undefined || loadW === undefined) return undefined;
+    // Without a grid meter, derive the surplus from PV power and household load.
+    return pvW - loadW - priorityChargingW(site, policy) + curtailedW;
+  }
+  // An unmetered battery holds the grid at 0 W while it supplies training, so only export proves a surplus.
+  if (batteryW === undefined && curtailedW === 0 && (site.home?.battery.capacityWh ?? 0) > 0)
+    return gridW < -METER_NOISE_W ? computeW - gridW - KEPT_EXPORT_W : Math.min(0, -gridW);
+  return computeW - gridW - (batteryW ?? 0) - priorityChargingW(site, policy) + curtailedW;
+}
+
+/** The state of charge, %: measured, or else estimated. */
+export const chargePercent = ({ batteryPercent, estimatedBattery }: SiteNow): number | undefined =>
+  batteryPercent ?? estimatedBattery?.percent;
+
+/** Whether the battery gets surplus solar power before training does, at a state of charge of `percent`. */
+function isBatteryFirst(site: SiteNow, { batteryFirst }: Policy, percent: number | undefined): boolean {
+  if (percent === undefined) return batteryFirst;
+  // A real battery charges slowly near its end, and may never report 100 %. An estimated one fills completely.
+  const isFull = site.batteryPercent !== undefined && percent >= FULL_PERCENT;
+  return !isFull && (batteryFirst || percent < site.reservePercent);
+}
+
+/** The battery's charging power that training may not take, W. */
+export function priorityChargingW(site: SiteNow, policy: Policy): number {
+  const batteryW = site.power.batteryW ?? site.estimatedBattery?.powerW ?? 0;
+  return isBatteryFirst(site, policy, chargePercent(site)) ? Math.max(0, -batteryW) : 0;
+}
+
+/** Start of the next forecast surplus that lasts the minimum on time. Skips the current step, known to be too low. */
+export function nextSurplusMs(
+  site: SiteNow,
+  { pvW, loadW }: SiteForecast,
+  policy: Policy,
+  neededW: number,
+  nowMs: number,
+): number | null {
+  if (pvW === undefined) return null;
+  const { startMs, stepMs, values } = pvW.mid;
+  const first = Math.max(0, Math.floor((nowMs - startMs) / stepMs) + 1);
+  const minSteps = Math.max(1, Math.ceil((60_000 * policy.minOnMinutes) / stepMs));
+  const percent = chargePercent(site);
+  const home = percent === undefined || site.home?.battery.capacityWh === 0 ? undefined : site.home;
+  const capacityWh = home?.battery.capacityWh ?? 0;
+  const flows = emptyFlows(Math.min(1, Math.max(0, (percent ?? 0) / 100)) * capacityWh);
+  const step = { ...emptyStep(stepMs / HOUR_MS), computeW: 0 };
+  let run = 0;
+  for (let i = first; i < values.length; i++) {
+    step.pvW = values[i]! || 0;
+    step.loadW = (loadW && valueAt(loadW, startMs + i * stepMs)) || 0;
+    let spareW = step.pvW - step.loadW;
+    if (home !== undefined) {
+      const isFirst = isBatteryFirst(site, policy, (100 * flows.energyWh) / capacityWh);
+      balanceInto(home, step, flows);
+      if (isFirst) spareW -= flows.pvToBatteryWh / step.hours;
+    }
+    run = spareW >= neededW ? run + 1 : 0;
+    if (run === minSteps) return Math.max(nowMs, startMs + (i - minSteps + 1) * stepMs);
+  }
+  return null;
 }

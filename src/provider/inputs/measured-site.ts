@@ -7,7 +7,8 @@ import {
   type SiteNow,
 } from '../../energy/policy/index.ts';
 import { AT_LIMIT_W } from '../../energy/policy/waste.ts';
-import { homeOf, reservePercentOf } from '../../energy/site/home.ts';
+import { BatteryEstimate } from '../../energy/site/battery-estimate.ts';
+import { homeOf, modelledLoadW, reservePercentOf } from '../../energy/site/home.ts';
 import { minTrainPowerW } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import type { EvccState } from '../../energy/sources/evcc.ts';
@@ -37,12 +38,13 @@ export interface SiteInputs {
 /** Inverters switch off before sunset and start after sunrise. Below this solar elevation, output is negligible. */
 const SUN_DOWN_DEG = 5;
 
-/** The policy's view of a real site: meter readings, with gaps filled by the solar model and the average load. */
+/** The policy's view of a real site: meter readings, with gaps filled by the models of the forecast. */
 export class MeasuredSite implements SiteView {
   readonly #site: Site;
   readonly #meters: MeterSet;
   readonly #inputs: SiteInputs;
   readonly #home: Home;
+  readonly #battery: BatteryEstimate | undefined;
   readonly #silentSinceMs = new Map<string, number>();
   /** The last reported grid state. A meter that goes silent during an outage does not end the outage. */
   #isGridConnected = true;
@@ -52,6 +54,7 @@ export class MeasuredSite implements SiteView {
     this.#meters = meters;
     this.#inputs = inputs;
     this.#home = homeOf(site);
+    this.#battery = site.battery && new BatteryEstimate(site, (atMs) => inputs.pvW(atMs));
   }
 
   now(nowMs: number, computeW: number): SiteNow {
@@ -76,17 +79,24 @@ export class MeasuredSite implements SiteView {
       isUnmetered && gridW !== undefined && pvW !== undefined
         ? Math.max(0, (totalW ?? household.averageW + ownW) - pvW - gridW)
         : measured('battery-power');
+    // The load meter includes this machine, so subtract it.
+    const loadW =
+      totalW !== undefined ? Math.max(0, totalW - ownW) : hasGridMeter ? undefined : modelledLoadW(this.#site, nowMs);
+    const estimatedBattery =
+      gridW === undefined && batteryW === undefined && pvW !== undefined && loadW !== undefined
+        ? this.#battery?.at(nowMs, { pvW, loadW, computeW: computeW > machine.idleW ? ownW : 0 }, batteryPercent)
+        : undefined;
     return {
       power: {
         pvW,
         gridW,
         batteryW,
-        // The load meter includes this machine, so subtract it.
-        loadW: totalW === undefined ? (hasGridMeter ? undefined : household.averageW) : Math.max(0, totalW - ownW),
+        loadW,
         computeW: ownW,
         curtailedW: this.#curtailedW(nowMs, measured),
       },
       batteryPercent,
+      estimatedBattery,
       // During an outage, the entire battery is reserved for the household.
       reservePercent: this.#isGridConnected ? reservePercentOf(this.#home) : 100,
       batteryLastsHours: this.#batteryLastsHours(batteryPercent),

@@ -17,6 +17,7 @@ export const powerFlowSchema = z.object({
   home: flowSchema.nullable(),
   training: flowSchema,
   batteryPercent: z.number().nullable(),
+  isChargeEstimated: z.boolean().optional(),
 });
 export type PowerFlow = z.output<typeof powerFlowSchema>;
 
@@ -36,11 +37,11 @@ export type IslandActivity = z.output<typeof islandActivitySchema>;
 
 /** Completes a site's readings with the power balance: solar + grid + battery = home + training. */
 export function powerFlowOf(
-  { power, batteryPercent }: SiteNow,
+  { power, batteryPercent, estimatedBattery }: SiteNow,
   isTraining: boolean,
   isMeasured: (quantity: Quantity) => boolean,
 ): PowerFlow {
-  const { pvW, gridW, batteryW, loadW, computeW } = power;
+  const { pvW, gridW, batteryW = estimatedBattery?.powerW, loadW, computeW } = power;
   const trainingW = isTraining ? computeW : 0;
   const flow = (powerW: number | undefined, quantity: Quantity): PowerFlow['solar'] =>
     powerW === undefined ? null : { powerW: Math.round(powerW), isMeasured: isMeasured(quantity) };
@@ -55,7 +56,8 @@ export function powerFlowOf(
     battery: flow(batteryW, 'battery-power'),
     home: flow(homeW, gridW !== undefined && isMeasured('pv-power') ? 'grid-power' : 'load-power'),
     training: { powerW: Math.round(trainingW), isMeasured: !isTraining || isMeasured('compute-power') },
-    batteryPercent: batteryPercent ?? null,
+    batteryPercent: batteryPercent ?? estimatedBattery?.percent ?? null,
+    ...(batteryPercent === undefined && estimatedBattery !== undefined && { isChargeEstimated: true }),
   };
 }
 

@@ -3,11 +3,19 @@ import { clockTime } from '../../energy/policy/local-time.ts';
 import { watts } from '../../energy/policy/rules.ts';
 import { minTrainPowerW } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
-import { assumedCloudFactor, type SiteSimulation, SLOT_MS, type Slot, simulateSite } from './simulate-site.ts';
+import {
+  assumedCloudFactor,
+  hasMeter,
+  type SiteSimulation,
+  SLOT_MS,
+  type Slot,
+  simulateSite,
+} from './simulate-site.ts';
 
 export interface DayForecast {
   /** Half hours from the site's midnight. */
   readonly slots: readonly Pick<Slot, 'fromMs' | 'pvW' | 'trains'>[];
+  readonly spans: SiteSimulation['spans'];
   readonly trainedHours: number;
   readonly energyWh: SiteSimulation['computeWh'];
   /** Why the machine is not expected to train; null if it is. */
@@ -23,6 +31,7 @@ export function forecastToday(site: Site, nowMs: number): DayForecast | null {
   const day = simulateSite(site, midnightMs, midnightMs + 48 * SLOT_MS);
   return {
     slots: day.slots.map(({ fromMs, pvW, trains }) => ({ fromMs, pvW: Math.round(pvW), trains })),
+    spans: day.spans,
     trainedHours: day.trainedHours,
     energyWh: day.computeWh,
     whyNot: day.trainedHours === 0 ? whyNot(day, site) : null,
@@ -39,6 +48,7 @@ export function expectedEndMs({ slots }: DayForecast, nowMs: number): number | u
 }
 
 export const usesSun = ({ policy: { mode } }: Site): boolean => mode === 'sun' || mode === 'sun-and-battery';
+export const followsEstimate = (site: Site): boolean => usesSun(site) && !hasMeter(site);
 export const isMeteredOnly = (site: Site): boolean => site.solar === undefined && usesSun(site);
 export const METERED_ONLY =
   'the meters decide when it trains, and a simulation needs the size of the panels (--pv-peak)';

@@ -1,6 +1,7 @@
 import { decide, newMemory, type SiteNow } from '../../energy/policy/index.ts';
+import { BatteryEstimate } from '../../energy/site/battery-estimate.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
-import { assumedWeather } from '../../energy/site/solar.ts';
+import { assumedWeather, modelledPvW, plantOf, type WeatherAt } from '../../energy/site/solar.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { type HomeSpan, SimulatedHome } from '../../simulate/homes/home.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
@@ -43,15 +44,20 @@ export const assumedCloudFactor = ({ weather }: Site): number =>
 export const assumedIntensity = ({ grid: { intensity } }: Site): number =>
   intensity.kind === 'constant' ? intensity.gPerKWh : WORLD_AVERAGE_G_PER_KWH;
 
-/** Whether any device measures the home. Otherwise the battery's charge and power are unknown to the policy. */
-const hasMeter = ({ meters, evcc }: Site): boolean => meters.length > 0 || evcc !== undefined;
+/** Whether any device measures the home. Otherwise the policy follows estimates. */
+export const hasMeter = ({ meters, evcc }: Site): boolean => meters.length > 0 || evcc !== undefined;
 
-/** What the policy knows without a meter: estimated solar power and household load. */
-const unmetered = ({ power: { pvW, loadW, computeW }, ...now }: SiteNow): SiteNow => ({
-  ...now,
-  power: { pvW, loadW, computeW },
-  batteryPercent: undefined,
-});
+/** What the policy knows without a meter: estimates of solar power, household load and the battery. */
+function unmetered(site: Site, weatherAt: WeatherAt): (actual: SiteNow, nowMs: number) => SiteNow {
+  const plant = plantOf(site);
+  const battery = new BatteryEstimate(site, (atMs) => plant && modelledPvW(plant, weatherAt, atMs));
+  return ({ power: { pvW = 0, loadW = 0, computeW }, ...now }, nowMs) => ({
+    ...now,
+    power: { pvW, loadW, computeW },
+    batteryPercent: undefined,
+    estimatedBattery: battery.at(nowMs, { pvW, loadW, computeW: computeW > site.machine.idleW ? computeW : 0 }),
+  });
+}
 
 /**
  * Simulates a site's energy policy over a time range, with an average household and a fixed cloud factor. The
@@ -83,6 +89,7 @@ export function simulateSite(site: Site, fromMs: number, toMs: number): SiteSimu
     computeWh.battery += span.flows.batteryToComputeWh;
     computeWh.grid += span.flows.gridToComputeWh;
   });
+  const estimate = site.battery === undefined || hasMeter(site) ? undefined : unmetered(site, around.weatherAt);
   let memory = newMemory(startMs);
   let powerW = 0;
   let starts = 0;
@@ -91,7 +98,7 @@ export function simulateSite(site: Site, fromMs: number, toMs: number): SiteSimu
   for (let nowMs = startMs; nowMs < toMs; nowMs += STEP_MS) {
     // User activity and grid signals cannot be predicted, so they are left out.
     const actual = home.now(nowMs, Math.max(site.machine.idleW, powerW));
-    const now = site.battery === undefined || hasMeter(site) ? actual : unmetered(actual);
+    const now = estimate?.(actual, nowMs) ?? actual;
     const decision = decide(now, {}, { policy: site.policy, timeZone: site.location.timeZone }, memory, nowMs);
     memory = decision.memory;
     if (nowMs >= fromMs && powerW === 0 && decision.powerW > 0) starts++;

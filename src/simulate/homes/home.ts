@@ -1,14 +1,6 @@
-import {
-  type Battery,
-  balanceInto,
-  emptyFlows,
-  type FlowsBuffer,
-  type Home,
-  householdShare,
-} from '../../energy/home/index.ts';
+import { type Battery, balanceInto, emptyFlows, type FlowsBuffer, type Home } from '../../energy/home/index.ts';
 import type { SiteForecast, SiteNow } from '../../energy/policy/index.ts';
-import { localTime } from '../../energy/policy/local-time.ts';
-import { homeOf, reservePercentOf } from '../../energy/site/home.ts';
+import { homeOf, modelledLoadW, reservePercentOf } from '../../energy/site/home.ts';
 import { minTrainPowerW } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import { modelledPvW, plantOf, pvForecast, type WeatherAt } from '../../energy/site/solar.ts';
@@ -102,8 +94,7 @@ export class SimulatedHome {
     const atMs = (fromMs + endMs) / 2;
     const hours = (endMs - fromMs) / HOUR_MS;
     const pvW = this.#plant === undefined ? 0 : (modelledPvW(this.#plant, this.#environment.weatherAt, atMs) ?? 0);
-    const loadW =
-      this.site.household.averageW * householdShare(localTime(atMs, this.site.location.timeZone).minute / 60);
+    const loadW = modelledLoadW(this.site, atMs);
     const { mode, batteryFirst } = this.site.policy;
     const flows = this.#flows;
     balanceInto(

@@ -133,7 +133,8 @@ it('prompts for missing options, uses the default for an empty line, and repeats
     roofW: 8_000,
     facingDeg: [180],
     batteryWh: 10_000,
-    mode: 'sun-and-battery',
+    // Training on the battery needs a meter.
+    mode: 'sun',
   });
   expect(asked.filter((question) => question.includes('Peak power of the solar panels'))).toHaveLength(2);
 });

@@ -86,11 +86,28 @@ it.each<[Flags, RegExp]>([
   [{ lat: '78' }, /the panels produce nothing/],
 ])('says why a winter day would not have trained with %j', async (flags, reason) => {
   const answers = await askAll({ lat: '48', lon: '8', timeZone: 'Europe/Berlin', roof: '8 kW', ...flags }, undefined);
-  // Only a metered battery takes priority over training.
-  const text = siteText(answers) + (flags.battery === undefined ? '' : '\nevcc: { host: evcc.local }\n');
+  const text = siteText(answers);
   const { lines, json } = previewOf(parseSite(text, 'site.yaml'), {}, Date.UTC(2026, 11, 21, 22), false);
   expect(lines.find((line) => line.includes('would not have trained'))).toMatch(reason);
   expect(json.last24Hours.whyNot).toMatch(reason);
+});
+
+it('waits for the battery of a home in Munich that has no meter', async () => {
+  const previewWith = async (battery: string) => {
+    const answers = await askAll({ town: 'Munich', roof: '8.4kW', battery, mode: 'sun' }, undefined);
+    return previewOf(parseSite(siteText(answers), 'site.yaml'), {}, Date.UTC(2027, 0, 2, 22), false);
+  };
+  const [plain, stored] = [await previewWith('none'), await previewWith('10kWh')];
+  // The 8 kWh above the reserve are charged first, from the solar power beyond a household of about 400 W.
+  const { hours } = stored.json.today;
+  const charging = hours.slice(0, hours.findIndex(({ trains }) => trains > 0) + 1);
+  expect(charging.reduce((wh, { pvW }) => wh + Math.max(0, pvW - 400) / 2, 0)).toBeGreaterThan(8_000);
+  const gridPercent = ({ json }: typeof plain): number => {
+    const { pv, battery, grid } = json.today.computeWh;
+    return (100 * grid) / (pv + battery + grid);
+  };
+  expect(gridPercent(stored) - gridPercent(plain)).toBeLessThan(5);
+  expect(stored.lines.join('\n')).toMatch(/Expected from the grid, today and tomorrow: \d\.\d %.*\nWithout a meter/);
 });
 
 describe('the grid signal', () => {

@@ -16,6 +16,7 @@ import { HOUR_MS } from '../../../src/energy/series.ts';
 /** Hourly means. */
 export interface CityHome {
   readonly name: string;
+  readonly peakW: number;
   readonly pvW: Float64Array;
   readonly loadW: Float64Array;
 }
@@ -55,6 +56,7 @@ export function readCity(folder: string): City {
   return {
     homes: Object.entries(PEAK_KW).map(([name, peakKW]) => ({
       name,
+      peakW: 1000 * peakKW,
       pvW: sun(name).map((wPerKW) => wPerKW * peakKW),
       loadW: load(name).map((kWh) => kWh * 1000),
     })),

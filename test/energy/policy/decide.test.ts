@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { batteryOf, type Home } from '../../../src/energy/home/index.ts';
 import { type Decision, decide } from '../../../src/energy/policy/decide.ts';
 import { type Policy, policySchema } from '../../../src/energy/policy/policy-schema.ts';
 import { newMemory, type PolicyMemory, type SiteForecast, type SiteNow } from '../../../src/energy/policy/site-now.ts';
@@ -58,7 +59,54 @@ const surplus =
     return siteOf({ computeW, gridW: computeW - leftW }, change);
   };
 
+describe('a battery that no meter reports', () => {
+  const unlimited = { exportLimitW: Number.POSITIVE_INFINITY, importLimitW: Number.POSITIVE_INFINITY };
+  const home: Home = { battery: batteryOf(10_000, 5_000, 5_000, 1), reserveWh: 2_000, ...unlimited };
+  const estimated = (percent: number, powerW: number) => () =>
+    siteOf({ pvW: 2_400, loadW: 400 }, { home, reservePercent: 20, estimatedBattery: { percent, powerW } });
+
+  it('charges first, and training is expected when it is full', () => {
+    const site = new Controller();
+    const constant = (powerW: number) =>
+      seriesOf(NOON, 15 * MINUTE, new Array(40).fill(powerW), { quality: 'modelled', method: 'test' });
+    site.forecast = { pvW: { low: constant(0), mid: constant(2_400), high: constant(0) }, loadW: constant(400) };
+    // From the next quarter hour, the missing 4 kWh take two hours at 2 kW.
+    expect(site.for(5 * MINUTE, estimated(60, -2_000)).standing.next!.what).toMatch(
+      /^0 W surplus while the battery charges \(estimated at 60 %\);.* expected at 14:15\.$/,
+    );
+    expect(site.for(5 * MINUTE, estimated(97, -2_000)).powerW).toBe(0);
+    expect(site.for(5 * MINUTE, estimated(100, 0)).standing.next!.what).toBe(
+      'Using 250 W of an estimated 2000 W of solar surplus.',
+    );
+  });
+
+  it('without batteryFirst, charges first only up to its reserve', () => {
+    const powerAt = (percent: number) =>
+      new Controller({ batteryFirst: false }).for(5 * MINUTE, estimated(percent, -2_000)).powerW;
+    expect([powerAt(10), powerAt(30)]).toEqual([0, 250]);
+  });
+
+  it('is never used for training', () => {
+    const night = () => siteOf({ pvW: 0, loadW: 400 }, { home, estimatedBattery: { percent: 90, powerW: 400 } });
+    expect(new Controller({ mode: 'sun-and-battery' }).for(5 * MINUTE, night).powerW).toBe(0);
+  });
+
+  it('is not taken for solar surplus when it holds a grid meter at 0 W', () => {
+    const site = new Controller();
+    expect(site.for(HOUR, surplus(300, { home })).powerW).toBe(200);
+    const dusk = (trainsW: number) => siteOf({ computeW: Math.max(40, trainsW), gridW: 0 }, { home });
+    expect(site.for(15 * MINUTE, dusk).standing.reason).toBe('no-sun');
+  });
+});
+
 describe('mode sun', () => {
+  it.each([
+    [4_300, 'Using 250 W of the 4300 W of solar surplus.'],
+    [200, 'Using all of the 200 W of solar surplus.'],
+  ])('says how much of a surplus of %d W it uses', (leftW, what) => {
+    expect(new Controller().for(5 * MINUTE, surplus(leftW)).standing.next!.what).toBe(what);
+  });
+
   it('starts after a minute of surplus, and shows a countdown until then', () => {
     const home = new Controller();
     expect(home.decide(surplus(300)(0)).standing).toMatchObject({ state: 'away', reason: 'starts-soon' });
@@ -84,7 +132,10 @@ describe('mode sun', () => {
     expect(home.decide(surplus(110)(0)).standing).toEqual({
       state: 'away',
       reason: 'no-sun',
-      next: { what: '110 W surplus; needs 150 W for 60 s, expected at 13:45.', atS: (NOON + 105 * MINUTE) / 1000 },
+      next: {
+        what: '110 W surplus; needs 150 W to train at reduced speed (full speed takes 250 W), expected at 13:45.',
+        atS: (NOON + 105 * MINUTE) / 1000,
+      },
       fix: null,
     });
   });

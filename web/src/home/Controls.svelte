@@ -2,6 +2,7 @@
   import type { HomeOverview } from '../../../src/provider-page/types.ts';
   import type { Problem } from '../data/api.ts';
   import Icon from '../design/Icon.svelte';
+  import GridShare from './GridShare.svelte';
   import { home } from './home.svelte.ts';
   import Refusal from './Refusal.svelte';
 
@@ -9,7 +10,7 @@
   const { overview }: { overview: HomeOverview } = $props();
   const MODES = [
     ['off', 'Off', 'Never trains.'],
-    ['sun', 'Solar', 'Trains on solar surplus only.'],
+    ['sun', 'Solar', 'Trains on solar power that your home and battery do not need.'],
     ['sun-and-battery', 'Solar + battery', 'Trains on solar surplus, and on the battery while a meter reports enough charge.'],
     ['waste', 'Curtailed', 'Trains only on curtailed solar power, or at negative prices.'],
     ['always', 'Always', 'Trains at any time outside quiet hours, on grid power if needed.'],
@@ -40,6 +41,7 @@
       </button>
     {/each}
   </div>
+  {#if overview.mode !== 'off'}<GridShare share={overview.gridShare} />{/if}
   <div class="actions">
     <button
       type="button"

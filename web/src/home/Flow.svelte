@@ -46,8 +46,9 @@
     nodeOf('training', 260, BOTTOM),
   ]);
   const charge = $derived(flow?.batteryPercent ?? null);
+  const chargeText = $derived(`${flow?.isChargeEstimated ? '≈' : ''}${Math.round(charge ?? 0)} %`);
   const description = $derived(
-    [...nodes.map(({ name, value }) => `${name}: ${value}`), ...(charge === null ? [] : [`Battery at ${Math.round(charge)} %`])].join('. '),
+    [...nodes.map(({ name, value }) => `${name}: ${value}`), ...(charge === null ? [] : [`Battery at ${chargeText}`])].join('. '),
   );
 </script>
 
@@ -68,7 +69,7 @@
         {#if key === 'battery' && charge !== null}
           <circle class="charge" cx={x} cy={y} r={RADIUS} pathLength="100" stroke-dasharray="{charge} 100" transform="rotate(-90 {x} {y})" />
           <path class="icon" d={ICONS.battery} transform="translate({x - 10} {y - 19}) scale(1.25)" />
-          <text class="percent" {x} y={y + 13}>{Math.round(charge)} %</text>
+          <text class="percent" {x} y={y + 13}>{chargeText}</text>
         {:else}
           <path class="icon" d={ICONS[look]} transform="translate({x - 14} {y - 14}) scale(1.75)" />
         {/if}

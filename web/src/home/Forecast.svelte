@@ -1,6 +1,6 @@
 <script lang="ts">
   import type { HomeOverview } from '../../../src/provider-page/types.ts';
-  import { watthours } from '../../../src/util/format.ts';
+  import { percent, watthours } from '../../../src/util/format.ts';
   import { hours, power } from './units.ts';
 
   /** Today's simulated solar power, with the half hours in which the machine would train. */
@@ -23,7 +23,9 @@
     return found;
   });
   const timeAt = (slot: number): string => (slot === 48 ? '24:00' : clock.format(slots[slot]!.fromMs));
-  const times = $derived(windows.map(([from, to]) => `${timeAt(from)}–${timeAt(to)}`).join(', '));
+  const QUARTER_MS = SLOT_MS / 2;
+  const quarterAt = (ms: number): string => clock.format(Math.round(ms / QUARTER_MS) * QUARTER_MS);
+  const times = $derived((forecast?.spans ?? []).map(({ fromMs, untilMs }) => `${quarterAt(fromMs)}–${quarterAt(untilMs).replace('00:00', '24:00')}`).join(', '));
 </script>
 
 <section class="card" aria-labelledby="forecast-title">
@@ -37,7 +39,7 @@
     <p>
       {#if forecast.whyNot === null}
         <strong>{hours(forecast.trainedHours)} of training</strong> within {times}, using
-        {watthours(forecast.energyWh.pv + forecast.energyWh.battery + forecast.energyWh.grid)}.
+        {watthours(forecast.energyWh.pv + forecast.energyWh.battery + forecast.energyWh.grid)}, {percent(overview.gridShare.expected ?? 0)} of it from the grid.
       {:else}
         <strong>No training expected:</strong> {forecast.whyNot}.
       {/if}

@@ -81,12 +81,12 @@
         </div>
         <span id="join-hint" class="muted small">
           {kind === 'run'
-            ? 'Paste the link from the host of the run. Join only hosts that you trust.'
-            : `Tenants rent this machine for ${credits(overview.pricePerHour)} credits per hour of training, job after job. The market’s operator gives you its address.`}
+            ? 'Paste the link from the person who started the run. Join only people whom you trust.'
+            : `A community’s members rent this machine for ${credits(overview.pricePerHour)} credits per hour of training, job after job. The community gives you the address of its market.`}
         </span>
       </div>
       <Refusal problem={problem ?? (joined?.state === 'failed' ? { detail: `${joined.address}: ${joined.message}` } : undefined)} />
-      <label class="check small"><input type="checkbox" bind:checked={mayInstallPyTorch} />Download PyTorch if it trains faster here (up to several GB)</label>
+      <label class="check small"><input type="checkbox" bind:checked={mayInstallPyTorch} />Download PyTorch, a training program, if it is faster here (up to several GB)</label>
       <p class="muted small">No link? Heliotrope has no central pool of work. Ask your school, lab or cooperative, or try a run of your own with <code>heliotrope serve</code>.</p>
     </form>
   {/if}

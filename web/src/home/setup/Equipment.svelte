@@ -26,7 +26,7 @@
 <div class="group">
   <label class="check"><input type="checkbox" bind:checked={() => form.arrays.length > 0, setSolar} />I have solar panels</label>
   {#each form.arrays as array, i (array)}
-    <div class="fields" role="group" aria-label="Array {i + 1}">
+    <div class="fields" role="group" aria-label="Roof side {i + 1}">
       <NumberField label="Peak power" unit="kWp" min={0.05} max={10_000} scale={1000} warning={{ above: 100, text: 'This is very large for a home. For 8000 W, enter 8.' }} bind:value={array.peakW} />
       <NumberField label="Tilt" unit="°, 0 is flat" min={0} max={90} bind:value={array.tiltDeg} />
       <div class="labelled">
@@ -38,7 +38,7 @@
       </div>
     </div>
     {#if form.arrays.length > 1}
-      <div><button type="button" class="quiet" onclick={() => form.arrays.splice(i, 1)}><Icon name="remove" />Remove array {i + 1}</button></div>
+      <div><button type="button" class="quiet" onclick={() => form.arrays.splice(i, 1)}><Icon name="remove" />Remove roof side {i + 1}</button></div>
     {/if}
   {/each}
   {#if form.arrays.length > 0 && form.arrays.length < 16}

@@ -6,19 +6,20 @@
   let { form = $bindable(), isNew }: { form: SiteForm; isNew: boolean } = $props();
   const proposed = $derived(regionAt(form.location));
   const shown = $derived(form.gridRegion ?? proposed ?? 'none');
-  const isPlaced = $derived(Number.isFinite(form.location.latitudeDeg) && Number.isFinite(form.location.longitudeDeg));
+  // Only the regions around the home are offered, and the one that is already chosen.
+  const offersCalifornia = $derived(MIDAS_REGIONS.some((region) => region === proposed || region === shown));
 </script>
 
-{#if isPlaced}
+{#if proposed !== undefined || shown !== 'none'}
   <div class="labelled">
-    <label for="grid-region">Grid signal</label>
+    <label for="grid-region">Your electricity grid</label>
     <select id="grid-region" class="field" aria-describedby="grid-region-hint" disabled={shown === 'other'} bind:value={() => shown, (region) => (form.gridRegion = region)}>
       {#if shown === 'other'}<option value="other">As set in the site file</option>{/if}
-      <option value="none">None</option>
-      <optgroup label="California">
+      <option value="none">Do not use live grid data</option>
+      {#if offersCalifornia}
         {#each MIDAS_REGIONS as region (region)}<option value={region}>{REGION_NAMES[region]}</option>{/each}
-      </optgroup>
-      <option value="GB">{REGION_NAMES.GB}</option>
+      {/if}
+      {#if proposed === 'GB' || shown === 'GB'}<option value="GB">{REGION_NAMES.GB}</option>{/if}
     </select>
     {#if shown !== 'other'}
       <span id="grid-region-hint" class="muted small">

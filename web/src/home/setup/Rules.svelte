@@ -33,7 +33,7 @@
 </div>
 <div class="group">
   <h2>Price</h2>
-  <NumberField label="Asking price" unit="credits per hour" min={0} max={1_000_000} hint="Tenants on a market pay this per hour of training. A run that you join by link pays nothing." bind:value={form.pricePerHour} />
+  <NumberField label="Asking price" unit="credits per hour" min={0} max={1_000_000} hint="A community that rents out your machine pays this in its own credits. A run that you join by link pays nothing." bind:value={form.pricePerHour} />
   {#if form.tariff === 'other'}
     <p class="muted">Your electricity tariff is set in site.yaml.</p>
   {:else}
@@ -55,7 +55,7 @@
       {#if Number.isFinite(form.tariff.perKWh * form.trainW)}
         <p role="status">
           An hour of training costs {perHour(form.tariff.perKWh)} {form.tariff.currency} on grid power{form.feedInPerKWh ? `, or ${perHour(form.feedInPerKWh)} ${form.tariff.currency} of feed-in on solar power` : ''}.
-          Ask the market’s operator what a credit is worth, and set your price to cover this.
+          Ask your community what a credit is worth, and set your price to cover this.
         </p>
       {/if}
     {/if}

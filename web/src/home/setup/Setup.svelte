@@ -1,8 +1,10 @@
 <script lang="ts">
   import { tick } from 'svelte';
   import type { SetupResponse, SiteForm } from '../../../../src/provider-page/site-form.ts';
+  import { INTRODUCTION } from '../../../../src/provider/setup/introduction.ts';
   import { get, type Problem, send } from '../../data/api.ts';
   import Forecast from '../Forecast.svelte';
+  import GridShare from '../GridShare.svelte';
   import { home, problemOf } from '../home.svelte.ts';
   import Refusal from '../Refusal.svelte';
   import StartAtBoot from '../StartAtBoot.svelte';
@@ -19,8 +21,8 @@
   const STEPS = [
     { name: 'Location', title: 'Where is your home?', about: 'The location sets the path of the sun for your forecast, and your grid.', Fields: Place },
     { name: 'Solar', title: 'Panels and battery', about: 'Your installer’s documents or your inverter’s app list these values.', Fields: Equipment },
-    { name: 'Meter', title: 'Connect a meter', about: 'With a meter, training follows your real surplus. Without one, it follows an estimate.', Fields: Meters },
-    { name: 'Machine', title: 'This machine', about: 'Training runs at low priority, and frees its memory when you pause it.', Fields: Machine },
+    { name: 'Meter', title: 'Connect a meter', about: 'With a meter, training follows your real surplus. Without one, it follows an estimate, and takes much more from the grid.', Fields: Meters },
+    { name: 'Machine', title: 'This machine', about: 'Your own programs come first, and you can pause training at any time.', Fields: Machine },
     { name: 'Rules', title: 'Quiet hours and price', about: 'These rules apply in every mode.', Fields: Rules },
   ] as const;
 
@@ -105,6 +107,7 @@
   {#if isComplete && home.response?.overview}
     <h1 tabindex="-1" bind:this={heading}>Your home is set up</h1>
     <Forecast overview={home.response.overview} />
+    <div class="card"><GridShare share={home.response.overview.gridShare} /></div>
     <Work overview={home.response.overview} onJoined={done} />
     <div class="card"><StartAtBoot /></div>
     <div class="spread">
@@ -112,6 +115,7 @@
       <button type="button" class="button" onclick={done}>Join later</button>
     </div>
   {:else if form !== undefined}
+    {#if isNew && step === 0}<p class="card">{INTRODUCTION}</p>{/if}
     <nav aria-label="Steps">
       {#each STEPS as { name }, i (name)}
         <button type="button" class:passed={isNew && i < step} aria-current={i === step ? 'step' : undefined} disabled={isNew && i > step + 1} onclick={() => go(i)}>{name}</button>

@@ -57,7 +57,7 @@ class HeliotropeCallback(TrainerCallback):
     def on_save(
         self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **parts: Any
     ) -> None:
-        kept = self._island.state_dict(full=True)
+        kept = self._island.state_dict()
         if kept and state.is_world_process_zero:
             torch.save(kept, _checkpoint(args, state) / _STATE)
 

@@ -65,7 +65,7 @@ class HeliotropeCallback(lightning.Callback):
 
     def on_train_end(self, trainer: lightning.Trainer, module: lightning.LightningModule) -> None:
         # A checkpoint may be saved after the end.
-        self._kept = self._island.state_dict(full=True)
+        self._kept = self._island.state_dict()
         self._island.__exit__(None, None, None)
 
     def on_exception(
@@ -74,7 +74,7 @@ class HeliotropeCallback(lightning.Callback):
         self._island.__exit__(type(error), error, error.__traceback__)
 
     def state_dict(self) -> dict[str, Any]:
-        return self._island.state_dict(full=True) or self._kept
+        return self._island.state_dict() or self._kept
 
     def load_state_dict(self, state: dict[str, Any]) -> None:
         self._kept = state

@@ -19,7 +19,7 @@ import torch.distributed as dist
 import torch.nn.functional as F  # noqa: N812
 from safetensors.torch import load_file
 from torch import nn
-from torch.distributed.device_mesh import init_device_mesh
+from torch.distributed.device_mesh import DeviceMesh, init_device_mesh
 from torch.distributed.fsdp import fully_shard
 from torch.distributed.pipelining import PipelineStage, ScheduleGPipe
 from torch.distributed.tensor import DTensor, Shard, distribute_tensor
@@ -50,9 +50,9 @@ def layout(check: Callable[[], None]) -> Callable[[], None]:
 class Net(nn.Module):
     """Or one pipeline stage of it."""
 
-    def __init__(self, *kept: str) -> None:
+    def __init__(self, *kept: str, seed: int = 0) -> None:
         super().__init__()
-        torch.manual_seed(0)
+        torch.manual_seed(seed)
         every = {"embed": nn.Embedding(16, 8), "up": nn.Linear(8, 12), "act": nn.Tanh()}
         every |= {"down": nn.Linear(12, 8), "head": nn.Linear(8, 16)}
         self.layers = nn.ModuleDict({name: each for name, each in every.items() if name in (kept or every)})
@@ -77,7 +77,7 @@ def mesh_of(*names: str) -> Any:
 
 def joining(link: str, model: Any, **options: Any) -> tuple[heliotrope.Island, torch.optim.Optimizer]:
     parts = nn.ModuleList(model if isinstance(model, list) else [model])
-    optimizer = torch.optim.Adam(parts.parameters(), 1e-2, foreach=False)
+    optimizer = torch.optim.Adam([{"params": list(parts.parameters())}], 1e-2, foreach=False)
     return heliotrope.join(link, model, optimizer, quiet=True, step_timeout_s=120, **options), optimizer
 
 
@@ -117,7 +117,9 @@ def hosted(**outer: Any) -> Iterator[tuple[str, Host | None]]:
         dist.barrier()
 
 
-def require_result(host: Host | None, model: nn.Module, tokens_per_step: int) -> None:
+def require_result(
+    host: Host | None, model: nn.Module, tokens_per_step: int, whole: nn.Module | None = None
+) -> None:
     """Every rank's weights are the saved ones, which load into the whole model."""
     result: list[Any] = [None]
     if host is not None:
@@ -127,8 +129,9 @@ def require_result(host: Host | None, model: nn.Module, tokens_per_step: int) ->
     saved, tokens = result[0]
     assert tokens == STEPS * tokens_per_step, tokens
     if "layers.embed.weight" in saved:
-        assert saved.keys() == Net().state_dict().keys()
-        assert not any(torch.equal(each, saved[name]) for name, each in Net().state_dict().items())
+        first = (whole or Net()).state_dict()
+        assert saved.keys() == first.keys()
+        assert not any(torch.equal(each, saved[name]) for name, each in first.items())
     for name, tensor in model.state_dict().items():
         own = tensor.full_tensor() if isinstance(tensor, DTensor) else tensor
         assert "batches" in name or torch.equal(own, saved[name]), name
@@ -153,7 +156,13 @@ def refused(model: Any, said: str) -> None:
 def refusals() -> None:
     rank = dist.get_rank()
     torch.manual_seed(rank)
-    refused(nn.Linear(4, 4), "ranks 0 and 1 hold different values as weight, bias.*DTensor")
+    shards = fully_shard(nn.Linear(4, 4), mesh=mesh_of("dp", "tp")["dp"])
+    refused(shards, "ranks 0 and 1 hold different values as weight, bias.*DTensor")
+    elsewhere = nn.Linear(4, 4, bias=False)
+    elsewhere.weight = nn.Parameter(
+        distribute_tensor(torch.ones(4, 4), DeviceMesh("cpu", [0, 1]), [Shard(0)])
+    )
+    refused(elsewhere, r"Rank 2 has a DTensor of shape \(4, 4\), but is not in its mesh")
     refused(nn.Linear(4, 4 + rank // 2), r"weight has the shape \(4, 4\) on rank 0, and \(5, 4\) on rank 2")
     refused([nn.Linear(4, 4), nn.Linear(4, 4)], "Two pipeline stages have a tensor named weight")
     refused(Net().to(torch.bfloat16 if rank == 3 else torch.float32), "stored in bfloat16")
@@ -163,6 +172,125 @@ def refusals() -> None:
     tied = Net("embed" if rank < 2 else "head")
     next(tied.parameters()).data = Net().layers.embed.weight.data
     refused(tied, r"layers\.embed\.weight equals layers\.head\.weight on another pipeline stage")
+
+
+def averaging(model: nn.Module, ids: torch.Tensor) -> Callable[[], None]:
+    def backward() -> None:
+        step_of(model, ids)()
+        for parameter in model.parameters():
+            dist.all_reduce(parameter.grad.div_(dist.get_world_size()))
+
+    return backward
+
+
+@layout
+def unequal_starts() -> None:
+    """Shards are refused before the run has a model. Replicas train like one process with the first seed."""
+    rank = dist.get_rank()
+    with hosted(strategy="fedavg", weightByExamples=False, tailAverage=0) as (link, host):
+        # Tensor-parallel shards share a batch. Experts have their own, and do not average their gradients.
+        for ids in (ids_of(0), ids_of(rank)):
+            shards = Net("embed", "head", seed=rank)
+            with pytest.raises(HelioError, match=r"ranks 0 and 1 hold different values as layers\.embed"):
+                train(link, shards, step_of(shards, ids))
+        model = Net(seed=rank)
+        train(link, model, averaging(model, ids_of(rank)))
+        require_result(host, model, 4 * TOKENS)
+    alone = Net()
+    optimizer = torch.optim.Adam(alone.parameters(), 1e-2)
+    for _ in range(STEPS):
+        step_of(alone, torch.cat([ids_of(each) for each in range(4)]))()
+        optimizer.step()
+        optimizer.zero_grad()
+    torch.testing.assert_close(model.state_dict(), alone.state_dict(), rtol=0, atol=1e-4)
+
+
+@layout
+def unequal_starts_in_a_run_that_has_a_model() -> None:
+    rank = dist.get_rank()
+    with hosted(proximal=0.01) as (link, host):
+        model = Net(seed=rank)
+        train(link, model, averaging(model, ids_of(rank)), steps=2, name="first")
+        model = Net(seed=rank)
+        with pytest.raises(HelioError, match="ranks 0 and 1 hold different values"):
+            train(link, model, step_of(model, ids_of(0)), name="shards")
+        model = Net(seed=rank)
+        train(link, model, averaging(model, ids_of(rank)), name="replicas")
+        require_result(host, model, 4 * TOKENS)
+
+
+@layout
+def tensor_parallel_with_ddp() -> None:
+    """DDP replaces the DTensors with their shards, and unregisters these at its first forward pass."""
+    mesh, model = mesh_of("dp", "tp"), Net()
+    parallelize_module(model.layers, mesh["tp"], {"up": ColwiseParallel(), "down": RowwiseParallel()})
+    wrapped = nn.parallel.DistributedDataParallel(model, device_mesh=mesh["dp"])
+    optimizer = torch.optim.SGD(wrapped.parameters(), 0.1)
+    with hosted() as (link, host):
+        train(link, wrapped, step_of(wrapped, ids_of(mesh["dp"].get_local_rank())))
+        require_result(host, model, 2 * TOKENS)
+        if host is not None:
+            whole = Net()
+            whole.load_state_dict(load_file(host.final_model()))
+        expected = [None if host is None else whole(ids_of(0)).detach()]
+        dist.broadcast_object_list(expected)
+        torch.testing.assert_close(model(ids_of(0)), expected[0])
+    with pytest.raises(HelioError, match="before the first forward pass"):
+        heliotrope.join(NOWHERE, wrapped, optimizer)
+
+
+@layout
+def uneven_and_empty_shards() -> None:
+    """Of five rows, the last rank has none. Only the first has a value of the last bias."""
+    torch.manual_seed(0)
+    model = fully_shard(nn.Sequential(nn.Linear(3, 5), nn.Linear(5, 1)), mesh=mesh_of("dp"))
+    with hosted() as (link, host):
+        train(link, model, lambda: model(torch.rand(2, 3)).square().mean().backward())
+        require_result(host, model, 4 * 2)
+
+
+@layout
+def tied_stages_and_an_empty_one() -> None:
+    """The first and the last stage register one weight under one name, and sum its gradients."""
+    rank, ends = dist.get_rank(), dist.new_group([0, 3])
+    stage = Net(*[("embed",), ("up",), ("act",), ("down", "embed")][rank])
+    ids, shapes = ids_of(0), [None, (4, 6, 8), (4, 6, 12), (4, 6, 12)]
+    if rank == 3:
+        stage.forward = lambda x: stage.layers.down(x) @ stage.layers.embed.weight.T
+
+    def backward() -> None:
+        x = ids if rank == 0 else torch.empty(shapes[rank])
+        if rank > 0:
+            dist.recv(x, rank - 1)
+        y = stage(x.requires_grad_(rank > 0))
+        if rank == 3:
+            loss_of(y, ids).backward()
+        else:
+            dist.send(y.detach(), rank + 1)
+            dist.recv(gradient := torch.empty_like(y), rank + 1)
+            y.backward(gradient)
+        if rank > 0:
+            dist.send(x.grad, rank - 1)
+        if rank in (0, 3):
+            dist.all_reduce(stage.layers.embed.weight.grad, group=ends)
+
+    with hosted() as (link, host):
+        train(link, stage, backward)
+        require_result(host, stage, TOKENS, whole=Net("embed", "up", "down"))
+
+
+@layout
+def experts_as_dtensors() -> None:
+    rank, mesh = dist.get_rank(), mesh_of("ep")
+    model = Net("embed")
+    model.experts = nn.Parameter(distribute_tensor(torch.randn(4, 8, 16), mesh, [Shard(0)]))
+    model.forward = lambda ids: model.layers.embed(ids) @ model.experts.to_local()[0]
+    whole = Net("embed")
+    whole.experts = nn.Parameter(model.experts.full_tensor().detach())
+    backward = step_of(model, ids_of(rank))
+    with hosted() as (link, host):
+        train(link, model, lambda: [backward(), dist.all_reduce(model.layers.embed.weight.grad)][0])
+        require_result(host, model, 4 * TOKENS, whole=whole)
 
 
 @layout
@@ -236,7 +364,8 @@ def pipeline_then_hybrid() -> None:
 
 @layout
 def hybrid_sharding() -> None:
-    model = fully_shard(Net(), mesh=mesh_of("replicate", "shard"))
+    """The replicas start with different weights."""
+    model = fully_shard(Net(seed=dist.get_rank()), mesh=mesh_of("replicate", "shard"))
     with hosted() as (link, host):
         train(link, model, step_of(model, ids_of(dist.get_rank())), tokens=lambda: TOKENS)
         require_result(host, model, 4 * TOKENS)

@@ -79,8 +79,9 @@ def save_and_leave(folder: Path, link: str) -> None:
     training = Training(link, folder)
     with training.island as island:
         training.train(SAVED_STEP)
-        dcp.save({"model": training.model, "island": island}, checkpoint_id=folder / "dcp")
-        states = {"own": island.state_dict(), "full": island.state_dict(full=True)}
+        dcp.save({"model": training.model, "island": island.sharded_state}, checkpoint_id=folder / "dcp")
+        states = {"own": island.sharded_state.state_dict(), "full": island.state_dict()}
+    assert list(states["full"]) == (["run", "clocks", "exchange"] if dist.get_rank() == 0 else [])
     if dist.get_rank() == 0:
         torch.save(states, folder / "first-rank.pt")
 

@@ -47,12 +47,15 @@ def adam(parameters: Any) -> Any:
     return torch.optim.Adam(parameters, 1e-2)
 
 
-def train(habit: Habit, make: Any = adam, steps: int = 5, rate: float = 0.7, momentum: float = 0.9) -> None:
+def train(
+    habit: Habit, make: Any = adam, steps: int = 5, rate: float = 0.7, momentum: float = 0.9, place: int = 0
+) -> None:
     torch.manual_seed(0)
     model = nn.Sequential(nn.Linear(8, 16), nn.Tanh(), nn.Linear(16, 8))
     optimizer = make(model.parameters())
     after_step = habit(model, optimizer)
-    loop, _ = prepared(model, optimizer=optimizer)
+    loop, _ = prepared(model, optimizer=optimizer, innerSteps=steps, rate=rate, momentum=momentum)
+    loop.go_to(place)
     run = flat(loop, model)
     velocity = np.zeros_like(run)
     loop.entering()
@@ -130,6 +133,23 @@ def own_masters(model: nn.Module, optimizer: Any) -> None:
     optimizer.param_groups[0]["params"] = [each.detach().clone() for each in model.parameters()]
 
 
+def reinitializing(model: nn.Module, _: object) -> None:
+    for each in model[::2]:
+        each.reset_parameters()
+
+
+def own_progress(model: nn.Module, _: object) -> None:
+    """Load a checkpoint of the first four steps of this round."""
+    saved = copy.deepcopy(model)
+    optimizer = adam(saved.parameters())
+    for _ in range(4):
+        x = torch.randn(64, 8)
+        saved.zero_grad()
+        (saved(x) - x).square().mean().backward()
+        optimizer.step()
+    model.load_state_dict(saved.state_dict())
+
+
 OUTER = [(5, 0.7, 0.9), (5, 0.3, 0.0), *in_soak([(20, 0.7, 0.9), (5, 0.5, 0.5)])]
 HEALTHY = {
     "plain": (nothing, adam),
@@ -142,6 +162,10 @@ HEALTHY = {
     "evaluating a moving average": (averaging(copies=True, restores=True), adam),
     "a rollback within a round": (rolling_back(6, 7), adam),
     "an optimizer of its own": (nothing, lambda each: Masters(each, reads_them=True)),
+    "dropping a parameter from the optimizer": (
+        at_start(lambda _, own: own.param_groups[0]["params"].pop()),
+        adam,
+    ),
     "large steps": (nothing, lambda each: torch.optim.SGD(each, 1.0)),
 }
 
@@ -161,7 +185,7 @@ def test_a_healthy_loop_continues(name: str, outer: tuple[int, float, float]) ->
         (rolling_back(2, 23, "2."), adam, r"undid a merge.* 2\.weight, 2\.bias to values"),
         (nothing, Masters, "The optimizer undoes merges"),
         (at_start(own_masters), adam, "The optimizer stopped training 0.weight.*deepspeed.initialize"),
-        (at_start(lambda model, _: [each.reset_parameters() for each in model[::2]]), adam, "run's weights"),
+        (at_start(reinitializing), adam, "run's weights"),
         (
             at_start(lambda model, _: model.load_state_dict(copy.deepcopy(model.state_dict()), assign=True)),
             adam,
@@ -172,3 +196,17 @@ def test_a_healthy_loop_continues(name: str, outer: tuple[int, float, float]) ->
 def test_a_loop_that_undoes_merges_is_stopped(habit: Habit, make: Any, said: str, outer: Any) -> None:
     with pytest.raises(HelioError, match=said):
         train(habit, make, *outer)
+
+
+@pytest.mark.parametrize("outer", OUTER)
+def test_a_checkpoint_of_the_current_round_may_be_loaded_after_joining(outer: Any) -> None:
+    with pytest.warns(UserWarning, match="counts as this island's progress") as said:
+        train(at_start(own_progress), adam, *outer, place=100)
+    assert len(said) == 1
+
+
+def test_any_weights_may_be_loaded_into_a_run_of_plain_averages_before_its_first_merge() -> None:
+    with pytest.warns(UserWarning, match="replaced the run's weights"):
+        train(at_start(reinitializing), adam, 5, 1, 0)
+    with pytest.raises(HelioError, match="replaced the run's weights"):
+        train(at_start(reinitializing), adam, 5, 1, 0, place=100)

@@ -16,13 +16,17 @@ pytest.importorskip("torch", reason="PyTorch is not installed", exc_type=ImportE
 
 NAMES = [
     *("refusals", "strided_shards", "shards_that_start_equal", "pipeline_then_hybrid"),
-    "unsynchronized_statistics",
+    *("unsynchronized_statistics", "unequal_starts", "tensor_parallel_with_ddp"),
     *in_soak(
         [
             "tensor_parallel_with_reported_tokens",
             "hybrid_sharding",
             "context_parallel",
             "experts_with_own_names",
+            "experts_as_dtensors",
+            "unequal_starts_in_a_run_that_has_a_model",
+            "uneven_and_empty_shards",
+            "tied_stages_and_an_empty_one",
         ]
     ),
 ]

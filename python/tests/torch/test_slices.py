@@ -19,6 +19,7 @@ import torch
 import torch.distributed.checkpoint as dcp
 from safetensors.torch import load_file
 
+from heliotrope import HelioError
 from tests.forks import FORKED_PYTHON
 from tests.hosts import HANG_TIMEOUT_S, MODEL_RUN, ROOT, Host, needs_host
 from tests.slow_link import slow_link
@@ -98,13 +99,15 @@ def test_lost_connections_and_a_dcp_checkpoint_for_other_ranks_change_no_bit(
 ) -> None:
     def resumed(state: dict[str, Any] | None) -> Training:
         training = Training(ran.resumed.link, ran.folder)
-        loaded = {"island": training.island} if state is None else {}
+        loaded = {"island": training.island.sharded_state} if state is None else {}
         dcp.load({"model": training.model, **loaded}, checkpoint_id=ran.folder / "dcp")
         training.island.load_state_dict(state or {})
         training.steps = SAVED_STEP
         return training
 
-    # A loop that saves only on rank 0 is told what it loses, unless it asks for the full state.
+    with pytest.raises(HelioError, match=r"has not joined.*island\.sharded_state"):
+        Training(ran.resumed.link, tmp_path).island.state_dict()
+    # A loop that saves only rank 0's shard is told what it loses.
     states = torch.load(ran.folder / "first-rank.pt", weights_only=True)
     with (
         pytest.warns(UserWarning, match="lacks the error feedback of some ranks"),
@@ -112,11 +115,11 @@ def test_lost_connections_and_a_dcp_checkpoint_for_other_ranks_change_no_bit(
     ):
         pass
     with resumed(states["full"]).island as island:
-        assert_equal(island.state_dict(full=True)["exchange"], states["full"]["exchange"])
+        assert_equal(island.state_dict()["exchange"], states["full"]["exchange"])
 
     training = resumed(None)
     with training.island as island:
-        assert_equal(island.state_dict(full=True)["exchange"], states["full"]["exchange"])
+        assert_equal(island.state_dict()["exchange"], states["full"]["exchange"])
         training.train()
     assert_equal(training.whole(), unsliced_model(tmp_path, PLAIN))
     assert_equal(load_file(ran.resumed.final_model()), training.whole())

@@ -44,7 +44,10 @@ def prepared(
     for name, parameter in named.items():
         tensors.append(Tensor(name, tuple(parameter.shape), "other", 0, end))
         end += parameter.numel()
-    job = {"model": {"architecture": "external"}, "outer": outer}
+    job = {
+        "model": {"architecture": "external"},
+        "outer": {"innerSteps": 5, "rate": 0.7, "momentum": 0.9, **outer, "optimizer": "nesterov"},
+    }
     fragments = (Fragment(end, tuple(tensors)),)
     loop.prepare(
         Assignment("run", job, "attic", 0, 1, {"kind": "private"}, "", "", None, True, fragments=fragments)

@@ -182,6 +182,12 @@ class Call:
     method: str
     arguments: tuple[Any, ...]
 
+    @property
+    def writes_first_model(self) -> bool:
+        return self.method == "write_model" or (
+            self.method == "write_description" and bool(self.arguments[2])
+        )
+
 
 @dataclass(frozen=True, slots=True)
 class Shared:

@@ -107,12 +107,20 @@ class ExchangeProcess:
         """Steps left until the next poll, unless a message arrives first."""
         return self._steps_left
 
-    def ask(self, work: Work | None = None, *, saves: bool = False, timeout_s: float = math.inf) -> bool:
+    def ask(
+        self,
+        work: Work | None = None,
+        *,
+        saves: bool = False,
+        timeout_s: float = math.inf,
+        holds: bool = False,
+    ) -> bool:
         """Execute the exchange process's calls until it lets training resume.
 
         :param work: training done since the previous call
         :param saves: request the island's state (`Trainer.save` without a checkpoint name)
-        :returns: True to resume; False on timeout, in which case call again before the next step
+        :param holds: leave a request for the run's first weights to the next call
+        :returns: True to resume; False on timeout or for a held request: call again before the next step
         :raises HelioError: the error that ended the island's participation
         """
         if self.ending is not None:
@@ -138,6 +146,9 @@ class ExchangeProcess:
                     self._waiting()
                     alive_s = time.monotonic()
             else:
+                if holds and isinstance(command, Call) and command.writes_first_model:
+                    self._commands.put(command)
+                    return False
                 self._do(command)
         self._trained_since_s = time.perf_counter()
         return True

@@ -2,8 +2,8 @@
 
 All decisions are made in `state_machine.py`; read that first. Each rank's `slice_owner.py` holds a
 share of the exchange state. `uploader.py` directs the owners' updates, `downloader.py` their downloads, and
-`global_model.py` their versions. `model_offer.py` uploads a run's first model. `secure_aggregation.py` masks
-updates, and `disclosure.py` keeps the privacy ledger.
+`global_model.py` their versions. `local_model.py` calls the trainer's model, and `model_offer.py` uploads a
+run's first model. `protection.py` masks updates and keeps the privacy ledger.
 """
 
 from __future__ import annotations
@@ -13,9 +13,7 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from pathlib import Path
-from typing import Any, Literal, TypeVar, cast
-
-import numpy as np
+from typing import Literal, TypeVar, cast
 
 from heliotrope.assignment import Assignment
 from heliotrope.connection import (
@@ -31,20 +29,19 @@ from heliotrope.errors import HelioError
 from heliotrope.island import state as sm
 from heliotrope.island.background import Background
 from heliotrope.island.calls import Options
-from heliotrope.island.clocks import inner_steps_at
-from heliotrope.island.disclosure import Disclosure
 from heliotrope.island.downloader import Arrived, Downloader
 from heliotrope.island.global_model import GlobalModel
 from heliotrope.island.governor import EnergyGovernor
 from heliotrope.island.hello import hello_of
+from heliotrope.island.local_model import LocalModel
 from heliotrope.island.model_offer import ModelOffer
-from heliotrope.island.naming import key_file
 from heliotrope.island.outbox import Outgoing
 from heliotrope.island.partition import partition_of
 from heliotrope.island.progress import Progress
+from heliotrope.island.protection import Protection
 from heliotrope.island.receipts import ReceiptFile
 from heliotrope.island.rounds import is_newer_version
-from heliotrope.island.secure_aggregation import Hiding, SecureAggregation, mask_context
+from heliotrope.island.secure_aggregation import Hiding
 from heliotrope.island.shared_memory import SharedCounters
 from heliotrope.island.state import Effect, Event, IslandState, Message
 from heliotrope.island.state_machine import activity, announced, outer_of, steps_until_poll, transition
@@ -93,16 +90,11 @@ class Session:
         self._receipts = ReceiptFile()
         self._background = Background(self._wake)
         self._uploader = Uploader(trainer, identity, self._background, self._upload, self._release, say)
-        self._secure = SecureAggregation(options.name, identity, key_file(options.state).parent)
-        self._disclosure = Disclosure(options, identity.public_key, say)
-        self._is_secure = False
-        self._job: Message = {}
-        # The number of training examples that the host was told.
-        self._examples: int | None = None
-        # Content hashes of the transfers that the masks depend on.
-        self._hashes = {"preparation": "", "base": ""}
+        self._protection = Protection(options, identity, say)
+        self._disclosure = self._protection.disclosure
         self._layout: tuple[Fragment, ...] = ()
         self._model = GlobalModel(trainer.array)
+        self._local = LocalModel(options, trainer, board, self._model, self._progress, self._await_trainer)
         self._downloader: Downloader | None = None
         self._offer = ModelOffer(
             options, link.invitation, connection, trainer, say, self._disclosure.is_protected
@@ -166,16 +158,18 @@ class Session:
         if clock.lease is not None:
             await self._trainer.call("follow_lease", clock.lease, clock.steps, self._state.place)
         self._board.asks = self._background.has_failed
-        asks = await self._await_trainer(self._with_step_timeout(self._trainer.go(steps, self._state.place)))
+        asks = await self._await_trainer(self._local.train(steps, self._state.place))
         work = self._progress.trained()
         if work is not None:
             self._rules.trained(work.tokens, work.compute_s)
             # In a secure sum, steps without tokens count as empty, and the sum would never be opened.
-            tokens = max(self._progress.counted(work, self._say), work.steps if self._is_secure else 0)
+            tokens = max(
+                self._progress.counted(work, self._say), work.steps if self._protection.is_secure else 0
+            )
             await self._dispatch(sm.Stepped(work.steps, tokens, work.compute_s / work.steps))
         self._report_if_due()
         if asks.saves:
-            await self._save(None, self._state.clocks)
+            await self._local.save(None, self._state.clocks)
 
     async def _await_trainer(self, work: Awaitable[T]) -> T:
         """Await a trainer call that may take minutes.
@@ -195,22 +189,6 @@ class Session:
                 self._deferred.append(item)
                 self._board.asks = True
         return await task
-
-    async def _with_step_timeout(self, training: Awaitable[T]) -> T:
-        """Await training, and fail if it stalls, because other islands wait for this one."""
-        task, timeout_s = asyncio.ensure_future(training), self._options.step_timeout_s
-        while True:
-            steps = self._board.steps
-            done, _ = await asyncio.wait([task], timeout=timeout_s)
-            if done:
-                return task.result()
-            if self._board.steps == steps:
-                raise HelioError(
-                    "HELIO-5001",
-                    f"The training loop has taken no step for {timeout_s:,.0f} s.",
-                    "Check what is blocking it. If a step really takes this long, pass a larger "
-                    "step_timeout_s.",
-                )
 
     def _wake(self) -> None:
         """Request a poll after the current step."""
@@ -252,7 +230,7 @@ class Session:
         if isinstance(item, InboundMessage):
             return item.message["kind"] in _URGENT + _BOOKKEEPING
         if isinstance(item, Received | Download):
-            return self._state.prepared and item.content["kind"] not in self._hashes
+            return self._state.prepared and item.content["kind"] not in self._protection.hashes
         return not isinstance(item, Arrived)
 
     async def _handle(self, item: Incoming | Arrived) -> None:
@@ -264,8 +242,7 @@ class Session:
                 await self._dispatch(sm.Lost())
             case InboundMessage(message):
                 if message["kind"] == "challenge" and "run" in message:
-                    self._is_secure = message.get("secure", False)
-                    self._disclosure.challenged(message["run"], self._is_secure)
+                    self._protection.challenged(message)
                 if message["kind"] == "refused" and message["code"] == MODEL_AWAITED:
                     if not await self._offer.offer_description():
                         await self._offer.upload()
@@ -281,8 +258,8 @@ class Session:
                     await self._welcomed(message)
                 with self._uploader.answering(message) if message["kind"] == "pull" else nullcontext():
                     await self._dispatch(sm.InboundMessage(message))
-            case Received(content, payload) if content["kind"] in self._hashes:
-                self._hashes[content["kind"]] = item.hash
+            case Received(content, payload) if content["kind"] in self._protection.hashes:
+                self._protection.hashes[content["kind"]] = item.hash
                 if isinstance(payload, Path):
                     self._base = payload
                 else:
@@ -306,8 +283,8 @@ class Session:
         await self._model.begin_version(content)
 
     async def _arrived(self, content: Message) -> None:
-        if content["kind"] == "merged" and self._is_secure and self._state.run is not None:
-            self._send({"kind": "masking", **self._secure.renew_masking_key(self._state.run)})
+        if content["kind"] == "merged" and self._protection.is_secure and self._state.run is not None:
+            self._send(self._protection.renewed_key(self._state.run))
         if not self._state.prepared:
             version = announced(self._state, content)
             assert version is not None
@@ -330,9 +307,7 @@ class Session:
             raise HelioError(
                 "HELIO-4006", "The run's tensors have changed since this island joined.", "Join again."
             )
-        self._secure.welcomed(welcome)
-        self._disclosure.welcomed(welcome)
-        self._job = welcome["job"]
+        self._protection.welcomed(welcome)
         self._offer.may_describe = False
         self._has_reviewed = True
         self._layout = layout
@@ -388,15 +363,16 @@ class Session:
                 if message["kind"] == "due":
                     self._report()
                     self._rules.news(self._send_if_joined)
-                self._send({**message, **self._counts()} if message["kind"] == "ready" else message)
-                if message["kind"] == "ready":
+                is_ready = message["kind"] == "ready"
+                self._send({**message, **self._protection.ready_fields()} if is_ready else message)
+                if is_ready:
                     self._rules.connected(self._send_if_joined)
             case sm.Prepare(welcome):
                 await self._prepare(welcome)
             case sm.Decode(content):
                 await self._store_merged(content)
             case sm.ApplyGlobal():
-                await self._take(effect)
+                await self._local.take(effect, self._state.newest[0].data_lead)
             case sm.StoreGlobal(content):
                 await self._model.store_whole(content, resets=False)
             case sm.Reset(content):
@@ -408,11 +384,13 @@ class Session:
             case sm.Contribute():
                 await self._contribute(effect)
             case sm.Unmask(message):
-                self._unmask(message)
-            case sm.Evaluate(message):
-                await self._evaluate(message)
+                for reply in self._protection.unmask(message, self._state):
+                    self._send(reply)
+            case sm.Evaluate(message) if not self._disclosure.is_capped:
+                async for evaluated in self._local.evaluate(message):
+                    self._send_if_joined(evaluated)
             case sm.Save(checkpoint, clocks):
-                await self._save(checkpoint, clocks)
+                await self._local.save(checkpoint, clocks)
                 self._send_if_joined({"kind": "saved", "checkpoint": checkpoint})
             case sm.End(reason):
                 await self._rules.settle(None, self._send_if_joined)
@@ -422,19 +400,8 @@ class Session:
         # Owners of whole fragments cannot switch to slices.
         slices = not self._model.has_begun or self._model.owners.partition.slice_elements is not None
         slices &= self._connection.passes_slices
-        hello = dict(hello_of(self._options, self._identity, self._link.invitation, nonce, run, slices))
-        if self._is_secure:
-            hello["masking"] = self._secure.masking_key(run)
-        if self._disclosure.is_capped:
-            hello["evaluates"] = False
-        self._send(hello)
-
-    def _counts(self) -> Message:
-        """The optional fields of `ready`."""
-        is_sampled = "sampling" in self._job["outer"]
-        other_rounds = self._disclosure.other_key_rounds if is_sampled else 0
-        counts = {"examples": self._examples, "otherKeyRounds": other_rounds}
-        return {name: count for name, count in counts.items() if count}
+        hello = hello_of(self._options, self._identity, self._link.invitation, nonce, run, slices)
+        self._send({**hello, **self._protection.hello_fields(run)})
 
     async def _resume(self, resume: sm.Resume) -> None:
         holds = []
@@ -474,51 +441,14 @@ class Session:
             state=self._folder_of(welcome["run"]),
         )
         await self._await_trainer(self._trainer.call("prepare", assignment))
-        examples = await self._trainer.call("count_examples")
-        self._examples = self._disclosure.reported_examples(welcome["job"]["outer"], examples)
+        self._protection.counted(await self._trainer.call("count_examples"))
         await self._trainer.call("assign_slices", self._model.owners.partition)
-        clocks = await self._restore(welcome["restore"])
+        clocks = await self._local.restore(welcome["restore"], self._state)
         if clocks is None:
-            await self._take_newest()
+            await self._local.take_newest()
         place = await self._trainer.call("go_to", self._state.place, self._state.newest[0].data_lead)
         restored = None if clocks is None else (welcome["restore"] or "latest")
         await self._dispatch(sm.Prepared(restored, clocks, place))
-
-    async def _restore(self, checkpoint: str | None) -> tuple[Any, ...] | None:
-        """Load the local checkpoint and codec state.
-
-        Returns None if there is none or the run has moved on.
-        """
-        kept = self._model.codec_state()
-        versions = tuple(clock.version for clock in self._state.clocks)
-        clocks: tuple[Any, ...] | None = await self._await_trainer(
-            self._trainer.call("restore", checkpoint, versions, kept)
-        )
-        self._model.load_codec_state(kept)
-        return clocks
-
-    async def _take(self, take: sm.ApplyGlobal) -> None:
-        fragment, keep = take.fragment, take.keep
-        # The local parameters stay. The global version is only used for evaluation.
-        if keep.share == 1:
-            return
-        started_s = time.monotonic()
-        moved_from = None
-        if keep.moved_from == "handing-in":
-            moved_from = self._model.owners.first.snapshots[fragment]
-        elif keep.moved_from == "receipt":
-            moved_from = self._model.arrays.received[fragment]
-        newest = self._model.arrays.newest[fragment]
-        await self._trainer.call(
-            "take", fragment, newest, keep.share, moved_from, keep.moved_from or "receipt"
-        )
-        await self._trainer.call("go_to", take.place, self._state.newest[0].data_lead)
-        await self._model.applied(fragment)
-        self._progress.exchanged(time.monotonic() - started_s)
-
-    async def _take_newest(self) -> None:
-        for fragment, newest in enumerate(self._model.arrays.newest):
-            await self._trainer.call("take", fragment, newest, 0.0, None)
 
     async def _read(self, fragment: int) -> None:
         started_s = time.monotonic()
@@ -533,31 +463,9 @@ class Session:
         self._report()
 
     async def _release(self, asked: sm.Contribute) -> Hiding | None:
-        """Derive the update's masks, and record it in the privacy ledger before it is encoded."""
-        hiding, fragment = None, asked.fragment
-        if asked.pull is not None:
-            run_step, parameters = self._state.newest[fragment].run_step, await self._model.hash_of(fragment)
-            model = mask_context(
-                self._job, run_step, self._hashes["preparation"], self._hashes["base"], parameters
-            )
-            hiding = self._secure.hiding(
-                asked, asked.pull, model, self._inner_steps(fragment), self._examples
-            )
-        history = None
-        if self._options.adds_noise:
-            history = await self._trainer.call("noisy_steps") if self._board.steps > 0 else []
-        await asyncio.to_thread(self._disclosure.release, asked.round, history)
-        return hiding
-
-    def _unmask(self, request: Message) -> None:
-        # An island that has just restarted holds no shares.
-        if request["fragment"] < len(self._state.newest):
-            for reply in self._secure.answer(request, self._inner_steps(request["fragment"])):
-                self._send(reply)
-
-    def _inner_steps(self, fragment: int) -> int:
-        assert self._state.outer is not None
-        return inner_steps_at(self._state.outer, self._state.newest[fragment].run_step)
+        return await self._protection.release(
+            asked, self._state, self._model.hash_of, self._local.noisy_steps
+        )
 
     async def _upload(self, outgoing: Outgoing, from_bytes: int) -> None:
         # If the connection was lost, the coordinator requests the update again after the reconnect.
@@ -568,41 +476,10 @@ class Session:
                 cast(Contribution, outgoing.content), outgoing.payload, outgoing.hash, from_bytes
             )
 
-    async def _evaluate(self, message: Message) -> None:
-        if self._disclosure.is_capped:
-            return
-        started_s = time.monotonic()
-        for part in message["parts"]:
-            newest = tuple(self._model.arrays.newest)
-            measured = await self._await_trainer(self._trainer.call("evaluate", newest, part, message["of"]))
-            # JSON has no NaN or infinity, so a diverged model reports the largest finite loss.
-            loss_sum = (
-                measured.loss_sum if np.isfinite(measured.loss_sum) else float(np.finfo(np.float64).max)
-            )
-            right = {} if measured.correct is None else {"correct": measured.correct}
-            self._send_if_joined(
-                {
-                    "kind": "evaluated",
-                    "evaluation": message["evaluation"],
-                    "part": part,
-                    "lossSum": loss_sum,
-                    "tokens": measured.tokens,
-                    **right,
-                    **({} if measured.base is None else {"base": measured.base}),
-                }
-            )
-        self._progress.evaluated(time.monotonic() - started_s)
-
-    async def _save(self, checkpoint: str | None, clocks: tuple[Any, ...]) -> None:
-        async with self._model.residuals_lock:
-            await self._await_trainer(
-                self._trainer.call("save", checkpoint, clocks, self._model.codec_state())
-            )
-
     async def _finish(self, reason: str) -> str:
         """Leave the user's model with the run's final parameters."""
         if reason == "finished" and self._state.prepared:
-            await self._take_newest()
+            await self._local.take_newest()
         return reason
 
     # Outgoing messages.
@@ -616,11 +493,7 @@ class Session:
             self._send(message)
 
     def _report(self) -> None:
-        report = self._progress.report(self._state.place)
-        if self._disclosure.is_noisy:
-            report.update(loss=0, gradNorm=0, skippedSteps=0)
-            # A loop's own schedule may follow its loss.
-            report.pop("learningRate", None)
+        report = self._protection.redacted(self._progress.report(self._state.place))
         self._send_if_joined({"kind": "progress", **report})
         line = self._progress.news_for_owner(self._state.place) if self._state.training else None
         if line is not None:

@@ -21,6 +21,7 @@ from heliotrope.torch.optimizers import ZeroStep
 from heliotrope.torch.parameters import is_of_library, local_tensor, plain_name
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.stages import Stages, stages_of
+from heliotrope.torch.stored import stored
 from heliotrope.torch.tokens import has_activations, is_training_pass
 
 # Values of each input that identify a batch.
@@ -149,8 +150,7 @@ def _replica(model: nn.Module, optimizers: Sequence[object]) -> int | None:
 
 
 def _first_rank_of_mesh(model: nn.Module, ranks: Ranks) -> int:
-    meshes = {each.device_mesh for each in model.parameters() if hasattr(each, "device_mesh")}
-    return min([ranks.rank, *(int(mesh.mesh.min()) for mesh in meshes)])
+    return min([ranks.rank, *(rank for each in model.parameters() for rank in stored(each).mesh_ranks())])
 
 
 def _components(names: Sequence[set[str]]) -> list[int]:

@@ -158,7 +158,7 @@ def _saved_model(
     if isinstance(root, Stages):
         stages = [_saved_model(each, exchanged, has_weights, host_config) for each in root.children()]
         tensors = {each.name: each for stage in stages for each in stage.tensors}
-        return replace(stages[0], tensors=list(tensors.values()))
+        return replace(stages[0] if stages else SavedModel([]), tensors=list(tensors.values()))
     count = len(list(root.parameters()))
     inner = (
         module

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import math
 import os
-import sys
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,25 +14,23 @@ import torch
 from torch import nn
 from torch.utils.hooks import RemovableHandle
 
-from heliotrope.errors import HelioError
+from heliotrope.errors import HelioError, explain_errors
 from heliotrope.island.calls import Options, Work
 from heliotrope.island.naming import IslandName, state_folder
 from heliotrope.island.process import ExchangeProcess
 from heliotrope.privacy.data_sets import UNNAMED, identify_data
+from heliotrope.torch.join_arguments import find_trained, reconnect_timeout_of, require_data
 from heliotrope.torch.kept_merges import Moment
 from heliotrope.torch.loop import Loop
 from heliotrope.torch.model_state import ModelState
 from heliotrope.torch.opacus import PrivateLoop
-from heliotrope.torch.optimizers import ZeroStep, stepping_optimizers
-from heliotrope.torch.parameters import matching, parameters_of, require_trainable, select_trained
+from heliotrope.torch.optimizers import ZeroStep
+from heliotrope.torch.polling import Poller
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.stages import Stages
 from heliotrope.torch.tokens import FixedCounter, TokenCounter
+from heliotrope.torch.user_checkpoint import ShardedState
 from heliotrope.torch.user_loop import Measure, State, UserLoop
-
-# Target fraction of training time that ranks spend synchronizing on whether to poll.
-_SYNC_TIME_FRACTION = 0.005
-_MAX_SYNC_INTERVAL = 50
 
 
 def join(
@@ -93,14 +89,14 @@ def join(
     :param patience_s: deprecated name of `reconnect_timeout_s`
     :raises HelioError: if the model or optimizer is unsupported, or the run cannot be joined
     """
-    timeout_s = _reconnect_timeout_s(reconnect_timeout_s, patience_s)
+    timeout_s = reconnect_timeout_of(reconnect_timeout_s, patience_s)
     invitation = link or os.environ.get("HELIOTROPE_INVITATION")
     if not invitation:
         return Island(None)
     explain_errors()
     ranks = Ranks(step_timeout_s)
     model = model if isinstance(model, nn.Module) else Stages(model)
-    optimizers, named = _trained(model, optimizer, trainable_later, ranks)
+    optimizers, named = find_trained(model, optimizer, trainable_later, ranks)
     model_state = ModelState(
         model,
         named,
@@ -111,7 +107,7 @@ def join(
     )
     given = list(optimizer) if isinstance(optimizer, list | tuple) else [optimizer]
     private = None if privacy_engine is None else PrivateLoop(privacy_engine, given, model_state)
-    _require_data(data, examples)
+    require_data(data, examples)
     device = next(model.parameters(), torch.empty(0)).device.type
     folder = state_folder(state)
     # Only rank 0 uses the island's name. The other ranks belong to the same island.
@@ -140,50 +136,6 @@ def join(
         else FixedCounter(private.examples_per_step())
     )
     return Island(Parts(options, island, loop, ranks, counter, optimizers))
-
-
-def _trained(
-    model: nn.Module, optimizer: Any, trainable_later: Sequence[str], ranks: Ranks
-) -> tuple[list[torch.optim.Optimizer], dict[str, nn.Parameter]]:
-    """This rank's optimizers and exchanged parameters. A collective, whose errors all ranks raise."""
-    own = parameters_of(model)
-    later = matching(
-        trainable_later, {name: None for each in ranks.gathered(list(own)) for name in each}, "parameter"
-    )
-    optimizers: list[torch.optim.Optimizer] = []
-    named: dict[str, nn.Parameter] = {}
-
-    def find() -> None:
-        if isinstance(model, Stages):
-            model.require_distinct_names()
-        optimizers.extend(stepping_optimizers(model, optimizer))
-        named.update(select_trained(own, optimizers, later))
-
-    ranks.together(find)
-    require_trainable(any(ranks.gathered(bool(named))))
-    return optimizers, named
-
-
-def _require_data(data: str | Path | None, examples: int | None) -> None:
-    if examples is not None and not (isinstance(examples, int) and 1 <= examples < 2**53):
-        raise HelioError(
-            "HELIO-1006", f"examples is {examples!r}.", "Pass len(dataset), which is at least 1."
-        )
-    # A misspelled path would start a new privacy budget.
-    if data is not None and not Path(data).exists():
-        raise HelioError("HELIO-1006", f"data names {data}, which does not exist.", "Correct the path.")
-
-
-def _reconnect_timeout_s(standard: float | None, deprecated: float | None) -> float:
-    if standard is None:
-        return 3600.0 if deprecated is None else deprecated
-    if deprecated is not None:
-        raise HelioError(
-            "HELIO-1006",
-            "reconnect_timeout_s and patience_s are both given.",
-            "Remove patience_s, which is deprecated.",
-        )
-    return standard
 
 
 class Counter(Protocol):
@@ -225,12 +177,9 @@ class Island:
         self._learning_rate: torch.Tensor | float = math.nan
         self._skipped_steps = 0
         self._has_read_rate = False
-        # Steps since the ranks last synchronized, and the interval until the next time.
-        self._steps = 0
-        self._sync_interval = 1
-        self._synced_s = 0.0
-        self._sync_duration_s = 0.0
-        self._ending: str | None = None
+        self._poller: Poller | None = None
+        # Whether the run's first model waits for the first step, which must prove the ranks to be replicas.
+        self._is_held = False
 
     def __enter__(self) -> Island:
         parts = self._parts
@@ -241,10 +190,9 @@ class Island:
         try:
             if self._user_loop is not None:
                 self._user_loop.entering()
-            parts.process = parts.loop.open(parts.options, self._wait)
-            self._poll(None)
-            if self._user_loop is not None:
-                self._user_loop.entered()
+            self._poller = Poller(parts.options, parts.loop, parts.ranks)
+            parts.process = self._poller.process
+            self._connect()
         except BaseException as error:
             self._leave(error)
             raise
@@ -271,12 +219,12 @@ class Island:
         The model then holds the run's final parameters or, with `strategy: async`, the latest that it
         received.
         """
-        return self._ending is not None
+        return self.ending is not None
 
     @property
     def ending(self) -> str | None:
         """`finished`, `interrupted` or `failed`; None while the run continues."""
-        return self._ending
+        return None if self._poller is None else self._poller.ending
 
     @property
     def global_step(self) -> int:
@@ -288,6 +236,12 @@ class Island:
     def data_shard(self) -> tuple[int, int]:
         """`(index, count)`: this island's part of a common data set."""
         self._require_entered()
+        if self._is_held:
+            raise HelioError(
+                "HELIO-2003",
+                "data_shard is unknown before the first step, because the ranks start with unequal weights.",
+                "Initialize the model with one seed on all ranks.",
+            )
         return (0, 1) if self._user_loop is None else self._user_loop.shard
 
     @property
@@ -312,7 +266,7 @@ class Island:
         grad_norm: torch.Tensor | float = 0.0,
         learning_rate: float | None = None,
     ) -> None:
-        """Report the latest loss for monitoring. A tensor is read later, so this does not wait for the GPU.
+        """Report the latest loss, without waiting for the GPU.
 
         Pass `learning_rate` only if `join` got no optimizer. Otherwise the first parameter group's is used.
 
@@ -332,52 +286,68 @@ class Island:
         self._skipped_steps += 1
 
     def step(self) -> None:
-        """Report a step.
-
-        Call this only if `optimizer.step()` is never called, as with optimizer-in-backward.
-        """
+        """Report a step, if `optimizer.step()` is never called, as with optimizer-in-backward."""
         parts = self._parts
-        if parts is None or self._ending is not None:
+        if parts is None or self.should_stop:
             return
         self._require_entered()
+        assert self._poller is not None
+        self._prove()
         parts.counter.stepped()
         self._sample("stepped")
         if not self._has_read_rate:
             self._read_rate()
         self._has_read_rate = False
-        self._steps += 1
-        if self._steps < self._sync_interval:
-            return
-        if self._should_poll():
+        if self._poller.stepped():
             self._poll(self._work())
 
     def may_train(self, *, wait: bool = True) -> bool:
         """Whether the energy policy and the run allow training. With `wait`, blocks until they do."""
-        parts = self._parts
-        if parts is None or self._ending is not None:
+        if self._parts is None or self.should_stop or self._is_held:
             return True
-        return self._poll(self._work(), timeout_s=None if wait else 0.0)
+        return self._poll(self._work(), timeout_s=math.inf if wait else 0.0)
 
-    def state_dict(self, *, full: bool = False) -> State:
-        """This rank's state, to save with the model and optimizer. A collective.
+    def state_dict(self) -> State:
+        """The state to save with the model and optimizer. All ranks call this; only rank 0 gets the content.
 
-        Restoring it resumes exactly, unless the run has advanced. With `full`, rank 0 gets all of it. The
-        island is also a `Stateful` for `torch.distributed.checkpoint`.
+        Restoring it resumes exactly, unless the run has advanced.
         """
-        loop = self._user_loop
-        if loop is None:
-            return {}
-        if self._parts is not None and loop.is_prepared and self._ending is None:
-            self._poll(self._work(), saves=True)
-        return loop.take_state(full=full)
+        self._require_entered("To load a checkpoint with DCP, pass island.sharded_state.")
+        return self._take_state(full=True)
 
     def load_state_dict(self, state: State) -> None:
         """Restore the result of `state_dict`, before entering the context."""
         if self._user_loop is not None and not self._user_loop.is_prepared and state:
             self._user_loop.load_state(state)
 
+    @property
+    def sharded_state(self) -> ShardedState:
+        """A `Stateful` for `torch.distributed.checkpoint`, in which each rank saves its own part."""
+        return ShardedState(lambda: self._take_state(full=False), self.load_state_dict)
+
+    def _take_state(self, *, full: bool) -> State:
+        loop = self._user_loop
+        if loop is None:
+            return {}
+        if self._parts is not None and loop.is_prepared and not self.should_stop:
+            self._poll(self._work(), saves=True)
+        return loop.take_state(full=full)
+
+    def _connect(self) -> None:
+        loop = self._user_loop
+        self._is_held = not self._poll(None, holds=loop is not None and not loop.is_proven)
+        if loop is not None and not self._is_held:
+            loop.entered()
+
+    def _prove(self) -> None:
+        if self._user_loop is not None and not self._user_loop.is_proven:
+            self._user_loop.prove()
+            if self._is_held:
+                self._connect()
+
     def _before_step(self, *_: Any) -> None:
-        if self._ending is None:
+        if not self.should_stop:
+            self._prove()
             self._sample("stepping")
             # A library's step may include that of its scheduler.
             self._read_rate()
@@ -398,27 +368,6 @@ class Island:
         if self._user_loop is not None:
             self._user_loop.sample(moment)
 
-    def _should_poll(self) -> bool:
-        """Whether to poll the exchange process now. All ranks get the same result."""
-        assert self._parts is not None
-        ranks, process = self._parts.ranks, self._parts.process
-        steps, self._steps = self._steps, 0
-        if ranks.size == 1:
-            assert process is not None
-            return process.stepped(steps)
-        before_s = time.perf_counter()
-        steps_apart = 0
-        if process is not None and not process.stepped(steps):
-            steps_apart = max(1, min(process.steps_left, self._next_sync_interval(steps, before_s)))
-        self._sync_interval = ranks.told_number(steps_apart)
-        self._sync_duration_s, self._synced_s = time.perf_counter() - before_s, time.perf_counter()
-        return self._sync_interval == 0
-
-    def _next_sync_interval(self, steps: int, now_s: float) -> int:
-        """Steps until the next synchronization, chosen to keep its cost near `_SYNC_TIME_FRACTION`."""
-        step_s = max(1e-6, (now_s - self._synced_s) / steps)
-        return min(_MAX_SYNC_INTERVAL, 1 + int(self._sync_duration_s / (_SYNC_TIME_FRACTION * step_s)))
-
     def _work(self) -> Work:
         assert self._parts is not None
         tokens = self._parts.counter.take()
@@ -430,51 +379,18 @@ class Island:
         )
         return work if self._user_loop is None else self._user_loop.data_parallel.combined(work)
 
-    def _poll(self, work: Work | None, *, saves: bool = False, timeout_s: float | None = None) -> bool:
-        """Execute the exchange process's calls on all ranks. Returns whether training can continue."""
+    def _poll(self, work: Work | None, **options: Any) -> bool:
         self._require_entered()
+        assert self._poller is not None
         self._sample("polling")
-        can_continue = self._execute_calls(work, saves, timeout_s)
+        can_continue = self._poller.poll(work, **options)
         self._sample("polled")
         return can_continue
 
-    def _execute_calls(self, work: Work | None, saves: bool, timeout_s: float | None) -> bool:
-        assert self._parts is not None
-        loop, process = self._parts.loop, self._parts.process
-        if process is None:
-            word, argument = loop.follow()
-            if word == "over":
-                self._ending, error = argument
-                if error is not None:
-                    raise error
-            self._sync_interval = 1
-            return word == "over" or bool(argument)
-        error = None
-        try:
-            can_continue = process.ask(
-                work, saves=saves, timeout_s=float("inf") if timeout_s is None else timeout_s
-            )
-        except HelioError as raised:
-            error, can_continue = raised, False
-        self._ending = process.ending
-        if self._parts.ranks.size > 1:
-            loop.end(*(("go", can_continue) if self._ending is None else ("over", (self._ending, error))))
-        self._sync_interval = 1
-        if error is not None:
-            raise error
-        return can_continue
-
-    def _require_entered(self) -> None:
-        parts = self._parts
-        if parts is not None and parts.process is None and parts.ranks.is_first:
-            raise HelioError(
-                "HELIO-1006", "This island has not joined its run yet.", "Enter it: `with island:`."
-            )
-
-    def _wait(self) -> None:
-        assert self._parts is not None
-        if self._parts.ranks.size > 1:
-            self._parts.loop.wait()
+    def _require_entered(self, advice: str = "") -> None:
+        if self._parts is not None and self._poller is None:
+            remedy = f"Enter it: `with island:`. {advice}".strip()
+            raise HelioError("HELIO-1006", "This island has not joined its run yet.", remedy)
 
     def _leave(self, error: BaseException | None) -> None:
         parts, self._parts = self._parts, None
@@ -497,22 +413,3 @@ class Island:
         finally:
             parts.loop.close()
             parts.name.release()
-
-
-def explain_errors() -> None:
-    """Install an excepthook that prints a HelioError as one line, on rank 0 only."""
-    before = sys.excepthook
-
-    def explain(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
-        is_first = os.environ.get("RANK", "0") == "0"
-        if isinstance(error, HelioError):
-            if is_first:
-                print(f"error {error.code}: {error}", file=sys.stderr)
-        elif isinstance(error, KeyboardInterrupt):
-            if is_first:
-                print("stopped; run the same command to rejoin", file=sys.stderr)
-        else:
-            before(kind, error, trace)
-
-    if getattr(before, "__name__", "") != "explain":
-        sys.excepthook = explain

@@ -5,7 +5,7 @@ the next upload, so no step waits. Three things count as undoing a merge:
 
 - Between two steps, the weights return to a state from before the merge: `load_state_dict`, master weights,
   or a moving average that is copied into the model.
-- Right after joining, the loop replaces the weights.
+- Right after joining, the loop loads weights that are further from the run's than a round's progress.
 - After each of two merges in a row, the optimizer's step continues from the weights before the merge.
 
 Clipping, pruning, normalization and weight decay also change weights between steps, and are allowed.
@@ -13,6 +13,7 @@ Clipping, pruning, normalization and weight decay also change weights between st
 
 from __future__ import annotations
 
+import warnings
 from collections import deque
 from collections.abc import Mapping
 from typing import Literal
@@ -35,6 +36,8 @@ _MAX_UNREAD = 1024
 # States per tensor: with their values, and as hashes.
 _MAX_STATES = 512
 _MAX_HASHES = 2**14
+# A checkpoint of the current round is at most this many times as far from the run as the next round moves.
+_MAX_ROUNDS = 2
 
 
 class KeptMerges:
@@ -60,8 +63,10 @@ class KeptMerges:
         if len(self._moments) >= _MAX_UNREAD:
             self._read()
 
-    def require_kept(self) -> None:
-        """:raises HelioError: HELIO-2003, naming the tensors and the likely cause"""
+    def require_kept(self, round_steps: int, *, accepts_any_start: bool = False) -> None:
+        """:param accepts_any_start: whether the run has no merge yet, and only averages the islands' weights
+        :raises HelioError: HELIO-2003, naming the tensors and the likely cause
+        """
         self._read()
         tracks = self._tracks
 
@@ -78,11 +83,14 @@ class KeptMerges:
                 "trains in a run. Let the optimizer train the model's own float32 parameters.",
             )
         if names := most([name for name, track in tracks.items() if track.was_replaced]):
-            raise HelioError(
-                "HELIO-2003",
-                f"The loop replaced the run's weights of {listed(names)} after joining. No update was sent.",
-                "Initialize the model and load checkpoints before the `with` block.",
-            )
+            what = f"The loop replaced the run's weights of {listed(names)} after joining."
+            remedy = "Initialize the model and load checkpoints before the `with` block."
+            far = most([name for name in names if not tracks[name].started_near(round_steps)])
+            if far and not accepts_any_start:
+                raise HelioError("HELIO-2003", f"{what} No update was sent.", remedy)
+            warnings.warn(f"{what} The difference counts as this island's progress. {remedy}", stacklevel=1)
+            for track in tracks.values():
+                track.was_replaced = False
         if names := most([name for name, track in tracks.items() if track.undoing_steps >= 2]):
             raise HelioError(
                 "HELIO-2003",
@@ -120,7 +128,10 @@ class _Track:
         # For each state's hash, the number of merges when it was last seen.
         self._seen: dict[int, int] = {}
         self._steps_begun = 0
+        # The loop's change before its first step, the result, and how far training has moved from that.
         self._first_change = 0.0
+        self._start = self._state
+        self._reach = 0.0
         self._pulled_back_at: int | None = None
         self.was_restored = False
         self.was_replaced = False
@@ -129,6 +140,10 @@ class _Track:
     @property
     def was_pulled_back(self) -> bool:
         return self._pulled_back_at is not None and self._merges - self._pulled_back_at <= 1
+
+    def started_near(self, round_steps: int) -> bool:
+        # A fragment's first upload may come before the end of a round.
+        return self._first_change <= _MAX_ROUNDS * self._reach * max(1, round_steps / self._steps_begun)
 
     def sample(self) -> None:
         local = self._stored.local()
@@ -181,7 +196,7 @@ class _Track:
             self.was_restored |= len(np.unique(np.abs(row[row != 0]))) >= 3
         if _is_rewritten(self._state, row):
             if self._steps_begun == 1:
-                self._first_change = _norm(row - self._state)
+                self._first_change, self._start = _norm(row - self._state), row
             if self._before_merge and self._step.any():
                 earlier, later = (_distance(row, each) for each in (self._before_merge, self._since_merge))
                 if earlier < min(later / 3, _norm(self._jump) / 2):
@@ -190,6 +205,8 @@ class _Track:
 
     def _stepped(self, row: np.ndarray) -> None:
         step = row - self._state
+        if self._first_change > 0:
+            self._reach = max(self._reach, _norm(row - self._start))
         if self._is_after_merge and not self._is_transparent and len(row) >= _MIN_VALUES:
             # The step resembles the previous one either as it is, or after undoing the merge.
             is_undoing = _norm(step + self._jump - self._step) < _norm(step - self._step) / 2

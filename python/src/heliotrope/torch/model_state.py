@@ -25,7 +25,7 @@ from heliotrope.torch.parameters import (
 )
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.stages import Stages
-from heliotrope.torch.stored import Stored, stored
+from heliotrope.torch.stored import Stored, is_localized, stored
 
 T = TypeVar("T")
 
@@ -148,7 +148,9 @@ class ModelState:
         """All parameters and buffers as they are now: a module may replace a buffer with a new tensor."""
         reshard(self.model)
         every = (*self.model.named_parameters(), *self.model.named_buffers())
-        return {plain_name(name): tensor for name, tensor in every}
+        # With tensor parallelism, DDP's first forward pass unregisters these, and keeps training them.
+        localized = {name: tensor for name, tensor in self.trained.items() if is_localized(tensor)}
+        return localized | {plain_name(name): tensor for name, tensor in every}
 
     def frozen(self) -> dict[str, torch.Tensor]:
         others = {*self.trained, *self.statistics, *self.local, *self._unsaved}

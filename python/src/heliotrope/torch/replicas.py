@@ -21,7 +21,7 @@ from heliotrope.torch.parameters import listed
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.regions import Region, Shape, shape_of
 from heliotrope.torch.stages import SAME_NAMES
-from heliotrope.torch.stored import stored
+from heliotrope.torch.stored import Stored, stored
 
 # Replicas that compute their own gradients drift apart by rounding. Shards differ as much as they move.
 _MAX_DRIFT = 0.01
@@ -85,9 +85,12 @@ class Replicas:
         self._previous: dict[str, np.ndarray] = {}
         self._moved: dict[str, float] = defaultdict(float)
 
-    def require_equal_at_start(self) -> None:
-        """Check all parameters and constant buffers, before the island sends anything."""
-        self._compare(self._tensors(), is_start=True)
+    def compare_at_start(self) -> dict[str, int]:
+        """Check all parameters and constant buffers, before the island sends anything.
+
+        :returns: for `UnequalStart`, the trained tensors that differ and may still be replicas
+        """
+        return self._compare(self._tensors(), is_start=True)
 
     def remember(self) -> None:
         """Note the weights that training starts from."""
@@ -131,37 +134,45 @@ class Replicas:
     def _sketches(self, tensors: Mapping[str, torch.Tensor]) -> dict[str, np.ndarray]:
         names = [name for name in tensors if name in self._first or name in self._twins]
         sketches = [
-            _sketch(held.whole() if name in self._whole else held.local())
+            sketch_of(held.whole() if name in self._whole else held.local())
             for name in names
             for held in [stored(tensors[name])]
         ]
         # Read only now, so that the device is awaited once.
         return {name: each.cpu().numpy() for name, each in zip(names, sketches, strict=True)}
 
-    def _compare(self, tensors: Mapping[str, torch.Tensor], *, is_start: bool) -> None:
+    def _compare(self, tensors: Mapping[str, torch.Tensor], *, is_start: bool) -> dict[str, int]:
         if not (self._is_needed or self._has_twins):
-            return
+            return {}
         own = self._sketches(tensors)
         every = self._ranks.gathered(own)
         for name in own.keys() & self._previous.keys():
             self._moved[name] = max(self._moved[name], _norm(own[name] - self._previous[name]))
         self._previous = own
+        differing = {
+            name: rank
+            for name, rank in self._first.items()
+            if name in own
+            and _norm(own[name] - every[rank][name])
+            > _MAX_DRIFT * self._moved[name] + _ROUNDING * _norm(own[name])
+        }
 
         def check() -> None:
-            differing = [
-                name
-                for name, rank in self._first.items()
-                if name in own
-                and _norm(own[name] - every[rank][name])
-                > _MAX_DRIFT * self._moved[name] + _ROUNDING * _norm(own[name])
-            ]
-            if differing:
-                raise _not_replicas(differing, (self._first[differing[0]], self._ranks.rank), is_start)
+            if wrong := [name for name in differing if not (is_start and self._may_start_unequal(name))]:
+                raise not_replicas(wrong, (differing[wrong[0]], self._ranks.rank), is_start=is_start)
             self._require_untied(own, every)
 
         self._ranks.together(check)
         if self._has_twins:
             self._has_twins = any(self._ranks.gathered(bool(self._twins)))
+        return differing
+
+    def _may_start_unequal(self, name: str) -> bool:
+        """The run overwrites only trained tensors, and only plain ones show their own gradients."""
+        if name not in self._state.trained or name in self._whole:
+            return False
+        held = stored(self._state.trained[name])
+        return type(held) is Stored or self._first[name] in held.mesh_ranks()
 
     def _require_untied(
         self, own: Mapping[str, np.ndarray], every: Iterable[Mapping[str, np.ndarray]]
@@ -188,14 +199,13 @@ class Replicas:
                 )
 
 
-def _not_replicas(names: list[str], ranks: tuple[int, int], is_start: bool) -> HelioError:
+def not_replicas(names: list[str], ranks: tuple[int, int], *, is_start: bool) -> HelioError:
     where = f"ranks {ranks[0]} and {ranks[1]}"
     if is_start:
         return HelioError(
             "HELIO-2003",
             f"The {where} hold different values as {listed(names)}, which would overwrite each other.",
-            f"{_SHARDS} Replicas must start equal: use DDP or one seed. Name buffers that may differ in "
-            "local_buffers.",
+            f"{_SHARDS} For replicas, use DDP or one seed. Name buffers that may differ in local_buffers.",
         )
     return HelioError(
         "HELIO-2003",
@@ -206,7 +216,7 @@ def _not_replicas(names: list[str], ranks: tuple[int, int], is_start: bool) -> H
     )
 
 
-def _sketch(tensor: torch.Tensor) -> torch.Tensor:
+def sketch_of(tensor: torch.Tensor) -> torch.Tensor:
     """A linear projection of all values onto a few numbers, which roughly preserves distances."""
     flat = (torch.view_as_real(tensor) if tensor.is_complex() else tensor).reshape(-1).float()
     body = len(flat) - len(flat) % _SUMS

@@ -44,11 +44,22 @@ class Stored:
         """All values. A collective of the ranks that hold this tensor."""
         return self.local()
 
+    def mesh_ranks(self) -> list[int]:
+        """The ranks over which a DTensor is sharded or replicated."""
+        return []
+
+
+def is_localized(tensor: torch.Tensor) -> bool:
+    """Whether DDP has replaced a tensor-parallel DTensor with this shard of it."""
+    return hasattr(tensor, "_st_info")
+
 
 def stored(tensor: torch.Tensor) -> Stored:
     distributed = sys.modules.get("torch.distributed.tensor")
     if distributed is not None and isinstance(tensor, distributed.DTensor):
-        return _Distributed(tensor)
+        return _Distributed(tensor, tensor._spec)
+    if is_localized(tensor):
+        return _Localized(tensor, vars(tensor)["_st_info"])
     if hasattr(tensor, "ds_id"):
         return _PartitionedParameter(tensor)
     return _PartitionedMaster(tensor) if hasattr(tensor, "_hp_mapping") else Stored(tensor)
@@ -57,9 +68,14 @@ def stored(tensor: torch.Tensor) -> Stored:
 class _Distributed(Stored):
     """A DTensor. A strided shard has several regions."""
 
-    def __init__(self, tensor: torch.Tensor) -> None:
+    def __init__(self, tensor: torch.Tensor, spec: Any) -> None:
         super().__init__(tensor)
+        self._spec = spec
         self._found: list[tuple[Shard, Shard]] | None = None
+
+    @property
+    def shape(self) -> Shape:
+        return tuple(self._spec.shape)
 
     def local(self) -> torch.Tensor:
         return self.tensor._local_tensor.detach()  # type: ignore[no-any-return]
@@ -73,6 +89,9 @@ class _Distributed(Stored):
 
     def whole(self) -> torch.Tensor:
         return self.tensor.detach().full_tensor()  # type: ignore[no-any-return]
+
+    def mesh_ranks(self) -> list[int]:
+        return self._spec.mesh.mesh.flatten().tolist()  # type: ignore[no-any-return]
 
     def _boxes(self) -> list[tuple[Shard, Shard]]:
         """Each region, in the whole tensor and in the local one."""
@@ -88,10 +107,14 @@ class _Distributed(Stored):
 
     def _indices(self) -> list[torch.Tensor]:
         """For each dimension, the indices that this rank holds. PyTorch's own splits select them."""
-        mesh, placements = self.tensor.device_mesh, self.tensor.placements
+        mesh, placements = self._spec.mesh, self._spec.placements
         coordinate = mesh.get_coordinate()
         if coordinate is None:
-            return [torch.arange(0, device="cpu")]
+            raise HelioError(
+                "HELIO-2003",
+                f"Rank {dist.get_rank()} has a DTensor of shape {self.shape}, but is not in its mesh.",
+                "On each rank, delete the layers that other ranks hold.",
+            )
         indices = [torch.arange(size, device="cpu") for size in self.shape]
         for axis, placement in enumerate(placements):
             if hasattr(placement, "_split_tensor"):
@@ -109,6 +132,20 @@ class _Distributed(Stored):
                 "Use Shard and Replicate placements, with the sizes of torch.chunk.",
             )
         return indices
+
+
+class _Localized(_Distributed):
+    def local(self) -> torch.Tensor:
+        return self.tensor.detach()  # type: ignore[no-any-return]
+
+    def whole(self) -> torch.Tensor:
+        from torch.distributed.tensor import DTensor
+
+        spec = self._spec
+        sharded = DTensor.from_local(
+            self.local(), spec.mesh, spec.placements, shape=spec.shape, stride=spec.stride
+        )
+        return sharded.full_tensor()
 
 
 def _runs(indices: torch.Tensor) -> list[tuple[int, int, int]]:

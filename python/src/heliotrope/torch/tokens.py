@@ -62,7 +62,9 @@ class TokenCounter:
         if self._is_pipeline and (has_activations(args, kwargs) or _infers_shapes()):
             return
         if is_training_pass(module):
-            self._seen.add_(tokens_in(args, kwargs))
+            # Offloaded parameters are on another device than the inputs.
+            tokens = tokens_in(args, kwargs)
+            self._seen.add_(tokens.to(self._seen.device) if isinstance(tokens, torch.Tensor) else tokens)
 
 
 class FixedCounter:

@@ -1,9 +1,10 @@
-"""The island's state in a checkpoint that the user's loop writes: `Island.state_dict()`."""
+"""The island's state in the user's own checkpoint: `Island.state_dict()` or `sharded_state`."""
 
 from __future__ import annotations
 
 import json
 import warnings
+from collections.abc import Callable
 from typing import Any
 
 from heliotrope.assignment import Assignment
@@ -18,6 +19,19 @@ State = dict[str, Any]
 # DCP loads the keys that a rank asks for, before the island knows its slices. So the ranks share this many
 # keys, whatever their number, and each saves its slices under the first of its keys.
 _KEYS = 256
+
+
+class ShardedState:
+    """Implements DCP's `Stateful`. All ranks call `state_dict`."""
+
+    def __init__(self, take: Callable[[], State], load: Callable[[State], None]) -> None:
+        self._take, self._load = take, load
+
+    def state_dict(self) -> State:
+        return self._take()
+
+    def load_state_dict(self, state_dict: State) -> None:
+        self._load(state_dict)
 
 
 class UserCheckpointLoop(Loop):
@@ -97,8 +111,8 @@ class UserCheckpointLoop(Loop):
         if is_of_run and not fill(self._codec_state(exchange), parts, self._ranks) and self._ranks.is_first:
             warnings.warn(
                 "The island's state lacks the error feedback of some ranks, which restarts at zero, so this "
-                "run does not resume bit for bit. Save island.state_dict() on every rank, for example with "
-                "torch.distributed.checkpoint, or save island.state_dict(full=True) on rank 0.",
+                "run does not resume bit for bit. Save island.sharded_state on every rank, with "
+                "torch.distributed.checkpoint, or save island.state_dict() on rank 0.",
                 stacklevel=1,
             )
 

@@ -8,7 +8,6 @@ from typing import Any
 
 import torch
 from torch import nn
-from torch.utils.hooks import RemovableHandle
 
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
@@ -27,6 +26,7 @@ from heliotrope.torch.parameters import MASTER_WEIGHTS, listed, local_tensor, no
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.replicas import Replicas
 from heliotrope.torch.stored import Stored
+from heliotrope.torch.unequal_start import UnequalStart
 from heliotrope.torch.user_checkpoint import UserCheckpointLoop
 
 # Evaluates the held-out batches whose index modulo `of` is `part`. Returns the summed loss and the number of
@@ -55,12 +55,19 @@ class UserLoop(UserCheckpointLoop):
         self._given = model, named
         self._state = state or ModelState(model, named, ranks=ranks)
         self._description: tuple[str, list[Saved]] | None = None
+        self._described_for: tuple[bool, str | None] | None = None
         # The run's names are the model's names with this prefix.
         self._prefix = ""
         self._optimizers = optimizers
         self._optimized = named.keys() - set(not_optimized(named, optimizers))
+        self._foreign = self._foreign_tensors()
         self._replicas = Replicas(self._state, ranks)
+        self._start: UnequalStart | None = None
         self._merges: KeptMerges | None = None
+        self._is_transparent = False
+        self._outer: Mapping[str, Any] = {}
+        # The run's step when this island joined.
+        self._first_place: int | None = None
         # Whether a batch was sampled is private.
         self.data_parallel = DataParallel(model, optimizers, ranks, reads_inputs=private is None)
         # The island's part of the data, and the number of parts.
@@ -69,7 +76,12 @@ class UserLoop(UserCheckpointLoop):
         # toward.
         self._pull = 0.0
         self._anchors: dict[str, list[torch.Tensor]] = {}
-        self._hooks: list[RemovableHandle] = []
+        # Registered here, because the run's settings may arrive while the optimizer calls its hooks.
+        self._hooks = [
+            each.register_step_pre_hook(self._pull_back)
+            for each in optimizers
+            if not isinstance(each, HookedStep)
+        ]
         self._measure = measure
 
     def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None:
@@ -84,9 +96,21 @@ class UserLoop(UserCheckpointLoop):
 
     def entering(self) -> None:
         """Start the checks, before the island connects. A collective."""
-        self._replicas.require_equal_at_start()
-        is_known = bool(self._optimizers) and all(map(is_transparent, self._optimizers))
-        self._merges = KeptMerges(self._state.trained, is_transparent=is_known)
+        self._start = UnequalStart(self._state.trained, self._replicas.compare_at_start(), self._ranks)
+        self._is_transparent = bool(self._optimizers) and all(map(is_transparent, self._optimizers))
+        self._merges = KeptMerges(self._state.trained, is_transparent=self._is_transparent)
+
+    @property
+    def is_proven(self) -> bool:
+        """False until :meth:`prove` if the ranks started with different weights."""
+        return self._start is None or self._start.is_proven
+
+    def prove(self) -> None:
+        """Check the first gradients. A collective."""
+        assert self._start is not None
+        # The loop may have loaded other weights since they were described.
+        self._description = None
+        self._start.require_replicas(are_gradients_final=self._is_transparent)
 
     def entered(self) -> None:
         """The model has the weights that it trains from. A collective."""
@@ -99,6 +123,8 @@ class UserLoop(UserCheckpointLoop):
     def close(self) -> None:
         super().close()
         self.data_parallel.close()
+        if self._start is not None:
+            self._start.close()
         for hook in self._hooks:
             hook.remove()
         for optimizer in self._optimizers:
@@ -118,8 +144,10 @@ class UserLoop(UserCheckpointLoop):
                 "its optimizer has already trained them.",
                 "No weights were sent. Join with an untrained model, or let another site join first.",
             )
-        if self._description is None or not names:
+        # Describing hashes the whole model, and a busy host is asked repeatedly.
+        if self._description is None or self._described_for != (weights.are_named, weights.config):
             self._description = describe(self._state, weights.are_named, weights.config)
+            self._described_for = weights.are_named, weights.config
         text, tensors = self._description
         wanted = set(names)
         write_described(text, [each for each in tensors if each.name in wanted], file, self._ranks)
@@ -129,15 +157,14 @@ class UserLoop(UserCheckpointLoop):
         self._prefix = require_model_of_run(self._state, assignment)
         self._state.watch()
         self.shard = assignment.shard_index, assignment.shard_count
-        self._pull = assignment.job["outer"].get("proximal", 0.0)
-        if self._pull > 0:
-            if any(isinstance(each, HookedStep) for each in self._optimizers):
-                raise HelioError(
-                    "HELIO-4006",
-                    "The run sets outer.proximal (FedProx), which DeepSpeed and torchtitan islands lack.",
-                    "Join with a loop of your own and FSDP2, or remove the key from the run file.",
-                )
-            self._hooks = [each.register_step_pre_hook(self._pull_back) for each in self._optimizers]
+        self._outer = assignment.job["outer"]
+        self._pull = self._outer.get("proximal", 0.0)
+        if self._pull > 0 and any(isinstance(each, HookedStep) for each in self._optimizers):
+            raise HelioError(
+                "HELIO-4006",
+                "The run sets outer.proximal (FedProx), which DeepSpeed and torchtitan islands lack.",
+                "Join with a loop of your own and FSDP2, or remove the key from the run file.",
+            )
         return self._given
 
     def _holdings_of(self, assignment: Assignment) -> Holdings:
@@ -158,7 +185,8 @@ class UserLoop(UserCheckpointLoop):
             self._require_optimized()
             self._state.require_unchanged()
             if self._merges is not None:
-                self._merges.require_kept()
+                accepts_any_start = self._first_place == 0 and _only_averages(self._outer)
+                self._merges.require_kept(self._outer["innerSteps"], accepts_any_start=accepts_any_start)
 
         self._ranks.together(require_healthy)
         self._replicas.require_equal()
@@ -174,12 +202,20 @@ class UserLoop(UserCheckpointLoop):
                 "Shard and load the model, and create its optimizer, before heliotrope.join().",
             )
         lost = not_optimized(trained, self._optimizers)
-        if lost := [name for name in lost if name in self._optimized and trained[name].requires_grad]:
+        lost = [name for name in lost if name in self._optimized and trained[name].requires_grad]
+        # A loop may stop training some of its parameters, but not train other tensors in their place.
+        if lost and (len(lost) == len(self._optimized) or self._foreign_tensors() > self._foreign):
             raise HelioError(
                 "HELIO-2003",
                 f"The optimizer stopped training {listed(lost)} after joining. No update was sent.",
                 f"Keep the model's own parameters in the optimizer. {MASTER_WEIGHTS}",
             )
+
+    def _foreign_tensors(self) -> int:
+        """The number of tensors that the optimizers train and the model lacks."""
+        own = set(map(id, (*self._state.model.parameters(), *self._state.trained.values())))
+        groups = (group for each in self._optimizers for group in each.param_groups)
+        return sum(id(tensor) not in own for group in groups for tensor in group["params"])
 
     def _anchors_of(self, name: str) -> Sequence[torch.Tensor]:
         if self._pull > 0 and name not in self._anchors:
@@ -188,6 +224,8 @@ class UserLoop(UserCheckpointLoop):
 
     @torch.no_grad()
     def _pull_back(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
+        if not self._anchors:
+            return
         mine = {id(p) for group in optimizer.param_groups for p in group["params"]}
         for name, anchors in self._anchors.items():
             held = self._held.held[name]
@@ -215,7 +253,14 @@ class UserLoop(UserCheckpointLoop):
         return Evaluation(loss, tokens)
 
     def _go_to(self, place: int, data_lead: int) -> int:
+        if self._first_place is None:
+            self._first_place = place
         return place
+
+
+def _only_averages(outer: Mapping[str, Any]) -> bool:
+    """Whether a merge is the mean of the islands' weights, however far these are from the previous one."""
+    return outer.get("optimizer") in ("nesterov", "momentum") and (outer["rate"], outer["momentum"]) == (1, 0)
 
 
 def _has_stepped(optimizers: Sequence[torch.optim.Optimizer]) -> bool:

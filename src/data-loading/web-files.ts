@@ -195,7 +195,8 @@ async function receive(url: string, part: string, options: Options): Promise<voi
     response.statusCode === 206 && response.headers['content-range']?.startsWith(`bytes ${have}-`) === true;
   let at = isResumed ? have : 0;
   const total = at + Number(response.headers['content-length'] ?? 0);
-  let loggedMs = performance.now();
+  const startMs = performance.now();
+  let loggedMs = startMs;
   const descriptor = openSync(part, isResumed ? 'a' : 'w', 0o600);
   try {
     for await (const piece of response as AsyncIterable<Buffer>) {
@@ -208,6 +209,7 @@ async function receive(url: string, part: string, options: Options): Promise<voi
       loggedMs = performance.now();
       options.say(`fetched ${(at / 1e9).toFixed(2)}${total > at ? ` of ${(total / 1e9).toFixed(2)}` : ''} GB`);
     }
+    if (loggedMs > startMs && at >= total) options.say(`fetched all ${(at / 1e9).toFixed(2)} GB`);
   } finally {
     closeSync(descriptor);
     response.destroy();

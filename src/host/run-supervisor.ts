@@ -313,7 +313,7 @@ export class RunSupervisor {
     await this.#sessionEnded;
     this.#isPausing = false;
     // The coordinator has closed, so emit the phase record here for clients that are watching.
-    const reason = `islands are waiting. To resume: \`heliotrope runs resume ${this.run}\``;
+    const reason = `training waits. To resume: \`heliotrope runs resume ${this.run}\``;
     this.#options.emit(this.run, {
       kind: 'record',
       record: { kind: 'phase', phase: 'paused', reason, atS: source.atS },

@@ -51,7 +51,7 @@ function sentenceOf(record: LiveRecord): string | undefined {
     case 'schedule':
       return describeSchedule(record);
     case 'sample':
-      return `sample at step ${record.runStep}: ${record.prompt}${record.text}`;
+      return `sample at step ${record.runStep}: ${record.prompt === '' ? '' : `“${record.prompt}” → `}“${record.text.trim()}”`;
     case 'plan':
       return `${record.rule === null ? 'planned' : `no plan (${record.rule})`}: ${record.message}`;
     case 'evaluation-given-up':
@@ -121,16 +121,22 @@ export const describeJoinRequest = ({ island, key, address }: JoinRequest): stri
 /** Below this share of the mean steps, an island reads noticeably less of its shard than the run's length implies. */
 const UNEVEN_DATA_SHARE = 0.8;
 
+const readsUnevenly = ({ leasesData, innerSteps, minSteps, maxSteps }: ScheduleRecord): boolean =>
+  leasesData !== true && minSteps < UNEVEN_DATA_SHARE * innerSteps && minSteps < UNEVEN_DATA_SHARE * maxSteps;
+
+/** Whether the description of a schedule tells the user to change something. */
+export const hasScheduleAdvice = (record: ScheduleRecord): boolean =>
+  record.soonerAlone !== undefined || readsUnevenly(record);
+
 function describeSchedule(record: ScheduleRecord): string {
   const { runStep, innerSteps, minSteps, maxSteps, roundS, exchangeS, isOverlapped, soonerAlone } = record;
   const steps =
     minSteps === maxSteps ? count(maxSteps, 'step') : `${integer(minSteps)} to ${integer(maxSteps)} steps, by speed`;
   const overlap = isOverlapped ? ', while islands keep training unless behind a relay' : '';
   const merge = `a merge takes ${duration(exchangeS)}${overlap}`;
-  const coverage =
-    record.leasesData !== true && minSteps < UNEVEN_DATA_SHARE * innerSteps && minSteps < UNEVEN_DATA_SHARE * maxSteps
-      ? `. Each island reads only its own shard, so the slowest one's data get ${Math.round((100 * minSteps) / innerSteps)} % of the mean steps. \`outer.schedule: fixed\` reads all data equally often`
-      : '';
+  const coverage = readsUnevenly(record)
+    ? `. Each island reads only its own shard, so the slowest one's data get ${Math.round((100 * minSteps) / innerSteps)} % of the mean steps. \`outer.schedule: fixed\` reads all data equally often`
+    : '';
   const advice =
     soonerAlone === undefined
       ? ''

@@ -57,8 +57,7 @@ ${s.simulation === undefined ? '' : `\n${IN_SIMULATED_HOMES}\n`}
 | ${rl === undefined ? `${headline.name}, ${headline.of} | ${loss(headline.before)} | ${loss(headline.after)}` : `held-out reward: ${rl.of} | ${rl.before} | ${rl.after}`} |
 ${second === null || rl !== undefined ? '' : `| ${second.name} | ${second.before} | ${second.after} |\n`}${sourceRows(s)}${metricRows(metrics)}${(s.tasks ?? []).map(taskRow).join('')}
 ${warningItems(s, metrics)}${privacyItems(s)}${risen === null ? '' : `- Validation loss: ${risen}.\n`}- Status: ${s.status}, ${runStepsText(s)}, ${integer(s.work?.tokens ?? s.tokens)} ${unit}, ${duration(s.wallS)}.
-${workItems(s, job.publish === undefined)}${rl === undefined ? '' : `- Reinforcement learning with GRPO, in groups of ${job.rl?.groupSize} completions: ${rl.rollouts}.\n`}- Exchanged: ${trafficText(s)}
-- Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${emissionsText(summaryEmissions(s))}, ${emissionsMethodText(s)}.${s.energyQuality === undefined ? '' : ` Overall, these figures are ${s.energyQuality}.`}
+${workItems(s, job.publish === undefined)}${rl === undefined ? '' : `- Reinforcement learning with GRPO, in groups of ${job.rl?.groupSize} completions: ${rl.rollouts}.\n`}${s.islands > 1 ? `- Exchanged: ${trafficText(s)}\n` : ''}- Energy: ${watthours(s.energyWh)}, ${s.energyMethod}; ${emissionsText(summaryEmissions(s))}, ${emissionsMethodText(s)}.${s.energyQuality === undefined ? '' : ` Overall, these figures are ${s.energyQuality}.`}
 ${
   s.energy === undefined
     ? ''
@@ -181,7 +180,7 @@ function sentence(
   const interval = `every ${last > first ? `${first} to ${last}` : first} steps`;
   const exchange = `exchanged parameters ${outer.elastic === true ? `in ${count(s.merges, 'merge')}` : interval} (${markdownText(outer.strategy)}, outer learning rate ${outer.rate}, momentum ${outer.momentum}${outer.elastic === true ? ', both adjusted to the islands in each merge' : ''}`;
   if (model === null)
-    return `A model with ${integer(s.parameters)} parameters, trained in PyTorch by ${trainersOf(s)} that ${exchange}).`;
+    return `A model with ${integer(s.parameters)} parameters, trained in PyTorch ${s.islands > 1 ? `by ${trainersOf(s)} that ${exchange})` : 'on one machine'}.`;
   const sizes = isLanguage(model)
     ? ` (${count(model.layers, 'layer')}, width ${model.width}, ${count(model.heads, 'head')}, context ${context}, vocabulary ${integer(model.vocabularySize)})`
     : '';
@@ -194,7 +193,11 @@ function sentence(
     lora !== undefined
       ? ` Only low-rank adapters${modules} of ${integer(s.trainedParameters)} parameters were trained, on the base ${markdownCode(publicPath(nameOfModel(base ?? '')))}; they are merged into these weights. Heliotrope exports them separately in the format \`peft\`.`
       : '';
-  return `A ${titleOf(model)} of ${integer(s.parameters)} parameters${sizes}, trained by ${trainersOf(s)} that ${exchange}; inner optimizer ${inner.optimizer}).${adapted}`;
+  const how =
+    s.islands > 1
+      ? `by ${trainersOf(s)} that ${exchange}; inner optimizer ${inner.optimizer})`
+      : `on one machine (optimizer ${inner.optimizer})`;
+  return `A ${titleOf(model)} of ${integer(s.parameters)} parameters${sizes}, trained ${how}.${adapted}`;
 }
 
 /** A card may be published or sent to a tenant, and an absolute path reveals a user's name or a server's layout. */

@@ -131,5 +131,14 @@ export function overfittingNotice({
   return `the loss was lowest at step ${lowestLoss.step}, ${lowestLoss.loss.toFixed(4)}, and has risen since: early stopping (stop.patience), a lower learning rate or more data may help`;
 }
 
+/** The part of {@link overfittingNotice} that calls for other settings. Otherwise null. */
+export function overfittingWarning(s: Parameters<typeof overfittingNotice>[0]): string | null {
+  if (s.best === undefined) return overfittingNotice(s)?.replace(/^t(.*)$/, 'T$1.') ?? null;
+  const { before, after } = s.validationLoss.onIslands ?? s.validationLoss;
+  return before !== null && after !== null && after > OVERFIT_RATIO * before
+    ? 'The saved model is worse than the initial one. A lower learning rate or more data may help.'
+    : null;
+}
+
 export const suspensionLines = ({ suspensions = [] }: Pick<Summary, 'suspensions'>): readonly string[] =>
   suspensions.map(({ island, step, reason }) => `${island} was suspended at step ${step}: ${reason}.`);

@@ -7,10 +7,10 @@ export const BASE_NAMES = { none: 'unquantized', int8: 'int8', 'rotated-int8': '
 const lossText = (loss: number | null): string => (loss === null ? 'not measured' : `loss ${loss.toFixed(4)}`);
 
 export function mergeText({ quantization, into, originalLoss, dequantizedLoss }: AdapterMerge): string {
-  const original = `the original base (${lossText(originalLoss)})`;
-  const dequantized = `the dequantized ${BASE_NAMES[quantization]} base that it was trained on (${lossText(dequantizedLoss)})`;
-  const [saved, other] = into === 'original' ? [original, dequantized] : [dequantized, original];
-  return `The adapter is merged into ${saved}, and not into ${other}.`;
+  const training = `To save memory and time, training used a copy of the base model that is rounded to ${BASE_NAMES[quantization]}.`;
+  return into === 'original'
+    ? `${training} The saved model is the original base with the adapter (${lossText(originalLoss)}; on the rounded copy: ${lossText(dequantizedLoss)}).`
+    : `${training} The saved model is that copy with the adapter (${lossText(dequantizedLoss)}; on the original base: ${lossText(originalLoss)}).`;
 }
 
 /** How to load the PEFT adapter, so that it gives the saved model. */

@@ -1,6 +1,8 @@
-import { statSync } from 'node:fs';
+/** The full summary of a run, which `--verbose` prints. `short-summary.ts` has the default one. */
+
 import path from 'node:path';
 import pc from 'picocolors';
+import { splitSample } from '../api-schemas/sample-text.ts';
 import { simulationIn, simulationNotice } from '../api-schemas/simulation-label.ts';
 import { usageText } from '../api-schemas/source-text.ts';
 import type { Work } from '../api-schemas/work.ts';
@@ -9,9 +11,8 @@ import { metricFacts } from '../model-metrics/text.ts';
 import { epsilonText } from '../privacy/ledger/totals.ts';
 import type { HomeTotals } from '../simulate/homes/home-records.ts';
 import { bytes, compact, count, duration, gramsCO2e, integer, percent, watthours } from '../util/format.ts';
-import { runArgument } from '../util/run-argument.ts';
 import { sanitized } from '../util/terminal-text.ts';
-import { emissionsText, energyAccountingLines, summaryEmissions } from './energy-text.ts';
+import { energyAccountingLines } from './energy-text.ts';
 import {
   divergenceLines,
   headlineOf,
@@ -25,11 +26,12 @@ import { rlResultOf } from './rl-text.ts';
 import { ENDLESS_WARNING, mergeText } from './saved-model-text.ts';
 import { siteLines } from './site-text.ts';
 import type { Summary } from './summary.ts';
+import { energyLine, nextSteps, reportIn, type SampleSettings, trainingBytesOf } from './summary-parts.ts';
 import { scoreText, taskSetupText } from './task-text.ts';
 
-export function reportLines(s: Summary, folder: string, colorful: boolean): readonly string[] {
+export function reportLines(s: Summary, folder: string, colorful: boolean, sample?: SampleSettings): readonly string[] {
   const { bold, dim, green, yellow } = pc.createColors(colorful);
-  const ratio = s.bytesPerIslandDataParallel / Math.max(1, s.bytesPerIsland);
+  const isShared = s.islands > 1;
   const perIsland = (total: number): string => duration(total / Math.max(1, s.islands));
   const fact = (name: string, text: string): string => `  ${dim(name.padEnd(18))}${text}`;
   const change = (before: string, after: string): string => `${before} → ${bold(after)}`;
@@ -43,10 +45,8 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
   const rl = s.rl && rlResultOf(s.rl, s.steps);
   const risen = overfittingNotice(s);
   const simulation = simulationIn(s);
-  // If a run in simulated homes was resumed without them, its energy figures are this machine's real ones.
-  const isEnergySimulated = s.homes !== undefined || simulation?.kind === 'world';
-  const energyQuality = isEnergySimulated ? 'simulated' : s.energyQuality;
-  const report = path.join(folder, 'report.html');
+  const report = reportIn(folder);
+  const samples = s.samples && splitSample(s.samples, sample?.prompt);
   if (s.answer !== undefined)
     return [
       '',
@@ -59,7 +59,12 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     return [
       '',
       `${bold(sanitized(`${s.name}: ${s.status}`))}${dim(sanitized(`, ${s.reason}`))}`,
-      fact('', 'Nothing was trained.'),
+      fact(
+        '',
+        s.checkpointStep === undefined
+          ? 'Nothing was trained.'
+          : `The checkpoint has ${count(s.checkpointStep, 'step')}.`,
+      ),
       fact('folder', `${folder}${path.sep}`),
     ];
   return [
@@ -67,7 +72,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
     ...(s.work?.isShort === true ? [yellow(shortfallText(s.work))] : []),
     bold(sanitized(`${s.name}: ${s.status}`)) +
       dim(
-        ` · ${count(s.islands, 'island')} · ${compact(s.parameters)} parameters · ${runStepsText(s)} · ${compact(s.work?.tokens ?? s.tokens)} ${counted} · ${duration(s.wallS)}`,
+        `${isShared ? ` · ${count(s.islands, 'island')}` : ''} · ${compact(s.parameters)} parameters · ${runStepsText(s)} · ${compact(s.work?.tokens ?? s.tokens)} ${counted} · ${duration(s.wallS)}`,
       ),
     ...(simulation === undefined ? [] : [simulationNotice(simulation)]),
     ...[...suspensionLines(s), ...rollbackLines(s), ...divergenceLines(s)].map((line) =>
@@ -108,6 +113,9 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
       (line, i) => fact(i === 0 ? 'at each site' : '', line),
     ),
     ...(s.work === undefined ? [] : workFacts(s.work)).map(([label, text]) => fact(label, text)),
+    ...(s.checkpointStep === undefined
+      ? []
+      : [fact('checkpoint', `a resume continues from step ${integer(s.checkpointStep)}`)]),
     ...(s.skippedSteps === 0
       ? []
       : [fact('skipped', `${integer(s.skippedSteps)} steps whose gradient was not finite; see docs/guides/models.md`)]),
@@ -128,43 +136,30 @@ export function reportLines(s: Summary, folder: string, colorful: boolean): read
           ),
         ]),
     ...(s.privacyNotes ?? []).map((note) => fact('', note)),
+    ...when(isShared, fact('exchanged', trafficText(s))),
     fact(
-      'exchanged',
-      `${bold(bytes(s.bytesPerIsland))} per island${downloadText(s)}; per-step data-parallel in float32: ${bytes(s.bytesPerIslandDataParallel)}${ratio < 2 ? '' : ` (${ratio.toFixed(0)}× more)`}`,
+      isShared ? 'time per island' : 'time',
+      `${bold(percent(s.computeShare))} computing: ${perIsland(s.computeS)} computing, ${perIsland(s.waitS + (isShared ? 0 : s.exchangeS))} waiting,${isShared ? ` ${perIsland(s.exchangeS)} exchanging,` : ''} ${perIsland(s.evaluateS)} validating`,
     ),
-    fact(
-      'time per island',
-      `${bold(percent(s.computeShare))} computing: ${perIsland(s.computeS)} computing, ${perIsland(s.waitS)} waiting, ${perIsland(s.exchangeS)} exchanging, ${perIsland(s.evaluateS)} validating`,
-    ),
-    fact(
-      'energy',
-      `${bold(watthours(s.energyWh))}, ${emissionsText(summaryEmissions(s))}${energyQuality === undefined ? '' : `, ${energyQuality}`}`,
-    ),
+    fact('energy', energyLine(s)),
     fact('', dim(sanitized(s.energyMethod))),
     ...(s.energy === undefined ? [] : energyAccountingLines(s.energy).map((line) => fact('', line))),
     ...(s.homes ?? []).map((home, i) => fact(i === 0 ? 'simulated homes' : '', homeLine(home))),
-    ...(s.samples === null
+    ...(samples === null
       ? []
-      : ['', fact('before', quote(s.samples.before)), fact('after', green(quote(s.samples.after)))]),
+      : [
+          '',
+          ...when(samples.prompt !== '', fact('prompt', quote(samples.prompt))),
+          fact('before', quote(samples.before)),
+          fact('after', green(quote(samples.after))),
+        ]),
     ...when(s.samples?.ending === 'cut', fact('', dim('The sample is cut at sample.tokens.'))),
     ...when(s.samples?.ending === 'endless', fact('warning', yellow(ENDLESS_WARNING))),
     '',
     fact(hasModel ? 'model, report' : 'folder', `${folder}${path.sep}`),
-    ...(statSync(report, { throwIfNoEntry: false })?.isFile() === true ? [fact('open the report', report)] : []),
-    ...when(
-      hasModel && s.privateData === true && s.personal === undefined,
-      fact('to share it', `heliotrope runs share ${runArgument(folder)} (the run folder has each site's scores)`),
-    ),
-    ...when(
-      hasModel,
-      s.personal === undefined
-        ? fact('try it', `heliotrope ${commandFor(s)} ${runArgument(folder)}${dataFor(s)}`)
-        : fact('last layer', 'is untrained: each island trained its own and has a complete model'),
-    ),
-    ...when(
-      hasModel && s.personal === undefined && commandFor(s) === 'eval',
-      fact('use it', `heliotrope predict ${runArgument(folder)} --data NEW_DATA`),
-    ),
+    ...(report === undefined ? [] : [fact('open the report', report)]),
+    ...nextSteps(s, folder, sample).map(([label, text]) => fact(label, text)),
+    ...when(hasModel && s.privateData === true, fact('', "The run folder has each site's scores.")),
   ];
 }
 
@@ -173,14 +168,22 @@ function initialLossLines({ validationLoss: { before, onIslands } }: Summary): r
   const printed = onIslands?.before?.toFixed(4);
   return printed === undefined || printed === before?.toFixed(4)
     ? []
-    : [`the initial loss is that of the original base; the islands had measured ${printed} at step 0`];
+    : [
+        `the initial loss is that of the original base; training had measured ${printed} at step 0, on its quantized copy`,
+      ];
 }
 
-/** Names the initial download if it dominates the traffic. */
-function downloadText({ bytesPerIsland, bytesPerIslandInitial = 0, bytesPerIslandDataParallel }: Summary): string {
-  if (2 * bytesPerIslandInitial > bytesPerIsland)
-    return `, including the initial download of ${bytes(bytesPerIslandInitial)}`;
-  return bytesPerIslandDataParallel < bytesPerIsland ? ', including the initial download' : '';
+/** The figures of the report's chart. Summaries of earlier versions do not tell the initial download apart. */
+function trafficText(s: Summary): string {
+  const { bytesPerIslandInitial: initial, bytesPerIslandDataParallel: usual } = s;
+  const ratio = usual / Math.max(1, trainingBytesOf(s));
+  const download =
+    initial === undefined
+      ? ', including the initial download'
+      : initial === 0
+        ? ''
+        : `, after an initial download of ${bytes(initial)}`;
+  return `${bytes(trainingBytesOf(s))} per island${download}; per-step data-parallel in float32: ${bytes(usual)}${ratio < 2 ? '' : ` (${ratio.toFixed(0)}× more)`}`;
 }
 
 const MAX_ISLAND_LINES = 8;
@@ -200,13 +203,6 @@ function workFacts(work: Work): readonly (readonly [label: string, text: string]
 }
 
 const when = (condition: boolean, line: string): readonly string[] => (condition ? [line] : []);
-
-/** The command that best demonstrates the trained model. */
-const commandFor = ({ external, perplexity, dpo }: Summary): string =>
-  external !== undefined ? 'export' : perplexity === null && dpo === undefined ? 'eval' : 'sample';
-
-/** A federation's held-out data stays at its sites. */
-const dataFor = (s: Summary): string => (s.privateData === true && commandFor(s) === 'eval' ? ' --data YOUR_DATA' : '');
 
 function homeLine({ home, trainedHours, hours, computeWh, counterfactualG }: HomeTotals): string {
   const { pv, battery, grid } = computeWh;

@@ -1,6 +1,7 @@
 import { Writable } from 'node:stream';
 import { describe, expect, it } from 'vitest';
 import { ProgressDisplay } from '../../src/cli/live/progress-display.ts';
+import { TrainingDisplay } from '../../src/cli/live/training-display.ts';
 import { emptyView, fold, stepsDone } from '../../src/host/live/progress.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
@@ -90,5 +91,51 @@ describe('redirected output within one long round', () => {
   it('reports it every ten minutes after a day', () => {
     const times = printedAtS(8_640);
     expect(times.at(-1)! - times.at(-2)!).toBe(600);
+  });
+});
+
+describe('the display of `train` on one machine', () => {
+  const name = 'island-1';
+  const schedule = { kind: 'schedule', runStep: 8, innerSteps: 8, minSteps: 8, maxSteps: 8, roundS: 9, exchangeS: 1 };
+  const records = [
+    { kind: 'island', island: name, status: 'training', reason: 'ready' },
+    { kind: 'phase', phase: 'measuring', reason: '1 of 1 islands are ready' },
+    { kind: 'evaluation', runStep: 0, loss: 6.72 },
+    { kind: 'phase', phase: 'training', reason: '1 island trains' },
+    { kind: 'progress', island: name, progress: { ...NO_PROGRESS, step: 8, tokens: 80, loss: 0.388 } },
+    { kind: 'merge', runStep: 8, contributions: [], missing: [] },
+    schedule,
+    { kind: 'evaluation', runStep: 8, loss: 0.9 },
+    { kind: 'phase', phase: 'concluding', reason: 'the last merge is done' },
+    { kind: 'evaluation', runStep: 16, loss: 0.58 },
+    { kind: 'phase', phase: 'finished', reason: 'validation loss 0.5800' },
+  ];
+
+  /** What remains on the screen. */
+  function screenOf(isTTY: boolean, verbose: boolean): string {
+    const lines: string[] = [];
+    const write = (text: string): void => {
+      const erased = /^.\[(\d+)A/.exec(text);
+      if (erased === null) lines.push(...text.slice(0, -1).split('\n'));
+      else lines.length -= Number(erased[1]);
+    };
+    const display = new TrainingDisplay({ isTTY, columns: 200, write } as never, { environment: {}, verbose });
+    display.emit({ kind: 'notice', sentence: 'choosing an engine' });
+    expect(lines).toHaveLength(1);
+    const run = { islands: 1, steps: 16, fromStep: 0, unit: 'tokens', parameters: 100, folder: 'runs/a' };
+    display.emit({ kind: 'serving', ...run, keptAs: null, dashboard: null, notices: [] } as never);
+    for (const [atS, record] of records.entries())
+      display.emit({ kind: 'record', record: { ...record, atS } as never });
+    display.finish();
+    return lines.join('\n');
+  }
+
+  it.each([true, false])('leaves no island, merge, bar or second result behind (terminal: %s)', (isTTY) => {
+    expect(screenOf(isTTY, false)).not.toMatch(/island|merge|█|░|6\.72|0\.58/);
+  });
+
+  it('logs the losses in between, and everything with --verbose', () => {
+    expect(screenOf(false, false)).toMatch(/training loss 0\.388.*validation loss 0\.9000 at step 8/s);
+    expect(screenOf(false, true)).toMatch(/island-1 is ready.*6\.7200.*a round takes.*0\.5800/s);
   });
 });

@@ -396,7 +396,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
       const before = merges();
       const resumed = startWarm(['train', '--resume', 'stopped'], copy, SLOW_STEPS);
       await resumed.said(
-        /island-1: skipping a damaged checkpoint.*checkpoint-.*is not a valid safetensors file.* Continuing from /,
+        /skipping a damaged checkpoint.*checkpoint-.*is not a valid safetensors file.* Continuing from /,
       );
       await expect.poll(merges).toBeGreaterThan(before);
       resumed.child.kill('SIGINT');

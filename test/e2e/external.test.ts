@@ -70,7 +70,7 @@ checkpoints: { everyMerges: 2 }\n`,
   expect(second.end).toBe('finished');
   const { status, stdout } = await again.done;
   expect(status).toBe(0);
-  expect(stdout).toMatch(/training loss +2\.5000 mean over islands; the run had no validation/);
+  expect(stdout).toMatch(/training loss +2\.5000 \(the run had no validation\)/);
   expect(stdout).toContain('heliotrope export ours');
   expect(stdout).not.toMatch(/NaN|perplexity|validation loss|null|undefined/);
 

@@ -230,8 +230,8 @@ describe('heliotrope train', () => {
     const folder = scratch();
     const file = lightRun(folder, 'busy', { islands: 1, stop: { steps: 100_000 }, inner: { precision: 'bfloat16' } });
     const first = startWarm(['train', file], folder, SLOW_STEPS);
-    await first.said('training: 1 island trains');
-    await first.said('island-1: training in float32: the embedded engine has no fast bfloat16');
+    await first.said(/ training$/m);
+    await first.said('training in float32: the embedded engine has no fast bfloat16');
     for (const args of [
       ['train', file],
       ['train', '--resume', 'busy'],
@@ -244,7 +244,8 @@ describe('heliotrope train', () => {
     }
     // The command goes to the run's own host, which reports the pause on its terminal.
     expect((await run(['run', 'pause', 'busy'], folder)).status).toBe(0);
-    await first.said('paused: islands are waiting. To resume: `heliotrope runs resume busy`');
+    await first.said('paused: training waits. To resume: `heliotrope runs resume busy`');
+    expect(first.stderr()).not.toMatch(/island|merge/i);
     first.child.kill('SIGINT');
     expect(await first.done).toMatchObject({
       status: 130,

@@ -24,16 +24,19 @@ function reportWith(fields: Partial<Summary>): string {
 it('explains an initial loss that differs from the one printed at step 0', () => {
   const withLoss = (before: number): string =>
     reportWith({ validationLoss: { before, after: 0.4268, onIslands: { before: 6.3707, after: 0.4268 } } });
-  expect(withLoss(6.6863)).toContain('the islands had measured 6.3707 at step 0');
-  expect(withLoss(6.3707)).not.toContain('the islands had measured');
+  expect(withLoss(6.6863)).toContain('training had measured 6.3707 at step 0');
+  expect(withLoss(6.3707)).not.toContain('had measured');
 });
 
 it.each([
-  [281e6, '311 MB per island, including the initial download of 281 MB;'],
-  [1e6, '311 MB per island;'],
-])('names an initial download of %d bytes if it dominates the traffic', (bytesPerIslandInitial, expected) => {
-  const traffic = { bytesPerIsland: 311e6, bytesPerIslandInitial, bytesPerIslandDataParallel: 430e6 };
-  expect(reportWith(traffic)).toContain(expected);
+  [
+    281e6,
+    '30.0 MB per island, after an initial download of 281 MB; per-step data-parallel in float32: 430 MB (14× more)',
+  ],
+  [undefined, '311 MB per island, including the initial download;'],
+])('tells an initial download of %s bytes from the traffic of training', (initial, expected) => {
+  const traffic = { islands: 2, bytesPerIsland: 311e6, bytesPerIslandDataParallel: 430e6 };
+  expect(reportWith({ ...traffic, bytesPerIslandInitial: initial as number })).toContain(expected);
 });
 
 it.each([

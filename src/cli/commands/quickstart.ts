@@ -8,7 +8,6 @@ import { secondsPerStep, stepsThatFit } from '../../launch/estimate/quickstart-l
 import { requireProvider } from '../../ml/engine/node-runtime.ts';
 import { qualityOf } from '../../report/model-quality.ts';
 import type { Summary } from '../../report/summary.ts';
-import { reportLines } from '../../report/summary-text.ts';
 import { writeReport } from '../../run/views/write-report.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
@@ -17,16 +16,9 @@ import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { scratchFolder } from '../../util/scratch-folder.ts';
 import { whole } from '../common/arguments.ts';
-import {
-  type CommandContext,
-  colorful,
-  print,
-  printJson,
-  type Registrar,
-  stopSignal,
-  tell,
-} from '../common/context.ts';
+import { type CommandContext, print, printJson, type Registrar, stopSignal, tell } from '../common/context.ts';
 import { exitStatusOf, leftPaused } from '../common/exit-status.ts';
+import { printSummary } from '../common/print-summary.ts';
 import { communityQuickstart } from '../community/quickstart.ts';
 import { trainLocally } from './train.ts';
 
@@ -99,7 +91,7 @@ export async function quickstart(options: QuickstartOptions, context: CommandCon
   );
   if (summary === undefined) return leftPaused(folder);
   const runs: Compared[] = [{ title: 'quickstart', summary, folder }];
-  if (!context.json) for (const line of reportLines(summary, show(folder), colorful(context.environment))) print(line);
+  if (!context.json) printSummary(summary, show(folder), { environment: context.environment });
   for (const { file, title } of options.compare === true ? BASELINES : []) {
     if (signal.aborted || summary.status !== 'finished') break;
     tell(`\nBaseline: ${title}`);

@@ -23,7 +23,6 @@ import { describeLinkQuality } from '../../report/link-text.ts';
 import { siteLines } from '../../report/site-text.ts';
 import { shownRunState, stateLabel } from '../../report/state-text.ts';
 import type { Summary } from '../../report/summary.ts';
-import { reportLines } from '../../report/summary-text.ts';
 import { isExternalRun } from '../../run/checkpoints/trained-model.ts';
 import { storedVerificationOf, verificationLines } from '../../run/market/verification-summary.ts';
 import { readWorkersStatus, type WorkersStatus, workersLines } from '../../run/merge-workers/status.ts';
@@ -40,19 +39,26 @@ import { unlessDamaged } from '../../util/json-file.ts';
 import { shellWord } from '../../util/platform/shell.ts';
 import { siteFolder } from '../../util/state-folder.ts';
 import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, colorful, print, printJson, type Registrar, tell } from '../common/context.ts';
+import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
 import { askAboutRun, askCoordinator, askHost, askOtherHost, type Status } from '../common/host-client.ts';
+import { printSummary, VERBOSE_OPTION } from '../common/print-summary.ts';
 import { overviewLines } from '../provide/overview-text.ts';
 
 /** Maximum displayed length of an island's own status text. */
 const MAX_STATUS_CHARS = 200;
+
+interface StatusOptions {
+  readonly verbose?: boolean;
+}
 
 export function registerStatus({ command, finish, context }: Registrar): void {
   command(
     'status [run]',
     'show the status of a run and its islands; without a run, the status of this provider',
     '  heliotrope status my-run\n  heliotrope status             # in a home',
-  ).action(async (run: string | undefined) => finish(await status(run, context())));
+  )
+    .option(VERBOSE_OPTION[0], 'print all details of a run that has ended')
+    .action(async (run: string | undefined, options: StatusOptions) => finish(await status(run, context(), options)));
   command(
     'admit <run> <island>',
     "accept an island's request to join a run on this machine, or readmit a suspended island",
@@ -66,7 +72,11 @@ export function registerStatus({ command, finish, context }: Registrar): void {
 }
 
 /** Shows the live status of a run, its report if it has ended, or this provider's status if no run is named. */
-export async function status(named: string | undefined, context: CommandContext): Promise<number> {
+export async function status(
+  named: string | undefined,
+  context: CommandContext,
+  options: StatusOptions = {},
+): Promise<number> {
   if (named === undefined) return showProvider(context);
   const run = named;
   let folder: string;
@@ -98,7 +108,7 @@ export async function status(named: string | undefined, context: CommandContext)
       );
     });
   if (now === undefined && summary === undefined) return showAwaitingModel(folder, context);
-  if (now === undefined) return showReport(summary!, folder, context);
+  if (now === undefined) return showReport(summary!, folder, context, options);
   const joinRequests = await askCoordinator<readonly JoinRequest[]>(folder, 'GET', '/v1/join-requests');
   const simulation = simulationOf({ folder });
   // `knocks` is the deprecated name of `joinRequests`.
@@ -248,13 +258,13 @@ async function showProvider(context: CommandContext): Promise<number> {
 const energyLine = (energy: RunEnergy): string =>
   `${watthours(energy.totalWh)}, ${emissionsText(emissionsOf(energy))}; ${qualityShares(energy) || 'assumed'}`;
 
-function showReport(summary: Summary, folder: string, context: CommandContext): number {
+function showReport(summary: Summary, folder: string, context: CommandContext, { verbose }: StatusOptions): number {
   if (context.json) {
     printJson({ ...summary, ...verificationField(folder) });
     return 0;
   }
-  for (const line of reportLines(summary, folder, colorful(context.environment))) print(line);
-  for (const line of verificationLines(folder)) print(line);
+  const sections = [[...verificationLines(folder)]];
+  printSummary(summary, path.relative('', folder) || '.', { verbose, environment: context.environment, sections });
   if (summary.status !== 'finished') print(`  It is not being served. To resume it: ${resumeCommand(folder)}`);
   return 0;
 }
@@ -270,6 +280,15 @@ export async function admit(
   await askCoordinator(folder, 'POST', `/v1/join-requests/${encodeURIComponent(island)}`, {
     letIn,
     ...(key === undefined ? {} : { key }),
+  }).catch((error: unknown) => {
+    const isAbsent = error instanceof HelioError && /^HELIO-(4002|1005)$/.test(error.code);
+    const workers = isAbsent && isHosted(folder) ? readWorkersStatus(folder) : undefined;
+    if (workers === undefined || workers.connected.length >= workers.count) throw error;
+    throw new HelioError(
+      'HELIO-1005',
+      `${run} admits no island yet: it has ${workers.connected.length} of its ${count(workers.count, 'merge worker')}.`,
+      `Start the others with the link from \`heliotrope invite ${run} --role worker\`, and try again.`,
+    );
   });
   if (context.json) printJson({ run, island, letIn });
   else print(letIn ? `${island} may join.` : `${island} was declined.`);

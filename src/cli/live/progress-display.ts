@@ -1,30 +1,53 @@
-import { stripVTControlCharacters } from 'node:util';
 import pc from 'picocolors';
 import { NOT_FINITE_LOSS } from '../../coordinator/api/run-totals.ts';
 import { entriesOf } from '../../coordinator/core/persistent-map.ts';
+import { isOver, type Phase } from '../../coordinator/core/state.ts';
 import { emptyView, fold, islandThroughput, remainingS, stepsDone, type View } from '../../host/live/progress.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
-import { describeRecord } from '../../report/describe-record.ts';
+import { describeRecord, hasScheduleAdvice } from '../../report/describe-record.ts';
 import type { LiveRecord, ServeLine } from '../../report/records.ts';
 import { withCommandPrefix } from '../../util/command-prefix.ts';
 import { byName, bytes, duration, integer, percent, roughly } from '../../util/format.ts';
 import { plain } from '../../util/terminal-text.ts';
+import { rowsOf } from '../../util/terminal-width.ts';
 
 /** The run's length, from the host's `serving` event. */
 type RunLength = Pick<ServeLine & { readonly kind: 'serving' }, 'steps' | 'fromStep' | 'unit' | 'sharedAmong'>;
 /** Placeholder until the `serving` event arrives. */
 export const UNKNOWN_RUN_LENGTH: RunLength = { steps: 1, fromStep: 0, unit: 'tokens' };
 
+/**
+ * How much a display says. `host` is the log of a host's operator, who needs to know who joins. `progress` is for
+ * islands that the command has started itself, and `one-machine` for a single one, which it never mentions.
+ */
+export type Detail = 'all' | 'host' | 'progress' | 'one-machine';
+
+/** The phases of a run on one machine that are worth a line. */
+const ONE_MACHINE_PHASES: Partial<Record<Phase, string>> = {
+  measuring: 'validating the initial model',
+  training: 'training',
+};
+const ONE_MACHINE_LABELS: Partial<Record<Phase, string>> = {
+  gathering: 'loading',
+  measuring: 'validating',
+  concluding: 'validating',
+};
+
 /** Shows a run's progress as a live table, or as plain lines for pipes, CI, `NO_COLOR` and dumb terminals. */
 export class ProgressDisplay {
   readonly #out: NodeJS.WriteStream;
-  /** Islands count only the tokens that the loss covers, which leaves out prompts. */
-  readonly #unit: string;
   readonly #panel: ProgressPanel | undefined;
   readonly #live: boolean;
   readonly #colors: ReturnType<typeof pc.createColors>;
   readonly #startMs = performance.now();
-  #view: View;
+  /** Islands count only the tokens that the loss covers, which leaves out prompts. */
+  #unit = '';
+  #detail: Detail = 'host';
+  #view = emptyView(1);
+  /** Whether a run is there to draw: not before its length is known, and not after the display has finished. */
+  #isOpen = false;
+  /** For the schedules that were printed: whether they had advice. */
+  readonly #schedules = new Set<boolean>();
   #drawnLines = 0;
   #drawnAtMs = 0;
   #printedStep = -1;
@@ -33,32 +56,35 @@ export class ProgressDisplay {
 
   constructor(
     out: NodeJS.WriteStream,
-    { steps, fromStep, unit, sharedAmong }: RunLength,
+    length: RunLength,
     environment: NodeJS.ProcessEnv,
     panel?: ProgressPanel,
+    { verbose }: { readonly verbose?: boolean | undefined } = {},
   ) {
     this.#panel = panel;
     this.#out = out;
-    this.#unit = unit === 'tokens' ? 'target tokens' : unit;
     const colorful = !environment.NO_COLOR && (out.isTTY === true || Boolean(environment.FORCE_COLOR));
     this.#live = out.isTTY === true && !environment.NO_COLOR && environment.TERM !== 'dumb' && !environment.CI;
     this.#colors = pc.createColors(colorful);
+    this.begin(length, verbose === true ? 'all' : 'host');
+  }
+
+  /** Shows a run of this length from now on. The clock keeps running. */
+  begin(length: RunLength, detail: Detail): void {
+    const { steps, fromStep, unit, sharedAmong } = length;
+    this.#unit = unit === 'tokens' ? 'target tokens' : unit;
+    this.#detail = detail;
     this.#view = emptyView(steps, { runStep: fromStep, sharedAmong });
+    this.#isOpen = length !== UNKNOWN_RUN_LENGTH;
   }
 
   take(record: LiveRecord): void {
     this.#view = fold(this.#view, record);
-    if (record.kind === 'rl-validation' || record.kind === 'rl-rejected' || record.kind === 'rl-warning')
-      return this.say(describeRecord(record)!);
-    if (['schedule', 'rollback', 'suspension', 'readmission'].includes(record.kind))
-      return this.say(describeRecord(record)!);
-    if (record.kind === 'examples' && record.examples === null) return this.say(describeRecord(record)!);
-    if (!this.#live) return this.#printLine(record);
-    // The extra panel already shows simulated homes joining and leaving.
-    const isShown = record.kind === 'phase' || (record.kind === 'island' && this.#panel === undefined);
-    const sentence = isShown ? describeRecord(record) : undefined;
+    if (!this.#live) for (const news of this.#panel?.news() ?? []) this.say(news);
+    const sentence = this.#sentenceOf(record);
     if (sentence !== undefined) this.say(sentence);
-    else if (performance.now() - this.#drawnAtMs >= REDRAW_MS) this.#draw();
+    else if (!this.#live) this.#printProgress(record);
+    else if (record.kind === 'phase' || performance.now() - this.#drawnAtMs >= REDRAW_MS) this.#draw();
   }
 
   say(sentence: string): void {
@@ -70,30 +96,76 @@ export class ProgressDisplay {
     if (this.#live) this.#draw();
   }
 
+  /** Removes the live table, whose figures the summary replaces. */
   finish(): void {
-    if (this.#live) this.#draw();
-    this.#drawnLines = 0;
+    this.#erase();
+    this.#isOpen = false;
   }
 
-  #printLine(record: LiveRecord): void {
-    for (const sentence of this.#panel?.news() ?? []) this.say(sentence);
-    if (record.kind === 'phase' || (record.kind === 'island' && this.#panel === undefined))
-      this.say(describeRecord(record)!);
-    // Rounds and validations can be hours apart, and a silent log looks like a hung run.
-    const maxSilenceS = Math.min(MAX_PROGRESS_INTERVAL_S, Math.max(MIN_PROGRESS_INTERVAL_S, this.#view.atS / 20));
-    const isDue = record.kind === 'progress' && this.#view.atS - this.#printedAtS >= maxSilenceS;
-    if (record.kind === 'evaluation' || isDue) this.say(this.#headline());
-    const { totalSteps } = this.#view;
-    const between = isEndless(totalSteps) ? ENDLESS_TABLE_STEPS : totalSteps / 20;
-    if (record.kind === 'merge' && record.runStep - this.#printedStep >= between) {
-      this.#printedStep = record.runStep;
-      for (const line of this.#rows()) this.#out.write(`${' '.repeat(14)}${line}\n`);
+  get #isBrief(): boolean {
+    return this.#detail === 'progress' || this.#detail === 'one-machine';
+  }
+
+  /** The line that a record leaves in the log, if any. */
+  #sentenceOf(record: LiveRecord): string | undefined {
+    const isAlone = this.#detail === 'one-machine';
+    switch (record.kind) {
+      case 'phase':
+        // The summary says how the run has ended, with the loss of the saved model.
+        if (this.#isBrief && (isOver(record.phase) || record.phase === 'concluding')) return undefined;
+        // A process that has ended is reported by its supervisor.
+        if (isAlone && !(record.phase === 'paused' && this.#view.training.islands > 0))
+          return ONE_MACHINE_PHASES[record.phase];
+        return describeRecord(record);
+      case 'island':
+        // The extra panel already shows simulated homes joining and leaving.
+        return this.#isBrief || this.#panel !== undefined ? undefined : describeRecord(record);
+      case 'schedule': {
+        const hasAdvice = hasScheduleAdvice(record);
+        const isNews = !isAlone && !this.#schedules.has(hasAdvice) && (hasAdvice || !this.#isBrief);
+        this.#schedules.add(hasAdvice);
+        return isNews || this.#detail === 'all' ? describeRecord(record) : undefined;
+      }
+      case 'examples':
+        return record.examples === null ? describeRecord(record) : undefined;
+      case 'rl-validation':
+      case 'rl-rejected':
+      case 'rl-warning':
+      case 'rollback':
+      case 'suspension':
+      case 'readmission':
+        return describeRecord(record);
+      default:
+        return undefined;
     }
   }
 
-  #headline(): string {
+  #printProgress(record: LiveRecord): void {
+    // Rounds and validations can be hours apart, and a silent log looks like a hung run.
+    const maxSilenceS = Math.min(MAX_PROGRESS_INTERVAL_S, Math.max(MIN_PROGRESS_INTERVAL_S, this.#view.atS / 20));
+    const isDue = record.kind === 'progress' && this.#view.atS - this.#printedAtS >= maxSilenceS;
+    if (isDue || (record.kind === 'evaluation' && this.#shownValidation() !== undefined)) this.say(this.#headline());
+    const { totalSteps } = this.#view;
+    const between = isEndless(totalSteps) ? ENDLESS_TABLE_STEPS : totalSteps / (this.#isBrief ? 10 : 20);
+    if (record.kind !== 'merge' || record.runStep - this.#printedStep < between) return;
+    this.#printedStep = record.runStep;
+    if (this.#isBrief) this.say(this.#headline(false));
+    else for (const line of this.#rows()) this.#out.write(`${' '.repeat(14)}${line}\n`);
+  }
+
+  /**
+   * A brief log leaves the first and the last validation to the summary. With a quantized base, the summary's figures
+   * differ from the islands'.
+   */
+  #shownValidation(): View['validation'][number] | undefined {
+    const last = this.#view.validation.at(-1);
+    const isInSummary = last?.runStep === 0 || this.#view.phase === 'concluding';
+    return this.#isBrief && !this.#live && isInSummary ? undefined : last;
+  }
+
+  #headline(withValidation = true): string {
     const view = this.#view;
-    const loss = view.validation.at(-1);
+    const loss = withValidation ? this.#shownValidation() : undefined;
     const left = remainingS(view);
     const done = Math.round(stepsDone(view));
     return [
@@ -101,10 +173,23 @@ export class ProgressDisplay {
         ? `step ${done}`
         : `step ${done} of ${view.totalSteps} (${percent(done / view.totalSteps)})`,
       loss === undefined ? undefined : `validation loss ${loss.loss.toFixed(4)} at step ${loss.runStep}`,
-      left === null ? undefined : `${left < 60 ? 'under' : 'about'} ${roughly(left)} left`,
+      loss === undefined && !this.#live && this.#detail === 'one-machine' ? this.#ownLoss() : undefined,
+      left === null || done >= view.totalSteps ? undefined : `${left < 60 ? 'under' : 'about'} ${roughly(left)} left`,
     ]
       .filter((part) => part !== undefined)
       .join(' · ');
+  }
+
+  #ownLoss(): string | undefined {
+    const loss = entriesOf(this.#view.islands, 1)[0]?.[1].loss ?? null;
+    return loss === null ? undefined : `training loss ${lossText(loss).trim()}`;
+  }
+
+  /** What replaces the table on one machine. */
+  #ownRow(): readonly string[] {
+    const [name = ''] = entriesOf(this.#view.islands, 1)[0] ?? [];
+    const [loss, perS] = [this.#ownLoss(), islandThroughput(this.#view, name)];
+    return loss === undefined ? [] : [perS ? `${loss} · ${integer(perS)} ${this.#unit}/s` : loss];
   }
 
   #rows(): readonly string[] {
@@ -129,12 +214,14 @@ export class ProgressDisplay {
 
   #draw(): void {
     this.#erase();
+    if (!this.#isOpen || isOver(this.#view.phase)) return;
     const { green, yellow, dim, bold } = this.#colors;
     const width = 40;
     const filled = Math.round((stepsDone(this.#view) / this.#view.totalSteps) * width);
     const bar = green('█'.repeat(filled)) + dim('░'.repeat(width - filled));
-    const rows = this.#rows().map((row) => (row.includes('training') ? row : yellow(row)));
-    const phase = bold(this.#view.phase);
+    const isAlone = this.#detail === 'one-machine';
+    const rows = isAlone ? this.#ownRow() : this.#rows().map((row) => (row.includes('training') ? row : yellow(row)));
+    const phase = bold((isAlone && ONE_MACHINE_LABELS[this.#view.phase]) || this.#view.phase);
     const head = [
       '',
       isEndless(this.#view.totalSteps) ? phase : `${bar}  ${phase}`,
@@ -143,10 +230,8 @@ export class ProgressDisplay {
     ];
     const lines = [...head, ...rows, ...(this.#panel?.lines() ?? [])];
     this.#out.write(`${lines.join('\n')}\n`);
-    // A line that is wider than the terminal wraps into several rows.
-    const columns = Math.max(20, this.#out.columns ?? 80);
-    const rowsOf = (line: string): number => Math.max(1, Math.ceil(stripVTControlCharacters(line).length / columns));
-    this.#drawnLines = lines.reduce((sum, line) => sum + rowsOf(line), 0);
+    const columns = Math.max(20, this.#out.columns || 80);
+    this.#drawnLines = lines.reduce((sum, line) => sum + rowsOf(line, columns), 0);
     this.#drawnAtMs = performance.now();
   }
 

@@ -9,14 +9,14 @@ import type { RentalSummary } from '../../market/agents/tenant/tenant.ts';
 import { fundsOf } from '../../market/core/ledger/accounts.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
 import type { ServeLine } from '../../report/records.ts';
-import { reportLines } from '../../report/summary-text.ts';
 import { verificationLines } from '../../run/market/verification-summary.ts';
 import { findingsIn } from '../../run/verification/findings-file.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
-import { type CommandContext, colorful, print, printJson, stopSignal, tell } from '../common/context.ts';
+import { type CommandContext, printJson, stopSignal, tell } from '../common/context.ts';
 import { exitStatusOf } from '../common/exit-status.ts';
+import { printSummary } from '../common/print-summary.ts';
 import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 import { rentedLines, rentFor } from './rent.ts';
@@ -30,6 +30,7 @@ export interface OnMarket
   readonly islands?: number;
   readonly resume?: string;
   readonly stand?: boolean;
+  readonly verbose?: boolean;
 }
 
 const LEASE_S = 15;
@@ -66,11 +67,11 @@ export async function trainOnMarket(
   const stop = new AbortController();
   stopSignal().addEventListener('abort', () => stop.abort());
   const over = new AbortController();
-  let display = new ProgressDisplay(process.stderr, UNKNOWN_RUN_LENGTH, context.environment);
+  let display = new ProgressDisplay(process.stderr, UNKNOWN_RUN_LENGTH, context.environment, undefined, options);
   let renting: Promise<RentalSummary | undefined> = Promise.resolve(undefined);
   let failure: unknown;
   const begin = (line: ServeLine & { readonly kind: 'serving' }): void => {
-    display = new ProgressDisplay(process.stderr, line, context.environment);
+    display = new ProgressDisplay(process.stderr, line, context.environment, undefined, options);
     display.say(`${integer(line.parameters)} parameters, folder ${path.relative('', line.folder) || '.'}`);
     if (line.dashboard !== null) display.say(`to watch it in a browser: ${line.dashboard}`);
     for (const notice of line.notices) display.say(notice);
@@ -124,9 +125,9 @@ export async function trainOnMarket(
     printJson({ ...summary, rented: rented ?? null, checks: findingsIn(path.join(context.runs, summary.name)) });
   else {
     const where = path.join(path.relative('', context.runs), summary.name);
-    for (const line of reportLines(summary, where, colorful(context.environment))) print(line);
-    for (const line of rented === undefined ? [] : rentedLines(rented)) print(line);
-    for (const line of verificationLines(path.join(context.runs, summary.name))) print(line);
+    const checks = [...verificationLines(path.join(context.runs, summary.name))];
+    const sections = [rented === undefined ? [] : rentedLines(rented), checks];
+    printSummary(summary, where, { verbose: options.verbose, environment: context.environment, sections });
   }
   if (summary.status === 'interrupted')
     tell(`To resume: heliotrope train --resume ${summary.name} --on market --budget ${options.budget}`);

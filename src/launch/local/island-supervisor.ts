@@ -203,12 +203,15 @@ export class IslandSupervisor {
           );
     this.#running.set(name, child);
     const log = new LogFile(state, 'island.log', ISLAND_LOG_BYTES, (sentence) => this.#notice(sentence));
+    // The user of a run on one machine has never met its island's name.
+    const isAlone = serving.islands === 1 && this.#homes === undefined;
+    const subject = isAlone ? 'the training process' : name;
     let stderrTail = '';
     readNotices(child, (notice) => {
       const line = lineOf(notice);
       stderrTail = `${stderrTail}${line}\n`.slice(-4_000);
       log.append(line);
-      if (isWarning(notice.code)) this.#notice(line);
+      if (isWarning(notice.code)) this.#notice(isAlone ? notice.sentence : line);
     });
     child.stdout!.resume();
     child.once('exit', (code, signal) => {
@@ -222,7 +225,7 @@ export class IslandSupervisor {
       const full = errors.find(({ code }) => code === 'HELIO-3002')?.what;
       if (full !== undefined) return this.#fatalError.resolve(diskFull(`${name} cannot run: ${full}`, folder));
       if (errors.some(({ code }) => code === 'HELIO-2002')) {
-        this.#notice(`${name} stopped because its training diverged`);
+        this.#notice(isAlone ? 'training diverged' : `${name} stopped because its training diverged`);
         // A Python island does not rejoin by itself, and the run may roll back.
         if (extraArguments === undefined && ++this.#restarts <= MAX_RESTARTS) return restart();
         // The coordinator ends a run whose islands have all diverged, and saves its best model.
@@ -233,7 +236,7 @@ export class IslandSupervisor {
       if (this.#repeated(name, stderrTail.trim()) >= MAX_SAME_ERRORS)
         return giveUp(`${how}, ${MAX_SAME_ERRORS} times)`);
       if (++this.#restarts > MAX_RESTARTS) return giveUp(`${how}) after ${MAX_RESTARTS} restarts`);
-      this.#notice(`${name} crashed (${how}); restarting it while the run continues`);
+      this.#notice(`${subject} crashed (${how}); restarting it while the run continues`);
       restart();
     });
   }

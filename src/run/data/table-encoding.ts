@@ -41,7 +41,7 @@ export function withOpenEncoding(job: Job): { readonly job: Job; readonly notice
   if (!('table' in job.data) || job.data.numericEncoding !== undefined || privacySettingOf(job) !== undefined)
     return { job, notices: [] };
   const notice =
-    'Numeric columns are only standardized, so that islands of every version can join with a table of their own. data.numericEncoding: quantile-bins is often more accurate, and needs version 0.4.0 on such islands.';
+    'Numeric columns are only standardized, so that islands of every version can join with a table of their own. data.numericEncoding: quantile-bins is often more accurate.';
   return { job: { ...job, data: { ...job.data, numericEncoding: 'standard' } }, notices: [notice] };
 }
 
@@ -67,6 +67,6 @@ export function encodingNotices(job: Job, { features }: TableLayout): readonly s
   const isChosen = 'table' in job.data && job.data.numericEncoding !== undefined;
   if (setting === undefined || isChosen || !features.some(({ kind }) => kind === 'number')) return [];
   return [
-    `With ${setting}, numeric columns are only standardized, because quantile bins would reveal values of single rows. data.numericEncoding: fixed-bins reveals none, and needs version 0.4.0 at every site.`,
+    `With ${setting}, numeric columns are only standardized, because quantile bins would reveal values of single rows. data.numericEncoding: fixed-bins reveals none.`,
   ];
 }

@@ -10,6 +10,8 @@ export const curveSchema = z.object({
   steps: count,
   atS: z.array(amount),
   step: z.array(amount),
+  /** Of a run on one machine: the steps that it has trained, whereas `step` grows only with a merge. */
+  trainedStep: z.array(amount).optional(),
   tokens: z.array(amount),
   wallS: z.array(amount),
   energyWh: z.array(known),
@@ -20,6 +22,7 @@ export const curveSchema = z.object({
   loss: z.array(known),
   lossLow: z.array(known),
   lossHigh: z.array(known),
+  /** In the row of the step that was validated, which is earlier than the arrival of the result. */
   validationLoss: z.array(known),
   tokensPerS: z.array(known),
   /**

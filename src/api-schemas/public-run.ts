@@ -41,6 +41,10 @@ export const publicRunSchema = z.object({
   energy: z
     .object({ wh: amount, gCO2e: amount, method: emissionsMethodSchema, solarWh: amount, quality: z.enum(QUALITIES) })
     .nullable(),
+  /** Says whether `energy` comes from the machines' logs or from CPU time. */
+  energyBasis: z.string().optional(),
+  /** A text of the finished model, if the page offers that model for download. Its prompt is left out. */
+  sample: z.string().optional(),
   simulation: simulationSchema.nullable(),
   /** The largest first. Islands with the same name and region count as one. The name is null without consent. */
   contributors: z.array(z.object({ name: z.string().nullable(), region: z.string().nullable(), tokens: count })),

@@ -15,7 +15,7 @@ export const runQualitySchema = z.object({
   scores: z.array(
     z.object({ metric: z.enum(['loss', 'perplexity', 'accuracy', 'reward']), before: known, after: known }),
   ),
-  /** One prompt with the texts of the initial and the trained model. */
-  sample: z.object({ before: z.string(), after: z.string() }).nullable(),
+  /** The texts of the initial and the trained model. Both begin with the prompt. */
+  sample: z.object({ before: z.string(), after: z.string(), prompt: z.string().optional() }).nullable(),
 });
 export type RunQuality = z.output<typeof runQualitySchema>;

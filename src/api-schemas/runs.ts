@@ -38,7 +38,7 @@ export const runLineSchema = z.object({
   /** Set once the run is no longer hosted. */
   endedAtS: known,
   runStep: count,
-  /** While the run is hosted: `runStep` plus what the round in progress would add to it. */
+  /** `runStep` plus what the round in progress, or one that a checkpoint holds, would add to it. */
   trainedStep: count.optional(),
   steps: count,
   unit,
@@ -66,6 +66,8 @@ export const runSchema = runLineSchema.extend({
   hasPerplexity: z.boolean(),
   /** Set if the data are a mixture. `quality` then describes its sources. */
   isMixture: z.literal(true).optional(),
+  /** Set if the host's own machine trains the run alone. */
+  isSingleMachine: z.literal(true).optional(),
   parameters: count,
   model: z.string(),
   strategy: z.string(),
@@ -97,6 +99,8 @@ export const runSchema = runLineSchema.extend({
     dataParallelPerIsland: amount,
   }),
   energy: runEnergySchema.nullable(),
+  /** Says whether `energy` comes from the machines' logs or from CPU time. */
+  energyBasis: z.string().optional(),
   /** Emissions if the run's actual energy use had all come from the grid. Null without energy logs. */
   alwaysOnG: known,
   /** Of a scheduled job that has ended: a sentence that compares its emissions with one machine's that starts at once. */

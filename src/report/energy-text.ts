@@ -30,6 +30,19 @@ export function energySummary(energy: RunEnergy, cpuS: number, factors: EnergyFa
   return { energyWh: totalWh, gCO2e: attributionalG, energyQuality: qualityOfTotal(energy.qualityWh), ...methods };
 }
 
+/** What a page says about its energy figure. The two methods give very different figures for the same work. */
+export function energyBasisOf(
+  { withBooks, islands, unreportedWh }: RunEnergy,
+  { wattsPerCore }: EnergyFactors,
+): string {
+  const cpuTime = `estimated from CPU time, at ${wattsPerCore} W per busy core`;
+  if (withBooks === 0 && unreportedWh === undefined)
+    return `The energy is ${cpuTime}. That leaves out any GPU and the rest of the computer, so a provider's own log shows more for the same work.`;
+  const others =
+    withBooks > 0 && withBooks < islands ? ` For ${islands - withBooks} of ${islands} machines, it is ${cpuTime}.` : '';
+  return `The energy is that of whole computers, from their meters or the power that their owners have stated. An estimate from CPU time shows less for the same work.${others}`;
+}
+
 /** Such as "12.3 gCO2e (marginal)". */
 export const emissionsText = ({ gCO2e, method }: Emissions): string => `${gramsCO2e(gCO2e)} (${method})`;
 

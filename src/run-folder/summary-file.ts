@@ -29,6 +29,7 @@ const summarySchema = z.object({
   islands: z.int(),
   parameters: z.int(),
   steps: z.int(),
+  checkpointStep: z.int().optional().catch(undefined),
   merges: z.int(),
   tokens: z.int(),
   work: workSchema.optional().catch(undefined),

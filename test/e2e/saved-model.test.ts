@@ -1,6 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it } from 'vitest';
+import type { Curve } from '../../src/api-schemas/history.ts';
 import { loadWeights, saveWeights } from '../../src/ml/models/hugging-face.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { writeTinyBase } from '../ml/models/tiny-base.ts';
@@ -60,7 +61,12 @@ it.each([
         expect(readFileSync(path.join(run, file), 'utf8').replaceAll('\\', '')).toContain(each.toFixed(4));
     expect(reportIn(run)[`/v1/runs/${name}`]).toMatchObject({
       validationLoss: validationLoss.after,
-      modelNotices: [expect.stringContaining(`merged into the ${into}`)],
+      modelNotices: [
+        expect.stringContaining(`The saved model is ${into === 'original' ? 'the original' : 'that copy'}`),
+      ],
     });
+    // The chart begins and ends with the summary's losses, not with those of the quantized base.
+    const drawn = (reportIn(run)[`/v1/runs/${name}/curve`] as Curve).validationLoss.filter((loss) => loss !== null);
+    expect([drawn[0], drawn.at(-1)]).toEqual([validationLoss.before, validationLoss.after]);
   },
 );

@@ -71,13 +71,11 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     const chart = page.getByRole('figure', { name: 'Loss vs. steps' });
     const curve = await dashboard.ask<{ step: number[]; loss: (number | null)[] }>('/v1/runs/second/curve');
     expect(await chart.getByRole('img').getAttribute('aria-label')).toContain(`to ${loss}`);
-    // The chart's side panel repeats the headline figures, and nothing about a finished run is called live.
+    // The chart's side panel has the headline loss, and nothing about a finished run is called live.
     const panel = (name: string) => chart.locator('dl div', { hasText: name }).first().locator('dd').textContent();
-    for (const name of ['Tokens', 'Time', 'Energy', 'Emissions'])
-      expect(await panel(name), name).toBe(await page.textContent(`[data-figure="${name}"]`));
     expect([await panel('Validation loss'), await panel('Steps')]).toEqual([loss, '40']);
     expect(await page.textContent('h1')).toContain(loss);
-    expect(await chart.locator('dl').textContent()).not.toMatch(/Cost|unknown/);
+    expect(await chart.locator('dl').textContent()).not.toMatch(/Tokens|Energy|Cost|unknown/);
     await page.locator('.chip', { hasText: 'connected' }).waitFor();
     await chart.getByRole('button', { name: 'Table' }).click();
     const last = await chart.getByRole('row').last().getByRole('cell').allTextContents();
@@ -182,13 +180,22 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     await page.close();
   });
 
-  it('fits a phone when it is noon at the date line', async () => {
-    // The clock belongs to the context.
-    const page = await dashboard.open({ viewport: PHONE, reducedMotion: 'reduce' });
-    await page.clock.setFixedTime('2026-12-26T00:05:00Z');
-    await page.goto(dashboard.origin + PAGES['an unknown run']);
-    await page.getByRole('img', { name: /it is noon at 17\d° east/ }).waitFor();
-    expect(await page.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(360);
+  it('reports a run on one machine with its losses before and after, and without islands or merges', async () => {
+    const page = await dashboard.open({ reducedMotion: 'reduce' });
+    const file = pathToFileURL(path.join(folder, 'runs/first/report.html')).href;
+    const { before, after } = JSON.parse(
+      readFileSync(path.join(folder, 'runs/first/summary.json'), 'utf8'),
+    ).validationLoss;
+    await page.goto(file);
+    const table = page.getByRole('region', { name: 'Before and after' });
+    await table.waitFor();
+    expect((await table.getByRole('cell').allInnerTexts()).slice(1, 3)).toEqual([before.toFixed(3), after.toFixed(3)]);
+    expect(await page.textContent('main')).toContain('estimated from CPU time, at 10 W per busy core');
+    const DISTRIBUTED = /island|merge|traffic|coordinator|data-parallel/i;
+    expect(await page.locator('header, main').allTextContents()).not.toContainEqual(expect.stringMatching(DISTRIBUTED));
+    await page.getByRole('link', { name: 'Energy' }).click();
+    await page.getByRole('heading', { name: 'Energy and emissions in detail' }).waitFor();
+    expect(await page.textContent('main')).not.toMatch(DISTRIBUTED);
     await page.close();
   });
 

@@ -2,6 +2,7 @@
   import { type Component, untrack } from 'svelte';
   import { router } from './data/router.svelte.ts';
   import { live } from './data/live.svelte.ts';
+  import { shownRun } from './data/run-page.svelte.ts';
   import { saved } from './data/saved.ts';
   import { isCommunityOperator, isTenant, session } from './data/session.ts';
   import { theme } from './data/theme.svelte.ts';
@@ -10,7 +11,6 @@
   import Connection from './design/Connection.svelte';
   import Logo from './design/Logo.svelte';
   import SimulatedBanner from './design/SimulatedBanner.svelte';
-  import Daylight from './charts/Daylight.svelte';
 
   type Page = Component<{ run: string; island: string }>;
   type Module = Promise<{ default: Component<never> }>;
@@ -41,7 +41,8 @@
   ] as const;
 
   // A static report does not include the event log.
-  const tabs = TABS.filter(([name]) => saved === undefined || name !== 'events');
+  const allTabs = TABS.filter(([name]) => saved === undefined || name !== 'events');
+  const tabs = $derived(allTabs.filter(([name]) => name !== 'islands' || shownRun.hasIslandsPage));
 
   const run = $derived(router.parts[0] === 'runs' ? (router.parts[1] ?? null) : null);
   const page = $derived.by(() => {
@@ -141,7 +142,6 @@
       </button>
     </div>
   </div>
-  <Daylight />
 </header>
 
 <main id="main" tabindex="-1" class:old={!isPolled && ['stale', 'reconnecting', 'refused'].includes(live.state)} bind:this={main}>
@@ -163,6 +163,7 @@
     position: sticky;
     z-index: 2;
     top: 0;
+    border-bottom: 1px solid var(--line);
     background: var(--page);
   }
   .bar {

@@ -39,13 +39,14 @@ export function meanLoss(islands: readonly Pick<Island, 'progress' | 'role' | 'l
 
 /** Metrics by name, in the format of `store/downsample.ts`. `loss` aggregates one value per training island. */
 export function runTotals({ islands, runStep, energy, sentBytes, wallS }: Totals): Readonly<Record<string, Point>> {
-  let [tokens, training] = [0, 0];
+  let [tokens, training, islandStep] = [0, 0, runStep];
   let loss: Point | undefined;
   for (const island of islands) {
     // Learners train on the tokens that rollout islands generate, so these would count twice.
     if (island.role !== 'rollout') tokens += totalProgress(island)?.tokens ?? 0;
     if (island.status !== 'training') continue;
     training++;
+    islandStep = Math.max(islandStep, island.progress?.step ?? 0);
     if (island.progress === null || island.progress.tokens === 0 || island.role !== undefined) continue;
     const own = reportedLoss(island.progress);
     if (own === null || Math.abs(own) >= NOT_FINITE_LOSS) continue;
@@ -55,6 +56,7 @@ export function runTotals({ islands, runStep, energy, sentBytes, wallS }: Totals
   const { pv, battery, grid, unallocated } = energy.computeWh;
   const values: Record<string, number> = {
     runStep,
+    islandStep,
     tokens,
     training,
     sentBytes,

@@ -62,7 +62,10 @@ export async function draftOf(request: DraftOptions, roots: readonly string[], r
   const data = isFineTune ? set : { ...set, hasPrompts: false };
   const drafted: Drafted = parse((await draftRunFile(data, path.join(from, 'run.yaml'), request.name, target)).text);
   const usual: Pick<Drafted, 'islands' | 'stop'> = isFineTune ? await fineTuneIslands(request) : drafted;
-  const { islands = usual.islands, steps, epochs, batch = drafted.batchSize, learningRate } = request;
+  const { islands = usual.islands, epochs, batch = drafted.batchSize, learningRate } = request;
+  // With one island, the total is written with the more familiar key.
+  const { steps = islands === 1 ? request.totalSteps : undefined } = request;
+  const totalSteps = steps === request.totalSteps && islands === 1 ? undefined : request.totalSteps;
   const { base, isJob } = request;
   const isElsewhere = isJob === true && base !== undefined && !base.startsWith(from + path.sep);
   const shown = isElsewhere ? { ...request, base: withRootName(base, roots) } : request;
@@ -72,7 +75,7 @@ export async function draftOf(request: DraftOptions, roots: readonly string[], r
     batchSize: batch,
     inner: learningRate === undefined ? drafted.inner : { ...drafted.inner, learningRate },
     islands,
-    stop: (steps ?? epochs) === undefined ? usual.stop : { steps, epochs },
+    stop: (steps ?? totalSteps ?? epochs) === undefined ? usual.stop : { steps, totalSteps, epochs },
     ...(request.restrictTo !== undefined && { market: { restrictTo: request.restrictTo } }),
   };
   return {

@@ -75,7 +75,10 @@ export const draftRequestSchema = z.strictObject({
   // The run file's schema checks the ranges, and reports them with its own messages.
   islands: z.number().optional(),
   epochs: z.number().optional(),
+  /** Per island. */
   steps: z.number().optional(),
+  /** Of all islands together. */
+  totalSteps: z.number().optional(),
   batch: z.number().optional(),
   context: z.number().optional(),
   learningRate: z.number().optional(),

@@ -1,6 +1,7 @@
 /** Builds the public view of a run field by field. It never copies an object of the private API. */
 
 import type { PublicRun } from '../../api-schemas/public-run.ts';
+import { splitSample } from '../../api-schemas/sample-text.ts';
 import { emissionsOf } from '../../energy/accounting/emissions.ts';
 import { qualityOfTotal } from '../../energy/figure.ts';
 import { repoNameOf } from '../../hub/upload.ts';
@@ -9,10 +10,12 @@ import { isEndless } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import type { HubSettings } from '../../protocol/run-file/publish.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { energyBasisOf } from '../../report/energy-text.ts';
 import { publicBaseOf } from '../../run/checkpoints/checkpoint-card.ts';
-import { validationsOf } from '../../run/views/quality.ts';
+import { reportedValidationsOf } from '../../run/views/quality.ts';
 import type { RunNow, RunSource } from '../../run/views/run-source.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
+import { readSummary } from '../../run-folder/summary-file.ts';
 
 export type PageSettings = NonNullable<NonNullable<Job['publish']>['page']>;
 
@@ -26,7 +29,7 @@ export async function publicViewOf(
   checkpoint: PublicRun['checkpoint'],
 ): Promise<PublicRun> {
   const { job } = source;
-  const validations = await validationsOf(source);
+  const validations = await reportedValidationsOf(source);
   const rollbacks = await source.history.records({ kinds: ['rollback'], most: MAX_ROLLBACKS });
   const now = source.now();
   const { energy, work } = now;
@@ -34,6 +37,7 @@ export async function publicViewOf(
   const points = thinned(validations.filter(({ step }) => step <= now.runStep));
   const contributors = contributorsOf(work, source.publicProfiles?.() ?? new Map(), page.anonymous ?? []);
   const listedTokens = (work?.islands ?? []).reduce((sum, { tokens }) => sum + tokens, 0);
+  const simulation = simulationOf(source) ?? null;
   return {
     name: job.name,
     goal: page.goal ?? null,
@@ -62,7 +66,9 @@ export async function publicViewOf(
       solarWh: energy.computeWh.pv,
       quality: qualityOfTotal(energy.qualityWh),
     },
-    simulation: simulationOf(source) ?? null,
+    ...(energy && simulation === null && { energyBasis: energyBasisOf(energy, job.energy) }),
+    ...(page.checkpoints && now.state === 'finished' && sampleOf(source)),
+    simulation,
     contributors,
     // Each island's count is rounded, so a remainder of a few tokens belongs to nobody.
     otherTokens:
@@ -71,6 +77,16 @@ export async function publicViewOf(
     checkpoint,
     hubRepo: hub?.public === true ? (repoNameOf(hub.repo) ?? null) : null,
   };
+}
+
+const MAX_SAMPLE_CHARS = 1_000;
+
+/** The default prompt quotes the run's data, which are not public. */
+function sampleOf({ folder, job }: RunSource): Pick<PublicRun, 'sample'> {
+  const samples = readSummary(folder)?.samples;
+  if (samples == null) return {};
+  const { prompt, after } = splitSample(samples, job.sample.prompt);
+  return prompt === '' || after === '' ? {} : { sample: after.slice(0, MAX_SAMPLE_CHARS) };
 }
 
 function doneShareOf({ stop }: Job, { state, runStep, work }: RunNow): number | null {

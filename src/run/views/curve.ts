@@ -3,7 +3,9 @@ import { costName } from '../../coordinator/api/run-totals.ts';
 import { joinPoints, type Point, type ResolutionS, RUN_RESOLUTIONS } from '../../coordinator/store/downsample.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { siteClockOf } from '../../run-folder/stored-homes.ts';
+import { reportedValidationsOf } from './quality.ts';
 import type { RunSource } from './run-source.ts';
+import { isSingleMachine } from './single-machine.ts';
 
 /** The run's curves in columns. Any cumulative column can be the x-axis. */
 export async function curveOf(source: RunSource, points: number): Promise<Curve> {
@@ -11,17 +13,26 @@ export async function curveOf(source: RunSource, points: number): Promise<Curve>
   const [cost] = [...(source.now().energy?.cost ?? [])].sort((a, b) => b.wh - a.wh);
   const currency = cost?.currency ?? null;
   const costs = currency === null ? 'cost' : costName(currency);
-  const names = ['runStep', 'tokens', 'wallS', 'energyWh', 'attributionalG', 'sentBytes', 'loss', 'validationLoss'];
+  const names = ['runStep', 'tokens', 'wallS', 'energyWh', 'attributionalG', 'sentBytes', 'loss', 'islandStep'];
   const all = await runSeries(source, [...names, 'training', 'agreement', 'correlation', 'outerStep', costs], points);
   const rows = await withoutUndoneSteps(source, all);
   const means = (name: string): (number | null)[] =>
     rows.map(({ points: { [name]: point } }) => (point === undefined ? null : point[3] / point[0]));
   const loss = rows.map((row) => row.points.loss);
+  const tokens = sums(rows, 'tokens', 0);
+  const merged = sums(rows, 'runStep', 0);
+  // After a rollback, the island's count includes steps that were undone.
+  const hasOwnSteps =
+    isSingleMachine(source) && rows.length === all.length && rows.some((row) => row.points.islandStep !== undefined);
+  // The island's count falls back to the merged step while it restarts.
+  const trained = hasOwnSteps ? runningMax(sums(rows, 'islandStep', 0)) : undefined;
+  const placed = placeValidations(trained ?? merged, tokens, await reportedValidationsOf(source));
   return {
     steps: source.job.stop.steps,
     atS: rows.map(({ atS }) => atS),
-    step: sums(rows, 'runStep', 0),
-    tokens: sums(rows, 'tokens', 0),
+    step: trained === undefined ? placed.step : merged,
+    ...(trained && { trainedStep: placed.step }),
+    tokens,
     wallS: sums(rows, 'wallS', 0),
     energyWh: sums(rows, 'energyWh', null),
     gCO2e: sums(rows, 'attributionalG', null),
@@ -30,7 +41,7 @@ export async function curveOf(source: RunSource, points: number): Promise<Curve>
     loss: means('loss'),
     lossLow: loss.map((point) => point?.[1] ?? null),
     lossHigh: loss.map((point) => point?.[2] ?? null),
-    validationLoss: rows.map((row) => row.points.validationLoss?.[4] ?? null),
+    validationLoss: placed.loss,
     tokensPerS: throughputOf(growth(rows, 'tokens'), growth(rows, 'wallS'), means('training')),
     agreement: means('agreement'),
     correlation: means('correlation'),
@@ -38,6 +49,37 @@ export async function curveOf(source: RunSource, points: number): Promise<Curve>
     unit: unitOf(source.job),
     currency,
   };
+}
+
+function runningMax(values: readonly number[]): number[] {
+  let max = 0;
+  return values.map((value) => {
+    max = Math.max(max, value);
+    return max;
+  });
+}
+
+/**
+ * Puts each validation into the row in which the run reached its step. Training goes on during a validation, so the
+ * result arrives steps later. A row that has passed that step is given the step of its validation.
+ */
+export function placeValidations(
+  steps: readonly number[],
+  tokens: readonly number[],
+  validations: readonly { readonly step: number; readonly loss: number }[],
+): { readonly step: number[]; readonly loss: (number | null)[] } {
+  const step = [...steps];
+  const loss: (number | null)[] = steps.map(() => null);
+  const last = steps.length - 1;
+  let row = 0;
+  for (const validation of last < 0 ? [] : validations) {
+    while (row < last && steps[row]! < validation.step) row++;
+    // The initial model is validated when the islands have loaded it, just before the first tokens.
+    while (validation.step === 0 && row + 1 < last && steps[row + 1] === 0 && tokens[row + 1] === 0) row++;
+    loss[row] = validation.loss;
+    if (row < last) step[row] = validation.step;
+  }
+  return { step, loss };
 }
 
 /** Drops the rows of steps that a rollback has discarded, so that the step never decreases along a curve. */

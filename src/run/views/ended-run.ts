@@ -157,7 +157,8 @@ async function checkpointsOf({
 function useOf(folder: string, job: Job, { simulated }: EndedSummary): string | null {
   if (simulated !== undefined) return null;
   const writes = existsSync(path.join(folder, 'tokenizer.json'));
-  const command = runKindOf(job).name === 'external' ? 'export' : writes ? 'sample' : 'eval';
+  const generates = job.sample.chat === true ? 'chat' : 'sample';
+  const command = runKindOf(job).name === 'external' ? 'export' : writes ? generates : 'eval';
   return `heliotrope ${command} ${path.basename(folder)}`;
 }
 
@@ -186,6 +187,7 @@ function concluded(
     startedAtS,
     endedAtS,
     runStep: summary.steps,
+    ...(summary.checkpointStep !== undefined && { trainedStep: summary.checkpointStep }),
     ...(summary.best && { bestStep: summary.best.step }),
     islands: { training: 0, away: 0, joining: 0, gone: islands },
     validationLoss: summary.validationLoss.after,

@@ -7,6 +7,7 @@ import { stepText } from '../../protocol/run-file/endless.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { isMixture } from '../../protocol/run-file/mixture.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
+import { energyBasisOf } from '../../report/energy-text.ts';
 import { questionSentence } from '../../report/question-text.ts';
 import { heldOutRewardOf } from '../../rl/view.ts';
 import { readComparison } from '../../run-folder/comparison-file.ts';
@@ -15,6 +16,7 @@ import { readTitle } from '../../run-folder/title-file.ts';
 import { count, duration, roughly, watthours } from '../../util/format.ts';
 import { lastKnown } from './memoize.ts';
 import type { RunSource } from './run-source.ts';
+import { isSingleMachine } from './single-machine.ts';
 
 /** Number of validation losses in a sparkline. */
 
@@ -71,6 +73,8 @@ export async function runOf(source: RunSource, may: (action: Run['may'][number])
     ...(comparison === undefined ? {} : { comparison }),
     hasPerplexity,
     ...(isMixture(job) && { isMixture: true }),
+    ...(isSingleMachine(source) && { isSingleMachine: true }),
+    ...(energy && line.simulation === null && { energyBasis: energyBasisOf(energy, job.energy) }),
     parameters: source.parameters,
     model: modelOf(job),
     strategy: job.outer.strategy,
@@ -122,6 +126,7 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null, re
       return reason;
     case 'gathering':
       if (standing.next?.atS != null) return reason;
+      if (isSingleMachine(source)) return 'Loading the model and the data.';
       return `Waiting for islands: ${islands.training + islands.joining} of ${job.islands} have joined.`;
     case 'measuring':
       if (islands.training === 0) return `Validation at ${at} waits for an island to resume or join.`;
@@ -129,13 +134,16 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null, re
     case 'training': {
       const { training } = islands;
       const subject =
-        training === 0
+        training === 0 || isSingleMachine(source)
           ? 'The run is training'
           : `${count(training, 'island')} ${training === 1 ? 'is' : 'are'} training`;
       const left = endsAtS === null ? '' : ` About ${roughly(endsAtS - Date.now() / 1000)} left.`;
       if (losses.length === 0 || validationLoss === null) return `${subject}${loss}.${left}`;
-      const trend = losses.length === 1 ? '' : isFalling(losses) ? ' and falling' : ', and no longer falling';
-      return `${subject}: the loss is ${validationLoss.toFixed(3)}${trend}.${left}`;
+      // The only validation is that of the initial model.
+      if (losses.length === 1)
+        return `${subject}${trainingLoss === null ? '' : `: the training loss is ${trainingLoss.toFixed(3)}`}.${left}`;
+      const trend = isFalling(losses) ? ' and falling' : ', and no longer falling';
+      return `${subject}: the validation loss is ${validationLoss.toFixed(3)}${trend}.${left}`;
     }
     case 'paused':
       return `No island is training right now, at ${at}${loss}. ${reason}`.trim();
@@ -150,7 +158,7 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null, re
         bestSentence(source)
       );
     case 'interrupted':
-      return `The run was stopped at ${at}${loss}.${bestSentence(source)}`;
+      return `The run was stopped at ${stepText(line.trainedStep ?? runStep, steps)}${loss}.${bestSentence(source)}`;
     case 'failed':
       return `The run failed at ${at}${loss}: ${reason}.`;
   }

@@ -1,7 +1,7 @@
 import type { RunQuality } from '../../api-schemas/quality.ts';
 import type { SourceLosses } from '../../coordinator/core/source-losses.ts';
 import { rlViewOf } from '../../rl/view.ts';
-import { readSummary } from '../../run-folder/summary-file.ts';
+import { type EndedSummary, readSummary } from '../../run-folder/summary-file.ts';
 import { mixtureViewOf } from './mixture.ts';
 import { hasPerplexityIn } from './overview.ts';
 import type { RunSource } from './run-source.ts';
@@ -15,16 +15,17 @@ interface Validation {
 
 /** What training has changed, for a live or ended run. */
 export async function runQualityOf(source: RunSource): Promise<RunQuality> {
-  // The summary of a resumed run describes its earlier model.
-  const summary = source.live === undefined ? readSummary(source.folder) : undefined;
-  const sample = summary?.samples == null ? null : { before: summary.samples.before, after: summary.samples.after };
+  const summary = finalSummaryOf(source);
+  const { prompt } = source.job.sample;
+  const samples = summary?.samples;
+  const sample = samples == null ? null : { before: samples.before, after: samples.after, ...(prompt && { prompt }) };
   const rl = await rlViewOf(source);
   if (rl !== null) {
     const { step, reward } = rl.heldOut;
     const [before, after] = [step[0] === 0 ? reward[0]! : null, (step.at(-1) ?? 0) > 0 ? reward.at(-1)! : null];
     return { validations: [], scores: step.length === 0 ? [] : [{ metric: 'reward', before, after }], sample };
   }
-  const validations = await validationsOf(source);
+  const validations = await reportedValidationsOf(source);
   const first = validations.find(({ step }) => step === 0);
   const now = validations.some(({ step }) => step > 0) ? source.now() : undefined;
   const [before, after] = [summary?.validationLoss.before ?? first?.loss ?? null, now?.validationLoss ?? null];
@@ -45,6 +46,26 @@ export async function runQualityOf(source: RunSource): Promise<RunQuality> {
     scores: scores.filter((score) => (score.before ?? score.after) !== null),
     sample,
   };
+}
+
+/** The summary of a resumed run describes its earlier model. */
+const finalSummaryOf = ({ live, folder }: RunSource): EndedSummary | undefined =>
+  live === undefined ? readSummary(folder) : undefined;
+
+/**
+ * The validations for a chart. Where the host has measured the original base or the saved model, its loss replaces the
+ * islands', as in the summary.
+ */
+export async function reportedValidationsOf(source: RunSource): Promise<readonly Validation[]> {
+  const validations = await validationsOf(source);
+  const summary = finalSummaryOf(source);
+  if (summary === undefined) return validations;
+  const { before, after } = summary.validationLoss;
+  const savedStep = summary.diverged?.keptStep ?? summary.best?.step ?? summary.steps;
+  return validations.map((each) => ({
+    ...each,
+    loss: (each.step === 0 ? before : each.step === savedStep ? after : null) ?? each.loss,
+  }));
 }
 
 /** The validations that led to the current model, oldest first. */

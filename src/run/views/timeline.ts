@@ -1,4 +1,5 @@
 import type { Activity, Timeline } from '../../api-schemas/history.ts';
+import { isOver } from '../../coordinator/core/state.ts';
 import { RESOLUTIONS } from '../../coordinator/store/downsample.ts';
 import type { SeriesPoint } from '../../coordinator/store/series.ts';
 import type { RunSource } from './run-source.ts';
@@ -21,7 +22,7 @@ const MAX_MERGES = 2_000;
 const COUNTED = { computeS: 'train', evaluateS: 'train', exchangeS: 'exchange', waitS: 'wait' } as const;
 type Counted = keyof typeof COUNTED;
 
-/** Island activity over time. Joins and departures are exact. Other buckets show their dominant activity. */
+/** Island activity over time. Joins and departures are exact, and the rest is as exact as the islands' reports. */
 export async function timelineOf(
   source: RunSource,
   { from, most, island: only, ...range }: TimelineQuery,
@@ -50,13 +51,18 @@ export async function timelineOf(
     ({ island }) => island,
   );
   const merges = await source.history.records({ kinds: ['merge'], fromS, most: MAX_MERGES });
+  const [phase] = await source.history.records({ kinds: ['phase'], most: 1 });
+  // The islands have left by the time that the host saves the model.
+  const untilS = phase?.record.kind === 'phase' && isOver(phase.record.phase) ? Math.min(toS, phase.atS) : toS;
+  const activitiesOf = (island: string): readonly ActivitySpan[] =>
+    reportedActivities(busy.get(island) ?? [], resolutionS, range.fromS === undefined);
   return {
     fromS,
     toS,
     total: known.length,
     islands: names.map((island) => ({
       island,
-      spans: spansOf(changes.get(island) ?? [], dominantActivities(busy.get(island) ?? [], resolutionS), fromS, toS),
+      spans: spansOf(changes.get(island) ?? [], activitiesOf(island), fromS, untilS),
     })),
     merges: merges.flatMap(({ atS, record }) =>
       record.kind === 'merge' && atS <= toS
@@ -79,23 +85,48 @@ interface ActivitySpan {
   readonly toS: number;
 }
 
-/** The dominant activity in each time bucket. */
-function dominantActivities(points: readonly SeriesPoint[], resolutionS: number): readonly ActivitySpan[] {
+/** The order in which the activities of one report are drawn. A report follows a step. */
+const DRAWING_ORDER = ['wait', 'exchange', 'train'] as const;
+
+/**
+ * The activities in an island's counters. A bucket shows its dominant one. The counters grow when a step ends, so the
+ * report of a long step also covers the buckets before its own.
+ * @param isFromStart whether the points begin with the island's first report, before which its counters were zero
+ */
+export function reportedActivities(
+  points: readonly SeriesPoint[],
+  resolutionS: number,
+  isFromStart: boolean,
+): readonly ActivitySpan[] {
   const before = new Map<string, number>();
   const buckets = [...Map.groupBy(points, ({ atS }) => atS)].sort(([a], [b]) => a - b);
-  return buckets.flatMap(([atS, some]) => {
-    const seconds: Record<string, number> = {};
+  const spans: ActivitySpan[] = [];
+  for (const [atS, some] of buckets) {
+    const seconds = { wait: 0, exchange: 0, train: 0 };
     for (const { name, last, min } of some) {
-      const activity = COUNTED[name as Counted];
+      const since = before.get(name) ?? (isFromStart ? 0 : min);
       // The counter restarts at zero when the island restarts.
-      const since = before.get(name) ?? min;
-      seconds[activity] = (seconds[activity] ?? 0) + (last >= since ? last - since : last);
+      seconds[COUNTED[name as Counted]] += last >= since ? last - since : last;
       before.set(name, last);
     }
-    const [longest] = Object.entries(seconds).sort(([, a], [, b]) => b - a);
-    if (longest === undefined || longest[1] === 0) return [];
-    return [{ activity: longest[0] as Activity, fromS: atS, toS: atS + resolutionS }];
-  });
+    const totalS = seconds.wait + seconds.exchange + seconds.train;
+    if (totalS === 0) continue;
+    // The report may have arrived at the very start of its bucket.
+    let fromS = Math.max(spans.at(-1)?.toS ?? Number.NEGATIVE_INFINITY, atS - totalS);
+    const lengthS = atS + resolutionS - fromS;
+    const longest = DRAWING_ORDER.reduce((a, b) => (seconds[b] >= seconds[a] ? b : a));
+    // An activity that is shorter than half a bucket is below the chart's resolution.
+    const drawn = DRAWING_ORDER.filter(
+      (each) => each === longest || (lengthS > resolutionS && seconds[each] >= resolutionS / 2),
+    );
+    const drawnS = drawn.reduce((sum, each) => sum + seconds[each], 0);
+    for (const activity of drawn) {
+      const toS = activity === drawn.at(-1) ? atS + resolutionS : fromS + (lengthS * seconds[activity]) / drawnS;
+      spans.push({ activity, fromS, toS });
+      fromS = toS;
+    }
+  }
+  return spans;
 }
 
 interface StatusChange {

@@ -1,6 +1,5 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { isMixture } from '../../protocol/run-file/mixture.ts';
 import { rlViewOf } from '../../rl/view.ts';
 import { readRental } from '../../run-folder/rental-file.ts';
 import { writeFileAtomic } from '../../util/files.ts';
@@ -74,7 +73,7 @@ export async function collectResponses(source: RunSource, answers: Record<string
     '/checkpoints',
     (await source.checkpoints()).map((checkpoint) => ({ ...checkpoint, formats: [] })),
   );
-  if (isMixture(source.job)) keep('/quality', await runQualityOf(source));
+  keep('/quality', await runQualityOf(source));
   keep('/rl', await rlViewOf(source));
   keep('/rental', readRental(source.folder));
   keep('/verification', runVerificationOf(source));

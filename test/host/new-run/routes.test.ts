@@ -143,6 +143,7 @@ it('previews the columns of a table, the classes of images, and plain text for a
   await upload('sun.txt', 'The sun rises in the east, and sets in the west.\n\n'.repeat(200));
   const text = await preview('sun.txt', { steps: 7 });
   expect(text.settings.steps).toBe(7);
+  expect(await preview('sun.txt', { totalSteps: 30, islands: 4 })).toMatchObject({ totalSteps: 30 });
   const tokens = text.sample.kind === 'text' ? text.sample.documents[0]!.tokens : [];
   expect(tokens.map((token) => token.text).join('')).toContain('The sun rises in the east');
 });

@@ -15,7 +15,7 @@
 
   const [LANE, TOP, BOTTOM] = [30, 26, 24];
   const STYLES = {
-    train: { color: 'training', share: 1, name: 'training' },
+    train: { color: 'training', share: 1, name: 'training or validating' },
     exchange: { color: 'ink', share: 0.55, name: 'communicating' },
     wait: { color: 'line-strong', share: 0.3, name: 'waiting' },
     away: { color: 'line-strong', share: 0.1, name: 'paused' },

@@ -30,13 +30,13 @@ const plain = (value: number): string =>
 /** The run's unit, capitalized for titles. */
 export const UNITS = { tokens: 'Tokens', examples: 'Examples' } as const;
 
-const xAxesIn = (unit: Curve['unit']): Readonly<Record<XAxis, XAxisSpec>> => ({
+const xAxesIn = (unit: Curve['unit'], stepLabel: string): Readonly<Record<XAxis, XAxisSpec>> => ({
   step: {
     name: 'Steps',
-    label: 'steps per island',
-    values: ({ step, tokens, steps }) => spread(step, tokens, steps),
+    label: stepLabel,
+    values: ({ step, trainedStep, tokens, steps }) => trainedStep ?? spread(step, tokens, steps),
     format: integer,
-    missing: 'Steps are available after the first merge.',
+    missing: 'Steps are not available yet.',
   },
   tokens: {
     name: UNITS[unit],
@@ -65,12 +65,20 @@ const xAxesIn = (unit: Curve['unit']): Readonly<Record<XAxis, XAxisSpec>> => ({
     label: 'cumulative cost',
     values: ({ cost }) => cost,
     format: (value, { currency }) => `${plain(value)} ${currency ?? ''}`.trim(),
-    missing: 'No island in this run reports an electricity price.',
+    missing: 'This run has no electricity price.',
   },
 });
-const X_AXES_BY_UNIT = { tokens: xAxesIn('tokens'), examples: xAxesIn('examples') } as const;
+const byUnit = (stepLabel: string) => ({
+  tokens: xAxesIn('tokens', stepLabel),
+  examples: xAxesIn('examples', stepLabel),
+});
+const [SHARED_AXES, SINGLE_MACHINE_AXES] = [byUnit('steps per island'), byUnit('steps')];
 /** The x axes of a run, labelled with its unit (tokens or examples). */
-export const xAxesOf = ({ unit }: Pick<Curve, 'unit'>): Readonly<Record<XAxis, XAxisSpec>> => X_AXES_BY_UNIT[unit];
+export const xAxesOf = ({
+  unit,
+  trainedStep,
+}: Pick<Curve, 'unit' | 'trainedStep'>): Readonly<Record<XAxis, XAxisSpec>> =>
+  (trainedStep === undefined ? SHARED_AXES : SINGLE_MACHINE_AXES)[unit];
 
 /** Formats an axis value: 20 k, not 20.0 k. */
 export function short(value: number): string {
@@ -168,6 +176,25 @@ function windowMean(values: readonly number[], half: number): readonly number[] 
 /** Indices of the rows that have an x value, so that all columns stay aligned. */
 export function rowsWith(x: readonly (number | null)[]): readonly number[] {
   return x.flatMap((value, i) => (value === null ? [] : [i]));
+}
+
+/**
+ * The rows to plot against `x`. A step that outlasts a row repeats its predecessor's loss in every row until it ends,
+ * which smoothing would draw as stairs. So only rows with new tokens, a validation, or the start or end of a pause remain.
+ */
+export function plottedRows(
+  { tokens, validationLoss, tokensPerS }: Pick<Curve, 'tokens' | 'validationLoss' | 'tokensPerS'>,
+  x: readonly (number | null)[],
+): readonly number[] {
+  const isIdle = (i: number): boolean => tokensPerS[i] === 0;
+  return rowsWith(x).filter(
+    (i) =>
+      i === 0 ||
+      i === x.length - 1 ||
+      tokens[i] !== tokens[i - 1] ||
+      validationLoss[i] !== null ||
+      (isIdle(i) && !(isIdle(i - 1) && isIdle(i + 1))),
+  );
 }
 
 export const pick = <T>(values: readonly T[], rows: readonly number[]): T[] => rows.map((i) => values[i]!);

@@ -8,6 +8,9 @@ import { simulated } from './simulated.svelte.ts';
 /** The polling interval for the curves of an active run. */
 const POLL_MS = 5_000;
 
+/** What the header needs to know about the run of the current page. */
+export const shownRun = $state({ hasIslandsPage: true });
+
 /**
  * The run that a page shows: fetched once, then updated from the event stream. `tick` changes whenever dependent data
  * should be refetched.
@@ -31,6 +34,9 @@ export class RunPage {
   constructor(name: () => string) {
     this.#name = name;
     simulated.follow(() => (this.run === undefined ? [] : [this.run]));
+    $effect(() => {
+      if (this.run !== undefined) shownRun.hasIslandsPage = !(this.over && this.run.isSingleMachine);
+    });
     $effect(() => {
       // Refetch when the state changes, since the allowed commands depend on it, and after a reconnection.
       void [live.reconnects, live.refused, this.#state];

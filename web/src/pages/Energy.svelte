@@ -31,7 +31,7 @@
       const share = energy.withBooks === 0 ? '' : `, at least ${percent(own / energy.totalWh)} of it from solar panels and batteries`;
       return `${used}${share}. The sources of ${watthours(energy.unreportedWh)} are not reported, and count as grid power.`;
     }
-    if (energy.withBooks === 0) return `${used}. No island measures its energy, so this is an estimate.`;
+    if (energy.withBooks === 0) return `${used}. No meter measured it, so this is an estimate.`;
     return `${used}, ${percent(own / energy.totalWh)} of it from solar panels and batteries.`;
   });
 
@@ -77,10 +77,11 @@
   {#if energy === null}
     <p>New runs record their energy automatically.</p>
   {:else}
+    {#if run.energyBasis !== undefined}<p class="muted">{run.energyBasis}</p>{/if}
     <section aria-label="Energy by source"><Sources wh={energy.computeWh} /></section>
     {#if energy.withBooks === 0}
       <div class="hint">
-        <p>To measure an island's power and its source, connect a meter: Home Assistant, an inverter, a battery or the CPU's energy counter.</p>
+        <p>To measure a machine's power and its source, connect a meter: Home Assistant, an inverter, a battery or the CPU's energy counter.</p>
         <Command text="heliotrope doctor" />
       </div>
     {/if}

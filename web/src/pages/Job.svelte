@@ -14,7 +14,6 @@
   import Fix from '../design/Fix.svelte';
   import Headline from '../design/Headline.svelte';
   import Message from '../design/Message.svelte';
-  import State from '../design/State.svelte';
   import Actions from './job/Actions.svelte';
   import DataHolders from './job/DataHolders.svelte';
   import Log from './job/Log.svelte';
@@ -65,7 +64,6 @@
   {@const reason = reasonOf(job)}
   <div class="head">
     <div class="line">
-      <State state={job.state} />
       <time class="muted small" title={utcOf(job.createdAtS)}>submitted {dateOf(job.createdAtS)}</time>
       {#if job.base !== null}<span class="muted small">from {job.base}</span>{/if}
     </div>

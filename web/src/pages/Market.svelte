@@ -4,7 +4,7 @@
   import type { Account as HostAccount } from '../../../src/host/new-run/schema.ts';
   import type { MarketSummary, OperatorQueue, OfferLine, Windows } from '../../../src/market/server/schema.ts';
   import { flopPerTokenOf } from '../../../src/market/core/model/throughput.ts';
-  import { compact, integer } from '../../../src/util/format.ts';
+  import { compact, count, integer } from '../../../src/util/format.ts';
   import { ApiError, get, postJson } from '../data/api.ts';
   import { live } from '../data/live.svelte.ts';
   import { randomId } from '../data/random-id.ts';
@@ -75,7 +75,11 @@
   const fingerprint = $derived(about.data?.fingerprint);
   /** The market's address as a shell argument. Clients trust a self-signed certificate by its fingerprint. */
   const address = $derived(fingerprint ? `'${location.origin}/#fingerprint=${fingerprint}'` : location.origin);
-  const islands = (n: number): string => `${integer(n)} island${n === 1 ? '' : 's'}`;
+  /** A community server's pages speak of machines and jobs. */
+  const words = $derived(
+    community === undefined ? { island: 'island', provider: 'Provider', leases: 'Leases' } : { island: 'machine', provider: 'Machine', leases: 'Jobs' },
+  );
+  const islands = (n: number): string => count(n, words.island);
   const price = (micro: number | null): string => (micro === null ? '–' : credits(micro));
   const hours = $derived(windows.data?.hours ?? []);
   const maxIslands = $derived(Math.max(1, ...hours.map((hour) => hour.islands)));
@@ -88,8 +92,8 @@
   {#if community !== undefined && session.data === undefined}<p class="muted">Have an invitation? Open its link. Do you run this server? <a href="/admin" target="_self">Sign in as the operator</a>.</p>{/if}
   <Introduction market={about.data} {community} {isOperator} isOpen={!isOperator && !isTenant()} />
   <div class="panels">
-    <Rent {address} {community} bind:size maySubmit={account.data?.isOwnMarket === true} changes={offers.data} />
-    <Offer {address} isFree={community?.isFree === true} market={about.data} offers={offers.data ?? []} />
+    <Rent {address} noun={words.island} {community} bind:size maySubmit={account.data?.isOwnMarket === true} changes={offers.data} />
+    <Offer {address} noun={words.island} isFree={community?.isFree === true} market={about.data} offers={offers.data ?? []} />
   </div>
   {#if (offers.data ?? []).length > 0}
     <section>
@@ -109,13 +113,13 @@
         <table>
           <thead>
             <tr>
-              <th scope="col">Provider</th>
+              <th scope="col">{words.provider}</th>
               <th scope="col" class="number">Available</th>
               <th scope="col" class="number wide-only">Tokens/s</th>
               <th scope="col" class="number wraps">Credits per hour</th>
               <th scope="col" class="number wraps">Credits per million tokens</th>
               <th scope="col" class="number wide-only">g CO₂e/kWh</th>
-              <th scope="col" class="number wide-only">Leases completed</th>
+              <th scope="col" class="number wide-only">{words.leases} completed</th>
             </tr>
           </thead>
           <tbody>
@@ -127,7 +131,7 @@
                 <td class="number">{price(offer.perHourMicro)}</td>
                 <td class="number">{price(perMTokensMicro)}</td>
                 <td class="number wide-only">{integer(offer.gPerKWh)}</td>
-                <td class="number wide-only">{#if leases?.ended}{integer(leases.completed)} of {integer(leases.ended)}{:else}<span class="muted">No leases yet</span>{/if}</td>
+                <td class="number wide-only">{#if leases?.ended}{integer(leases.completed)} of {integer(leases.ended)}{:else}<span class="muted">No {words.leases.toLowerCase()} yet</span>{/if}</td>
               </tr>
             {/each}
           </tbody>
@@ -135,7 +139,7 @@
     </section>
     <section>
       <h2>Availability over the next 24 hours</h2>
-      <ol class="hours" aria-label="Available islands per hour">
+      <ol class="hours" aria-label="Available {words.island}s per hour">
         {#each hours as hour (hour.fromS)}
           {@const label = `${clockOf(hour.fromS)}: ${islands(hour.islands)} available, from ${price(hour.cheapestMicro)} credits per hour`}
           <li title={label}>

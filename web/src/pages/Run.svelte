@@ -16,6 +16,7 @@
   import Checkpoints from './run/Checkpoints.svelte';
   import Head from './run/Head.svelte';
   import LossChart from './run/LossChart.svelte';
+  import Outcome from './run/Outcome.svelte';
   import Throughput from './run/Throughput.svelte';
   import RentedIslands from './run/RentedIslands.svelte';
   import Sites from './run/Sites.svelte';
@@ -48,6 +49,8 @@
   /** `heliotrope simulate` does not train a model. */
   const isSimulated = $derived(run?.simulation?.kind === 'world');
 
+  const isAlone = $derived(run?.isSingleMachine === true);
+
   const figures = $derived.by(() => {
     if (run === undefined) return [];
     const { validationLoss: loss, trainingLoss, perplexity, accuracy, energy } = run;
@@ -56,21 +59,23 @@
       run.heldOutReward !== undefined
         ? { name: 'Held-out reward', value: run.heldOutReward?.toFixed(3) ?? '–', note: 'mean over greedy completions' }
         : loss === null && trainingLoss !== null
-        ? { name: 'Training loss', value: trainingLoss.toFixed(3), note: 'mean over islands; no validation loss' }
+        ? { name: 'Training loss', value: trainingLoss.toFixed(3), note: isAlone ? 'no validation loss' : 'mean over islands; no validation loss' }
         : {
             name: 'Validation loss',
             value: loss?.toFixed(3) ?? '–',
             note:
               loss === null
                 ? isSimulated ? 'a simulation trains no model' : 'not evaluated yet'
-                : accuracy !== null
+                : !page.over && run.losses.length === 1
+                  ? 'before training'
+                  : accuracy !== null
                   ? `accuracy ${(100 * accuracy).toFixed(1)} %`
                   : perplexity !== null
                     ? `perplexity ${perplexity.toFixed(1)}`
                     : undefined,
           },
       { name: UNITS[run.unit], value: compact(run.tokens), note: run.tokensPerS === null ? undefined : `${compact(run.tokensPerS)} per second` },
-      { name: isSimulated ? 'Simulated time' : 'Time', value: duration(run.wallS), note: run.merges === 1 ? '1 merge' : `${integer(run.merges)} merges` },
+      { name: isSimulated ? 'Simulated time' : 'Time', value: duration(run.wallS), note: isAlone ? undefined : run.merges === 1 ? '1 merge' : `${integer(run.merges)} merges` },
       ...(energy === null
         ? []
         : [
@@ -89,7 +94,8 @@
   <Head {run} formats={model?.formats ?? []} canTry={model?.input != null} changed={() => page.refresh()} />
   {#if rental.data && awaitsLease}<RentedIslands rental={rental.data} {showsEmissions} />{/if}
   <Figures {figures} />
-  {#each run.modelNotices ?? [] as notice (notice)}<p class="muted">{notice.replaceAll('`', '')}</p>{/each}
+  {#if run.energyBasis !== undefined}<p class="muted small">{run.energyBasis}</p>{/if}
+  {#if page.over}<Outcome {name} {run} {page} />{/if}
   <Scores {run} />
   {#if model?.input}<TryIt run={run.run} startedAtS={run.startedAtS} input={model.input} trained={model.trained} />{/if}
 
@@ -97,19 +103,29 @@
     {#await import('./run/rl/RlPanel.svelte') then { default: RlPanel }}<RlPanel run={name} {page} {showsEmissions} />{/await}
   {:else if curve.data !== undefined && (hasLoss || isSimulated)}
     {#if hasLoss}<LossChart curve={curve.data} {run} />{/if}
-    <div class="main-and-side wide">
-      <Throughput curve={curve.data} />
-      <Traffic {run} />
-    </div>
-    {#if hasLoss}<Agreement curve={curve.data} />{/if}
+    {#if isAlone}
+      <div class="wide"><Throughput curve={curve.data} /></div>
+    {:else}
+      <div class="main-and-side wide">
+        <Throughput curve={curve.data} />
+        <Traffic {run} />
+      </div>
+      {#if hasLoss}<Agreement curve={curve.data} />{/if}
+    {/if}
   {:else if curve.problem !== undefined}
     <ErrorAlert problem={curve.problem} />
   {:else if curve.data !== undefined}
-    <p class="muted">{page.over ? (run.merges > 0 ? 'The run was too short for a loss curve, which has one point per second.' : 'There is no loss curve: the run ended before its first steps.') : 'The loss curve appears after the first steps. Islands first load their data and compile the model.'}</p>
+    <p class="muted">{page.over ? (run.merges > 0 ? 'The run was too short for a loss curve, which has one point per second.' : 'There is no loss curve: the run ended before its first steps.') : 'The loss curve appears after the first steps. The data are loaded and the model is compiled first.'}</p>
+  {/if}
+  {#if run.modelNotices?.length}
+    <section>
+      <h2>About the saved model</h2>
+      {#each run.modelNotices as notice (notice)}<p class="muted">{notice.replaceAll('`', '')}</p>{/each}
+    </section>
   {/if}
   {#if run.isMixture}<Sources run={name} {page} />{/if}
   {#if sites.data !== undefined && sites.data.length > 0}<Sites run={run.run} sites={sites.data} />{/if}
-  {#if timeline.data !== undefined && timeline.data.islands.length > 0}
+  {#if timeline.data !== undefined && timeline.data.islands.length > 0 && !isAlone}
     <div class="wide">
       <Timeline timeline={timeline.data} />
       {#if timeline.data.total > timeline.data.islands.length}
@@ -119,6 +135,7 @@
   {/if}
   {#if rental.data && !awaitsLease}<RentedIslands rental={rental.data} {showsEmissions} />{/if}
   {#if verification.data}<Verification run={run.run} verification={verification.data} />{/if}
-  {#if checkpoints.data !== undefined && (checkpoints.data.length > 0 || !isSimulated)}<Checkpoints run={run.run} checkpoints={checkpoints.data} />{/if}
-  <RunFile run={run.run} model={run.parameters === 0 ? run.model : `${run.model}, ${compact(run.parameters)} parameters`} strategy={run.strategy} />
+  <!-- Before and after has the sample of a finished run. -->
+  {#if checkpoints.data !== undefined && (checkpoints.data.length > 0 || !isSimulated)}<Checkpoints run={run.run} checkpoints={checkpoints.data} minSamples={run.state === 'finished' && run.validationLoss !== null ? 2 : 1} />{/if}
+  <RunFile run={run.run} model={run.parameters === 0 ? run.model : `${run.model}, ${compact(run.parameters)} parameters`} strategy={isAlone ? undefined : run.strategy} />
 {/if}

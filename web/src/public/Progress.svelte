@@ -38,6 +38,7 @@
   {#if done !== null}<progress value={done} aria-label="Progress of the run"></progress>{/if}
 </div>
 <Figures {figures} />
+{#if view.energyBasis !== undefined}<div class="muted small">{view.energyBasis}</div>{/if}
 
 <style>
   p {

@@ -28,6 +28,7 @@
     </div>
     <Progress {view} />
     <Loss {view} />
+    {#if view.sample !== undefined}<section><h2>A sample of the model's text</h2><p class="goal" dir="auto">{view.sample}</p></section>{/if}
     <section class="columns"><Contributors {view} /><TakePart {view} /></section>
   {:else if problem === 'missing'}
     <h1>No run of this name has a public page.</h1>

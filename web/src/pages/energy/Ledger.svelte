@@ -19,27 +19,28 @@
 
   const rows = $derived.by<readonly Entry[]>(() => {
     const { qualityWh, parts, marginal, market, embodiedG } = energy;
+    const noun = run.isSingleMachine ? 'machine' : 'island';
     const own = qualityOfTotal(energy.qualityWh);
     const millions = run.tokens / 1e6;
     const rate = millions === 0 ? null : (emissionsOf(energy).gCO2e + (embodiedG ?? 0)) / millions;
     const costs = energy.cost.filter(({ amount }) => amount !== 0);
     const used = (name: string, wh: number, quality: Quality, missing: string) => ({ name, value: wh === 0 ? null : watthours(wh), quality, missing });
     return [
-      used('Metered energy', qualityWh.measured, 'measured', 'no island has a meter'),
+      used('Metered energy', qualityWh.measured, 'measured', `no ${noun} has a meter`),
       used('Energy from hardware power models', qualityWh.modelled, 'modelled', 'none recorded'),
       used('Energy from typical default values', qualityWh.assumed, 'assumed', 'none recorded'),
-      used('Energy used by islands', parts.islandsWh, own, 'no island has trained yet'),
-      used('Energy used by the coordinator', parts.coordinatorWh, 'assumed', 'none recorded'),
-      used('Energy used by the network', parts.networkWh, 'assumed', 'all traffic stayed on one machine'),
+      used(run.isSingleMachine ? 'Energy used by training' : 'Energy used by islands', parts.islandsWh, own, `no ${noun} has trained yet`),
+      used(run.isSingleMachine ? 'Energy used to prepare and save the run' : 'Energy used by the coordinator', parts.coordinatorWh, 'assumed', 'none recorded'),
+      used('Energy used by the network', parts.networkWh, 'assumed', 'the run stayed on one machine'),
       {
         name: `Emissions per million ${run.unit} (Software Carbon Intensity)`,
         value: rate === null ? null : `${gramsCO2e(rate)}${embodiedG === null ? ', excluding embodied emissions' : ''}`,
         quality: own,
       },
-      { name: 'Embodied emissions, prorated by training time', value: embodiedG === null ? null : gramsCO2e(embodiedG), quality: 'modelled', missing: 'no island reports embodied emissions' },
-      { name: 'Market-based emissions (electricity contracts)', value: market.wh === 0 ? null : gramsCO2e(market.g), quality: 'modelled', missing: 'no island reports a contract' },
-      { name: 'Marginal emissions of extra import and lost export alone', value: marginal.extraImportWh === 0 && marginal.lostExportG === 0 ? null : gramsCO2e(marginal.g + marginal.lostExportG), quality: 'modelled', missing: 'no island reports a marginal carbon intensity' },
-      { name: 'Electricity cost', value: costs.length === 0 ? null : costs.map(({ amount, currency }) => `${amount.toFixed(amount < 1 ? 4 : 2)} ${currency}`).join(', '), quality: 'modelled', missing: 'no island reports an electricity price' },
+      { name: 'Embodied emissions, prorated by training time', value: embodiedG === null ? null : gramsCO2e(embodiedG), quality: 'modelled', missing: `no ${noun} reports embodied emissions` },
+      { name: 'Market-based emissions (electricity contracts)', value: market.wh === 0 ? null : gramsCO2e(market.g), quality: 'modelled', missing: `no ${noun} reports a contract` },
+      { name: 'Marginal emissions of extra import and lost export alone', value: marginal.extraImportWh === 0 && marginal.lostExportG === 0 ? null : gramsCO2e(marginal.g + marginal.lostExportG), quality: 'modelled', missing: `no ${noun} reports a marginal carbon intensity` },
+      { name: 'Electricity cost', value: costs.length === 0 ? null : costs.map(({ amount, currency }) => `${amount.toFixed(amount < 1 ? 4 : 2)} ${currency}`).join(', '), quality: 'modelled', missing: `no ${noun} reports an electricity price` },
     ];
   });
   const unknown = $derived(rows.filter(({ value }) => value === null));

@@ -35,6 +35,7 @@
   const chart = $derived(isRl ? rl.data && rewardChart(rl.data) : curve.data && quality.data && lossChart(curve.data, quality.data.validations));
 </script>
 
+{#if run.data?.energyBasis !== undefined}<p class="muted small">{run.data.energyBasis}</p>{/if}
 <div class="main-and-side">
   <div>
     {#if chart && chart.x.length > 1}

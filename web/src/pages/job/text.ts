@@ -20,7 +20,8 @@ export const HEADLINES: Readonly<Record<HostedJob['state'], string>> = {
 /** Why the job is in its state, and when it expects to continue. Empty if the state says it all. */
 export function reasonOf(job: Pick<HostedJob, 'state' | 'status'>, nowMs = Date.now()): string {
   const { next } = job.status;
-  if (next === null) return '';
+  // The first sentence about a successful job only repeats its state. A second one is a warning.
+  if (next === null || (job.state === 'succeeded' && !next.what.includes('. '))) return '';
   const inS = (next.atS ?? 0) - nowMs / 1_000;
   if (inS <= 0 || (job.state !== 'queued' && job.state !== 'waiting')) return asSentence(next.what);
   const verb = job.state === 'queued' ? 'start' : 'continue';

@@ -11,9 +11,9 @@
   <summary>How this market works</summary>
   <dl>
     <div>
-      <dt>What is an island?</dt>
+      <dt>{community === undefined ? 'What is an island?' : 'Which machines train here?'}</dt>
       <dd>
-        A computer that trains a model, such as a gaming PC in a solar home. Providers offer theirs when they have power
+        {community === undefined ? 'A computer that trains a model' : 'Any computer that can train a model'}, such as a gaming PC in a solar home. Providers offer theirs when they have power
         to spare. Tenants rent several to train one model on their data.
       </dd>
     </div>

@@ -8,7 +8,7 @@
   import { creditRange, credits } from './prices.ts';
 
   /** Estimates a machine's earnings after electricity and the market's fee, and gives the command that offers it. */
-  const { address, isFree, market, offers }: { address: string; isFree: boolean; market: MarketSummary; offers: readonly OfferLine[] } = $props();
+  const { address, noun, isFree, market, offers }: { address: string; noun: string; isFree: boolean; market: MarketSummary; offers: readonly OfferLine[] } = $props();
   /** The default of `heliotrope provide --price`. */
   const DEFAULT_PRICE_MICRO = 50_000;
   let price = $state<number | null>(null);
@@ -38,12 +38,12 @@
     {#if !isValid}
       Enter a valid number in each field.
     {:else if isFree}
-      Providers are not paid here. A fully used island would donate <strong>{dailyKWh} kWh per day</strong>.
+      Providers are not paid here. A fully used {noun} would donate <strong>{dailyKWh} kWh per day</strong>.
     {:else}
-      A fully rented island would {earned.mostMicro < 0 ? 'lose' : 'earn'} <strong>{credits(Math.abs(earned.mostMicro))} credits per day</strong>
+      A fully rented {noun} would {earned.mostMicro < 0 ? 'lose' : 'earn'} <strong>{credits(Math.abs(earned.mostMicro))} credits per day</strong>
       {kWh === null ? 'before' : 'after'} electricity costs{market.feePermille === 0 ? '' : `, and after the ${market.feePermille / 10} % fee`}.
       {#if kWh === null}It would use {dailyKWh} kWh per day: enter your price for electricity.{/if}
-      {#if earned.rented === 0}No islands are rented right now.{:else}At current demand, it would be rented {Math.round(100 * earned.rented)} % of the time.{/if}
+      {#if earned.rented === 0}No {noun}s are rented right now.{:else}At current demand, it would be rented {Math.round(100 * earned.rented)} % of the time.{/if}
       {#if others !== undefined}Other providers ask {others} per hour.{/if}
     {/if}
   {/snippet}

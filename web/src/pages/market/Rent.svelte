@@ -12,7 +12,7 @@
   import { credits, MODEL_SIZES, type ModelSize } from './prices.ts';
 
   /** Quotes an order, and leads to the run that places it. `changes` is replaced whenever the offers are reloaded. */
-  let { address, community, size = $bindable(), maySubmit, changes }: { address: string; community: CommunityInfo | undefined; size: ModelSize; maySubmit: boolean; changes: unknown } = $props();
+  let { address, noun, community, size = $bindable(), maySubmit, changes }: { address: string; noun: string; community: CommunityInfo | undefined; size: ModelSize; maySubmit: boolean; changes: unknown } = $props();
   const flopPerToken = $derived(flopPerTokenOf(Number(size)));
   let islands = $state<number | null>(1);
   let hours = $state<number | null>(1);
@@ -35,9 +35,9 @@
   });
 </script>
 
-<Panel title="Rent islands">
+<Panel title={community === undefined ? 'Rent islands' : 'Estimate a job'}>
   {#snippet fields()}
-    <NumberInput label="Islands" min={1} max={100} isWhole bind:value={islands} />
+    <NumberInput label={community === undefined ? 'Islands' : 'Machines'} min={1} max={100} isWhole bind:value={islands} />
     <NumberInput label="Hours" min={0.1} max={48} bind:value={hours} />
     <label class="form-field">
       Model parameters
@@ -48,15 +48,15 @@
   {/snippet}
   {#snippet result()}
     {#if !isValid}
-      Enter 1 to 100 islands, and 0.1 to 48 hours.
+      Enter 1 to 100 {noun}s, and 0.1 to 48 hours.
     {:else if refusal !== ''}
       {refusal}
     {:else if quote?.tokens === 0}
-      No islands are available now. An order would wait for an offer.
+      No {noun}s are available now. {community === undefined ? 'An order' : 'A job'} would wait for an offer.
     {:else if quote !== undefined}
       <strong>{community?.isFree ? 'Free' : `${credits(quote.costMicro)} credits`}</strong> for about {compact(quote.tokens)} tokens, from
       {abbreviatedList([...new Set(quote.depth.filter(({ taken }) => taken > 0).map(({ name }) => name))])}.
-      {#if quote.filled < 0.99}Only {Math.floor(100 * quote.filled)} % of {count(islands!, 'island')} is available for that time.{/if}
+      {#if quote.filled < 0.99}Only {Math.floor(100 * quote.filled)} % of {count(islands!, noun)} is available for that time.{/if}
     {/if}
   {/snippet}
   {#if isTenant()}

@@ -15,9 +15,10 @@
   ]);
   function defaultOf(key: Setting): number | undefined {
     if (key === 'epochs') return form.epochs;
+    if (key === 'steps') return form.totalSteps;
     const { settings, order } = form.preview ?? {};
     // The server divides a shared job among the islands that it gets.
-    return (key === 'islands' || key === 'steps') && order?.islands !== settings?.islands ? undefined : settings?.[key];
+    return key === 'islands' && order?.islands !== settings?.islands ? undefined : settings?.[key];
   }
   const placeholderOf = (value: number | undefined): string => (value === undefined ? 'auto' : String(Number(value < 1 ? value.toPrecision(2) : value.toFixed(1))));
 </script>
@@ -30,7 +31,7 @@
   {/each}
 </div>
 <p class="small muted">
-  Empty fields are chosen to suit the data. Steps and batch size are per {form.isTenant ? 'machine' : 'island'}. If epochs and steps are both set, the shorter applies.
+  Empty fields are chosen to suit the data. Steps are the total of all {form.isTenant ? 'machines' : 'islands'}, and each step trains one batch. If epochs and steps are both set, the shorter applies.
   {#if !form.isTenant && form.entries.name.trim() !== '' && form.entries.name.trim() !== form.name}The run will be named <b>{form.name}</b>.{/if}
   {#if form.runNames.includes(form.name)}A run named {form.name} exists. If it has ended, it is kept under a numbered name.{/if}
 </p>

@@ -48,7 +48,7 @@
     return [
       ['Parameters', compact(parameters)],
       ...(trainedParameters < parameters ? [['Trainable', compact(trainedParameters)] as const] : []),
-      ['Training', `${count(settings.steps, 'step')} on ${islands}`],
+      ['Training', `${count(form.totalSteps!, 'step')} on ${islands}`],
       [`Trained ${unit}`, compact(targets)],
       ['Epochs', form.epochs!.toLocaleString('en-US', { maximumSignificantDigits: 2 })],
     ];

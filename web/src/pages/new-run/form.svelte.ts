@@ -106,11 +106,23 @@ export class NewRunForm {
   );
   /** The passes over the data that the previewed run makes. */
   readonly epochs = $derived(this.preview && this.preview.targets / this.preview.targetsPerEpoch);
+  /** The steps of all islands together. */
+  readonly totalSteps = $derived(
+    this.preview && (this.preview.totalSteps ?? this.preview.settings.steps * this.preview.settings.islands),
+  );
   readonly file = $derived(this.entries.edited ?? this.draft?.file);
 
   readonly #request = $derived.by(() => {
     const { data, target, lora, size, on, islands, epochs, steps, batch, context, learningRate } = this.entries;
-    const settings = Object.entries({ islands, epochs, steps, batch, context, learningRate, target: target || null });
+    const settings = Object.entries({
+      islands,
+      epochs,
+      totalSteps: steps,
+      batch,
+      context,
+      learningRate,
+      target: target || null,
+    });
     const given = Object.fromEntries(settings.filter(([, value]) => value !== null && !Number.isNaN(value)));
     return (
       data && {

@@ -9,7 +9,7 @@
   import Scroll from '../../design/Scroll.svelte';
 
   /** Text samples and downloads for each checkpoint. */
-  const { run, checkpoints }: { run: string; checkpoints: readonly Checkpoint[] } = $props();
+  const { run, checkpoints, minSamples }: { run: string; checkpoints: readonly Checkpoint[]; minSamples: number } = $props();
   const FORMATS = { hf: ['Hugging Face', 'for transformers, vLLM and PyTorch'], gguf: ['GGUF', 'for llama.cpp and Ollama'] } as const;
   /** Unwraps hard line breaks learned from the training text, and keeps paragraph breaks. */
   const unwrap = (text: string): string => text.replaceAll(/([^\n])\n(?!\n)/g, '$1 ').replaceAll(/ {2,}/g, ' ');
@@ -18,7 +18,7 @@
   const samples = $derived(checkpoints.filter(({ sample }) => sample !== null).toReversed());
 </script>
 
-{#if samples.length > 0}
+{#if samples.length >= minSamples}
   <section>
     <h2>{samples.length > 1 ? 'Text samples during training' : 'Text sample'}</h2>
     <ol>
@@ -35,7 +35,7 @@
 <section>
   <h2>Checkpoints</h2>
   {#if checkpoints.length === 0}
-    <p class="muted">No checkpoints yet. The first is written after a few merges.</p>
+    <p class="muted">No checkpoint has been written yet.</p>
   {:else}
     <Scroll label="Checkpoints">
       <table>

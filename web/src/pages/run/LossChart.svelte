@@ -2,7 +2,7 @@
   import type { Curve } from '../../../../src/api-schemas/history.ts';
   import type { Run } from '../../../../src/api-schemas/runs.ts';
   import Chart from '../../charts/Chart.svelte';
-  import { X_AXES, type XAxis, selectXAxis, xAxesOf, canBeAxis, pick, rowsWith, smooth, compact, duration, gramsCO2e, integer, watthours } from '../../charts/curves.ts';
+  import { X_AXES, selectXAxis, xAxesOf, canBeAxis, pick, plottedRows, smooth, integer } from '../../charts/curves.ts';
   import Lines, { type Line } from '../../charts/Lines.svelte';
   import { router } from '../../data/router.svelte.ts';
   import Choice from '../../design/Choice.svelte';
@@ -21,7 +21,7 @@
   let row = $state<number | null>(null);
 
   const axis = $derived(axes[against]);
-  const rows = $derived(rowsWith(axis.values(curve)));
+  const rows = $derived(plottedRows(curve, axis.values(curve)));
   const x = $derived(pick(axis.values(curve), rows) as number[]);
   const shown = (values: readonly (number | null)[]) =>
     pick(values, rows).map((value) => (value === null || !perplexity ? value : Math.exp(value)));
@@ -30,7 +30,7 @@
   const lines = $derived<readonly Line[]>([
     { name: 'Training, raw', values: raw, color: 'training', shape: 'faint' },
     { name: 'Training, smoothed', values: smooth(raw, strength), color: 'training' },
-    { name: 'Validation, merged model', values: validation, color: 'ink', shape: 'dots' },
+    { name: run.isSingleMachine ? 'Validation' : 'Validation, merged model', values: validation, color: 'ink', shape: 'dots' },
   ]);
   const formatX = $derived((value: number) => axis.format(value, curve));
   const formatY = (value: number): string => String(Number(value.toPrecision(4)));
@@ -48,22 +48,15 @@
     [`Validation ${name.toLowerCase()}`, figure(isAtCursor ? last(validation, at) : latestLoss)],
     [`Training ${name.toLowerCase()}`, figure(last(lines[1]!.values, at))],
   ]);
-  /** Without a cursor, the panel repeats the page's figures. The curve's last point is up to a few seconds older. */
-  const totals = $derived<Partial<Record<XAxis, string | null>>>({
-    step: integer(run.runStep),
-    tokens: compact(run.tokens),
-    time: duration(run.wallS),
-    energy: run.energyWh === null ? null : watthours(run.energyWh),
-    carbon: run.gCO2e === null ? null : gramsCO2e(run.gCO2e),
-  });
-  const spent = $derived(
+  const spent = $derived.by(() => {
+    // Without a cursor, the page's figures have the other totals.
+    if (!isAtCursor) return [[axes.step.name, integer(run.trainedStep ?? run.runStep), 'step'] as const];
     // The curve's emissions are location-based, so they would contradict a page whose figure is marginal.
-    X_AXES.filter((one) => known[one] && !(one === 'carbon' && run.emissions?.method === 'marginal')).map((one) => {
+    return X_AXES.filter((one) => known[one] && !(one === 'carbon' && run.emissions?.method === 'marginal')).map((one) => {
       const value = last(axes[one].values(curve), rows[at] ?? -1);
-      const plotted = value === null ? '–' : axes[one].format(value, curve);
-      return [axes[one].name, isAtCursor ? plotted : (totals[one] ?? plotted), one] as const;
-    }),
-  );
+      return [axes[one].name, value === null ? '–' : axes[one].format(value, curve), one] as const;
+    });
+  });
   const description = $derived.by(() => {
     const first = validation.find((value) => value !== null) ?? raw.find((value) => value !== null) ?? null;
     const end = last(validation, validation.length - 1) ?? last(raw, raw.length - 1);
@@ -112,7 +105,7 @@
   {/snippet}
   {#key against}<Lines {x} {lines} {log} {formatX} {formatY} height={340} group="run" over={(to) => (row = to)} />{/key}
 </Chart>
-{#if known.step !== true && nextMergeStep !== null}
+{#if known.step !== true && nextMergeStep !== null && !run.isSingleMachine}
   <p class="muted first">The first merge is at step {nextMergeStep}. The merged model's validation loss and the steps axis are available from then on.</p>
 {/if}
 

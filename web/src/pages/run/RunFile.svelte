@@ -6,7 +6,7 @@
   import ErrorAlert from '../../design/ErrorAlert.svelte';
 
   /** The run file, which reproduces the run. */
-  const { run, model, strategy }: { run: string; model: string; strategy: string } = $props();
+  const { run, model, strategy }: { run: string; model: string; strategy: string | undefined } = $props();
   let text = $state<string>();
   let problem = $state.raw<Problem>();
   const path = $derived(runPath(run, 'file'));
@@ -24,7 +24,7 @@
 
 <section>
   <h2>Run file</h2>
-  <p class="muted">{model}; strategy: {strategy}</p>
+  <p class="muted">{model}{strategy === undefined ? '' : `; strategy: ${strategy}`}</p>
   <details ontoggle={({ currentTarget }) => currentTarget.open && text === undefined && read()}>
     <summary>Show all settings</summary>
     {#if problem !== undefined}<ErrorAlert {problem} />{/if}

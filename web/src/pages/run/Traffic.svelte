@@ -19,6 +19,9 @@
       <div><dt>This run</dt><dd data-figure="sent">{bytes(sent)}</dd><dd class="bar ours" aria-hidden="true" style:width="max(3px, {(100 * sent) / Math.max(sent, usual)}%)"></dd></div>
       <div><dt>Data-parallel</dt><dd>{bytes(usual)}</dd><dd class="bar" aria-hidden="true" style:width="{(100 * usual) / Math.max(sent, usual)}%"></dd></div>
     </dl>
+    {#if run.energy?.parts.networkWh === 0 && !run.simulation}
+      <p class="small muted">These islands shared one machine, so none of this traffic used a network.</p>
+    {/if}
     {#if initialPerIsland}
       <p class="small muted">Both also need the initial download of the model and data: {bytes(initialPerIsland)}.</p>
     {:else if !run.simulation}

@@ -11,7 +11,7 @@
   /** Only the entered fields, so that a refresh of the list does not overwrite them. */
   let edits = $state<MachineChange>({});
   const facts = $derived(
-    [`ID ${machine.id}`, machine.hardware, machine.reliability !== null && `reliability ${Math.round(100 * machine.reliability)} %`].filter(Boolean),
+    [`ID ${machine.id}`, machine.hardware, machine.reliability !== null && `expected to complete ${Math.round(100 * machine.reliability)} % of its jobs (a cautious estimate until it has done many)`].filter(Boolean),
   );
   const ending = $derived(
     `Its work and its access to data end at once, and its job moves to another machine.${isOpen ? ' While this server is open, it can return under a new ID.' : ''}`,

@@ -138,6 +138,17 @@ it('counts energy of unknown source toward the grid share, and has no share with
   );
 });
 
+it('shows an estimated battery as estimated, and no import while it supplies the home', () => {
+  const power = { pvW: 100, loadW: 400, computeW: 40 };
+  const site = { power, estimatedBattery: { percent: 80, powerW: 300 }, machine: { idleW: 40 } } as SiteNow;
+  expect(powerFlowOf(site, false, () => false)).toMatchObject({
+    battery: { powerW: 300, isMeasured: false },
+    grid: { powerW: 0 },
+    batteryPercent: 80,
+    isChargeEstimated: true,
+  });
+});
+
 it('names every GPU, and offers choices only for a usable one', () => {
   const hidden = { vendor: 'nvidia', name: 'RTX 4070', integrated: false, problem: 'its driver is missing' } as const;
   const { parts, ...choices } = hardwareWith([hidden, { vendor: 'amd', name: 'RX 7800', integrated: false }]);

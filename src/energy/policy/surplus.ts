@@ -15,6 +15,7 @@ export const FULL_PERCENT = 95;
 const METER_NOISE_W = 50;
 /** Export that training leaves beside an unmetered battery, so that the grid meter keeps showing the surplus. */
 const KEPT_EXPORT_W = 2 * METER_NOISE_W;
+const ROUNDING_WH = 1e-6;
 
 /** Surplus left after the household and priority vehicles, W; undefined if unknown. */
 export function surplusW(site: SiteNow, policy: Policy): number | undefined {
@@ -94,7 +95,10 @@ export function nextSurplusMs(
     if (home !== undefined) {
       const isFirst = isBatteryFirst(site, policy, (100 * flows.energyWh) / capacityWh);
       balanceInto(home, step, flows);
-      if (isFirst) spareW -= flows.pvToBatteryWh / step.hours;
+      const chargingW = isFirst ? flows.pvToBatteryWh / step.hours : 0;
+      // The time at which the battery fills is rounded to the nearest step.
+      if (flows.energyWh < capacityWh - ROUNDING_WH) spareW -= chargingW;
+      else if (chargingW > spareW / 2) spareW = 0;
     }
     run = spareW >= neededW ? run + 1 : 0;
     if (run === minSteps) return Math.max(nowMs, startMs + (i - minSteps + 1) * stepMs);

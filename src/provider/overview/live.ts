@@ -37,7 +37,7 @@ export type IslandActivity = z.output<typeof islandActivitySchema>;
 
 /** Completes a site's readings with the power balance: solar + grid + battery = home + training. */
 export function powerFlowOf(
-  { power, batteryPercent, estimatedBattery }: SiteNow,
+  { power, batteryPercent, estimatedBattery, machine }: SiteNow,
   isTraining: boolean,
   isMeasured: (quantity: Quantity) => boolean,
 ): PowerFlow {
@@ -46,8 +46,10 @@ export function powerFlowOf(
   const flow = (powerW: number | undefined, quantity: Quantity): PowerFlow['solar'] =>
     powerW === undefined ? null : { powerW: Math.round(powerW), isMeasured: isMeasured(quantity) };
   const suppliedW = pvW === undefined ? undefined : pvW + (batteryW ?? 0);
-  // While the machine does not train, its power is part of the household's.
-  const ownHomeW = loadW === undefined ? undefined : loadW + computeW - trainingW;
+  // While the machine does not train, its power is part of the household's. The battery's estimate counts idle
+  // power as included in it.
+  const isIncluded = estimatedBattery !== undefined && computeW <= machine.idleW;
+  const ownHomeW = loadW === undefined ? undefined : loadW + (isIncluded ? 0 : computeW - trainingW);
   const homeW = gridW === undefined || suppliedW === undefined ? ownHomeW : Math.max(0, suppliedW + gridW - trainingW);
   const balanceW = homeW === undefined || suppliedW === undefined ? undefined : homeW + trainingW - suppliedW;
   return {

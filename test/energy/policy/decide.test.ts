@@ -74,6 +74,8 @@ describe('a battery that no meter reports', () => {
     expect(site.for(5 * MINUTE, estimated(60, -2_000)).standing.next!.what).toMatch(
       /^0 W surplus while the battery charges \(estimated at 60 %\);.* expected at 14:15\.$/,
     );
+    // 400 Wh more take 12 minutes, which is rounded to a quarter hour.
+    expect(site.decide(estimated(56, -2_000)()).standing.next!.what).toMatch(/expected at 14:30\.$/);
     expect(site.for(5 * MINUTE, estimated(97, -2_000)).powerW).toBe(0);
     expect(site.for(5 * MINUTE, estimated(100, 0)).standing.next!.what).toBe(
       'Using 250 W of an estimated 2000 W of solar surplus.',

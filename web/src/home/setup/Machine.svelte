@@ -35,18 +35,16 @@
     {:else}
       <p class="muted" role="status">{hasFailed ? 'The hardware could not be read.' : 'Looking for a graphics card…'}</p>
     {/if}
-    <div class="fields">
-      {#if offersGpu}
-        <div class="labelled">
-          <label for="machine-device">Train on</label>
-          <select id="machine-device" class="field" bind:value={form.machine.device}>
-            <option value="auto">Graphics card, if it works</option>
-            <option value="cpu">Processor only</option>
-          </select>
-        </div>
-      {/if}
-      <NumberInput class="labelled" label="Processor threads" isWhole min={1} max={1024} placeholder={facts === undefined ? 'all' : `all ${facts.threads}`} hint="Fewer leave more for your own programs." bind:value={form.machine.threads} />
-    </div>
+    {#if offersGpu}
+      <div class="labelled">
+        <label for="machine-device">Train on</label>
+        <select id="machine-device" class="field" bind:value={form.machine.device}>
+          <option value="auto">Graphics card, if it works</option>
+          <option value="cpu">Processor only</option>
+        </select>
+      </div>
+    {/if}
+    <NumberInput class="labelled" label="Processor threads" isWhole min={1} max={1024} placeholder={facts === undefined ? 'all' : `all ${facts.threads}`} hint="Fewer leave more for your own programs." bind:value={form.machine.threads} />
     {#if form.machine.device === 'auto'}
       {#if offersGpu}<label class="check"><input type="checkbox" bind:checked={form.machine.yieldGpu} />Pause while a game or another program uses the graphics card</label>{/if}
       {#if offersPowerSearch}<label class="check"><input type="checkbox" bind:checked={form.machine.gpuPowerSearch} />Tune the graphics card to save energy while it trains (needs administrator rights)</label>{/if}
@@ -55,7 +53,7 @@
   <div class="group">
     <h2>Limits</h2>
     <div class="fields">
-      <NumberField label="Disk" unit="GB" min={1} max={1_000_000} hint="{facts === undefined ? '' : `${bytes(facts.diskUsedBytes)} in use. `}A job for a gaming PC needs about 25 GB." bind:value={form.machine.diskGB} />
+      <NumberField label="Disk" unit="GB" min={1} max={1_000_000} hint="{facts === undefined ? '' : `${bytes(facts.diskUsedBytes)} in use. `}A job for a gaming PC needs about 25&nbsp;GB." bind:value={form.machine.diskGB} />
       <NumberInput class="labelled" label="Data" unit="GB per month" min={0.001} max={1_000_000} placeholder="no limit" hint="Internet upload and download together." bind:value={form.machine.monthlyDataGB} />
       {#if offersTemperature}
         <NumberInput class="labelled" label="Temperature" unit="°C" min={40} max={110} placeholder="no limit" hint="Training pauses above this. {temperatureC === null ? 'No sensor was found, so a limit has no effect.' : `Now ${Math.round(temperatureC)} °C.`}" bind:value={form.machine.maxDeviceTemperatureC} />

@@ -30,6 +30,9 @@ export interface TestIsland {
   readonly up?: BandwidthLimiter;
   /** Whether its trainer has a staging area, as the PyTorch engine does. */
   readonly stages?: boolean;
+  /** The clock of its slice session. */
+  readonly nowMs?: () => number;
+  readonly beforeStep?: (log: readonly string[]) => Promise<void>;
 }
 
 export interface TrainedIsland {
@@ -89,7 +92,7 @@ async function train(run: Hosted, island: TestIsland, index: number, fingerprint
   const exchange = new RemoteExchange({ call: (...call) => calls.call(...call), end: async () => port1.close() });
   const seen = { weights: new Float32Array(0), log: [] as string[], bytes: 0, codecs: [] as string[] };
   const log = (sentence: string): void => void seen.log.push(sentence);
-  const slices = new SliceSession(exchange, (_, bytes) => new Uint8Array(bytes), log);
+  const slices = new SliceSession(exchange, (_, bytes) => new Uint8Array(bytes), log, island.nowMs);
   const requests: SliceRequests[] = [];
   const url = `${fingerprint === undefined ? 'ws' : 'wss'}://127.0.0.1:${run.server.port}/v1/run`;
   const connection = new ReconnectingConnection({
@@ -122,6 +125,7 @@ async function train(run: Hosted, island: TestIsland, index: number, fingerprint
     saved: async () => {},
     prepare: (_, [first]) => load(first!),
     async step() {
+      await island.beforeStep?.(seen.log);
       seen.weights = seen.weights.map((weight, i) => 0.9 * weight + ((i * (index + 3)) % 257) / 1_000);
       return { loss: 1, gradNorm: 1, tokens: 10, skipped: false };
     },

@@ -379,7 +379,12 @@ export class CoordinatorSocket {
     if (silentMs > this.#leaseMs * (this.#hasSpoken ? ofLease : 1)) {
       this.#isSilent = true;
       this.end(`silent for ${Math.round(silentMs / 1000)} s`);
-    } else if (sendsHeartbeat && this.#greeted) this.#channel.sendAtOnce({ kind: 'alive' });
+    } else if (this.#isBetweenTransfers && this.#options.slices?.retry()) this.end('ended to try slices again');
+    else if (sendsHeartbeat && this.#greeted) this.#channel.sendAtOnce({ kind: 'alive' });
+  }
+
+  get #isBetweenTransfers(): boolean {
+    return this.#joinedMs !== null && this.#channel.underway === undefined && this.#channel.waitingBytes === 0;
   }
 
   #onFrame(frame: Uint8Array): Promise<Incoming> | undefined {

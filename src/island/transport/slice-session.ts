@@ -1,5 +1,6 @@
 import type { SliceBounds } from '../../outer/slices.ts';
 import type { Content, Reception, Sink, Transfer } from '../../protocol/frame.ts';
+import { duration } from '../../util/format.ts';
 import type { SlicedExchange } from '../core/trainer-interface.ts';
 
 /** A complete download. A merged fragment is with the codec, under the number `slices`. */
@@ -22,6 +23,9 @@ interface PartialFragment {
 
 /** Connections in a row that an upload or a download must end before the island stops using slices. */
 const MAX_FAILURES = 2;
+/** The time without slices before the island tries them again. It doubles with each try that fails. */
+const RETRY_MS = { first: 600_000, max: 86_400_000 };
+const TRANSFERS = ['upload', 'download'] as const;
 const EMPTY = new Uint8Array(0);
 
 /** What an island's sliced exchange keeps from one connection to the next. */
@@ -30,33 +34,52 @@ export class SliceSession {
   readonly #sink: NonNullable<Reception['sink']>;
   readonly #log: (sentence: string) => void;
   readonly #interrupted = new Map<number, PartialFragment>();
+  readonly #nowMs: () => number;
   readonly #failures = { upload: 0, download: 0 };
+  #retryMs = RETRY_MS.first;
+  #retryAtMs = 0;
   #merges = 0;
 
   constructor(
     codec: Pick<SlicedExchange, 'takeSlice' | 'dropSlices'>,
     sink: NonNullable<Reception['sink']>,
     log: (sentence: string) => void,
+    nowMs = (): number => performance.now(),
   ) {
     this.#codec = codec;
     this.#sink = sink;
     this.#log = log;
+    this.#nowMs = nowMs;
   }
 
-  /** False once slices keep failing, as behind a firewall or a proxy that passes only the WebSocket. */
+  /** False for a while if slices keep failing: in an outage, or behind a proxy that passes only the WebSocket. */
   get isUsable(): boolean {
     return Math.max(this.#failures.upload, this.#failures.download) < MAX_FAILURES;
   }
 
+  /** Makes slices usable again once their time has come. @returns whether to reconnect for them */
+  retry(): boolean {
+    if (this.isUsable || this.#nowMs() < this.#retryAtMs) return false;
+    // One further failure ends the try.
+    for (const transfer of TRANSFERS) this.#failures[transfer] = Math.min(this.#failures[transfer], MAX_FAILURES - 1);
+    return true;
+  }
+
   succeeded(transfer: 'upload' | 'download'): void {
     this.#failures[transfer] = 0;
+    if (TRANSFERS.every((each) => this.#failures[each] === 0)) this.#retryMs = RETRY_MS.first;
   }
 
   failed(transfer: 'upload' | 'download', why: string): void {
+    if (!this.isUsable) return;
     this.#failures[transfer]++;
     if (this.isUsable) return;
     this.#interrupted.clear();
-    this.#log(`${why}; from now on, this island exchanges whole fragments over its WebSocket`);
+    this.#log(
+      `${why}; for ${duration(this.#retryMs / 1_000)}, this island exchanges whole fragments over its WebSocket`,
+    );
+    this.#retryAtMs = this.#nowMs() + this.#retryMs;
+    this.#retryMs = Math.min(RETRY_MS.max, 2 * this.#retryMs);
   }
 
   assemble(content: Content & { readonly kind: 'merged' | 'global' }, elements: number): SliceAssembly {

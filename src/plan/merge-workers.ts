@@ -24,6 +24,8 @@ const MAX_MERGE_SHARE = 0.05;
 /** Each worker keeps a few slices. */
 const MAX_WORKERS = MAX_SLICES / 8;
 
+export const needsWorkers = (parameters: number): boolean => coordinatorWeightBytes(parameters) > MAX_COORDINATOR_BYTES;
+
 /** @returns undefined if the coordinator merges by itself */
 export function workersFor(
   parameters: number,
@@ -32,8 +34,7 @@ export function workersFor(
   host: Host,
   roundS: number,
 ): WorkersPlan | undefined {
-  if (exchange.topology === 'butterfly' || coordinatorWeightBytes(parameters) <= MAX_COORDINATOR_BYTES)
-    return undefined;
+  if (exchange.topology === 'butterfly' || !needsWorkers(parameters)) return undefined;
   // Workers are assumed to be machines like the coordinator's.
   const eachPerS = (WORKER_VALUES_PER_S * host.numbersPerS) / COORDINATOR_VALUES_PER_S;
   const forTime = (islands * parameters) / WORKER_VALUES_PER_S / (MAX_MERGE_SHARE * roundS);

@@ -42,7 +42,13 @@ describe('a plan', () => {
     const { times, plan: faster } = verdict.fasterHost!;
     const host = { bitsPerS: times * 1e9, numbersPerS: times * HOST.numbersPerS };
     expect(judge({ ...question, host }, faster).works).toBe(true);
-    expect(faster.islands[0]).toMatchObject({ count: 20, usefulShare: expect.closeTo(0.9, 1) });
+    expect(faster).toMatchObject({ innerSteps: 100, exchange: { kind: 'decoupled', fragments: 4, codec: 'int4' } });
+    // A step is 6 N FLOP per token on 32 H100s at 40 % utilization. A quarter of the model, at 4 bits and a float32 scale
+    // per 256 values, goes up and down through 73 % of a twentieth of the bucket's link. Merging adds one step.
+    const stepS = (6 * 107e9 * faster.batchTokens) / (32 * 989e12 * 0.4);
+    const transferS = (2 * (107e9 / 4) * (4 + 32 / 256)) / ((0.73 * host.bitsPerS) / 20);
+    const discardedSteps = Math.round(transferS / stepS) + 1;
+    expect(faster.islands).toMatchObject([{ count: 20, usefulShare: 100 / (100 + discardedSteps) }]);
   });
 
   it('chooses butterfly all-reduce if the coordinator’s bandwidth is the bottleneck', () => {

@@ -3,9 +3,10 @@ import path from 'node:path';
 import type { Command } from 'commander';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
+import { integer } from '../../util/format.ts';
 import { JSON_OPTION, like } from '../common/arguments.ts';
 import { type CommandCallbacks, type CommandContext, print, printJson, tell } from '../common/context.ts';
-import { type PlannedRunOptions, plannedFiles, portOf, readPlan } from './planned-run.ts';
+import { exchangeGibPerNode, type PlannedRunOptions, plannedFiles, portOf, readPlan } from './planned-run.ts';
 import { posixQuote } from './shell.ts';
 
 type DeployPlanOptions = PlannedRunOptions & { readonly out: string };
@@ -90,7 +91,7 @@ export function deployPlan(file: string, options: DeployPlanOptions, { json }: C
           `On the host, with the keys of the stores in the environment: sh ${at('host.sh')}`,
           plan.workers &&
             `With the workers' link that it prints: HELIOTROPE_WORKER_LINK='LINK' sbatch ${at('workers.sbatch')}`,
-          `At each site, with the invitation that it prints: HELIOTROPE_INVITATION='LINK' sbatch ${at('island-N.sbatch')}`,
+          `At each site, with the invitation that it prints: HELIOTROPE_INVITATION='LINK' sbatch --mem=SIZE ${at('island-N.sbatch')}`,
         ]
       : [
           `Put the keys of the stores into the Secret heliotrope-stores, then: kubectl apply -k ${at('host')}`,
@@ -100,5 +101,13 @@ export function deployPlan(file: string, options: DeployPlanOptions, { json }: C
         ];
   tell(`The files of ${name} contain no link and no key.`);
   for (const [i, step] of steps.filter((each) => each !== undefined).entries()) tell(`${i + 1}. ${step}`);
+  const place = image === undefined ? 'on every node' : `in ${islandImage}`;
+  tell(
+    `The islands run your own ${options.script}, which must be ${place}, call heliotrope.join, and train the plan's model on batches of ${integer(plan.batchTokens)} tokens.`,
+  );
+  const exchangeGib = exchangeGibPerNode(plan);
+  tell(
+    `Their files request no memory. Set ${image === undefined ? '--mem' : 'resources.requests.memory'} to what the script needs on a node${exchangeGib === undefined ? ', with its exchange' : `, plus ${exchangeGib} GiB for the exchange`}.`,
+  );
   return 0;
 }

@@ -4,11 +4,12 @@ import path from 'node:path';
 import { stringify } from 'yaml';
 import { z } from 'zod';
 import { readSource } from '../../config/source-file.ts';
-import { MAX_DEVICES_PER_MACHINE } from '../../plan/index.ts';
+import { MAX_DEVICES_PER_MACHINE, needsWorkers } from '../../plan/index.ts';
 import { NUMBER_CODECS } from '../../protocol/codec-names.ts';
 import { outerSettingsOf } from '../../report/plan-text.ts';
 import { tryParseJson } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
+import { bytes } from '../../util/format.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { slurmScript } from './host.ts';
 import type { DeployedIsland } from './island.ts';
@@ -18,11 +19,18 @@ import { posixQuote } from './shell.ts';
 const positive = z.int().min(1);
 const size = z.number().min(0);
 
+const questionSchema = z.object({
+  model: z.object({ parameters: size, adapter: z.object({ parameters: size }).optional() }),
+});
+
 const planSchema = z.object({
-  islands: z.array(z.object({ count: positive.max(1e6), devices: positive, fits: z.boolean() })).min(1),
+  islands: z
+    .array(z.object({ count: positive.max(1e6), devices: positive, fits: z.boolean(), rankBytes: size.optional() }))
+    .min(1),
   innerSteps: positive,
   overlapSteps: z.int().min(0),
   steps: positive,
+  batchTokens: size,
   exchange: z.object({
     kind: z.enum(['alone', 'rounds', 'delayed', 'decoupled']),
     fragments: positive,
@@ -53,25 +61,38 @@ const CORES_PER_RANK = 4;
 /** @throws HelioError HELIO-1006 unless the file holds a plan that Python islands can follow */
 export function readPlan(file: string): DeployedPlan {
   const text = readSource(file, { code: 'HELIO-1006', what: 'plan', where: WRITE_PLAN });
-  const { data, error } = z.object({ plan: planSchema }).safeParse(tryParseJson(text));
+  const { data, error } = z.object({ plan: planSchema, question: questionSchema }).safeParse(tryParseJson(text));
   if (data === undefined) {
     const at = error.issues[0]!.path;
     const why = at.length > 1 ? `: ${at.join('.')} is missing or invalid` : '';
     throw new HelioError('HELIO-1006', `${file} is not the JSON output of a plan${why}.`, WRITE_PLAN);
   }
-  const { plan } = data;
+  const { plan, question } = data;
   if (!plan.islands.every(({ fits }) => fits))
     throw new HelioError(
       'HELIO-1006',
       `The model of the plan in ${file} does not fit the memory of an island's devices.`,
       'Plan again with more or larger devices. Without --json, `heliotrope plan` says how much memory they need.',
     );
-  if (plan.exchange.topology !== 'butterfly') return plan;
-  throw new HelioError(
-    'HELIO-1006',
-    `The plan in ${file} uses peer-to-peer all-reduce, which a training script cannot join.`,
-    'Plan again with `reachable: false` in an islands file.',
-  );
+  if (plan.exchange.topology === 'butterfly')
+    throw new HelioError(
+      'HELIO-1006',
+      `The plan in ${file} uses peer-to-peer all-reduce, which a training script cannot join.`,
+      'Plan again with `reachable: false` in an islands file.',
+    );
+  if (plan.workers === undefined && needsWorkers((question.model.adapter ?? question.model).parameters))
+    throw new HelioError(
+      'HELIO-1006',
+      `The plan in ${file} is from a version without merge workers, so its host would need ${bytes(plan.hostMemoryBytes)} of memory.`,
+      'Run the same `heliotrope plan --json` again with this version.',
+    );
+  return plan;
+}
+
+/** What the exchange needs on each node, in addition to the script's own memory. Undefined if the plan does not say. */
+export function exchangeGibPerNode({ islands }: DeployedPlan): number | undefined {
+  const nodeBytes = islands.map(({ devices, rankBytes = 0 }) => gpusPerNode(devices) * rankBytes);
+  return gibibytes(Math.max(...nodeBytes)) || undefined;
 }
 
 /** File contents by relative path. None of them holds a link or a password. */
@@ -100,12 +121,17 @@ ${plan.exchange.kind === 'alone' ? '' : `outer: ${outerSettingsOf(plan)}\n`}stop
 }
 
 /** One rank per device, on the fewest equal nodes. */
+function gpusPerNode(devices: number): number {
+  let gpus = Math.min(devices, MAX_DEVICES_PER_MACHINE);
+  while (devices % gpus !== 0) gpus--;
+  return gpus;
+}
+
 const islandsOf = ({ islands }: DeployedPlan, { script }: PlannedRunOptions): readonly DeployedIsland[] =>
   islands
     .flatMap(({ count, devices }) => Array.from({ length: count }, () => devices))
     .map((devices, i) => {
-      let gpus = Math.min(devices, MAX_DEVICES_PER_MACHINE);
-      while (devices % gpus !== 0) gpus--;
+      const gpus = gpusPerNode(devices);
       const machines = { nodes: devices / gpus, gpus, cpus: CORES_PER_RANK * gpus, memoryGiB: undefined };
       return { name: `island-${i + 1}`, ...machines, script, arguments: [] };
     });

@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { afterAll, expect, it } from 'vitest';
+import { afterAll, expect, it, onTestFinished, vi } from 'vitest';
 import { PLAN_DEFAULTS, planResultOf, planTraining } from '../../../src/api/plan.ts';
 import { deployPlan } from '../../../src/cli/deploy/plan-command.ts';
 import { checkOuter } from '../../../src/config/checks/outer-checks.ts';
@@ -19,7 +19,11 @@ const OPTIONS = { name: 'large', announce: 'a.example.org:7000', blobs: 's3://b/
 const CONTEXT = { json: false, runs: 'runs', environment: {} };
 
 it('writes the run file, the host, the workers and the islands of a plan for Slurm', () => {
+  const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+  onTestFinished(() => stderr.mockRestore());
   deployPlan(file, OPTIONS, CONTEXT);
+  // Eight of 64 ranks, each with five float32 copies of its slices: 8 × 5 × 4 × 107e9 / 64 bytes.
+  expect(stderr.mock.calls.join()).toMatch(/sbatch --mem=SIZE.*your own train\.py.*plus 250 GiB for the exchange/s);
   const { workers, innerSteps, steps } = planned.plan;
   const scripts = ['host.sh', 'island-1.sbatch', 'island-2.sbatch', 'workers.sbatch'];
   expect(readdirSync(out).toSorted()).toEqual([...scripts, 'run.yaml'].toSorted());
@@ -41,7 +45,7 @@ it('refuses another file, a secret and a missing image', () => {
   expect(() => deployPlan(file, { ...other, image: 'host:1' }, CONTEXT)).toThrow('--island-image is missing');
 });
 
-it('refuses a damaged plan, a model that does not fit, a wrong port and a file as the folder', () => {
+it('refuses a damaged or older plan, a model that does not fit, a wrong port and a file as the folder', () => {
   const other = { ...OPTIONS, out: path.join(folder, 'other') };
   const changed = (from: string, to: string) => () => {
     const copy = path.join(folder, 'changed.json');
@@ -49,6 +53,7 @@ it('refuses a damaged plan, a model that does not fit, a wrong port and a file a
     deployPlan(copy, other, CONTEXT);
   };
   expect(changed('"innerSteps":', '"innerSteps":-')).toThrow('plan.innerSteps is missing or invalid');
+  expect(changed('"workers":', '"other":')).toThrow('from a version without merge workers');
   expect(changed('"fits":true', '"fits":false')).toThrow('does not fit the memory');
   expect(() => deployPlan(file, { ...other, announce: 'a:74200' }, CONTEXT)).toThrow('the port 74200');
   expect(() => deployPlan(file, { ...other, out: file }, CONTEXT)).toThrow('is a file');

@@ -135,7 +135,8 @@ export async function loadRunState({
     saved === undefined
       ? stateFrom(initialParameters(prepared), fragments)
       : await openCheckpoint(blobs, saved, fragments);
-  const local = { islands: localIslands, hasCoordinator: true };
+  // A user's own loop mostly runs elsewhere, and its needs are unknown. If it runs here, its model is in memory by now.
+  const local = { islands: prepared.model === null ? 0 : localIslands, hasCoordinator: true };
   const fits = exchangeFitsInMemory(prepared.job, prepared.trainedCount, local, spareMemoryBytes());
   const disk = { folder, minBytes: spillBytes(process.env, fits) };
   for (const notice of slicingNotices(prepared)) say(notice);

@@ -1,15 +1,14 @@
 /** docs/reference/defaults.md. Every value comes from resolving a run file, or from the function that a run calls. */
 import { TWO_BIT_COMPATIBLE_KEYS } from '../../src/config/defaults/outer-defaults.ts';
-import { MIN_TUNED_ROWS } from '../../src/config/defaults/table-size-defaults.ts';
+import { MAX_SMALL_ROWS, MIN_TUNED_ROWS } from '../../src/config/defaults/table-size-defaults.ts';
 import { keyLabel } from '../../src/config/key-names.ts';
 import { ENCODER_TYPES, MODEL_TYPES, TRANSFORMERS_VERSION } from '../../src/ml/models/model-types.ts';
 import { elasticInnerSteps, fineTuneRates } from '../../src/outer/elastic.ts';
 import { outerRatesOf } from '../../src/outer/strategies.ts';
 import { totalStepsOf } from '../../src/protocol/run-file/job.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
-import { withRunLength } from '../../src/run/prepare/data-defaults.ts';
 import { integer } from '../../src/util/format.ts';
-import { BASE, jobOf, LORA, RL, recordsJobOf, TABLE, tableJobOf } from './example-jobs.ts';
+import { BASE, countedJobOf, jobOf, LORA, RL, recordsJobOf, TABLE, tableJobOf } from './example-jobs.ts';
 import { code, item, page, table, wrap } from './markdown.ts';
 
 type Rows = readonly (readonly string[])[];
@@ -53,20 +52,19 @@ function kindsOfRun(): readonly string[] {
 
 function tables(): readonly string[] {
   const keys = ['batch', 'inner.rate', 'inner.weightDecay', 'inner.dropout'];
-  const sizes = [MIN_TUNED_ROWS, 1_000, 19_999, 20_000];
+  const sizes = [MIN_TUNED_ROWS, 1_000, 10_000, 20_000];
   const jobs: readonly (readonly [string, Job])[] = [
-    [`${MIN_TUNED_ROWS - 1} rows`, tableJobOf(MIN_TUNED_ROWS - 1, 'classification')],
+    [`${MAX_SMALL_ROWS} rows`, tableJobOf(MAX_SMALL_ROWS, 'classification')],
     ...(['classification', 'regression'] as const).flatMap((task) =>
       sizes.map((rows) => [`${integer(rows)} rows, ${task}`, tableJobOf(rows, task)] as const),
     ),
     ['Private data', tableJobOf(1_000, 'classification', { data: { ...TABLE.data, private: true } })],
-    ['With `inner.optimizer: adamw`', tableJobOf(1_000, 'classification', { inner: { optimizer: 'adamw' } })],
     ['With DP-SGD', tableJobOf(1_000, 'classification', { inner: { differentialPrivacy: { epsilon: 3 } } })],
     ['With SCAFFOLD', tableJobOf(1_000, 'classification', { outer: { strategy: 'scaffold' } })],
   ];
   return section(
     'Tables',
-    'The defaults for a table follow from its training rows and its task, except in the last four cases.',
+    'The defaults for a table follow from its training rows and its task, except in the last three cases. Sizes in between get values in between.',
     ['Table', ...keys.map(labelOf)],
     jobs.map(([label, job]) => [label, ...valuesOf(job, keys)]),
   );
@@ -113,10 +111,10 @@ function sequenceLengths(): readonly string[] {
 
 function fineTuneLengths(): readonly string[] {
   const tokens = 500;
-  const rows = [100, 9_000, 60_000, 100_000].map((records) => {
+  const rows = [100, 9_000, 60_000, 90_000, 200_000].map((records) => {
     const asked = recordsJobOf('conversations', [[records, tokens]], { islands: 1 });
     const targets = { perStep: asked.batch, perEpoch: records };
-    const job = withRunLength(asked, { targets, training: records * tokens, heldOut: 0 }, BASE, true);
+    const job = countedJobOf(asked, { targets, training: records * tokens });
     const steps = totalStepsOf(job);
     return [records, records * tokens, Math.round((steps * job.batch) / records), steps, job.inner.warmUpSteps];
   });
@@ -156,7 +154,7 @@ function mergeRule(): readonly string[] {
       ['Run', '`upCodec`', '`errorFeedback`', '`innerSteps`', '`tailAverage`'],
       rows,
     ),
-    wrap(`A run keeps \`int2\` if it changes only these \`outer\` keys: ${codeList(compatible)}.`),
+    wrap(`A run keeps \`int2\` if it differs from the defaults only in these \`outer\` keys: ${codeList(compatible)}.`),
   ];
 }
 

@@ -1,6 +1,8 @@
 /** Resolves example run files for the tables of defaults, as a new run does. No data or model is read. */
-import { withTableSize } from '../../src/config/defaults/table-size-defaults.ts';
-import { defaultContext, parseRunFile, resolveJob, resolveRunFile } from '../../src/config/run-file.ts';
+import type { DataFacts } from '../../src/config/defaults/facts.ts';
+import { draftOf, writtenOf } from '../../src/config/draft.ts';
+import { resolve } from '../../src/config/resolve.ts';
+import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import type { RecordSurvey } from '../../src/run/data/record-survey.ts';
 import { withRecordDefaults } from '../../src/run/prepare/data-defaults.ts';
@@ -16,8 +18,15 @@ const sourceOf = (file: object): string => JSON.stringify({ data: 'text.txt', ..
 export const jobOf = (file: object, baseWidth = BASE.width): Job =>
   resolveJob(parseRunFile(sourceOf(file), 'run.yaml'), 'run', { baseWidth });
 
+const draftFor = (file: object): Job =>
+  draftOf(parseRunFile(sourceOf({ name: 'run', ...file }), 'run.yaml'), file, 'model' in file ? BASE : {});
+
+/** The job once its data are counted. */
+export const countedJobOf = (draft: Job, data: Omit<DataFacts, 'validation'>): Job =>
+  resolve(writtenOf(draft), { ...BASE, data: { validation: 0, ...data } }).job;
+
 export const tableJobOf = (rows: number, task: 'classification' | 'regression', file: object = {}): Job =>
-  withTableSize(resolveRunFile(sourceOf({ ...TABLE, ...file }), 'run.yaml', '.'), { rows, task });
+  countedJobOf(draftFor({ ...TABLE, ...file }), { training: rows, task, targets: { perStep: 1, perEpoch: rows } });
 
 /** A LoRA fine-tune of {@link BASE} on groups of equally long records. */
 export function recordsJobOf(
@@ -42,7 +51,5 @@ export function recordsJobOf(
     })),
     heldOut: [],
   };
-  const written = { data: 'records.jsonl', ...LORA, ...file };
-  const parsed = { ...parseRunFile(sourceOf(written), 'run.yaml'), context: defaultContext(BASE) };
-  return withRecordDefaults(resolveJob(parsed, 'run', { baseWidth: BASE.width, written }), survey, BASE);
+  return withRecordDefaults(draftFor({ data: 'records.jsonl', ...LORA, ...file }), survey, BASE);
 }

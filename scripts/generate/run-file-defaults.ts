@@ -1,5 +1,5 @@
 /** The tables of defaults in the run file reference. Every value comes from resolving a run file. */
-import { MIN_TUNED_ROWS } from '../../src/config/defaults/table-size-defaults.ts';
+import { MAX_SMALL_ROWS, MIN_TUNED_ROWS } from '../../src/config/defaults/table-size-defaults.ts';
 import { keyLabel } from '../../src/config/key-names.ts';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { STRATEGY_NAMES } from '../../src/protocol/run-file/outer-names.ts';
@@ -13,7 +13,8 @@ const RUNS: readonly (readonly [label: string, file: object, baseWidth?: number]
   ['New model, 2,500 steps', { stop: { steps: 2_500 } }],
   ['New model, 25,000 steps', { stop: { steps: 25_000 } }],
   ['New model, no step limit', { stop: { steps: 'endless' } }],
-  ['LoRA, hidden size up to 2,048', LORA, 2_048],
+  ['LoRA, hidden size up to 1,024', LORA, 1_024],
+  ['LoRA, hidden size 2,048', LORA, 2_048],
   ['LoRA, hidden size above 2,048', LORA, 4_096],
   ['LoRA with `modulesToSave`', { model: { base: 'base', lora: { modulesToSave: ['lm_head'] } } }, 1_024],
   ['All weights, hidden size 512', FULL, 512],
@@ -29,12 +30,8 @@ const rateText = (rate: number): string => (rate < 1e-3 ? rate.toExponential() :
 
 /** @param resolve gives the job with these further keys */
 function rateRow(label: string, resolve: (keys: object) => Job): readonly string[] {
-  const { optimizer, rate } = resolve({}).inner;
-  const rates = ['muon', 'adamw', 'sgd'].map((each) => {
-    const named = resolve({ inner: { optimizer: each } }).inner.rate;
-    const isChanged = each === optimizer && named !== rate;
-    return isChanged ? `${rateText(rate)}; ${rateText(named)} if \`inner.optimizer\` is set` : rateText(named);
-  });
+  const { optimizer } = resolve({}).inner;
+  const rates = ['muon', 'adamw', 'sgd'].map((each) => rateText(resolve({ inner: { optimizer: each } }).inner.rate));
   return [label, code(optimizer), ...rates];
 }
 
@@ -42,7 +39,7 @@ function learningRates(): readonly string[] {
   const tableOf = (rows: number) => (keys: object) => tableJobOf(rows, 'classification', keys);
   const rows = [
     ...RUNS.map(([label, file, width]) => rateRow(label, (keys) => jobOf({ ...file, ...keys }, width))),
-    rateRow(`Table, private or below ${MIN_TUNED_ROWS} training rows`, tableOf(MIN_TUNED_ROWS - 1)),
+    rateRow(`Table, private or up to ${MAX_SMALL_ROWS} training rows`, tableOf(MAX_SMALL_ROWS)),
     rateRow(`Table, from ${MIN_TUNED_ROWS} training rows`, tableOf(MIN_TUNED_ROWS)),
   ];
   return [
@@ -50,7 +47,7 @@ function learningRates(): readonly string[] {
     wrap('The default of `inner.learningRate` depends on the kind of run and on `inner.optimizer`.'),
     table(['Run', 'Default optimizer', 'With `muon`', 'With `adamw`', 'With `sgd`'], rows),
     wrap(
-      "For a new model, Muon's rate is 0.6 / √steps, limited to between 0.004 and 0.03. With a step limit, the `data-parallel` strategy doubles it. When the default strategy uses 2-bit updates, the rate is up to 1.4 times higher at hidden sizes below 128, and up to 1.6 times higher with a step limit and a `batchSize` above 8. A supervised LoRA run of fewer than 72 steps multiplies Muon's rate by √(72 / steps), up to twice, at hidden sizes above 128 and up to 2,048.",
+      "For a new model, Muon's rate is 0.6 / √steps, limited to between 0.004 and 0.03. With a step limit, the `data-parallel` strategy doubles it. When the default strategy uses 2-bit updates, the rate is up to 1.4 times higher at hidden sizes below 128, and up to 1.6 times higher with a step limit and a `batchSize` above 8. A supervised LoRA run of fewer than 72 steps multiplies Muon's rate by √(72 / steps), up to twice, at hidden sizes from 512 to 2,048. That factor fades out toward 128 and 4,096.",
     ),
   ];
 }

@@ -6,6 +6,7 @@ import { parse, stringify } from 'yaml';
 import { withSettingLine } from '../config/checks/setting-lines.ts';
 import { withImageShorthand } from '../config/defaults/image-shorthand.ts';
 import { isMapping } from '../config/defaults/table-defaults.ts';
+import { awaitsData } from '../config/draft.ts';
 import { movePaths, portableTokenizer } from '../config/job-paths.ts';
 import { storedKeyIn } from '../config/key-names.ts';
 import { resolveRunFile, writeRunFile } from '../config/run-file.ts';
@@ -26,7 +27,7 @@ function portableRunFile(job: Job, folder: string): string {
 
 export async function loadRunConfig(file: string): Promise<RunConfig> {
   const { job, folder } = await readRunFileAndBase(file);
-  const settled = job.provisional === undefined ? job : await withSettingLine(file, withDataDefaults(job, folder));
+  const settled = awaitsData(job) ? await withSettingLine(file, withDataDefaults(job, folder)) : job;
   return parse(portableRunFile(settled, folder));
 }
 

@@ -3,10 +3,11 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import { explicitSettings, isProvisional } from '../config/defaults/provisional.ts';
 import { isMapping } from '../config/defaults/table-defaults.ts';
+import { awaitsData, isDefault, writtenOf } from '../config/draft.ts';
 import { keyLabel } from '../config/key-names.ts';
-import { readRunFile } from '../config/run-file.ts';
+import { SETTINGS } from '../config/resolve.ts';
+import { type ReadRun, readRunFile, reread } from '../config/run-file.ts';
 import { type HostRunOptions, hostRun } from '../host/serve-one.ts';
 import { lastServed } from '../listener/addresses.ts';
 import type { Summary } from '../report/summary.ts';
@@ -51,18 +52,13 @@ export function runOriginOf(
   { runs, notify }: OperationContext,
 ): RunOrigin | 'finished' {
   if (file === undefined) return { kind: 'resume', folder: findRun(runs, options.resume!) };
-  const { job } = readRunFile(file);
-  const folder = path.join(runs, job.name);
+  const run = readRunFile(file);
+  const folder = path.join(runs, run.job.name);
   // A standby always resumes an existing run.
   const resumes = options.continue === true || options.standby === true;
   if (!resumes || !existsSync(path.join(folder, 'run.yaml'))) return { kind: 'file', file, runs };
   if (!isReportedFinished(folder)) {
-    warnOfChanges(
-      file,
-      folder,
-      options.islands === undefined && !isProvisional(job, 'islands') ? job.islands : undefined,
-      notify,
-    );
+    warnOfChanges(file, run, folder, options.islands === undefined, notify);
     return { kind: 'resume', folder };
   }
   // A service that restarts keeps serving the result and the public page.
@@ -74,51 +70,41 @@ export function runOriginOf(
 /**
  * Warns if the run file differs from the resumed run, which keeps the settings stored in its folder.
  *
- * @param asked the file's number of islands, or undefined if an option overrides it
+ * @param countsIslands false if an option overrides the file's number of islands
  */
 function warnOfChanges(
   file: string,
+  run: ReadRun,
   folder: string,
-  asked: number | undefined,
+  countsIslands: boolean,
   notify: (message: string) => void,
 ): void {
   const stored = path.join(folder, 'run.yaml');
   const { job: before } = readRunFile(stored);
   // Defaults depend on the number of islands. Resolve with the stored number, so that `outer` does not differ for that
   // reason alone.
-  const job = { ...readRunFile(file, before.islands).job, islands: asked ?? before.islands };
-  // Defaults that follow from the data were settled when the run began, so only explicit settings are compared.
-  const { epochs, ...stop } = job.stop;
+  const { job } = reread(run, before.islands);
+  const { epochs } = job.stop;
+  const { islands } = countsIslands && !(awaitsData(job) && isDefault(run.job, 'islands')) ? run.job : before;
+  // Defaults that follow from the data were settled when the run began, so they are not compared.
+  const written = writtenOf(job);
   const { dataAssignment } = before.outer;
-  const explicit = explicitSettings({
-    ...job,
-    stop,
-    outer: { ...(dataAssignment && { dataAssignment }), ...job.outer },
-  });
+  const { evaluation = {}, stop } = written;
+  const explicit: Readonly<Record<string, unknown>> = awaitsData(job)
+    ? { ...written, islands, stop: { ...(stop as object), epochs: undefined } }
+    : { ...job, islands, evaluation, outer: { ...(dataAssignment && { dataAssignment }), ...job.outer } };
   if (epochs !== undefined)
     notify(
       `stop.epochs applies when a run begins; the resumed run keeps stop.steps ${before.stop.steps} from ${stored}`,
     );
-  const matches = job.provisional === undefined ? isDeepStrictEqual : isPartOf;
-  const changed = (
-    [
-      'islands',
-      'outer',
-      'inner',
-      'batch',
-      'context',
-      'stop',
-      'evaluation',
-      'checkpoints',
-      'energy',
-      'market',
-      'seed',
-    ] as const
-  ).filter((key) => !matches(explicit[key], before[key]));
+  const matches = (key: string) => (awaitsData(job) || key === 'evaluation' ? isPartOf : isDeepStrictEqual);
+  const changed = ([...SETTINGS, 'energy', 'market', 'seed'] as const).filter(
+    (key) => !matches(key)(explicit[key], before[key]),
+  );
   if (changed.length === 0) return;
   const what = `${file} (with current defaults) differs from the resumed run in ${abbreviatedList(changed.map((key) => keyLabel(key)))}; the run keeps its stored settings`;
-  const islands = changed.includes('islands') ? '; --islands N sets how many islands it waits for' : '';
-  notify(`${what}: see ${stored}${islands}`);
+  const hint = changed.includes('islands') ? '; --islands N sets how many islands it waits for' : '';
+  notify(`${what}: see ${stored}${hint}`);
 }
 
 const isPartOf = (part: unknown, whole: unknown): boolean =>

@@ -159,7 +159,11 @@ function jobOf({ outer, steps }: WorldFile['run'], islands: number, file: string
   // The 2-bit and adaptive defaults depend on the architecture, and a world gives only the model's size.
   const fixed = { adaptiveRates: false, adaptiveOverlap: outer?.schedule === 'measured', ...outer };
   const job = { data: 'none', islands: Math.min(islands, MAX_RUN_FILE_ISLANDS), stop: { steps }, outer: fixed };
-  const resolved = resolveJob(parseRunFile(JSON.stringify(job), `${file}, run`), 'simulated', { twoBits: false });
+  const parsed = parseRunFile(JSON.stringify(job), `${file}, run`);
+  const read = resolveJob(parsed, 'simulated', { twoBits: false });
+  // A world has these features only if it asks for them.
+  const { schedule, elastic, handOver } = parsed.outer;
+  const resolved = { ...read, outer: { ...read.outer, schedule, elastic, handOver } };
   checkOuter(resolved);
   return resolved;
 }

@@ -4,9 +4,9 @@ import { existsSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
 import { countsOf } from '../config/checks/memory-checks.ts';
-import { usesIslandPerDevice } from '../config/defaults/fine-tune-defaults.ts';
+import { usesIslandPerDevice } from '../config/draft.ts';
 import { readFolderConfig } from '../config/model-chain.ts';
-import { readRunFile, storedJobOf } from '../config/run-file.ts';
+import { type ReadRun, readRunFile, reread, storedJobOf } from '../config/run-file.ts';
 import { countLocalDevices } from '../engine-choice/local-devices.ts';
 import { requireLocalMemory } from '../engine-choice/local-islands.ts';
 import type { EngineOptions } from '../engine-choice/options.ts';
@@ -73,8 +73,8 @@ function requireBuiltInModel(file: string): void {
   );
 }
 
-/** @throws HelioError HELIO-1006 for conflicting options, HELIO-1001 if the run file does not suit them */
-export function checkLocalTraining(file: string, options: LocalTraining): void {
+/** @throws HelioError HELIO-1006 for conflicting options */
+export function checkLocalTraining(_file: string, options: LocalTraining): void {
   if (options.speed !== undefined && options.homes === undefined)
     throw new HelioError('HELIO-1006', '--speed is given without --homes.', 'Add --homes FILE, or remove --speed.');
   if (options.torch !== undefined && options.homes !== undefined)
@@ -91,7 +91,6 @@ export function checkLocalTraining(file: string, options: LocalTraining): void {
       `HELIOTROPE_PRIORITY is "${priority}".`,
       'Set it to low or normal, or unset it.',
     );
-  if (existsSync(file)) readRunFile(file, options.islands);
 }
 
 interface TrainContext extends Pick<OperationContext, 'runs' | 'environment' | 'confirm'> {
@@ -102,14 +101,16 @@ interface TrainContext extends Pick<OperationContext, 'runs' | 'environment' | '
   readonly homes?: RunInHomes | undefined;
 }
 
+const runOf = (source: string | ReadRun): ReadRun => (typeof source === 'string' ? readRunFile(source) : source);
+
 /** The number of islands: as given, or one per device for a new fine-tune. Undefined leaves it to the run file. */
 export async function localIslandsOf(
-  runFile: string,
+  source: string | ReadRun,
   options: LocalTraining,
   environment: NodeJS.ProcessEnv,
 ): Promise<number | undefined> {
   if (options.islands !== undefined || options.resume !== undefined) return options.islands;
-  if (!usesIslandPerDevice(readRunFile(runFile).job)) return undefined;
+  if (!usesIslandPerDevice(runOf(source).job)) return undefined;
   return options.torch || countLocalDevices(options, environment);
 }
 
@@ -121,12 +122,12 @@ type EngineContext = Omit<OperationContext, 'runs'> & { readonly signal: AbortSi
  * @throws HelioError HELIO-2003 if the run cannot fit in this machine's memory
  */
 export async function engineArgumentsFor(
-  runFile: string,
+  runFile: string | ReadRun,
   options: LocalTraining,
   context: EngineContext,
 ): Promise<readonly (readonly string[])[]> {
   const { dryRun, homes, torch = 0 } = options;
-  const run = readRunFile(runFile, options.islands);
+  const run = reread(runOf(runFile), options.islands);
   // Count one island for a dry run or simulated homes, and skip Python islands, which check their own memory.
   const islands = dryRun === true || homes !== undefined ? 1 : run.job.islands - torch;
   await requireLocalMemory(run, islands, options, context.environment);
@@ -144,7 +145,7 @@ function baseReasonOf({ model: { base } }: Job, folder: string): string | undefi
 }
 
 async function selectFor(
-  { job, folder }: { readonly job: Job; readonly folder: string },
+  { job, folder }: ReadRun,
   options: LocalTraining,
   { notify, ...context }: EngineContext,
 ): Promise<readonly (readonly string[])[]> {
@@ -174,15 +175,15 @@ export async function trainRun(
     );
   }
   const notify = (sentence: string): void => emit({ kind: 'notice', sentence });
-  const runFile = file ?? path.join(source[1]!, 'run.yaml');
-  const islands = homes?.islands ?? (await localIslandsOf(runFile, options, environment));
-  if (homes !== undefined && readRunFile(runFile, islands).job.energy.plan !== undefined)
+  const run = readRunFile(file ?? path.join(source[1]!, 'run.yaml'));
+  const islands = homes?.islands ?? (await localIslandsOf(run, options, environment));
+  if (homes !== undefined && run.job.energy.plan !== undefined)
     notify('energy.plan has no effect on simulated homes: each follows its own policy.');
   const chosen = { ...options, ...(islands === undefined ? {} : { islands }) };
   const engineContext = { environment, notify: withoutRepeats(notify), confirm, signal };
   const { summary, folder } = await runLocally({
-    engineArguments: await engineArgumentsFor(runFile, chosen, engineContext),
-    expected: { islands: islands ?? readRunFile(runFile).job.islands, runs },
+    engineArguments: await engineArgumentsFor(run, chosen, engineContext),
+    expected: { islands: islands ?? run.job.islands, runs },
     reselect: (line) => reselectFor({ ...storedJobOf(line.folder), islands: line.islands }, chosen, engineContext),
     ...(homes === undefined ? {} : { homes: homes.homes, threads: homes.threads }),
     ...(options.torch === undefined ? {} : { torch: { islands: options.torch, python: findPython(environment) } }),

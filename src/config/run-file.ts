@@ -2,37 +2,28 @@ import path from 'node:path';
 import { stringify } from 'yaml';
 import { ListForScalarError, parseYaml } from '../formats/yaml-document.ts';
 import { placeOfModel, resolveModelName } from '../hub/model.ts';
-import { isLanguage, type LanguageConfig } from '../ml/models/model.ts';
+import { isLanguage } from '../ml/models/model.ts';
 import { AVERAGINGS } from '../outer/average.ts';
 import { OUTER_OPTIMIZERS } from '../outer/outer-optimizer.ts';
 import { STRATEGIES } from '../outer/strategies.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
 import type { AnalyticsJob } from '../protocol/run-file/job.ts';
-import { isMixture } from '../protocol/run-file/mixture.ts';
 import type { Question } from '../protocol/run-file/question.ts';
-import { DEFAULT_STEPS, type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file/run-file.ts';
+import { type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 import { aliasesOf } from '../util/aliases.ts';
+import { orUndefined } from '../util/attempt.ts';
 import { HelioError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { withHint } from '../util/located-error.ts';
 import { parsedFile } from '../util/parsed-files.ts';
-import { isFineTune, withFineTuneOptimizer } from './defaults/fine-tune-defaults.ts';
+import type { Facts } from './defaults/facts.ts';
+import { isFineTune } from './defaults/fine-tune-defaults.ts';
 import { withImageShorthand } from './defaults/image-shorthand.ts';
-import { resolveInner } from './defaults/inner-defaults.ts';
-import {
-  followsDefaultRule,
-  resolveOuter,
-  shortRoundIntervals,
-  suitsTwoBits,
-  withTimeShares,
-} from './defaults/outer-defaults.ts';
-import { explicitSettings, markProvisional } from './defaults/provisional.ts';
-import { withRlDefaults } from './defaults/rl-defaults.ts';
-import { withTableDefaults } from './defaults/table-defaults.ts';
-import { markTableDefaults } from './defaults/table-size-defaults.ts';
-import { validationTokensOf } from './defaults/validation-defaults.ts';
+import { isStored } from './defaults/outer-defaults.ts';
+import { awaitsData, draftOf, withoutDraft, writtenOf } from './draft.ts';
 import { readFolderConfig } from './model-chain.ts';
+import { withAnyRules, withKindDefaults } from './resolve.ts';
 import { readSource } from './source-file.ts';
 import { foreignKeyAdvice, foreignKeyNote } from './training-arguments.ts';
 import { refuseTruncated, withEndMarker } from './truncated-run-file.ts';
@@ -69,13 +60,19 @@ export const questionFile = ({ name, question, islands, energy, seed }: Analytic
   seed,
 });
 
+/** A job, and the folder at which its relative paths start. */
+export interface ReadRun {
+  readonly job: Job;
+  readonly folder: string;
+}
+
 /**
- * Reads and validates a run file, and fills in all defaults. Those that depend on the data are provisional until
- * `prepareRun` has read them.
+ * Reads and validates a run file, and fills in all defaults. The job of a new run is a draft (`draft.ts`) until
+ * `prepareRun` has read its model and data.
  * @param islands overrides the file's number of islands, on which some defaults depend
  * @throws HelioError HELIO-1001 if the file is unreadable or invalid, with line and column
  */
-export const readRunFile = (file: string, islands?: number): { readonly job: Job; readonly folder: string } => {
+export const readRunFile = (file: string, islands?: number): ReadRun => {
   try {
     return readJob(file, { islands });
   } catch (cause) {
@@ -134,23 +131,22 @@ export function resolveRunFile(
     .basename(file)
     .replace(/\.ya?ml$/, '')
     .replace(/[^A-Za-z0-9._-]/g, '-');
-  let written: object = {};
-  let original: unknown;
-  const record = (document: unknown): unknown => {
-    const expanded = expand?.(document) ?? document;
-    original = expanded;
-    written = { ...(withKindDefaults(expanded) as object), ...(islands !== undefined && { islands }) };
-    return expanded;
+  let document: unknown;
+  const record = (parsed: unknown): unknown => {
+    document = expand?.(parsed) ?? parsed;
+    return document;
   };
   const read = withNamedModels(parseRunFile(source, file, schema, record), place);
-  const base = read.model.base === undefined ? undefined : readBaseConfig(read.model.base, folder);
-  const context = read.context ?? defaultContext(base);
-  const { evaluation: given } = written as { readonly evaluation?: { readonly tokens?: number } };
-  const tokens = given?.tokens ?? validationTokensOf(read, context);
-  // A smaller validation counts as written, so that it outlasts the defaults that follow from the data.
-  if (tokens !== read.evaluation.tokens) written = { ...written, evaluation: { ...given, tokens } };
-  const sized = { ...read, context, islands: islands ?? read.islands, evaluation: { ...read.evaluation, tokens } };
-  return markTableDefaults(resolveJob(sized, name, { baseWidth: base?.width, written }), original);
+  const written = { ...(document as object), ...(islands !== undefined && { islands }) };
+  const job = jobOf({ ...read, islands: islands ?? read.islands }, name, written, baseFactsOf(read, folder));
+  return isStored(read) && isComplete(read) ? withoutDraft(job) : job;
+}
+
+/** The same run with another number of islands, or with a base model that has been downloaded since it was read. */
+export function reread({ job, folder }: ReadRun, islands?: number): ReadRun {
+  const more = islands === undefined ? {} : { islands };
+  const written = { ...writtenOf(job), ...more };
+  return { folder, job: job.draft ? draftOf(job, written, baseFactsOf(job, folder)) : { ...job, ...more } };
 }
 
 /** Resolves model names, which marks Hub models as such. */
@@ -161,7 +157,6 @@ function withNamedModels(file: RunFile, place: (named: string) => string): RunFi
 }
 
 export const runFileSchema = runFileSchemaOf({ averagings: AVERAGINGS.names, optimizers: OUTER_OPTIMIZERS.names });
-const withAnyRules = runFileSchemaOf();
 
 const ruleCount = (): number => AVERAGINGS.names.length + OUTER_OPTIMIZERS.names.length;
 const BUILT_IN_RULES = ruleCount();
@@ -170,8 +165,6 @@ const withKnownRules = (): typeof runFileSchema =>
   ruleCount() === BUILT_IN_RULES
     ? runFileSchema
     : runFileSchemaOf({ averagings: AVERAGINGS.names, optimizers: OUTER_OPTIMIZERS.names });
-
-const withKindDefaults = (document: unknown): unknown => withRlDefaults(withTableDefaults(document));
 
 /** One run cannot follow a sweep. `readSweep` turns it into the run files of its trials. */
 function refuseSweep(document: unknown, file: string): unknown {
@@ -230,87 +223,36 @@ interface ModelHints {
   readonly baseWidth?: number | undefined;
   /** Whether the default strategy uses 2-bit updates. By default, this follows from the model and settings. */
   readonly twoBits?: boolean;
-  /** The document before the schema added its defaults. Without it, every value of the parsed file counts as set. */
-  readonly written?: object;
 }
 
-/** Fills in all defaults, including the strategy's outer settings and the inner learning rate. */
-export function resolveJob(file: RunFile, name: string, hints: ModelHints = {}): Job {
+/** Fills in all defaults. Every value of the parsed file counts as written. */
+export function resolveJob(file: RunFile, name: string, { baseWidth, twoBits }: ModelHints = {}): Job {
+  const job = jobOf(file, name, file, { width: baseWidth, twoBits });
+  return isComplete(file) ? withoutDraft(job) : job;
+}
+
+function jobOf(file: RunFile, name: string, written: object, facts: Facts): Job {
   const kind = runKindOf(file);
   if (kind.name === 'analytics') return questionJob(file, kind.question, name);
-  const { steps, ...rules } = file.stop;
-  const { written = file } = hints;
-  if (rules.totalSteps !== undefined && isEndless(steps)) {
-    const stop = { ...rules, steps: Math.ceil(rules.totalSteps / file.islands) };
-    if (!isEndless(stop.steps)) return resolveJob({ ...file, stop }, name, hints);
-  }
-  if (rules.epochs !== undefined && isEndless(steps)) {
-    const job = withDefaults({ ...file, stop: { steps: DEFAULT_STEPS, ...rules } }, name, hints);
-    return markProvisional(job, { ...written, stop: rules });
-  }
-  const job = withDefaults(file, name, hints);
-  // A fine-tune gets `model.config` when it starts.
-  const awaitsData = rules.epochs !== undefined || (isFineTune(file) && file.model.config === undefined);
-  return awaitsData ? markProvisional(job, written) : job;
+  return draftOf({ ...file, name: file.name ?? name }, written, facts);
 }
 
-/** The job as a parsed run file, in which the provisional optimizer, merge and validation settings are unset again. */
-export function explicitRunFile(job: Job): RunFile {
-  const { provisional: _, ...settings } = job;
-  const explicit = explicitSettings(job);
-  const { shape } = withAnyRules;
-  return {
-    ...settings,
-    inner: shape.inner.parse(explicit.inner),
-    outer: shape.outer.parse(explicit.outer),
-    evaluation: shape.evaluation.parse(explicit.evaluation),
-    checkpoints: shape.checkpoints.parse(explicit.checkpoints),
-  };
+/** Whether a file needs neither its data to be counted nor its base to be read, which gives it `model.config`. */
+const isComplete = (file: RunFile): boolean =>
+  file.stop.epochs === undefined && !(isFineTune(file) && file.model.config === undefined);
+
+/** An unreadable base model gives no facts. The error is reported when the model is loaded. */
+function baseFactsOf({ model: { base } }: RunFile, folder: string): Facts {
+  const model = base === undefined ? undefined : orUndefined(() => readFolderConfig(placeOfModel(base, folder)));
+  return model !== undefined && isLanguage(model) ? { width: model.width, contextLength: model.contextLength } : {};
 }
 
-/** Fills in the final defaults of a file from {@link explicitRunFile}. */
-export const resolveAgain = (file: RunFile, baseWidth: number | undefined): Job =>
-  withDefaults(file, file.name!, { baseWidth });
-
-function withDefaults(given: RunFile, name: string, { baseWidth, twoBits = suitsTwoBits(given) }: ModelHints): Job {
-  const file = withTimeShares(withFineTuneOptimizer(given, baseWidth));
-  const outer = resolveOuter(file, twoBits);
-  return jobSchema.parse({
-    ...file,
-    ...(twoBits ? shortRoundIntervals(file, outer.innerSteps) : {}),
-    data: file.data ?? { private: true },
-    name: file.name ?? name,
-    context: file.context ?? FRESH_CONTEXT,
-    inner: resolveInner(file, twoBits ? outer : undefined, baseWidth, twoBits || followsDefaultRule(given)),
-    outer,
-  });
-}
-
-const FRESH_CONTEXT = 128;
-/** Default context for fine-tuning on packed text. A base model's full context costs memory and gains little. */
-const BASE_CONTEXT = 256;
-
-/** The sequence length of packed text. A fine-tune on whole records chooses its own once they are read. */
-export const defaultContext = (base: Pick<LanguageConfig, 'contextLength'> | undefined): number =>
-  base === undefined ? FRESH_CONTEXT : Math.min(base.contextLength, BASE_CONTEXT);
-
-/** Returns undefined for an unreadable base model. The error is reported when the model is loaded. */
-function readBaseConfig(base: string, folder: string): Pick<LanguageConfig, 'contextLength' | 'width'> | undefined {
-  try {
-    const model = readFolderConfig(placeOfModel(base, folder));
-    return isLanguage(model) ? model : undefined;
-  } catch {
-    return undefined;
-  }
-}
-
-/** Serializes a job without its provisional defaults. For a federated query, only the author's keys are written. */
+/** Serializes a job. A draft that awaits its data, and a federated query, get only their author's settings. */
 export function writeRunFile(job: Job): string {
   const kind = runKindOf(job);
   if (kind.name === 'analytics') return stringify(questionFile(kind.job));
-  const settings = explicitSettings(job);
-  // The paths of a mixture follow from its sources.
-  const file = isMixture(job) ? { ...settings, data: { ...(settings.data as object), paths: undefined } } : settings;
+  if (awaitsData(job)) return stringify(writtenOf(job));
+  const file = writtenOf(withoutDraft(job));
   return stringify(isEndless(job.stop.steps) ? { ...file, stop: { ...job.stop, steps: 'endless' } } : file);
 }
 

@@ -31,7 +31,7 @@ export interface Sharing {
   /** The islands for which the run's defaults are chosen. */
   readonly islands: number;
   readonly handsOver: boolean;
-  /** With hand-over: sets `outer.elastic`. */
+  /** Sets `outer.elastic` in a job that version 0.5.0 has planned. */
   readonly isElastic?: boolean;
   /** The steps of all islands together. Undefined keeps the run file's `stop`. */
   readonly totalSteps?: number | undefined;

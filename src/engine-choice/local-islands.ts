@@ -1,5 +1,5 @@
 import { checkLocalRunMemory } from '../config/checks/memory-checks.ts';
-import { usesIslandPerDevice } from '../config/defaults/fine-tune-defaults.ts';
+import { usesIslandPerDevice } from '../config/draft.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { countLocalDevices, countPyTorchGpus, type GpuFinder } from './local-devices.ts';
 import type { EngineOptions } from './options.ts';

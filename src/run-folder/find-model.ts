@@ -1,5 +1,5 @@
 import { fetchModel } from '../config/model-chain.ts';
-import { readRunFile } from '../config/run-file.ts';
+import { type ReadRun, readRunFile, reread } from '../config/run-file.ts';
 import { hubNameOf, placeOfModel, resolveModelName } from '../hub/model.ts';
 import { HelioError } from '../util/errors.ts';
 import { findRun, isRunFolder } from './run-folder.ts';
@@ -29,9 +29,10 @@ const withHub = ({ code, what, remedy }: HelioError): HelioError =>
   new HelioError(code, what, `${remedy} A model of the Hugging Face Hub is named OWNER/NAME.`);
 
 /** Like {@link readRunFile}, but first downloads the base model, on which some defaults depend. */
-export async function readRunFileAndBase(file: string, islands?: number): Promise<ReturnType<typeof readRunFile>> {
-  const { job, folder } = readRunFile(file);
-  const { base } = job.model;
-  if (base !== undefined) await fetchModel(base, folder);
-  return readRunFile(file, islands);
+export async function readRunFileAndBase(file: string, islands?: number): Promise<ReadRun> {
+  const run = readRunFile(file, islands);
+  const { base } = run.job.model;
+  if (base === undefined) return run;
+  await fetchModel(base, run.folder);
+  return reread(run);
 }

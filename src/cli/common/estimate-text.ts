@@ -1,5 +1,6 @@
 import { usageText } from '../../api-schemas/source-text.ts';
 import type { Plan } from '../../launch/estimate/dry-run.ts';
+import { isEndless } from '../../protocol/run-file/endless.ts';
 import { assignsWork } from '../../protocol/run-file/job.ts';
 import { readingLines } from '../../report/column-text.ts';
 import { bytes, count, gramsCO2e, integer, percent, watthours } from '../../util/format.ts';
@@ -25,12 +26,31 @@ function mixtureLines({ mixture }: Plan): readonly string[] {
   ];
 }
 
+const MAX_LISTED_KEYS = 6;
+
+function settingText({ key, value }: Plan['defaults'][number]): string {
+  if (typeof value !== 'number') return `${key} ${value === null ? 'off' : JSON.stringify(value).replaceAll('"', '')}`;
+  return `${key} ${key === 'stop.steps' && isEndless(value) ? 'endless' : Number(value.toPrecision(12))}`;
+}
+
+/** One line for each reason. */
+const defaultLines = ({ defaults }: Plan): readonly string[] =>
+  [...Map.groupBy(defaults, ({ reason }) => reason)]
+    .toSorted(([, a], [, b]) => Number(a.length > MAX_LISTED_KEYS) - Number(b.length > MAX_LISTED_KEYS))
+    .map(([reason, all]) =>
+      all.length > MAX_LISTED_KEYS
+        ? `${all.length} more keys, which --json lists: ${reason}`
+        : `${all.map(settingText).join(', ')}: ${reason}`,
+    );
+
 /** The output of `train --dry-run`. */
 export function planLines(plan: Plan, duration: (seconds: number) => string): readonly string[] {
   const fact = (name: string, text: string): string => `  ${name.padEnd(18)}${text}`;
   const unit = plan.vocabularySize === null ? 'examples' : 'tokens';
   return [
     `${plan.name}: estimate, nothing is trained`,
+    '  defaults',
+    ...defaultLines(plan).map((line) => `    ${line}`),
     fact(
       'model',
       `${integer(plan.parameters)} parameters${plan.trainedParameters < plan.parameters ? `, ${integer(plan.trainedParameters)} of them trainable and shared` : ''}${plan.vocabularySize === null ? '' : `, vocabulary ${integer(plan.vocabularySize)}`}`,

@@ -1,69 +1,105 @@
 import { fineTuneGain } from '../../outer/elastic.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
-import { DEFAULT_WEIGHT_DECAY } from '../../protocol/run-file/inner.ts';
+import { DEFAULT_MUON_MOMENTUM, DEFAULT_WEIGHT_DECAY } from '../../protocol/run-file/inner.ts';
 import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
-import { fineTuneRate, isFineTune, wholeModuleRate } from './fine-tune-defaults.ts';
+import { integer } from '../../util/format.ts';
+import { because, type Choice, type Choices, isOwn, twoDigits } from './choice.ts';
+import type { Facts } from './facts.ts';
+import {
+  fineTuneRate,
+  isFineTune,
+  isPrivate,
+  MAX_MEASURED_WIDTH,
+  NARROW,
+  trainsWholeModules,
+} from './fine-tune-defaults.ts';
+import type { Merging } from './outer-defaults.ts';
 
 type Optimizer = Job['inner']['optimizer'];
 
-/**
- * Muon by default. Full fine-tuning uses AdamW, as the base model did, because a Muon step on a large model costs as
- * much as thousands of tokens.
- */
-export function optimizerOf(file: RunFile): Optimizer {
-  if (file.inner.optimizer !== undefined) return file.inner.optimizer;
-  if (file.outer.strategy === 'scaffold') return 'sgd';
-  return isExternal(file) || (file.model.base !== undefined && file.model.lora === undefined) ? 'adamw' : 'muon';
+const inner = (reason: string, values: object): Choice => because(reason, 'inner', values);
+
+/** Customary AdamW rates end here. Muon's defaults are at least four times as high. */
+const MAX_ADAMW_RATE = 0.001;
+
+export function optimizerDefault(file: RunFile, { width = NARROW }: Facts): Choice {
+  const { model, outer } = file;
+  const { optimizer: named, rate, adamRate, muonMomentum, slowMomentum } = file.inner;
+  const use = (optimizer: Optimizer, reason: string, notice?: string): Choice =>
+    because(reason, 'inner', { optimizer }, notice);
+  if (named !== undefined) return use(named, 'set by the run file');
+  if (outer.strategy === 'scaffold') return use('sgd', 'SCAFFOLD corrects the steps of SGD');
+  if (isExternal(file)) return use('adamw', 'most training loops use it');
+  if (model.base !== undefined && model.lora === undefined)
+    return use('adamw', 'a Muon step on all weights of a large model costs as much as thousands of tokens');
+  const configuresMuon =
+    (slowMomentum ?? outer.shareMomentumEvery) !== undefined ||
+    isOwn(muonMomentum, DEFAULT_MUON_MOMENTUM) ||
+    isOwn(adamRate, adamRateOf(file, rate ?? defaultRate('adamw', file, width)));
+  if (configuresMuon || outer.strategy === 'muloco') return use('muon', 'other keys of the run file configure Muon');
+  if (file.dpo !== undefined || trainsWholeModules(file))
+    return use('adamw', 'Muon was not measured with DPO or model.lora.modulesToSave');
+  const isWide = isFineTune(file) && width > MAX_MEASURED_WIDTH;
+  if (rate !== undefined && rate <= MAX_ADAMW_RATE !== isWide) {
+    const [optimizer, name, other] = isWide
+      ? (['muon', 'Muon', 'adamw'] as const)
+      : (['adamw', 'AdamW', 'muon'] as const);
+    const reason = `inner.learningRate ${rate} is in ${name}'s range`;
+    return use(
+      optimizer,
+      reason,
+      `${reason}, so the run uses ${name}. To change that, set \`inner.optimizer: ${other}\`.`,
+    );
+  }
+  return isWide
+    ? use('adamw', `Muon was measured only up to a hidden size of ${integer(MAX_MEASURED_WIDTH)}`)
+    : use('muon', 'it reached a lower loss than AdamW in the same steps');
 }
 
-/**
- * Fills in the `inner` settings that depend on the rest of the run.
- * @param twoBits the inner steps of a run with 2-bit updates, which has its own tuned defaults; otherwise undefined
- * @param baseWidth width of the base model, if there is a readable one
- * @param isPretraining whether a new language model trains under the default rule, as it always does with 2-bit updates
- */
-export function resolveInner(
+/** Pretrained embeddings beside Muon's adapters do not tolerate a share of Muon's rate. */
+const adamRateOf = (file: RunFile, rate: number): number =>
+  trainsWholeModules(file) ? fineTuneRate('adamw', file) : ADAM_SHARE * rate;
+
+/** @param file with its optimizer, but without the defaults of `merging` */
+export function innerDefaults(
   file: RunFile,
-  twoBits: { readonly innerSteps: number } | undefined,
-  baseWidth = NARROW,
-  isPretraining = twoBits !== undefined,
-) {
+  merging: Pick<Merging, 'isTuned' | 'twoBits' | 'innerSteps' | 'hasOwnStep'>,
+  { width = NARROW }: Facts,
+): Choices {
+  const { model, islands, outer } = file;
   const { steps } = file.stop;
-  const optimizer = optimizerOf(file);
-  const usualRate = defaultRate(optimizer, file, baseWidth);
+  const optimizer = file.inner.optimizer!;
+  const usualRate = defaultRate(optimizer, file, width);
   const { rate = usualRate } = file.inner;
-  return {
-    rate,
-    adamRate: ADAM_SHARE * rate,
-    ...wholeModuleRate(file),
-    schedule: isEndless(steps) ? 'inverse-time' : 'cosine',
-    // In a short run, a full-length warm-up would never reach the chosen learning rate.
-    warmUpSteps: Math.min(
-      WARM_UP_STEPS,
-      isFineTune(file) ? Math.max(1, Math.round(steps / 10)) : Math.floor(steps / 2),
-    ),
-    // SGD's learning rate is so high that the usual weight decay would shrink the weights too fast.
-    ...(optimizer === 'sgd' ? { weightDecay: 0 } : {}),
-    ...(file.outer.strategy === 'scaffold' ? SCAFFOLD_INNER : {}),
-    ...(optimizer === 'muon' && adapterDecay(file)),
-    ...(isPretraining && pretrainingDefaults(file, rate)),
-    ...(twoBits && twoBitInnerDefaults(file, twoBits.innerSteps, usualRate)),
-    ...file.inner,
-    optimizer,
-  };
-}
-
-/**
- * The outer step amplifies weight decay, which all islands' updates have in common. A LoRA run divides it by that gain,
- * so that its adapters decay as fast as a lone island's. This was measured with the default outer step on shared data.
- */
-function adapterDecay(file: RunFile) {
-  const { model, data, inner, outer, islands } = file;
-  const hasDefaultStep = outer.strategy === 'auto' && (outer.optimizer ?? outer.rate ?? outer.momentum) === undefined;
-  const isPrivate = data?.private === true || (inner.differentialPrivacy ?? outer.differentialPrivacy) !== undefined;
-  if (!isFineTune(file) || model.lora === undefined || !hasDefaultStep || isPrivate) return {};
-  return { weightDecay: twoDigits(DEFAULT_WEIGHT_DECAY / fineTuneGain('muon', Math.min(islands, MAX_GAIN_ISLANDS))) };
+  const hasDefaultStep = outer.strategy === 'auto' && !merging.hasOwnStep;
+  const isSharedLora = isFineTune(file) && model.lora !== undefined && hasDefaultStep && !isPrivate(file);
+  const basis =
+    model.base === undefined ? 'a new model' : `this kind of fine-tune at a hidden size of ${integer(width)}`;
+  return [
+    inner(`for ${optimizer}, ${basis} and a run of this length`, { rate: usualRate }),
+    inner('Muon leaves embeddings and norms to AdamW, at a lower rate', { adamRate: adamRateOf(file, rate) }),
+    isEndless(steps)
+      ? inner('a run without a step limit may stop at any time', { schedule: 'inverse-time' })
+      : inner('the number of steps is known', { schedule: 'cosine' }),
+    inner(`${WARM_UP_STEPS} steps, or fewer so that a short run reaches its learning rate`, {
+      warmUpSteps: Math.min(
+        WARM_UP_STEPS,
+        isFineTune(file) ? Math.max(1, Math.round(steps / 10)) : Math.floor(steps / 2),
+      ),
+    }),
+    optimizer === 'sgd' && inner("at SGD's high rates, it would shrink the weights too fast", { weightDecay: 0 }),
+    outer.strategy === 'scaffold' &&
+      inner('SCAFFOLD needs plain SGD, and its local gradients can be large', { sgdMomentum: 0, clipNorm: 10 }),
+    // All islands' updates have the decay in common. This was measured with the default outer step on shared data.
+    optimizer === 'muon' &&
+      isSharedLora &&
+      inner(`${DEFAULT_WEIGHT_DECAY}, divided by the gain of the outer step`, {
+        weightDecay: twoDigits(DEFAULT_WEIGHT_DECAY / fineTuneGain('muon', Math.min(islands, MAX_GAIN_ISLANDS))),
+      }),
+    merging.isTuned && inner('tuned for a new model with this many islands', pretrainingDefaults(file, rate)),
+    merging.twoBits && inner('tuned for 2-bit updates', twoBitInnerDefaults(file, merging.innerSteps, usualRate)),
+  ];
 }
 /** With more islands, the limit of the outer learning rate keeps the gain from growing. */
 const MAX_GAIN_ISLANDS = 8;
@@ -110,13 +146,9 @@ function twoBitInnerDefaults(file: RunFile, innerSteps: number, lengthRate: numb
 }
 /** For endless runs. Earlier decay leaves too low a rate after a few thousand steps. */
 const ENDLESS_INNER = { holdSteps: 300, weightDecay: { matrix: 0.025, embedding: 0 } } as const;
-const twoDigits = (rate: number): number => Number(rate.toPrecision(2));
 const MAX_BETA_2 = 0.995;
 const MAX_ADAM_RATE = 0.05;
 const ADAM_TIMES_WIDTH = 3.2;
-
-/** SCAFFOLD needs SGD without momentum. Clipping is loose: local gradients can be large even if their mean is zero. */
-const SCAFFOLD_INNER = { sgdMomentum: 0, clipNorm: 10 } as const;
 
 /** The default learning rate. For a new model, Muon's falls with the square root of the run's length. */
 function defaultRate(optimizer: Optimizer, file: RunFile, baseWidth: number): number {
@@ -132,6 +164,5 @@ function defaultRate(optimizer: Optimizer, file: RunFile, baseWidth: number): nu
   return optimizer === 'adamw' ? 0.004 : 0.05;
 }
 const MAX_MUON_RATE = 0.03;
-const NARROW = 128;
-export const ADAM_SHARE = 0.8;
+const ADAM_SHARE = 0.8;
 const WARM_UP_STEPS = 20;

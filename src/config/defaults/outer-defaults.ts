@@ -1,125 +1,129 @@
+/** The `outer` section: the strategy's preset, adjusted to the run. */
 import { fineTuneRates } from '../../outer/elastic.ts';
 import { maxRoundsPerIsland } from '../../outer/sampling.ts';
-import { type DifferentialPrivacy, roundsIn } from '../../outer/settings.ts';
+import { isPlainRounds, type OuterSettings, roundsIn } from '../../outer/settings.ts';
 import { chooseSettings, type RunShape, STRATEGIES } from '../../outer/strategies.ts';
 import { NON_ROBUST_RULES } from '../../outer/up-codecs.ts';
 import { noiseFor } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { DEFAULT_SIZE } from '../../protocol/run-file/model.ts';
-import { DEFAULT_MERGE_INTERVALS, DEFAULT_TIME_SHARES, type RunFile } from '../../protocol/run-file/run-file.ts';
-import { elasticFineTuneOf, isFineTune, singleIslandOuter } from './fine-tune-defaults.ts';
-import { optimizerOf } from './inner-defaults.ts';
+import type { RunFile } from '../../protocol/run-file/run-file.ts';
+import { because, type Choice, type Choices } from './choice.ts';
+import type { Facts } from './facts.ts';
+import { elasticFineTuneOf, isFineTune } from './fine-tune-defaults.ts';
+import { coarseCodecIn, type Obstacle, ownSetting, roundFeatures, STEP_KEYS } from './round-features.ts';
+import { fineTunePace } from './validation-defaults.ts';
 
-/** The strategy's settings, overridden by those in the file. @param twoBits the result of {@link suitsTwoBits} */
-export function resolveOuter(file: RunFile, twoBits: boolean) {
+export interface Merging {
+  readonly choices: Choices;
+  readonly innerSteps: number;
+  /** Whether a new language model trains under the default rule (docs/design/decisions.md). */
+  readonly isTuned: boolean;
+  readonly twoBits: boolean;
+  /** Whether 2-bit updates have made the rounds shorter than usual. */
+  readonly hasShortRounds: boolean;
+  /** Whether the file has its own outer optimizer, learning rate or momentum. */
+  readonly hasOwnStep: boolean;
+  readonly isStored: boolean;
+}
+
+/**
+ * Whether this is the run.yaml of a run that has begun. No author sets all these keys, as their optimizers exclude each
+ * other. Such a file lacks the features that are newer than its release, and they stay off.
+ */
+export const isStored = ({ inner, outer }: RunFile): boolean =>
+  ![inner.muonMomentum, inner.sgdMomentum, outer.momentumPeriod, outer.adaptivity].includes(undefined);
+
+const outer = (reason: string, values: object): Choice => because(reason, 'outer', values);
+
+/** @param file with its length and its inner optimizer */
+export function mergingOf(file: RunFile, facts: Facts): Merging {
   const { strategy, ...given } = file.outer;
-  const { steps } = file.stop;
-  const usual = STRATEGIES[strategy]({ ...shapeOf(file), twoBits });
-  const { innerSteps = usual.innerSteps, startSteps = usual.startSteps } = given;
-  const { innerStepsGrowth = usual.innerStepsGrowth } = given;
-  const rounds = roundsIn(steps, { innerSteps, innerStepsGrowth, startSteps });
-  // Limit the strategy's fragments to the model's layers and to the steps in a round.
-  const { layers = usual.fragments } = file.model;
+  const { islands, stop } = file;
+  const isAuto = strategy === 'auto';
+  const rule = ruleOf(file, facts);
+  const twoBits = rule.isTuned && rule.isSmall;
+  const presetFor = (innerSteps?: number) => STRATEGIES[strategy]({ ...shapeOf(file), innerSteps, twoBits });
+  const byLength = presetFor().innerSteps;
+  const mayShorten = isAuto && isPlainRounds({ ...presetFor(), ...given } as OuterSettings);
+  const pace = mayShorten ? fineTunePace(file, byLength, facts) : undefined;
+  const usualSteps = Math.min(byLength, pace ? Math.max(pace.interval, Math.ceil(pace.epoch)) : Infinity);
+  const { innerSteps = usualSteps } = given;
+  const preset = { ...presetFor(innerSteps), innerSteps: usualSteps };
+  const planned = { ...preset, ...given } as OuterSettings;
+  const rounds = roundsIn(stop.steps, planned);
+  const features = roundFeatures(file, preset, rule, facts.data !== undefined && !facts.hasBegun, isStored(file));
+  const optimizer = elasticFineTuneOf(file, { ...given, elastic: features.hasElasticRates }, file.inner.optimizer!);
+  const isLone = isAuto && isFineTune(file) && islands === 1;
+  const step = isLone || (isAuto && optimizer) ? fineTuneRates(optimizer ?? 'adamw', islands) : undefined;
+  const { upCodec, downCodec, errorFeedback, rate, momentum } = preset;
+  const privacy = given.differentialPrivacy;
+  const sums = given.sampling === undefined ? rounds : maxRoundsPerIsland(given.sampling, islands, rounds);
+  const choices = [
+    outer(`part of outer.strategy ${strategy}`, preset),
+    ...(isAuto
+      ? [
+          outer('grows with the square root of the steps', { innerSteps: byLength }),
+          outer('measured for this inner optimizer, islands and number of rounds', { rate, momentum }),
+          twoBits
+            ? outer('2-bit updates beat 4-bit ones on small new models', { upCodec, downCodec, errorFeedback })
+            : outer('4-bit updates lose almost nothing', { upCodec, downCodec }),
+        ]
+      : []),
+    usualSteps < byLength && outer('one epoch, as only merged models are validated', { innerSteps: usualSteps }),
+    outer('averaging the last merges helps only endless runs, and long ones with 2-bit updates', {
+      tailAverage: tailAverageOf(stop.steps, rounds, twoBits),
+    }),
+    preset.fragments > 1 &&
+      outer("the strategy's, but at most one per layer and per step of a round", {
+        fragments: Math.min(preset.fragments, file.model.layers ?? Infinity, innerSteps),
+      }),
+    step !== undefined && outer('makes up for the data that several islands use in one round', step),
+    isLone &&
+      outer('a single island trains as an ordinary loop would', {
+        ...step,
+        upCodec: 'f32',
+        downCodec: 'f32',
+        tailAverage: 0,
+      }),
+    given.secureAggregation !== undefined &&
+      outer('a secure sum adds values without decoding them', { upCodec: 'f32' }),
+    rule.isTuned &&
+      outer('a new model adapts to its islands, and to their links unless the schedule is fixed', {
+        adaptiveRates: true,
+        adaptiveOverlap: given.schedule !== 'fixed',
+      }),
+    weighsByExamples(file) && outer('sites count by the size of their data, as in FedAvg', { weightByExamples: true }),
+    privacy !== undefined &&
+      because('the least noise with which ε lasts for all merges', 'outer.differentialPrivacy', {
+        noise: privacy.noise ?? noiseFor(privacy.epsilon, privacy.delta, sums),
+      }),
+    ...features.choices,
+  ];
   return {
-    strategy,
-    ...(isMeasuredByDefault(file) && { schedule: 'measured' as const }),
-    ...(handsOverByDefault(file) && { handOver: true }),
-    ...usual,
-    tailAverage: tailAverageOf(steps, rounds, twoBits),
-    fragments: Math.min(usual.fragments, layers, innerSteps),
-    ...singleIslandOuter(file),
-    ...secureAggregationDefaults(file),
-    ...adaptiveDefaults(file),
-    ...elasticDefaults(file),
-    ...(weighsByExamples(file) && { weightByExamples: true }),
-    ...given,
+    choices,
     innerSteps,
-    differentialPrivacy: withNoise(given.differentialPrivacy, sumsPerIsland(file, rounds)),
-  };
-}
-
-/**
- * The default rule adapts to the islands and their links. A started run's file names its codecs, so it gets no new
- * default, and a run of an earlier version stays as it was.
- */
-function adaptiveDefaults(file: RunFile) {
-  if (!followsDefaultRule(file)) return {};
-  const { overlapSteps, schedule } = file.outer;
-  return { adaptiveRates: true, adaptiveOverlap: overlapSteps === undefined && schedule !== 'fixed' };
-}
-
-/**
- * Whether rounds follow measured times. Any explicit `outer` setting keeps them exact, and so does a started run's file,
- * which names them all. Unequal steps would favor the faster sites of a federation, and change what ε covers.
- */
-function isMeasuredByDefault({
-  outer: {
-    strategy,
-    handOver: _,
-    dataAssignment: __,
-    elastic: ___,
-    sliceElements: ____,
-    fastLinkCodec: _____,
-    ...given
-  },
-  data,
-  model,
-  inner,
-}: RunFile): boolean {
-  const isFederation = data?.private === true && model.architecture !== 'external';
-  const isSet = Object.values(given).some((value) => value !== undefined);
-  return strategy === 'auto' && !isSet && !isFederation && inner.differentialPrivacy === undefined;
-}
-
-/** The settings of an elastic run for its planned islands. A started run's file sets every key, and stays as it is. */
-function elasticDefaults(file: RunFile) {
-  const { elastic = isElasticByDefault(file), strategy } = file.outer;
-  if (!elastic) return {};
-  const optimizer = elasticFineTuneOf(file, { ...file.outer, elastic }, optimizerOf(file));
-  return { elastic, ...(optimizer && strategy === 'auto' && fineTuneRates(optimizer, file.islands)) };
-}
-
-/** The rule was measured on language models whose islands all read the same kind of data. */
-function isElasticByDefault(file: RunFile): boolean {
-  const { schedule, ...outer } = file.outer;
-  const isMeasuredKind = isFineTune(file) ? optimizerOf(file) !== 'sgd' : followsDefaultRule(file);
-  return isMeasuredKind && file.rl === undefined && schedule !== 'fixed' && isMeasuredByDefault({ ...file, outer });
-}
-
-/** Like the measured schedule, hand-over leaves runs with explicit settings and started runs as they are. */
-const handsOverByDefault = (file: RunFile): boolean =>
-  file.islands === 1 &&
-  file.outer.dataAssignment !== 'shards' &&
-  isMeasuredByDefault(file) &&
-  file.data?.private !== true &&
-  file.model.architecture !== 'external' &&
-  file.rl === undefined;
-
-/** With a measured schedule, validation and checkpoints get a share of the time, unless the file sets their interval. */
-export function withTimeShares(file: RunFile): RunFile {
-  if (file.outer.schedule !== 'measured' && !isMeasuredByDefault(file)) return file;
-  const shareOf = (key: keyof typeof DEFAULT_TIME_SHARES) =>
-    file[key].everyMerges === undefined && { maxTimeShare: file[key].maxTimeShare ?? DEFAULT_TIME_SHARES[key] };
-  return {
-    ...file,
-    evaluation: { ...file.evaluation, ...shareOf('evaluation') },
-    checkpoints: { ...file.checkpoints, ...shareOf('checkpoints') },
+    isTuned: rule.isTuned,
+    twoBits,
+    hasShortRounds: twoBits && innerSteps === byLength && byLength < chooseSettings(shapeOf(file)).innerSteps,
+    hasOwnStep: ownSetting(file, { ...preset, ...step }, STEP_KEYS) !== undefined,
+    isStored: isStored(file),
   };
 }
 
 const FEDAVG_FAMILY: readonly string[] = ['fedavg', 'fedavgm', 'fedadam', 'fedyogi', 'fedprox', 'scaffold'];
 
-/**
- * Whether sites are weighted by their examples by default. Shards of the host's data are equally large, and their
- * islands may be untrusted. A started run's file names `weighting`, so a run of an earlier version keeps its weights.
- */
-function weighsByExamples({ data, model, inner, outer }: RunFile): boolean {
+/** Shards of the host's data are equally large, and their islands may be untrusted. */
+function weighsByExamples(file: RunFile): boolean {
+  const { data, model, inner, outer } = file;
   const isOwnLoop = model.architecture === 'external';
   const isFederated = FEDAVG_FAMILY.includes(outer.strategy) || (outer.strategy === 'auto' && !isOwnLoop);
   return (
     isFederated &&
-    (isOwnLoop || (data?.private === true && model.architecture !== 'question')) &&
-    (outer.weighting ?? outer.siteWeights ?? outer.differentialPrivacy ?? inner.differentialPrivacy) === undefined &&
+    !isStored(file) &&
+    (isOwnLoop || data?.private === true) &&
+    outer.weighting !== 'tokens-times-rate' &&
+    (outer.siteWeights ?? outer.differentialPrivacy ?? inner.differentialPrivacy) === undefined &&
     NON_ROBUST_RULES.has(outer.averaging ?? 'mean')
   );
 }
@@ -132,45 +136,35 @@ function tailAverageOf(steps: number, rounds: number, twoBits: boolean): number 
   return twoBits && steps >= 1_600 && rounds >= 100 ? 16 : 0;
 }
 
-/** Secure aggregation sums values without decoding, which rules out codecs with per-block scales. */
-const secureAggregationDefaults = ({ outer }: RunFile) =>
-  outer.secureAggregation === undefined ? {} : ({ upCodec: 'f32' } as const);
-
-function shapeOf(file: RunFile): RunShape {
-  const { innerSteps, upCodec, downCodec } = file.outer;
-  const run = { islands: file.islands, steps: file.stop.steps, inner: optimizerOf(file) };
-  return { ...run, innerSteps, upCodec, downCodec, ...secureAggregationDefaults(file) };
-}
-
-/** Whether the default strategy uses 2-bit updates. */
-export function suitsTwoBits(file: RunFile): boolean {
-  const { width = DEFAULT_SIZE.width, layers = DEFAULT_SIZE.layers, tied } = file.model;
-  const isConfirmed = width <= MAX_TWO_BIT.width && layers * width ** 2 <= MAX_TWO_BIT.layers * MAX_TWO_BIT.width ** 2;
-  // The 2-bit codec cannot encode zero, so the unused rows of an untied embedding matrix would drift.
-  return followsDefaultRule(file) && isConfirmed && tied !== false;
+function shapeOf({ islands, stop, inner, outer }: RunFile): RunShape {
+  const upCodec = outer.secureAggregation === undefined ? outer.upCodec : 'f32';
+  const { innerSteps, downCodec } = outer;
+  return { islands, steps: stop.steps, inner: inner.optimizer!, innerSteps, upCodec, downCodec };
 }
 
 /** The largest model on which 2-bit updates beat int4 in a run of 400 steps. */
 const MAX_TWO_BIT = { layers: 2, width: 256 } as const;
 
 /**
- * Whether this is the kind of run that the default rule was measured on: a new language model with Muon in plain
- * rounds. Without error feedback, 2-bit updates shrink and coarsen an update, so a file that sets a codec, averaging
- * rule or outer optimizer gets 4 bits, where those settings behave as specified.
+ * The default rule was measured on new language models with Muon in plain rounds. Without error feedback, 2-bit updates
+ * shrink and coarsen an update, so a file with its own codec, averaging rule or outer optimizer gets 4 bits, where
+ * those settings behave as specified.
  */
-export function followsDefaultRule(file: RunFile): boolean {
-  const shape = shapeOf(file);
+function ruleOf(file: RunFile, { twoBits = true }: Facts): { isTuned: boolean; isSmall: boolean; obstacle?: Obstacle } {
   const { model, inner } = file;
   const { strategy, ...given } = file.outer;
+  const { width = DEFAULT_SIZE.width, layers = DEFAULT_SIZE.layers } = model;
+  const isConfirmed = width <= MAX_TWO_BIT.width && layers * width ** 2 <= MAX_TWO_BIT.layers * MAX_TWO_BIT.width ** 2;
+  // The 2-bit codec cannot encode zero, so the unused rows of an untied embedding matrix would drift.
+  const isSmall = twoBits && isConfirmed && model.tied !== false;
   const isNew = (model.architecture === 'llama' || model.architecture === 'gpt2') && model.base === undefined;
-  const ruled: Readonly<Record<string, unknown>> = { ...chooseSettings({ ...shape, twoBits: true }) };
-  // A key set to its default keeps 2-bit updates. An explicit codec or averaging rule never does: users set those to
-  // compare them, so every choice gets the same 4-bit defaults.
-  const isPlain = Object.entries(given).every(
-    ([key, value]) => TWO_BIT_COMPATIBLE_KEYS.has(key) || (value === ruled[key] && !/Codec$|^averaging$/.test(key)),
-  );
-  const isMuon = shape.inner === 'muon' && inner.differentialPrivacy === undefined;
-  return strategy === 'auto' && isNew && isPlain && isMuon;
+  const isMuon = inner.optimizer === 'muon' && inner.differentialPrivacy === undefined;
+  if (!isNew || !isMuon || strategy !== 'auto' || isStored(file)) return { isTuned: false, isSmall };
+  const usual = { errorFeedback: true, ...chooseSettings({ ...shapeOf(file), twoBits: isSmall }) };
+  const keys = Object.keys(given).filter((key) => !TWO_BIT_COMPATIBLE_KEYS.has(key));
+  const setting = ownSetting(file, usual, keys) ?? coarseCodecIn(file);
+  if (setting === undefined) return { isTuned: true, isSmall };
+  return { isTuned: false, isSmall, obstacle: { setting, why: 'the default rule was not measured with it' } };
 }
 
 /** `outer` keys that are compatible with 2-bit updates: merge timing, island weighting and weight averaging. */
@@ -195,23 +189,3 @@ export const TWO_BIT_COMPATIBLE_KEYS: ReadonlySet<string> = new Set<keyof RunFil
   'sliceElements',
   'fastLinkCodec',
 ]);
-
-/** 2-bit runs have shorter rounds, so they validate and checkpoint after twice as many merges, at equal cost. */
-export function shortRoundIntervals(file: RunFile, innerSteps: number) {
-  const isShorter = file.outer.innerSteps === undefined && innerSteps < chooseSettings(shapeOf(file)).innerSteps;
-  if (!isShorter) return {};
-  return {
-    evaluation: { everyMerges: 2 * DEFAULT_MERGE_INTERVALS.evaluation, ...file.evaluation },
-    checkpoints: { everyMerges: 2 * DEFAULT_MERGE_INTERVALS.checkpoints, ...file.checkpoints },
-  };
-}
-
-/** The maximum number of rounds (secure sums) that one island contributes to, for privacy accounting. */
-const sumsPerIsland = ({ outer: { sampling }, islands }: RunFile, rounds: number): number =>
-  sampling === undefined ? rounds : maxRoundsPerIsland(sampling, islands, rounds);
-
-/** Calibrates the noise so that ε lasts for all merges of the run. */
-function withNoise(privacy: RunFile['outer']['differentialPrivacy'], rounds: number): DifferentialPrivacy | undefined {
-  if (privacy === undefined) return undefined;
-  return { ...privacy, noise: privacy.noise ?? noiseFor(privacy.epsilon, privacy.delta, rounds) };
-}

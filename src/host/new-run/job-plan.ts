@@ -5,9 +5,8 @@
  */
 
 import { atSettingLine } from '../../config/checks/setting-lines.ts';
-import { isFineTune, usesIslandPerDevice } from '../../config/defaults/fine-tune-defaults.ts';
-import { isProvisional } from '../../config/defaults/provisional.ts';
-import { parseRunFile } from '../../config/run-file.ts';
+import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
+import { isDefault, usesIslandPerDevice } from '../../config/draft.ts';
 import { type Sharing, type Submission, submittedJob } from '../../config/submitted-run.ts';
 import { requireRentable } from '../../market/agents/tenant/requirements.ts';
 import { NON_ROBUST_RULES } from '../../outer/up-codecs.ts';
@@ -37,7 +36,8 @@ function writtenTotalOf(job: Job, islands: number): number | undefined {
   const { steps, totalSteps } = job.stop;
   if (job.rl !== undefined || isEndless(steps)) return undefined;
   if (totalSteps !== undefined) return Math.min(totalSteps, totalStepsOf(job));
-  return isProvisional(job, 'stop', 'steps') ? undefined : steps * islands;
+  const followsData = isFineTune(job) || job.stop.epochs !== undefined;
+  return followsData && isDefault(job, 'stop.steps') ? undefined : steps * islands;
 }
 
 /** Settings that a run of one island would accept, but that would lose their purpose in it. */
@@ -49,17 +49,6 @@ function handOverObstacleIn({ outer, energy, islands, rl }: Job): string | undef
   if (!NON_ROBUST_RULES.has(outer.averaging)) return `outer.averaging ${outer.averaging} compares several islands`;
   if (outer.differentialPrivacy !== undefined) return 'outer.differentialPrivacy is calibrated for all islands';
   return energy.plan === undefined ? undefined : 'energy.plan chooses among its islands';
-}
-
-/**
- * Any `outer` key turns the default of `elastic` off. Several islands would then merge a fine-tune with one island's
- * plain average, which wastes most of their steps. A file that chooses the outer step or exact rounds keeps them.
- */
-function needsElastic(written: Job, source: string): boolean {
-  const { strategy, optimizer, rate, momentum, elastic, schedule } = parseRunFile(source, 'run.yaml').outer;
-  const isChosen =
-    strategy !== 'auto' || schedule === 'fixed' || (optimizer ?? rate ?? momentum ?? elastic) !== undefined;
-  return isFineTune(written) && written.islands > 1 && written.inner.optimizer !== 'sgd' && !isChosen;
 }
 
 function fixedShardNotices(job: Job): readonly string[] {
@@ -90,10 +79,9 @@ export async function planJob(submission: Submission, roots: readonly string[]):
     const notices = [...read.notices.filter((each) => !hidden.includes(each)), ...fixedShardNotices(run.job)];
     return { written, sharing, needs, preview: { ...read, order, notices } };
   };
-  const isElastic = needsElastic(written, submission.file);
   let whyNoHandOver = handOverObstacleIn(written);
   try {
-    if (whyNoHandOver === undefined) return await planWith({ islands: 1, handsOver: true, isElastic, totalSteps });
+    if (whyNoHandOver === undefined) return await planWith({ islands: 1, handsOver: true, totalSteps });
   } catch (error) {
     if (!(error instanceof HelioError) || error.code !== 'HELIO-1001') throw error;
     whyNoHandOver = `it cannot pass from island to island (${error.what.replace(/\.$/, '')})`;

@@ -6,6 +6,10 @@ import { refuseRl } from '../../config/checks/rl-checks.ts';
 import { withSettingLine } from '../../config/checks/setting-lines.ts';
 import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
 import { validationIntervalOf } from '../../config/defaults/validation-defaults.ts';
+import { usesIslandPerDevice } from '../../config/draft.ts';
+import { keyLabel } from '../../config/key-names.ts';
+import type { ExplainedDefault } from '../../config/resolve.ts';
+import { reread } from '../../config/run-file.ts';
 import type { ColumnReading } from '../../data/tables/infer-layout.ts';
 import { estimateEnergy } from '../../energy/accounting/index.ts';
 import { MAX_ISLAND_CHECKPOINTS } from '../../island/trainer/checkpoint.ts';
@@ -72,6 +76,8 @@ export interface Plan {
   readonly gCO2e: number;
   /** The settings that were derived from the data, as a sentence. */
   readonly chosen?: string | undefined;
+  /** Each setting that the run file leaves open, by its standard name. */
+  readonly defaults: readonly ExplainedDefault[];
   readonly warnings: readonly string[];
 }
 
@@ -104,7 +110,8 @@ export async function planRun(
   },
 ): Promise<Plan | undefined> {
   options.onStage?.('loading the model and preparing the data');
-  const { job: read, folder } = await readRunFileAndBase(file, islands);
+  const run = await readRunFileAndBase(file);
+  const { job: read, folder } = reread(run, islands);
   refuseRl(read, 'The estimate of a dry run', 'Start the run: its first steps show the time that remains.');
   const prepared = await withSettingLine(file, prepareRun(read, folder));
   const { job, model, trainedCount, parameterCount, targets } = prepared;
@@ -184,6 +191,12 @@ export async function planRun(
     energyMethod: energy.energyMethod,
     gCO2e: energy.gCO2e,
     chosen: prepared.chosen,
+    defaults: [
+      ...(islands !== undefined && usesIslandPerDevice(run.job)
+        ? [{ key: 'islands', value: islands, reason: 'one per device, unless --islands is given' }]
+        : []),
+      ...prepared.defaults!.map((each) => ({ ...each, key: keyLabel(each.key) })),
+    ],
     warnings: [
       ...keyWarnings(runFileText(file), prepared, 'local'),
       ...hubWarnings(job),
@@ -215,7 +228,7 @@ const mergingS = ({ outer }: Job, merges: number, mergeS: number): number =>
   outer.overlapSteps > 0 || outer.oneStepDelay ? 0 : merges * mergeS;
 
 function warningsOf(
-  { job, model, trainedCount, targets, heldOutTokens, notices }: BuiltinRun,
+  { job, model, trainedCount, targets, heldOutTokens, notices, keyEffects = [] }: BuiltinRun,
   tokens: number,
   memoryBytes: number,
   cores: number,
@@ -229,6 +242,7 @@ function warningsOf(
       'This run has no stop condition: these figures cover its first hour.',
     ),
     ...notices,
+    ...keyEffects,
     ...outerNotices(job),
     ...privacyNotices(job, trainedCount),
     ...examplePrivacyNotices(job),

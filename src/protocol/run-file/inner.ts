@@ -37,6 +37,7 @@ const holdSteps = count(ENDLESS_STEPS);
 const warmUpSteps = z.int().min(0).max(1_000_000);
 
 export const DEFAULT_WEIGHT_DECAY = 0.1;
+export const DEFAULT_MUON_MOMENTUM = 0.8;
 const groupDecay = (group: string) =>
   z.number().min(0).max(10).default(0).describe(`Weight decay of ${group}. Default: 0 if the mapping omits it.`);
 const weightDecay = z.union([
@@ -55,7 +56,7 @@ export const innerSchema = z
     optimizer: optimizer
       .optional()
       .describe(
-        'Inner optimizer. muon (default) uses Muon for the matrices of the blocks and AdamW for the rest. The default is adamw for tables (except with DP-SGD), `rl`, full fine-tuning, DPO, model.lora.modulesToSave, and LoRA above a width of 2,048 unless inner.learningRate is set. It is sgd with outer.strategy scaffold. With model.architecture external, name the optimizer that the islands use (default: adamw), because the outer defaults depend on it.',
+        'Inner optimizer. muon (default) uses Muon for the matrices of the blocks and AdamW for the rest. The default is adamw for tables (except with DP-SGD), `rl`, full fine-tuning, DPO, model.lora.modulesToSave, and LoRA above a width of 2,048. With plain LoRA, images or a new model, inner.learningRate selects it instead: adamw up to 0.001, and muon above. It is sgd with outer.strategy scaffold. With model.architecture external, name the optimizer that the islands use (default: adamw), because the outer defaults depend on it.',
       ),
     rate: positive
       .max(10)
@@ -166,7 +167,7 @@ export const resolvedInnerSchema = innerSchema.unwrap().extend({
   schedule: schedule.default('cosine'),
   warmUpSteps,
   holdSteps: holdSteps.default(150),
-  muonMomentum: momentum.default(0.8),
+  muonMomentum: momentum.default(DEFAULT_MUON_MOMENTUM),
   betas: betas.default([0.9, 0.95]),
   sgdMomentum: momentum.default(0.9),
   weightDecay: weightDecay.default(DEFAULT_WEIGHT_DECAY),

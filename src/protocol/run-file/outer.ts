@@ -79,19 +79,19 @@ export const outerFields = {
     .enum(['measured', 'fixed'])
     .optional()
     .describe(
-      "measured: in a run that lasts minutes or longer, round length, overlap and each island's steps follow measured times, and innerSteps is the minimum. fixed: nothing adapts to speeds or links, so the run is reproducible. Default: measured if no other outer key is set, except with private data or differential privacy.",
+      "measured: in a run that lasts minutes or longer, round length, overlap and each island's steps follow measured times, and innerSteps is the minimum. fixed: nothing adapts to speeds or links, so the run is reproducible. Default: measured in plain synchronous rounds of the strategy auto, except with private data, differential privacy, or another round length than the default.",
     ),
   handOver: z
     .boolean()
     .optional()
     .describe(
-      'With `islands: 1`: the run passes from one island to the next with its optimizer state and data position, and further islands share its steps. Default: true if no other outer key is set, except with private data, differential privacy or reinforcement learning.',
+      'With `islands: 1`: the run passes from one island to the next with its optimizer state and data position, and further islands share its steps. Default: true in plain synchronous rounds of the strategy auto, except with private data, differential privacy, reinforcement learning, schedule: fixed, or stop.steps in rounds of another length than the default.',
     ),
   dataAssignment: z
     .enum(['ranges', 'shards'])
     .optional()
     .describe(
-      "ranges: islands lease ranges of one order of the data, and each record is merged once per epoch. shards: each island reads a fixed shard, which is not trained on while that island is absent. Default: ranges for the host's data in synchronous rounds, except with schedule: fixed, and if stop.steps and another outer key are both set.",
+      "ranges: islands lease ranges of one order of the data, and each record is merged once per epoch. shards: each island reads a fixed shard, which is not trained on while that island is absent. Default: ranges for the host's data in synchronous rounds, except with schedule: fixed, and for stop.steps without the measured schedule.",
     ),
   innerSteps: count(100_000).describe('Inner steps (H) between two merges of a fragment.'),
   innerStepsGrowth: z
@@ -122,7 +122,7 @@ export const outerFields = {
     .multipleOf(2 ** 18, 'must be 0 or a multiple of 262144')
     .optional()
     .describe(
-      'Values per slice, the unit in which a fragment is sent, merged and stored: a multiple of 262144, or 0 for whole fragments. Doubled until a fragment has at most 4096 slices. Changes no other default. Default: 4194304.',
+      'Values per slice, the unit in which a fragment is sent, merged and stored: a multiple of 262144, or 0 for whole fragments. Doubled until a fragment has at most 4096 slices. Default: 4194304.',
     ),
   rate: positive.max(10).describe('Learning rate (η) of the outer optimizer.'),
   optimizer: ruleName,
@@ -137,7 +137,7 @@ export const outerFields = {
     .boolean()
     .optional()
     .describe(
-      "Follow the islands that train: a fine-tune's learningRate and momentum are adjusted in each merge, unequal updates count as fewer islands, and islands that share a short run take fewer than innerSteps per round. Default: true for a language model on the host's data, if no other outer key is set.",
+      "Follow the islands that train: a fine-tune's learningRate and momentum are adjusted in each merge, unequal updates count as fewer islands, and islands that share a short run take fewer than innerSteps per round. Default: true for a language model on the host's data with the strategy auto, unless it would override the file's own outer step or round length.",
     ),
   momentumPeriod: count(100_000).describe('delayed-nesterov: number of merges (N) between two momentum updates.'),
   secondMomentum: z.number().min(0).lt(1).describe('adam, yogi: decay rate (β₂) of the second moment.'),
@@ -210,7 +210,7 @@ export const outerFields = {
     .boolean()
     .optional()
     .describe(
-      'Weight each island by its number of training examples, as FedAvg does, instead of by its tokens. Islands send that number to the host. Default: true for private data with the strategy auto or one of the FedAvg family, unless the run has differential privacy, a robust averaging rule, outer.weighting or outer.siteWeights.',
+      'Weight each island by its number of training examples, as FedAvg does, instead of by its tokens. Islands send that number to the host. Default: true for private data with the strategy auto or one of the FedAvg family, unless the run has differential privacy, a robust averaging rule, outer.weighting tokens-times-rate or outer.siteWeights.',
     ),
   siteWeights: z
     .record(z.string().regex(ISLAND_NAME, 'must be an island name, as in `heliotrope join --name`'), positive.max(1e6))
@@ -261,7 +261,7 @@ export const outerFields = {
     .enum(NUMBER_CODECS)
     .optional()
     .describe(
-      'Replaces upCodec for islands whose measured uplink is at least 1 Gbit/s, where encoding can take longer than sending. Changes no other default. Default: none.',
+      'Replaces upCodec for islands whose measured uplink is at least 1 Gbit/s, where encoding can take longer than sending. Default: none.',
     ),
   errorFeedback: z
     .boolean()

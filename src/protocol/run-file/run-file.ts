@@ -21,6 +21,7 @@ import { sweepSchema } from './sweep.ts';
 const context = z.int().min(2).max(65_536);
 
 export const DEFAULT_STEPS = 400;
+export const DEFAULT_EVALUATION_TOKENS = 32_768;
 
 const stopSchema = z
   .strictObject({
@@ -39,7 +40,7 @@ const stopSchema = z
       .max(1_000_000)
       .optional()
       .describe(
-        'Passes over the training data, by all islands together. They are converted to steps when the run starts. Not for private data, which the host cannot count. Default for fine-tuning without another stop condition: 3, or 1 for streamed data (at most 10,000 steps) and above 30 million tokens.',
+        'Passes over the training data, by all islands together. They are converted to steps when the run starts. Not for private data, which the host cannot count. Default for fine-tuning without another stop condition: 3, or as many as give 90 million tokens, but at least 1; 1 for streamed data (at most 10,000 steps).',
       ),
     tokens: count(Number.MAX_SAFE_INTEGER).optional().describe('Stop once this many tokens have been merged.'),
     loss: positive.optional().describe('Stop once the validation loss is at or below this value.'),
@@ -82,18 +83,18 @@ const maxTimeShare = (what: string, defaultShare: number) =>
     .max(1)
     .optional()
     .describe(
-      `With \`outer.schedule: measured\`, the maximum fraction of the time spent on ${what}. The interval then grows as needed. Default: ${defaultShare}, unless everyMerges is set.`,
+      `With \`outer.schedule: measured\`, the maximum fraction of the time spent on ${what}. The interval then grows as needed. Default: ${defaultShare}, unless everyMerges differs from its default.`,
     );
 
 const evaluationSchema = z.strictObject({
   everyMerges: everyMerges(
     'Validate',
     DEFAULT_MERGE_INTERVALS.evaluation,
-    ' A fine-tune validates about once per epoch, and more often on large data sets.',
+    ' A fine-tune validates about once per epoch, and more often on large data sets. Other runs lengthen the interval to stay within maxTimeShare.',
   ),
   maxTimeShare: maxTimeShare('validation', DEFAULT_TIME_SHARES.evaluation),
   tokens: count(100_000_000)
-    .default(32_768)
+    .default(DEFAULT_EVALUATION_TOKENS)
     .describe(
       'Number of held-out tokens or examples per validation. Default: 32,768, but a new language model validates on 64 sequences (at least 8,192 tokens) if that is less, and a fine-tune on whole records on all that it holds out.',
     ),
@@ -162,7 +163,7 @@ const common = {
   islands: count(10_000)
     .default(4)
     .describe(
-      'Number of islands that the run is planned for, and waits for at its start. Default: 4; one per device for a fine-tune on this machine; 2 for a table that is not private if model.architecture is omitted; rl.learners + 2 with `rl`.',
+      'Number of islands that the run is planned for, and waits for at its start. Default: 4; one per device for a fine-tune on this machine; 2 for a table without private data or secure aggregation; rl.learners + 2 with `rl`.',
     ),
   stop: stopSchema.describe('Stop conditions. The run ends when the first one is met.'),
   evaluation: evaluationSchema.prefault({}).describe('Validation on held-out data during the run.'),
@@ -404,6 +405,8 @@ function checkFineTuning(
     );
 }
 
+const byKey = z.record(z.string(), z.unknown());
+
 /** A run file with all defaults resolved. It is saved as `run.yaml` in the run's folder and sent to islands. */
 export const jobSchema = z
   .strictObject({
@@ -417,8 +420,8 @@ export const jobSchema = z
     checkpoints: checkpointsSchema
       .extend({ everyMerges: count(1_000_000).default(DEFAULT_MERGE_INTERVALS.checkpoints) })
       .prefault({}),
-    /** The defaults that may change once the data are read. Never stored or sent (config/defaults/provisional.ts). */
-    provisional: z.record(z.string(), z.unknown()).optional(),
+    /** Marks a job whose model and data are yet to be read (config/draft.ts). Never stored or sent. */
+    draft: z.strictObject({ written: byKey, resolved: byKey, awaitsData: z.boolean() }).optional(),
     // Coordinators of earlier versions omit the keys that have defaults here.
     outer: z.strictObject({
       strategy,

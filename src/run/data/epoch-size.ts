@@ -1,6 +1,6 @@
 /** Counts the training text of a run whose length is in epochs. With too low an estimate, it would skip records. */
 import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
-import { isProvisional } from '../../config/defaults/provisional.ts';
+import { isDefault } from '../../config/draft.ts';
 import { type Corpus, MAX_INDEXED_RECORDS } from '../../data/text/corpus.ts';
 import { rowCounter } from '../../data/text/record-rows.ts';
 import { countRecords, countTokens } from '../../data/text/tokenized-text.ts';
@@ -20,7 +20,7 @@ const STANDARD_ERRORS = 3;
 /** Whether the run's steps are about to be derived from the size of a text that the host has. */
 export function countsEpochs(job: Job): boolean {
   if (job.data.private || streamedDatasetOf(job) !== undefined) return false;
-  const hasDefaultLength = isFineTune(job) && isProvisional(job, 'stop', 'steps') && !isEndless(job.stop.steps);
+  const hasDefaultLength = isFineTune(job) && isDefault(job, 'stop.steps') && !isEndless(job.stop.steps);
   return hasDefaultLength || job.stop.epochs !== undefined;
 }
 

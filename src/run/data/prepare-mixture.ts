@@ -35,8 +35,12 @@ export async function prepareMixture(
   const stored = isNew ? undefined : (tokenizer.preparation.sources ?? []);
   if (stored !== undefined) requireSameSources(stored, names);
   const texts = await forEachSource(asked, (source, i) => {
-    const hasOwnFraction = sourcesOf(asked)[i]!.validationFraction !== undefined && source.provisional !== undefined;
-    const job = hasOwnFraction ? { ...source, provisional: { ...source.provisional, data: undefined } } : source;
+    const { draft } = source;
+    const own = sourcesOf(asked)[i]!.validationFraction;
+    const job =
+      draft && own !== undefined
+        ? { ...source, draft: { ...draft, written: { ...draft.written, 'data.heldOut': own } } }
+        : source;
     return readText(job, folder, withReading(tokenizer.preparation, stored?.[i] ?? {}), isNew);
   });
   requireOneObjective(names, texts);

@@ -1,11 +1,11 @@
 /** Chooses how much text a new fine-tune holds out and validates on. It validates on all that it holds out. */
 import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
-import { isProvisional } from '../../config/defaults/provisional.ts';
+import { isDefault } from '../../config/draft.ts';
 import { type CorpusFile, type Document, type ReadOptions, surveyedRecords } from '../../data/text/corpus.ts';
 import { countTokens } from '../../data/text/tokenized-text.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { heldOutShare, validationSources } from '../../protocol/run-file/job.ts';
-import type { Job } from '../../protocol/run-file/run-file.ts';
+import { DEFAULT_EVALUATION_TOKENS, type Job } from '../../protocol/run-file/run-file.ts';
 import { integer } from '../../util/format.ts';
 import type { RecordSurvey } from './record-survey.ts';
 
@@ -27,7 +27,7 @@ export function withValidationFraction(
 ): Job {
   const { data } = job;
   // Under DP-SGD, one record must not change the split of the others.
-  const isOpen = isFineTune(job) && isProvisional(job, 'data', 'heldOut') && !job.inner.differentialPrivacy;
+  const isOpen = isFineTune(job) && isDefault(job, 'data.heldOut') && !job.inner.differentialPrivacy;
   if (!isOpen || !('paths' in data) || data.private || heldOutShare(job) === 0) return job;
   const sum = (key: 'bytes' | 'documents'): number => files.reduce((total, file) => total + file[key], 0);
   const texts = files.filter(({ kind }) => kind === 'text').length;
@@ -51,15 +51,14 @@ export function withValidationFraction(
  * @param job with the user's `evaluation.tokens`, which counts real tokens
  */
 export function evaluationTokensFor(job: Job, { heldOutCount, meanTokens }: RecordSurvey, context: number): number {
-  const fitting = Math.ceil(job.evaluation.tokens / Math.min(context, meanTokens));
+  const recordsIn = (tokens: number): number => Math.ceil(tokens / Math.min(context, meanTokens));
+  const isChosen = validationSources(job).length > 0 || job.inner.differentialPrivacy !== undefined;
+  const usual = context * Math.max(recordsIn(DEFAULT_EVALUATION_TOKENS), isChosen ? MAX_CHOSEN_RECORDS : heldOutCount);
+  const { tokens } = job.evaluation;
+  const isOwn = !isDefault(job, 'evaluation.tokens') && tokens !== usual;
   // A value that was converted before stays, if it covers all validation records.
-  if (!isProvisional(job, 'evaluation', 'tokens'))
-    return Math.min(MAX_EVALUATION_TOKENS, Math.max(job.evaluation.tokens, context * Math.min(fitting, heldOutCount)));
-  const maxRecords =
-    validationSources(job).length > 0 || job.inner.differentialPrivacy !== undefined
-      ? Math.max(fitting, MAX_CHOSEN_RECORDS)
-      : Math.max(fitting, heldOutCount);
-  return Math.min(MAX_EVALUATION_TOKENS, context * maxRecords);
+  const own = Math.max(tokens, context * Math.min(recordsIn(tokens), heldOutCount));
+  return Math.min(MAX_EVALUATION_TOKENS, isOwn ? own : usual);
 }
 
 /** Says if validation reads only some of the validation records. */

@@ -8,13 +8,14 @@ import type { PreparedRun } from './prepare-run.ts';
 
 /** The notices that a run prints when it starts. @param upBitsPerS the host's upload limit, or null if there is none */
 export function noticesOf(
-  { job, notices, fragments, trainedCount }: PreparedRun,
+  { job, notices, keyEffects = [], fragments, trainedCount }: PreparedRun,
   upBitsPerS: number | null,
 ): readonly string[] {
   const kind = runKindOf(job);
   if (kind.name === 'analytics') return [...notices, ...questionNotices(kind.job)];
   return [
     ...notices,
+    ...keyEffects,
     ...outerNotices(job),
     ...linkNotices(job, fragments, upBitsPerS),
     ...privacyNotices(job, trainedCount),

@@ -3,8 +3,9 @@ import { checkEnergyPlan } from '../../config/checks/energy-plan-checks.ts';
 import { checkOuter } from '../../config/checks/outer-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
 import { checkValidation, validationNotices } from '../../config/checks/validation-checks.ts';
-import { isProvisional } from '../../config/defaults/provisional.ts';
+import { awaitsData, withoutDraft, writtenOf } from '../../config/draft.ts';
 import { checkJobTasks } from '../../config/job-tasks.ts';
+import { type ExplainedDefault, resolve } from '../../config/resolve.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { type Preparation, tokenizerOf } from '../../data-loading/preparation.ts';
 import { fetchHubDatasets } from '../../hub/dataset.ts';
@@ -24,16 +25,10 @@ import { planMixture } from '../data/mixture-plan.ts';
 import { prepareData } from '../data/prepare-data.ts';
 import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
 import { validationSizeNotices } from '../data/validation-size.ts';
-import { type PreparedBase, prepareBase } from './base-model.ts';
-import {
-  describeSettings,
-  lengthNotices,
-  withChosenBatch,
-  withRecordDefaults,
-  withRunLength,
-} from './data-defaults.ts';
+import { prepareBase } from './base-model.ts';
+import { dataFactsOf, describeSettings, lengthNotices, withChosenBatch, withRecordDefaults } from './data-defaults.ts';
 import { withTrainableTokens } from './trainable-tokens.ts';
-import { totalStepsNotices, withDataAssignment } from './work-defaults.ts';
+import { totalStepsNotices } from './work-defaults.ts';
 
 export { folderPreparation, storedReaderVersion } from './base-model.ts';
 
@@ -63,6 +58,8 @@ export interface PreparedRun {
   readonly answeredRecords?: DataSummary['answeredRecords'];
   /** For a new run whose settings follow from its data: a line that names them. */
   readonly chosen?: string;
+  /** What the keys of a new run's file have turned off or selected. */
+  readonly keyEffects?: readonly string[];
   /** Notices about defaults that the user may not expect. */
   readonly notices: readonly string[];
 }
@@ -74,116 +71,117 @@ export interface BuiltinRun extends PreparedRun {
   readonly targets: Targets;
   /** How each table column was parsed. Only for a new run. */
   readonly readings?: DataSummary['readings'];
+  /** The settings that the file of a new run leaves open, and why they got their values. */
+  readonly defaults?: readonly ExplainedDefault[];
 }
 
 /**
- * Reads the data, trains or loads the tokenizer, loads the base model and checks all sizes, so that run-file errors
- * surface here and not on an island. The result's job has the defaults that depend on the data.
+ * The start of a run: opens the base model, reads the data, resolves the settings and checks them, so that run-file
+ * errors surface here and not on an island.
+ * @param read a draft, or the stored job of a resumed run
  * @param dataFolder base of the job's relative paths
  * @param given the stored preparation of a resumed run
  */
 export async function prepareRun(read: Job, dataFolder: string, given?: Preparation): Promise<BuiltinRun> {
+  const isNew = given === undefined;
+  // Refuse what is wrong already, before anything is downloaded.
   checkCombinations(read, 'mixture');
   checkRl(read);
   checkValidation(read);
-  if (read.provisional === undefined) checkOuter(read);
+  if (!awaitsData(read)) checkOuter(read);
   checkEnergyPlan(read);
   checkInner(read);
-  const base = await prepareBase(read, dataFolder, given === undefined);
+
+  const base = await prepareBase(read, dataFolder, isNew);
   try {
-    return await prepareWithBase(read, dataFolder, base, given);
+    const split = isNew ? withFolderSplits(base?.job ?? read, dataFolder) : { job: base?.job ?? read, notices: [] };
+    const { job: asked, notices: hubNotices } = await fetchData(split.job);
+    const preparation = given ?? base?.preparation;
+    let inspected = asked;
+    const summary = await prepareData(asked, dataFolder, preparation, isNew, (records, fitted) => {
+      if (isNew) inspected = withRecordDefaults(fitted, records, base?.model);
+      return inspected;
+    });
+
+    const facts = { width: base?.model.width, data: dataFactsOf(inspected, summary), hasBegun: !isNew };
+    const resolved = isNew || read.stop.epochs !== undefined ? resolve(writtenOf(read, inspected), facts) : undefined;
+    const settled = resolved?.job ?? withoutDraft(inspected);
+
+    const mixture =
+      isMixture(settled) && summary.preparation.kind === 'text' ? planMixture(settled, summary.preparation) : undefined;
+    const data =
+      mixture === undefined
+        ? withChosenBatch(summary, settled)
+        : {
+            ...summary,
+            preparation: mixture.preparation,
+            targets: { ...summary.targets, perStep: mixture.tokensPerStep },
+          };
+    const { prompt = data.opening, chat = data.isChat } = asked.sample;
+    const sampled = {
+      ...withTask(mixture?.job ?? settled, data.preparation),
+      sample: { ...asked.sample, prompt, chat },
+    };
+    const tokenizer = data.preparation.kind === 'text' ? tokenizerOf(data.preparation) : undefined;
+    const tokens = base && withTrainableTokens(sampled, dataFolder, base, tokenizer!, data, isNew);
+    const job = tokens?.job ?? sampled;
+
+    // Only now is it known whether the base and the data need the PyTorch engine.
+    checkOuter(job);
+    const model = modelOf(job, data.sizes);
+    const specs = parametersOf(model);
+    const personal = personalOf(job, model);
+    // A task file that has changed or is gone must not keep a run from resuming.
+    const taskNotices =
+      isNew && tokenizer !== undefined
+        ? await checkJobTasks(job, dataFolder, tokenizer, ((base?.model ?? model) as LanguageConfig).contextLength)
+        : [];
+    const isChosen = isNew && awaitsData(read);
+    return {
+      job,
+      dataFolder,
+      model,
+      preparation: data.preparation,
+      tokenizer,
+      base: tokens?.parameters,
+      close: base?.close,
+      fragments: [...fragmentsOf(model, job.outer, personal), ...momentumFragmentsOf(model, job.outer, job.inner)],
+      parameterCount: countParameters(specs),
+      trainedCount: countParameters(trainable(specs)) - countParameters(personal),
+      trainingTokens: data.training,
+      heldOutTokens: data.heldOut,
+      targets: data.targets,
+      records: data.records,
+      answeredRecords: data.answeredRecords,
+      readings: data.readings,
+      ...(isChosen && { chosen: describeSettings(job, data) }),
+      ...(isNew && { defaults: resolved!.defaults, keyEffects: resolved!.notices }),
+      notices: [
+        ...(base?.notices ?? []),
+        ...(tokens?.notices ?? []),
+        ...split.notices,
+        ...(isNew ? hubNotices : []),
+        ...(isChosen ? [...validationSizeNotices(job, data.records), ...lengthNotices(asked, job, data)] : []),
+        ...(preparation === undefined ? vocabularyNotices(job, model) : []),
+        ...totalStepsNotices(asked, job),
+        ...data.notices,
+        ...(mixture?.notices ?? []),
+        ...validationNotices(job),
+        ...taskNotices,
+        ...weightingNotices(job),
+        ...combinationNotices(job),
+      ],
+    };
   } catch (error) {
     base?.close();
     throw error;
   }
 }
 
-async function prepareWithBase(
-  read: Job,
-  dataFolder: string,
-  base: PreparedBase | undefined,
-  given: Preparation | undefined,
-): Promise<BuiltinRun> {
-  const isNew = given === undefined;
-  const split = isNew ? withFolderSplits(base?.job ?? read, dataFolder) : { job: base?.job ?? read, notices: [] };
-  const { job: asked, notices: hubNotices } = await fetchData(split.job);
-  const preparation = given ?? base?.preparation;
-  let sized = asked;
-  const summary = await prepareData(asked, dataFolder, preparation, isNew, (records, fitted) => {
-    if (isNew) sized = withRecordDefaults(fitted, records, base?.model);
-    return sized;
-  });
-  const withLength = withRunLength(sized, summary, base?.model, isNew);
-  const assigned = isNew ? withDataAssignment(withLength) : withLength;
-  const mixture =
-    isMixture(assigned) && summary.preparation.kind === 'text' ? planMixture(assigned, summary.preparation) : undefined;
-  const settled = mixture?.job ?? assigned;
-  const data =
-    mixture === undefined
-      ? withChosenBatch(summary, settled)
-      : {
-          ...summary,
-          preparation: mixture.preparation,
-          targets: { ...summary.targets, perStep: mixture.tokensPerStep },
-        };
-  const { prompt = data.opening, chat = data.isChat } = asked.sample;
-  const sampled = { ...withTask(settled, data.preparation), sample: { ...asked.sample, prompt, chat } };
-  const tokenizer = data.preparation.kind === 'text' ? tokenizerOf(data.preparation) : undefined;
-  const tokens = base && withTrainableTokens(sampled, dataFolder, base, tokenizer!, data, isNew);
-  const job = tokens?.job ?? sampled;
-  if (read.provisional !== undefined) checkOuter(job);
-  // Only now is it known whether the base and the data need the PyTorch engine.
-  checkCombinations(job);
-  const model = modelOf(job, data.sizes);
-  const specs = parametersOf(model);
-  const personal = personalOf(job, model);
-  // A task file that has changed or is gone must not keep a run from resuming.
-  const taskNotices =
-    isNew && tokenizer !== undefined
-      ? await checkJobTasks(job, dataFolder, tokenizer, ((base?.model ?? model) as LanguageConfig).contextLength)
-      : [];
-  const isChosen = isNew && read.provisional !== undefined;
-  return {
-    job,
-    dataFolder,
-    model,
-    preparation: data.preparation,
-    tokenizer,
-    base: tokens?.parameters,
-    close: base?.close,
-    fragments: [...fragmentsOf(model, job.outer, personal), ...momentumFragmentsOf(model, job.outer, job.inner)],
-    parameterCount: countParameters(specs),
-    trainedCount: countParameters(trainable(specs)) - countParameters(personal),
-    trainingTokens: data.training,
-    heldOutTokens: data.heldOut,
-    targets: data.targets,
-    records: data.records,
-    answeredRecords: data.answeredRecords,
-    readings: data.readings,
-    ...(isChosen && { chosen: describeSettings(job, data) }),
-    notices: [
-      ...(base?.notices ?? []),
-      ...(tokens?.notices ?? []),
-      ...split.notices,
-      ...(isNew ? hubNotices : []),
-      ...(isChosen ? validationSizeNotices(job, data.records) : []),
-      ...(isChosen ? lengthNotices(asked, job, data) : []),
-      ...(preparation === undefined ? vocabularyNotices(job, model) : []),
-      ...totalStepsNotices(asked, job),
-      ...data.notices,
-      ...(mixture?.notices ?? []),
-      ...validationNotices(job),
-      ...taskNotices,
-      ...weightingNotices(job),
-      ...combinationNotices(job),
-    ],
-  };
-}
-
 /** A Hub data set that is not streamed is read only as far as the steps need, but epochs ask for all of it. */
 async function fetchData(job: Job): ReturnType<typeof fetchHubDatasets> {
-  const { stop } = job;
-  const steps = stop.epochs !== undefined && isProvisional(job, 'stop', 'steps') ? ENDLESS_STEPS : stop.steps;
+  const { stop, draft } = job;
+  const steps = stop.epochs !== undefined && draft?.written['stop.steps'] !== stop.steps ? ENDLESS_STEPS : stop.steps;
   const fetched = await fetchHubDatasets({ ...job, stop: { ...stop, steps } });
   return { ...fetched, job: { ...fetched.job, stop } };
 }

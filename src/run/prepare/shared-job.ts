@@ -16,7 +16,7 @@ export function sharedJob(job: Job): Job {
   // Islands get the template with the tokenizer's files, and released islands reject the key.
   const { chatTemplate: _chatTemplate, ...tokenizer } = job.tokenizer;
   // Islands must not learn what the tenant is willing to pay. Only the host uses tasks and trackers, and publishes.
-  const { market: _, tasks: ____, reportTo: _reportTo, publish: _publish, provisional: _provisional, ...shared } = job;
+  const { market: _, tasks: ____, reportTo: _reportTo, publish: _publish, draft: _draft, ...shared } = job;
   const { prompt: __, chat: ___, ...sample } = job.sample;
   // Released islands reject these keys too.
   const { divergence: _divergence, totalSteps: _totalSteps, ...stop } = job.stop;

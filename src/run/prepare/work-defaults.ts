@@ -1,38 +1,23 @@
-/** Decides whether a run's islands lease ranges of its data or read fixed shards, and keeps that order on resume. */
-import { involves, refusalsOf } from '../../combinations/lookup.ts';
+/** How a run's islands share its steps, and the data order that a resumed run must keep. */
 import type { RunSettings } from '../../coordinator/core/state.ts';
 import { changedKeyOf, type DataOrder } from '../../coordinator/core/work-state.ts';
 import { elasticInnerSteps } from '../../outer/elastic.ts';
 import { assignsWork, sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
-import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
-
-/**
- * A run gets ranges if its data define its length, or if its rounds follow measured times anyway. A file that sets both
- * the steps and the rounds trains as in earlier versions, and so does `schedule: fixed`. A mixture always
- * prefers ranges, because its phases begin at positions of one order.
- */
-export function withDataAssignment(job: Job): Job {
-  const { outer, stop } = job;
-  if (assignsWork(job)) return job;
-  const isWanted =
-    isMixture(job) || outer.schedule === 'measured' || (stop.totalSteps !== undefined && outer.schedule !== 'fixed');
-  const ranged: Job = { ...job, outer: { ...outer, dataAssignment: 'ranges' } };
-  const isPossible = !refusalsOf(ranged).some((conflict) => involves(conflict, 'data-ranges'));
-  return isWanted && isPossible && outer.dataAssignment === undefined ? ranged : withoutTotalSteps(job);
-}
 
 /** Each island's steps in a round, if the planned islands train on fast links. */
 export const plannedInnerSteps = (job: Job): number =>
   elasticInnerSteps(job.outer, sharesSteps(job) ? totalStepsOf(job) : undefined, job.islands);
 
-export function withFixedShards({ outer: { dataAssignment: _, ...outer }, ...job }: Job): Job {
-  return withoutTotalSteps({ ...job, outer });
+export function withFixedShards({
+  outer: { dataAssignment: _, ...outer },
+  stop: { totalSteps: __, ...stop },
+  ...job
+}: Job): Job {
+  return { ...job, outer, stop };
 }
-
-const withoutTotalSteps = ({ stop: { totalSteps: _, ...stop }, ...job }: Job): Job => ({ ...job, stop });
 
 /** @param asked the job before its data were read */
 export function totalStepsNotices({ stop: { steps, totalSteps, epochs } }: Job, job: Job): readonly string[] {

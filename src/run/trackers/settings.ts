@@ -14,7 +14,7 @@ const MAX_VALUE_CHARS = 500;
  * URLs lose their credentials and query, and a reward is only named.
  */
 export function trackedSettings(job: Job): Settings {
-  const { provisional: _, tasks, tokenizer, ...named } = movePaths(job, (file) => path.basename(file));
+  const { draft: _, tasks, tokenizer, ...named } = movePaths(job, (file) => path.basename(file));
   const shown = withStandardKeys({
     ...named,
     stop: { ...job.stop, steps: isEndless(job.stop.steps) ? 'endless' : job.stop.steps },

@@ -1,0 +1,83 @@
+/** The length of a run. One that follows from the data is the work of all islands together. */
+import { ENDLESS_STEPS, isEndless } from '../../protocol/run-file/endless.ts';
+import { assignsWork } from '../../protocol/run-file/job.ts';
+import { DEFAULT_STEPS, type Job, type RunFile } from '../../protocol/run-file/run-file.ts';
+import { HelioError } from '../../util/errors.ts';
+import { integer } from '../../util/format.ts';
+import { because, type Choice, type Choices } from './choice.ts';
+import type { DataFacts, Facts } from './facts.ts';
+import { isFineTune } from './fine-tune-defaults.ts';
+
+export const DEFAULT_EPOCHS = 3;
+/** A fine-tune repeats its data only up to this many tokens in all. Larger data get one epoch. */
+const MAX_REPEATED_TOKENS = 90e6;
+/** A streamed data set may be a whole web crawl, so its default epoch is cut at this many steps. */
+const MAX_STREAMED_STEPS = 10_000;
+
+type Amounts = Pick<DataFacts, 'targets'>;
+
+/** A table is read before its batch size is chosen. A DP-SGD step samples at most its whole shard. */
+function targetsPerStep({ data, batch, inner, islands }: RunFile, { targets }: Amounts): number {
+  const perStep = data && 'table' in data ? batch : targets.perStep;
+  return inner.differentialPrivacy === undefined ? perStep : Math.min(perStep, targets.perEpoch / islands);
+}
+
+/** Steps per island in one pass over the training data. Usually not a whole number. */
+export const stepsPerEpoch = (run: RunFile, data: Amounts): number =>
+  data.targets.perEpoch / (targetsPerStep(run, data) * (run.rl?.learners ?? run.islands));
+
+/** The tolerance keeps a rounding error from adding a step. */
+const wholeSteps = (steps: number): number => Math.max(1, Math.ceil(steps - 1e-6));
+
+function lengthOf(file: RunFile, data: DataFacts, epochs: number, maxSteps: number) {
+  const steps = Math.min(wholeSteps(epochs * stepsPerEpoch(file, data)), maxSteps);
+  return { steps, totalSteps: wholeSteps((epochs * data.targets.perEpoch) / targetsPerStep(file, data)) };
+}
+
+/**
+ * The result has no `stop.epochs` once the data are known, so a stored run does not change with its data.
+ * @throws HelioError HELIO-1001 if the epochs take too many steps
+ */
+export function lengthDefaults(
+  file: RunFile,
+  written: { readonly stop?: unknown },
+  { data, hasBegun = false }: Facts,
+): Choices {
+  const { islands, stop } = file;
+  const { epochs, totalSteps: limit } = stop;
+  const stopAt = (reason: string, values: object): Choice => because(reason, 'stop', values);
+  const shared = (totalSteps: number): Choice =>
+    stopAt('stop.totalSteps, shared by the islands', { steps: Math.ceil(totalSteps / islands), totalSteps });
+  if (epochs !== undefined && data !== undefined) {
+    // A stored run always has steps, so epochs that the user adds to it replace them.
+    const { steps, totalSteps } = lengthOf(file, data, epochs, hasBegun ? Infinity : stop.steps);
+    if (isEndless(Math.min(steps, Math.ceil((limit ?? Infinity) / islands), ENDLESS_STEPS)))
+      throw new HelioError(
+        'HELIO-1001',
+        `stop.epochs ${epochs} takes ${integer(wholeSteps(epochs * stepsPerEpoch(file, data)))} steps, but a run has fewer than ${integer(ENDLESS_STEPS)}.`,
+        'Lower stop.epochs, or raise batchSize.',
+      );
+    // A stored run keeps its way of counting.
+    const isTotal = totalSteps <= steps * islands && (!hasBegun || assignsWork(file as Job));
+    return [
+      stopAt(`stop.epochs ${epochs}`, { steps, ...(isTotal && { totalSteps }), epochs: undefined }),
+      !hasBegun && limit !== undefined && limit < Math.min(totalSteps, steps * islands) && shared(limit),
+    ];
+  }
+  // Of several limits, the first ends a new run. A stored run follows the steps, which the user may have raised.
+  if (limit !== undefined && (isEndless(stop.steps) || (data !== undefined && limit < stop.steps * islands)))
+    return [shared(limit)];
+  if (isEndless(stop.steps))
+    return [
+      stopAt('another stop condition ends the run', { steps: epochs === undefined ? stop.steps : DEFAULT_STEPS }),
+    ];
+  if (data === undefined || !isFineTune(file) || file.data?.private || limit !== undefined) return [];
+
+  const passes = data.isStreamed ? 1 : Math.max(1, Math.min(DEFAULT_EPOCHS, MAX_REPEATED_TOKENS / data.training));
+  const { steps, totalSteps } = lengthOf(file, data, passes, data.isStreamed ? MAX_STREAMED_STEPS : Infinity);
+  if (Object(written.stop).steps !== undefined && stop.steps !== steps) return [];
+  const reason = data.isStreamed
+    ? `one epoch of streamed data, or ${integer(MAX_STREAMED_STEPS)} steps if that is less`
+    : `${DEFAULT_EPOCHS} epochs, or ${MAX_REPEATED_TOKENS / 1e6} million tokens if that is less, but at least one epoch`;
+  return [stopAt(reason, { steps, totalSteps: Math.min(totalSteps, steps * islands) })];
+}

@@ -33,6 +33,18 @@ const CREDIT_NOTE: Rule = {
   when: ({ addCredits, removeCredits }) => !isSet(addCredits ?? removeCredits),
   why: 'without --add-credits or --remove-credits',
 };
+const GREEDY_DECODING: readonly Rule[] = [
+  {
+    names: ['topK', 'topP', 'seed'],
+    when: ({ temperature }) => temperature === 0,
+    why: 'with --temperature 0, which always takes the most likely token',
+  },
+  {
+    names: ['temperature', 'topP', 'seed'],
+    when: ({ topK, temperature }) => topK === 1 && temperature !== 0,
+    why: 'with --top-k 1, which always takes the most likely token',
+  },
+];
 
 const hostsOneRun = ({ argument, resume }: Call): boolean => isSet(argument ?? resume);
 const isForRent = ({ market, price, prices, notice }: Call): boolean => [market, price, prices, notice].some(isSet);
@@ -65,7 +77,11 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
     TLS,
   ],
   serve: [
-    { names: ['islands', 'linger', 'continue', 'json'], when: (call) => !hostsOneRun(call), why: 'without a run file' },
+    {
+      names: ['islands', 'linger', 'continue', 'json', 'verbose'],
+      when: (call) => !hostsOneRun(call),
+      why: 'without a run file',
+    },
     { names: ['market'], when: hostsOneRun, why: 'on a host of one run', or: 'rent with `heliotrope market order`' },
     {
       names: ['mostRuns', 'reachedAt'],
@@ -150,17 +166,11 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
       or: 'set --pv-peak',
     },
   ],
-  sample: [
-    {
-      names: ['topK', 'topP', 'seed'],
-      when: ({ temperature }) => temperature === 0,
-      why: 'with --temperature 0, which always takes the most likely token',
-    },
-    {
-      names: ['temperature', 'topP', 'seed'],
-      when: ({ topK, temperature }) => topK === 1 && temperature !== 0,
-      why: 'with --top-k 1, which always takes the most likely token',
-    },
+  sample: GREEDY_DECODING,
+  chat: [
+    overriddenBy('serve', ['system', 'tokens', 'temperature', 'topK', 'topP', 'seed']),
+    needs('serve', ['host', 'port', 'apiKey']),
+    ...GREEDY_DECODING,
   ],
   export: [{ names: ['type'], when: ({ format }) => format !== 'gguf', why: 'without --format gguf' }],
   invite: [

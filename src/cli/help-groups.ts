@@ -11,24 +11,25 @@ interface HelpGroup {
 export const HELP_GROUPS: readonly HelpGroup[] = [
   {
     heading: 'Train a model:',
-    example: 'heliotrope train examples/minimal.yaml',
+    example: 'heliotrope train --model HuggingFaceTB/SmolLM2-135M-Instruct --data chats.jsonl',
     commands: {
       quickstart: 'train a small model across four islands on this machine',
       init: 'write a run file for the data in a folder',
-      train: 'train from a run file, on this machine or on rented islands',
+      train: 'fine-tune a model on your data, or train from a run file',
       login: 'log in to a community server, to submit jobs with `runs`',
       logout: 'log out of the community server',
     },
   },
   {
     heading: 'Use a trained model:',
-    example: 'heliotrope sample latest --prompt "It is a truth"',
+    example: 'heliotrope chat latest',
     commands: {
+      chat: 'chat in the terminal, or serve a model to OpenAI clients',
       sample: 'generate text from a prompt',
       predict: 'write a prediction for each new row or image',
       eval: 'measure loss and accuracy on held-out or other data',
       export: 'write the model for transformers, PEFT, ONNX or llama.cpp',
-      runs: 'list, export and import runs; submit and control hosted runs',
+      runs: 'list, compare and export runs; submit and control hosted runs',
       dashboard: 'show runs in a browser',
     },
   },

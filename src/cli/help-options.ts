@@ -8,6 +8,10 @@ const ADDRESS = 'announce trust-proxy allow-origin tls tls-cert tls-key';
 const REQUIREMENTS =
   'prefer min-speed min-uplink min-reliability gpu min-gpu-memory region attribute signed-by hours sdl';
 const MARKET_QUERY: Sections = { [EVERYDAY]: 'islands max-price max-carbon market', 'Island selection:': REQUIREMENTS };
+const SUBMISSION: Sections = {
+  [EVERYDAY]: 'model data lr epochs set name budget deadline follow yes',
+  'Host:': 'host local upload share-name',
+};
 const ACCOUNT_CHANGES = 'add-credits remove-credits note group suspend no-suspend';
 const QUOTAS: Sections = { 'Quotas:': 'storage-gb results-gb memory-gb max-chats max-jobs max-running shares' };
 
@@ -17,15 +21,18 @@ const QUOTAS: Sections = { 'Quotas:': 'storage-gb results-gb memory-gb max-chats
  */
 export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
   train: {
-    [EVERYDAY]: 'islands resume dry-run device yes',
-    'Engines:': 'engine torch',
+    [EVERYDAY]: 'model data lr epochs set name resume dry-run verbose',
+    'This machine:': 'islands device engine yes torch',
     'Simulated homes:': 'homes speed',
-    'On rented islands:': 'on budget max-price max-carbon keep-open market',
-    'Selection of rented islands:': REQUIREMENTS,
-    'Address for rented islands:': `host port ${ADDRESS}`,
+    'Renting islands:': `on budget max-price max-carbon keep-open market ${REQUIREMENTS}`,
+    'Hosting for rented islands:': `host port ${ADDRESS}`,
+  },
+  chat: {
+    [EVERYDAY]: 'system tokens temperature top-k top-p seed',
+    'For OpenAI clients:': 'serve host port api-key',
   },
   serve: {
-    [EVERYDAY]: 'host port islands resume continue',
+    [EVERYDAY]: 'host port islands resume continue verbose',
     'Network and TLS:': `${ADDRESS} no-lan max-up`,
     'Timeouts:': 'idle-timeout heartbeat-timeout linger',
     'Multi-run host:': 'data-root with-market market',
@@ -62,6 +69,8 @@ export const OPTION_SECTIONS: Readonly<Record<string, Sections>> = {
     'Network and TLS:': `${ADDRESS} reconnect-timeout streams`,
     'Storage:': 'state data-cache',
   },
+  'runs submit': SUBMISSION,
+  'run submit': SUBMISSION,
   'community serve': {
     [EVERYDAY]: 'host port providers free operator max-jobs grid-sources data-root require-step-checks',
     'Network and TLS:': ADDRESS,

@@ -64,6 +64,7 @@ const COMMAND_FILES: readonly (readonly [names: readonly string[], load: () => P
   [['pause', 'resume', 'drain'], async () => (await import('./commands/owner.ts')).registerOwner],
   [['status', 'admit'], async () => (await import('./commands/status.ts')).registerStatus],
   [['policy', 'rules'], async () => (await import('./commands/rules.ts')).registerRules],
+  [['chat'], async () => (await import('./commands/chat.ts')).registerChat],
   [['sample'], async () => (await import('./commands/sample.ts')).registerSample],
   [['export'], async () => (await import('./commands/export.ts')).registerExport],
   [['simulate'], async () => (await import('./commands/simulate.ts')).registerSimulate],

@@ -27,6 +27,7 @@ export const COMMANDS = [
   'policy',
   'rules',
   'admit',
+  'chat',
   'sample',
   'export',
   'eval',

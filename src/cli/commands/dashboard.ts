@@ -1,6 +1,5 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { createAdaptorServer, type ServerType } from '@hono/node-server';
 import { hostApi } from '../../host/api/api.ts';
 import { Grants } from '../../host/auth/grants.ts';
 import { lastServed } from '../../listener/addresses.ts';
@@ -8,12 +7,12 @@ import { type HostAddress, hostFolder, readHostAddress } from '../../listener/ho
 import { EndedRuns } from '../../run/views/ended-runs.ts';
 import { pagesFolder } from '../../run/views/pages-folder.ts';
 import { listRuns } from '../../run-folder/run-folder.ts';
-import { explainSystemError } from '../../util/errors.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
 import { PACKAGE_FOLDER, VERSION } from '../../util/package.ts';
 import { whole } from '../common/arguments.ts';
 import { type CommandContext, print, type Registrar, stopSignal, tell, untilAborted } from '../common/context.ts';
 import { baseUrlOf, servesRunsFolder } from '../common/host-client.ts';
+import { listen } from '../common/listen.ts';
 
 export interface DashboardOptions {
   readonly port?: number;
@@ -31,7 +30,7 @@ export function registerDashboard({ command, finish, context }: Registrar): void
   )
     .option(
       '--port <n>',
-      'local port; 0 picks a free one; default: 7430, or the dashboard of a running host',
+      'local port; 0 picks a free one; default: the dashboard of a running host, or else 7430 if it is free',
       whole(0, 65_535),
     )
     .option('--public', 'allow all users of this machine to view the runs without a sign-in link')
@@ -68,8 +67,8 @@ export async function dashboard(options: DashboardOptions, context: CommandConte
     pages: pagesFolder(PACKAGE_FOLDER),
     onFault: (error, place) => tell(`${place}: ${error instanceof Error ? error.stack : String(error)}`),
   });
-  const server = createAdaptorServer({ fetch: app.fetch, overrideGlobalObjects: false });
-  print(link(`http://127.0.0.1:${await listen(server, port)}`));
+  const server = await listen(app.fetch, { host: '127.0.0.1', port: options.port, defaultPort: DEFAULT_PORT });
+  print(link(`http://127.0.0.1:${server.port}`));
   tell(
     isPublic
       ? 'Press Ctrl-C to stop.'
@@ -78,7 +77,6 @@ export async function dashboard(options: DashboardOptions, context: CommandConte
   await untilAborted(signal);
   close();
   server.close();
-  if ('closeAllConnections' in server) server.closeAllConnections();
   await runs.close();
   return 0;
 }
@@ -100,15 +98,4 @@ async function whereShown(
 ): Promise<HostAddress | undefined> {
   for (const address of [...hosts, own]) if (await servesRunsFolder(address, runs)) return address;
   return undefined;
-}
-
-/** @throws HelioError HELIO-4001 when the port is in use */
-function listen(server: ServerType, port: number): Promise<number> {
-  return new Promise((resolve, reject) => {
-    server.once('error', (error) => reject(explainSystemError(error, `listen on 127.0.0.1:${port}`)));
-    server.listen(port, '127.0.0.1', () => {
-      const address = server.address();
-      resolve(typeof address === 'object' && address !== null ? address.port : port);
-    });
-  });
 }

@@ -1,8 +1,10 @@
 /** Says which folder a run's name selects, where the user may have meant another. `findRun` makes the choice. */
-import { realpathSync } from 'node:fs';
+import { existsSync, realpathSync } from 'node:fs';
 import path from 'node:path';
 import type { Command } from 'commander';
 import { holdsRunOrModel } from '../../run-folder/folder-contents.ts';
+import { HelioError } from '../../util/errors.ts';
+import { shellWord } from '../../util/platform/shell.ts';
 import { tell } from './context.ts';
 
 /** @param isRunsNamed whether the user chose the runs folder */
@@ -16,10 +18,22 @@ function lookupNotice(runs: string, name: string, isRunsNamed: boolean): string 
     : `Using the run ${stored}. For the folder of that name here, pass its full path: ${local}`;
 }
 
+/** @throws HelioError HELIO-1006 if the argument that should be a run file names a run */
+export function refuseRunAsFile(named: string, runs: string, command: 'train' | 'serve'): void {
+  if (!existsSync(path.join(existsSync(named) ? named : path.join(runs, named), 'run.yaml'))) return;
+  const run = shellWord(named);
+  const serve = command === 'serve' ? `To serve its model to OpenAI clients: \`heliotrope chat ${run} --serve\`. ` : '';
+  throw new HelioError(
+    'HELIO-1006',
+    `${named} is a run, not a run file.`,
+    `${serve}To continue its training: \`heliotrope ${command} --resume ${run}\`.`,
+  );
+}
+
 /** A `preAction` hook of the program. */
 export function explainRunLookup(program: Command, command: Command): void {
-  // Commands with --host ask a host for the run.
-  if (command.options.some(({ long }) => long === '--host')) return;
+  // Other commands with --host ask a host for the run.
+  if (command.name() !== 'chat' && command.options.some(({ long }) => long === '--host')) return;
   const name: unknown = command.registeredArguments[0]?.name() === 'run' ? command.args[0] : command.opts().resume;
   if (typeof name !== 'string') return;
   const isRunsNamed = program.getOptionValueSource('runs') === 'cli' || process.env.HELIOTROPE_RUNS !== undefined;

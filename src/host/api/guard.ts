@@ -97,7 +97,10 @@ function checkMutation(c: Context): Response | undefined {
   if (c.req.path.startsWith('/openai/'))
     return /^Bearer /i.test(c.req.header('authorization') ?? '')
       ? undefined
-      : problem(c, 401, 'The request has no API key.', { remedy: 'Print yours: `heliotrope login --show-token`.' });
+      : problem(c, 401, 'The request has no API key.', {
+          remedy:
+            'Tenants print theirs with `heliotrope login --show-token`. On your own host: `heliotrope token create`.',
+        });
   const type = c.req.header('content-type')?.split(';')[0]?.trim().toLowerCase();
   // A form cannot send PUT either. The handler checks the length against the upload limits.
   if (c.req.method === 'PUT' && /^\/v1\/files(?:\/parts)?$/.test(c.req.path)) {

@@ -114,6 +114,13 @@ export async function requireTrained(source: RunSource): Promise<Newest> {
 const stampOf = (folder: string, file: string): number | undefined =>
   statSync(path.join(folder, file), { throwIfNoEntry: false })?.mtimeMs;
 
+/** The model in a run's folder, or in any model folder. */
+export const savedWeights = (folder: string): Weights => ({
+  kind: 'final',
+  key: `${folder} final ${stampOf(folder, 'config.json')}`,
+  folder,
+});
+
 export function baseWeights({ folder, live }: RunSource): Weights {
   return {
     kind: 'base',
@@ -130,8 +137,7 @@ export async function trainedWeights(
 ): Promise<{ readonly weights: Weights; readonly runStep: number }> {
   const { folder, live } = source;
   const { runStep, blobs } = await requireTrained(source);
-  if (live === undefined || blobs === undefined)
-    return { runStep, weights: { kind: 'final', key: `${folder} final ${stampOf(folder, 'config.json')}`, folder } };
+  if (live === undefined || blobs === undefined) return { runStep, weights: savedWeights(folder) };
   const hashes = Object.values(blobs);
   const copies = path.join(scratch, BLOBS);
   if (!hashes.every((hash) => existsSync(path.join(copies, hash)))) {

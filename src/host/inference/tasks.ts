@@ -30,7 +30,7 @@ export interface Upload {
 
 /** The OpenAI adapter's additions to a request. */
 export type TextRequest = Generation & {
-  readonly topP?: number;
+  readonly topP?: number | undefined;
   readonly topK?: number | undefined;
   /** Replaces `messages`. The reply's text is then reported by `part`, and its tool calls with the result. */
   readonly chat?: Chat;

@@ -1,4 +1,5 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import { tokenizerFolderOf } from '../../config/model-chain.ts';
 import { type ReplyPiece, ReplyStream } from '../../data/text/reply-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
 import { openInference, withFullContext } from '../../engine-choice/open-inference.ts';
@@ -30,7 +31,7 @@ const STATUS_INTERVAL_MS = 60_000;
 /** Above this many float32 bytes, the base and the trained model are not held in memory together. */
 const MAX_SHARED_BYTES = 2 ** 31;
 
-/** Generates text in the inference process. Keeps one run's base and trained model loaded between requests. */
+/** Generates text for the inference process and `heliotrope chat`. Keeps one run's base and trained model loaded between requests. */
 export class TextGeneration {
   readonly #scratch: string;
   #loaded: readonly Loaded[] = [];
@@ -57,7 +58,7 @@ export class TextGeneration {
       threads,
     };
     const known = this.#loaded.find((each) => each.weights.key === weights.key);
-    const tokenizer = known?.tokenizer ?? loadFolderTokenizer(weights.folder).tokenizer;
+    const tokenizer = known?.tokenizer ?? loadFolderTokenizer(tokenizerFolderOf(weights.folder)).tokenizer;
     let prompt: ChatPrompt =
       chat === undefined
         ? { ids: promptIds(tokenizer, options), tools: [], warnings: [] }
@@ -90,6 +91,10 @@ export class TextGeneration {
       await this.#keep((each) => each.engine !== engine);
       throw error;
     }
+  }
+
+  release(): Promise<void> {
+    return this.#keep(() => false);
   }
 
   /** @param needed the tokens of the prompt and the reply */

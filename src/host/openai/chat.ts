@@ -1,20 +1,40 @@
-/** OpenAI's models and chat completions. A model's id is that of the job that trained it, whose name is an alias. */
+/** OpenAI's models and chat completions, for the models of a catalog. */
 import { randomUUID } from 'node:crypto';
 import { RESPONSE_ALREADY_SENT } from '@hono/node-server/utils/response';
-import type { HostedJob } from '../../api-schemas/community.ts';
 import type { CalledTool } from '../../data/answers/tool-calls.ts';
 import { HelioError } from '../../util/errors.ts';
-import { type Api, type ApiOptions, requestedRun, tenantOf } from '../api/context.ts';
-import { generateWith } from '../api/inference-routes.ts';
-import { runnerFor } from '../api/tenant-runner.ts';
-import { maySee } from '../auth/visitor.ts';
-import type { ModelRunner } from '../inference/model-runner.ts';
-import { inputOf, requireTrained } from '../inference/run-model.ts';
+import type { Api, ApiOptions } from '../api/context.ts';
 import type { Generated, Progress, TextRequest } from '../inference/tasks.ts';
-import { allJobs, callerOf, forwardToOwner, type RequestContext } from './caller.ts';
+import type { RequestContext } from './caller.ts';
 import { type ChatRequest, chatSchema, generationOf } from './chat-request.ts';
 import { StopSequences } from './stop-sequences.ts';
 import { errorBody, FieldError, PREFIX, parseJson, readJsonBody } from './wire.ts';
+
+export interface ModelEntry {
+  readonly id: string;
+  readonly name: string;
+  readonly createdS: number;
+  readonly owner?: string;
+}
+
+/** Queues a generation. @throws HelioError at once if the queue is full */
+export type Generate = (
+  generation: TextRequest,
+  report: (progress: Progress) => void,
+  signal: AbortSignal,
+) => Promise<Generated>;
+
+/** The models that the sender of a request may use. `find` and `open` throw {@link noSuchModel} for any other. */
+export interface ModelCatalog {
+  list(c: RequestContext): Promise<readonly ModelEntry[]>;
+  find(c: RequestContext, model: string): Promise<ModelEntry>;
+  /** @returns undefined if another host has answered the request, whose body is `body` */
+  open(
+    c: RequestContext,
+    model: string,
+    body: Buffer,
+  ): Promise<{ readonly id: string; readonly generate: Generate } | undefined>;
+}
 
 /** A comment is sent this often, so that proxies keep a waiting stream open. */
 const HEARTBEAT_MS = 10_000;
@@ -38,72 +58,33 @@ const callObject = (call: CalledTool) => ({
   function: { name: call.name, arguments: JSON.stringify(call.arguments) },
 });
 
-const modelObject = ({ id, name, endedAtS, createdAtS, tenant }: HostedJob) => ({
+const modelObject = ({ id, name, createdS, owner = 'heliotrope' }: ModelEntry) => ({
   id,
   name,
   object: 'model',
-  created: Math.floor(endedAtS ?? createdAtS),
-  owned_by: tenant,
+  created: Math.floor(createdS),
+  owned_by: owner,
 });
 
-const isMissing = (error: unknown): boolean => error instanceof HelioError && error.code === 'HELIO-1005';
+export const noSuchModel = (model: string, remedy: string): FieldError =>
+  new FieldError('model', `There is no model ${model}.`, remedy, 404);
 
-const noSuchModel = (model: string): FieldError =>
-  new FieldError('model', `There is no model ${model}.`, "Use a finished job's name or `fine_tuned_model`.", 404);
-
-export function addChatRoutes(app: Api, options: ApiOptions, runner: ModelRunner): void {
-  const idOf = async (c: RequestContext, model: string): Promise<string> => {
-    const tenant = tenantOf(c);
-    if (maySee(c.get('visitor'), model)) return model;
-    const ids = await options.community!.names.modelsNamed(tenant, model);
-    if (ids.length === 0) throw noSuchModel(model);
-    if (ids.length === 1) return ids[0]!;
-    throw new FieldError(
-      'model',
-      `${ids.length} of your models are named ${model}.`,
-      `Give the id instead. The newest is ${ids[0]}.`,
-    );
-  };
-  const jobOf = async (c: RequestContext, model: string): Promise<HostedJob> => {
-    const { tenant, jobs } = callerOf(c, options);
-    const job = await jobs.get(tenant, await idOf(c, model)).catch((error: unknown) => {
-      if (!isMissing(error)) throw error;
-    });
-    if (job?.hasModel === true) return job;
-    throw noSuchModel(model);
-  };
-  app.get(`${PREFIX}/models`, async (c) => {
-    const jobs = await allJobs(callerOf(c, options));
-    return c.json({ object: 'list', data: jobs.filter(({ hasModel }) => hasModel).map(modelObject) });
-  });
-  app.get(`${PREFIX}/models/:id`, async (c) => c.json(modelObject(await jobOf(c, c.req.param('id')))));
-  app.delete(`${PREFIX}/models/:id`, async (c) => {
-    const { tenant, jobs } = callerOf(c, options);
-    const { id } = await jobOf(c, c.req.param('id'));
-    await jobs.remove(tenant, id);
-    return c.json({ id, object: 'model', deleted: true });
-  });
+export function addChatRoutes(app: Api, models: ModelCatalog, onFault: ApiOptions['onFault']): void {
+  app.get(`${PREFIX}/models`, async (c) => c.json({ object: 'list', data: (await models.list(c)).map(modelObject) }));
+  app.get(`${PREFIX}/models/:id`, async (c) => c.json(modelObject(await models.find(c, c.req.param('id')))));
   app.post(`${PREFIX}/chat/completions`, async (c) => {
     const body = await readJsonBody(c);
     const request = parseJson(chatSchema, body);
-    // The run's host answers, which need not be the one with the job queue.
-    const model = await idOf(c, request.model);
-    if (await forwardToOwner(c, options, model, body)) return RESPONSE_ALREADY_SENT;
-    const source = await requestedRun(c, options.runs, model).catch((error: unknown) => {
-      throw isMissing(error) ? noSuchModel(model) : error;
-    });
-    if (inputOf(source)?.kind !== 'chat' && inputOf(source)?.kind !== 'text')
-      throw new FieldError('model', `${model} is not a language model that this server can run.`, 'Download it.');
-    await requireTrained(source);
-    const ownRunner = await runnerFor(c, options, runner);
+    const model = await models.open(c, request.model, body);
+    if (model === undefined) return RESPONSE_ALREADY_SENT;
     const generation = generationOf(request);
     const complete: Complete = (onDelta, signal) =>
       completeWith(generation, request, onDelta, (report, stopped) =>
-        generateWith(ownRunner, source, generation, report, AbortSignal.any([signal, stopped])),
+        model.generate(generation, report, AbortSignal.any([signal, stopped])),
       );
-    const head = { id: `chatcmpl-${randomUUID()}`, created: Math.floor(Date.now() / 1000), model };
+    const head = { id: `chatcmpl-${randomUUID()}`, created: Math.floor(Date.now() / 1000), model: model.id };
     if (request.stream) {
-      const stream = streamed(complete, head, request.stream_options?.include_usage === true, options);
+      const stream = streamed(complete, head, request.stream_options?.include_usage === true, onFault);
       return c.body(stream, 200, { 'content-type': 'text/event-stream', 'x-accel-buffering': 'no' });
     }
     let [content, reasoning] = ['', ''];
@@ -163,7 +144,7 @@ function streamed(
   complete: Complete,
   head: object,
   hasUsage: boolean,
-  { onFault }: ApiOptions,
+  onFault: ApiOptions['onFault'],
 ): ReadableStream<Uint8Array> {
   const left = new AbortController();
   let controller!: ReadableStreamDefaultController<Uint8Array>;

@@ -1,0 +1,63 @@
+/** OpenAI's models and chat completions for one model folder, without a host. Behind `heliotrope chat --serve`. */
+import { createHash, timingSafeEqual } from 'node:crypto';
+import { statSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
+import { OpenAPIHono } from '@hono/zod-openapi';
+import { HelioError } from '../../util/errors.ts';
+import type { Api, ApiEnvironment, ApiOptions } from '../api/context.ts';
+import { problem, problemOf } from '../api/problem.ts';
+import { ModelRunner } from '../inference/model-runner.ts';
+import { savedWeights } from '../inference/run-model.ts';
+import type { Generated } from '../inference/tasks.ts';
+import { addChatRoutes, type Generate, type ModelCatalog, type ModelEntry, noSuchModel } from './chat.ts';
+import { openAiErrors, PREFIX } from './wire.ts';
+
+export interface LocalModel {
+  /** The `model` of a request. */
+  readonly id: string;
+  readonly folder: string;
+}
+
+const digestOf = (text: string): Buffer => createHash('sha256').update(text).digest();
+
+/** Every request needs `apiKey`. No web page knows it, so the origin of a request is not checked. */
+export function localOpenAiApi(
+  { id, folder }: LocalModel,
+  apiKey: string,
+  onFault: ApiOptions['onFault'],
+): { readonly app: Api; close(): void } {
+  const runner = new ModelRunner();
+  const entry: ModelEntry = { id, name: id, createdS: statSync(folder).mtimeMs / 1000 };
+  const find: ModelCatalog['find'] = async (_, model) => {
+    if (model !== id) throw noSuchModel(model, `This server has only the model ${id}.`);
+    return entry;
+  };
+  const threads = availableParallelism();
+  const generate: Generate = (generation, report, signal) =>
+    runner.run<Generated>({
+      signal,
+      report,
+      prepare: async () => ({ kind: 'generate', weights: savedWeights(folder), generation, threads }),
+    });
+  const app: Api = new OpenAPIHono<ApiEnvironment>();
+  app.onError((error, c) => {
+    if (error instanceof HelioError) return problemOf(c, error);
+    onFault(error, `${c.req.method} ${c.req.path}`);
+    return problem(c, 500, "Internal error. The server's terminal has the details.");
+  });
+  app.use(openAiErrors, async (c, next) => {
+    const given = /^Bearer (.+)$/i.exec(c.req.header('authorization') ?? '')?.[1] ?? '';
+    if (timingSafeEqual(digestOf(given), digestOf(apiKey))) return next();
+    return problem(c, 401, 'The API key is missing or wrong.', {
+      remedy: 'Use the OPENAI_API_KEY that `heliotrope chat --serve` has printed.',
+    });
+  });
+  const open: ModelCatalog['open'] = async (c, model) => ({ id: (await find(c, model)).id, generate });
+  addChatRoutes(app, { list: async () => [entry], find, open }, onFault);
+  app.all('*', (c) =>
+    problem(c, 404, `${c.req.method} ${c.req.path} is not supported.`, {
+      remedy: `This server has models and chat/completions, under ${PREFIX}.`,
+    }),
+  );
+  return { app, close: () => runner.close() };
+}

@@ -1,0 +1,134 @@
+/** `chat`, local OpenAI endpoints and `runs compare`, in this process. test/real/daily-loop.test.ts has the terminal. */
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import OpenAI from 'openai';
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
+import { Conversation } from '../../src/cli/chat/conversation.ts';
+import { listen } from '../../src/cli/common/listen.ts';
+import { runCommand } from '../../src/cli/run-command.ts';
+import { hostApi } from '../../src/host/api/api.ts';
+import { Grants } from '../../src/host/auth/grants.ts';
+import { localOpenAiApi } from '../../src/host/openai/local-server.ts';
+import { OPENAI_ADAPTER } from '../../src/host/openai/routes.ts';
+import { EndedRuns } from '../../src/run/views/ended-runs.ts';
+import { writeLanguageRuns } from '../host/inference/models.ts';
+
+const runs = mkdtempSync(path.join(tmpdir(), 'heliotrope-chat-'));
+const folder = path.join(runs, 'chat');
+const QUESTION = 'When did the sun rise?';
+const REQUEST = {
+  model: 'chat',
+  temperature: 0,
+  max_tokens: 6,
+  messages: [{ role: 'user' as const, content: QUESTION }],
+};
+/** The answer of `sample --chat`. */
+let expected: string;
+
+async function printedBy(work: () => Promise<unknown>): Promise<{ stdout: string; stderr: string }> {
+  const spies = [process.stdout, process.stderr].map((stream) => vi.spyOn(stream, 'write').mockReturnValue(true));
+  try {
+    await work();
+    return { stdout: spies[0]!.mock.calls.join(''), stderr: spies[1]!.mock.calls.join('') };
+  } finally {
+    for (const spy of spies) spy.mockRestore();
+  }
+}
+
+const fail = (error: unknown): never => expect.unreachable(String(error));
+
+const command = (...args: string[]) => printedBy(() => runCommand(['node', 'heliotrope', '--runs', runs, ...args]));
+
+async function clientOf({ app, close }: ReturnType<typeof localOpenAiApi>, apiKey: string): Promise<OpenAI> {
+  const server = await listen(app.fetch, { host: '127.0.0.1', port: 0, defaultPort: 0 });
+  onTestFinished(server.close);
+  onTestFinished(close);
+  return new OpenAI({ baseURL: `http://127.0.0.1:${server.port}/openai/v1`, apiKey });
+}
+
+beforeAll(async () => {
+  await writeLanguageRuns(runs);
+  const { stdout } = await command(
+    ...'sample chat --chat --temperature 0 --tokens 6 --json --prompt'.split(' '),
+    QUESTION,
+  );
+  expected = JSON.parse(stdout).text;
+  expect(expected.trim()).not.toBe('');
+});
+afterAll(() => rmSync(runs, { recursive: true }));
+
+it('a conversation has its earlier turns in the prompt, until it is cleared', async () => {
+  const conversation = new Conversation(folder, { tokens: 6, temperature: 0 }, { json: true, runs, environment: {} });
+  onTestFinished(() => conversation.close());
+  const ask = async () =>
+    JSON.parse((await printedBy(() => conversation.ask(QUESTION, new AbortController().signal))).stdout);
+  const [first, second] = [await ask(), await ask()];
+  expect(first.answer).toBe(expected.trimStart());
+  expect(second.promptTokens).toBeGreaterThan(2 * first.promptTokens);
+  conversation.clear();
+  expect((await ask()).promptTokens).toBe(first.promptTokens);
+});
+
+it('a model without a chat template is sent to `sample`', async () => {
+  cpSync(path.join(runs, 'text'), path.join(runs, 'plain'), { recursive: true });
+  rmSync(path.join(runs, 'plain/chat_template.jinja'));
+  expect((await command('chat', 'plain', 'Hello')).stderr).toContain('sample plain --prompt');
+});
+
+it("`chat --serve` answers OpenAI's client, with its key and for its model only", async () => {
+  const client = await clientOf(localOpenAiApi({ id: 'chat', folder }, 'key', fail), 'key');
+  expect((await client.chat.completions.create(REQUEST)).choices[0]!.message.content).toBe(expected);
+  expect((await client.models.list()).data.map(({ id }) => id)).toEqual(['chat']);
+  await expect(client.withOptions({ apiKey: 'other' }).models.list()).rejects.toMatchObject({ status: 401 });
+  await expect(client.chat.completions.create({ ...REQUEST, model: 'text' })).rejects.toMatchObject({ status: 404 });
+});
+
+it('a host without a community offers the runs that a token may see', async () => {
+  const [grants, ended] = [new Grants(runs), new EndedRuns(runs)];
+  onTestFinished(() => ended.close());
+  const options = { version: '', runs: ended, folder: runs, grants, secure: false, isPublic: false, pages: runs };
+  const api = hostApi({ ...options, known: { hosts: [], origins: [] }, onFault: fail }, [OPENAI_ADAPTER]);
+  const { secret } = grants.make({ kind: 'token', name: '', role: 'viewer', run: 'chat', island: null, forS: 3_600 });
+  const client = await clientOf(api, secret);
+  expect((await client.chat.completions.create(REQUEST)).choices[0]!.message.content).toBe(expected);
+  expect((await client.models.list()).data.map(({ id }) => id)).toEqual(['chat']);
+  await expect(client.chat.completions.create({ ...REQUEST, model: 'text' })).rejects.toMatchObject({ status: 404 });
+});
+
+it('a default port that is in use gives way to a free one, and a chosen port does not', async () => {
+  const at = (port: number | undefined, defaultPort: number) =>
+    listen(() => {}, { host: '127.0.0.1', port, defaultPort });
+  const first = await at(0, 0);
+  onTestFinished(first.close);
+  const second = await at(undefined, first.port);
+  onTestFinished(second.close);
+  expect(second.port).not.toBe(first.port);
+  await expect(at(first.port, 0)).rejects.toMatchObject({ code: 'HELIO-4001' });
+});
+
+it('`runs compare` shows only the settings that differ, and the results', async () => {
+  const other = path.join(runs, 'other');
+  cpSync(folder, other, { recursive: true });
+  const file = path.join(other, 'run.yaml');
+  writeFileSync(file, readFileSync(file, 'utf8').replace('rank: 2', 'rank: 3'));
+  const summary = { status: 'finished', steps: 1200, validationLoss: { before: 2, after: 0.25 } };
+  writeFileSync(path.join(other, 'summary.json'), JSON.stringify(summary));
+  for (const each of [folder, other]) {
+    const stored = path.join(each, 'run.yaml');
+    writeFileSync(stored, readFileSync(stored, 'utf8').replace('a.jsonl', '../a.jsonl'));
+  }
+  const { stdout } = await command('runs', 'compare', 'chat', 'other');
+  expect(stdout.split('\n').map((line) => line.trim().split(/ {2,}/))).toEqual([
+    ['Settings that differ', 'chat', 'other'],
+    ['model.lora.rank', '2', '3'],
+    [''],
+    ['Results', 'chat', 'other'],
+    ['status', 'unfinished', 'finished'],
+    ['steps', '–', '1,200'],
+    ['validation loss before', '–', '2.0000'],
+    ['validation loss after', '–', '0.2500'],
+    [''],
+  ]);
+  expect((await command('runs', 'compare', 'chat', 'text')).stdout).toContain('The losses are not comparable');
+});

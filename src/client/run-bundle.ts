@@ -8,6 +8,7 @@ import { existsSync, readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { parse, stringify } from 'yaml';
 import { withImageShorthand } from '../config/defaults/image-shorthand.ts';
+import { isUrl, type PathKind, pathKindOf } from '../config/path-keys.ts';
 import { parseRunFile } from '../config/run-file.ts';
 import { readSource } from '../config/source-file.ts';
 import { readSweep } from '../config/sweep.ts';
@@ -23,40 +24,23 @@ import { HelioError } from '../util/errors.ts';
 import { portablePath } from '../util/platform/files.ts';
 import { type LocalFile, type RunBundle, sha256Of } from './transfers.ts';
 
-type PathKind = 'data' | 'images' | 'model' | 'tokenizer' | 'template' | 'task';
-
 /** Characters that the server refuses in a file name, or reads as a glob. */
 const UNSAFE_IN_NAME = /^\.|[\p{Cc}\\:*?"<>|[\]{}]/gu;
 
-/** The keys whose text, or list of texts, is a path. A section's own key is its shorthand. */
-const PATH_KEYS: Readonly<Record<string, PathKind>> = {
-  data: 'data',
-  'data.paths': 'data',
-  'data.validation': 'data',
-  'data.sources.paths': 'data',
-  'data.sources.validation': 'data',
-  'data.table': 'data',
-  'data.images': 'images',
-  'data.labels': 'data',
-  model: 'model',
-  'model.base': 'model',
-  'model.weights': 'model',
-  'tokenizer.path': 'tokenizer',
-  'tokenizer.chatTemplate': 'template',
-  'rl.validationFile': 'data',
-  'rl.heldOut': 'data',
-  tasks: 'task',
-  'tasks.file': 'task',
-};
-
 /**
  * @param run the path of a run file, or its keys, whose paths start at the working directory
+ * @param document replaces the keys of the run file
  * @throws HelioError HELIO-1001 if the run file is invalid, HELIO-1003 or HELIO-1007 if its data cannot be uploaded
  */
-export async function bundleRun(run: string | object): Promise<RunBundle> {
+export async function bundleRun(run: string | object, document?: object): Promise<RunBundle> {
   const [file, source] =
     typeof run === 'string'
-      ? [run, readSource(run, { code: 'HELIO-1001', what: 'run file', where: 'Check its path.' })]
+      ? [
+          run,
+          document
+            ? stringify(document)
+            : readSource(run, { code: 'HELIO-1001', what: 'run file', where: 'Check its path.' }),
+        ]
       : ['run', stringify(run)];
   const folder = path.dirname(path.resolve(file));
   const expand = (document: unknown): unknown => withImageShorthand(document, folder);
@@ -81,8 +65,8 @@ export async function bundleRun(run: string | object): Promise<RunBundle> {
       ];
       return Object.fromEntries(await mapInTurn(Object.entries(value), entry));
     }
-    const kind = Object.hasOwn(PATH_KEYS, key) ? PATH_KEYS[key] : undefined;
-    if (typeof value !== 'string' || kind === undefined || /^[a-z][a-z0-9]+:\/\//i.test(value)) return value;
+    const kind = pathKindOf(key);
+    if (typeof value !== 'string' || kind === undefined || isUrl(value)) return value;
     if (kind === 'template' && isTemplateText(value)) return value;
     const found = await localFilesOf(value, kind, folder);
     if (found.length === 0) {

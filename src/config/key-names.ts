@@ -8,6 +8,9 @@ const NAMES = keyNamesOf(aliasesOf('run file'));
 export const keyLabel = (key: string, document?: unknown): string =>
   writtenPath(NAMES, key.split('.'), document).join('.');
 
+/** The stored names of the parts of a dotted key. */
+export const storedKeyPath = (key: string): readonly string[] => storedPath(NAMES, key.split('.')).map(String);
+
 /** The stored name of a key in a section of a run file. */
 export const storedKeyIn = (section: string, key: string): string => String(storedPath(NAMES, [section, key]).at(-1));
 

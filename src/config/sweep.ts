@@ -2,7 +2,6 @@
 
 import { stringify } from 'yaml';
 import { z } from 'zod';
-import { keyNamesOf, storedPath } from '../formats/key-names.ts';
 import { parseYaml } from '../formats/yaml-document.ts';
 import { isEndless } from '../protocol/run-file/endless.ts';
 import { hasValidationData } from '../protocol/run-file/job.ts';
@@ -11,8 +10,8 @@ import { MAX_TRIALS, sweepSchema } from '../protocol/run-file/sweep.ts';
 import { aliasesOf } from '../util/aliases.ts';
 import { HelioError } from '../util/errors.ts';
 import { problemOf } from '../util/located-error.ts';
-import { isMapping } from './defaults/table-defaults.ts';
-import { keyLabel, withStandardKeys } from './key-names.ts';
+import { keyLabel, storedKeyPath, withStandardKeys } from './key-names.ts';
+import { withValue } from './overrides.ts';
 import { parseRunFile } from './run-file.ts';
 import { GENERATED_HEADER } from './source-file.ts';
 
@@ -35,7 +34,6 @@ export interface SweepFile {
 /** Each pair of keys is compared. No more than six can have several values. */
 const MAX_KEYS = 100;
 const ALIASES = aliasesOf('run file');
-const NAMES = keyNamesOf(ALIASES);
 const withSweep = z.looseObject({ sweep: sweepSchema.optional() });
 
 /** The settings that decide what a validation loss means. A base model brings its own tokenizer. */
@@ -69,7 +67,13 @@ export function readSweep(
   const base = expand(rest);
   const trials = combinationsOf(sweep.parameters).map((values, index): TrialFile => {
     const document = Object.entries(values).reduce(
-      (changed, [key, value]) => withValue(changed, pathOf(key), value, refuse),
+      (changed, [key, value]) =>
+        withValue(changed, storedKeyPath(key), value, (section) =>
+          refuse(
+            `${keyLabel(storedKeyPath(key).join('.'))} cannot be swept, because ${keyLabel(section)} is not written as a section`,
+            `Write ${keyLabel(section)} with its keys, or sweep its whole value.`,
+          ),
+        ),
       base,
     );
     const text =
@@ -103,8 +107,6 @@ export function trialError(error: HelioError, index: number, values: TrialFile['
 type Refuse = (what: string, remedy: string) => never;
 type Parameters = z.output<typeof sweepSchema>['parameters'];
 
-const pathOf = (key: string): readonly string[] => storedPath(NAMES, key.split('.')).map(String);
-
 function checkParameters(parameters: Parameters, refuse: Refuse): void {
   const keys = Object.keys(parameters);
   const example = 'Write dotted keys with lists of values, such as `inner.learningRate: [1e-4, 3e-4]`.';
@@ -120,7 +122,7 @@ function checkParameters(parameters: Parameters, refuse: Refuse): void {
   for (const [key, values] of Object.entries(parameters)) {
     if (!/^\w[\w-]*(?:\.[^.\p{C}]+){0,7}$/u.test(key) || /^(?:name|sweep)(?:\.|$)/.test(key))
       refuse(`sweep.parameters has ${JSON.stringify(key)}, which is not a key that can be swept`, example);
-    const within = (other: string): boolean => pathOf(other).every((part, i) => pathOf(key)[i] === part);
+    const within = (other: string): boolean => storedKeyPath(other).every((part, i) => storedKeyPath(key)[i] === part);
     const outer = keys.find((other) => other !== key && within(other));
     if (outer !== undefined) refuse(`sweep.parameters has both ${outer} and ${key}, which overlap`, 'Remove one.');
     const texts = values.map((value) => JSON.stringify(value));
@@ -135,21 +137,6 @@ const combinationsOf = (parameters: Parameters): readonly TrialFile['values'][] 
     (all, [key, values]) => all.flatMap((others) => values.map((value) => ({ ...others, [key]: value }))),
     [{}],
   );
-
-/** A copy of `section` in which `path` has the value. The key is `path`, of which `depth` parts lead to `section`. */
-function withValue(section: unknown, path: readonly string[], value: unknown, refuse: Refuse, depth = 0): unknown {
-  if (depth === path.length) return value;
-  const at = path.slice(0, depth).join('.');
-  const written = at === 'model' && typeof section === 'string' ? { base: section, lora: {} } : (section ?? {});
-  if (!isMapping(written))
-    return refuse(
-      `${keyLabel(path.join('.'))} cannot be swept, because ${keyLabel(at)} is not written as a section`,
-      `Write ${keyLabel(at)} with its keys, or sweep its whole value.`,
-    );
-  const name = path[depth]!;
-  const inner = Object.hasOwn(written, name) ? written[name] : undefined;
-  return { ...written, [name]: withValue(inner, path, value, refuse, depth + 1) };
-}
 
 function whyIncomparable(files: readonly RunFile[]): string | null {
   if (files.some(({ rl }) => rl !== undefined)) return 'reinforcement learning has no validation loss';

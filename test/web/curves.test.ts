@@ -1,9 +1,10 @@
 import { describe, expect, it } from 'vitest';
 import type { Curve } from '../../src/api-schemas/history.ts';
+import { differences, incomparableIn, settingsOf } from '../../src/config/run-differences.ts';
 import { canBeAxis, selectXAxis, smooth, spread } from '../../web/src/charts/curves.ts';
 import { distinctTicks, rangeFromZero, rangeWithin, ticks } from '../../web/src/charts/ticks.ts';
 import { timeTicks } from '../../web/src/charts/times.ts';
-import { differences, incomparableIn, settingsOf, xAtLoss } from '../../web/src/pages/compare.ts';
+import { xAtLoss } from '../../web/src/pages/compare.ts';
 
 describe('a curve', () => {
   it('is smoothed without lag: a straight line is unchanged', () => {
@@ -91,6 +92,15 @@ describe('a comparison of two runs', () => {
       { name: 'seed', values: [null, '1'] },
     ]);
   });
+});
+
+it('the items of a list are compared one by one, and a URL is not a key', () => {
+  const file =
+    'data:\n  sources:\n    - paths:\n        - hf://a\n      weight: 1\n    - paths:\n        - hf://b\n      weight: 1\n';
+  expect(differences([file, file.replace('weight: 1', 'weight: 3').replace('//a', '//c')].map(settingsOf))).toEqual([
+    { name: 'data.sources.0.paths', values: ['- hf://a', '- hf://c'] },
+    { name: 'data.sources.0.weight', values: ['1', '3'] },
+  ]);
 });
 
 it('losses are comparable only on the same validation data and tokens', () => {

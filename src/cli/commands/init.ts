@@ -3,6 +3,7 @@ import path from 'node:path';
 import { Option } from 'commander';
 import { type DataSet, type FoundData, findData } from '../../config/draft/find-data.ts';
 import { draftRunFile, needsBase, quoted } from '../../config/draft/run-file-text.ts';
+import { runNameOf } from '../../config/draft/run-name.ts';
 import { resolveRunFile } from '../../config/run-file.ts';
 import { TEXT_READER_VERSION } from '../../data/text/corpus.ts';
 import { openJobCorpus } from '../../data-loading/job-data.ts';
@@ -60,7 +61,7 @@ export async function init(named: string | undefined, options: InitOptions, cont
   );
   const set = chooseSet(found, place, options);
   const others = found.sets.filter((other) => other !== set);
-  const { text, notes } = await checkedDraft(set, others, file, runName(place), options.target);
+  const { text, notes } = await checkedDraft(set, others, file, runNameOf(place), options.target);
   writeFileSync(file, text, { flag: 'wx' });
   if (context.json) {
     printJson({ file, data: set, notes, otherData: others, skipped: found.skipped });
@@ -122,14 +123,6 @@ async function checkedDraft(set: DataSet, others: readonly DataSet[], file: stri
       cause: error,
     });
   }
-}
-
-/** The name of the data's folder or file, in the characters that a run's name may have. */
-function runName(place: string): string {
-  const ascii = path.parse(place).name.normalize('NFKD').replace(/\p{M}/gu, '');
-  const name = (ascii.match(/[A-Za-z0-9]+/g) ?? []).join('-').slice(0, 48);
-  // `latest` is the link to the newest run.
-  return name === '' || name === 'latest' ? 'my-run' : name;
 }
 
 const shownPath = (file: string): string => quoted(path.relative('', file) || '.');

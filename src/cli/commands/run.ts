@@ -1,11 +1,13 @@
 import path from 'node:path';
 import { type Command, Option } from 'commander';
+import { stringify } from 'yaml';
 import { DOWNLOAD_FORMATS } from '../../api-schemas/inference.ts';
 import type { RunLine } from '../../api-schemas/runs.ts';
 import { type Login, notLoggedIn } from '../../client/login.ts';
 import { readSource } from '../../config/source-file.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
 import { HelioError } from '../../util/errors.ts';
+import { shellWord } from '../../util/platform/shell.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { credits, duration, whole, withJson } from '../common/arguments.ts';
 import {
@@ -19,6 +21,8 @@ import {
 import { askHost } from '../common/host-client.ts';
 import { lazyModule } from '../common/lazy-module.ts';
 import { oldCommandName } from '../common/renamed.ts';
+import { applyRunFlags, defaultNameOf, type RunFlags, splitArguments, withRunFlags } from '../common/run-flags.ts';
+import { hintAtUnknown } from '../common/unknown-command.ts';
 import type { JobCommands, JobOptions } from '../tenant/jobs.ts';
 import { type Target, targetOf } from '../tenant/target.ts';
 
@@ -29,7 +33,7 @@ export interface RunOptions {
   readonly host?: string;
 }
 
-type Options = RunOptions & JobOptions & { readonly local?: boolean; readonly upload?: boolean };
+type Options = RunOptions & JobOptions & RunFlags & { readonly local?: boolean; readonly upload?: boolean };
 
 const { downloadRun, uploadRun } = lazyModule(() => import('../tenant/jobs.ts'));
 
@@ -44,6 +48,11 @@ const YES = ['--yes', 'upload the data and accept the quote without asking'] as 
 export function registerRun(registrar: Registrar): void {
   const run = registrar.program.command('run', { hidden: true }).description('the earlier name of `heliotrope runs`');
   addHostCommands(withJson(run, registrar.isJson), registrar, (name) => oldCommandName(`runs ${name}`));
+  hintAtUnknown(run, 'unknownCommand', (word) =>
+    /\.ya?ml$/.test(word)
+      ? `To train: heliotrope train ${shellWord(word)}`
+      : `To chat with a model: heliotrope chat ${shellWord(word)}`,
+  );
 }
 
 const addSubcommand = (group: Command, name: string, description: string, { isJson }: CommandCallbacks): Command =>
@@ -80,8 +89,12 @@ export function addHostCommands(
     const target = targetOf(options, context());
     finish(await (target.kind === 'tenant' ? onJobs(await jobCommands(target.login, context())) : onRuns(target)));
   };
-  subcommand('submit', 'submit a run; a community server gets its local data, and other hosts read their --data-root')
-    .argument('<run.yaml>')
+  withRunFlags(
+    subcommand(
+      'submit',
+      'submit a run; a community server gets its local data, and other hosts read their --data-root',
+    ),
+  )
     .option('--name <name>', "a job's name, or a run's if its run file sets none; default: the file name")
     .option(
       '--budget <credits>',
@@ -93,13 +106,15 @@ export function addHostCommands(
     .option('--follow', 'print the log until the job ends')
     .option('--upload', "with an operator's --host: upload the local data, as a tenant's command always does")
     .option(...YES)
-    .action((file: string, options: Options) =>
-      dispatch(
+    .action((first: string | undefined, others: readonly string[], given: Options) => {
+      const { file, document } = applyRunFlags(...splitArguments(first, others, given), 'runs submit');
+      const options = { ...given, document };
+      return dispatch(
         options,
         (jobs) => jobs.submit(file, options),
         (target) => submitRun(file, options, target, context()),
-      ),
-    );
+      );
+    });
   subcommand('status', "list a host's runs or your jobs with their state and progress, or show one")
     .argument('[run]')
     .action((run: string | undefined, options: Options) =>
@@ -143,10 +158,13 @@ export function addJobCommands(group: Command, callbacks: CommandCallbacks): voi
     if (target.kind !== 'tenant') throw notLoggedIn();
     finish(await act(await jobCommands(target.login, context())));
   };
-  subcommand('quote <run.yaml>', "upload a run's local data, and estimate its cost, finish time and emissions")
+  withRunFlags(subcommand('quote', "upload a run's local data, and estimate its cost, finish time and emissions"))
     .option(...DEADLINE)
     .option('--yes', 'upload the data without asking')
-    .action((file: string, options: Options) => withJobs(options, (jobs) => jobs.quote(file, options)));
+    .action((first: string | undefined, others: readonly string[], options: Options) => {
+      const { file, document } = applyRunFlags(...splitArguments(first, others, options), 'runs quote');
+      return withJobs(options, (jobs) => jobs.quote(file, { ...options, document }));
+    });
   subcommand('logs <job>', "print a job's log; with --json, one event per line")
     .option('--details', 'also print the entries about bids, leases and connections, as --json always does')
     .option('--follow', 'continue until the job ends; the exit status is 0 only if it has succeeded')
@@ -188,25 +206,21 @@ async function submitRun(file: string, options: Options, target: Target, context
       `--${unused === 'shareName' ? 'share-name' : unused} needs a community server.`,
       'Remove it, or `heliotrope login LINK`.',
     );
-  if (options.upload !== true) return submit(file, options, context);
+  const { document } = options;
+  if (options.upload !== true) return submit(file, options, context, document && stringify(document));
   if (target.kind === 'local')
     throw new HelioError('HELIO-1006', '--upload is given without --host.', 'Add --host URL, or remove --upload.');
-  return submit(file, options, context, (await uploadRun(target.login, file)).text);
+  return submit(file, options, context, (await uploadRun(target.login, file, document)).text);
 }
 
-/** @param text the run file's text, if its paths were rewritten for an upload */
+/** @param text the run file's text, if flags or an upload have changed it */
 export async function submit(
   file: string,
   { host, name, budget }: RunOptions & Pick<JobOptions, 'name' | 'budget'>,
   context: CommandContext,
   text = readSource(file, { code: 'HELIO-1001', what: 'run file', where: 'Check its path.' }),
 ): Promise<number> {
-  const called =
-    name ??
-    path
-      .basename(file)
-      .replace(/\.ya?ml$/, '')
-      .replace(/[^A-Za-z0-9._-]/g, '-');
+  const called = name ?? defaultNameOf(file);
   // A remote host resolves paths against its own --data-root folders.
   const from = host === undefined ? { from: path.dirname(path.resolve(file)) } : {};
   tell('submitting the run; the host is reading the data and preparing the model');

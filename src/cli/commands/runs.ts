@@ -2,17 +2,16 @@ import path from 'node:path';
 import type { ExportOptions as ArchiveOptions } from '../../artifacts/archive/run-archive.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { latestRun, listRuns } from '../../run-folder/run-folder.ts';
-import { readStoredSummary } from '../../run-folder/summary-file.ts';
 import { bytes, duration } from '../../util/format.ts';
-import { ifDamaged } from '../../util/json-file.ts';
-import { sanitized } from '../../util/terminal-text.ts';
-import { type CommandContext, print, printJson, type Registrar, tell } from '../common/context.ts';
+import { type CommandContext, print, printJson, type Registrar } from '../common/context.ts';
 import { lazyModule } from '../common/lazy-module.ts';
+import { outcomeOf } from '../common/run-outcome.ts';
 import type { ImportOptions } from './archive.ts';
 import { addHostCommands, addJobCommands } from './run.ts';
 import type { ShareOptions } from './share.ts';
 
 const { exportRun, importRun } = lazyModule(() => import('./archive.ts'));
+const { compareRuns } = lazyModule(() => import('./compare.ts'));
 const { runSecrets } = lazyModule(() => import('./run-secrets.ts'));
 const { shareRun } = lazyModule(() => import('./share.ts'));
 
@@ -21,11 +20,15 @@ export function registerRuns(registrar: Registrar): void {
   const list = async (): Promise<void> => finish(await runs(context()));
   const group = command(
     'runs',
-    'list, export and import the runs in the runs folder; submit and control the runs of a host',
-    '  heliotrope runs --json\n  heliotrope runs export my-run\n  heliotrope runs import my-run.heliotrope.tar.gz\n  heliotrope runs submit my-run.yaml    # to `heliotrope serve` without a run file\n  heliotrope runs status\n  heliotrope runs stop my-run\n  heliotrope runs logs my-job --follow\n  heliotrope runs download my-job',
+    'list, compare, export and import the runs in the runs folder; submit and control the runs of a host',
+    '  heliotrope runs --json\n  heliotrope runs compare my-run my-run-1\n  heliotrope runs export my-run\n  heliotrope runs import my-run.heliotrope.tar.gz\n  heliotrope runs submit my-run.yaml    # to `heliotrope serve` without a run file\n  heliotrope runs status\n  heliotrope runs stop my-run\n  heliotrope runs logs my-job --follow\n  heliotrope runs download my-job',
   ).action(list);
   group.commandsGroup('In the runs folder:');
   group.command('list').description('list the runs in the runs folder (the default)').action(list);
+  group
+    .command('compare <run> <others...>')
+    .description('show the settings in which runs differ, and their results')
+    .action(async (run: string, others: readonly string[]) => finish(await compareRuns([run, ...others], context())));
   group
     .command('export <run>')
     .description('write a run to one archive, to resume it on another machine')
@@ -53,23 +56,9 @@ export function registerRuns(registrar: Registrar): void {
 export async function runs(context: CommandContext): Promise<number> {
   const latest = latestRun(context.runs);
   const rows = listRuns(context.runs).map((name) => {
-    let absence = 'unfinished';
-    const summary = ifDamaged(
-      () => readStoredSummary(path.join(context.runs, name)),
-      (error) => {
-        absence = 'damaged';
-        tell(sanitized(error.message, 1_000));
-        return undefined;
-      },
-    );
+    const { status, summary } = outcomeOf(path.join(context.runs, name));
     const simulation = simulationOf({ folder: path.join(context.runs, name) }) ?? null;
-    return {
-      name,
-      latest: name === latest,
-      status: sanitized(summary?.status ?? absence, 12),
-      summary,
-      simulation,
-    };
+    return { name, latest: name === latest, status, summary, simulation };
   });
   if (context.json) printJson(rows);
   else if (rows.length === 0) print(`No runs in ${context.runs}. Train one: heliotrope train RUN.yaml`);

@@ -14,7 +14,6 @@ import { describeCode, describeJoinRequest, describeRecord } from '../../report/
 import { jsonLog } from '../../report/json-log.ts';
 import type { ServeLine } from '../../report/records.ts';
 import type { Summary } from '../../report/summary.ts';
-import { reportLines } from '../../report/summary-text.ts';
 import { resumeCommand } from '../../run-folder/resume-command.ts';
 import { HelioError } from '../../util/errors.ts';
 import { count, integer } from '../../util/format.ts';
@@ -32,7 +31,6 @@ import {
 import { configure } from '../common/config.ts';
 import {
   type CommandContext,
-  colorful,
   onParentGone,
   print,
   printJson,
@@ -42,19 +40,24 @@ import {
   untilAborted,
 } from '../common/context.ts';
 import { exitStatusOf } from '../common/exit-status.ts';
+import { printSummary, VERBOSE_OPTION } from '../common/print-summary.ts';
 import { RenamedOption } from '../common/renamed.ts';
+import { refuseRunAsFile } from '../common/run-lookup.ts';
 import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
 import { announceMarket } from '../market/serve.ts';
 import { joinCluster, standBy } from '../serve/standby.ts';
+
+type Options = ServeOptions & { readonly verbose?: boolean };
 
 export function registerServe({ command, finish, context }: Registrar): void {
   const serving = command(
     'serve [run.yaml]',
     'host a run for islands to join; without a run file, start and host runs from a browser',
-    '  heliotrope serve                            # then open the link, and choose New run\n  heliotrope serve run.yaml\n  heliotrope serve --data-root /srv/texts     # then: heliotrope runs submit run.yaml\n  heliotrope serve run.yaml --host 0.0.0.0 --port 7420 --islands 8',
+    '  heliotrope serve                            # then open the link, and choose New run\n  heliotrope serve run.yaml\n  heliotrope serve --data-root /srv/texts     # then: heliotrope runs submit run.yaml\n  heliotrope serve run.yaml --host 0.0.0.0 --port 7420 --islands 8\n\nTo serve a trained model to OpenAI clients: heliotrope chat RUN --serve',
   );
   withAddress(serving, 7_420)
     .option(...ISLANDS_OPTION)
+    .option(...VERBOSE_OPTION)
     .option('--resume <run>', 'resume an interrupted run from its last checkpoint')
     .addOption(
       new RenamedOption(
@@ -63,7 +66,11 @@ export function registerServe({ command, finish, context }: Registrar): void {
         'fail a run after this long without any island; default: wait until islands return',
       ).argParser(seconds(1, 1e7)),
     )
-    .option('--linger <time>', 'keep serving the result and dashboard after the run ends: 30m, 24h', duration)
+    .option(
+      '--linger <time>',
+      'after the run ends, keep serving its dashboard, public page and model downloads: 30m, 24h',
+      duration,
+    )
     .addOption(
       new RenamedOption(
         'lease',
@@ -124,11 +131,11 @@ export function registerServe({ command, finish, context }: Registrar): void {
     .addOption(exitOnStdinCloseOption())
     .addOption(new Option('--local-islands').hideHelp())
     .hook('preAction', (_, self) => configure(self, process.env))
-    .action(async (file: string | undefined, options: ServeOptions) => finish(await serve(file, options, context())));
+    .action(async (file: string | undefined, options: Options) => finish(await serve(file, options, context())));
 }
 
 /** Hosts one run, printing its invitation and progress. Without a run, starts a multi-run host. */
-export async function serve(file: string | undefined, options: ServeOptions, context: CommandContext): Promise<number> {
+export async function serve(file: string | undefined, options: Options, context: CommandContext): Promise<number> {
   if (file !== undefined && options.resume !== undefined) {
     throw new HelioError(
       'HELIO-1006',
@@ -136,6 +143,7 @@ export async function serve(file: string | undefined, options: ServeOptions, con
       'For example: `heliotrope serve examples/minimal.yaml`. Without both it hosts the runs that are submitted to it.',
     );
   }
+  if (file !== undefined) refuseRunAsFile(file, context.runs, 'serve');
   if (options.dataRoot !== undefined && (file ?? options.resume) !== undefined) {
     throw new HelioError(
       'HELIO-1006',
@@ -181,18 +189,27 @@ export async function serve(file: string | undefined, options: ServeOptions, con
   }
   const at = listenAddressOf(source, options);
   const tls = { ...options, tls: tlsChoice(at) };
-  const emit =
+  const output =
     options.jsonl === true ? writeLine : options.log === 'json' ? jsonLog() : show({ ...tls, host: at.host }, context);
-  const onInterrupt = (): void => emit({ kind: 'notice', sentence: INTERRUPTED });
+  const connected = new Set<string>();
+  const emit = (line: ServeLine): void => {
+    if (line.kind === 'record' && line.record.kind === 'island')
+      connected[line.record.status === 'gone' ? 'delete' : 'add'](line.record.island);
+    output(line);
+  };
+  let hasIslands = false;
+  const onInterrupt = (): void => {
+    hasIslands = connected.size > 0;
+    const waiting = hasIslands ? '; the islands wait until it is resumed' : '';
+    emit({ kind: 'notice', sentence: `saving the run${waiting} (Ctrl-C again: exit immediately)` });
+  };
   interrupt.addEventListener('abort', onInterrupt);
   // Print the run's summary at once, without waiting for federation sites to download the model.
   const onSummary = (summary: Summary): void => {
     interrupt.removeEventListener('abort', onInterrupt);
     if (options.jsonl === true) writeLine({ kind: 'result', summary });
     else if (context.json) printJson(summary);
-    else
-      for (const line of reportLines(summary, path.join(context.runs, summary.name), colorful(context.environment)))
-        print(line);
+    else printSummary(summary, path.join(context.runs, summary.name), { ...context, verbose: options.verbose });
   };
   const summary = await serveRun(source, options, context, {
     cluster: standby?.cluster,
@@ -208,11 +225,11 @@ export async function serve(file: string | undefined, options: ServeOptions, con
     return 0;
   }
   if (interrupt.aborted && summary.status === 'interrupted')
-    tell(`the islands are waiting for the host. To resume: ${resumeCommand(path.join(context.runs, summary.name))}`);
+    tell(
+      `${hasIslands ? 'The islands are waiting for the host. ' : ''}To resume: ${resumeCommand(path.join(context.runs, summary.name))}`,
+    );
   return exitStatusOf(summary);
 }
-
-const INTERRUPTED = 'saving the run; the islands wait until it is resumed (Ctrl-C again: exit immediately)';
 
 /** Shutdown can take long while an unreachable database is retried. */
 const SLOW_SHUTDOWN_MS = 4_000;
@@ -329,10 +346,10 @@ function writeLine(line: ServeLine): void {
 }
 
 function show(
-  options: Omit<ServeOptions, 'tls' | 'host'> & { readonly tls: string | undefined; readonly host: string },
+  options: Omit<Options, 'tls' | 'host'> & { readonly tls: string | undefined; readonly host: string },
   context: CommandContext,
 ): (line: ServeLine) => void {
-  let display = new ProgressDisplay(process.stderr, UNKNOWN_RUN_LENGTH, context.environment);
+  let display = new ProgressDisplay(process.stderr, UNKNOWN_RUN_LENGTH, context.environment, undefined, options);
   let run = '';
   return (line) => {
     if (line.kind === 'record') display.take(line.record);
@@ -342,7 +359,8 @@ function show(
     if (line.kind === 'fault') display.say(`closed a connection after an internal error (${line.place}): ${line.what}`);
     if (line.kind === 'code') display.say(describeCode(line));
     if (line.kind !== 'serving' && line.kind !== 'awaits-model') return;
-    if (line.kind === 'serving') display = new ProgressDisplay(process.stderr, line, context.environment);
+    if (line.kind === 'serving')
+      display = new ProgressDisplay(process.stderr, line, context.environment, undefined, options);
     const hasAwaited = run !== '';
     run = path.basename(line.folder);
     if (hasAwaited && line.kind === 'serving') {

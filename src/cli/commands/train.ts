@@ -1,5 +1,7 @@
+import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { Option } from 'commander';
+import { temporaryRunFile } from '../../api/run-config.ts';
 import {
   checkLocalTraining,
   engineArgumentsFor,
@@ -13,10 +15,12 @@ import type { TrainEvent } from '../../api/types.ts';
 import { withoutRepeats } from '../../engine-choice/select-engine.ts';
 import type { LocalRun } from '../../launch/local/local-run.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { reportLines } from '../../report/summary-text.ts';
 import type { RecordPreview } from '../../run/views/record-preview.ts';
+import { readStoredSummary } from '../../run-folder/summary-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { count, duration, integer } from '../../util/format.ts';
+import { duration, integer } from '../../util/format.ts';
+import { unlessDamaged } from '../../util/json-file.ts';
+import { runArgument } from '../../util/run-argument.ts';
 import {
   deviceOption,
   engineOption,
@@ -31,7 +35,6 @@ import {
 import { confirmation } from '../common/confirm.ts';
 import {
   type CommandContext,
-  colorful,
   onParentGone,
   print,
   printJson,
@@ -43,28 +46,52 @@ import {
 import { planLines } from '../common/estimate-text.ts';
 import { exitStatusOf, leftPaused } from '../common/exit-status.ts';
 import { lazyModule } from '../common/lazy-module.ts';
+import { printSummary, VERBOSE_OPTION } from '../common/print-summary.ts';
 import { recordLines } from '../common/record-text.ts';
-import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
+import {
+  applyRunFlags,
+  defaultNameOf,
+  hasRunFlags,
+  type RunFlags,
+  splitArguments,
+  withRunFlags,
+} from '../common/run-flags.ts';
+import { refuseRunAsFile } from '../common/run-lookup.ts';
 import { withStages } from '../live/stages.ts';
+import { TrainingDisplay } from '../live/training-display.ts';
 import type { OnMarket } from '../market/train.ts';
+import { commandHash, isInterrupted, offerToResume, storeCommandHash } from '../train/resume-offer.ts';
 
 // These modules are loaded lazily, because most runs need none of them.
 const { trainOnMarket } = lazyModule(() => import('../market/train.ts'));
 const { livingHomes } = lazyModule(() => import('../live/living-homes.ts'));
 const { planRun } = lazyModule(() => import('../../launch/estimate/dry-run.ts'));
 
-export interface TrainOptions extends LocalTraining, Omit<OnMarket, 'islands' | 'resume'> {
+export interface TrainOptions extends LocalTraining, RunFlags, Omit<OnMarket, 'islands' | 'resume'> {
+  readonly name?: string;
+  readonly verbose?: boolean;
   /** Rents the islands instead of starting them on this machine. */
   readonly on?: 'market';
   readonly parent?: boolean;
 }
 
+const EXAMPLES = `  heliotrope train --model HuggingFaceTB/SmolLM2-135M-Instruct --data chats.jsonl
+  heliotrope train run.yaml --lr 2e-4 --epochs 1 --set model.lora.rank=16
+  heliotrope train examples/minimal.yaml --islands 2 --dry-run
+  heliotrope train --resume my-run
+  heliotrope train run.yaml --on market --budget 20 --max-carbon 50
+
+A run file needs only this:
+  data: ./texts/*.txt
+
+Or, to fine-tune a model with LoRA:
+  model: HuggingFaceTB/SmolLM2-135M-Instruct
+  data: ./chats.jsonl`;
+
 export function registerTrain({ command, finish, context }: Registrar): void {
-  const training = command(
-    'train [run.yaml]',
-    'train with a coordinator and islands on this machine, or on rented islands',
-    '  heliotrope train examples/minimal.yaml\n  heliotrope train run.yaml --islands 2 --dry-run\n  heliotrope train --resume my-run\n  heliotrope train run.yaml --on market --budget 20 --max-carbon 50\n\nA run file needs only this:\n  data: ./texts/*.txt\n\nOr, to fine-tune a model with LoRA:\n  model: HuggingFaceTB/SmolLM2-135M-Instruct\n  data: ./chats.jsonl',
-  )
+  const training = withRunFlags(command('train', 'fine-tune a model on your data, or train from a run file', EXAMPLES))
+    .option('--name <name>', "name of the run and its folder; default: that of the run file, or else the data's")
+    .option(...VERBOSE_OPTION)
     .option(...ISLANDS_OPTION)
     .option('--resume <run>', 'resume an interrupted run from its last checkpoint')
     .addOption(deviceOption())
@@ -83,18 +110,26 @@ export function registerTrain({ command, finish, context }: Registrar): void {
     .option('--budget <credits>', 'credits to hold in escrow; work that is not yet billed can exceed them')
     .addOption(keepOpenOption())
     .option('--market <url>', 'address of the market; default: HELIOTROPE_MARKET')
-    .action(async (file: string | undefined, options: TrainOptions) => finish(await train(file, options, context())));
+    .action(async (first: string | undefined, others: readonly string[], options: TrainOptions) =>
+      finish(await train(...splitArguments(first, others, options), context())),
+    );
   withAddress(withConditions(training), 7_420);
 }
 
-/** Trains a run file or resumes an interrupted run. @returns the exit status */
-export async function train(file: string | undefined, options: TrainOptions, context: CommandContext): Promise<number> {
+/** Trains the run that a run file and the flags describe, or resumes an interrupted run. @returns the exit status */
+export async function train(
+  given: string | undefined,
+  options: TrainOptions,
+  context: CommandContext,
+): Promise<number> {
   if (options.dryRun === true && (options.resume !== undefined || options.on !== undefined))
     throw new HelioError(
       'HELIO-1006',
       '--dry-run cannot be combined with --resume or --on market.',
       'Use `heliotrope train RUN.yaml --dry-run`, or `heliotrope market quote RUN.yaml` for the price of rented islands.',
     );
+  if (given !== undefined) refuseRunAsFile(given, context.runs, 'train');
+  const file = await runFileOf(given, options);
   const runFile = requireTrainable(file, options, context.runs);
   checkHardwareOptions(options);
   if (options.on === 'market') return trainOnMarket(file, options, context);
@@ -106,16 +141,46 @@ export async function train(file: string | undefined, options: TrainOptions, con
     );
   checkLocalTraining(runFile, options);
   if (options.dryRun === true) return dryRun(runFile, options, context);
-  const { summary, folder } = await trainLocally(file, options, context, stopSignal());
+  return trainHere(file, given, options, context);
+}
+
+/** The run file with the flags applied. Undefined for a run to resume. */
+async function runFileOf(given: string | undefined, options: TrainOptions): Promise<string | undefined> {
+  const { resume } = options;
+  const flags = { ...options, runName: options.name };
+  if (resume !== undefined && hasRunFlags(flags))
+    throw new HelioError(
+      'HELIO-1006',
+      '--resume is given with settings, but a run that has begun keeps its own.',
+      `Use \`heliotrope train --resume ${resume}\` alone, or remove --resume to start a new run. To train longer, raise stop.steps in the run's run.yaml.`,
+    );
+  if (resume !== undefined) return given;
+  const { file, document } = applyRunFlags(given, flags, 'train');
+  if (document === undefined) return file;
+  return temporaryRunFile({ name: defaultNameOf(file), ...document }, undefined, path.dirname(path.resolve(file)));
+}
+
+/** Trains on this machine, and prints the result. @param given the user's own run file, from which `file` was made */
+async function trainHere(
+  file: string | undefined,
+  given: string | undefined,
+  options: TrainOptions,
+  context: CommandContext,
+): Promise<number> {
+  const { json, runs, environment } = context;
+  const base = given === undefined ? process.cwd() : path.dirname(path.resolve(given));
+  const hash = file !== undefined && existsSync(file) ? commandHash(file, base, options) : undefined;
+  // A script may have a terminal too, and must not wait for an answer.
+  const ask = json || options.yes === true || environment.CI ? undefined : confirmation(false);
+  const resume = hash === undefined || ask === undefined ? undefined : await offerToResume(file!, hash, runs, ask);
+  const { summary, folder } = await (resume === undefined
+    ? trainLocally(file, options, context, stopSignal(), (made) => hash && storeCommandHash(made, hash))
+    : trainLocally(undefined, { ...options, resume }, context, stopSignal()));
   if (summary === undefined) return leftPaused(folder);
-  if (context.json) printJson({ ...summary, folder });
-  else {
-    for (const line of reportLines(summary, path.relative('', folder) || '.', colorful(context.environment)))
-      print(line);
-  }
-  if (summary.status === 'interrupted') {
-    tell(`Stopped with a checkpoint. To resume: heliotrope train --resume ${path.basename(folder)}`);
-  }
+  if (json) printJson({ ...summary, folder });
+  else printSummary(summary, path.relative('', folder) || '.', { verbose: options.verbose, environment });
+  if (summary.status === 'interrupted')
+    tell(`Stopped with a checkpoint. To resume: heliotrope train --resume ${runArgument(folder)}`);
   return exitStatusOf(summary);
 }
 
@@ -131,26 +196,27 @@ function checkHardwareOptions({ on, device = 'auto', engine, gpu, minGpuMemory }
     tell('--device and --engine do not apply to rented islands. To rent GPUs, use --gpu.');
 }
 
-/** Trains on this machine, with progress on stderr. */
+/** Trains on this machine, with progress on stderr. @param onFolder called once the run has its folder */
 export async function trainLocally(
   file: string | undefined,
   options: TrainOptions,
   context: CommandContext,
   signal: AbortSignal,
+  onFolder?: (folder: string) => void,
 ): Promise<LocalRun> {
   const homes = options.homes === undefined ? undefined : await livingHomes(options, context);
-  let display = new ProgressDisplay(process.stderr, UNKNOWN_RUN_LENGTH, context.environment);
-  const stopping = (): void => display.say('stopping with a checkpoint; press Ctrl-C again to stop without one');
+  const { environment } = context;
+  const display = new TrainingDisplay(process.stderr, { environment, verbose: options.verbose, panel: homes?.view });
+  const stopping = (): void => display.say('saving a checkpoint after this step; press Ctrl-C again to exit at once');
   const emit = (event: TrainEvent): void => {
-    if (event.kind === 'record') return display.take(event.record);
-    if (event.kind === 'notice') return display.say(event.sentence);
-    display = new ProgressDisplay(process.stderr, event, context.environment, homes?.view);
-    if (event.keptAs !== null) display.say(`the earlier run is kept in ${path.relative('', event.keptAs)}`);
-    display.say(
-      `${count(event.islands, 'island')}, ${integer(event.parameters)} parameters, folder ${path.relative('', event.folder) || '.'}`,
-    );
-    if (event.dashboard !== null) display.say(`to watch it in a browser: ${event.dashboard}`);
-    for (const notice of event.notices) display.say(notice);
+    display.emit(event);
+    if (event.kind !== 'serving') return;
+    onFolder?.(event.folder);
+    const earlier = file === undefined ? unlessDamaged(() => readStoredSummary(event.folder)) : undefined;
+    const step = (earlier?.steps === event.fromStep ? earlier.checkpointStep : undefined) ?? event.fromStep;
+    if (step > 0) display.say(`resuming after step ${integer(step)}`);
+    if (event.keptAs !== null && isInterrupted(event.keptAs))
+      display.say(`to resume the earlier run: heliotrope train --resume ${runArgument(event.keptAs)}`);
   };
   signal.addEventListener('abort', stopping);
   try {

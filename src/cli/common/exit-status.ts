@@ -1,12 +1,12 @@
-import path from 'node:path';
 import type { Summary } from '../../report/summary.ts';
+import { runArgument } from '../../util/run-argument.ts';
 import { tell } from './context.ts';
 
 /** Exit statuses of the commands that train. */
 
 /** For a run that was stopped while paused, and therefore has no new report. */
 export function leftPaused(folder: string): number {
-  tell(`Stopped while it was paused. To resume: heliotrope train --resume ${path.basename(folder)}`);
+  tell(`Stopped while it was paused. To resume: heliotrope train --resume ${runArgument(folder)}`);
   return INTERRUPTED;
 }
 

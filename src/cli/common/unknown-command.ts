@@ -1,8 +1,24 @@
-/** Commander answers a mistyped command with the parent's help if `--help` follows it, or `help` precedes it. */
+/** Improves Commander's answers to commands and options that it does not know. */
 import type { Command } from 'commander';
+import { withCommandPrefix } from '../../util/command-prefix.ts';
+import { plain } from '../../util/terminal-text.ts';
 
-/** Commander's own error, with its spelling suggestion. The method is public, but missing from its typings. */
-type WithUnknownCommand = Command & { unknownCommand(): never };
+/** Commander's own errors, with their spelling suggestions. The methods are public, but missing from its typings. */
+type WithErrors = Command & Record<'unknownCommand' | 'unknownOption', (flag?: string) => never>;
+
+/** Adds a line to the error for an unknown subcommand or option. @param hintFor receives the unknown word */
+export function hintAtUnknown(
+  command: Command,
+  error: 'unknownCommand' | 'unknownOption',
+  hintFor: (word: string) => string,
+): Command {
+  const refuse = (command as WithErrors)[error].bind(command);
+  (command as WithErrors)[error] = (flag) => {
+    command.showHelpAfterError(plain(withCommandPrefix(hintFor(flag ?? command.args[0]!))));
+    return refuse(flag);
+  };
+  return command;
+}
 
 function refuseUnknownCommand(command: Command): void {
   if (command.commands.length === 0 || command.registeredArguments.length > 0) return;
@@ -10,9 +26,10 @@ function refuseUnknownCommand(command: Command): void {
   if (name === undefined || name === 'help' || name.startsWith('-')) return;
   if (command.commands.some((each) => each.name() === name || each.aliases().includes(name))) return;
   command.args = [name];
-  (command as WithUnknownCommand).unknownCommand();
+  (command as WithErrors).unknownCommand();
 }
 
+/** Commander answers a mistyped command with the parent's help if `--help` follows it, or `help` precedes it. */
 export function refuseHelpOfUnknownCommands(program: Command): void {
   program.on('beforeAllHelp', ({ command }: { readonly command: Command }) => refuseUnknownCommand(command));
 }

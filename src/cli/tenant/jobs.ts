@@ -19,6 +19,8 @@ import { eventLine, holderLines, jobLine, jobLines, quoteLines, uploadLine } fro
 import { sweepLine, sweepLines, trialState } from './sweep-text.ts';
 
 export interface JobOptions {
+  /** Replaces the keys of the run file. */
+  readonly document?: object | undefined;
   readonly name?: string;
   readonly budget?: string;
   /** Seconds from now. */
@@ -36,8 +38,8 @@ export interface JobOptions {
 const PROGRESS_INTERVAL_MS = 5_000;
 const LISTED_FILES = 5;
 
-const bundleOf = async (file: string): Promise<RunBundle> =>
-  (await import('../../client/run-bundle.ts')).bundleRun(file);
+const bundleOf = async (file: string, document: object | undefined): Promise<RunBundle> =>
+  (await import('../../client/run-bundle.ts')).bundleRun(file, document);
 const deadlineOf = ({ deadline }: JobOptions): Date | undefined =>
   deadline === undefined ? undefined : new Date(Date.now() + deadline * 1000);
 /** `run` is the key under which the other hosts' commands print a name. */
@@ -85,8 +87,8 @@ function filesText({ files }: RunBundle): string {
 }
 
 /** Uploads the local files of a run for the operator of a host. */
-export async function uploadRun(login: Login, file: string): Promise<RunBundle> {
-  const bundle = await bundleOf(file);
+export async function uploadRun(login: Login, file: string, document?: object): Promise<RunBundle> {
+  const bundle = await bundleOf(file, document);
   for (const notice of bundle.notices) tell(notice);
   tell(`Uploading ${filesText(bundle)}. The islands that train the run can read them.`);
   await uploadFiles(new Connection({ ...login, onNotice: tell }), bundle.files, progress('uploaded'));
@@ -257,7 +259,7 @@ export class JobCommands {
 
   /** A quote needs the data on the server, so the tenant consents to the upload first. */
   async #quote(file: string, options: JobOptions) {
-    const bundle = await bundleOf(file);
+    const bundle = await bundleOf(file, options.document);
     const account = await this.#client.account();
     checkOptions(options, account);
     if (bundle.files.length > 0) {

@@ -24,7 +24,7 @@ interface Section {
   readonly notes: readonly string[];
 }
 
-const CHAT_MODEL = 'HuggingFaceTB/SmolLM2-135M-Instruct';
+export const CHAT_MODEL = 'HuggingFaceTB/SmolLM2-135M-Instruct';
 /** With more text files than this, the run file lists globs instead, provided that they match no other file. */
 const MAX_LISTED_FILES = 12;
 /** The limit of `data.paths` and `data.table`. */

@@ -1,4 +1,5 @@
 import path from 'node:path';
+import { type RunState, runStepOf } from '../../coordinator/core/state.ts';
 import type { Ending, RunServer } from '../../coordinator/run-server.ts';
 import { originOf } from '../../ml/models/origin.ts';
 import { autoClassOf } from '../../ml/models/text-config.ts';
@@ -15,6 +16,7 @@ import type { Summary } from '../../report/summary.ts';
 import { withRlResult } from '../../rl/summary.ts';
 import { writeAdapterNote } from '../../run-folder/adapter-note.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
+import { checkpointStepOf, hasLocalIslands } from '../../run-folder/local-islands.ts';
 import { readValidation } from '../../run-folder/metrics-file.ts';
 import { weightChecksums } from '../../run-folder/model-checks.ts';
 import { readTitle } from '../../run-folder/title-file.ts';
@@ -61,8 +63,17 @@ export async function conclude(
     const summary = summarize(prepared, server, ending, null, costs.now(), []);
     const answered = { ...summary, ...(answer === undefined ? {} : { answer }) };
     await closeStore(answered);
-    writeFileAtomic(path.join(folder, 'summary.json'), `${JSON.stringify(answered, null, 2)}\n`);
+    writeSummary(folder, answered);
     return answered;
+  }
+  const unmerged = ending.status === 'interrupted' ? unmergedProgress(folder, server.state) : {};
+  const isUnchanged = ending.status === 'interrupted' && server.state.merges === 0;
+  // The model would be a copy of the base, which the user should not wait for or mistake for a result.
+  if (isUnchanged && prepared.job.model.base !== undefined && hasLocalIslands(folder)) {
+    const summary = { ...summarize(prepared, server, ending, null, costs.now(), []), ...unmerged };
+    await closeStore(summary);
+    writeSummary(folder, summary);
+    return summary;
   }
   if (prepared.parameterCount >= SLOW_OUTPUT_PARAMETERS) say('saving the model and writing the report');
   const choosing = chooseSavedModel({ prepared, folder }, server.state, kept, ending, say, signal);
@@ -95,13 +106,14 @@ export async function conclude(
   const summary: Summary = {
     ...withConfirmation(saved.describe(isBest ? withBestModel(outcome, kept) : outcome), server, kept),
     ...metrics,
+    ...unmerged,
     ...(weightsSha256 === undefined ? {} : { weightsSha256 }),
     ...(title === undefined ? {} : { title }),
     ...(tasks === undefined ? {} : { tasks }),
     ...(simulation === undefined ? {} : { simulation }),
   };
   await closeStore(summary);
-  writeFileAtomic(path.join(folder, 'summary.json'), `${JSON.stringify(summary, null, 2)}\n`);
+  writeSummary(folder, summary);
   if (prepared.job.model.lora !== undefined)
     await tryOptionalOutput("the adapter's note", say, () => writeAdapterNote(folder, path.join(folder, 'adapter')));
   const autoClass = autoClassOf(originOf(prepared.base).layout?.config ?? {});
@@ -110,6 +122,15 @@ export async function conclude(
   );
   await tryOptionalOutput('the report', say, () => writeReport(folder));
   return summary;
+}
+
+const writeSummary = (folder: string, summary: Summary): void =>
+  writeFileAtomic(path.join(folder, 'summary.json'), `${JSON.stringify(summary, null, 2)}\n`);
+
+/** A stop merges nothing, so that a resumed run ends with the same bits. Islands keep their later steps themselves. */
+function unmergedProgress(folder: string, state: RunState): Pick<Summary, 'checkpointStep'> {
+  const checkpointStep = state.committed?.merges === state.merges ? checkpointStepOf(folder, state.committed.id) : 0;
+  return checkpointStep !== undefined && checkpointStep > runStepOf(state) ? { checkpointStep } : {};
 }
 
 /** Writes a federated analytics result as JSON, CSV and HTML. @returns undefined if no secure sum completed */

@@ -2,6 +2,7 @@
   import { shownEmissions } from '../../../src/energy/accounting/emissions.ts';
   import type { Curve } from '../../../src/api-schemas/history.ts';
   import type { Run } from '../../../src/api-schemas/runs.ts';
+  import { differences, incomparableIn, settingsOf } from '../../../src/config/run-differences.ts';
   import Chart from '../charts/Chart.svelte';
   import { bytes, compact, duration, X_AXES, type XAxis, xAxesOf, emissionsText, integer, canBeAxis, watthours } from '../charts/curves.ts';
   import Lines, { type Line } from '../charts/Lines.svelte';
@@ -12,7 +13,7 @@
   import Scroll from '../design/Scroll.svelte';
   import Headline from '../design/Headline.svelte';
   import ErrorAlert from '../design/ErrorAlert.svelte';
-  import { differences, incomparableIn, xAtLoss, settingsOf } from './compare.ts';
+  import { xAtLoss } from './compare.ts';
 
   interface Compared {
     readonly run: Run;

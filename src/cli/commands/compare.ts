@@ -1,0 +1,98 @@
+import { realpathSync } from 'node:fs';
+import path from 'node:path';
+import { movePaths } from '../../config/job-paths.ts';
+import { differences, incomparableIn, settingsOf } from '../../config/run-differences.ts';
+import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
+import type { Summary } from '../../report/summary.ts';
+import { simulationOf } from '../../run-folder/folder-simulation.ts';
+import { findRun, isRunFolder } from '../../run-folder/run-folder.ts';
+import { HelioError } from '../../util/errors.ts';
+import { duration, integer, watthours } from '../../util/format.ts';
+import { portablePath } from '../../util/platform/files.ts';
+import { sanitized } from '../../util/terminal-text.ts';
+import { type CommandContext, print, printJson } from '../common/context.ts';
+import { outcomeOf } from '../common/run-outcome.ts';
+
+type Row = readonly [label: string, ...cells: (string | null | undefined)[]];
+
+const MAX_CELL_CHARS = 200;
+
+/** Prints the settings in which runs differ, and their results, side by side. */
+export async function compareRuns(names: readonly string[], context: CommandContext): Promise<number> {
+  const runs = names.map((name) => readRun(name, context));
+  const settings = runs.map((run) => run.settings);
+  const differing = differences(settings).filter(({ name }) => name !== 'name');
+  const incomparable = incomparableIn(settings) ?? null;
+  if (context.json) {
+    printJson({ runs: runs.map(({ settings: _, ...run }) => run), differences: differing, incomparable });
+    return 0;
+  }
+  const figures = runs.map(({ summary }) => new Map(summary === null ? [] : figuresOf(summary)));
+  const labels = new Set(figures.flatMap((each) => [...each].flatMap(([label, text]) => (text ? [label] : []))));
+  const header = runs.map(({ name }) => name);
+  const lines = aligned([
+    ...(differing.length === 0 ? [] : [['Settings that differ', ...header] as const]),
+    ...differing.map(({ name, values }): Row => [`  ${name}`, ...values]),
+    ['Results', ...header],
+    ['  status', ...runs.map(({ status, simulation }) => (simulation ? `${status}, ${simulation.label}` : status))],
+    ...[...labels].map((label): Row => [`  ${label}`, ...figures.map((each) => each.get(label))]),
+  ]);
+  if (differing.length === 0) print('The runs have the same settings.');
+  for (const line of lines.toSpliced(differing.length && differing.length + 1, 0, '')) print(line);
+  if (incomparable !== null) print(`\nThe losses are not comparable: these runs use different ${incomparable}.`);
+  return 0;
+}
+
+function readRun(named: string, { runs }: CommandContext) {
+  const folder = realpathSync(findRun(runs, named));
+  if (!isRunFolder(folder))
+    throw new HelioError('HELIO-1005', `${named} is a model without a run.`, 'Score it with `heliotrope eval`.');
+  // A stored path starts at its run's folder.
+  const job = movePaths(storedJobOf(folder), (file) => portablePath(path.relative('', path.resolve(folder, file))));
+  const { status, summary = null } = outcomeOf(folder);
+  const simulation = simulationOf({ folder }) ?? null;
+  const name = named === 'latest' ? path.basename(folder) : named;
+  return { name, status, simulation, summary, settings: settingsOf(writeRunFile(job)) };
+}
+
+/** The summary of an earlier version, or from an archive, may lack any figure. */
+function figuresOf(summary: Partial<Summary>): readonly (readonly [label: string, text: string | undefined])[] {
+  const shown = (value: unknown, format = (figure: number) => figure.toFixed(4)): string | undefined =>
+    typeof value === 'number' ? format(value) : undefined;
+  const {
+    steps,
+    work,
+    tokens,
+    validationLoss,
+    accuracy,
+    rl,
+    tasks = [],
+    best,
+    wallS,
+    energyWh,
+    energyQuality,
+  } = summary;
+  return [
+    ['steps', shown(steps, integer)],
+    ['tokens or examples', shown(work?.tokens ?? tokens, integer)],
+    ['validation loss before', shown(validationLoss?.before)],
+    ['validation loss after', shown(validationLoss?.after)],
+    ['best step', shown(best?.step, integer)],
+    ['accuracy', shown(accuracy?.after, (share) => `${(100 * share).toFixed(1)} %`)],
+    ['held-out reward', shown(rl?.heldOutReward.after)],
+    ...tasks.map(({ task, metric, after }) => [`${task} ${metric}`, shown(after)] as const),
+    ['time', shown(wallS, duration)],
+    ['energy', shown(energyWh, (wh) => [watthours(wh), energyQuality ?? []].flat().join(', '))],
+  ];
+}
+
+function aligned(rows: readonly Row[]): readonly string[] {
+  const cells = rows.map((row) => row.map((cell) => sanitized(cell ?? '–', MAX_CELL_CHARS)));
+  const widths = cells[0]!.map((_, column) => Math.max(...cells.map((row) => row[column]!.length)));
+  return cells.map((row) =>
+    row
+      .map((cell, column) => cell.padEnd(widths[column]!))
+      .join('   ')
+      .trimEnd(),
+  );
+}

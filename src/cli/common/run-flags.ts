@@ -1,0 +1,171 @@
+/** The options of `train`, `runs submit` and `runs quote` that set keys of a run file. */
+import { existsSync } from 'node:fs';
+import path from 'node:path';
+import type { Command } from 'commander';
+import { isMapping } from '../../config/defaults/table-defaults.ts';
+import { CHAT_MODEL } from '../../config/draft/run-file-text.ts';
+import { runNameOf } from '../../config/draft/run-name.ts';
+import { storedKeyPath } from '../../config/key-names.ts';
+import { type Override, parseValue, readDocument, withOverrides } from '../../config/overrides.ts';
+import { DATA_FILE } from '../../config/run-file.ts';
+import { foreignKeyAdvice } from '../../config/training-arguments.ts';
+import { orUndefined } from '../../util/attempt.ts';
+import { HelioError } from '../../util/errors.ts';
+import { shellWord } from '../../util/platform/shell.ts';
+import { withoutSecrets } from '../../util/secret-text.ts';
+import { collect } from './arguments.ts';
+import { hintAtUnknown } from './unknown-command.ts';
+
+export interface RunFlags {
+  readonly model?: string;
+  readonly data?: readonly string[];
+  readonly lr?: string;
+  readonly epochs?: string;
+  readonly set?: readonly string[];
+  /** Sets the key `name`. It is `train --name`; the `--name` of `runs submit` is not part of the run file. */
+  readonly runName?: string | undefined;
+}
+
+/** A run file after the flags were applied. */
+export interface FlaggedRun {
+  /** Gives the run its default name, and its paths their base. It does not exist if the flags are the whole run. */
+  readonly file: string;
+  /** The keys to use in place of the file's. Undefined if no flag is given. */
+  readonly document?: object;
+}
+
+const SET_HINT = 'Set any key of a run file with --set KEY=VALUE, such as --set batchSize=16.';
+
+/** Adds the arguments `[run.yaml] [key=value...]` and the options of {@link RunFlags}. */
+export const withRunFlags = (command: Command): Command =>
+  hintAtUnknown(command, 'unknownOption', (flag) =>
+    [foreignKeyAdvice([flag.replace(/^-+|=.*/g, '').replaceAll('-', '_')], undefined) ?? [], SET_HINT]
+      .flat()
+      .join('\n'),
+  )
+    .argument('[run.yaml]')
+    .argument('[key=value...]')
+    .option('--model <name>', 'model to fine-tune with LoRA: a name on the Hugging Face Hub, or a folder')
+    .option('--data <path>', 'training data: a file, folder, pattern or URL; may be repeated', collect)
+    .option('--lr <rate>', 'peak learning rate (inner.learningRate)')
+    .option('--epochs <n>', "passes over the data (stop.epochs); replaces the run file's number of steps")
+    .option(
+      '--set <key=value>',
+      'any key of a run file: model.lora.rank=16; null removes it; may be repeated',
+      collect,
+    );
+
+const ASSIGNMENT = /^([\w-]+(?:\.[^.=]+)*)=(.*)$/s;
+
+/** Tells the run file from `key=value` arguments, which mean the same as `--set`. */
+export function splitArguments<Flags extends RunFlags>(
+  first: string | undefined,
+  others: readonly string[],
+  flags: Flags,
+): readonly [file: string | undefined, flags: Flags] {
+  const isFile =
+    first !== undefined && (existsSync(first) || !ASSIGNMENT.test(first) || /^[^=]*=[^=]*\.ya?ml$/.test(first));
+  const assignments = first === undefined || isFile ? others : [first, ...others];
+  const stray = assignments.find((word) => !ASSIGNMENT.test(word));
+  if (stray !== undefined)
+    throw new HelioError(
+      'HELIO-1006',
+      `There are too many arguments: ${withoutSecrets(stray)} is not of the form KEY=VALUE.`,
+      'Give one run file. For several data files, repeat --data, or put a pattern in quotes.',
+    );
+  const set = [...(flags.set ?? []), ...assignments];
+  return [isFile ? first : undefined, set.length === 0 ? flags : { ...flags, set }];
+}
+
+export const hasRunFlags = ({ model, data, lr, epochs, set, runName }: RunFlags): boolean =>
+  (model ?? data ?? lr ?? epochs ?? set ?? runName) !== undefined;
+
+/**
+ * @param command the words after `heliotrope`, for suggestions
+ * @throws HelioError HELIO-1001 or HELIO-1006 that names the flag
+ */
+export function applyRunFlags(file: string | undefined, flags: RunFlags, command: string): FlaggedRun {
+  if (file !== undefined && isDataFile(file)) {
+    if (!hasRunFlags(flags)) throw notARunFile(file, command);
+    return applyRunFlags(undefined, { ...flags, data: [file, ...(flags.data ?? [])] }, command);
+  }
+  if (file !== undefined && !hasRunFlags(flags)) return { file };
+  const assignments = (flags.set ?? []).map(assignmentOf);
+  if (file === undefined && flags.data === undefined && !assignments.some(({ key }) => /^data\b/.test(key)))
+    throw new HelioError(
+      'HELIO-1006',
+      `${command} needs a run file or --data.`,
+      `For example: \`heliotrope ${command} --model ${shellWord(flags.model ?? CHAT_MODEL)} --data chats.jsonl\`.`,
+    );
+  const named = overridesOf(flags, file === undefined ? {} : readDocument(file), assignments);
+  for (const { flag, key, value } of named) {
+    const other = assignments.find((each) => storedKeyPath(each.key).join() === storedKeyPath(key).join());
+    if (other !== undefined && value !== null)
+      throw new HelioError('HELIO-1006', withoutSecrets(`${flag} and ${other.flag} set the same key.`), 'Remove one.');
+  }
+  const document = withOverrides(file, [...named, ...assignments]);
+  return { file: file ?? `${runNameOf(flags.data?.[0] ?? '')}.yaml`, document };
+}
+
+/** A run file may have any name, so one that is named like data counts as data only if it is not a YAML mapping with `data`. */
+const isDataFile = (file: string): boolean =>
+  DATA_FILE.test(file) && existsSync(file) && orUndefined(() => readDocument(file).data) === undefined;
+
+function notARunFile(file: string, command: string): HelioError {
+  const word = shellWord(file);
+  const fineTune = `To fine-tune a model on it: \`heliotrope ${command} --model ${CHAT_MODEL} --data ${word}\`.`;
+  const predict = `To predict a column: \`heliotrope ${command} --data ${word} --set data.target=COLUMN\`.`;
+  return new HelioError(
+    'HELIO-1001',
+    `${file} has the name of a data file, and is not a valid run file.`,
+    `${/\.(jsonl|ndjson)/i.test(file) ? fineTune : predict} \`heliotrope init ${word}\` writes a run file for it.`,
+  );
+}
+
+function assignmentOf(text: string): Override {
+  const flag = `--set ${text}`;
+  const [, key, value] = ASSIGNMENT.exec(text) ?? [];
+  if (key === undefined || value === '')
+    throw new HelioError('HELIO-1006', `${withoutSecrets(flag)} is not of the form KEY=VALUE.`, SET_HINT);
+  return { flag, key, value: parseValue(value!, flag) };
+}
+
+/** The keys that the named flags set. They depend on how the run file writes `model` and `data`. */
+function overridesOf(
+  { model, data, lr, epochs, runName }: RunFlags,
+  written: Readonly<Record<string, unknown>>,
+  assignments: readonly Override[],
+): readonly Override[] {
+  const overrides: Override[] = [];
+  if (data !== undefined) {
+    const section = isMapping(written.data) ? written.data : undefined;
+    const isTable = section?.table !== undefined || assignments.some(({ key }) => key === 'data.target');
+    const isWhole = section === undefined && data.length === 1;
+    const key = isTable
+      ? 'data.table'
+      : isWhole
+        ? 'data'
+        : section?.images === undefined
+          ? 'data.paths'
+          : 'data.images';
+    overrides.push({ flag: `--data ${data.join(' --data ')}`, key, value: data.length === 1 ? data[0] : data });
+  }
+  if (model !== undefined)
+    overrides.push({ flag: `--model ${model}`, key: isMapping(written.model) ? 'model.base' : 'model', value: model });
+  if (lr !== undefined)
+    overrides.push({ flag: `--lr ${lr}`, key: 'inner.learningRate', value: parseValue(lr, '--lr') });
+  if (epochs !== undefined) {
+    const flag = `--epochs ${epochs}`;
+    for (const key of ['stop.steps', 'stop.totalSteps']) overrides.push({ flag, key, value: null });
+    overrides.push({ flag, key: 'stop.epochs', value: parseValue(epochs, '--epochs') });
+  }
+  if (runName !== undefined) overrides.push({ flag: `--name ${runName}`, key: 'name', value: runName });
+  return overrides;
+}
+
+/** The name that a run has unless its keys set one. */
+export const defaultNameOf = (file: string): string =>
+  path
+    .basename(file)
+    .replace(/\.ya?ml$/, '')
+    .replace(/[^A-Za-z0-9._-]/g, '-');

@@ -1,0 +1,58 @@
+/** Compares the stored run files of runs, for the dashboard and `heliotrope runs compare`. */
+import { keyLabel } from './key-names.ts';
+
+/**
+ * Flattens a run file into dotted keys such as `stop.steps` and `data.sources.0.weight`. Handles only the YAML that Heliotrope writes: one setting
+ * per line, two-space indents.
+ */
+export function settingsOf(yaml: string): ReadonlyMap<string, string> {
+  const settings = new Map<string, string>();
+  const path: { indent: number; name: string }[] = [];
+  const itemCounts = new Map<string, number>();
+  const dotted = (): string => path.map((part) => part.name).join('.');
+  for (const line of yaml.split('\n')) {
+    const found = /^(\s*)(- )?([\w-]+):(?:\s+(.*))?$/.exec(line);
+    if (found === null) {
+      // A list item or a continuation line belongs to the preceding setting.
+      const name = dotted();
+      if (line.trim() !== '' && !line.startsWith('#'))
+        settings.set(name, `${settings.get(name) ?? ''} ${line.trim()}`.trim());
+      continue;
+    }
+    const [, space = '', dash = '', name = '', value = ''] = found;
+    while ((path.at(-1)?.indent ?? -1) >= space.length) path.pop();
+    if (dash !== '') {
+      const index = itemCounts.get(dotted()) ?? 0;
+      itemCounts.set(dotted(), index + 1);
+      path.push({ indent: space.length, name: String(index) });
+    }
+    path.push({ indent: space.length + dash.length, name });
+    if (value !== '') settings.set(dotted(), value);
+  }
+  return settings;
+}
+
+/** The settings that differ between the files, by their standard names. */
+export function differences(
+  files: readonly ReadonlyMap<string, string>[],
+): readonly { name: string; values: readonly (string | null)[] }[] {
+  const names = [...new Set(files.flatMap((file) => [...file.keys()]))];
+  return names
+    .map((name) => ({ name: keyLabel(name), values: files.map((file) => file.get(name) ?? null) }))
+    .filter(({ values }) => new Set(values).size > 1)
+    .toSorted((a, b) => (a.name < b.name ? -1 : 1));
+}
+
+/** The settings that decide what a validation loss means. A base model brings its own tokenizer. */
+const LOSS_SETTINGS = [
+  [/^data(\.|$)/, 'data'],
+  [/^tokenizer\./, 'tokenizers'],
+  [/^model\.base$/, 'base models, whose tokenizers may differ'],
+  [/^evaluation\.tokens$/, 'validation sets'],
+] as const;
+
+/** What differs between runs whose losses are not comparable, or undefined if they are comparable. */
+export function incomparableIn(files: readonly ReadonlyMap<string, string>[]): string | undefined {
+  const differing = differences(files);
+  return LOSS_SETTINGS.find(([setting]) => differing.some(({ name }) => setting.test(name)))?.[1];
+}

@@ -1,0 +1,130 @@
+import { mkdirSync, mkdtempSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { afterAll, beforeAll, expect, it, vi } from 'vitest';
+import { parse } from 'yaml';
+import { applyRunFlags, type RunFlags, splitArguments } from '../../src/cli/common/run-flags.ts';
+import { runCommand } from '../../src/cli/run-command.ts';
+import { commandHash, offerToResume, storeCommandHash } from '../../src/cli/train/resume-offer.ts';
+import { bundleRun } from '../../src/client/run-bundle.ts';
+
+const [before, cwd] = [process.cwd(), realpathSync(mkdtempSync(path.join(tmpdir(), 'heliotrope-flags-')))];
+const FILES = {
+  'chats.jsonl': '{"messages":[]}\n{"messages":[]}\n',
+  'rows.csv': 'a,b\n1,2\n',
+  'base/config.json': '{}',
+  'sub/own.txt': 'text',
+  'sub/run.yaml': 'model: { base: a/b, lora: { rank: 4 } }\ndata: own.txt\ninner: { rate: 0.01 }\nstop: { steps: 5 }\n',
+  'sub/wrong.yaml': '# A comment.\ndata: own.txt\nbatchSize: many\n',
+  'sweep.yaml': 'data: chats.jsonl\nsweep: { parameters: { inner.learningRate: [1, 2] } }\n',
+  'runs/chats/run.yaml': 'data: ../../chats.jsonl\n',
+  'runs/chats/run.id': 'id',
+  'chats.yaml': 'data: chats.jsonl\n',
+};
+
+beforeAll(() => {
+  for (const [name, text] of Object.entries(FILES)) {
+    mkdirSync(path.dirname(path.join(cwd, name)), { recursive: true });
+    writeFileSync(path.join(cwd, name), text);
+  }
+  process.chdir(cwd);
+});
+afterAll(() => {
+  process.chdir(before);
+  rmSync(cwd, { recursive: true });
+});
+
+const CHATS = { model: 'a/b', data: ['chats.jsonl'] };
+const FILE = 'model: {base: a/b, lora: {rank: 4}}, data: own.txt, inner: {learningRate: 0.01}, stop: {steps: 5}';
+
+it.each<[string | undefined, RunFlags, string]>([
+  [
+    undefined,
+    { ...CHATS, lr: '2e-4', epochs: '1.5' },
+    'model: a/b, data: chats.jsonl, inner: {learningRate: 0.0002}, stop: {epochs: 1.5}',
+  ],
+  ['chats.jsonl', { model: 'a/b' }, 'model: a/b, data: chats.jsonl'],
+  [undefined, { data: ['a.txt', 'b.txt'] }, 'data: {paths: [a.txt, b.txt]}'],
+  [undefined, { data: ['rows.csv'], set: ['data.target=b'] }, 'data: {table: rows.csv, target: b}'],
+  [undefined, { ...CHATS, set: ['model.lora=null'] }, 'model: {base: a/b}, data: chats.jsonl'],
+  [
+    undefined,
+    {
+      ...CHATS,
+      set: ['model.lora.rank=16', 'data.validationFraction=0.2', 'inner.betas=[0.8, 0.9]', 'inner.betas.1=0.99'],
+    },
+    'model: {base: a/b, lora: {rank: 16}}, data: {paths: chats.jsonl, validationFraction: 0.2}, inner: {betas: [0.8, 0.99]}',
+  ],
+  [
+    undefined,
+    { ...CHATS, set: ['name=007', 'sample.prompt=Q: a=b #1'] },
+    'model: a/b, data: chats.jsonl, name: "007", sample: {prompt: "Q: a=b #1"}',
+  ],
+  ['sub/run.yaml', { lr: '0.5', epochs: '2' }, FILE.replace('0.01', '0.5').replace('steps: 5', 'epochs: 2')],
+  ['sub/run.yaml', { model: 'c/d' }, FILE.replace('a/b', 'c/d')],
+  [
+    'sub/run.yaml',
+    { model: 'base', data: ['chats.jsonl'], set: ['data.validation=sub/own.txt'] },
+    FILE.replace('a/b', './../base').replace('own.txt', '{paths: ./../chats.jsonl, validation: ./own.txt}'),
+  ],
+])('%s with %j has the keys of the equivalent run file', (file, flags, expected) => {
+  expect(applyRunFlags(file, flags, 'train').document).toEqual(parse(`{${expected}}`));
+});
+
+it('takes key=value arguments with and without a run file', () => {
+  expect(splitArguments('a=1', ['b.c=2'], { set: ['d=3'] })).toEqual([undefined, { set: ['d=3', 'a=1', 'b.c=2'] }]);
+  expect(splitArguments('lr=1.yaml', ['a=1'], {})).toEqual(['lr=1.yaml', { set: ['a=1'] }]);
+});
+
+it('uploads the files that the flags name', async () => {
+  const { file, document } = applyRunFlags('sub/run.yaml', { data: ['chats.jsonl'], lr: '1e-4' }, 'runs submit');
+  const { name, text, files } = await bundleRun(file, document);
+  expect([name, files.map((each) => each.file)]).toEqual(['run', [path.join(cwd, 'chats.jsonl')]]);
+  expect(parse(text)).toMatchObject({ data: `./${files[0]!.name}`, inner: { learningRate: 1e-4 } });
+});
+
+it.each([
+  ['train --model a/b', 'heliotrope train --model a/b --data chats.jsonl'],
+  ['train chats.jsonl', '--model HuggingFaceTB/SmolLM2-135M-Instruct --data chats.jsonl`'],
+  ['train rows.csv', '--data rows.csv --set data.target=COLUMN'],
+  ['train chats.yaml other.yaml', 'other.yaml is not of the form KEY=VALUE'],
+  ['train chats.yaml --lr fast --epochs 2', '--lr fast: inner.learningRate is "fast"'],
+  ['train chats.yaml --lr 1 --epochs 0', '--epochs 0: stop.epochs is 0'],
+  ['train chats.yaml --name a/b', '--name a/b: name is "a/b"'],
+  ['train chats.yaml lr=2e-4', 'For lr, use inner.learningRate'],
+  ['train chats.yaml --set seed', '--set seed is not of the form KEY=VALUE'],
+  ['train chats.yaml --set tasks=[a', '--set tasks=[a: the value is not valid YAML'],
+  ['train chats.yaml seed=1 seed.a=2', '--set seed.a=2: seed has no key or item a'],
+  ['train chats.yaml --lr 1 --set inner.rate=2', '--lr 1 and --set inner.rate=2 set the same key'],
+  ['train sub/wrong.yaml --lr 1', 'sub/wrong.yaml:3:1: batchSize is "many"'],
+  ['train chats.yaml --batch-size 4', 'For batch_size, use batchSize.'],
+  ['train --resume chats --lr 1', 'a run that has begun keeps its own'],
+  ['runs submit sweep.yaml --lr 1', '--lr 1: sweep.parameters also sets inner.learningRate'],
+  ['train chats', 'heliotrope train --resume chats'],
+  ['serve chats', 'heliotrope chat chats --serve'],
+  ['run chats', 'heliotrope chat chats'],
+])('`%s` fails with "%s"', async (line, expected) => {
+  const write = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+  try {
+    expect(await runCommand(['node', 'heliotrope', ...line.split(' ')])).toBe(2);
+    expect(write.mock.calls.join('').replaceAll('npm run heliotrope --', 'heliotrope')).toContain(expected);
+  } finally {
+    write.mockRestore();
+  }
+});
+
+it('offers to resume only an unfinished run of the same command', async () => {
+  const [runs, hash] = [path.join(cwd, 'runs'), commandHash('chats.yaml', cwd, {})];
+  const offered = (asked: string, answer = true) => offerToResume('chats.yaml', asked, runs, async () => answer);
+  expect(await offered(hash)).toBeUndefined();
+  storeCommandHash(path.join(runs, 'chats'), hash);
+  expect(await offered(hash)).toBe(path.join(runs, 'chats'));
+  expect(await offered(hash, false)).toBeUndefined();
+  expect(await offered(commandHash('chats.yaml', cwd, { islands: 2 }))).toBeUndefined();
+  writeFileSync('chats.yaml', '# A comment.\n{ data: chats.jsonl }');
+  expect(commandHash('chats.yaml', cwd, {})).toBe(hash);
+  writeFileSync('chats.yaml', 'data: chats.jsonl\nseed: 2');
+  expect(await offered(commandHash('chats.yaml', cwd, {}))).toBeUndefined();
+  writeFileSync('runs/chats/summary.json', '{"status":"finished","validationLoss":{}}');
+  expect(await offered(hash)).toBeUndefined();
+});

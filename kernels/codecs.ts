@@ -34,13 +34,15 @@ export function prepare(count: u32, sign: f32): void {
   }
 }
 
-/** RESIDUAL ← WANTED − DECODED, DECODED ← BASE + sign · DECODED: the new residual, and the receiver's parameters. */
+/** RESIDUAL ← WANTED − DECODED, BASE ← BASE + sign · DECODED: the new residual, and the receiver's parameters. */
 export function settle(count: u32, sign: f32): void {
   const s = f32x4.splat(sign);
   for (let i: u32 = 0; i < 4 * count; i += 16) {
     const decoded = v128.load(DECODED + i);
+    // Loaded before the store, behind which it would stall (4K aliasing).
+    const base = v128.load(BASE + i);
     v128.store(RESIDUAL + i, f32x4.sub(v128.load(WANTED + i), decoded));
-    v128.store(DECODED + i, f32x4.add(v128.load(BASE + i), f32x4.mul(s, decoded)));
+    v128.store(BASE + i, f32x4.add(base, f32x4.mul(s, decoded)));
   }
 }
 
@@ -261,6 +263,32 @@ export function decodeInt4(count: u32): void {
       v128.store(to, f32x4.mul(scale, f32x4.convert_i32x4_s(i32x4.extend_high_i16x8_s(low))), 16);
       v128.store(to, f32x4.mul(scale, f32x4.convert_i32x4_s(i32x4.extend_low_i16x8_s(high))), 32);
       v128.store(to, f32x4.mul(scale, f32x4.convert_i32x4_s(i32x4.extend_high_i16x8_s(high))), 48);
+    }
+  }
+}
+
+// @ts-ignore: decorator
+@inline
+function settleFour(i: u32, levels: v128, scale: v128, sign: v128): void {
+  const decoded = f32x4.mul(scale, f32x4.convert_i32x4_s(levels));
+  const base = v128.load(BASE + i);
+  v128.store(RESIDUAL + i, f32x4.sub(v128.load(WANTED + i), decoded));
+  v128.store(BASE + i, f32x4.add(base, f32x4.mul(sign, decoded)));
+}
+
+/** `decodeInt4` and `settle` in one pass, for the codes that `encodeInt4` wrote. */
+export function settleInt4(count: u32, sign: f32): void {
+  const s = f32x4.splat(sign);
+  for (let block: u32 = 0; block < count / BLOCK; block++) {
+    const scale = f32x4.splat(load<f32>(SCALES + 4 * block));
+    for (let i: u32 = BLOCK * block; i < BLOCK * (block + 1); i += 16) {
+      const codes = i8x16.sub(sixteen(CODES + i / 2), i8x16.splat(8));
+      const low = i16x8.extend_low_i8x16_s(codes);
+      const high = i16x8.extend_high_i8x16_s(codes);
+      settleFour(4 * i, i32x4.extend_low_i16x8_s(low), scale, s);
+      settleFour(4 * i + 16, i32x4.extend_high_i16x8_s(low), scale, s);
+      settleFour(4 * i + 32, i32x4.extend_low_i16x8_s(high), scale, s);
+      settleFour(4 * i + 48, i32x4.extend_high_i16x8_s(high), scale, s);
     }
   }
 }

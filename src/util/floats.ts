@@ -113,3 +113,11 @@ export const transferable = (floats: Floats): ArrayBuffer[] => (isStored(floats)
 export function freeNow({ buffer }: ArrayBufferView): void {
   if (buffer.byteLength > 0) (buffer as ArrayBuffer).transfer(0);
 }
+
+/**
+ * {@link freeNow}, unless the array shares its buffer. Use it for the chunks of a large HTTP body: as garbage, every
+ * 64 MB of them cause a full collection.
+ */
+export function freeIfUnshared(array: ArrayBufferView): void {
+  if (array.byteLength === array.buffer.byteLength) freeNow(array);
+}

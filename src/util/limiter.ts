@@ -1,21 +1,25 @@
 /** Runs a limited number of tasks at once, in the order of the calls. */
 export class Limiter {
-  #free: number;
+  readonly #maxTasks: () => number;
   readonly #waiting: (() => void)[] = [];
+  #running = 0;
 
-  constructor(maxTasks: number) {
-    this.#free = maxTasks;
+  /** @param maxTasks a function if the limit may change */
+  constructor(maxTasks: number | (() => number)) {
+    this.#maxTasks = typeof maxTasks === 'number' ? () => maxTasks : maxTasks;
   }
 
   async run<T>(work: () => Promise<T>): Promise<T> {
-    if (this.#free > 0) this.#free--;
+    if (this.#waiting.length === 0 && this.#running < this.#maxTasks()) this.#running++;
     else await new Promise<void>((resolve) => this.#waiting.push(resolve));
     try {
       return await work();
     } finally {
-      const next = this.#waiting.shift();
-      if (next === undefined) this.#free++;
-      else next();
+      this.#running--;
+      while (this.#waiting.length > 0 && this.#running < this.#maxTasks()) {
+        this.#running++;
+        this.#waiting.shift()!();
+      }
     }
   }
 }

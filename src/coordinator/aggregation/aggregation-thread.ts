@@ -3,7 +3,7 @@ import { addPluginRules } from '../../outer/plugin-rules.ts';
 import { loadPlugins } from '../../util/plugins.ts';
 import { answerCalls, RemoteCalls } from '../../util/remote-calls.ts';
 import { callerPort, portOf } from '../../util/threads.ts';
-import type { MergedSlice } from './slice-calls.ts';
+import { buffersIn } from './slice-calls.ts';
 import { SliceWorker, type WorkerBlobs } from './slice-worker.ts';
 
 /** A merge worker as a thread (`merge-threads.ts`). Result buffers are transferred, not copied. */
@@ -24,11 +24,6 @@ const calls = {
   },
   work: (method: string, args: readonly unknown[]): Promise<unknown> => worker.call(method, args),
 };
-
-function buffersIn(result: unknown): readonly ArrayBuffer[] {
-  const { payload, delta } = (result ?? {}) as Partial<MergedSlice>;
-  return [result, payload, delta].flatMap((each) => (ArrayBuffer.isView(each) ? [each.buffer as ArrayBuffer] : []));
-}
 
 addPluginRules(await loadPlugins());
 

@@ -12,7 +12,7 @@ import { mergedCodec, type OuterSettings, sendsWhole } from '../../outer/setting
 import { isBuiltInOptimizer } from '../../outer/slices.ts';
 import { codecParts, type NumberCodecName } from '../../protocol/codec-names.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
-import { type Floats, isStored, updatePieces } from '../../util/floats.ts';
+import { type Floats, isStored, readInto, updatePieces } from '../../util/floats.ts';
 
 export type GlobalSettings = OuterStep &
   Pick<OuterSettings, 'downCodec' | 'errorFeedback' | 'pull' | 'sampling' | 'tailAverage' | 'elastic'>;
@@ -44,6 +44,19 @@ function updateRange(
     change(piece, offset);
     floats.set(piece, offset);
   }
+}
+
+/** Like {@link updateRange} for one chunk, in the array that the step's and the encoder's kernels use for their state. */
+function updateInKernel(
+  floats: Floats,
+  begin: number,
+  end: number,
+  change: (piece: Float32Array, offset: number) => void,
+): void {
+  const piece = kernels().residual.subarray(0, end - begin);
+  readInto(floats, piece, begin);
+  change(piece, begin);
+  floats.set(piece, begin);
 }
 
 /**
@@ -200,7 +213,7 @@ export class GlobalState {
     const { parameters, residual } = this;
     const down = this.#down;
     const next = down === undefined || delta === undefined ? parameters : this.#newParameters();
-    if (delta !== undefined) this.#step(delta, step, 0, next);
+    if (delta !== undefined) this.#step(delta, step, 0, parameters, next, updateRange);
     return down === undefined ? packWhole(parameters) : this.#adopt(down, next, parameters, residual);
   }
 
@@ -213,34 +226,43 @@ export class GlobalState {
   #moveChunks(codec: NumberCodecName, delta: DeltaReader | undefined, step: OuterStep, steps: number): EncodedFragment {
     const { elements } = this.layout;
     const isWhole = this.#down === undefined;
-    // The step's kernel writes there, and the encoder reads there.
-    const { wanted } = kernels();
+    // The step and the encoder both read θ from `base`, and the new θ passes between them in `wanted`.
+    const memory = kernels();
     const payload = new Uint8Array(encodedBytes(codec, elements));
     const write = updateWriter(codec, elements, payload);
     for (let begin = 0; begin < elements; begin += CHUNK) {
       const end = Math.min(elements, begin + CHUNK);
       const theta = this.parameters.subarray(begin, end);
-      const next = isWhole || delta === undefined ? theta : wanted.subarray(0, theta.length);
+      const next = isWhole || delta === undefined ? theta : memory.wanted.subarray(0, theta.length);
+      const base = memory.base.subarray(0, theta.length);
       const adopt = (residual: Float32Array): void =>
-        write({ parameters: next, base: theta, residual, sign: 1 }, this.#adopted(theta, residual), begin);
+        write({ parameters: next, base, residual, sign: 1 }, this.#adopted(theta, residual), begin);
       this.#averaging(begin, end, steps, () => {
-        if (delta !== undefined) this.#step(delta, step, begin, next);
+        base.set(theta);
+        if (delta !== undefined) this.#step(delta, step, begin, base, next, updateInKernel);
         if (isWhole) encodeInto('f32', theta, payload.subarray(4 * begin, 4 * end));
         else if (this.#isResidualZero) adopt(chunks.zeros.subarray(0, theta.length));
-        else updateRange(this.residual, begin, end, adopt);
+        else updateInKernel(this.residual, begin, end, adopt);
       });
     }
     return { form: isWhole ? 'parameters' : 'update', codec, payload };
   }
 
-  /** Updates the optimizer state from `begin` on, and writes the new θ of that range to `next`. */
-  #step(delta: DeltaReader, step: OuterStep, begin: number, next: Float32Array): void {
+  /** Updates the optimizer state from `begin` on. `theta` holds the θ of that range, and `next` receives the new one. */
+  #step(
+    delta: DeltaReader,
+    step: OuterStep,
+    begin: number,
+    theta: Float32Array,
+    next: Float32Array,
+    update: typeof updateInKernel,
+  ): void {
     const { layout, steps } = this;
-    updateRange(this.velocity, begin, begin + next.length, (velocity, offset) => {
+    update(this.velocity, begin, begin + next.length, (velocity, offset) => {
       const end = offset + velocity.length;
       const apply = (second: Float32Array): void => {
         const into = { parameters: next.subarray(offset - begin, end - begin), velocity, second };
-        const current = { ...into, parameters: this.parameters.subarray(offset, end), steps };
+        const current = { ...into, parameters: theta.subarray(offset - begin, end - begin), steps };
         if (velocity.length === layout.elements) stepFragment(layout, current, delta(offset, end), step, into);
         else outerStep(current, delta(offset, end), step, into);
       };

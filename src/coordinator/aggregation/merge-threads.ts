@@ -1,3 +1,4 @@
+import { availableParallelism } from 'node:os';
 import { MessageChannel, type MessagePort } from 'node:worker_threads';
 import { HelioError } from '../../util/errors.ts';
 import { freeNow } from '../../util/floats.ts';
@@ -6,6 +7,13 @@ import { portOf, ThreadClient } from '../../util/threads.ts';
 import type { BlobStore } from '../store/blobs.ts';
 import { type MergeWorker, type MergeWorkers, WorkerLost } from './merge-worker.ts';
 import { ownBuffer } from './slice-worker.ts';
+
+/** A thread takes about as long to start as to merge this many values a few times. */
+const MIN_THREAD_ELEMENTS = 2 ** 24;
+
+/** Up to one thread per core, by the number of values to merge. */
+export const threadsFor = (elements: number): number =>
+  Math.max(1, Math.min(availableParallelism(), Math.ceil(elements / MIN_THREAD_ELEMENTS)));
 
 /** Merge workers as threads. They reach the blob store through this thread, and so share its retries and notices. */
 export const mergeThreads = (count: number, blobs: BlobStore | undefined): MergeWorkers => ({

@@ -3,6 +3,8 @@ import { HelioError } from '../../util/errors.ts';
 
 /** A connection to one new `SliceWorker`. */
 export interface MergeWorker {
+  /** The threads in which it merges. Default 1. */
+  readonly threads?: number;
   /**
    * Calls a method of the worker. Calls may overlap, and must not wait for each other. Arguments and results are plain
    * data for the structured clone algorithm; typed arrays must arrive aligned.

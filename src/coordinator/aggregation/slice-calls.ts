@@ -86,3 +86,11 @@ export interface MergedSlice extends SentPayload, Pick<Merged, 'agreement' | 'sl
   readonly logged?: string;
   readonly delta?: Payload;
 }
+
+/** The buffers of an argument or a result, which are transferred between threads. */
+export function buffersIn(value: unknown): readonly ArrayBuffer[] {
+  const { source, payload, delta } = (value ?? {}) as Partial<TakeRequest & MergedSlice>;
+  return [value, source, payload, delta].flatMap((each) =>
+    ArrayBuffer.isView(each) ? [each.buffer as ArrayBuffer] : [],
+  );
+}

@@ -1,7 +1,7 @@
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { type SliceBounds, type SliceLayout, sliceLayoutsOf } from '../../outer/slices.ts';
 import { allEnded, inLanes } from './turns.ts';
-import { LANES, type WorkerPlace } from './worker-place.ts';
+import type { WorkerPlace } from './worker-place.ts';
 
 export interface OwnedSlice extends SliceBounds {
   readonly fragment: number;
@@ -76,4 +76,4 @@ export const eachSlice = (
   slices: readonly OwnedSlice[],
   visit: (slice: OwnedSlice) => Promise<unknown>,
 ): Promise<void> =>
-  allEnded([...Map.groupBy(slices, ({ place }) => place).values()].map((own) => inLanes(own, LANES, visit)));
+  allEnded([...Map.groupBy(slices, ({ place }) => place)].map(([{ lanes }, own]) => inLanes(own, lanes, visit)));

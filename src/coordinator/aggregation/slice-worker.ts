@@ -7,7 +7,7 @@ import { PIECE_BYTES } from '../../protocol/hash.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import { FloatFiles, spillBytes } from '../../util/float-files.ts';
-import { floatBytes, freeNow, readInto } from '../../util/floats.ts';
+import { floatBytes, freeIfUnshared, freeNow, readInto } from '../../util/floats.ts';
 import { type BlobStore, type DirectTransfers, hashOf } from '../store/blobs.ts';
 import { Aggregation, type ChunkSum, type MaskedSumInput, type Merged } from './aggregation.ts';
 import { sharedFileStorage } from './file-ranges.ts';
@@ -36,8 +36,11 @@ export type WorkerBlobs = Pick<BlobStore, 'put' | 'get'> & {
 
 export interface SliceWorkerOptions {
   readonly blobs?: WorkerBlobs | undefined;
-  /** For a worker process: a local folder for optimizer state and pending updates that do not fit in memory. */
-  readonly folder?: string;
+  /**
+   * In a worker process: a local folder for optimizer state and pending updates that do not fit in memory, and the
+   * number of values that all its threads own.
+   */
+  readonly process?: { readonly folder: string; readonly values: number };
 }
 
 /** See `MergeLog.slices`. The trailer of a pending upload is random, so that the upload can be deleted on its own. */
@@ -197,7 +200,7 @@ export class SliceWorker {
 
   place(unit: number, part: StatePart, offset: number, data: Float32Array): void {
     this.#of(unit).part(part, 0).set(data, offset);
-    if (data.byteLength === data.buffer.byteLength) freeNow(data);
+    freeIfUnshared(data);
   }
 
   /** @throws HelioError HELIO-2002 if `mustBeFinite`, and a value is not */
@@ -257,17 +260,19 @@ export class SliceWorker {
   #openStorage({ layouts, bufferBytes, disk }: WorkerSetup): ColdStorage {
     const elements = layouts.reduce((sum, layout) => sum + layout.elements, 0);
     const largestSliced = Math.max(0, ...new Set(layouts.map(({ within }) => within?.elements ?? 0)));
-    const isProcess = this.#options.folder !== undefined;
-    const folder = this.#options.folder ?? disk?.folder;
+    const share = this.#options.process;
+    const folder = share?.folder ?? disk?.folder;
     // The temporary folder may be in memory, and too small for the updates of a sliced model.
-    const spillFolder = isProcess || largestSliced > 0 ? folder : undefined;
+    const spillFolder = share !== undefined || largestSliced > 0 ? folder : undefined;
     if (spillFolder !== undefined) makeFolder(spillFolder);
     this.#buffer = new SpillBuffer(bufferBytes, true, spillFolder);
     if (folder === undefined) return (length) => new Float32Array(length);
     const onDisk = sharedFileStorage({ folder, table: this.#files.table }, elements);
-    // A process has its machine to itself. Threads share one, so they go by the size of the whole fragment.
+    // A process has its machine to itself. The coordinator's threads go by the size of the whole fragment.
     const isLarge = (length: number): boolean =>
-      isProcess ? 4 * elements >= spillBytes(process.env, true) : 4 * (largestSliced || length) >= disk!.minBytes;
+      share !== undefined
+        ? 4 * share.values >= spillBytes(process.env, true)
+        : 4 * (largestSliced || length) >= disk!.minBytes;
     return (length) => (isLarge(length) ? onDisk(length) : new Float32Array(length));
   }
 

@@ -9,7 +9,7 @@ import type { Encoding, TakenSlice, TakeRequest } from './slice-calls.ts';
 import { eachSlice, type OwnedSlice, type SliceMap } from './slice-map.ts';
 import type { TransientBlobs } from './transient-blobs.ts';
 import type { Turns } from './turns.ts';
-import { LANES, type WorkerPlace } from './worker-place.ts';
+import type { WorkerPlace } from './worker-place.ts';
 
 /** An update that arrives slice by slice. It outlasts merges. Once it is dropped, its calls return undefined. */
 export interface SlicedUpload {
@@ -90,7 +90,7 @@ export class Uploads {
     this.#options = options;
     this.#pending = options.map.fragments.map(() => new Map());
     this.#bytes = options.map.fragments.map(() => 0);
-    this.#limiters = new Map(options.map.places.map((place) => [place, new Limiter(2 * LANES)]));
+    this.#limiters = new Map(options.map.places.map((place) => [place, new Limiter(() => 2 * place.lanes)]));
   }
 
   /** @throws HelioError HELIO-4004 if the run does not accept the codec */

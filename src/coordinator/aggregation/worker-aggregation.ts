@@ -9,7 +9,6 @@
  * SliceWorker         in a thread or process: `Aggregation` on its slices
  * ```
  */
-import { availableParallelism } from 'node:os';
 import { type Fragment, unpack } from '../../outer/fragments/fragments.ts';
 import { canSlice, sliceElementsOf } from '../../outer/slices.ts';
 import type { OuterRates } from '../../outer/strategies.ts';
@@ -31,7 +30,7 @@ import {
 } from './aggregation.ts';
 import { needsMaskThreads, sumMasksInThreads } from './mask-threads.ts';
 import { replayDelta, replayLog } from './merge-replay.ts';
-import { mergeThreads } from './merge-threads.ts';
+import { mergeThreads, threadsFor } from './merge-threads.ts';
 import type { MergeWorkers } from './merge-worker.ts';
 import type { Encoding } from './slice-calls.ts';
 import { eachSlice, SliceMap } from './slice-map.ts';
@@ -69,8 +68,6 @@ export interface MergeHosting {
 }
 
 const BUFFER_BYTES = 2 ** 30;
-/** A thread takes about as long to start as to merge this many values a few times. */
-const MIN_THREAD_ELEMENTS = 2 ** 24;
 /** Copies of a larger sliced model are kept on disk. */
 const MAX_SNAPSHOT_BYTES = 2 ** 28;
 
@@ -109,7 +106,7 @@ export class WorkerAggregation {
     { blobs, workers: given, threads, logsUploads = true }: MergeHosting,
   ) {
     const sliceElements = blobs && sliceElementsOf(settings, fragments);
-    const workers = given ?? mergeThreads(sliceElements ? (threads ?? threadsFor(fragments)) : 1, blobs);
+    const workers = given ?? mergeThreads(sliceElements ? (threads ?? threadsFor(elementsIn(fragments))) : 1, blobs);
     const { isRemote } = workers;
     if (isRemote && (blobs === undefined || !canSlice(settings, fragments))) throw needsWholeFragments();
     const isDistributed = isRemote || sliceElements !== undefined;
@@ -462,9 +459,6 @@ function moveInto(target: Floats, values: Float32Array, offset: number): void {
 
 const elementsIn = (fragments: readonly Fragment[]): number =>
   fragments.reduce((sum, { elements }) => sum + elements, 0);
-
-const threadsFor = (fragments: readonly Fragment[]): number =>
-  Math.min(availableParallelism(), Math.ceil(elementsIn(fragments) / MIN_THREAD_ELEMENTS));
 
 const needsWholeFragments = (): HelioError =>
   new HelioError(

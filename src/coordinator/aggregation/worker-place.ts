@@ -44,6 +44,11 @@ export class WorkerPlace {
     this.#ready = this.#start(false);
   }
 
+  /** The calls that keep the worker busy. */
+  get lanes(): number {
+    return Math.max(LANES, 2 * (this.#worker?.threads ?? 1));
+  }
+
   /** For a call that changes nothing that the journal must restore. */
   readonly call: Call = (method, args, handOver) => this.#call(method, this.#kept(args, handOver), () => {});
 
@@ -141,7 +146,7 @@ export class WorkerPlace {
     for (;;) {
       const journal = this.#journal;
       try {
-        for (const steps of journal.values()) await inLanes(steps, LANES, (redo) => redo(call));
+        for (const steps of journal.values()) await inLanes(steps, this.lanes, (redo) => redo(call));
         if (journal === this.#journal) return worker;
       } catch (error) {
         // A newer checkpoint may have let the store delete the blobs of this journal.

@@ -5,7 +5,7 @@ import type { NumberCodecName } from '../../protocol/codec-names.ts';
 import type { Content } from '../../protocol/frame.ts';
 import type { IslandMessage } from '../../protocol/messages.ts';
 import { sliceHash } from '../../protocol/slices.ts';
-import { floatBytes, release, retain } from '../../util/floats.ts';
+import { floatBytes, freeNow, isStored, release, retain } from '../../util/floats.ts';
 import { inLanes } from '../aggregation/turns.ts';
 import type { SentSlice, SliceListener, WorkerAggregation } from '../aggregation/worker-aggregation.ts';
 import type { DirectTransfers } from '../store/blobs.ts';
@@ -24,6 +24,8 @@ export const handsOver = (settings: ServerOptions['settings'], { capabilities }:
 interface ReadySlice extends Pick<SentSlice, 'slice' | 'hash' | 'release'> {
   /** Absent if the slice is the blob `hash`. */
   readonly read?: (() => Uint8Array) | undefined;
+  /** Whether each `read` allocates. */
+  readonly isCopied?: boolean;
 }
 
 const readySlice = ({ payload, ...slice }: SentSlice): ReadySlice => ({
@@ -166,9 +168,11 @@ export class SliceDownloads {
     const slices = slicesOf(snapshot.length, aggregation.sliceElements);
     await inLanes(slices.entries(), HASH_LANES, async ([slice, { begin, end }]) => {
       const read = (): Uint8Array => floatBytes(snapshot).subarray(4 * begin, 4 * end);
-      const hash = await sliceHash(read());
+      const [bytes, isCopied] = [read(), isStored(snapshot)];
+      const hash = await sliceHash(bytes);
+      if (isCopied) freeNow(bytes);
       retain(snapshot);
-      await onSlice({ slice, hash, read, release: () => release(snapshot) });
+      await onSlice({ slice, hash, read, isCopied, release: () => release(snapshot) });
     }).finally(() => release(snapshot));
   }
 
@@ -238,8 +242,10 @@ export class SliceDownloads {
       isExpired: () => nowMs() - sinceMs > 1_000 * DOWNLOAD_URL_S,
       bytesOf: (slice) => fragment.sizes[slice]!,
       async get(slice) {
-        const { read, hash } = fragment.ready.get(slice)!;
-        return read?.() ?? blobs.get(hash);
+        const { read, isCopied = false, hash } = fragment.ready.get(slice)!;
+        return read === undefined
+          ? { bytes: await blobs.get(hash), isCopy: true }
+          : { bytes: read(), isCopy: isCopied };
       },
     });
   }

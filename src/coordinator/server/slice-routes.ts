@@ -5,6 +5,7 @@ import type { BandwidthLimiter } from '../../net/bandwidth-limiter.ts';
 import type { RequestHandler } from '../../net/listener.ts';
 import { PIECE_BYTES } from '../../protocol/hash.ts';
 import { MAX_SLICE_REQUESTS, SLICES_PATH } from '../../protocol/slices.ts';
+import { freeIfUnshared, freeNow } from '../../util/floats.ts';
 import type { SliceLink } from './slice-link.ts';
 
 /** What the URLs of one upload or download permit. */
@@ -18,10 +19,14 @@ export type Grant = {
       readonly method: 'PUT';
       /** Reports the bytes of a slice that have arrived so far; 0 if its request has failed. */
       arriving(slice: number, bytes: number): void;
-      /** Resolves once the bytes are validated, or ignored. */
+      /** Resolves once the bytes are validated, or ignored. They are then freed. */
       put(slice: number, bytes: Uint8Array<ArrayBuffer>): Promise<void>;
     }
-  | { readonly method: 'GET'; get(slice: number): Promise<Uint8Array> }
+  | {
+      readonly method: 'GET';
+      /** `isCopy` lets the bytes be freed once they are sent. */
+      get(slice: number): Promise<{ readonly bytes: Uint8Array; readonly isCopy: boolean }>;
+    }
 );
 
 /** The URLs of a grant, which are valid until it is revoked. */
@@ -133,6 +138,7 @@ export class SliceRoutes {
         received += part.length;
         grant.link.came(part.length);
         grant.arriving(slice, received);
+        freeIfUnshared(part);
       }
     } catch {
       // The connection broke, and the island sends the slice again.
@@ -144,17 +150,19 @@ export class SliceRoutes {
     }
     // The response waits for the validation, so that an island cannot upload faster than the workers take slices.
     await grant.put(slice, bytes);
+    freeNow(bytes);
     if (!response.destroyed) response.writeHead(204).end();
     return true;
   }
 
   async #send(grant: Grant & { readonly method: 'GET' }, slice: number, response: ServerResponse): Promise<boolean> {
     const { up } = this.#options;
-    const bytes = await grant.get(slice).catch((error: unknown) => {
+    const found = await grant.get(slice).catch((error: unknown) => {
       // A slice is released when its grant is revoked.
       if (!response.destroyed) throw error;
     });
-    if (bytes === undefined || response.destroyed) return false;
+    if (found === undefined || response.destroyed) return false;
+    const { bytes, isCopy } = found;
     response.writeHead(200, {
       'content-type': 'application/octet-stream',
       'content-length': bytes.length,
@@ -168,7 +176,8 @@ export class SliceRoutes {
       grant.link.sentBytes += piece.length;
       if (!response.write(piece)) await drained(response);
     }
-    response.end();
+    // After a failed write, the socket may still refer to the bytes.
+    response.end(() => isCopy && !response.req.socket.destroyed && freeIfUnshared(bytes));
     return true;
   }
 

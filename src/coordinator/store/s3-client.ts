@@ -1,5 +1,6 @@
 import { AwsV4Signer } from 'aws4fetch';
 import { HelioError } from '../../util/errors.ts';
+import { freeIfUnshared } from '../../util/floats.ts';
 import { foreignCode } from '../../util/foreign-errors.ts';
 import { fetchWithProxy } from '../../util/http/fetch.ts';
 import { sendRequest } from '../../util/http/transport.ts';
@@ -247,6 +248,7 @@ async function readAll(response: Received, onBytes: () => void, into: Uint8Array
     else if (length + chunk.length <= into.length) into.set(chunk, length);
     else throw new Error(`the response exceeds the requested ${into.length} bytes`);
     length += chunk.length;
+    if (into !== undefined) freeIfUnshared(chunk);
     if (length > MAX_BYTES) throw new Error(`the response exceeds ${MAX_BYTES} bytes`);
     // A response that only trickles counts as a timeout.
     const tookMs = performance.now() - startMs;

@@ -35,6 +35,7 @@ export interface Loops {
   decodeInt8(count: number): void;
   encodeInt4(count: number): number;
   decodeInt4(count: number): void;
+  settleInt4(count: number, sign: number): void;
   squaresInt4(count: number): number;
   encodeE3m0(count: number): number;
   decodeE3m0(count: number): void;

@@ -240,6 +240,11 @@ export function updateWriter(
 ): (part: Omit<StreamedUpdate, 'memory'>, into: Outputs, begin: number) => void {
   const { loops, ...chunk } = kernels();
   const { echo } = coderOf(name);
+  const settle = (count: number, sign: number): void => {
+    if (name === 'int4') return loops.settleInt4(count, sign);
+    echo(count);
+    loops.settle(count, sign);
+  };
   const write = chunkWriter(name, elements, payload);
   return ({ parameters, base, residual, sign }, into, begin) => {
     for (let offset = 0; offset < parameters.length; offset += CHUNK) {
@@ -250,9 +255,8 @@ export function updateWriter(
       loops.prepare(wholeBlocks(count), sign);
       write(begin + offset, count);
       if (into.arrives === undefined && into.residual === undefined) continue;
-      echo(wholeBlocks(count));
-      loops.settle(wholeBlocks(count), sign);
-      into.arrives?.set(chunk.decoded.subarray(0, count), offset);
+      settle(wholeBlocks(count), sign);
+      into.arrives?.set(chunk.base.subarray(0, count), offset);
       into.residual?.set(chunk.residual.subarray(0, count), offset);
     }
   };

@@ -194,18 +194,19 @@ export class WorkerPool {
         continue;
       }
       this.#ready.set(worker, () => {});
-      await worker.call('open', [share]).catch((error: unknown) => worker.drop(clauseOf(error)));
+      const threads = await worker.call('open', [share]).catch((error: unknown) => worker.drop(clauseOf(error)));
       if (worker.isLost) continue;
       this.#ready.set(worker, onLost);
-      const placed = this.#place(worker);
+      const placed = this.#place(worker, threads ?? 1);
       if (!signal.aborted) return placed;
       await placed.end();
     }
   }
 
-  #place(worker: WorkerConnection): MergeWorker {
+  #place(worker: WorkerConnection, threads: number): MergeWorker {
     let ended: WorkerLost | undefined;
     return {
+      threads,
       call: async <T>(method: string, args: readonly unknown[], handOver?: readonly ArrayBuffer[]) => {
         if (ended !== undefined) throw ended;
         return (await worker.call('call', [method, args], handOver)) as T;

@@ -6,7 +6,7 @@ import { DefaultDeserializer, DefaultSerializer } from 'node:v8';
 import { z } from 'zod';
 import type { Socket } from '../../protocol/channel.ts';
 import { PIECE_BYTES } from '../../protocol/hash.ts';
-import { freeNow } from '../../util/floats.ts';
+import { freeIfUnshared } from '../../util/floats.ts';
 import type { ThreadPort } from '../../util/remote-calls.ts';
 
 export const WORKER_PATH = '/v1/merge-worker';
@@ -49,8 +49,8 @@ export interface Share {
 export interface WorkerCalls {
   /** Stores a small random blob under {@link probesOf}. @returns its hash */
   probe(bucket: Bucket): Promise<string>;
-  /** Takes a place with a new `SliceWorker`. */
-  open(share: Share): Promise<void>;
+  /** Takes a place. @returns the number of threads that merge its slices */
+  open(share: Share): Promise<number>;
   call(method: string, args: readonly unknown[]): Promise<unknown>;
   /** Gives the place up, and stays as a spare. */
   close(): Promise<void>;
@@ -125,15 +125,17 @@ export class ClonePort implements ThreadPort {
     const arrays = serializer.arrays.map((array) =>
       handOver.includes(array.buffer as ArrayBuffer) ? bytesOf(array) : bytesOf(array).slice(),
     );
-    const copies = new Set(arrays.filter(({ buffer }) => !handOver.includes(buffer as ArrayBuffer)));
     const parts = [serializer.releaseBuffer(), ...arrays];
     this.#socket.send(JSON.stringify(parts.map(({ length }) => length)));
     for (const part of parts)
       for (let at = 0; at < part.length; at += PIECE_BYTES) {
-        const isFreed = copies.has(part) && at + PIECE_BYTES >= part.length;
+        const isFreed = part !== parts[0] && at + PIECE_BYTES >= part.length;
         const piece = part.subarray(at, at + PIECE_BYTES);
         // A failed write may be reported while earlier pieces are still queued.
-        this.#socket.sendFrame({ head: NO_HEAD, piece }, (error?: unknown) => isFreed && !error && freeNow(part));
+        this.#socket.sendFrame(
+          { head: NO_HEAD, piece },
+          (error?: unknown) => isFreed && !error && freeIfUnshared(part),
+        );
       }
   }
 

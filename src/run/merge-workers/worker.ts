@@ -1,12 +1,13 @@
 /**
- * A merge worker's process: dials the host, and runs a `SliceWorker` for it. It keeps nothing that the bucket lacks, so
- * it may be killed at any time. The slices are merged on the main thread, so that a hang also stops the heartbeat.
+ * A merge worker's process: dials the host, and merges a share of the slices in threads. It keeps nothing that the
+ * bucket lacks, so it may be killed at any time.
  */
 import { randomBytes } from 'node:crypto';
-import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
-import { SliceWorker } from '../../coordinator/aggregation/slice-worker.ts';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { MergeWorker } from '../../coordinator/aggregation/merge-worker.ts';
+import { buffersIn } from '../../coordinator/aggregation/slice-calls.ts';
 import { hashOf } from '../../coordinator/store/blobs.ts';
-import { S3Blobs, s3Options } from '../../coordinator/store/s3-blobs.ts';
+import { S3Blobs } from '../../coordinator/store/s3-blobs.ts';
 import { OTHER_CERTIFICATE } from '../../island/node/transport/route-errors.ts';
 import { openWebSocket } from '../../island/node/transport/web-socket-wire.ts';
 import type { Wire } from '../../island/transport/coordinator-socket.ts';
@@ -24,6 +25,7 @@ import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { compact } from '../../util/format.ts';
 import { VERSION } from '../../util/package.ts';
 import { answerCalls, notify } from '../../util/remote-calls.ts';
+import { s3OptionsOf } from './bucket.ts';
 import type { WorkerLink } from './link.ts';
 import {
   answerSchema,
@@ -36,6 +38,7 @@ import {
   WORKER_PATH,
   type WorkerCalls,
 } from './protocol.ts';
+import { openShare } from './share-threads.ts';
 
 export interface MergeWorkerOptions {
   readonly link: WorkerLink;
@@ -51,8 +54,6 @@ export interface MergeWorkerOptions {
 
 /** Failures of this machine. The worker exits, and another takes its place. */
 const FATAL: readonly ErrorCode[] = ['HELIO-1006', 'HELIO-2003', 'HELIO-3002', 'HELIO-3003', 'HELIO-3004'];
-/** After this long without the bucket, the worker gives up its place, since another may still reach it. */
-const BUCKET_RETRY_MS = 120_000;
 const PROBE_RETRY_MS = 10_000;
 const MORE_WORKERS = 'or restart the host with more --merge-workers.';
 
@@ -106,9 +107,9 @@ class Session implements WorkerCalls {
   /** Whether an earlier connection worked, so that the link and the credentials are known to be right. */
   readonly #hasWorked: boolean;
   #port: ClonePort | undefined;
-  #blobs: S3Blobs | undefined;
-  #slices: SliceWorker | undefined;
-  #turn: Promise<void> = Promise.resolve();
+  #bucket: Bucket | undefined;
+  #slices: MergeWorker | undefined;
+  #timeoutMs = 0;
   #joinedMs: number | null = null;
   #outcome: RouteError | HelioError | 'over' | undefined;
 
@@ -140,24 +141,19 @@ class Session implements WorkerCalls {
     this.ended = closed.promise.then(() => this.#conclude());
   }
 
-  async probe({ url, run, endpoint, region }: Bucket): Promise<string> {
+  async probe(bucket: Bucket): Promise<string> {
     const { environment, say } = this.#options;
-    const own = s3Options(url, environment);
-    const s3 = {
-      ...own,
-      endpoint: own.endpoint ?? endpoint,
-      ...(own.detectRegion === true && region !== undefined && { region, detectRegion: false }),
-    };
     const bytes = randomBytes(32);
-    await new S3Blobs(s3, probesOf({ run }), { forMs: PROBE_RETRY_MS }).put(hashOf(bytes), bytes);
-    this.#blobs = new S3Blobs(s3, run, { forMs: BUCKET_RETRY_MS, say });
+    const probes = new S3Blobs(s3OptionsOf(bucket, environment), probesOf(bucket), { forMs: PROBE_RETRY_MS });
+    await probes.put(hashOf(bytes), bytes);
+    this.#bucket = bucket;
     this.hasReachedBucket = true;
     say('connected; waiting for slices');
     return hashOf(bytes);
   }
 
-  async open({ place, values, memoryBytes, diskBytes }: Share): Promise<void> {
-    const { folder, say } = this.#options;
+  async open({ place, values, memoryBytes, diskBytes }: Share): Promise<number> {
+    const { folder, environment, say } = this.#options;
     requireMemory({
       task: 'This merge worker',
       parameters: values,
@@ -166,22 +162,24 @@ class Session implements WorkerCalls {
       remedy: `Use a machine with more memory, ${MORE_WORKERS}`,
     });
     requireDiskSpace('the optimizer state', diskBytes, folder, `Name a larger disk in --state, ${MORE_WORKERS}`);
-    this.#slices = new SliceWorker({ blobs: this.#blobs!, folder });
+    const slices = openShare(
+      { bucket: this.#bucket!, environment: { ...environment }, folder, values },
+      { timeoutMs: this.#timeoutMs, say, onLost: (why) => this.#end({ why, remedy: undefined }) },
+    );
+    this.#slices = slices;
     say(`merging share ${place + 1}, about ${compact(values)} parameters`);
+    return slices.threads!;
   }
 
   async call(method: string, args: readonly unknown[]): Promise<unknown> {
-    const slices = this.#slices;
-    // Calls start in order, each in its own turn of the event loop, so that a backlog does not delay the heartbeat.
-    this.#turn = this.#turn.then(() => nextTurn());
-    await this.#turn;
-    if (slices === undefined || slices !== this.#slices) throw new Error('The merge worker has given up its slices.');
-    return slices.call(method, args);
+    if (this.#slices === undefined) throw new Error('The merge worker has given up its slices.');
+    return this.#slices.call(method, args, args.flatMap(buffersIn));
   }
 
   async close(): Promise<void> {
-    this.#slices?.close();
+    const slices = this.#slices;
     this.#slices = undefined;
+    await slices?.end();
   }
 
   #receive(data: string | Uint8Array): void {
@@ -198,6 +196,7 @@ class Session implements WorkerCalls {
 
   #serve(timeoutMs: number): void {
     this.#joinedMs = performance.now();
+    this.#timeoutMs = timeoutMs;
     this.#port = new ClonePort(this.#wire, timeoutMs, () => this.#end({ why: 'no heartbeat', remedy: undefined }));
     const calls: WorkerCalls = {
       probe: (bucket) => this.#guarded(this.probe(bucket)),
@@ -205,7 +204,7 @@ class Session implements WorkerCalls {
       call: (method, args) => this.#guarded(this.call(method, args)),
       close: () => this.close(),
     };
-    answerCalls(this.#port, calls, () => [], ['call']);
+    answerCalls(this.#port, calls, (_, result) => buffersIn(result), ['call']);
   }
 
   /** A failure of this machine must not fail the run. The host is told before the call is answered, and gives it up. */

@@ -4,6 +4,7 @@ import type { IncomingMessage } from 'node:http';
 import path from 'node:path';
 import { Refused } from '../../listener/refused.ts';
 import { explainSystemError } from '../../util/errors.ts';
+import { freeIfUnshared } from '../../util/floats.ts';
 import { bytes } from '../../util/format.ts';
 
 /** Streams an uploaded model to a file, with limits on size and speed and a hash check. */
@@ -68,6 +69,7 @@ export async function receiveModel(request: IncomingMessage, { digest }: Declare
         hash.update(chunk);
         received += chunk.length;
         for (let at = 0; at < chunk.length; ) at += (await handle.write(chunk, at)).bytesWritten;
+        freeIfUnshared(chunk);
       }
       await handle.sync();
     } finally {

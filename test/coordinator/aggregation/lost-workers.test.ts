@@ -3,6 +3,7 @@ import { expect, it } from 'vitest';
 import { mergeThreads } from '../../../src/coordinator/aggregation/merge-threads.ts';
 import type { MergeWorkers } from '../../../src/coordinator/aggregation/merge-worker.ts';
 import { WorkerAggregation } from '../../../src/coordinator/aggregation/worker-aggregation.ts';
+import { workerGroup } from '../../../src/coordinator/aggregation/worker-group.ts';
 import { type BlobStore, hashOf } from '../../../src/coordinator/store/blobs.ts';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import { blobsOfMerge, type LoggedMerge } from '../../../src/coordinator/store/merge-log.ts';
@@ -119,6 +120,17 @@ it('replaces threads that are killed during an upload, a merge and a checkpoint'
   const memory = memoryBlobs().blobs;
   expect(await run(blobs, killing)).toEqual(await run(memory, localWorkers(1, memory, false)));
   expect(due.size).toBe(0);
+});
+
+it.each([2, 7])('gives the same run with a worker of %i threads, also if some have no slice', async (threads) => {
+  const [shared, alone] = [memoryBlobs().blobs, memoryBlobs().blobs];
+  const members = localWorkers(2, shared, true);
+  const groups: MergeWorkers = {
+    ...members,
+    open: async (...given) =>
+      workerGroup(await Promise.all(Array.from({ length: threads }, () => members.open(...given)))),
+  };
+  expect(await run(shared, groups)).toEqual(await run(alone, localWorkers(1, alone, true)));
 });
 
 it('fails if a call loses one worker after another', async () => {

@@ -22,6 +22,7 @@ MODEL_ACCEPTED = "the run has started with this island's model"
 
 # The host may hash all of its weights before it responds.
 _TIMEOUT_S = 600
+_WRITE_BYTES = 2**20
 # A response may list every tensor of the model.
 _MAX_ANSWER_BYTES = 2**27
 # Retryable: another island may have supplied the model, or the host is busy. Reconnecting shows which.
@@ -90,6 +91,7 @@ def _request(method: str, route: Route, invitation: str | None, file: Path | Non
         digest = base64.b64encode(hashlib.file_digest(model, "sha256").digest()).decode()
         model.seek(0)
         connection, prefix = http_connection(base_url, route.fingerprint, _TIMEOUT_S)
+        connection.blocksize = _WRITE_BYTES
         headers = {
             "Authorization": f"Bearer {invitation or ''}",
             "Content-Length": str(0 if file is None else file.stat().st_size),

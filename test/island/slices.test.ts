@@ -1,7 +1,9 @@
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
+import { UploadProgress } from '../../src/coordinator/server/upload-progress.ts';
 import { FragmentExchange } from '../../src/island/core/fragment-exchange.ts';
 import { MergedSlices } from '../../src/island/core/merged-slices.ts';
 import { NodeSliceRequests } from '../../src/island/node/transport/slice-requests.ts';
+import { SliceSession } from '../../src/island/transport/slice-session.ts';
 import { SliceRefused } from '../../src/island/transport/slice-transfers.ts';
 import { tlsOf } from '../../src/listener/tls.ts';
 import { BandwidthLimiter } from '../../src/net/bandwidth-limiter.ts';
@@ -69,8 +71,64 @@ it('an island that loses its connection in the middle of each kind of transfer e
 it('an island behind a proxy that refuses uploads returns to frames', async () => {
   const requests = () => ({ put: () => Promise.reject(new SliceRefused('HTTP 413', 413)) });
   const [island] = await trainSliced([{ slices: true, requests }], { hosting: {} });
-  expect(island!.log).toContainEqual(expect.stringMatching(/HTTP 413; from now on, .* whole fragments/));
+  expect(island!.log).toContainEqual(expect.stringMatching(/HTTP 413; for 10 min 00 s, .* whole fragments/));
   expect(island!.codecs).toHaveLength(ROUNDS);
+});
+
+it('an island returns to slices after an outage', async () => {
+  let [nowMs, puts] = [0, 0];
+  const requests: TestIsland['requests'] = (real) => ({
+    put(...request) {
+      if (nowMs === 0) return Promise.reject(new SliceRefused('HTTP 403', 403));
+      puts++;
+      return real.put(...request);
+    },
+  });
+  const beforeStep = async (log: readonly string[]): Promise<void> => {
+    if (nowMs > 0 || !log.join().includes('whole fragments')) return;
+    nowMs = 600_000;
+    await expect.poll(() => log.join()).toContain('try slices again');
+  };
+  const [island] = await trainSliced([{ slices: true, requests, nowMs: () => nowMs, beforeStep }], { hosting: {} });
+  expect(island!.codecs).toHaveLength(ROUNDS);
+  // Three slices in each round after the first.
+  expect(puts).toBe(3 * (ROUNDS - 1));
+});
+
+it('an island tries slices less and less often while they fail', () => {
+  let nowMs = 0;
+  const codec = { takeSlice: async () => {}, dropSlices: async () => {} };
+  const session = new SliceSession(
+    codec,
+    () => new Uint8Array(),
+    vi.fn(),
+    () => nowMs,
+  );
+  const minutesUntilRetry = (): number => {
+    session.failed('upload', 'refused');
+    const sinceMs = nowMs;
+    while (!session.isUsable && !session.retry()) nowMs += 60_000;
+    session.succeeded('download');
+    return (nowMs - sinceMs) / 60_000;
+  };
+  expect([0, 1, 2, 3].map(minutesUntilRetry)).toEqual([0, 10, 20, 40]);
+  session.succeeded('upload');
+  expect([0, 1].map(minutesUntilRetry)).toEqual([0, 10]);
+});
+
+it('an upload is as far as its bytes, unless its slices wait for their workers', () => {
+  const parallel = new UploadProgress([100, 100]);
+  for (const slice of [0, 1]) parallel.arriving(slice, 60);
+  expect(parallel.share).toBe(0.6);
+  parallel.arrived(0);
+  expect(parallel.share).toBe(0.6);
+
+  const backlog = new UploadProgress([100, 100]);
+  for (const slice of [0, 1]) backlog.arrived(slice);
+  backlog.validated(0);
+  expect(backlog.share).toBe(0.75);
+  backlog.validated(1);
+  expect(backlog.share).toBe(1);
 });
 
 it('a distant host cannot direct an island to an address without TLS', async () => {

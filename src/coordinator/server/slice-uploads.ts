@@ -10,8 +10,10 @@ import type { DirectTransfers } from '../store/blobs.ts';
 import type { FeatureContext } from './context.ts';
 import type { Peer } from './peer.ts';
 import type { GrantedUrls, SliceRoutes } from './slice-routes.ts';
+import { UploadProgress } from './upload-progress.ts';
 
 type Message<K> = IslandMessage & { readonly kind: K };
+
 type Context = Pick<FeatureContext, 'options' | 'peers' | 'updates' | 'state' | 'refuse'>;
 
 /** The lifetime of an upload's URLs. An object in the bucket that no worker has taken within it is deleted. */
@@ -39,8 +41,7 @@ class Upload {
   /** When its URLs were issued, and when its connection was last seen open. */
   grantedMs = 0;
   seenMs = 0;
-  readonly #arrivedBytes = new Map<number, number>();
-  #validatedBytes = 0;
+  readonly #progress: UploadProgress;
 
   constructor(header: UploadBegin, peer: Peer, staged: SlicedUpload, sizes: readonly number[]) {
     this.header = header;
@@ -48,23 +49,23 @@ class Upload {
     this.peer = peer;
     this.staged = staged;
     this.sizes = sizes;
+    this.#progress = new UploadProgress(sizes);
   }
 
-  /** Validation counts as progress, so that a busy worker does not make the island late. */
   get share(): number {
-    return (sum(this.#arrivedBytes.values()) + this.#validatedBytes) / (2 * sum(this.sizes));
+    return this.#progress.share;
   }
 
   arriving(slice: number, bytes: number): void {
-    if (!this.taken.has(slice)) this.#arrivedBytes.set(slice, bytes);
+    if (!this.taken.has(slice)) this.#progress.arriving(slice, bytes);
   }
 
   /** Has a worker validate and store a slice. The first bytes stand, so the island cannot replace them afterwards. */
   take(slice: number, source: Parameters<SlicedUpload['take']>[1], failed: (error: unknown) => void): Promise<unknown> {
     if (!this.taken.has(slice)) {
-      this.arriving(slice, this.sizes[slice]!);
+      this.#progress.arrived(slice);
       const validated = this.staged.take(slice, source).then((hash) => {
-        this.#validatedBytes += this.sizes[slice]!;
+        this.#progress.validated(slice);
         return hash;
       });
       this.taken.set(

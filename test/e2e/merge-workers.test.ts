@@ -12,7 +12,10 @@ import { readWorkerLink } from '../../src/run/merge-workers/link.ts';
 import { WorkerPool } from '../../src/run/merge-workers/pool.ts';
 import { WORKER_PATH } from '../../src/run/merge-workers/protocol.ts';
 import { runMergeWorker } from '../../src/run/merge-workers/worker.ts';
+import { freePort } from '../services/ports.ts';
+import { startPostgres } from '../services/postgres.ts';
 import { HAS_S3, type S3Server, startS3 } from '../services/s3.ts';
+import { IS_SOAK } from '../soak.ts';
 import { type Running, runWarm, scratch, start } from './command.ts';
 
 /** `serve --merge-workers` and `worker` as processes, with SeaweedFS. `npm run bench clusters` adds PostgreSQL. */
@@ -110,6 +113,32 @@ describe.runIf(HAS_S3)('merge workers', () => {
     const replayed = await replay(path.join(folder, 'runs/large'), 2, []);
     expect(replayed).toMatchObject({ merges: MERGES, wrongMerges: 0, wrongSlices: 0 });
     for (const worker of survivors) expect(await worker.done).toMatchObject({ status: 0 });
+  });
+
+  it.runIf(IS_SOAK)('[soak] follow the run to a standby host that has none of its files', async ({ skip }) => {
+    const database = (await startPostgres()) ?? skip('PostgreSQL is not installed');
+    onTestFinished(() => database.stop());
+    const [first, second] = [scratch(), scratch()];
+    const shared = ['--standby', '--store', database.url, '--blobs', 's3://runs/failover'];
+    const port = ['--port', String(await freePort())];
+    const host = start([...runIn(first), ...shared, ...port], first, s3.environment);
+    const [link, invitation] = [await printed(host, WORKER_LINK), await printed(host, INVITATION)];
+    const workers = [0, 1].map(() => start(['worker', link], first, s3.environment));
+    // Without --merge-workers: the run keeps its number.
+    const standby = start([...runIn(second).slice(0, -2), ...shared, ...port], second, s3.environment);
+    await Promise.all([standby.said('standing by'), ...workers.map((worker) => worker.said('connected'))]);
+    await uploadModel(invitation, layOutSafetensors(MODEL));
+
+    // After a checkpoint and a further merge.
+    const beforeUpload = (version: number): undefined => void (version === 4 && host.child.kill('SIGKILL'));
+    const until = standby.done.then(() => {});
+    await Promise.all([0, 1].map((index) => syntheticIsland(invitation, { index, beforeUpload, until })));
+
+    const { status, stderr } = await standby.done;
+    expect([status, stderr]).toEqual([0, expect.stringContaining('2 of 2 connected')]);
+    const replayed = await replay(path.join(second, 'runs/large'), 2, []);
+    expect(replayed).toMatchObject({ merges: MERGES, wrongMerges: 0, wrongSlices: 0 });
+    for (const worker of workers) expect(await worker.done).toMatchObject({ status: 0 });
   });
 
   it('are refused with a reason, and their host stops while it waits for them', async () => {

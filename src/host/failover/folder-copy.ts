@@ -37,7 +37,8 @@ const SMALL_BYTES = 2 ** 15;
 /** Logs grow constantly, so they are copied only before a checkpoint. Recovery logs the later merges again. */
 const isLog = (file: string): boolean => /\.(jsonl|log)$/.test(file) && file !== 'invitations.jsonl';
 
-const AUXILIARY_FILES = /^(run\.admin|invitations\.jsonl|(members|checks|homes|rental|recipients|title)\.json)$/;
+const AUXILIARY_FILES =
+  /^(run\.admin|invitations\.jsonl|(members|merge-workers|checks|homes|rental|recipients|title)\.json)$/;
 const pathOf = (folder: string, file: string): string =>
   isRunSecret(file) ? secretFile(folder, file) : path.join(folder, file);
 const isCopied = (file: string): boolean =>

@@ -581,13 +581,17 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
   ],
 
   'spike-recovery': [
-    offWith('site-dp', 'with {key}, repeating steps would spend more of the privacy budget', NONE),
+    offWith('site-dp', 'with {key}, no step is repeated, and a served run pauses at its best model', NONE),
     offWith(
       'dp-sgd',
       'with {key}, repeated steps spend privacy budget, so a served run repeats them only to undo a faulty site',
       NONE,
     ),
-    offWith('secure-aggregation', 'with {key}, the host cannot tell the updates of sites apart', NONE),
+    offWith(
+      'secure-aggregation',
+      'with {key}, the host cannot tell the updates of sites apart, so a served run pauses at its best model',
+      NONE,
+    ),
   ],
 
   'island-limit': [

@@ -60,6 +60,9 @@ export interface Volunteer {
   readonly faultyFromS?: number;
   /** After a refusal or a failure, it returns with a new name and key. */
   readonly renames?: boolean;
+  /** The seconds until it does so (default: 15), and the longest time for which it keeps a name. */
+  readonly downS?: number;
+  readonly upS?: number;
   readonly invitation?: { readonly id: string; readonly uses: number };
 }
 
@@ -86,7 +89,7 @@ export const openSettings = (hasOwnData: boolean, steps: number, change: Partial
       evaluation: { everyMerges: 2, parts: hasOwnData ? 1 : 2 },
       checkpointEveryMerges: 10,
       divergence: { saveEveryMerges: 1, isNoisy: false, maxRollbacks: 3, isStrict: !hasOwnData },
-      open: { expectsOthers: true, hasOwnValidation: hasOwnData },
+      open: { expectsOthers: true, hasOwnValidation: hasOwnData, refusesLocalData: !hasOwnData },
       waitsForIslands: true,
       leaseMs: 30_000,
       ...(hasOwnData ? {} : { work: { totalSteps: steps } }),
@@ -159,6 +162,14 @@ export class OpenWorld {
     for (const effect of effects) this.#perform(effect);
   }
 
+  /** Restarts the coordinator, whose islands then reconnect. */
+  resume(): this {
+    for (const process of this.#processes)
+      if (process.stage !== 'off' && process.stage !== 'refused') Object.assign(process, { stage: 'cut', inbox: [] });
+    this.take({ kind: 'recovered', trainedMs: this.state.trainedMs });
+    return this;
+  }
+
   /** Starts the process of a refused island again. */
   restart(name: string): void {
     this.#processOf(name)!.stage = 'off';
@@ -177,13 +188,19 @@ export class OpenWorld {
       if (stage !== 'off') this.take({ kind: 'left', island, reason: 'bye' });
       return void Object.assign(process, { stage: 'off', inbox: [] });
     }
+    if (stage !== 'off' && this.second - process.startsS >= (volunteer.upS ?? Number.POSITIVE_INFINITY)) {
+      this.#exit(process);
+      return this.take({ kind: 'left', island, reason: 'bye' });
+    }
     if (stage === 'off' || stage === 'cut') {
       const holds = stage === 'off' ? [] : [{ version: 0, newest: 0, round: 0 }];
       Object.assign(process, { stage: 'loading', ...(stage === 'off' && { tokens: 0 }) });
       const { invitation = { id: 'open', uses: 1_000 } } = volunteer;
       const evaluates = volunteer.fault?.evaluates ?? true;
       const follows = this.settings.work && volunteer.fault?.shift === undefined ? 'ranges' : undefined;
-      return this.take({ kind: 'joined', island, key: `key of ${island}`, invitation, evaluates, holds, follows });
+      const masking = this.settings.outer.secureAggregation && { masking: island, signature: '' };
+      const key = `key of ${island}`;
+      return this.take({ kind: 'joined', island, key, invitation, evaluates, holds, follows, masking });
     }
     if (stage === 'loading') {
       process.stage = 'ready';
@@ -228,8 +245,8 @@ export class OpenWorld {
   }
 
   #exit(process: Process): void {
-    const { renames, name } = process.volunteer;
-    const again = { stage: 'off', name: `${name}-${this.second}`, startsS: this.second + 15 };
+    const { renames, name, downS = 15 } = process.volunteer;
+    const again = { stage: 'off', name: `${name}-${this.second}`, startsS: this.second + downS };
     Object.assign(process, { inbox: [] }, renames === true ? again : { stage: 'refused' });
   }
 
@@ -251,7 +268,7 @@ export class OpenWorld {
       case 'merge': {
         const updates = effect.contributions.filter(({ weight }) => weight > 0);
         const scales = scalesOf(
-          updates.map(({ weight, length }) => ({ weight, length: length! })),
+          updates.map(({ weight, length = 0 }) => ({ weight, length })),
           this.settings.outer.normBound,
         );
         this.#weights = this.#weights.map((value, i) =>
@@ -262,6 +279,10 @@ export class OpenWorld {
         );
         for (const island of effect.receivers) this.#reset(this.#processOf(island));
         return;
+      }
+      case 'unmask': {
+        const event = { kind: 'unmasked', fragment: 0, session: effect.sum.session, masks: true } as const;
+        return void this.#processes[0]!.inbox.push(() => this.take(event));
       }
       case 'save-candidate':
         return void this.#saved.set(effect.merges, { weights: this.#weights, progress: effect.progress! });
@@ -284,6 +305,7 @@ export class OpenWorld {
       return this.#exit(process);
     }
     if (message.kind === 'start') process.stage = 'training';
+    if (message.kind === 'wait') process.stage = 'ready';
     if (message.kind === 'lease') this.#reset(process);
     const fault = this.#faultOf(process);
     if (fault.hangs) return;
@@ -310,9 +332,12 @@ export class OpenWorld {
         const update = weights.map((value, i) => (fault.upload ?? 1) * (value - process.weights[i]!));
         this.#updates.set(island, update);
         const round = islandOf(this.state.islands, island)!.merged[0]! + 1;
-        const work = { steps: process.steps, tokens: TOKENS * process.steps, length: Math.hypot(...update) };
-        const cosines = this.#directions.compare(0, version, island, update);
-        return { kind: 'contributed', island, fragment: 0, version, round, ...work, cosines };
+        const work = { steps: process.steps, tokens: TOKENS * process.steps };
+        const seen = this.settings.outer.secureAggregation === undefined && {
+          length: Math.hypot(...update),
+          cosines: this.#directions.compare(0, version, island, update),
+        };
+        return { kind: 'contributed', island, fragment: 0, version, round, ...work, ...seen };
       });
   }
 
@@ -328,8 +353,6 @@ export class OpenWorld {
     this.#isRecovering = false;
     const { keptMerges: _kept, merges: _merges, ...rollback } = this.state.rollbacks!.at(-1)!;
     this.records.push({ kind: 'rollback', ...rollback, second: this.second });
-    for (const process of this.#processes)
-      if (process.stage !== 'off' && process.stage !== 'refused') Object.assign(process, { stage: 'cut', inbox: [] });
-    this.take({ kind: 'recovered', trainedMs: this.state.trainedMs });
+    this.resume();
   }
 }

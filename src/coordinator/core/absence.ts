@@ -8,6 +8,7 @@ import { pullFor } from './pull.ts';
 import { islandOf, takesPart } from './roster.ts';
 import { isPicked, waitForTurn } from './sampling.ts';
 import type { Absence, Island, RunSettings, RunState } from './state.ts';
+import { isHalted } from './suspension.ts';
 import type { Transition } from './transition.ts';
 
 /**
@@ -68,7 +69,7 @@ function comeBack(tx: Transition, { name, paces, rest: _, ...island }: Island): 
   wakeEvaluation(tx);
   tx.record({ kind: 'island', island: name, status: 'training', reason: "resumed by its owner's policy" });
   if (tx.state.phase !== 'training' && tx.state.phase !== 'paused') return;
-  if (!isPicked(tx, 0, name)) return waitForTurn(tx, 0, name);
+  if (isHalted(tx) || !isPicked(tx, 0, name)) return waitForTurn(tx, 0, name);
   tx.send(name, { kind: 'start' });
   joinOpenPulls(tx, name);
 }

@@ -12,6 +12,8 @@ import type { RunState } from './state.ts';
 
 export interface AdmissionContext {
   readonly run: string;
+  /** The name that the run's owner types. */
+  readonly name?: string | undefined;
   /** The public key that verifies invitations. */
   readonly hostKey: string;
   readonly nonce: string;
@@ -72,7 +74,7 @@ export function requireOwnKey(
  * @throws HelioError HELIO-4003 if the signature or invitation is invalid, HELIO-4005 if the island is banned or suspended
  */
 export async function admission(
-  { run, hostKey, nonce, nowS }: AdmissionContext,
+  { run, name, hostKey, nonce, nowS }: AdmissionContext,
   state: () => Pick<RunState, 'islands' | 'banned' | 'revoked' | 'suspended'>,
   hello: Pick<IslandMessage & { readonly kind: 'hello' }, 'island' | 'key' | 'signature' | 'invitation'>,
 ): Promise<Admission> {
@@ -84,7 +86,7 @@ export async function admission(
     );
   }
   const requireAllowed = (invitation: JoinCandidate['invitation']): void => {
-    const objection = joinRejection(state(), { island: hello.island, key: hello.key, invitation });
+    const objection = joinRejection(state(), { island: hello.island, key: hello.key, invitation }, undefined, name);
     if (objection !== null) throw new HelioError(objection.code, objection.what, objection.remedy);
   };
   requireAllowed(null);

@@ -13,6 +13,7 @@ import { isPicked, pickRound, waitForTurn } from './sampling.ts';
 import { claimedSpeedOf } from './schedule.ts';
 import type { Island, MergedUpdate } from './state.ts';
 import { spentEpsilon } from './stop-rules.ts';
+import { isProven } from './suspension.ts';
 import { countByIsland } from './trained-work.ts';
 import type { Transition } from './transition.ts';
 import { mergeInputs } from './weights.ts';
@@ -59,7 +60,12 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
   const votes = contributions.flatMap(({ island, length, steps }) =>
     length === undefined || steps === 0 ? [] : [voteOf(tx.islandOf(island), index, length, steps)],
   );
-  const lengths = withNormSamples(earlier, tx.settings.open === undefined ? votes : withPeaks(earlier, votes));
+  // The islands that came and went may all be one faulty machine, which must not set the bound.
+  const counts = ({ island }: NormSample): boolean => tx.islandOf(island).status !== 'gone' || isProven(tx, island);
+  const lengths =
+    tx.settings.open === undefined
+      ? withNormSamples(earlier, votes)
+      : withNormSamples(earlier.filter(counts), withPeaks(earlier, votes));
   const contributors = new Set(contributions.map(({ island }) => island));
   settleLate(tx, index, contributors);
   for (const feature of tx.features) feature.beforeMerge?.(tx, index, asked, contributions);

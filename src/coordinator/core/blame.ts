@@ -11,6 +11,7 @@ import {
   type PersistentMap,
   withEntries,
 } from './persistent-map.ts';
+import { mustWait } from './probation.ts';
 import { allIslands } from './roster.ts';
 import { trainingIslands } from './schedule.ts';
 import { type Island, type MergedUpdate, runStepOf } from './state.ts';
@@ -19,7 +20,9 @@ import {
   changeConduct,
   changeWatch,
   conductOf,
+  hidesUpdates,
   isProven,
+  mayBeRenamed,
   readmit,
   strike,
   suspend,
@@ -77,24 +80,19 @@ export const suspectsAt = (tx: Transition, merges: number): readonly string[] =>
 /** Whether an island is suspended or banned for its updates. */
 function isConvicted(tx: Transition, name: string): boolean {
   const cause = suspensionOf(tx.state, name)?.cause;
-  return (cause !== undefined && cause !== 'validation') || has(tx.state.banned, tx.islandOf(name).key);
+  // Without a validated model from before them, nothing shows that the updates of a false witness were harmless.
+  const isHarmless = cause === 'validation' && watchOf(tx).best !== undefined;
+  return (cause !== undefined && !isHarmless) || has(tx.state.banned, tx.islandOf(name).key);
 }
 
-/**
- * The suspect whose update dwarfed the others. Or the only unproven one, if it has trained where nobody could validate,
- * or may be an island that has already damaged the model.
- */
+/** The suspect whose update dwarfed the others. Or the only unproven one, if it has trained where nobody could validate. */
 function likelyCulprit(tx: Transition, suspects: readonly string[]): string | undefined {
   const dominant = suspects.filter((name) => entryOf(unvalidatedOf(tx), name)?.isDominant === true);
   if (dominant.length === 1) return dominant[0];
   const [unproven, other] = suspects.filter((name) => !isProven(tx, name));
   if (unproven === undefined || other !== undefined || suspects.length === 1) return undefined;
-  const { evaluates, invitation } = tx.islandOf(unproven);
-  const wasBlind = !evaluates && entryOf(unvalidatedOf(tx), unproven)?.wasAlone === true;
-  const mayHaveReturned = suspensionsOf(tx.state).some(
-    ([, each]) => each.cause === 'divergence' && invitation !== null && each.invitation === invitation,
-  );
-  return wasBlind || mayHaveReturned ? unproven : undefined;
+  const wasBlind = !tx.islandOf(unproven).evaluates && entryOf(unvalidatedOf(tx), unproven)?.wasAlone === true;
+  return wasBlind ? unproven : undefined;
 }
 
 const hasProven = (tx: Transition): boolean =>
@@ -151,7 +149,7 @@ export function acquit(tx: Transition, merges: number, isBest: boolean): readonl
 
 /**
  * Whether two groups of islands have failed independently. An island that joined on a suspect's invitation after its
- * fault may be the same machine. So may two newcomers on one invitation, who therefore cannot end a run that other
+ * fault or departure may be the same machine. So may two newcomers on one invitation, who therefore cannot end a run that other
  * islands have trained well.
  */
 function areIndependent(
@@ -162,14 +160,9 @@ function areIndependent(
   const wasSound = hasProven(tx);
   const isNew = ({ name }: Island): boolean => wasSound && !isProven(tx, name);
   const mayBeSame = (one: Island, other: Island): boolean =>
-    one.key === other.key || (one.invitation === other.invitation && conductOf(one).joinIndex >= earlier.joinedIslands);
-  const differ = (one: Island, other: Island): boolean =>
-    !mayBeSame(one, other) && (one.invitation !== other.invitation || !(isNew(one) || isNew(other)));
-  const islandsOf = (names: readonly string[]): readonly Island[] => names.map((name) => tx.islandOf(name));
-  const suspended = islandsOf(earlier.suspects.filter((name) => suspensionOf(tx.state, name) !== undefined));
-  if (islandsOf(later).some((one) => suspended.some((other) => mayBeSame(one, other)))) return false;
-  const others = islandsOf(earlier.suspects);
-  return islandsOf(later).some((one) => others.some((other) => differ(one, other)));
+    mayBeRenamed(one, other, earlier.joinedIslands) ||
+    (one.invitation === other.invitation && (isNew(one) || isNew(other)));
+  return later.every((one) => earlier.suspects.every((other) => !mayBeSame(tx.islandOf(one), tx.islandOf(other))));
 }
 
 /** The suspensions for this cause that the run has not trained past, and that no sound island has contradicted. */
@@ -245,6 +238,10 @@ export function assignBlame(tx: Transition, { suspects, witness, isShared }: Ons
     open({ isShared: true });
     return 'run';
   }
+  if (hidesUpdates(tx.settings)) {
+    open({});
+    return 'hidden';
+  }
   const present = new Set(suspects);
   const hasLeftOut = common.length > 0 && before!.benched.some((name) => !present.has(name));
   if (likely === undefined && hasLeftOut && before!.hasControl !== true) {
@@ -256,14 +253,14 @@ export function assignBlame(tx: Transition, { suspects, witness, isShared }: Ons
   if (culprit !== undefined) {
     // One island's word does not convict another until it has measured the restored model correctly.
     const accuser = witness === culprit ? undefined : witness;
-    open({ suspects: [culprit], accuser });
+    open({ suspects: [culprit], accuser, benched: accuser === undefined ? [] : [culprit] });
     if (accuser === undefined) suspend(tx, culprit, 'divergence', `after its updates, ${symptom}`);
     return 'island';
   }
   const remaining = common.length > 0 ? common : suspects;
   // A first spike among proven islands is most likely due to the data, which the rollback skips.
   const isUsual = before === undefined && suspects.every((name) => isProven(tx, name));
-  const stalls = remaining.length === earlier.size ? (before?.stalls ?? 0) + 1 : 0;
+  const stalls = common.length > 0 && common.length === earlier.size ? (before?.stalls ?? 0) + 1 : 0;
   open({ suspects: remaining, benched: isUsual ? [] : likelierHalf(tx, remaining), stalls });
   return 'open';
 }
@@ -292,7 +289,7 @@ export function pursueInquiry(
     suspend(tx, suspects[0]!, 'divergence', `after its updates, ${symptom}`);
   if (inquiry.accuser !== undefined && witnesses.includes(inquiry.accuser)) {
     convict(inquiry);
-    inquiry = { ...inquiry, accuser: undefined };
+    inquiry = { ...inquiry, accuser: undefined, benched: [] };
   }
   const passed = new Set([...inquiry.passed, ...trained]);
   if (runStep < inquiry.untilStep) return changeWatch(tx, { inquiry: { ...inquiry, passed: [...passed] } });
@@ -313,10 +310,17 @@ export function endBenching(tx: Transition, runStep: number): void {
   if (runStep >= inquiry.untilStep + inquiry.attemptSteps) changeWatch(tx, { inquiry: { ...inquiry, benched: [] } });
 }
 
-/** Returns a test for whether an inquiry leaves out an island's updates. It does so only while another island trains. */
-export function isBenched(tx: Transition): (island: string) => boolean {
-  const benched = new Set(watchOf(tx).inquiry?.benched);
-  const hasOther =
-    benched.size > 0 && trainingIslands(tx.state).some(({ name, overdue }) => !benched.has(name) && overdue !== true);
-  return (island) => hasOther && benched.has(island);
+const BENCHED = 'the run is trying some merges without this island, to find the cause of a loss spike';
+const WAITING = 'a faulty island has used the same invitation, so new islands wait for some merges';
+
+/** Returns a function that says why an island's updates are left out for now. That happens only while another trains. */
+export function whyBenched(tx: Transition): (island: string) => string | undefined {
+  const { inquiry } = watchOf(tx);
+  const benched = new Set(inquiry?.benched);
+  const waits = mustWait(tx);
+  // An island that has joined since may be the culprit under a new name.
+  const isOther = (island: Island): boolean =>
+    !benched.has(island.name) && island.overdue !== true && conductOf(island).joinIndex < inquiry!.joinedIslands;
+  const hasOther = benched.size > 0 && trainingIslands(tx.state).some(isOther);
+  return (island) => (hasOther && benched.has(island) ? BENCHED : waits(tx.islandOf(island)) ? WAITING : undefined);
 }

@@ -2,6 +2,8 @@
 
 /** Settings of a run whose islands other people start, and which therefore blames islands for faults. */
 export interface OpenRunSettings {
+  /** The run's name, for the command that readmits an island. */
+  readonly name?: string;
   /** Whether further islands may come, although the run has had only one, because it is public. */
   readonly expectsOthers: boolean;
   /** Whether each island's own program validates, possibly on data of its own. */
@@ -14,6 +16,8 @@ export interface OpenRunSettings {
 export interface Conduct {
   /** The number of islands that joined before it. */
   readonly joinIndex: number;
+  /** While it is gone: the number of islands that had joined when it left. */
+  readonly leaveIndex?: number | undefined;
   /** It joined during training, and has yet to deliver an update in time. Nothing waits for it. */
   readonly isNewcomer?: boolean;
   /** Its updates have led to a new best model. */
@@ -38,6 +42,16 @@ export interface Suspension {
   readonly joinedIslands: number;
   /** No other island was training, so none has shown that the run's settings work. */
   readonly wasAlone?: boolean;
+}
+
+/** The islands that join on these invitations from `fromIndex` on wait until `age` reaches `length`. */
+export interface Probation {
+  readonly invitations: readonly string[];
+  readonly fromIndex: number;
+  readonly length: number;
+  readonly age: number;
+  /** The run's merge count when `age` last changed. */
+  readonly merges: number;
 }
 
 export type ConductEvent = { readonly kind: 'readmitted'; readonly island: string };

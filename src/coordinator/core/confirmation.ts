@@ -10,6 +10,7 @@ import {
   changeWatch,
   conductOf,
   isProven,
+  mayBeRenamed,
   suspend,
   suspensionOf,
   trainingLossOf,
@@ -85,23 +86,55 @@ export function confirmValidation(tx: Transition, given: Evaluation): Confirmati
   if (witnesses.length === 0) return { evaluation };
   const witness = witnesses.length === 1 ? witnesses[0] : undefined;
   const bases = evaluation.parts.flatMap(scoredAnswers).map(({ base }) => JSON.stringify(base ?? null));
+  const isRestored = tx.state.rollbacks?.at(-1)?.merges === evaluation.merges;
   const result: Measurement = {
     merges: evaluation.merges,
     loss: finite ?? MAX_LOSS,
     witness,
-    trainingLoss: trainingLossOf(tx.islandOf(witnesses[0]!)),
+    // After a rollback, an island's last training loss is that of a discarded model.
+    trainingLoss: isRestored ? undefined : trainingLossOf(tx.islandOf(witnesses[0]!)),
     base: [...new Set(bases)].join(),
   };
+  const { witness: last } = watchOf(tx).reference ?? {};
+  // A suspended island's result must not keep those of others from counting.
+  if (last !== undefined && suspensionOf(tx.state, last) !== undefined) changeWatch(tx, { reference: undefined });
   const objection = blamesIslands(tx) ? objectionTo(tx, result, evaluation.isExtra === true) : undefined;
   if (objection !== undefined) return { objection };
-  const { reference, unconfirmed } = watchOf(tx);
+  const { reference, unconfirmed, best } = watchOf(tx);
+  if (best === undefined && refutesFirstIsland(tx, result, unconfirmed)) {
+    const suspects = [unconfirmed.witness!];
+    suspendForResult(tx, suspects[0]!, unconfirmed.loss, result.loss);
+    changeWatch(tx, { diverged: { runStep: evaluation.runStep, loss: null }, isFatal: true, onset: { suspects } });
+    return { objection: `the model holds updates of ${suspects[0]} that no validation has checked` };
+  }
+  const isIndependent = ({ witness: other, isRepeated }: Measurement): boolean =>
+    isRepeated === true ||
+    other === undefined ||
+    witness === undefined ||
+    !mayBeRenamed(tx.islandOf(witness), tx.islandOf(other));
   const isRepeated = [reference, seconded(tx, result, unconfirmed)].some(
-    (each) => each?.merges === result.merges && (each.witness !== witness || each.isRepeated === true),
+    (each) => each?.merges === result.merges && isIndependent(each),
   );
   const isConfirmed = witness === undefined || isRepeated || resultsOf(tx, witness) === 'confirmed';
   for (const island of witnesses) changeConduct(tx, island, { results: isConfirmed ? 'confirmed' : 'plausible' });
   changeWatch(tx, { reference: { ...result, ...(isRepeated && { isRepeated }) }, unconfirmed: undefined });
+  if (finite !== undefined && (witness === undefined || isRepeated))
+    changeWatch(tx, { lastConfirmed: { runStep: evaluation.runStep, loss: finite } });
   return { evaluation, witness };
+}
+
+/**
+ * Whether another island refutes the one that has trained so far. Its validations were false, or its updates have
+ * ruined the model. Only the initial model is then known to be sound.
+ */
+function refutesFirstIsland(
+  tx: Transition,
+  { witness, loss }: Measurement,
+  earlier: Measurement | undefined,
+): earlier is Measurement {
+  if (earlier?.witness === undefined || earlier.witness === witness) return false;
+  const canUndo = tx.settings.divergence?.maxRollbacks !== undefined;
+  return canUndo && FALSE_FALL_FACTOR * earlier.loss < Math.min(loss, earlier.trainingLoss ?? 0);
 }
 
 /** Finds the islands that others contradict on the same part. Of two answers, one is dropped only for a reason. */
@@ -150,9 +183,6 @@ const isNearer = (loss: number, than: number, trainingLoss: number | undefined):
 /** Whether an island's own training loss sides with another island's result, `other`, against its own. */
 function isFalse(tx: Transition, island: string, loss: number, other: number): boolean {
   const trainingLoss = trainingLossOf(tx.islandOf(island));
-  // A damaged model may overflow on one device and not on another.
-  if (loss >= MAX_LOSS)
-    return other <= AGREEMENT_FACTOR * (watchOf(tx).best?.loss ?? other) && !isProven(tx, island) && other < MAX_LOSS;
   if (trainingLoss === undefined || 2 * trainingLoss < other) return false;
   return FALSE_FACTOR * loss < Math.min(other, trainingLoss) || loss > FALSE_FACTOR * Math.max(other, trainingLoss);
 }
@@ -231,8 +261,8 @@ function objectionTo(tx: Transition, result: Measurement, isTakeover: boolean): 
   const isImplausible =
     trainingLoss !== undefined && trainingLoss > Math.max(MIN_TRAINING_LOSS, IMPLAUSIBLE_FACTOR * loss);
   if (!isImplausible || results === 'confirmed' || reference?.merges === result.merges) return undefined;
-  // Its result for the initial model had no training loss to be compared with.
-  if (best?.runStep === 0) withdrawResults(tx, witness);
+  // Its first result had no training loss to be compared with.
+  if (best?.runStep === 0 || reference?.trainingLoss === undefined) withdrawResults(tx, witness);
   return object(`is too far below its training loss (${lossText(trainingLoss)})`);
 }
 

@@ -1,3 +1,4 @@
+import type { Probation } from './conduct-state.ts';
 import type { PersistentMap } from './persistent-map.ts';
 
 /** The state of divergence detection, as plain JSON. The logic is in `divergence.ts`, `confirmation.ts` and `blame.ts`. */
@@ -58,8 +59,11 @@ export interface Onset {
   readonly isShared?: boolean;
 }
 
-/** `island`: the cause is known. `open`: the run must try again to find it. `run`: no single island is the cause. */
-export type Blame = 'island' | 'open' | 'run';
+/**
+ * `island`: the cause is known. `open`: the run must try again to find it. `hidden`: a secure sum hides it. `run`: no
+ * single island is the cause.
+ */
+export type Blame = 'island' | 'open' | 'hidden' | 'run';
 
 /** The search for the cause of a divergence. It lasts until the run has got past it. */
 export interface Inquiry {
@@ -128,6 +132,11 @@ export interface DivergenceWatch {
   readonly unexplained?: readonly string[] | undefined;
   readonly onset?: Onset | undefined;
   readonly inquiry?: Inquiry | undefined;
+  readonly probation?: Probation | undefined;
+  /** After a divergence with a hidden cause, the run trains no further in this session. */
+  readonly halt?: 'due' | 'begun' | undefined;
+  /** The last result that two islands have measured. */
+  readonly lastConfirmed?: Pick<ValidatedModel, 'runStep' | 'loss'> | undefined;
   /** Set during the rollback. */
   readonly blame?: Blame | undefined;
 }

@@ -50,6 +50,8 @@ const RECOVERING_SHARE = 0.98;
 const CLOSE_SHARE = 0.05;
 /** Within this share of the lowest loss, the later model is kept. A rollback would otherwise undo a whole plateau. */
 const PLATEAU_SHARE = 0.02;
+/** A smaller fall of the loss is a rounding error, and proves no island. */
+const MIN_GAIN_SHARE = 1e-6;
 
 const lowerMedian = (values: readonly number[]): number | undefined =>
   values.toSorted((a, b) => a - b)[(values.length - 1) >> 1];
@@ -145,7 +147,8 @@ export function judgeValidation(
     ...(isOpen && { onset: isBad ? onset : undefined, isWorse: loss > (1 + 2 * CLOSE_SHARE) * lowest }),
   });
   if (isBad) {
-    if (label === 'after' || isUrgent || hasPersisted(tx, runStep, loss))
+    // If the run has no sound model yet, a later loss would have nothing to be compared with.
+    if (label === 'after' || isUrgent || best === undefined || hasPersisted(tx, runStep, loss))
       declareDivergence(tx, runStep, result?.loss ?? null);
     return;
   }
@@ -155,7 +158,7 @@ export function judgeValidation(
   judgeFinalModel(tx, { merges, isFinal: label === 'after' }, result.loss, evaluators);
   // A loss that is neither good nor high clears nobody.
   if (loss > (1 + CLOSE_SHARE) * lowest) endBenching(tx, runStep);
-  else pursueInquiry(tx, runStep, acquit(tx, merges, minLoss !== undefined && result.loss < minLoss), evaluators);
+  else pursueInquiry(tx, runStep, acquit(tx, merges, result.loss < (1 - MIN_GAIN_SHARE) * (minLoss ?? 0)), evaluators);
   for (const island of watchOf(tx).unexplained ?? []) blameFailure(tx, island);
   change(tx, { unexplained: undefined });
 }
@@ -316,6 +319,9 @@ export function rolledBack(
  * off, or in the log of a release that did not roll back.
  */
 export function resumeAfterDivergence(tx: Transition): void {
+  // The rollback is the first restart, and the owner's resume the second.
+  const { halt } = watchOf(tx);
+  if (halt !== undefined) change(tx, { halt: halt === 'due' ? 'begun' : undefined });
   if (tx.settings.divergence === undefined && watchOf(tx).diverged !== undefined) change(tx, { diverged: undefined });
   // The verdict stays, so the rollback that a crash has interrupted begins again.
   if (isRecovering(tx.settings, tx.state)) return change(tx, { recovery: undefined });

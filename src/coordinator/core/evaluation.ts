@@ -7,6 +7,7 @@ import type { Evaluation, EvaluationPart, EvaluationRequest, TimedOutRequest } f
 import { recordDuration, recordLateDuration, requestExtender, requestOf } from './evaluation-timeouts.ts';
 import type { Event } from './events.ts';
 import { isUntried } from './newcomers.ts';
+import { advanceProbation, mustWait } from './probation.ts';
 import { validationPanel } from './sampling.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
 import { type MeasuredSite, withSiteResult } from './site-quality.ts';
@@ -29,6 +30,7 @@ export function beginEvaluation(tx: Transition, label: Evaluation['label'], isEx
   const { settings, state } = tx;
   // Federated analytics has no model to evaluate.
   if (settings.evaluation.parts === 0) return;
+  if (!isExtra) advanceProbation(tx);
   const id = state.evaluations + 1;
   const runStep = Math.min(...state.fragments.flatMap((f) => (f.isMomentum ? [] : f.runStep)));
   const able = evaluators(tx).length;
@@ -59,18 +61,21 @@ export function beginEvaluation(tx: Transition, label: Evaluation['label'], isEx
 
 /**
  * Validates the model as an island takes over an open run alone. The result is compared with the previous island's, the
- * weights are saved, and a later rise of the loss has only one suspect.
+ * weights are saved, and a later rise of the loss has only one suspect. Also validates a restored model that only one
+ * island had measured, so that nobody is blamed for its faults.
  */
 export function validateOnTakeover(tx: Transition): void {
   const { evaluation, islands, merges, stopRequested } = tx.state;
-  if (islands.training.size !== 1 || evaluation !== null || stopRequested || !blamesIslands(tx)) return;
+  const { loneIsland, reference, unvalidated } = watchOf(tx);
+  const isRestored = tx.state.rollbacks?.at(-1)?.merges === merges;
+  const isUnchecked = isRestored && reference?.witness !== undefined && loneIsland === undefined;
+  const isDue = islands.training.size === 1 || (isUnchecked && islands.training.size > 1);
+  if (!isDue || evaluation !== null || stopRequested || !blamesIslands(tx)) return;
   if (tx.settings.divergence === undefined || tx.settings.evaluation.own === true) return;
   const [island] = trainingIslands(tx.state);
-  const { loneIsland, reference, unvalidated } = watchOf(tx);
   if (island!.name === loneIsland || !island!.evaluates) return;
   changeWatch(tx, { loneIsland: island!.name });
   const isKnown = conductOf(island!).results !== undefined && (reference?.witness ?? island!.name) === island!.name;
-  const isRestored = tx.state.rollbacks?.at(-1)?.merges === merges;
   if (!isKnown || isRestored || (unvalidated?.size ?? 0) > 0) beginEvaluation(tx, 'during', true);
 }
 
@@ -85,13 +90,16 @@ const NO_EVALUATOR =
 const NO_SCORED_TOKENS =
   'the validation data have no tokens to score: the prompts, or the text before the answers, fill the whole context';
 
-/** The islands that can evaluate. Untried newcomers, and those still downloading a merge, are skipped if others can replace them. */
+/** The islands that can evaluate. Newcomers that are untried or on probation, and islands that are downloading a merge, are the last choice. */
 function evaluators(tx: Transition): readonly Island[] {
   const all = trainingIslands(tx.state);
   // A final validation that did not count is repeated without the islands that were contradicted.
   const isRepeated = tx.state.phase === 'concluding' && watchOf(tx).unconfirmed !== undefined && all.some(canValidate);
   const able = all.filter(isRepeated ? canValidate : ({ evaluates }) => evaluates);
-  const prompt = able.filter((island) => island.downlink?.is !== 'receiving' && !isUntried(island));
+  // A result that lacks a second opinion needs every island.
+  const needsAll = tx.state.phase === 'concluding' || watchOf(tx).unconfirmed !== undefined;
+  const waits = needsAll ? () => false : mustWait(tx);
+  const prompt = able.filter((island) => island.downlink?.is !== 'receiving' && !isUntried(island) && !waits(island));
   return validationPanel(tx, prompt.length === 0 || tx.settings.evaluation.own === true ? able : prompt);
 }
 

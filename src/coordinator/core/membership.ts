@@ -8,11 +8,12 @@ import { releaseEvaluation } from './evaluation.ts';
 import type { Event } from './events.ts';
 import { forgetLate } from './late-updates.ts';
 import { emptyMap, entryOf, has, withEntry } from './persistent-map.ts';
-import { allIslands, countOf, islandOf, mapIslands } from './roster.ts';
+import { beginProbation } from './probation.ts';
+import { allIslands, islandOf, mapIslands } from './roster.ts';
 import { isFreshEnough } from './schedule.ts';
 import { abandonedShard, freeShard, MAX_SCANNED_ISLANDS } from './shards.ts';
 import type { Island, KnownRelay, LocalFragmentState, RunState } from './state.ts';
-import { barringSuspension, changeWatch, conductOf, watchOf } from './suspension.ts';
+import { barringSuspension, changeConduct, changeWatch, conductOf, usesTaken, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
 import { grantLeases, revokeLease } from './work-leases.ts';
 import { leaseOf } from './work-ledger.ts';
@@ -51,6 +52,7 @@ export function joinRejection(
   state: Pick<RunState, 'islands' | 'banned' | 'revoked' | 'suspended'>,
   { island: name, key, invitation }: JoinCandidate,
   maxIslands = MAX_ISLANDS,
+  run?: string,
 ): JoinRejection | null {
   const { islands, banned, revoked = {} } = state;
   const offence = entryOf(banned, key);
@@ -62,7 +64,7 @@ export function joinRejection(
       remedy: "Ask the run's host for a new invitation, and join with a different --name and --state.",
     };
   const [barred, suspension] = barringSuspension(state, name, key, invitation) ?? [];
-  if (suspension !== undefined) return suspensionNotice(barred!, suspension.reason, name);
+  if (suspension !== undefined) return suspensionNotice(run, barred!, suspension.reason, name);
   const refused = (what: string, remedy: string): JoinRejection => ({ code: 'HELIO-4003', what, remedy });
   const named = islandOf(islands, name);
   if (named !== undefined && isKnown(state, name)) {
@@ -85,18 +87,22 @@ export function joinRejection(
   if (invitation === null) return null;
   if (Object.hasOwn(revoked, invitation.id))
     return refused('The host has revoked this invitation.', 'Ask the host for a new one.');
-  const used = countOf(islands.byInvitation, invitation.id);
-  if (used < invitation.uses) return null;
+  if (usesTaken(state, invitation) < invitation.uses) return null;
   return refused(
     `The invitation is used up: its limit was ${invitation.uses}.`,
     'Ask the host for another: `heliotrope invite`.',
   );
 }
 
-const suspensionNotice = (suspended: string, reason: string, name = suspended): JoinRejection => ({
+const suspensionNotice = (
+  run: string | undefined,
+  suspended: string,
+  reason: string,
+  name = suspended,
+): JoinRejection => ({
   code: 'HELIO-4005',
   what: `The island ${suspended}${name === suspended ? '' : `, whose key or invitation ${name} uses,`} is suspended from this run: ${reason}.`,
-  remedy: `Check its data, training code and hardware. Then ask the run's owner to readmit it: \`heliotrope admit RUN ${suspended}\`.`,
+  remedy: `Check its data, training code and hardware. Then ask the run's owner to readmit it: \`heliotrope admit ${run ?? 'RUN'} ${suspended}\`.`,
 });
 
 /** Tells the islands that this event has suspended why, and disconnects them. */
@@ -104,8 +110,9 @@ export function dismissSuspended(tx: Transition): void {
   for (const effect of [...tx.effects]) {
     if (effect.kind !== 'record' || effect.record.kind !== 'suspension') continue;
     const { island, reason } = effect.record;
+    beginProbation(tx, [island]);
     if (tx.islandOf(island).status === 'gone') continue;
-    tx.send(island, { kind: 'refused', ...suspensionNotice(island, reason) });
+    tx.send(island, { kind: 'refused', ...suspensionNotice(tx.settings.open?.name, island, reason) });
     leave(tx, island, 'suspended', 'suspended');
     tx.effect({ kind: 'disconnect', island });
   }
@@ -114,7 +121,12 @@ export function dismissSuspended(tx: Transition): void {
 /** Admits a new or returning island. It replaces any open connection under the same name. */
 export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }): void {
   const { island: name, key, invitation, holds, evaluates, masking, role } = event;
-  const objection = joinRejection(tx.state, event, Math.max(MAX_ISLANDS, tx.settings.expectedIslands));
+  const objection = joinRejection(
+    tx.state,
+    event,
+    Math.max(MAX_ISLANDS, tx.settings.expectedIslands),
+    tx.settings.open?.name,
+  );
   if (objection !== null) {
     tx.send(name, { kind: 'refused', ...objection });
     return tx.effect({ kind: 'disconnect', island: name });
@@ -192,7 +204,7 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
 /** A new process may run other code, so its validation results are compared anew. */
 function conductAtJoin({ state }: Transition, known: Island | undefined, isNewProcess: boolean): Conduct {
   if (known === undefined) return { joinIndex: state.islands.all.size };
-  return isNewProcess ? { ...conductOf(known), results: undefined } : conductOf(known);
+  return { ...conductOf(known), leaveIndex: undefined, ...(isNewProcess && { results: undefined }) };
 }
 
 function hasPendingUpdate({ fragments }: RunState, name: string): boolean {
@@ -272,6 +284,7 @@ export function leave(tx: Transition, name: string, reason: string, because: Rea
   forgetLate(tx, name);
   if (disconnectWhileAway(tx, tx.islandOf(name), because)) return;
   tx.island(name, { status: 'gone', left: because });
+  if (tx.settings.open !== undefined) changeConduct(tx, name, { leaveIndex: tx.state.islands.all.size });
   releaseEvaluation(tx, name);
   tx.record({ kind: 'island', island: name, status: 'gone', reason });
 }

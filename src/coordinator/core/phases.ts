@@ -33,6 +33,7 @@ import {
   waitsForValidation,
   whyComplete,
 } from './stop-rules.ts';
+import { isHalted } from './suspension.ts';
 import { NEVER_MS, type Transition } from './transition.ts';
 import { reportExamples } from './weights.ts';
 import { newWork } from './work-ledger.ts';
@@ -122,7 +123,7 @@ export function islandReady(tx: Transition, name: string, claimed: string | null
   if (tx.features.some((feature) => feature.holdsBack?.(tx, name))) return;
   tx.record({ kind: 'island', island: name, status: 'training', reason });
   if (tx.state.phase !== 'training' && tx.state.phase !== 'paused') return;
-  if (!isPicked(tx, 0, name)) return waitForTurn(tx, 0, name);
+  if (isHalted(tx) || !isPicked(tx, 0, name)) return waitForTurn(tx, 0, name);
   tx.send(name, { kind: 'start' });
   for (const index of tx.state.fragments.keys()) {
     for (const feature of tx.features) feature.rejoined?.(tx, index, name);
@@ -157,6 +158,7 @@ export function advance(tx: Transition): void {
       break;
     case 'training':
     case 'paused': {
+      if (isHalted(tx)) break;
       checkQuorum(tx);
       validateOnTakeover(tx);
       if (advanceFragments(tx)) afterMerge(tx);
@@ -192,7 +194,14 @@ function answerDivergence(tx: Transition): void {
   tx.effect({ kind: 'recover' });
 }
 
+const HALTED =
+  'training diverged, and the run has returned to its best model. Remove the faulty site or lower the learning rates; then stop and resume the run';
+
 function gather(tx: Transition): void {
+  if (isHalted(tx)) {
+    enterPhase(tx, 'paused', HALTED);
+    return beginCheckpoint(tx, false);
+  }
   const ready = countTraining(tx.state);
   if (ready === 0 && isLeftEmptyByRollback(tx.state)) {
     tx.update({ trainingSinceMs: tx.nowMs });
@@ -210,6 +219,9 @@ function gather(tx: Transition): void {
   if (ready === 0 && waitsWithoutIslands(tx.settings, tx.state, tx.nowMs)) return;
   if (ready === 0) return fail(tx, `no island joined within ${tx.settings.gatherMs / 1000} s`);
   if (tx.state.firstLoss !== null || tx.state.merges > 0 || !hasValidation(tx)) return begin(tx);
+  // Without the initial loss, a public run could not tell that its first volunteer ruins the model.
+  const { refusesLocalData = false, hasOwnValidation = false } = tx.settings.open ?? {};
+  if (refusesLocalData && !hasOwnValidation && !trainingIslands(tx.state).some(canValidate)) return;
   enterPhase(tx, 'measuring', `${ready} of ${awaitedIslands} islands are ready; validating the initial model`);
   beginEvaluation(tx, 'before');
 }

@@ -1,5 +1,5 @@
 import { isMomentum } from '../../outer/shared-momentum.ts';
-import { isBenched, isSharedFault, suspectsAt } from './blame.ts';
+import { isSharedFault, suspectsAt, whyBenched } from './blame.ts';
 import type { DivergenceWatch } from './divergence-state.ts';
 import { lateOf } from './late-updates.ts';
 import type { NormSample } from './norm-outliers.ts';
@@ -11,6 +11,7 @@ import {
   changeWatch,
   conductOf,
   isProven,
+  mayBeRenamed,
   strike,
   suspensionOf,
   trainingLossOf,
@@ -73,7 +74,10 @@ export function screenUpdates(tx: Transition, index: number, stage: Pulling): Pu
   const isComparable = watchOf(tx).high === undefined && !isMomentum(tx.settings.outer, index);
   const faults = new Map<string, string>();
   for (const update of isComparable ? updates : []) {
-    const others = peers.filter(({ island }) => island !== update.island);
+    const others = onePerMachine(
+      tx,
+      peers.filter(({ island }) => island !== update.island),
+    );
     const isAlone = !others.some(({ isPresent }) => isPresent);
     const fault = isAlone ? loneFault(tx, update, others) : faultOf(tx, update, others, stage.arrived);
     if (fault !== undefined) faults.set(update.island, fault);
@@ -83,13 +87,13 @@ export function screenUpdates(tx: Transition, index: number, stage: Pulling): Pu
   );
   // This change also makes the server log the progress reports that a replay needs.
   changeWatch(tx, { losses: [...recentLosses(tx), ...losses.slice(0, MAX_PEERS)].slice(-MAX_LOSSES) });
-  const isOnBench = isBenched(tx);
+  const benchReason = whyBenched(tx);
   let { asked, arrived } = stage;
   for (const [island, { round }] of entriesOf(stage.arrived)) {
     const fault = faults.get(island);
     if (fault !== undefined && !isExcused(tx, island))
       strike(tx, island, 'updates', `its update was left out, because ${fault}`);
-    const reason = fault ?? suspensionOf(tx.state, island)?.reason ?? (isOnBench(island) ? BENCHED : undefined);
+    const reason = fault ?? suspensionOf(tx.state, island)?.reason ?? benchReason(island);
     if (reason === undefined) {
       const { strikes = 0 } = conductOf(tx.islandOf(island));
       if (strikes > 0 && index === 0) changeConduct(tx, island, { strikes: strikes - 1 });
@@ -106,8 +110,6 @@ export function screenUpdates(tx: Transition, index: number, stage: Pulling): Pu
 /** A proven island is not at fault on a model that another may have damaged while its validations did not count. */
 const isExcused = (tx: Transition, island: string): boolean =>
   isProven(tx, island) && (watchOf(tx).unconfirmed?.witness ?? island) !== island;
-
-const BENCHED = 'the run is trying some merges without this island, to find the cause of a loss spike';
 
 const isLeased = (tx: Transition, island: string): boolean => tx.islandOf(island).follows !== undefined;
 
@@ -141,6 +143,14 @@ function peersOf(
     .slice(0, MAX_PEERS);
   return { updates, peers };
 }
+
+/** Leaves out the absent peers that may have returned as another. */
+const onePerMachine = (tx: Transition, peers: readonly Peer[]): readonly Peer[] =>
+  peers.filter(
+    (peer) =>
+      peer.isPresent ||
+      !peers.some((other) => other !== peer && mayBeRenamed(tx.islandOf(other.island), tx.islandOf(peer.island))),
+  );
 
 function faultOf(
   tx: Transition,
@@ -233,6 +243,8 @@ const recentLosses = (tx: Transition): NonNullable<DivergenceWatch['losses']> =>
 function lossFault(tx: Transition, { island, loss }: Peer): string | undefined {
   const recent = recentLosses(tx).filter((each) => each.island !== island && isLeased(tx, each.island));
   if (loss === undefined || recent.length < MIN_LOSSES) return undefined;
+  // A newcomer may have damaged the model, which the next validation shows.
+  if (isProven(tx, island) && suspectsAt(tx, tx.state.merges).some((other) => !isProven(tx, other))) return undefined;
   const witnesses = [...new Set(recent.map((each) => each.island))];
   if (witnesses.length < 2 && (isProven(tx, island) || !isProven(tx, witnesses[0]!))) return undefined;
   const [min, max] = [Math.min(...recent.map((each) => each.loss)), Math.max(...recent.map((each) => each.loss))];

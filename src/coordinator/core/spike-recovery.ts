@@ -1,9 +1,11 @@
 import { assignBlame } from './blame.ts';
 import type { DivergenceWatch, ValidatedModel } from './divergence-state.ts';
+import { beginProbation } from './probation.ts';
 import { returnedTo, type TrainingProgress, trainingProgressOf } from './rollback.ts';
 import type { Rollback } from './rollback-state.ts';
+import { trainingIslands } from './schedule.ts';
 import type { RunSettings, RunState } from './state.ts';
-import { changeWatch } from './suspension.ts';
+import { changeWatch, hidesUpdates, isProven } from './suspension.ts';
 import type { Transition } from './transition.ts';
 import { withoutLeases } from './work-ledger.ts';
 import type { WorkState } from './work-state.ts';
@@ -37,6 +39,13 @@ export function recoverFromSpike(tx: Transition): boolean {
   // A verdict that a crash has interrupted is not judged twice.
   const blame = watch.blame ?? (watch.onset ? assignBlame(tx, watch.onset, symptomOf(watch)) : 'run');
   if (blame === 'run' && (!hasImproved || failedRecoveries(state).length >= maxRollbacks)) return false;
+  if (watch.blame === undefined && blame !== 'run') {
+    const { suspects } = tx.state.divergence!.inquiry!;
+    const doubtful = suspects.filter((name) => blame === 'island' || !isProven(tx, name));
+    const training = trainingIslands(state);
+    const hasOthers = training.length > 1 || training.some(({ name }) => !doubtful.includes(name));
+    if (doubtful.length > 0) beginProbation(tx, doubtful, hasOthers);
+  }
   changeWatch(tx, { recovery: 'running', ...(watch.onset && { blame }) });
   return true;
 }
@@ -76,7 +85,7 @@ export function returnedFromSpike(settings: RunSettings, state: RunState, point:
   const watch = state.divergence ?? {};
   const spike = symptomOf(watch, point.lastLoss ?? undefined);
   const withVerdict = (returned: RunState): RunState => ({
-    ...returned,
+    ...(hidesUpdates(settings) ? withStepsOf(state, returned) : returned),
     verification: state.verification,
     ...(settings.open && { divergence: watchAfter(watch, returned, point) }),
   });
@@ -86,6 +95,8 @@ export function returnedFromSpike(settings: RunSettings, state: RunState, point:
     const why = watch.diverged?.loss === null ? '' : `, after which ${spike}`;
     return withVerdict(returnedTo(settings, state, point, `it undoes the updates of ${culprits}${why}`));
   }
+  if (watch.blame === 'hidden')
+    return withVerdict(returnedTo(settings, state, point, `${spike}, and the secure sum hides which site caused it`));
   const work = state.work && point.work && skippingSince(point.work, state.work);
   const skippedSteps = work === undefined ? 0 : state.work!.doneSteps - work.doneSteps;
   const data =
@@ -97,9 +108,21 @@ export function returnedFromSpike(settings: RunSettings, state: RunState, point:
 
 const MAX_NAMED = 5;
 
+/** Repeats no batches: two secure sums of the same batches and weights would reveal the sites in which they differ. */
+const withStepsOf = (state: RunState, returned: RunState): RunState => ({
+  ...returned,
+  fragments: returned.fragments.map((fragment, index) => {
+    const { runStep, progress, nextStep } = state.fragments[index]!;
+    return { ...fragment, runStep, progress, nextStep };
+  }),
+  ...{ mergedTokens: state.mergedTokens, mergedSteps: state.mergedSteps, mergedByIsland: state.mergedByIsland },
+  ...(state.schedule && { schedule: state.schedule }),
+  work: state.work && withoutLeases(state.work),
+});
+
 /** The inquiry outlives the rollback, and the next validation is compared with the loss that the restored model had. */
 function watchAfter(
-  { inquiry, confirmed }: DivergenceWatch,
+  { inquiry, probation, confirmed, blame }: DivergenceWatch,
   { divergence, merges }: RunState,
   { divergence: saved }: TrainingProgress,
 ): DivergenceWatch {
@@ -111,6 +134,8 @@ function watchAfter(
     best,
     losses: saved?.losses,
     inquiry,
+    probation,
+    halt: blame === 'hidden' ? 'due' : undefined,
     reference,
     confirmed: best && confirmed && confirmed.merges < best.merges ? confirmed : undefined,
   };

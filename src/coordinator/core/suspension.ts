@@ -3,7 +3,7 @@ import type { Conduct, Suspension } from './conduct-state.ts';
 import type { DivergenceWatch } from './divergence-state.ts';
 import { emptyMap, entriesOf, entryOf, has, withEntry, withoutEntry } from './persistent-map.ts';
 import { countOf, islandOf } from './roster.ts';
-import { type Island, type RunState, runStepOf } from './state.ts';
+import { type Island, type RunSettings, type RunState, runStepOf } from './state.ts';
 import type { Transition } from './transition.ts';
 
 /**
@@ -13,6 +13,7 @@ import type { Transition } from './transition.ts';
  * - `screening.ts` leaves out an update that is far from the others.
  * - `confirmation.ts` keeps a false validation from counting.
  * - `divergence.ts` notices a damaged model, `blame.ts` finds the island, and `spike-recovery.ts` undoes its updates.
+ * - `probation.ts` keeps a machine that returns under new names from undoing the run's progress.
  * - `final-model.ts` keeps smaller damage out of the run's result.
  *
  * Islands that one command has started share their machine and settings. Their run is not open, and every fault is the
@@ -36,6 +37,17 @@ export const changeConduct = (tx: Transition, name: string, to: Partial<Conduct>
 
 export const isProven = (tx: Transition, name: string): boolean => conductOf(tx.islandOf(name)).isProven === true;
 
+/**
+ * Whether an island may be an earlier one under a new name: it has the same key, or joined on the same invitation after
+ * that island had left.
+ * @param faultIndex the number of islands at that island's fault, after which its connection may have been a dead one
+ */
+export function mayBeRenamed(island: Island, earlier: Island, faultIndex = Number.POSITIVE_INFINITY): boolean {
+  const { leaveIndex = faultIndex } = conductOf(earlier);
+  const isLater = conductOf(island).joinIndex >= Math.min(leaveIndex, faultIndex);
+  return island.key === earlier.key || (island.invitation === earlier.invitation && isLater);
+}
+
 /** The loss of the island's latest training step; undefined if it reports none that can be compared by its ratio. */
 export function trainingLossOf({ progress }: Island): number | undefined {
   const loss = progress && reportedLoss(progress);
@@ -48,6 +60,13 @@ export const blamesIslands = ({
   state,
 }: Pick<Transition, 'settings' | 'state'>): boolean =>
   open !== undefined && (open.expectsOthers || expectedIslands > 1 || state.islands.all.size > 1);
+
+/** Whether the host sees only sums of updates. */
+export const hidesUpdates = ({ outer }: RunSettings): boolean =>
+  (outer.secureAggregation ?? outer.differentialPrivacy) !== undefined;
+
+/** Whether the run waits for its owner, after a divergence whose cause a secure sum hides. */
+export const isHalted = (tx: Transition): boolean => watchOf(tx).halt !== undefined;
 
 type Suspended = Pick<RunState, 'suspended'>;
 
@@ -69,19 +88,12 @@ export function suspend(tx: Transition, island: string, cause: Suspension['cause
   tx.record({ kind: 'suspension', island, reason });
 }
 
-/** An unproven island on the invitation of a suspended one may be that island, and gets no second chance. */
-function isOnProbation(tx: Transition, name: string): boolean {
-  const { invitation } = tx.islandOf(name);
-  if (invitation === null || isProven(tx, name)) return false;
-  return suspensionsOf(tx.state).some(([, each]) => each.invitation === invitation);
-}
-
 /** Counts a fault, and suspends the island if it has had too many. */
 export function strike(tx: Transition, name: string, cause: Suspension['cause'], reason: string): void {
   if (!blamesIslands(tx)) return;
   const strikes = (conductOf(tx.islandOf(name)).strikes ?? 0) + 1;
   changeConduct(tx, name, { strikes });
-  if (strikes >= MAX_STRIKES || isOnProbation(tx, name)) suspend(tx, name, cause, reason);
+  if (strikes >= MAX_STRIKES) suspend(tx, name, cause, reason);
 }
 
 /** Lifts an island's suspension, if it has one. */
@@ -91,6 +103,16 @@ export function readmit(tx: Transition, island: string, reason: string): void {
   tx.update({ suspended: withoutEntry(suspended, island) });
   changeConduct(tx, island, { strikes: 0, results: undefined });
   tx.record({ kind: 'readmission', island, reason });
+}
+
+/** The uses of an invitation that are taken. A machine that keeps returning must not use up a shared one. */
+export function usesTaken(
+  state: Pick<RunState, 'islands' | 'suspended'>,
+  { id, uses }: { readonly id: string; readonly uses: number },
+): number {
+  const taken = countOf(state.islands.byInvitation, id);
+  if (uses <= MAX_PERSONAL_USES) return taken;
+  return taken - suspensionsOf(state).filter(([, each]) => each.invitation === id).length;
 }
 
 /**

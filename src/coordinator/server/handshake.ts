@@ -8,9 +8,9 @@ import { HelioError } from '../../util/errors.ts';
 import { admission, requireMasking, requireOwnKey } from '../core/admission.ts';
 import type { Event } from '../core/events.ts';
 import { leaseOf } from '../core/leases.ts';
-import { countOf, islandOf } from '../core/roster.ts';
+import { islandOf } from '../core/roster.ts';
 import type { LocalFragmentState, RunState } from '../core/state.ts';
-import { suspensionOf } from '../core/suspension.ts';
+import { suspensionOf, usesTaken } from '../core/suspension.ts';
 import { hashOf } from '../store/blobs.ts';
 import { requireCapabilities } from './capabilities.ts';
 import { requireEncoding } from './encoding-readers.ts';
@@ -211,14 +211,15 @@ export class Handshake {
       requireOwnKey(this.#context.state(), hello);
       await requireMasking(run, hello);
     }
-    return admission({ run, hostKey, nonce, nowS: nowS() }, () => this.#context.state(), hello);
+    const context = { run, name: settings.open?.name, hostKey, nonce, nowS: nowS() };
+    return admission(context, () => this.#context.state(), hello);
   }
 
   /** @throws RefusedForNow if handshakes in progress would use up the invitation */
   #requireFreeUse({ island, key }: Hello, invitation: Peer['invitation']): void {
     if (invitation === null) return;
     const { id, uses } = invitation;
-    let taken = countOf(this.#context.state().islands.byInvitation, id);
+    let taken = usesTaken(this.#context.state(), invitation);
     // The island's own earlier connection does not count as a use of the invitation; its key under another name does.
     const isOwn = (other: Peer): boolean => other.name === island && other.key === key;
     for (const other of this.#resuming.keys()) if (other.invitation?.id === id && !isOwn(other)) taken++;
@@ -302,7 +303,9 @@ export class Handshake {
   /** Compares an island's fragments by hash: after a restore from backup, a version may hold other parameters. */
   async #compare(peer: Peer, holds: Resume['holds']): Promise<readonly LocalFragmentState[]> {
     const { aggregation } = this.#options;
-    const own = await Promise.all(aggregation.fragments.map((_, fragment) => aggregation.digest(fragment)));
+    // A new island holds nothing, and hashing a large model takes long.
+    const compared = aggregation.fragments.slice(0, holds.length);
+    const own = await Promise.all(compared.map((_, fragment) => aggregation.digest(fragment)));
     return holds.map(({ hash, ...held }, fragment) => {
       const expected = own[fragment];
       if (expected === undefined || expected.version !== held.newest || expected.hash === hash) return held;

@@ -79,6 +79,7 @@ export function settingsOf(
       : {}),
     ...(isOpen === true && {
       open: {
+        name: job.name,
         expectsOthers: job.publish?.page !== undefined,
         hasOwnValidation: kind.name === 'external',
         refusesLocalData: refusesLocalData(job),
@@ -143,8 +144,8 @@ const divergenceOf = (
 ): RunSettings['divergence'] & {} => ({
   saveEveryMerges: trainedCount <= MAX_SMALL_PARAMETERS ? 1 : LARGE_SAVE_MERGES,
   isNoisy: (job.outer.differentialPrivacy ?? job.inner.differentialPrivacy) !== undefined,
-  // With DP-SGD, each site accounts for the steps that it repeats. A secure sum hides whose update was harmful.
-  ...(isOpen && (job.outer.secureAggregation ?? job.outer.differentialPrivacy) === undefined && { maxRollbacks: 0 }),
+  // Every open run undoes what may be an island's fault. A rollback refunds no privacy budget.
+  ...(isOpen && { maxRollbacks: 0 }),
   ...(whyNoSpikeRecovery(job) === undefined && {
     maxRollbacks: MAX_SPIKE_ROLLBACKS,
     isStrict: isPretraining,

@@ -239,6 +239,101 @@ it.each([...seeds(40), 54])(
   },
 );
 
+/** The faulty machine comes first or later, and returns on the public link whenever it is refused, or at intervals. */
+function runWithReturns(seed: number, fault: Fault | undefined): OpenWorld {
+  const random = seededRandom(seed);
+  const pick = <T>(all: readonly T[]): T => all[random.integer(all.length)]!;
+  const [hasOwnData, isFirst] = [pick([false, true]), seed % 2 === 0];
+  const volunteers = Array.from({ length: pick([1, 2, 3]) }, (_, i) => {
+    const fromS = (isFirst ? 10 + random.integer(20) : 0) + i * random.integer(30);
+    return honest(`honest-${i}`, { stepsPerS: pick([8, 10, 20]), isThere: (second) => second >= fromS });
+  });
+  const fromS = isFirst ? 0 : 8 + random.integer(20);
+  const returns = { renames: true, downS: pick([1, 3, 15]), upS: pick([Infinity, Infinity, 7, 20]) };
+  const evaluation = { everyMerges: pick([1, 2, 5]), parts: hasOwnData ? 1 : 2 };
+  const all = fault ? [...volunteers, faulty(fault, { ...returns, isThere: (second) => second >= fromS })] : volunteers;
+  return new OpenWorld(openSettings(hasOwnData, STEPS, { evaluation }), all, seed).run(1_000);
+}
+
+it.each(seeds(20))('finishes although a faulty machine keeps returning under new names (seed %i)', (seed) => {
+  const baseline = runWithReturns(seed, undefined);
+  for (const [kind, fault] of Object.entries<Fault>(FAULTS)) {
+    // Beside other sites, one with data of its own that only opposes them, or cannot validate, may be a sound member.
+    const hasOwnData = baseline.settings.work === undefined;
+    if (fault.shift !== undefined || (hasOwnData && (fault.evaluates === false || fault.upload === -3))) continue;
+    const { state, suspended, result } = runWithReturns(seed, fault);
+    expect([state.phase, suspended.filter((name) => name.startsWith('honest'))], kind).toEqual(['finished', []]);
+    expect(result.trueLoss / baseline.result.trueLoss, kind).toBeLessThan(1.02);
+  }
+});
+
+it.each([
+  ['a learning rate that is too high', { jitter: 8 }],
+  ...Object.entries<Fault>(FAULTS).filter(([, { shift }]) => shift === undefined),
+])('leaves no harm of a first volunteer with %s', (_, fault) => {
+  const world = new OpenWorld(openSettings(false, STEPS), [
+    faulty(fault, { isThere: (second) => second < EVENING_S }),
+    honest('ada', { isThere: (second) => second >= EVENING_S }),
+  ]).run();
+  expect([world.state.phase, world.suspended.includes('ada')]).toEqual(['finished', false]);
+  expect(world.result.trueLoss).toBeLessThan(1.02);
+});
+
+describe('a machine that returns on its invitation under new names', () => {
+  const returning = (uses: number) =>
+    new OpenWorld(openSettings(true, 3 * STEPS), [
+      honest('ada', { invitation: { id: 'ada', uses: 1 } }),
+      faulty(
+        { isNotFinite: true },
+        { renames: true, downS: 1, invitation: { id: 'link', uses }, isThere: (s) => s >= 10 },
+      ),
+      ...(uses === 1 ? [] : [honest('ben', { invitation: { id: 'link', uses }, isThere: (s) => s >= 150 })]),
+    ]).run();
+
+  it('neither uses up a public link, nor keeps a later volunteer from training', () => {
+    const world = returning(11);
+    expect([world.state.phase, world.suspended.length > 11]).toEqual(['finished', true]);
+    const merged = recordsOf(world, 'merge').flatMap(({ contributions }) => contributions.map(({ island }) => island));
+    expect(merged).toContain('ben');
+    expect(world.result.trueLoss).toBeLessThan(1.02);
+  });
+
+  it('stays suspended on an invitation for one island', () => {
+    const world = returning(1);
+    expect([world.state.phase, world.suspended, world.state.islands.all.size]).toEqual(['finished', ['faulty'], 2]);
+    expect([...world.refusals.values()].at(-1)).toMatch(
+      /faulty, whose key or invitation faulty-\d+ uses, is suspended/,
+    );
+  });
+});
+
+describe('with secure aggregation', () => {
+  const secure = (volunteers: readonly Volunteer[]): OpenWorld => {
+    const settings = openSettings(true, STEPS, {
+      expectedIslands: 3,
+      divergence: { saveEveryMerges: 1, isNoisy: false, maxRollbacks: 0 },
+    });
+    const outer = { ...settings.outer, secureAggregation: { minSites: 2, range: 8 } };
+    return new OpenWorld({ ...settings, outer }, volunteers);
+  };
+
+  it('a divergence pauses at the best model, refunds no sum or step, and waits for the owner', () => {
+    const site = faulty({ upload: -6 }, { faultyFromS: 15, isThere: (second) => second < 100 });
+    const world = secure([honest('ada'), honest('ben'), site]).run(200);
+    const merges = recordsOf(world, 'merge');
+    expect([world.state.phase, world.suspended, world.state.rollbacks?.length]).toEqual(['paused', [], 1]);
+    expect(world.state.committed?.merges).toBe(world.state.merges);
+    expect(world.trueLoss).toBeLessThan(1.1);
+    expect([world.state.sums, runStepOf(world.state)]).toEqual([merges.length, merges.at(-1)!.runStep]);
+    expect([world.resume().run().state.phase, world.trueLoss < 1.02]).toEqual(['finished', true]);
+  });
+
+  it('a run ends if its sites fail separately', () => {
+    const broken = (name: string) => honest(name, { fault: { isNotFinite: true } });
+    expect(secure([broken('a'), broken('b'), broken('c')]).run(100).state.phase).toBe('failed');
+  });
+});
+
 describe('beside two sound islands', () => {
   const later = { isThere: (second: number) => second >= 4 };
   it.each([

@@ -68,7 +68,7 @@ export interface Summary {
     /** The islands' own figures, if the host replaced one by measuring the saved model or the unquantized base. */
     readonly onIslands?: { readonly before: number | null; readonly after: number | null };
   };
-  /** Set in an open run if one island alone has measured the `after` figures, and may have invented them. */
+  /** Set in an open run if the `after` figures are null because only one island has measured them. */
   readonly isLossUnconfirmed?: true;
   /** Of a data mixture. */
   readonly sources?: readonly SourceResult[];

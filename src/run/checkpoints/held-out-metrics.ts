@@ -6,13 +6,14 @@ import { predictBatches } from '../../ml/inference/predict-batches.ts';
 import type { ExampleConfig } from '../../ml/models/model.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import { type ModelMetrics, metricsOf } from '../../model-metrics/metrics.ts';
-import { isMeasurable } from '../../model-metrics/totals.ts';
+import { isMeasurable, type Outputs } from '../../model-metrics/totals.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 
 export interface MetricsRequest {
   readonly job: Job;
   readonly preparation: ExamplePreparation;
   readonly files: readonly string[];
+  readonly validationFiles?: readonly string[];
   readonly model: ExampleConfig;
   /** As trained: a regression predicts standardized targets. */
   readonly parameters: ParameterArrays;
@@ -20,11 +21,42 @@ export interface MetricsRequest {
 
 /** A model's metrics on the examples of the run's validation. Undefined without any, or if outputs are not finite. */
 export async function heldOutMetrics(request: MetricsRequest): Promise<ModelMetrics | undefined> {
-  const { job, preparation, files, model, parameters } = request;
-  const { set, rows } = (await openRunExamples(job, preparation, files)).heldOut();
+  const outputs = await heldOutOutputs(request);
+  return outputs && metricsOf(outputs, outputLabelsOf(request.preparation));
+}
+
+export interface HeldOutLoss {
+  readonly loss: number;
+  readonly accuracy?: number | undefined;
+}
+
+/** The validation loss of the same examples: cross-entropy, or the mean squared error of standardized targets. */
+export async function heldOutLoss(request: MetricsRequest): Promise<HeldOutLoss | undefined> {
+  const outputs = await heldOutOutputs(request);
+  if (outputs === undefined) return undefined;
+  const { task, width, predicted, actual } = outputs;
+  const meanOf = (term: (target: number, i: number) => number): number =>
+    actual.reduce((sum, target, i) => sum + term(target, i), 0) / actual.length;
+  if (task === 'regression') return { loss: meanOf((target, i) => (predicted[i]! - target) ** 2) };
+  const rowOf = (i: number): Float64Array => predicted.subarray(i * width, (i + 1) * width);
+  return {
+    loss: meanOf((label, i) => -Math.log(Math.max(Number.MIN_VALUE, rowOf(i)[label]!))),
+    accuracy: meanOf((label, i) => Number(rowOf(i).every((other) => other <= rowOf(i)[label]!))),
+  };
+}
+
+async function heldOutOutputs({
+  job,
+  preparation,
+  files,
+  validationFiles,
+  model,
+  parameters,
+}: MetricsRequest): Promise<Outputs | undefined> {
+  const { set, rows } = (await openRunExamples(job, preparation, files, true, validationFiles)).heldOut();
   if (rows.length === 0) return undefined;
   const batch = job.batch / job.inner.microBatches;
   const batches = exampleEvaluationBatches(rowsOfSet(set), rows, batch, job.evaluation.tokens);
   const outputs = await predictBatches(model, parameters, batches, nodeRuntime(), 1);
-  return isMeasurable(outputs) ? metricsOf(outputs, outputLabelsOf(preparation)) : undefined;
+  return isMeasurable(outputs) ? outputs : undefined;
 }

@@ -1,4 +1,4 @@
-/** Validates a LoRA run's merged models on the host, in a child process, so that a lack of memory cannot end the run. */
+/** Validates a run's language models on the host, in a child process, so that a lack of memory cannot end the run. */
 
 import { type ChildProcess, fork } from 'node:child_process';
 import type { LanguageConfig } from '../../ml/models/model.ts';
@@ -10,12 +10,13 @@ export interface Measured {
   /** The targets, or the preference pairs. */
   readonly tokens: number;
   readonly accuracy?: number | undefined;
+  readonly sourceLosses?: Readonly<Record<string, number>> | undefined;
 }
 
 export type MeasureRequest =
   | { readonly kind: 'open'; readonly folder: string; readonly model: LanguageConfig }
-  /** Without `trained`, the base alone is measured. */
-  | { readonly kind: 'measure'; readonly trained: ParameterArrays | undefined; readonly base: BaseStorage };
+  /** `trained`: a LoRA adapter, the model in the run's folder, or undefined for the base alone. */
+  | { readonly kind: 'measure'; readonly trained: ParameterArrays | 'saved' | undefined; readonly base: BaseStorage };
 
 export interface MeasureReply {
   readonly measured?: Measured;
@@ -54,9 +55,13 @@ export class HostValidation {
    * The loss of the weights that `savingTrained` would write, as `heliotrope eval` computes it.
    * @returns undefined after a failure
    */
-  async measure(trained: (() => ParameterArrays) | undefined, base: BaseStorage): Promise<Measured | undefined> {
+  async measure(
+    trained: (() => ParameterArrays) | 'saved' | undefined,
+    base: BaseStorage,
+  ): Promise<Measured | undefined> {
     if (this.#child === undefined) await this.#start();
-    return this.#failure === undefined ? this.#ask({ kind: 'measure', trained: trained?.(), base }) : undefined;
+    if (this.#failure !== undefined) return undefined;
+    return this.#ask({ kind: 'measure', trained: trained === 'saved' ? trained : trained?.(), base });
   }
 
   async close(): Promise<void> {

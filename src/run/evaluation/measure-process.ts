@@ -1,8 +1,8 @@
-/** Low-priority child process that validates the models which a LoRA run could save. `host-validation.ts` starts it. */
+/** Low-priority child process that validates the models which a run could save, or has saved. `host-validation.ts` starts it. */
 
 import { availableParallelism } from 'node:os';
 import { findPytorch } from '../../accelerator/install/environment.ts';
-import { openBase } from '../../config/model-chain.ts';
+import { openBase, openModel } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { requireEngineFor } from '../../engine-choice/open-inference.ts';
 import { MACHINE } from '../../engine-choice/select-engine.ts';
@@ -44,15 +44,20 @@ async function openValidation(folder: string, model: LanguageConfig) {
   const hasGpu = async (): Promise<boolean> =>
     findPytorch(process.env) !== undefined && (await MACHINE.gpus(process.env)).length > 0;
   if (cpuS > MAX_PASS_S && !(await hasGpu())) throw tooSlow(cpuS);
-  const base = openBase(job, folder).parameters;
-  return { folder, job, text, model, initial: initialParameters({ model, job, base, fragments: [] }) };
+  const base = job.model.base === undefined ? undefined : openBase(job, folder).parameters;
+  return { folder, job, text, model, initial: () => initialParameters({ model, job, base, fragments: [] }) };
 }
 
 async function measure(
   { folder, job, text, model, initial }: Awaited<ReturnType<typeof openValidation>>,
   { trained, base }: MeasureRequest & { readonly kind: 'measure' },
 ): Promise<Measured> {
-  const parameters = trained === undefined ? initial : mergedParameters(model, joinArrays(initial, trained), base);
+  const parameters =
+    trained === 'saved'
+      ? openModel(folder).parameters
+      : trained === undefined
+        ? initial()
+        : mergedParameters(model, joinArrays(initial(), trained), base);
   const beganMs = performance.now();
   const onProgress = (share: number): void => {
     const elapsedS = (performance.now() - beganMs) / 1000;
@@ -60,7 +65,7 @@ async function measure(
   };
   const options = { notify: () => {}, onProgress, mayQuantize: false };
   const scores = await evaluateText({ model: withoutLora(model), parameters }, text, job, folder, options);
-  if (job.dpo === undefined) return { loss: scores.loss, tokens: scores.tokens };
+  if (job.dpo === undefined) return { loss: scores.loss, tokens: scores.tokens, sourceLosses: scores.sourceLosses };
   const { dpoLoss, pairs, rewardAccuracy } = scores.preferences!;
   if (dpoLoss === undefined) throw new Error('the reference model could not be run');
   return { loss: dpoLoss, tokens: pairs, accuracy: rewardAccuracy };

@@ -30,11 +30,12 @@ import { NUMBERS } from '../prepare/prepare-question.ts';
 import { scoreRun } from '../tasks/score-run.ts';
 import { writeReport } from '../views/write-report.ts';
 import { withBestModel } from './best-summary.ts';
+import { measureSavedModel, withConfirmedLoss } from './confirmed-loss.ts';
 import type { CostCounter } from './costs.ts';
 import { withDivergence } from './diverged-summary.ts';
 import { finalMetrics } from './final-metrics.ts';
 import type { OpenedRun } from './open-run.ts';
-import { chooseSavedModel, withConfirmation } from './saved-model.ts';
+import { chooseSavedModel } from './saved-model.ts';
 import { sampleBoth, summarize } from './summarize.ts';
 
 /** From this size on, the outputs take long enough to be announced. */
@@ -103,8 +104,14 @@ export async function conclude(
   const outcome = withDivergence(withRlResult(totals, prepared.job, server.state), prepared.job, server.state, kept);
   const isBest = prepared.job.checkpoints.keepBest === true || kept.validated !== undefined;
   const title = readTitle(folder);
+  const measure = () => measureSavedModel({ prepared, folder }, { parameters }, say, signal);
   const summary: Summary = {
-    ...withConfirmation(saved.describe(isBest ? withBestModel(outcome, kept) : outcome), server, kept),
+    ...(await withConfirmedLoss(
+      saved.describe(isBest ? withBestModel(outcome, kept) : outcome),
+      server,
+      kept,
+      measure,
+    )),
     ...metrics,
     ...unmerged,
     ...(weightsSha256 === undefined ? {} : { weightsSha256 }),

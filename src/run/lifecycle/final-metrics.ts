@@ -1,16 +1,16 @@
 import { statSync } from 'node:fs';
 import type { RunState } from '../../coordinator/core/state.ts';
-import { trustedFiles } from '../../data-loading/data-files.ts';
+import { trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
 import { outputLabelsOf } from '../../data-loading/output-labels.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { isLanguage, parametersOf } from '../../ml/models/model.ts';
-import { type ModelMetrics, metricsOfTotals } from '../../model-metrics/metrics.ts';
+import { metricsOfTotals } from '../../model-metrics/metrics.ts';
 import { holdsOutOwn, sendsMetrics } from '../../protocol/run-file/job.ts';
 import { MIN_REPORTED_EXAMPLES } from '../../protocol/site-metrics.ts';
 import type { Summary } from '../../report/summary.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import type { KeptModel } from '../checkpoints/best-model.ts';
-import { heldOutMetrics, type MetricsRequest } from '../checkpoints/held-out-metrics.ts';
+import { type HeldOutLoss, heldOutLoss, heldOutMetrics, type MetricsRequest } from '../checkpoints/held-out-metrics.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 
 /** Larger data are read in a thread, so that the host's other runs continue. Smaller ones take less than its start. */
@@ -21,11 +21,13 @@ const MAX_INLINE_BYTES = 2 ** 18;
  * held-out data. In a federation they are the totals that the sites reported in the final validation.
  */
 export async function finalMetrics(
-  { job, model, preparation, dataFolder }: PreparedRun,
+  prepared: PreparedRun,
   { siteTotals, merges }: RunState,
   { parameters, validated }: KeptModel,
 ): Promise<Pick<Summary, 'metrics' | 'metricsNotice'>> {
-  if (model === null || isLanguage(model) || preparation.kind === 'text' || preparation.kind === 'external') return {};
+  const request = requestOf(prepared, parameters);
+  if (request === undefined) return {};
+  const { job, model, preparation } = request;
   const labels = outputLabelsOf(preparation);
   if (holdsOutOwn(job)) {
     const isCurrent = siteTotals?.merges === merges && validated === undefined;
@@ -48,22 +50,49 @@ export async function finalMetrics(
   }
   // A host without ONNX Runtime, such as an Intel Mac, still finishes the run that other machines trained.
   if (onnxRuntimeError() !== undefined) return {};
-  const metrics = await measure({
-    job,
-    preparation,
-    files: trustedFiles(job, dataFolder),
-    model,
-    parameters: new Map(parametersOf(model).map(({ name }) => [name, parameters.get(name)!])),
-  });
+  const metrics = await measure('heldOutMetrics', request, prepared);
   return metrics === undefined ? {} : { metrics };
 }
 
-async function measure(request: MetricsRequest): Promise<ModelMetrics | undefined> {
-  const sizes = request.files.map((file) => statSync(file));
-  if (sizes.every((file) => file.isFile() && file.size <= MAX_INLINE_BYTES)) return heldOutMetrics(request);
+/** The host's own validation of the saved table or image model. @throws Error if it cannot measure */
+export async function finalLoss(prepared: PreparedRun, { parameters }: KeptModel): Promise<HeldOutLoss> {
+  const request = requestOf(prepared, parameters);
+  if (onnxRuntimeError() !== undefined) throw new Error('this host cannot run the model');
+  const measured = request && (await measure('heldOutLoss', request, prepared));
+  if (measured === undefined) throw new Error('the model has no finite output on held-out data');
+  return measured;
+}
+
+type ModelRequest = Omit<MetricsRequest, 'files'>;
+
+/** Undefined unless the run trains a table or image model. */
+function requestOf({ job, model, preparation }: PreparedRun, all: KeptModel['parameters']): ModelRequest | undefined {
+  if (model === null || isLanguage(model) || preparation.kind === 'text' || preparation.kind === 'external')
+    return undefined;
+  return { job, preparation, model, parameters: all };
+}
+
+const MEASURES = { heldOutLoss, heldOutMetrics };
+
+async function measure<Name extends keyof typeof MEASURES>(
+  name: Name,
+  { parameters: all, ...rest }: ModelRequest,
+  { job, dataFolder }: PreparedRun,
+): Promise<Awaited<ReturnType<(typeof MEASURES)[Name]>>> {
+  type Result = Awaited<ReturnType<(typeof MEASURES)[Name]>>;
+  const parameters = new Map(parametersOf(rest.model).map((each) => [each.name, all.get(each.name)!]));
+  const request = {
+    ...rest,
+    parameters,
+    files: trustedFiles(job, dataFolder),
+    validationFiles: validationFiles(job, dataFolder),
+  };
+  const sizes = [...request.files, ...request.validationFiles].map((file) => statSync(file));
+  if (sizes.every((file) => file.isFile() && file.size <= MAX_INLINE_BYTES))
+    return (await MEASURES[name](request)) as Result;
   const thread = new ThreadClient(new URL('../checkpoints/metrics-thread', import.meta.url), 'metrics');
   try {
-    return await thread.call<ModelMetrics | undefined>('heldOutMetrics', [request]);
+    return await thread.call<Result>(name, [request]);
   } finally {
     await thread.end();
   }

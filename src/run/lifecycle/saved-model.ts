@@ -1,8 +1,7 @@
 /** Decides which weights a run saves, and makes its summary's losses those of the saved files. */
 
-import { isUnconfirmed } from '../../coordinator/core/confirmation.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
-import type { Ending, RunServer } from '../../coordinator/run-server.ts';
+import type { Ending } from '../../coordinator/run-server.ts';
 import { keepsHalf } from '../../ml/models/hugging-face.ts';
 import { isLanguage, parametersOf } from '../../ml/models/model.ts';
 import type { BaseStorage } from '../../ml/models/quantization.ts';
@@ -66,7 +65,7 @@ export async function chooseSavedModel(
       ? 'the run did not finish'
       : undefined;
   const mayMeasure = refusal === undefined && (after !== undefined || state.evaluations > 0);
-  const host = new HostValidation(folder, model, () => say('validating the merged model on the host'), signal);
+  const host = new HostValidation(folder, model, () => say('validating the saved model'), signal);
   const trained = (): ParameterArrays =>
     new Map(trainable(parametersOf(model)).map(({ name }) => [name, kept.parameters.get(name)!]));
   const choice = await chooseMerge(
@@ -99,20 +98,6 @@ const RL_NOTICE = 'Islands may have measured the reward on a quantized base. The
 const rejectionNotice = ({ divergence }: RunState): string | undefined =>
   divergence?.unconfirmed &&
   'The last validation is not reported, because one island measured it alone and the result is implausible.';
-
-const UNCONFIRMED_NOTICE = 'The final loss is unconfirmed: one island measured it, and no other measured that model.';
-
-/** Marks the final loss of an open run if neither a second island nor the host has measured the saved model. */
-export function withConfirmation(
-  summary: Summary,
-  { settings, state }: Pick<RunServer, 'settings' | 'state'>,
-  kept: Pick<KeptModel, 'validated'>,
-): Summary {
-  const { after, onIslands = { after } } = summary.validationLoss;
-  if (after === null || after !== onIslands.after || !isUnconfirmed(settings, state, kept.validated)) return summary;
-  const lossNotice = [summary.lossNotice, UNCONFIRMED_NOTICE].filter(Boolean).join(' ');
-  return { ...summary, isLossUnconfirmed: true, lossNotice };
-}
 
 /** How the last validated weights differ from the run's last ones. */
 function whyOutdated({ job }: PreparedRun, { lastLossMerges, merges, settled }: RunState): string | undefined {

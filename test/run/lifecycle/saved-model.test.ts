@@ -1,27 +1,45 @@
 import { expect, it } from 'vitest';
-import { parseRunFile, resolveJob } from '../../../src/config/run-file.ts';
 import { headlineOf } from '../../../src/report/model-quality.ts';
 import type { Summary } from '../../../src/report/summary.ts';
-import { checkpointCard } from '../../../src/run/checkpoints/checkpoint-card.ts';
-import { withConfirmation } from '../../../src/run/lifecycle/saved-model.ts';
+import { type MeasureSavedModel, withConfirmedLoss } from '../../../src/run/lifecycle/confirmed-loss.ts';
 import { OpenWorld, openSettings } from '../../coordinator/open-world.ts';
 
-const alone = new OpenWorld(openSettings(true, 100), [{ name: 'ada', stepsPerS: 10, isThere: () => true }]).run();
+const alone = new OpenWorld(openSettings(true, 200), [
+  { name: 'ada', stepsPerS: 10, isThere: () => true },
+  { name: 'ben', stepsPerS: 10, isThere: (second) => second < 8 },
+]).run();
 const summaryOf = (validationLoss: Summary['validationLoss']) =>
-  ({ validationLoss, perplexity: null, accuracy: null }) as Summary;
+  ({
+    validationLoss,
+    perplexity: { before: 148, after: 2.7 },
+    accuracy: null,
+    islandDetails: [],
+  }) as unknown as Summary;
+const claimed = summaryOf({ before: 5, after: 1 });
+const last = { parameters: new Map() };
+const cannot: MeasureSavedModel = () => Promise.reject(new Error('this host lacks the memory'));
 
-it("marks a lone island's loss as unconfirmed in the summary, its headline and the public model card", () => {
-  const summary = withConfirmation(summaryOf({ before: 5, after: 1 }), alone, {});
-  expect(summary).toMatchObject({ isLossUnconfirmed: true, lossNotice: expect.stringContaining('unconfirmed') });
+it("reports no final loss rather than a lone island's, and names the last confirmed one", async () => {
+  const summary = await withConfirmedLoss(claimed, alone, last, cannot);
+  expect(summary).toMatchObject({ validationLoss: { after: null }, perplexity: { after: null } });
+  const both = alone.records.findLast((each) => each.kind === 'evaluation' && each.second < 8)!;
+  if (both.kind !== 'evaluation') throw new Error('no validation');
+  expect(summary.lossNotice).toContain(
+    `lacks the memory. The last confirmed loss is ${both.loss.toFixed(4)}, at step ${both.runStep}.`,
+  );
   expect(headlineOf(summary).of).toMatch(/; unconfirmed$/);
-  const job = resolveJob(parseRunFile('model: { architecture: external }', 'run.yaml'), 'run');
-  const facts = { ...summary, parameters: 48, runStep: 100, validationLoss: 1, ending: 'finished' };
-  expect(checkpointCard(import.meta.dirname, job, facts)).toContain('Validation loss: 1.0000 (unconfirmed');
 });
 
-it('does not mark a loss that the host has measured, or that of an earlier model with two witnesses', () => {
+it("reports the host's loss in place of a lone island's, unless they agree", async () => {
+  const summary = await withConfirmedLoss(claimed, alone, last, async () => ({ loss: 2 }));
+  expect(summary.validationLoss).toEqual({ before: 5, after: 2, onIslands: { before: 5, after: 1 } });
+  expect([summary.perplexity?.after, summary.isLossUnconfirmed]).toEqual([Math.exp(2), undefined]);
+  expect(await withConfirmedLoss(claimed, alone, last, async () => ({ loss: 1.0001 }))).toBe(claimed);
+});
+
+it('keeps a loss that the host has measured, or that of an earlier model with two witnesses', async () => {
   const measured = summaryOf({ before: 5, after: 1.1, onIslands: { before: 5, after: 1 } });
-  expect(withConfirmation(measured, alone, {})).toBe(measured);
-  const kept = summaryOf({ before: 5, after: 1 });
-  expect(withConfirmation(kept, alone, { validated: { runStep: 80, loss: 1, accuracy: null } })).toBe(kept);
+  expect(await withConfirmedLoss(measured, alone, last, cannot)).toBe(measured);
+  const earlier = { ...last, validated: { runStep: 80, loss: 1, accuracy: null } };
+  expect(await withConfirmedLoss(claimed, alone, earlier, cannot)).toBe(claimed);
 });

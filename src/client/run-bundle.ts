@@ -19,6 +19,7 @@ import { Tally } from '../data/images/tally.ts';
 import { loadTask } from '../data/tasks/read-task.ts';
 import { filesOf, GLOB } from '../data/text/corpus-files.ts';
 import { BESIDE } from '../data/tokenizer/special-tokens.ts';
+import { namedTemplateFiles } from '../ml/models/tokenizer-files.ts';
 import { isModelCompanionFile, isModelFile } from '../run-folder/model-files.ts';
 import { HelioError } from '../util/errors.ts';
 import { portablePath } from '../util/platform/files.ts';
@@ -47,6 +48,7 @@ export async function bundleRun(run: string | object, document?: object): Promis
   const runs = readSweep(source, file, expand)?.trials.map(({ parsed }) => parsed) ?? [
     parseRunFile(source, file, undefined, expand),
   ];
+  const hasImages = runs.some(({ data }) => 'images' in Object(data));
   if (runs.some(({ data }) => Object(data).private === true))
     throw new HelioError(
       'HELIO-1007',
@@ -65,7 +67,7 @@ export async function bundleRun(run: string | object, document?: object): Promis
       ];
       return Object.fromEntries(await mapInTurn(Object.entries(value), entry));
     }
-    const kind = pathKindOf(key);
+    const kind = pathKindOf(key === 'data.validation' && hasImages ? 'data.images' : key);
     if (typeof value !== 'string' || kind === undefined || isUrl(value)) return value;
     if (kind === 'template' && isTemplateText(value)) return value;
     const found = await localFilesOf(value, kind, folder);
@@ -109,12 +111,14 @@ async function localFilesOf(named: string, kind: PathKind, folder: string): Prom
   }
   if (kind === 'tokenizer' && !isFolder(place)) {
     const beside = [...BESIDE, 'chat_template.json'].map((name) => path.join(path.dirname(place), name));
-    return [...new Set([place, ...beside.filter((file) => existsSync(file))])];
+    return [
+      ...new Set([place, ...beside.filter((file) => existsSync(file)), ...namedTemplateFiles(path.dirname(place))]),
+    ];
   }
   if (!isFolder(place)) return [place];
   if (kind === 'images') return listImages(place, new Tally());
   const names = readdirSync(place).filter(kind === 'model' ? isModelFile : isModelCompanionFile);
-  return names.sort().map((name) => path.join(place, name));
+  return [...names.sort().map((name) => path.join(place, name)), ...namedTemplateFiles(place)];
 }
 
 /** @param place the absolute file, folder or glob that matched `found` */

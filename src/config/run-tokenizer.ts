@@ -2,7 +2,7 @@
 import { readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { adoptTemplate, type TokenizerFiles, withTemplate } from '../data/chat/adopt-template.ts';
-import { chatTemplateOf } from '../data/tokenizer/special-tokens.ts';
+import { chatTemplateOf, chatTemplatesOf } from '../data/tokenizer/special-tokens.ts';
 import { type Tokenizer, withEndOfText } from '../data/tokenizer.ts';
 import { type TextPreparation, tokenizerOf } from '../data-loading/preparation.ts';
 import { filesBeside } from '../ml/models/tokenizer-files.ts';
@@ -75,12 +75,13 @@ const filesOf = ({ tokenizerJson, beside = {} }: TextPreparation): TokenizerFile
 
 /** The base supplies the stop tokens, and the special tokens and the template if the other tokenizer names none. */
 function withBaseSettings(named: TokenizerFiles, base: TokenizerFiles): TokenizerFiles {
-  const template = chatTemplateOf(named.beside) ?? chatTemplateOf(base.beside);
+  const templates = chatTemplatesOf((chatTemplateOf(named.beside) === undefined ? base : named).beside);
+  const template = templates.get('default');
   const { 'generation_config.json': generation } = base.beside;
   const inherited = named.beside['tokenizer_config.json'] === undefined ? withoutAddedTokens(base.beside) : {};
   const beside = { ...inherited, ...named.beside, ...(generation && { 'generation_config.json': generation }) };
   const files = { ...named, beside };
-  return template === undefined ? files : withTemplate(files, template);
+  return template === undefined ? files : withTemplate(files, template, {}, templates);
 }
 
 /** `transformers` would load only the listed tokens, and miss those that a bare tokenizer.json adds. */

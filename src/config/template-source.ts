@@ -3,7 +3,7 @@ import { existsSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import type { TemplateSource } from '../data/chat/adopt-template.ts';
 import { chatTemplate, isTemplateText } from '../data/chat/template.ts';
-import { chatTemplateOf, specialTokensOf } from '../data/tokenizer/special-tokens.ts';
+import { chatTemplatesOf, specialTokensOf } from '../data/tokenizer/special-tokens.ts';
 import { addedTokensOf } from '../data/tokenizer.ts';
 import { decodeText } from '../formats/text-encoding.ts';
 import { fetchHubTokenizer, hubModelOf, hubNameOf } from '../hub/model.ts';
@@ -82,10 +82,11 @@ function readFolder(folder: string, refuse: Refuse): TemplateSource {
   const file = path.join(folder, 'tokenizer.json');
   const beside = filesBeside(file);
   try {
-    const template = chatTemplateOf(beside);
+    const named = chatTemplatesOf(beside);
+    const template = named.get('default');
     const json = existsSync(file) ? readFileSync(file, 'utf8') : '{"model": {}}';
     if (template !== undefined)
-      return { template, special: specialTokensOf(beside), added: addedTokensOf(json, beside) };
+      return { template, named, special: specialTokensOf(beside), added: addedTokensOf(json, beside) };
   } catch (error) {
     throw refuse(`cannot be read: ${(error as Error).message}`, 'Correct the file, or name another model.');
   }

@@ -9,7 +9,8 @@ type Field =
   | 'before'
   | 'after'
   | 'special'
-  | 'chatTemplate';
+  | 'chatTemplate'
+  | 'toolTemplate';
 
 /** Plain data, which can be sent to another process. */
 export interface TokenizerFacts extends Pick<Tokenizer, Field> {
@@ -17,9 +18,21 @@ export interface TokenizerFacts extends Pick<Tokenizer, Field> {
 }
 
 export function factsOf(tokenizer: Tokenizer): TokenizerFacts {
-  const { vocabularySize, endOfTextId, endOfText, stopIds, before, after, special, chatTemplate } = tokenizer;
+  const { vocabularySize, endOfTextId, endOfText, stopIds, before, after, special, chatTemplate, toolTemplate } =
+    tokenizer;
   const specialIds = new Map(Object.values(special).map((token) => [token, tokenizer.idOf(token)]));
-  return { vocabularySize, endOfTextId, endOfText, stopIds, before, after, special, chatTemplate, specialIds };
+  return {
+    vocabularySize,
+    endOfTextId,
+    endOfText,
+    stopIds,
+    before,
+    after,
+    special,
+    chatTemplate,
+    toolTemplate,
+    specialIds,
+  };
 }
 
 /** Calls `load` at the first question that the facts do not answer. */

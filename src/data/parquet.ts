@@ -11,6 +11,7 @@ import {
 } from 'hyparquet';
 import { lazyPackage } from '../util/lazy-package.ts';
 import { DataError } from './data-keys.ts';
+import { JSON_PARSERS, rowJson } from './parquet-json.ts';
 
 /** Reads Parquet one row group at a time, and only the needed columns, so that a file may be larger than memory. */
 
@@ -50,6 +51,7 @@ const NATIVE: Compressors = {
  * Yields the rows as JSON lines, with those of the wanted columns that exist.
  *
  * @param select picks from the file's columns; by default those named in `wanted`
+ * @param isExact false for runs that began before version 5 of the text reader, which read every number as a double
  * @throws HelioError HELIO-1003 when the file has none of the columns
  * @throws Error when it is not Parquet, or a row group is too large
  */
@@ -57,10 +59,12 @@ export async function* parquetLines(
   file: string,
   wanted: readonly string[],
   select = (all: readonly string[]): readonly string[] => wanted.filter((name) => all.includes(name)),
+  isExact = true,
 ): AsyncGenerator<string> {
   const buffer = await asyncBufferFromFile(file);
   const metadata = await parquetMetadataAsync(buffer);
-  const all = parquetSchema(metadata).children.map(({ element }) => element.name);
+  const schema = parquetSchema(metadata);
+  const all = schema.children.map(({ element }) => element.name);
   const columns = [...select(all)];
   if (columns.length === 0)
     throw new DataError(
@@ -78,9 +82,10 @@ export async function* parquetLines(
       rowStart: row,
       rowEnd: row + rows,
       compressors: boundedCompressors(),
+      ...(isExact && { parsers: JSON_PARSERS }),
     });
     row += rows;
-    for (const record of records) yield `${JSON.stringify(record, plain)}\n`;
+    for (const record of records) yield `${isExact ? rowJson(record, schema) : JSON.stringify(record, plain)}\n`;
   }
 }
 
@@ -99,7 +104,8 @@ export async function rowGroupLines(
   const rowStart = metadata.row_groups.slice(0, index).reduce((sum, group) => sum + Number(group.num_rows), 0);
   const rowEnd = rowStart + Number(metadata.row_groups[index]!.num_rows);
   const options = { file, metadata, columns: [...columns], rowStart, rowEnd, compressors: boundedCompressors() };
-  return (await parquetReadObjects(options)).map((record) => `${JSON.stringify(record, plain)}\n`);
+  const schema = parquetSchema(metadata);
+  return (await parquetReadObjects({ ...options, parsers: JSON_PARSERS })).map((row) => `${rowJson(row, schema)}\n`);
 }
 
 /** Reads column names and row count from the footer. @throws Error when the file is not Parquet */

@@ -1,3 +1,4 @@
+import { plainNumber } from '../formats/exact-json.ts';
 import { tryParseJson } from '../util/attempt.ts';
 import { DataError } from './data-keys.ts';
 import { shownName } from './reading-report.ts';
@@ -28,6 +29,8 @@ export interface Field {
   /** The field's name as spelled in the record. */
   readonly name: string;
   readonly value: unknown;
+  /** Set if `value` only approximates a number: that number, with the mark of `formats/exact-json.ts`. */
+  readonly exact?: unknown;
 }
 
 /** The fields of a record or a message. It remembers which were read, so that the others can be reported. */
@@ -38,11 +41,13 @@ export class RecordFields {
 
   constructor(record: JsonObject, source: string) {
     this.#source = source;
-    for (const [name, value] of Object.entries(record)) {
+    for (const [name, exact] of Object.entries(record)) {
+      const value = plainNumber(exact);
+      const field = Object.is(value, exact) ? { name, value } : { name, value, exact };
       const folded = foldField(name);
       const same = this.#byFolded.get(folded);
-      if (same === undefined) this.#byFolded.set(folded, [{ name, value }]);
-      else same.push({ name, value });
+      if (same === undefined) this.#byFolded.set(folded, [field]);
+      else same.push(field);
     }
   }
 

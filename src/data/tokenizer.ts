@@ -4,6 +4,7 @@ import { BYTE_TOKEN, decoderOf, hasByteFallback } from './tokenizer/decoders.ts'
 import { type Anchor, type Anchored, encoderOf } from './tokenizer/encoder.ts';
 import {
   chatTemplateOf,
+  chatTemplatesOf,
   configOf,
   type FilesBeside,
   type SpecialTokens,
@@ -71,6 +72,8 @@ export interface Tokenizer {
   readonly special: SpecialTokens;
   /** The Jinja chat template. */
   readonly chatTemplate: string | undefined;
+  /** The template named `tool_use`, which replaces it for conversations with tools. */
+  readonly toolTemplate?: string | undefined;
   /** @param place 'goes on' if the text continues earlier text, so that no prefix space is added */
   encode(text: string, place?: 'begins' | 'goes on'): readonly number[];
   /** Like `encode`, with the places at which the text can be split without changing its tokens. */
@@ -162,6 +165,7 @@ function tokenizerOf(json: string, { beside = {}, endOfText: given }: TokenizerO
     after: ends ? template.after : [...template.after, endOfTextId],
     special,
     chatTemplate: chatTemplateOf(beside),
+    toolTemplate: chatTemplatesOf(beside).get('tool_use'),
     encode: (text, place = 'begins') => encoder.encode(text, place === 'goes on'),
     encodeAnchored: (text) => {
       const anchors: Anchor[] = [];

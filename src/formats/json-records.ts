@@ -1,4 +1,6 @@
+import { orUndefined } from '../util/attempt.ts';
 import { HelioError } from '../util/errors.ts';
+import { EXACT, markedNumber } from './exact-json.ts';
 import type { Source } from './problems.ts';
 
 /**
@@ -44,6 +46,40 @@ const tooDeep = ({ name, code }: Source): HelioError =>
  * @throws HelioError past {@link JSON_LIMITS}
  */
 export function parseJsonRecord(text: string, source: Source, reviver?: Parameters<typeof JSON.parse>[1]): unknown {
+  return parseOrUndefined(repairedJson(text, source, false), reviver);
+}
+
+/** Like {@link parseJsonRecord}, but marks the numbers and keys that JavaScript would change (`exact-json.ts`). */
+export const parseExactRecord = (text: string, source: Source): unknown =>
+  parseOrUndefined(repairedJson(text, source, true));
+
+/** Like {@link parseExactRecord}, for strict JSON. Undefined for any other text, and past {@link JSON_LIMITS}. */
+export const parseExactJson = (text: string): unknown =>
+  parseOrUndefined(text) === undefined
+    ? undefined
+    : orUndefined(() => parseExactRecord(text, { name: 'JSON', code: 'HELIO-1003' }));
+
+/** Whether {@link parseExactRecord} marks anything. */
+export const needsExactParse = (text: string, source: Source): boolean =>
+  repairedJson(text, source, true).includes(EXACT);
+
+function parseOrUndefined(json: string, reviver?: Parameters<typeof JSON.parse>[1]): unknown {
+  try {
+    return JSON.parse(json, reviver);
+  } catch {
+    return undefined;
+  }
+}
+
+const NUMBER = /-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?/y;
+const INTEGER_KEY = /"\d+"\s*:/y;
+
+function matchAt(pattern: RegExp, text: string, at: number): string | undefined {
+  pattern.lastIndex = at;
+  return pattern.exec(text)?.[0];
+}
+
+function repairedJson(text: string, source: Source, isExact: boolean): string {
   let [depth, values, copied, repaired] = [0, 0, 0, ''];
   let last = -1;
   const replace = (at: number, length: number, by: string): void => {
@@ -56,7 +92,13 @@ export function parseJsonRecord(text: string, source: Source, reviver?: Paramete
     if (closes(code) && text.charCodeAt(last) === COMMA) replace(last, 1, '');
     const previous = last;
     last = i;
-    if (code === QUOTE) i = endOfString(text, i);
+    const number = isExact ? matchAt(NUMBER, text, i) : undefined;
+    if (isExact && code === QUOTE && matchAt(INTEGER_KEY, text, i) !== undefined) replace(i + 1, 0, EXACT);
+    if (number !== undefined) {
+      const marked = markedNumber(number);
+      if (marked !== undefined) replace(i, number.length, marked);
+      i += number.length - 1;
+    } else if (code === QUOTE) i = endOfString(text, i);
     else if (closes(code)) depth--;
     else if (opens(code) && ++depth > JSON_LIMITS.depth) throw tooDeep(source);
     else if ((code === COMMA || opens(code)) && ++values > JSON_LIMITS.values)
@@ -67,11 +109,7 @@ export function parseJsonRecord(text: string, source: Source, reviver?: Paramete
       );
     else if (text.startsWith('NaN', i) && /[:,[]/.test(text[previous] ?? '')) replace(i, 3, 'null');
   }
-  try {
-    return JSON.parse(repaired + text.slice(copied), reviver);
-  } catch {
-    return undefined;
-  }
+  return repaired + text.slice(copied);
 }
 
 /** How a comment or a Markdown code fence begins. */

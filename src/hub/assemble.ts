@@ -14,6 +14,7 @@ import type { RepoFile } from './local-cache.ts';
 /** Selects the files that a model needs and collects them in a folder, verifying each hash. */
 
 const METADATA_FILE = /^\w[\w.-]*\.(?:json|txt|jinja|model)$/;
+const NAMED_TEMPLATE = /^additional_chat_templates\/\w[\w.-]*\.jinja$/;
 const WEIGHTS = /^\w[\w.-]*\.safetensors$/;
 const SINGLE = 'model.safetensors';
 const INDEX = 'model.safetensors.index.json';
@@ -47,7 +48,7 @@ export async function assemble(source: ModelSource, folder: string, isExternal: 
       'Name a model that has one: most that were made since 2023 do.',
     );
   makeFolder(folder);
-  const beside = files.filter((file) => METADATA_FILE.test(file.path));
+  const beside = files.filter((file) => METADATA_FILE.test(file.path) || NAMED_TEMPLATE.test(file.path));
   const reused = await gather(source, beside, folder);
   // Validate the config before downloading gigabytes of weights.
   if (adapter !== undefined) readAdapterConfig(folder);
@@ -66,7 +67,7 @@ export function assembleTokenizer(source: ModelSource, folder: string): Promise<
   makeFolder(folder);
   return gather(
     source,
-    source.files.filter((file) => TOKENIZER_FILE.test(file.path)),
+    source.files.filter((file) => TOKENIZER_FILE.test(file.path) || NAMED_TEMPLATE.test(file.path)),
     folder,
   );
 }
@@ -94,6 +95,7 @@ async function gather(source: ModelSource, files: readonly RepoFile[], folder: s
   let reused = 0;
   for (const file of files) {
     const to = path.join(folder, file.path);
+    makeFolder(path.dirname(to));
     // The model may have changed since an earlier attempt without changing file sizes, so the hash is checked too.
     if (existsSync(to) && bytesOf(to) === file.size && (await hasContent(to, file))) continue;
     if (await reuse(source.localCopies(file), file, to)) reused++;

@@ -3,6 +3,7 @@ import type { IncomingHttpHeaders } from 'node:http';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
+import { NAMED_TEMPLATES_FOLDER } from '../data/tokenizer/special-tokens.ts';
 import {
   type DownloadOptions,
   type FetchedBytes,
@@ -89,8 +90,16 @@ export class HubClient {
 
   /** @param scratch folder for the response @throws HubUnavailable */
   async list(scratch: string): Promise<readonly RepoFile[]> {
+    const top = await this.#entries(scratch, '');
+    const hasTemplates = top.some(({ type, path: at }) => type === 'directory' && at === NAMED_TEMPLATES_FOLDER);
+    return [...top, ...(hasTemplates ? await this.#entries(scratch, `/${NAMED_TEMPLATES_FOLDER}`) : [])]
+      .filter(({ type }) => type === 'file')
+      .map(({ path: at, size, oid, lfs }) => ({ path: at, size, hash: lfs?.oid ?? oid }));
+  }
+
+  async #entries(scratch: string, folder: string): Promise<z.output<typeof listSchema>> {
     const { name, repo, revision } = this.#model;
-    const url = `${this.#endpoint}/api/models/${repo}/tree/${encodeURIComponent(revision)}`;
+    const url = `${this.#endpoint}/api/models/${repo}/tree/${encodeURIComponent(revision)}${folder}`;
     const file = path.join(scratch, '.files');
     for (const stale of [file, `${file}.part`]) rmSync(stale, { force: true });
     await this.#fetch(url, file, async () => true, { mostBytes: MAX_LIST_BYTES, tries: 1, say: () => {} }).catch(
@@ -103,8 +112,7 @@ export class HubClient {
     const text = readFileSync(file, 'utf8');
     rmSync(file);
     try {
-      const files = listSchema.parse(JSON.parse(text)).filter(({ type }) => type === 'file');
-      return files.map(({ path: at, size, oid, lfs }) => ({ path: at, size, hash: lfs?.oid ?? oid }));
+      return listSchema.parse(JSON.parse(text));
     } catch {
       const why = `cannot be fetched: ${url} did not return a file list`;
       throw new HubUnavailable(name, why, 'Check HF_ENDPOINT, or try again later.');

@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync, readlinkSync, realpathSync, statSync } from 'node:fs';
 import { homedir } from 'node:os';
 import path from 'node:path';
+import { NAMED_TEMPLATES_FOLDER } from '../data/tokenizer/special-tokens.ts';
 import { orUndefined } from '../util/attempt.ts';
 import { aliasesOf, type HubModel } from './names.ts';
 
@@ -73,7 +74,11 @@ export class HubCache {
       const commit = ref ?? this.#revision;
       const folder = path.join(repo, 'snapshots', commit);
       const names = HASH.test(commit) ? orUndefined(() => readdirSync(folder)) : undefined;
-      if (names !== undefined) return names.flatMap((name) => orUndefined(() => snapshotFile(folder, name)) ?? []);
+      if (names === undefined) continue;
+      const templates = orUndefined(() => readdirSync(path.join(folder, NAMED_TEMPLATES_FOLDER))) ?? [];
+      return [...names, ...templates.map((name) => `${NAMED_TEMPLATES_FOLDER}/${name}`)].flatMap(
+        (name) => orUndefined(() => snapshotFile(folder, name)) ?? [],
+      );
     }
     return [];
   }

@@ -1,4 +1,4 @@
-import { existsSync, rmSync } from 'node:fs';
+import { existsSync, rmSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
 import type { DownloadOptions } from '../data-loading/web-files.ts';
@@ -45,6 +45,10 @@ const hashesFileOf = (place: string): string => `${place}#hashes.json`;
 /** The SHA-256 under which the Hub listed each large file of a downloaded model. Earlier versions recorded none. */
 export const publishedHashes = (place: string): Readonly<Record<string, string>> =>
   readRebuildable(hashesFileOf(place), z.record(z.string(), z.string())) ?? {};
+
+/** When {@link publishedHashes} were recorded, which is after the download; 0 if never. */
+export const publishedHashesSavedMs = (place: string): number =>
+  statSync(hashesFileOf(place), { throwIfNoEntry: false })?.mtimeMs ?? 0;
 
 function recordHashes(place: string, { files }: ModelSource): void {
   const large = files.filter(({ hash }) => hash?.length === 64).map((file) => [file.path, file.hash]);

@@ -20,6 +20,7 @@ const config = Buffer.from(
 );
 const bert = Buffer.from('{"model_type": "bert"}');
 const adapter = Buffer.from('{"peft_type": "LORA", "base_model_name_or_path": "sun/small"}');
+const [TOOL_USE, template] = ['additional_chat_templates/tool_use.jinja', Buffer.from('{{ tools }}')];
 const weights = Buffer.alloc(200_000, 7);
 const hashOfBlob = (content: Buffer): string =>
   createHash('sha1').update(`blob ${content.length}\0`).update(content).digest('hex');
@@ -59,6 +60,11 @@ const LISTS: Readonly<Record<string, unknown>> = {
     file('adapter_config.json', adapter, hashOfBlob(adapter)),
     file('adapter_model.safetensors', weights, 'a'.repeat(40), sha256),
   ],
+  'sun/tools': [
+    file('config.json', config, gitHash),
+    file('model.safetensors', weights, 'a'.repeat(40), sha256),
+    { type: 'directory', path: 'additional_chat_templates', size: 0, oid: 'b'.repeat(40) },
+  ],
   'sun/bare': [file('model.safetensors', weights, 'a'.repeat(40), sha256)],
   'sun/odd': { error: 'maintenance' },
 };
@@ -77,6 +83,9 @@ beforeAll(async () => {
     asked.push(`${url} ${headers.authorization ?? ''}`.trim());
     const [, name] = /^\/api\/models\/([^/]+\/[^/]+)\/tree\/main$/.exec(url) ?? [];
     if (name !== undefined && LISTS[name] !== undefined) return response.end(JSON.stringify(LISTS[name]));
+    if (url.endsWith('/tree/main/additional_chat_templates'))
+      return response.end(JSON.stringify([file(TOOL_USE, template, hashOfBlob(template))]));
+    if (url.endsWith(TOOL_USE)) return response.end(template);
     if (url.endsWith('.safetensors')) return response.writeHead(302, { location: `${origin(store)}/weights` }).end();
     if (url.endsWith('/adapter_config.json')) return response.end(adapter);
     if (url.endsWith('/config.json')) return response.end(url.includes('bert') ? bert : config);
@@ -119,6 +128,11 @@ describe('a model of the Hub', () => {
     const places = ['hf://sun/adapter', 'hf://sun/small'].map((name) => placeOfModel(name, ''));
     expect(readFileSync(path.join(places[0]!, 'adapter_model.safetensors')).equals(weights)).toBe(true);
     expect(modelChain(places[0]!)).toEqual(places);
+  });
+
+  it('comes with its named chat templates', async () => {
+    await fetched('sun/tools');
+    expect(readFileSync(path.join(placeOfModel('hf://sun/tools', ''), TOOL_USE))).toEqual(template);
   });
 
   it('is downloaded once, with its config and tokenizer', async () => {

@@ -51,8 +51,8 @@ def test_a_run_keeps_its_reader_version(tmp_path: Path) -> None:
     assert tokens("a.txt", b"one\r\ntwo") != clean
     assert tokens("a.txt", b'{"text": "one\\ntwo"}', reader=3) == clean
     assert tokens("a.txt", b'{"text": "one\\ntwo"}', reader=2) != clean
-    with pytest.raises(HelioError, match="version 5 of the text reader"):
-        tokens("a.txt", b"one", reader=5)
+    with pytest.raises(HelioError, match="version 6 of the text reader"):
+        tokens("a.txt", b"one", reader=6)
     solved = b'{"question": "a", "solution": "b", "answer": "c"}'
     assert tokens("a.jsonl", solved, reader=4) == tokens("a.jsonl", b'{"prompt": "a", "completion": "b"}')
     assert tokens("a.jsonl", solved, reader=3) == tokens("a.jsonl", b'{"prompt": "a", "completion": "c"}')

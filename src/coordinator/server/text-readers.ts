@@ -5,7 +5,7 @@ import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { DataSource } from './data-source.ts';
 
-/** Keeps older islands from reading text with an earlier reader than the run's (capabilities `text` and `text-4`). */
+/** Keeps older islands from reading text with an earlier reader than the run's (capabilities `text`, `text-4`…). */
 
 interface Run {
   readonly job: Job;
@@ -20,11 +20,13 @@ function readerOf({ job, preparation }: Run): number | undefined {
   return (JSON.parse(preparation) as { readonly reader?: number }).reader;
 }
 
-const lacksVersion4 = (run: Run, capabilities: readonly string[]): boolean =>
-  !capabilities.includes('text-4') && (readerOf(run) ?? 1) >= 4;
+const lacksVersion = (run: Run, capabilities: readonly string[]): boolean => {
+  const version = readerOf(run) ?? 1;
+  return version >= 4 && !capabilities.includes(`text-${version}`);
+};
 
 const lacksReader = (run: Run, capabilities: readonly string[]): boolean =>
-  (!capabilities.includes('text') && readerOf(run) !== undefined) || lacksVersion4(run, capabilities);
+  (!capabilities.includes('text') && readerOf(run) !== undefined) || lacksVersion(run, capabilities);
 
 /** @throws HelioError HELIO-4006 if an older island would read files itself: the run's on a shared disk, or its own */
 export function requireTextReader(run: Run, capabilities: readonly string[]): void {
@@ -37,7 +39,7 @@ export function requireTextReader(run: Run, capabilities: readonly string[]): vo
   if (
     capabilities.includes('files')
       ? lacksReader(run, capabilities)
-      : run.job.data.private && lacksVersion4(run, capabilities)
+      : run.job.data.private && lacksVersion(run, capabilities)
   )
     throw new HelioError(
       'HELIO-4006',

@@ -2,7 +2,7 @@
  * Reads the tool calls that a model has written: as JSON (Qwen 2.5 and 3, Llama, Mistral, gpt-oss), in tags (Qwen 3.5,
  * Nemotron, GLM), as Python (LFM2, OLMo) or in Gemma 4's notation.
  */
-import { tryParseJson } from '../../util/attempt.ts';
+import { parseExactJson } from '../../formats/json-records.ts';
 import { isObject } from '../record-fields.ts';
 
 export interface Tool {
@@ -12,6 +12,7 @@ export interface Tool {
 
 export interface CalledTool {
   readonly name: string;
+  /** With the marks of `formats/exact-json.ts`. */
   readonly arguments: Readonly<Record<string, unknown>>;
 }
 
@@ -59,12 +60,12 @@ export function readToolCalls(
 }
 
 function candidatesIn(body: string, isClosed: boolean, tools: readonly Tool[]): readonly unknown[] {
-  const json = tryParseJson(body);
+  const json = parseExactJson(body);
   if (json !== undefined) return [json].flat();
   const [, name = '', tail = ''] = /^(?:call:|<function=|\[)?([\w.-]+)(.*)$/s.exec(body) ?? [];
-  if (tail.startsWith('[ARGS]')) return [{ name, arguments: tryParseJson(tail.slice('[ARGS]'.length)) }];
-  if (tail.startsWith('{')) return [{ name, arguments: tryParseJson(gemmaAsJson(tail)) }];
-  if (tail.startsWith('(')) return [tryParseJson(`[${pythonAsJson(body)}]`)].flat(2);
+  if (tail.startsWith('[ARGS]')) return [{ name, arguments: parseExactJson(tail.slice('[ARGS]'.length)) }];
+  if (tail.startsWith('{')) return [{ name, arguments: parseExactJson(gemmaAsJson(tail)) }];
+  if (tail.startsWith('(')) return [parseExactJson(`[${pythonAsJson(body)}]`)].flat(2);
   // Without its closing tag, a call may lack arguments that the token limit has cut off.
   return [
     isClosed
@@ -115,7 +116,7 @@ function taggedArguments(text: string, tool: Tool | undefined): object | undefin
   return Object.fromEntries(
     [...text.matchAll(TAGGED_ARGUMENT)].map((match) => {
       const [key, written] = [match[1] ?? match[3]!, match[2] ?? match[4]!];
-      const value = takesString(schemas[key]) ? written : tryParseJson(PYTHON_CONSTANTS.get(written) ?? written);
+      const value = takesString(schemas[key]) ? written : parseExactJson(PYTHON_CONSTANTS.get(written) ?? written);
       return [key, value === undefined ? written : value];
     }),
   );

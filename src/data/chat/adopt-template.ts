@@ -1,5 +1,5 @@
 /** Gives a tokenizer another chat template, with the special tokens that the template needs. */
-import { configOf, type FilesBeside, type SpecialTokens } from '../tokenizer/special-tokens.ts';
+import { configOf, type FilesBeside, type SpecialTokens, withNamedTemplates } from '../tokenizer/special-tokens.ts';
 import { type AddedToken, parseTokenizerJson } from '../tokenizer/tokenizer-json.ts';
 import { addedTokensOf, loadTokenizer, type Tokenizer } from '../tokenizer.ts';
 import { ASSISTANT, type Message } from './conversation.ts';
@@ -14,6 +14,8 @@ export interface TokenizerFiles {
 /** A template, with the tokens of the tokenizer that it comes from, if any. */
 export interface TemplateSource {
   readonly template: string;
+  /** All its templates by name, such as `tool_use`. */
+  readonly named?: ReadonlyMap<string, string>;
   readonly special: SpecialTokens;
   readonly added: readonly AddedToken[];
 }
@@ -48,7 +50,13 @@ export function adoptTemplate(files: TokenizerFiles, source: TemplateSource): Ad
   );
   const special = { ...own.special, ...Object.fromEntries(roles) };
   const [exchange, ...others] = renderProbes(source.template, special);
-  const written = [source.template, exchange, ...others, ...roles.map(([, token]) => token)].join('\n');
+  const written = [
+    source.template,
+    ...(source.named?.values() ?? []),
+    exchange,
+    ...others,
+    ...roles.map(([, token]) => token),
+  ].join('\n');
   const taken = source.added.filter(
     ({ content }) => BRACKETED.test(content) && written.includes(content) && !isOneToken(own, content),
   );
@@ -57,7 +65,7 @@ export function adoptTemplate(files: TokenizerFiles, source: TemplateSource): Ad
     ...Object.fromEntries(roles.map(([role, token]) => [`${role}_token`, token])),
   };
   const withTokens = (tokens: readonly Omit<AddedToken, 'id'>[]): Adopted => {
-    const changed = withTemplate(withAddedTokens(files, own, tokens), source.template, config);
+    const changed = withTemplate(withAddedTokens(files, own, tokens), source.template, config, source.named);
     const endsTurns = usableTurnEnd(load(changed)) !== undefined;
     return { ...changed, tokens: tokens.map(({ content }) => content), endsTurns };
   };
@@ -70,11 +78,21 @@ export function adoptTemplate(files: TokenizerFiles, source: TemplateSource): Ad
   return withTokens([...taken.filter(({ content }) => content !== end), ...markers.map((content) => ({ content }))]);
 }
 
-/** Stores the template in chat_template.jinja, and removes the one in tokenizer_config.json, which older tools read. */
-export function withTemplate(files: TokenizerFiles, template: string, more: object = {}): TokenizerFiles {
+/**
+ * Stores the template in chat_template.jinja, and removes the one in tokenizer_config.json, which older tools read.
+ * @param named templates that are stored with it
+ */
+export function withTemplate(
+  files: TokenizerFiles,
+  template: string,
+  more: object = {},
+  named?: ReadonlyMap<string, string>,
+): TokenizerFiles {
   const { chat_template: replaced, ...config } = configOf(files.beside, 'tokenizer_config.json');
   const isChanged = replaced !== undefined || Object.keys(more).length > 0;
   const beside = { ...files.beside, ...(isChanged && { 'tokenizer_config.json': json({ ...config, ...more }) }) };
+  if (named !== undefined && named.size > 1)
+    return { ...files, beside: withNamedTemplates(beside, new Map(named).set('default', template)) };
   return { ...files, beside: { ...beside, 'chat_template.jinja': template } };
 }
 

@@ -1,3 +1,4 @@
+import { exactJson } from '../../formats/exact-json.ts';
 import { HelioError } from '../../util/errors.ts';
 
 /** One message. Other fields (a name, tool calls) are passed to the template as they are. */
@@ -12,7 +13,7 @@ export interface ToolCall {
   readonly function: { readonly name: string; readonly arguments: unknown };
 }
 
-/** Uses the same keys as a data set record, so that a conversation round-trips through JSON Lines. */
+/** Uses the same keys as a data set record. Nested values may have the marks of `formats/exact-json.ts`. */
 export interface Conversation {
   readonly messages: readonly Message[];
   readonly tools?: unknown;
@@ -22,7 +23,18 @@ export interface Conversation {
   readonly isVerbatim?: boolean;
   /** Set by versions 2 and 3 of the reader, which keep their tokens and masks; see `encode-chat.ts`. */
   readonly isBeforeV4?: boolean;
+  /** Set by version 4 of the reader, which keeps its tokens; see `template-v4.ts`. */
+  readonly isBeforeV5?: boolean;
 }
+
+/** Whether a conversation is read with the newest version of the text reader. */
+export const isCurrent = ({ isVerbatim, isBeforeV4, isBeforeV5 }: Conversation): boolean =>
+  !(isVerbatim || isBeforeV4 || isBeforeV5);
+
+/** Whether a conversation has more than text: tools, their calls and results, or variables of the template. */
+export const hasStructuredData = ({ messages, tools, chat_template_kwargs: variables }: Conversation): boolean =>
+  (tools ?? variables) !== undefined ||
+  messages.some(({ role, tool_calls: calls }) => role === 'tool' || calls !== undefined);
 
 export const MAX_MESSAGES = 1_000;
 
@@ -59,6 +71,6 @@ export const textOf = ({ messages, isVerbatim }: Conversation, whose: 'all' | 't
     .filter((message) => whose === 'all' || (isVerbatim === true ? message.role === ASSISTANT : isTrained(message)))
     .map(({ content, reasoning_content: reasoning = '', tool_calls: calls }) => {
       const text = typeof content === 'string' ? content : JSON.stringify(content ?? '');
-      return isVerbatim === true ? text : `${reasoning}${text}${calls === undefined ? '' : JSON.stringify(calls)}`;
+      return isVerbatim === true ? text : `${reasoning}${text}${calls === undefined ? '' : exactJson(calls)}`;
     })
     .join('\n');

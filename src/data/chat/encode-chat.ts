@@ -3,9 +3,9 @@ import { HelioError } from '../../util/errors.ts';
 import { isMasked, MASKED } from '../token-stream.ts';
 import type { Tokenizer } from '../tokenizer.ts';
 import { ASSISTANT, type Conversation, isTrained, type Message } from './conversation.ts';
-import { OmissionError, templateFitter } from './fit-template.ts';
+import { OmissionError, templatePicker } from './fit-template.ts';
 import { maskedTokens } from './loss-mask.ts';
-import { type ChatTemplate, chatTemplate, type Rendered, withTimeout } from './template.ts';
+import { type Rendered, withTimeout } from './template.ts';
 import { documentsOf } from './turns.ts';
 
 /** Tokenizes a conversation into one or more documents. All tokens but the assistant's are `MASKED`. */
@@ -84,13 +84,12 @@ export function chatCounter(tokenizer: Tokenizer): (conversation: Conversation, 
 }
 
 function chatRenderer(tokenizer: Tokenizer) {
-  let template: ChatTemplate | undefined;
-  let adapt: ReturnType<typeof templateFitter> | undefined;
+  const pick = templatePicker(tokenizer);
   let end: string | undefined;
   const turnEnd = (): string => (end ??= tokenizer.tokenOf(turnEndOf(tokenizer) ?? tokenizer.endOfTextId)!);
   return (given: Conversation, source: string) => {
-    template ??= chatTemplate(requireTemplate(tokenizer, source), tokenizer.special);
-    adapt ??= templateFitter(template);
+    requireTemplate(tokenizer, source);
+    const { template, adapt } = pick(given);
     let documents: readonly Rendered[];
     try {
       const conversation = given.isVerbatim === true ? given : adapt(given);
@@ -112,14 +111,13 @@ function chatRenderer(tokenizer: Tokenizer) {
 export function promptRenderer(
   tokenizer: Tokenizer,
 ): (conversation: Conversation, source: string, remedy?: string) => string {
-  let template: ChatTemplate | undefined;
-  let adapt: ReturnType<typeof templateFitter> | undefined;
+  const pick = templatePicker(tokenizer, (template) => ({
+    ...template,
+    render: (chat, turns) => template.render(chat, turns, turns.at(-1)!.role !== ASSISTANT),
+  }));
   return (given, source, remedy) => {
-    template ??= chatTemplate(requireTemplate(tokenizer, source), tokenizer.special);
-    adapt ??= templateFitter({
-      ...template,
-      render: (chat, turns) => template!.render(chat, turns, turns.at(-1)!.role !== ASSISTANT),
-    });
+    requireTemplate(tokenizer, source);
+    const { template, adapt } = pick(given);
     // A template may drop the reasoning of turns that are not trained on.
     const messages = given.messages.map((message) => (isTrained(message) ? { ...message, weight: 0 } : message));
     try {
@@ -177,13 +175,14 @@ const CHAT_PROMPT = 'The --chat prompt';
 const refused = (source: string, what: string, cause?: unknown, remedy = LINE_REMEDY): HelioError =>
   new HelioError('HELIO-1003', `The chat template cannot be applied to ${source}: ${what}.`, remedy, { cause });
 
-const LINE_REMEDY = 'Use the roles and the order that the template expects, or remove the record.';
+const LINE_REMEDY =
+  'Use the roles and the order that the template expects, or remove the record. If the record is valid, set tokenizer.chatTemplate to another template.';
 
 const OMISSION_REMEDY =
   'Set tokenizer.chatTemplate in the run file to a template that supports this, or remove that part from the data.';
 
-function requireTemplate({ chatTemplate: source }: Tokenizer, where: string): string {
-  if (source !== undefined) return source;
+function requireTemplate({ chatTemplate: source }: Tokenizer, where: string): void {
+  if (source !== undefined) return;
   throw new HelioError(
     'HELIO-1004',
     `${where} is a conversation, and the tokenizer has no chat_template.`,

@@ -1,7 +1,10 @@
+import { wrapped } from '../jinja/library.ts';
+import { dumps } from '../jinja/python-values.ts';
 import { shownName } from '../reading-report.ts';
 import { isObject } from '../record-fields.ts';
-import { type Conversation, isTrained, type Message, type ToolCall } from './conversation.ts';
-import type { ChatTemplate } from './template.ts';
+import type { Tokenizer } from '../tokenizer.ts';
+import { type Conversation, isCurrent, isTrained, type Message, type ToolCall } from './conversation.ts';
+import { type ChatTemplate, chatTemplate } from './template.ts';
 
 /**
  * Chat templates silently skip what they do not support: tool calls, a system prompt, reasoning. To detect that, each
@@ -41,6 +44,34 @@ export function templateFitter(template: ChatTemplate): (conversation: Conversat
   };
 }
 
+export interface FittedTemplate {
+  readonly template: ChatTemplate;
+  /** See {@link templateFitter}. */
+  adapt(conversation: Conversation): Conversation;
+}
+
+/**
+ * Picks a conversation's template as `transformers` does: the one named `tool_use` if it has tools.
+ *
+ * @param tokenizer has a chat template
+ * @param asProbed changes how a template is rendered to find what it leaves out
+ * @returns a function that throws HELIO-1004 if the template is invalid
+ */
+export function templatePicker(
+  { chatTemplate: usual, toolTemplate, special }: Tokenizer,
+  asProbed = (template: ChatTemplate): ChatTemplate => template,
+): (conversation: Conversation) => FittedTemplate {
+  const compiled = new Map<string, FittedTemplate>();
+  return (conversation) => {
+    const source = (conversation.tools !== undefined && isCurrent(conversation) ? toolTemplate : undefined) ?? usual!;
+    if (!compiled.has(source)) {
+      const template = chatTemplate(source, special);
+      compiled.set(source, { template, adapt: templateFitter(asProbed(template)) });
+    }
+    return compiled.get(source)!;
+  };
+}
+
 const callsOf = ({ tool_calls: calls }: Message): readonly ToolCall[] => (Array.isArray(calls) ? calls : []);
 
 /** Whether an answer has an inline `<think>` block. DeepSeek-R1's template strips these, even from the last answer. */
@@ -71,7 +102,9 @@ function findForm(template: ChatTemplate, conversation: Conversation): Form {
       requireAllRendered(template, conversation, form);
       return form;
     } catch (error) {
-      firstError ??= error;
+      // A template fails on a form that it does not take. What it leaves out of another form says more.
+      const isClearer = error instanceof OmissionError && !(firstError instanceof OmissionError);
+      if (firstError === undefined || isClearer) firstError = error;
     }
   }
   throw firstError;
@@ -135,7 +168,7 @@ function inForm(conversation: Conversation, { argumentsAsString, noContent }: Fo
     const named = reasoning ? { ...message, thinking: reasoning, reasoning } : message;
     const calls = callsOf(message).map((call) =>
       argumentsAsString && isObject(call.function?.arguments)
-        ? { ...call, function: { ...call.function, arguments: spacedJson(call.function.arguments) } }
+        ? { ...call, function: { ...call.function, arguments: spacedJson(call.function.arguments, conversation) } }
         : call,
     );
     return calls.length === 0 ? named : { ...named, content: content || noContent, tool_calls: calls };
@@ -144,5 +177,7 @@ function inForm(conversation: Conversation, { argumentsAsString, noContent }: Fo
 }
 
 /** JSON with a space after each comma and colon, as Python's `json.dumps` and the `tojson` filter write it. */
-const spacedJson = (value: unknown): string =>
-  JSON.stringify(value, null, 1).replace(/,\n */g, ', ').replace(/\n */g, '');
+const spacedJson = (value: unknown, conversation: Conversation): string =>
+  isCurrent(conversation)
+    ? dumps(wrapped(value), { ensureAscii: false, indent: undefined, separators: [', ', ': '], sortKeys: false })
+    : JSON.stringify(value, null, 1).replace(/,\n */g, ', ').replace(/\n */g, '');

@@ -1,7 +1,16 @@
+import { PARQUET_FIELD } from '../parquet-json.ts';
 import { type ReadingReport, shownName } from '../reading-report.ts';
-import { isObject, type JsonObject, type RecordFields } from '../record-fields.ts';
-import { ASSISTANT, type Conversation, MAX_MESSAGES, type Message, type ToolCall } from './conversation.ts';
-import { asList, decoded, invalidConversation, REASONING_FIELDS, readMessage } from './read-messages.ts';
+import { isObject, type RecordFields } from '../record-fields.ts';
+import { ASSISTANT, type Conversation, MAX_MESSAGES, type Message } from './conversation.ts';
+import {
+  asList,
+  decoded,
+  invalidConversation,
+  REASONING_FIELDS,
+  type RecordPlace,
+  readMessage,
+} from './read-messages.ts';
+import { withOwnArguments, withoutSchemaNulls } from './tool-arguments.ts';
 
 /** Assembles a conversation from its messages and the fields beside them: system prompt, history, tools and so on. */
 
@@ -19,6 +28,7 @@ export const CHAT_FIELDS = [...PROMPT_CHAT_FIELDS, ...REASONING_FIELDS];
 /**
  * @param prompt messages that are only context, even the assistant's (TRL's prompt-completion format)
  * @param turns the messages that follow
+ * @param isExact false for runs that began before version 5 of the text reader
  * @throws HelioError HELIO-1003
  */
 export function readConversation(
@@ -27,13 +37,15 @@ export function readConversation(
   fields: RecordFields,
   source: string,
   report: ReadingReport | undefined,
+  isExact = true,
 ): Conversation {
-  const history = historyOf(fields, source);
+  const place = { source, report, isExact, isParquet: isExact && fields.has([PARQUET_FIELD]) };
+  const history = historyOf(fields, place);
   if (history.length + prompt.length + turns.length > MAX_MESSAGES)
     throw invalidConversation(source, `it has more than ${MAX_MESSAGES} messages`, 'Split the conversation.');
   let number = 0;
   const read = (list: readonly unknown[]): readonly Message[] =>
-    list.flatMap((message) => readMessage(message, { source, report, label: `message ${++number}` }));
+    list.flatMap((message) => readMessage(message, { ...place, label: `message ${++number}` }));
   const messages = [
     ...read(history),
     ...read(prompt).map((message) => (message.role === ASSISTANT ? { ...message, weight: 0 } : message)),
@@ -42,18 +54,18 @@ export function readConversation(
   addSystemPrompt(messages, fields, source);
   // In a prompt, the reasoning would reveal the answer.
   if (turns.length > 0) addReasoning(messages, fields, source);
-  const [tools, variables] = [toolsOf(fields, source), argumentsOf(fields, source)];
+  const [tools, variables] = [toolsOf(fields, place), argumentsOf(fields, place)];
   return {
-    messages: messages.map((message) => withoutForeignArguments(message, tools, source, report)),
+    messages: messages.map((message) => withOwnArguments(message, tools, place)),
     ...(tools.length === 0 ? {} : { tools }),
     ...(variables.length === 0 ? {} : { chat_template_kwargs: Object.fromEntries(variables) }),
   };
 }
 
 /** LLaMA-Factory's earlier turns: pairs of question and answer, which it trains on too. */
-function historyOf(fields: RecordFields, source: string): readonly unknown[] {
+function historyOf(fields: RecordFields, { source, isExact }: RecordPlace): readonly unknown[] {
   const field = fields.take(['history']);
-  const list = field === undefined ? [] : asList(field.value, source);
+  const list = field === undefined ? [] : asList(field.value, source, isExact);
   if (list === undefined) throw invalidConversation(source, 'its "history" is not a list');
   return list.flatMap((turn) =>
     Array.isArray(turn) ? turn.map((content, i) => ({ role: i % 2 === 0 ? 'user' : ASSISTANT, content })) : [turn],
@@ -93,15 +105,16 @@ function addReasoning(messages: Message[], fields: RecordFields, source: string)
 }
 
 /** Tools as JSON schemas in the wrapper that `transformers` documents: `{"type": "function", "function": {…}}`. */
-function toolsOf(fields: RecordFields, source: string): readonly unknown[] {
+function toolsOf(fields: RecordFields, place: RecordPlace): readonly unknown[] {
+  const { source, isExact } = place;
   const field = fields.take(TOOLS);
-  const list = field === undefined ? [] : asList(field.value, source);
-  const tools = list?.map((tool) => decoded(tool, source));
+  const list = field === undefined ? [] : asList(field.value, source, isExact);
+  const tools = list?.map((tool) => decoded(tool, source, isExact));
   if (tools === undefined || !tools.every(isObject))
     throw invalidConversation(source, 'its "tools" are not a list of objects', 'Give each tool as a JSON schema.');
   return tools
-    .flatMap((tool) => asList(tool.functionDeclarations ?? tool.function_declarations, source) ?? [tool])
-    .map((tool) => withoutNulls(tool))
+    .flatMap((tool) => asList(tool.functionDeclarations ?? tool.function_declarations, source, isExact) ?? [tool])
+    .map((tool) => withoutSchemaNulls(tool, place))
     .map((tool) => {
       if (!isObject(tool) || tool.name === undefined) return tool;
       const { type: _, input_schema: parameters, ...rest } = tool;
@@ -109,40 +122,8 @@ function toolsOf(fields: RecordFields, source: string): readonly unknown[] {
     });
 }
 
-/** Arrow gives every tool the properties of all tools, as nulls. In a schema only `default` and `const` can be null. */
-function withoutNulls(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(withoutNulls);
-  if (!isObject(value)) return value;
-  const kept = Object.entries(value).filter(([key, each]) => each != null || key === 'default' || key === 'const');
-  return Object.fromEntries(kept.map(([key, each]) => [key, withoutNulls(each)]));
-}
-
-/** Drops the null arguments that Arrow adds to a tool call from other tools, using the called tool's schema. */
-function withoutForeignArguments(
-  message: Message,
-  tools: readonly unknown[],
-  source: string,
-  report: ReadingReport | undefined,
-): Message {
-  if (message.tool_calls === undefined) return message;
-  type Tool = {
-    readonly function?: { readonly name?: unknown; readonly parameters?: { readonly properties?: unknown } };
-  };
-  const calls = (message.tool_calls as readonly ToolCall[]).map((call) => {
-    const tool = (tools as readonly Tool[]).find((each) => each?.function?.name === call.function.name);
-    const own = tool?.function?.parameters?.properties;
-    if (!isObject(own)) return call;
-    const given = Object.entries(call.function.arguments as JsonObject);
-    const kept = given.filter(([name, value]) => value != null || Object.hasOwn(own, name));
-    if (kept.length < given.length)
-      report?.add('Null arguments that the tool does not have are left out', source, 'call');
-    return { ...call, function: { ...call.function, arguments: Object.fromEntries(kept) } };
-  });
-  return { ...message, tool_calls: calls };
-}
-
-function argumentsOf(fields: RecordFields, source: string): readonly (readonly [string, unknown])[] {
-  const given = decoded(fields.take(['chat_template_kwargs'])?.value ?? {}, source);
+function argumentsOf(fields: RecordFields, { source, isExact }: RecordPlace): readonly (readonly [string, unknown])[] {
+  const given = decoded(fields.take(['chat_template_kwargs'])?.value ?? {}, source, isExact);
   if (!isObject(given)) throw invalidConversation(source, 'its "chat_template_kwargs" is not an object');
   const own = ARGUMENTS.map((name) => [name, fields.take([name])?.value] as const);
   return [...own, ...Object.entries(given)].filter(

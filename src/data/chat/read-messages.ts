@@ -1,4 +1,5 @@
-import { parseJsonRecord } from '../../formats/json-records.ts';
+import { exactJson } from '../../formats/exact-json.ts';
+import { parseExactRecord, parseJsonRecord } from '../../formats/json-records.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type ReadingReport, shownName } from '../reading-report.ts';
 import { foldField, isEmpty, isObject, type JsonObject, RecordFields } from '../record-fields.ts';
@@ -24,12 +25,19 @@ const CONTENT_FIELDS = ['content', 'value', 'text', 'parts', 'message'];
 const TRAIN_FLAGS = ['weight', 'train', 'training', 'trainable', 'loss', 'loss_mask', 'loss_weight', 'masked'];
 const UNSUPPORTED_FIELDS = ['image', 'images', 'image_url', 'audio', 'video', 'mask', 'train_detail', 'train_details'];
 
-export interface MessagePlace {
+export interface RecordPlace {
   /** The record's file and line, for error messages. */
   readonly source: string;
+  readonly report: ReadingReport | undefined;
+  /** Whether nested JSON keeps its numbers and key order, as from version 5 of the text reader. */
+  readonly isExact?: boolean;
+  /** Whether the record is a row of a Parquet file, and the reader restores its tool calls. */
+  readonly isParquet?: boolean;
+}
+
+export interface MessagePlace extends RecordPlace {
   /** The message's position, for error messages: for example, "message 2". */
   readonly label: string;
-  readonly report: ReadingReport | undefined;
 }
 
 export const invalidConversation = (source: string, what: string, remedy = MESSAGES_REMEDY): HelioError =>
@@ -42,12 +50,14 @@ const invalid = ({ source, label }: MessagePlace, what: string, remedy?: string)
   invalidConversation(source, `${label} ${what}`, remedy);
 
 /** Parquet files and OpenAI's format store nested values as JSON strings. */
-export const decoded = (value: unknown, source: string): unknown =>
-  typeof value === 'string' ? parseJsonRecord(value, { name: source, code: 'HELIO-1003' }) : value;
+export const decoded = (value: unknown, source: string, isExact = false): unknown =>
+  typeof value === 'string'
+    ? (isExact ? parseExactRecord : parseJsonRecord)(value, { name: source, code: 'HELIO-1003' })
+    : value;
 
 /** A list, or a string of JSON that holds one. */
-export function asList(value: unknown, source: string): readonly unknown[] | undefined {
-  const list = decoded(value, source);
+export function asList(value: unknown, source: string, isExact = false): readonly unknown[] | undefined {
+  const list = decoded(value, source, isExact);
   return Array.isArray(list) ? list : undefined;
 }
 
@@ -95,7 +105,7 @@ export function readMessage(given: unknown, place: MessagePlace): readonly Messa
   const message: Message = {
     role,
     content: text,
-    ...Object.fromEntries(others.map(({ name, value }) => [name, value])),
+    ...Object.fromEntries(others.map(({ name, value, exact }) => [name, exact ?? value])),
     ...(reasoning === '' ? {} : { reasoning_content: reasoning }),
     ...(calls.length === 0 ? {} : { tool_calls: calls }),
     ...(role === ASSISTANT && !(isWanted && hasContent) ? { weight: 0 } : {}),
@@ -110,7 +120,7 @@ function readContent(fields: RecordFields, role: string, isCall: boolean, place:
   const value = field?.value ?? '';
   if (isCall) content.calls.push(...readCalls(value, place));
   else if (typeof value === 'string') content.text = value;
-  else if (role === 'tool' && !isListOfParts(value)) content.text = JSON.stringify(value);
+  else if (role === 'tool' && !isListOfParts(value)) content.text = exactJson(field?.exact ?? value);
   else if (Array.isArray(value) || isObject(value))
     for (const part of Array.isArray(value) ? value : [value]) addPart(content, part, place);
   else if (role === ASSISTANT) content.text = String(value);
@@ -161,14 +171,18 @@ function readResult(part: JsonObject, fields: RecordFields, place: MessagePlace)
 }
 
 function readCalls(value: unknown, place: MessagePlace): readonly ToolCall[] {
-  const calls = decoded(value, place.source);
+  const calls = decoded(value, place.source, place.isExact);
   return (Array.isArray(calls) ? calls : [calls]).map((call): ToolCall => {
     const outer = isObject(call) ? call : {};
     const fields = new RecordFields(isObject(outer.function) ? outer.function : outer, place.source);
     const name = fields.take(['name'])?.value;
     if (typeof name !== 'string')
       throw invalid(place, 'has a tool call without a "name"', 'Write {"function": {"name": …, "arguments": {…}}}.');
-    const parsed = decoded(fields.take(['arguments', 'args', 'parameters', 'input'])?.value ?? {}, place.source);
+    const parsed = decoded(
+      fields.take(['arguments', 'args', 'parameters', 'input'])?.value ?? {},
+      place.source,
+      place.isExact,
+    );
     if (!isObject(parsed))
       throw invalid(
         place,

@@ -1,8 +1,9 @@
 import { type Context, createContext, Script } from 'node:vm';
-import { Template } from '@huggingface/jinja';
 import { HelioError } from '../../util/errors.ts';
+import { PythonInterpreter, parseTemplate } from '../jinja/interpreter.ts';
 import type { SpecialTokens } from '../tokenizer/special-tokens.ts';
-import type { Conversation, Message } from './conversation.ts';
+import { type Conversation, isCurrent, type Message } from './conversation.ts';
+import { earlierRenderer, type Render } from './template-v4.ts';
 
 /** A conversation as text, and which characters the template marks as the assistant's. */
 export interface Rendered {
@@ -34,21 +35,14 @@ const [BEGIN, END] = ['\ufdd0', '\ufdd1'] as const;
 const MARKS = new RegExp(`[${BEGIN}${END}]`, 'g');
 /** Matches `{% generation %}` tags. Each is replaced by exactly one tag, so Jinja's whitespace control is unchanged. */
 const GENERATION = /\{%(-?\+?)\s*(end)?generation\s*(-?\+?)%\}/g;
-/** The library has no `reject` filter, which Qwen3-Coder uses in a loop. */
-const REJECTING_LOOP = /(for (\w+) in [\w.()]+) *\| *reject\(["']in["'], *(\w+)\)(?= *-?%\})/g;
 const RESERVED = ['messages', 'tools', 'add_generation_prompt'];
-/** The library's `strftime_now` can be overridden only from inside the template. */
-const CLOCK = '{% set strftime_now = heliotrope_date %}\n';
 const MARKING = `{% macro heliotrope_marks() %}${BEGIN}{{ caller() }}${END}{% endmacro %}\n`;
-/** The library's `string` filter prints JavaScript's literals. Qwen3.5 and LFM2 write tool arguments with it. */
-const PYTHON_STRING = `{% macro heliotrope_string(value) %}{% if value is boolean %}{{ 'True' if value else 'False' }}\
-{% elif value is none %}None{% else %}{{ value | string }}{% endif %}{% endmacro %}\n`;
 
 /** Tells Jinja text from the name of a file or model. */
 export const isTemplateText = (text: string): boolean => /\{[{%]/.test(text);
 
 /**
- * Compiles a Jinja chat template with @huggingface/jinja.
+ * Compiles a Jinja chat template as `transformers` configures it.
  *
  * @param special tokens that templates refer to as `bos_token` and so on
  * @throws HelioError HELIO-1004 if the template is invalid
@@ -58,22 +52,27 @@ export function chatTemplate(source: string, special: SpecialTokens): ChatTempla
   const marked = source.replace(GENERATION, (_, left: string, end: string | undefined, right: string) =>
     end === undefined ? `{%${left} call heliotrope_marks() ${right}%}` : `{%${left} endcall ${right}%}`,
   );
-  const body = CLOCK + (tags.length === 0 ? source : MARKING + marked).replace(REJECTING_LOOP, '$1 if $2 not in $3');
-  const template = parse(PYTHON_STRING + body);
-  usePythonStrings(template.parsed.body.slice(1));
-  let original: Template | undefined;
+  const body = tags.length === 0 ? source : MARKING + marked;
+  const current = compile(body);
+  const earlier = new Map<boolean, Render>();
+  const rendererFor = (conversation: Conversation): Render => {
+    if (isCurrent(conversation)) return current;
+    const isV4 = conversation.isBeforeV5 === true;
+    if (!earlier.has(isV4)) earlier.set(isV4, earlierRenderer(body, isV4));
+    return earlier.get(isV4)!;
+  };
   const tokens = Object.fromEntries(Object.entries(special).map(([role, token]) => [`${role}_token`, token]));
   const names = new Set(source.match(/\w+/g));
   return {
     marks: tags.length > 0,
     takes: (name) => names.has(name) && !RESERVED.includes(name) && !Object.hasOwn(tokens, name),
-    render: ({ tools, chat_template_kwargs: variables, isVerbatim, isBeforeV4 }, messages, addGenerationPrompt) => {
-      const isOriginal = isVerbatim === true || isBeforeV4 === true;
-      if (isOriginal) original ??= parse(body);
+    render: (conversation, messages, addGenerationPrompt) => {
+      const { tools, chat_template_kwargs: variables } = conversation;
+      const render = rendererFor(conversation);
       const text = withTimeout(() =>
-        (isOriginal ? original! : template).render({
+        render({
           ...tokens,
-          heliotrope_date: fixedDate,
+          strftime_now: fixedDate,
           messages,
           tools: tools ?? null,
           documents: null,
@@ -87,10 +86,15 @@ export function chatTemplate(source: string, special: SpecialTokens): ChatTempla
   };
 }
 
-function parse(source: string): Template {
+function raise(message: unknown): never {
+  throw new Error(String(message));
+}
+
+function compile(source: string): Render {
   try {
     if (source.length > MAX_TEMPLATE_LENGTH) throw new Error(`it has more than ${MAX_TEMPLATE_LENGTH} characters`);
-    return new Template(source);
+    const program = parseTemplate(source, true);
+    return (variables) => new PythonInterpreter().render(program, { ...variables, raise_exception: raise });
   } catch (error) {
     throw new HelioError(
       'HELIO-1004',
@@ -99,15 +103,6 @@ function parse(source: string): Template {
       { cause: error },
     );
   }
-}
-
-/** Rewrites each `x | string` in a syntax tree as a call of {@link PYTHON_STRING}. */
-function usePythonStrings(node: unknown): void {
-  if (typeof node !== 'object' || node === null) return;
-  for (const child of node instanceof Map ? node.values() : Object.values(node)) usePythonStrings(child);
-  const { type, filter, operand } = node as { type?: string; filter?: { value?: string }; operand?: unknown };
-  if (type === 'FilterExpression' && filter?.value === 'string')
-    Object.assign(node, { type: 'CallExpression', callee: { ...filter, value: 'heliotrope_string' }, args: [operand] });
 }
 
 /** A fixed date, so that a resumed run reads the same text: the one that Llama's templates use without a clock. */

@@ -20,6 +20,10 @@ export interface TurnContext {
 /** Up to this many turns, full histories cost no more than shortened ones. */
 const FEW_TURNS = 2;
 
+/** Explains why the work grows with the square of a conversation's length. */
+export const SPLIT_NOTICE =
+  'The chat template rewrites earlier turns, so each answer becomes a sequence of its own, with all messages before it';
+
 /** The conversation as one document or, if the template rewrites earlier turns, as one document per trained turn. */
 export function documentsOf(context: TurnContext, conversation: Conversation): readonly Rendered[] {
   if (context.template.marks) return [markedTurnsOf(context.template, conversation)];

@@ -1,45 +1,9 @@
 /** Python's rules for text, on which task files rely: whitespace, `str()`, list literals and regular expressions. */
 
+import { SPACE } from '../jinja/python-values.ts';
 import { unescapePython } from '../text/table-cells.ts';
 
-/** The characters of `str.isspace`, as the body of a character class. */
-const SPACE = '\\t-\\r\\x1c-\\x20\\x85\\xa0\\u1680\\u2000-\\u200a\\u2028\\u2029\\u202f\\u205f\\u3000';
-const ONE_SPACE = new RegExp(`[${SPACE}]`);
-
-export const isSpace = (character: string | undefined): boolean => ONE_SPACE.test(character ?? '');
-
-/** `str.strip`, `lstrip` or `rstrip`. @param characters those to remove; default: whitespace */
-export function strip(text: string, ends: 'both' | 'left' | 'right' = 'both', characters?: string): string {
-  const isRemoved = characters === undefined ? isSpace : (character: string) => characters.includes(character);
-  let [begin, end] = [0, text.length];
-  while (ends !== 'right' && begin < end && isRemoved(text[begin]!)) begin++;
-  while (ends !== 'left' && begin < end && isRemoved(text[end - 1]!)) end--;
-  return text.slice(begin, end);
-}
-
-/** `str()` of a JSON value. */
-export const pythonString = (value: unknown): string => (typeof value === 'string' ? value : repr(value));
-
-const ESCAPES: Readonly<Record<string, string>> = { '\\': '\\\\', '\n': '\\n', '\r': '\\r', '\t': '\\t' };
-
-function repr(value: unknown): string {
-  if (value === null || value === undefined) return 'None';
-  if (typeof value === 'boolean') return value ? 'True' : 'False';
-  if (Array.isArray(value)) return `[${value.map(repr).join(', ')}]`;
-  if (typeof value === 'object')
-    return `{${Object.entries(value)
-      .map(([key, each]) => `${repr(key)}: ${repr(each)}`)
-      .join(', ')}}`;
-  if (typeof value !== 'string') return String(value);
-  const quote = value.includes("'") && !value.includes('"') ? '"' : "'";
-  const escaped = value.replace(/[\\\p{C}\p{Z}]/gu, (character) => {
-    if (character === ' ') return character;
-    const code = character.codePointAt(0)!;
-    const [letter, digits] = code < 0x100 ? ['x', 2] : code < 0x1_0000 ? ['u', 4] : ['U', 8];
-    return ESCAPES[character] ?? `\\${letter}${code.toString(16).padStart(digits, '0')}`;
-  });
-  return quote + escaped.replaceAll(quote, `\\${quote}`) + quote;
-}
+export { isSpace, pythonString, strip } from '../jinja/python-values.ts';
 
 const ELEMENT = /\s*(?:'((?:[^'\\\n]|\\.)*)'|"((?:[^"\\\n]|\\.)*)"|(-?\d+))\s*(?:,|$)/gsy;
 

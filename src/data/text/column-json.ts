@@ -1,4 +1,5 @@
-import { type JsonRecord, parseJsonRecord } from '../../formats/json-records.ts';
+import { exactJson, plainKey, plainNumber } from '../../formats/exact-json.ts';
+import { type JsonRecord, parseExactRecord, parseJsonRecord } from '../../formats/json-records.ts';
 import type { Source } from '../../formats/problems.ts';
 import { isObject } from '../record-fields.ts';
 
@@ -15,8 +16,11 @@ const COLUMNS_START = /^\s*\{\s*(?:"\d+"\s*:\s*\{|"[^"]*"\s*:\s*(?:\{\s*"\d+"\s*
 /** @param start the first text of a file */
 export const mayHoldColumns = (start: string): boolean => COLUMNS_START.test(start) && !/\n\s*\S/.test(start);
 
-/** Yields the rows if the only record is an object of columns, and otherwise the records as they are. */
-export function* columnRecords(records: Iterable<JsonRecord>, source: Source): Generator<JsonRecord> {
+/**
+ * Yields the rows if the only record is an object of columns, and otherwise the records as they are.
+ * @param isExact whether lists and objects in the cells keep their numbers and key order
+ */
+export function* columnRecords(records: Iterable<JsonRecord>, source: Source, isExact = false): Generator<JsonRecord> {
   let [held, count]: [JsonRecord | undefined, number] = [undefined, 0];
   for (const record of records) {
     if (held !== undefined) yield held;
@@ -25,10 +29,16 @@ export function* columnRecords(records: Iterable<JsonRecord>, source: Source): G
   }
   if (held === undefined) return;
   const { line, json } = held;
-  const rows = rowsOf(parseJsonRecord(json, source));
+  const rows = rowsOf(isExact ? plainOutside(parseExactRecord(json, source), 2) : parseJsonRecord(json, source));
   if (rows === undefined) yield held;
-  else for (const row of rows) yield { line, json: JSON.stringify(row) };
+  else for (const row of rows) yield { line, json: exactJson(plainOutside(row, 1)) };
 }
+
+/** Removes the marks from the keys and numbers of the outer `levels` of objects. */
+const plainOutside = (value: unknown, levels: number): unknown =>
+  levels > 0 && isObject(value)
+    ? Object.fromEntries(Object.entries(value).map(([key, each]) => [plainKey(key), plainOutside(each, levels - 1)]))
+    : plainNumber(value);
 
 function rowsOf(value: unknown): readonly object[] | undefined {
   if (!isObject(value)) return undefined;

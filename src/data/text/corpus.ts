@@ -17,9 +17,10 @@ export type { Document } from './records.ts';
 /**
  * The version of the text reader that new runs use. It changes when the same file would give other tokens.
  * Version 3 recognizes JSON Lines by content in a file that is named like plain text. Version 4 adds preference pairs
- * and the layouts of RL and tasks, and masks the header of every assistant turn.
+ * and the layouts of RL and tasks, and masks the header of every assistant turn. Version 5 renders chat templates as
+ * Python does, and keeps the numbers and omitted arguments of tool calls.
  */
-export const TEXT_READER_VERSION = 4;
+export const TEXT_READER_VERSION = 5;
 
 /**
  * Opens text files and JSON Lines, and splits them into training and validation data.
@@ -136,7 +137,8 @@ function inspect(place: string | TextFile, field: string | undefined, options: R
   if (isTableFile(given.file)) throw notText(given.name);
   const kind =
     kindOf(given.file) === 'lines' || (version >= 3 && beginsWithRecords(given, field, version)) ? 'lines' : 'text';
-  const text = version === 1 || given.hasPlaces === true ? given : normalizeFile(given, folder, kind === 'lines');
+  const text =
+    version === 1 || given.hasPlaces === true ? given : normalizeFile(given, folder, kind === 'lines', version >= 5);
   const bytes = sizeOf(text);
   return { ...text, bytes, kind, documents: kind === 'lines' ? countLines(text, bytes).filled : 0 };
 }

@@ -2,8 +2,7 @@
 import { HelioError } from '../../util/errors.ts';
 import { type Conversation, isTrained } from '../chat/conversation.ts';
 import { chatEncoder } from '../chat/encode-chat.ts';
-import { templateFitter } from '../chat/fit-template.ts';
-import { chatTemplate } from '../chat/template.ts';
+import { templatePicker } from '../chat/fit-template.ts';
 import { MASKED } from '../token-stream.ts';
 import type { Tokenizer } from '../tokenizer.ts';
 import type { Document } from './records.ts';
@@ -53,9 +52,9 @@ export function pairEncoder(tokenizer: Tokenizer): (chosen: Document, rejected: 
 
 function chatSides(tokenizer: Tokenizer): (conversation: Conversation) => Side {
   if (tokenizer.chatTemplate === undefined) throw new TypeError('the tokenizer has none');
-  const template = chatTemplate(tokenizer.chatTemplate, tokenizer.special);
-  const adapt = templateFitter(template);
+  const pick = templatePicker(tokenizer);
   return (given) => {
+    const { template, adapt } = pick(given);
     const conversation = adapt(given);
     const { messages } = conversation;
     const encode = (count: number, isPrompt: boolean): Ids =>

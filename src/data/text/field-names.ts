@@ -40,6 +40,9 @@ export const REFERENCES = ['answer', 'solution', ...GROUND_TRUTHS, ...WRITTEN_AN
 /** Whether a run began before version 4 of the text reader. Undefined means the newest version. */
 export const isBeforeV4 = (version: number | undefined): boolean => version !== undefined && version < 4;
 
+/** Likewise for version 5. */
+export const isBeforeV5 = (version: number | undefined): boolean => version !== undefined && version < 5;
+
 export const namesOf = (version: number | undefined): typeof NAMES => (isBeforeV4(version) ? NAMES_V3 : NAMES);
 
 export const fieldsNamed = (columns: readonly string[]): RecordFields =>

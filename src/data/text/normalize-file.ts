@@ -65,15 +65,26 @@ const RESCANNED_BYTES = 2 ** 26;
 
 /**
  * @param folder where copies are cached; by default a temporary folder of this process
+ * @param isExact see {@link columnRecords}
  * @throws HelioError HELIO-1003 when the file cannot be decoded or split into records; HELIO-3002 when the disk is full
  */
 export function normalizeFile(
   text: TextFile,
   folder?: string,
   isLines = kindOf(text.file) === 'lines',
+  isExact = true,
 ): NormalizedFile {
   const { size, mtimeMs } = statSync(text.file);
-  const key = JSON.stringify(['normalized', realpathSync(text.file), size, mtimeMs, isLines]);
+  // Other files have one copy for all versions of the reader.
+  const holdsColumns = (): boolean => isLines && mayHoldColumns(firstRecordStart(text));
+  const key = JSON.stringify([
+    'normalized',
+    realpathSync(text.file),
+    size,
+    mtimeMs,
+    isLines,
+    ...(isExact && holdsColumns() ? ['exact'] : []),
+  ]);
   const name = createHash('sha256').update(key).digest('hex').slice(0, 32);
   const filesIn = (cache: string) =>
     [isLines ? '.jsonl' : '.txt', '.meta'].map((ending) => path.join(cache, name + ending)) as [string, string];
@@ -98,7 +109,8 @@ export function normalizeFile(
     if (!preparedCaches.has(cache) || !existsSync(cache)) prepareCache(cache);
     preparedCaches.add(cache);
     const chunks = withLineFeeds(decodedChunks(text, size, encoding, source), counts);
-    if (isCopied) writeCopy(copy, isLines ? placedRecords(chunks, source, !MESSAGE_LIST.test(start), counts) : chunks);
+    if (isCopied)
+      writeCopy(copy, isLines ? placedRecords(chunks, source, !MESSAGE_LIST.test(start), counts, isExact) : chunks);
     const conversion: Conversion = {
       isCopied,
       copyBytes: bytesOf(copy),
@@ -131,6 +143,12 @@ function temporaryFolder(): string {
   processFolder = folder;
   return folder;
 }
+
+/** The first characters in any encoding, as far as they are ASCII, on one line. */
+const firstRecordStart = (text: TextFile): string =>
+  Buffer.from(readBytes(text, 0, 1_024))
+    .toString('latin1')
+    .replace(/[^!-~]/g, '');
 
 const hasByteOrderMark = (head: Uint8Array): boolean => head[0] === 0xef && head[1] === 0xbb && head[2] === 0xbf;
 
@@ -234,10 +252,11 @@ function* placedRecords(
   source: Source,
   unwrapsArrays: boolean,
   counts: { comments: number },
+  isExact: boolean,
 ): Generator<string> {
   let [number, lastLine] = [0, 0];
   const records = splitJsonRecords(chunks, source, unwrapsArrays, () => counts.comments++);
-  for (const { line, json } of columnRecords(records, source)) {
+  for (const { line, json } of columnRecords(records, source, isExact)) {
     number++;
     yield `${line}${line === lastLine ? ` (record ${number})` : ''}\t${json}\n`;
     lastLine = line;

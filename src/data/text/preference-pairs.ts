@@ -5,7 +5,7 @@ import { asList, readMessage } from '../chat/read-messages.ts';
 import { ReadingReport, shownName } from '../reading-report.ts';
 import { type Field, isObject, type JsonObject, type RecordFields } from '../record-fields.ts';
 import type { Document } from './document.ts';
-import { CHOSEN, MESSAGES, REJECTED } from './field-names.ts';
+import { CHOSEN, isBeforeV5, MESSAGES, REJECTED } from './field-names.ts';
 import { promptParts, readPromptAndCompletion } from './prompt-records.ts';
 import { chatOf, leftOut, type Reading, refusal, textIn, turnsIn, withoutAddedTokens } from './record-reading.ts';
 
@@ -52,7 +52,7 @@ function readSide(reading: Reading, side: Field, other: Field): Document | undef
       'Give both sides the same messages before the answer, or put those in "prompt".',
     );
   const explicit = (field: Field): readonly unknown[] => {
-    const list = isHistory ? asList(field.value, source) : field.value;
+    const list = isHistory ? asList(field.value, source, !isBeforeV5(reading.version)) : field.value;
     if (Array.isArray(list)) return list;
     const parts = promptParts(fields, field, reading.contexts).map((part) => textIn(part, reading));
     return [{ role: 'user', content: parts.join('\n\n') }];

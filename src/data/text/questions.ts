@@ -78,7 +78,7 @@ export function readQuestion(record: JsonObject, source: string, options: Questi
   });
   if (field === undefined) return result(undefined);
   if (typeof field.value === 'object' || MESSAGES.includes(foldField(field.name))) {
-    const list = asList(field.value, source);
+    const list = asList(field.value, source, true);
     if (list === undefined) throw notText(source, field);
     const { prompt, reply } = withoutReply(readConversation(list, [], fields, source, report), source);
     if (reply !== undefined)

@@ -1,18 +1,26 @@
 import { isDeepStrictEqual } from 'node:util';
 import { HelioError } from '../../util/errors.ts';
+import { type Conversation, hasStructuredData } from '../chat/conversation.ts';
 import { chatEncoder } from '../chat/encode-chat.ts';
 import type { Tokenizer } from '../tokenizer.ts';
 import { type CorpusFile, type Document, type ReadOptions, surveyedRecords, TEXT_READER_VERSION } from './corpus.ts';
 import { isTableFile } from './corpus-files.ts';
+import { shapeOf } from './record-rows.ts';
 
-/** Conversations that are rendered with both versions. The others only have to give the same messages. */
-const RENDERED_CONVERSATIONS = 16;
-/** Both versions read plain text alike, so a pretraining corpus is not scanned further. */
+/** Conversations of different shapes that are rendered with both versions. Data with more get the newest version. */
+const MAX_SHAPES = 64;
+/** All versions read plain text alike, so a pretraining corpus is not scanned further. */
 const MAX_PLAIN_TEXTS = 20_000;
+/** Earlier versions round these in Parquet files. Both sides of the comparison read one converted copy. */
+const LONG_INTEGER = /^-?\d{16,}$/;
+
+/** The version for data that are not compared. Version 5 changes only conversations. */
+export const newestReaderFor = ({ chatTemplate }: Tokenizer): number =>
+  chatTemplate === undefined ? 4 : TEXT_READER_VERSION;
 
 /**
- * The text reader version that a new run records: 3 if that reads these files as the newest version does, so that
- * islands of earlier releases can still read the run's data themselves.
+ * The text reader version that a new run records: the oldest from 3 on that reads these files as the newest does, so
+ * that islands of earlier releases can still read the run's data themselves.
  *
  * @param files opened with the newest version
  */
@@ -22,26 +30,43 @@ export function readerVersionFor(
   options: ReadOptions,
   tokenizer: Tokenizer,
 ): number {
-  if (files.some(({ name }) => isTableFile(name))) return TEXT_READER_VERSION;
+  const candidates = files.some(({ name }) => isTableFile(name)) ? [4] : [3, 4];
+  const isEnough = (version: number): boolean => readsAlike(files, field, { ...options, version }, tokenizer);
+  return candidates.find(isEnough) ?? TEXT_READER_VERSION;
+}
+
+function readsAlike(
+  files: readonly CorpusFile[],
+  field: string | undefined,
+  options: ReadOptions,
+  tokenizer: Tokenizer,
+): boolean {
   const encode = chatEncoder(tokenizer);
-  let [rendered, plainTexts] = [0, 0];
-  const isSame = (newer: Document, older: Document | undefined): boolean => {
-    if (newer.conversation === undefined || older?.conversation === undefined) return isDeepStrictEqual(newer, older);
+  const shapes = new Set<string>();
+  const rendersAlike = (newer: Conversation, older: Conversation, source: string): boolean => {
+    if (hasStructuredData(newer)) return false;
+    if (shapes.size === shapes.add(shapeOf(newer, tokenizer.chatTemplate ?? '')).size) return true;
+    return shapes.size <= MAX_SHAPES && isDeepStrictEqual(encode(newer, source), encode(older, source));
+  };
+  const isSame = (newer: Document | undefined, older: Document | undefined): boolean => {
+    if (newer?.conversation === undefined || older?.conversation === undefined)
+      return isDeepStrictEqual(newer, older) && !LONG_INTEGER.test(newer?.text ?? '');
     return (
       newer.text === older.text &&
-      (rendered++ >= RENDERED_CONVERSATIONS ||
-        isDeepStrictEqual(encode(newer.conversation, newer.source), encode(older.conversation, older.source)))
+      rendersAlike(newer.conversation, older.conversation, newer.source) &&
+      isSame(newer.rejected, older.rejected)
     );
   };
-  const older = surveyedRecords(files, field, { ...options, version: 3 });
+  let plainTexts = 0;
+  const older = surveyedRecords(files, field, options);
   try {
     for (const document of surveyedRecords(files, field, { ...options, version: TEXT_READER_VERSION })) {
-      if (!isSame(document, older.next().value)) return TEXT_READER_VERSION;
+      if (!isSame(document, older.next().value)) return false;
       if ((document.prompt ?? document.conversation) === undefined && ++plainTexts === MAX_PLAIN_TEXTS) break;
     }
   } catch (error) {
-    if (error instanceof HelioError) return TEXT_READER_VERSION;
+    if (error instanceof HelioError) return false;
     throw error;
   }
-  return 3;
+  return true;
 }

@@ -6,7 +6,7 @@ import { DataError, type KeyedText } from '../data-keys.ts';
 import { type ReadingReport, shownName } from '../reading-report.ts';
 import type { Field, RecordFields } from '../record-fields.ts';
 import type { Document } from './document.ts';
-import { isBeforeV4, type NAMES } from './field-names.ts';
+import { isBeforeV4, isBeforeV5, type NAMES } from './field-names.ts';
 
 export interface RecordOptions {
   /** The text reader's version. A run keeps the one that it began with. Default: the newest. */
@@ -43,9 +43,10 @@ export function chatOf(
   turns: readonly unknown[],
   answer?: Field,
 ): Document | undefined {
-  const { fields, source, report } = reading;
-  const read = readConversation(prompt, turns, fields, source, report);
-  const conversation = isBeforeV4(reading.version) ? { ...read, isBeforeV4: true } : read;
+  const { fields, source, report, version } = reading;
+  const read = readConversation(prompt, turns, fields, source, report, !isBeforeV5(version));
+  const earlier = isBeforeV4(version) ? { isBeforeV4: true } : { isBeforeV5: true };
+  const conversation = isBeforeV5(version) ? { ...read, ...earlier } : read;
   if (answer !== undefined && conversation.messages.at(-1)?.role !== ASSISTANT)
     return chatOf(reading, [...prompt, ...turns], turnsIn(fields.take([answer.name])!, ASSISTANT, reading));
   if (conversation.messages.some(isTrained)) return { source, text: textOf(conversation), conversation };

@@ -3,12 +3,13 @@
  * Alpaca, ShareGPT and LLaMA-Factory. python/src/heliotrope/builtin/data/records.py does the same for text and prompts.
  * This file recognizes the layout; `prompt-records.ts` and `preference-pairs.ts` read the two with most variants.
  */
-import { COMMENT, parseJsonRecord } from '../../formats/json-records.ts';
+import { plainNumber } from '../../formats/exact-json.ts';
+import { COMMENT, needsExactParse, parseExactRecord, parseJsonRecord } from '../../formats/json-records.ts';
 import { HelioError } from '../../util/errors.ts';
-import { ASSISTANT } from '../chat/conversation.ts';
+import { ASSISTANT, hasStructuredData } from '../chat/conversation.ts';
 import { asList } from '../chat/read-messages.ts';
 import type { DataKeys } from '../data-keys.ts';
-import { shownName } from '../reading-report.ts';
+import { ReadingReport, shownName } from '../reading-report.ts';
 import { foldField, isObject, type JsonObject, RecordFields } from '../record-fields.ts';
 import type { Document } from './document.ts';
 import {
@@ -17,6 +18,7 @@ import {
   CHOSEN,
   CLASSIFICATION_REMEDY,
   isBeforeV4,
+  isBeforeV5,
   isClassification,
   MESSAGES,
   NAMES,
@@ -63,7 +65,25 @@ export function documentOf(
     return undefined;
   }
   const where = { name: source, code: 'HELIO-1003' } as const;
-  const value = parseJsonRecord(json, where);
+  const document = documentOfJson(json, parseJsonRecord(json, where), source, field, options);
+  const hasData = [document, document?.rejected].some(
+    (each) => each?.conversation && hasStructuredData(each.conversation),
+  );
+  if (!hasData || isBeforeV5(options.version) || !needsExactParse(json, where)) return document;
+  // Only conversations can hold marked values. The findings have been counted.
+  return documentOfJson(json, parseExactRecord(json, where), source, field, {
+    ...options,
+    report: new ReadingReport(),
+  });
+}
+
+function documentOfJson(
+  json: string,
+  value: unknown,
+  source: string,
+  field: string | undefined,
+  options: RecordOptions,
+): Document | undefined {
   if (typeof value === 'string') return documentOfRecord({ text: value }, source, undefined, options);
   if (Array.isArray(value)) return documentOfRecord({ messages: value }, source, undefined, options);
   if (!isObject(value))
@@ -74,12 +94,15 @@ export function documentOf(
         ? 'JSON needs straight double quotes. In Python, write each record with json.dumps.'
         : 'Each record has to be one JSON object.',
     );
-  const numbers = Object.keys(value).filter((name) => typeof value[name] === 'number' && isTextField(name, field));
+  const numbers = Object.keys(value).filter(
+    (name) => typeof plainNumber(value[name]) === 'number' && isTextField(name, field),
+  );
   // Beside a list of choices, a number is an index.
   const isIndex = (): boolean =>
     field === undefined && !isBeforeV4(options.version) && new RecordFields(value, source).peek(CHOICES) !== undefined;
   if (numbers.length === 0 || isIndex()) return documentOfRecord(value, source, field, options);
   // A number is trained on as it is written: 1.50 keeps its zero, and a long integer its digits.
+  const where = { name: source, code: 'HELIO-1003' } as const;
   const spelled = parseJsonRecord(json, where, (_, each, context?: { source?: string }) => context?.source ?? each);
   const texts = numbers.map((name) => [name, (spelled as JsonObject)[name]]);
   return documentOfRecord({ ...value, ...Object.fromEntries(texts) }, source, field, options);
@@ -150,7 +173,7 @@ function readAnyLayout(reading: Reading, record: JsonObject): Document | undefin
   }
   const messages = fields.take(MESSAGES);
   if (messages !== undefined) {
-    const list = asList(messages.value, source);
+    const list = asList(messages.value, source, !isBeforeV5(version));
     if (list === undefined)
       throw refusal(reading, `has a ${shownName(messages.name)} that is not a list`, 'Give a list of messages.');
     return chatOf(reading, [], list, fields.peek(completions));

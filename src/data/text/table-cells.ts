@@ -1,4 +1,4 @@
-import { parseJsonRecord } from '../../formats/json-records.ts';
+import { parseExactRecord, parseJsonRecord } from '../../formats/json-records.ts';
 import { HelioError } from '../../util/errors.ts';
 import { shownName } from '../reading-report.ts';
 import { foldField, type JsonObject } from '../record-fields.ts';
@@ -16,16 +16,19 @@ const LABELS = folded(...VERDICTS);
 const ROLE = /["'](?:role|from)["']\s*:\s*["'](?:system|user|human|assistant|gpt|model)["']/;
 const CONTENT = /["'](?:content|value|parts|tool_calls)["']\s*:/;
 
-/** @throws HelioError HELIO-1003 if a cell begins as a list of messages but cannot be parsed */
-export function withNestedValues(cells: JsonObject, source: string): JsonObject {
+/**
+ * @param isExact whether the values get the marks of `formats/exact-json.ts`
+ * @throws HelioError HELIO-1003 if a cell begins as a list of messages but cannot be parsed
+ */
+export function withNestedValues(cells: JsonObject, source: string, isExact = false): JsonObject {
   const valueIn = (name: string, cell: string): unknown => {
     const column = foldField(name);
     if (column === 'enablethinking') return flagIn(cell);
     if (!/^\s*[[{]/.test(cell)) return cell;
-    if (ALWAYS_NESTED.has(column)) return parseLiteral(cell, source) ?? cell;
+    if (ALWAYS_NESTED.has(column)) return parseLiteral(cell, source, isExact) ?? cell;
     const start = SIDES.has(column) ? /^\s*(?:\[\s*)?\{/ : /^\s*(?:\[\s*\{|\{\s*["']messages["'])/;
     if (!(TEXT_OR_MESSAGES.has(column) && start.test(cell) && ROLE.test(cell) && CONTENT.test(cell))) return cell;
-    const messages = parseLiteral(cell, source);
+    const messages = parseLiteral(cell, source, isExact);
     if (messages !== undefined) return messages;
     throw new HelioError(
       'HELIO-1003',
@@ -57,8 +60,9 @@ export const unescapePython = (body: string): string =>
   );
 
 /** Parses JSON, or what pandas writes: Python literals, and NumPy arrays without commas. Undefined for other text. */
-export function parseLiteral(text: string, source: string): unknown {
-  const parse = (json: string): unknown => parseJsonRecord(json, { name: source, code: 'HELIO-1003' });
+export function parseLiteral(text: string, source: string, isExact = false): unknown {
+  const parse = (json: string): unknown =>
+    (isExact ? parseExactRecord : parseJsonRecord)(json, { name: source, code: 'HELIO-1003' });
   const asJson = (token: string): string =>
     /^['"]/.test(token) ? JSON.stringify(unescapePython(token.slice(1, -1))) : (CONSTANTS[token] ?? ',');
   return parse(text) ?? parse(text.replace(PYTHON_TOKEN, asJson));

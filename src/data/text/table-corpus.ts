@@ -1,3 +1,4 @@
+import { exactJson } from '../../formats/exact-json.ts';
 import type { HelioError } from '../../util/errors.ts';
 import { DataError } from '../data-keys.ts';
 import { CLASSIFICATION_REMEDY, columnOf, fieldsNamed, isClassification, NAMES, TEXT } from './field-names.ts';
@@ -19,7 +20,7 @@ export const notText = (file: string): HelioError =>
  * @returns lines that each begin with the row's line number and a tab
  * @throws HelioError HELIO-1003 if the columns have no known layout
  */
-export async function tableLines(file: string, field: string | undefined) {
+export async function tableLines(file: string, field: string | undefined, isExact = true) {
   const { records, notices } = await readRecords(file);
   const columns = Object.keys(records[0]?.fields ?? {});
   const fields = fieldsNamed(columns);
@@ -35,7 +36,7 @@ export async function tableLines(file: string, field: string | undefined) {
   if (field === undefined && !isKnown && records.length > 0) throw notText(file);
   const lines = records.map(
     ({ where, fields }) =>
-      `${where.slice(file.length + 1)}\t${JSON.stringify(withLabelFlags(withNestedValues(fields, where)))}\n`,
+      `${where.slice(file.length + 1)}\t${exactJson(withLabelFlags(withNestedValues(fields, where, isExact)))}\n`,
   );
   return { lines, notices };
 }

@@ -22,7 +22,7 @@ import { DataError } from '../data-keys.ts';
 import { parquetLines, parquetShape } from '../parquet.ts';
 import { shownName } from '../reading-report.ts';
 import { type CorpusCompression, compressionOf, isTableFile, kindOf } from './corpus-files.ts';
-import { isBeforeV4 } from './field-names.ts';
+import { isBeforeV4, isBeforeV5 } from './field-names.ts';
 import { columnsToRead, fieldsOf } from './records.ts';
 import { notText, tableLines } from './table-corpus.ts';
 import type { TextFile } from './text-file.ts';
@@ -81,8 +81,14 @@ async function unpackFile(file: string, options: UnpackOptions): Promise<TextFil
   const { field, version } = options;
   if (isTableFile(file)) {
     if (version === 1) throw notText(file);
-    const { lines, notices } = await tableLines(file, field);
-    const copy = await cachedCopy(file, 'a table', 'rows', () => inPieces(lines), options);
+    const { lines, notices } = await tableLines(file, field, !isBeforeV5(version));
+    const copy = await cachedCopy(
+      file,
+      'a table',
+      isBeforeV5(version) ? 'rows' : 'exact rows',
+      () => inPieces(lines),
+      options,
+    );
     return { file: copy, name: file, hasPlaces: true, notices };
   }
   const packing = compressionOf(file);
@@ -91,7 +97,10 @@ async function unpackFile(file: string, options: UnpackOptions): Promise<TextFil
     cachedCopy(file, packing, selection, () => piecesOf(file, packing, options), options);
   if (packing !== 'Parquet') return { file: await copy(null), name: file };
   if (version === 1) return { file: await copy(fieldsOf(field)), name: file };
-  const copied = await copy({ field: field ?? null, ...(isBeforeV4(version) ? {} : { version: 4 }) });
+  const copied = await copy({
+    field: field ?? null,
+    ...(isBeforeV4(version) ? {} : { version: isBeforeV5(version) ? 4 : 5 }),
+  });
   const { columns } = await parquetShape(file);
   const read = columnsToRead(columns, field, version);
   const unread = columns.filter((column) => !read.includes(column)).slice(0, SHOWN_COLUMNS);
@@ -153,7 +162,12 @@ function piecesOf(
       return unpackZstandard(file);
     case 'Parquet':
       return inPieces(
-        parquetLines(file, fieldsOf(field), version === 1 ? undefined : (all) => columnsToRead(all, field, version)),
+        parquetLines(
+          file,
+          fieldsOf(field),
+          version === 1 ? undefined : (all) => columnsToRead(all, field, version),
+          !isBeforeV5(version),
+        ),
       );
   }
 }

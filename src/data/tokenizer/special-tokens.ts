@@ -61,15 +61,28 @@ export function configOf(beside: FilesBeside, name: (typeof BESIDE)[number]): Re
   return parsed as Readonly<Record<string, unknown>>;
 }
 
-/** `chat_template.jinja` takes precedence over the entry in `tokenizer_config.json`. */
-export function chatTemplateOf(beside: FilesBeside): string | undefined {
-  const own = beside['chat_template.jinja'];
-  if (own !== undefined) return own;
-  const { chat_template: template } = configOf(beside, 'tokenizer_config.json');
-  if (typeof template === 'string') return template;
-  // A list of named templates: use the default.
-  if (!Array.isArray(template)) return undefined;
-  const named = template as readonly { readonly name?: unknown; readonly template?: unknown }[];
-  const found = named.find(({ name }) => name === 'default')?.template;
-  return typeof found === 'string' ? found : undefined;
+/** The folder in which `transformers` saves the templates other than the default, as NAME.jinja. */
+export const NAMED_TEMPLATES_FOLDER = 'additional_chat_templates';
+
+/** The chat templates by name. `chat_template.jinja` takes precedence over the entry in `tokenizer_config.json`. */
+export function chatTemplatesOf(beside: FilesBeside): ReadonlyMap<string, string> {
+  const given = beside['chat_template.jinja'] ?? configOf(beside, 'tokenizer_config.json').chat_template;
+  if (typeof given === 'string') return new Map([['default', given]]);
+  const named: readonly ({ name?: unknown; template?: unknown } | null)[] = Array.isArray(given) ? given : [];
+  return new Map(
+    named.flatMap((each) => (typeof each?.template === 'string' ? [[String(each.name), each.template] as const] : [])),
+  );
+}
+
+export const chatTemplateOf = (beside: FilesBeside): string | undefined => chatTemplatesOf(beside).get('default');
+
+/**
+ * Lists the templates in tokenizer_config.json, which `transformers` reads like {@link NAMED_TEMPLATES_FOLDER}. They are
+ * then part of every copy of these files.
+ */
+export function withNamedTemplates(beside: FilesBeside, templates: ReadonlyMap<string, string>): FilesBeside {
+  const { 'chat_template.jinja': _, ...others } = beside;
+  const named = Array.from(templates, ([name, template]) => ({ name, template }));
+  const config = { ...configOf(beside, 'tokenizer_config.json'), chat_template: named };
+  return { ...others, 'tokenizer_config.json': `${JSON.stringify(config, null, 2)}\n` };
 }

@@ -8,7 +8,7 @@ import { MAX_NEW_TOKENS } from '../../api-schemas/inference.ts';
 import type { Tool } from '../../data/answers/tool-calls.ts';
 import { MAX_MESSAGES, type Message } from '../../data/chat/conversation.ts';
 import { isObject } from '../../data/record-fields.ts';
-import { tryParseJson } from '../../util/attempt.ts';
+import { parseExactJson } from '../../formats/json-records.ts';
 import type { TextRequest } from '../inference/tasks.ts';
 import { BOOKKEEPING, ignored, only } from './wire.ts';
 
@@ -37,7 +37,7 @@ const callSchema = z.object({
   type: z.literal('function').default('function'),
   function: z.object({
     name: z.string(),
-    arguments: z.preprocess((given) => (typeof given === 'string' ? tryParseJson(given || '{}') : given), jsonObject),
+    arguments: z.preprocess((given) => (typeof given === 'string' ? parseExactJson(given || '{}') : given), jsonObject),
   }),
 });
 

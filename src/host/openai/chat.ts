@@ -1,7 +1,9 @@
 /** OpenAI's models and chat completions, for the models of a catalog. */
+
 import { randomUUID } from 'node:crypto';
 import { RESPONSE_ALREADY_SENT } from '@hono/node-server/utils/response';
 import type { CalledTool } from '../../data/answers/tool-calls.ts';
+import { exactJson } from '../../formats/exact-json.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { Api, ApiOptions } from '../api/context.ts';
 import type { Generated, Progress, TextRequest } from '../inference/tasks.ts';
@@ -55,7 +57,7 @@ type Complete = (onDelta: (delta: Delta) => void, signal: AbortSignal) => Promis
 const callObject = (call: CalledTool) => ({
   id: randomUUID().slice(-9),
   type: 'function',
-  function: { name: call.name, arguments: JSON.stringify(call.arguments) },
+  function: { name: call.name, arguments: exactJson(call.arguments) },
 });
 
 const modelObject = ({ id, name, createdS, owner = 'heliotrope' }: ModelEntry) => ({

@@ -109,7 +109,7 @@ export function ggufTokenizer(files: GgufTokenizerFiles, rows: number): readonly
   for (const [token, id] of known) [tokens[id], kinds[id]] = [token, KIND.normal];
   for (const { id, content, special } of added ?? [])
     [tokens[id], kinds[id]] = [content, special === true ? KIND.control : KIND.userDefined];
-  const { special, endOfTextId, idOf, chatTemplate } = tokenizer;
+  const { special, endOfTextId, idOf, chatTemplate, toolTemplate } = tokenizer;
   const begin = template.before[0] ?? (special.bos === undefined ? endOfTextId : idOf(special.bos)) ?? endOfTextId;
   // llama.cpp ends generation at `eos`, `eot` and `eom`.
   const [, turnEnd, otherEnd] = chatStopIds(tokenizer);
@@ -134,6 +134,9 @@ export function ggufTokenizer(files: GgufTokenizerFiles, rows: number): readonly
     ...(chatTemplate === undefined
       ? []
       : [['tokenizer.chat_template', { kind: 'string', value: chatTemplate }] as const]),
+    ...(toolTemplate === undefined
+      ? []
+      : [['tokenizer.chat_template.tool_use', { kind: 'string', value: toolTemplate }] as const]),
   ];
 }
 

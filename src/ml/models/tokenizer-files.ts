@@ -1,10 +1,17 @@
-import { existsSync, rmSync } from 'node:fs';
+import { existsSync, readdirSync, rmSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { withStopTokens } from '../../data/chat/stop-tokens.ts';
-import { BESIDE, type FilesBeside } from '../../data/tokenizer/special-tokens.ts';
+import {
+  BESIDE,
+  chatTemplateOf,
+  type FilesBeside,
+  NAMED_TEMPLATES_FOLDER,
+  TokenizerConfigError,
+  withNamedTemplates,
+} from '../../data/tokenizer/special-tokens.ts';
 import { loadTokenizer, type Tokenizer } from '../../data/tokenizer.ts';
 import { writeFileAtomic } from '../../util/files.ts';
-import { configReader } from './config-reader.ts';
+import { configReader, unusableModel } from './config-reader.ts';
 import type { LanguageConfig, TokenIds } from './model.ts';
 import { requireTokenizerFile } from './model-folder.ts';
 import { readText } from './shards.ts';
@@ -12,6 +19,8 @@ import { readText } from './shards.ts';
 /** Far above those of published models. A host holds these files in memory, and sends them to every island. */
 const MAX_TOKENIZER_BYTES = 2 ** 27;
 const MAX_BESIDE_BYTES = 2 ** 25;
+const MAX_TEMPLATE_BYTES = 2 ** 20;
+const MAX_NAMED_TEMPLATES = 32;
 
 /** A tokenizer with its original files, which are saved again byte for byte. */
 export interface FolderTokenizer {
@@ -35,6 +44,31 @@ export function filesBeside(tokenizerFile: string): FilesBeside {
   const files = Object.fromEntries(
     places.filter(([, place]) => existsSync(place)).map(([name, place]) => [name, readText(place, MAX_BESIDE_BYTES)]),
   );
+  return withTemplateFolder(withProcessorTemplate(files, tokenizerFile), path.dirname(tokenizerFile));
+}
+
+/** The files of a model's named templates, other than the default. */
+export function namedTemplateFiles(folder: string): readonly string[] {
+  const place = path.join(folder, NAMED_TEMPLATES_FOLDER);
+  const names = statSync(place, { throwIfNoEntry: false })?.isDirectory() ? readdirSync(place).toSorted() : [];
+  return names.filter((name) => name.endsWith('.jinja')).map((name) => path.join(place, name));
+}
+
+/** Moves the named templates of a model's folder, if it has any, into its tokenizer_config.json. */
+function withTemplateFolder(files: FilesBeside, folder: string): FilesBeside {
+  const places = namedTemplateFiles(folder).slice(0, MAX_NAMED_TEMPLATES);
+  if (places.length === 0) return files;
+  const named = places.map((place) => [path.parse(place).name, readText(place, MAX_TEMPLATE_BYTES)] as const);
+  try {
+    const usual = chatTemplateOf(files);
+    return withNamedTemplates(files, new Map(usual === undefined ? named : [['default', usual], ...named]));
+  } catch (error) {
+    if (!(error instanceof TokenizerConfigError)) throw error;
+    throw unusableModel(path.join(folder, error.file), `it ${error.problem}`);
+  }
+}
+
+function withProcessorTemplate(files: FilesBeside, tokenizerFile: string): FilesBeside {
   // Some multimodal checkpoints keep the chat template only in their processor's file.
   const legacy = path.join(path.dirname(tokenizerFile), 'chat_template.json');
   if (!existsSync(legacy) || files['tokenizer_config.json']?.match(/"chat_template"\s*:\s*["[]/)) return files;
@@ -64,6 +98,7 @@ export function writeTokenizerFiles(folder: string, files: FilesBeside): void {
   for (const [name, text] of Object.entries(files)) writeFileAtomic(path.join(folder, name), text);
   if (files['tokenizer.json'] === undefined) return;
   for (const name of BESIDE) if (files[name] === undefined) rmSync(path.join(folder, name), { force: true });
+  for (const file of namedTemplateFiles(folder)) rmSync(file);
 }
 
 /** BOS and EOS ids for `config.json`. */

@@ -4,7 +4,7 @@ import { trainBpe } from '../../data/bpe-training.ts';
 import { withStopTokens } from '../../data/chat/stop-tokens.ts';
 import type { SplitRule } from '../../data/row-order.ts';
 import { type Corpus, type Document, type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
-import { readerVersionFor } from '../../data/text/reader-version.ts';
+import { newestReaderFor, readerVersionFor } from '../../data/text/reader-version.ts';
 import { type TokenizedText, tokenize } from '../../data/text/tokenized-text.ts';
 import { distinctIds, targetsIn } from '../../data/token-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
@@ -42,7 +42,15 @@ import {
   onDemandSize,
 } from './epoch-size.ts';
 import { MAX_SCANNED_BYTES } from './record-sample.ts';
-import { kindOf, type RecordSurvey, surveyRecords, targetsOf, tokensOf, truncationNotices } from './record-survey.ts';
+import {
+  kindOf,
+  type RecordSurvey,
+  splitNotices,
+  surveyRecords,
+  targetsOf,
+  tokensOf,
+  truncationNotices,
+} from './record-survey.ts';
 import { copyNotices, needsGrouping, overlapNotices, type SplitFiles } from './repeated-records.ts';
 import { trainingHash } from './training-files.ts';
 import { layoutNotices, validationHash } from './validation-files.ts';
@@ -125,7 +133,7 @@ export async function readText(
   const reader = !isNew
     ? existing?.reader
     : isLarge
-      ? TEXT_READER_VERSION
+      ? newestReaderFor(tokenizer)
       : readerVersionFor(corpus.files, field, options, tokenizer);
   const reopen = (split: SplitRule | undefined): Promise<Corpus> =>
     openJobCorpus(job, files, { ...options, version: reader ?? 1, split }, validation);
@@ -193,6 +201,7 @@ export async function readText(
         ...notices,
         ...(isNew && validation.length > 0 ? [...overlapNotices(corpus), ...layoutNotices(corpus)] : []),
         ...(isNew && !job.data.private ? copyNotices(corpus, rule, heldOutShare(job)) : []),
+        ...(isNew && records ? splitNotices(records) : []),
         ...summary.notices,
         ...(isNew && epoch && !(isLarge && unit === 'records') ? epochNotices(epoch) : []),
       ],

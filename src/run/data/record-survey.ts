@@ -1,5 +1,6 @@
 /** Measures the records of a corpus, and derives a sequence length and the truncation notices from them. */
 
+import { SPLIT_NOTICE } from '../../data/chat/turns.ts';
 import type { Corpus, Document } from '../../data/text/corpus.ts';
 import { checkPairing } from '../../data/text/encode-pairs.ts';
 import { tokenize } from '../../data/text/tokenized-text.ts';
@@ -32,6 +33,8 @@ interface MeasuredRecord {
   readonly source: string;
   /** The number of records that this one represents. */
   readonly weight: number;
+  /** Set if the record before it comes from the same conversation. */
+  readonly isContinuation?: boolean;
   /** One sequence, or two for a pair. */
   readonly sequences: readonly Sequence[];
 }
@@ -103,7 +106,8 @@ function measure(tokenizer: Tokenizer, sample: readonly SampledRecord[]) {
   const records = origins.flatMap(({ document, weight }, i): MeasuredRecord[] => {
     const kind = kindOf(document);
     const size = kind === 'pairs' ? 2 : 1;
-    return i % size === 0 ? [{ kind, source: document.source, weight, sequences: sequences.slice(i, i + size) }] : [];
+    const record = { kind, source: document.source, weight, sequences: sequences.slice(i, i + size) };
+    return i % size === 0 ? [origins[i - 1] === origins[i] ? { ...record, isContinuation: true } : record] : [];
   });
   return { records, tokens };
 }
@@ -175,6 +179,12 @@ const MAX_LOST_TEXT_SHARE = 0.1;
 export function keepsWhole({ training }: RecordSurvey, limit: number): boolean {
   const texts = training.filter(({ kind }) => kind === 'text');
   return lostTokens(texts, Math.min(limit, USUAL_MAX_CONTEXT)) <= MAX_LOST_TEXT_SHARE * tokensOf(training);
+}
+
+/** Says so if the chat template makes several sequences of a conversation. */
+export function splitNotices({ training }: RecordSurvey): readonly string[] {
+  const isSplit = training.some(({ isContinuation }) => isContinuation);
+  return isSplit ? [`${SPLIT_NOTICE}. Counts of records refer to these sequences.`] : [];
 }
 
 /**

@@ -3,6 +3,7 @@
 import { parseRunFile, resolveJob } from '../../config/run-file.ts';
 import type { Batch } from '../../data/batches.ts';
 import { textOf } from '../../data/chat/conversation.ts';
+import { SPLIT_NOTICE } from '../../data/chat/turns.ts';
 import { DataError } from '../../data/data-keys.ts';
 import { type Document, type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
 import { type TokenizedText, tokenizePassages } from '../../data/text/tokenized-text.ts';
@@ -165,7 +166,10 @@ export async function textOfFiles(
     const text = tokenized(tokenizer, passages, (document) => kindOf(document) === kind);
     const context = options.context ?? Math.min(positions, DEFAULTS[kind === 'text' ? 'text' : 'records'].context);
     const records = recordsOf(text, kind === 'pairs');
-    const limit = { context, positions, prefix: tokenizer.before.length };
+    const isSplit = kind === 'records' && records.length > text.records;
+    if (isSplit)
+      notices.push(`${SPLIT_NOTICE}: ${count(text.records, 'record')} give ${count(records.length, 'sequence')}.`);
+    const limit = { context, positions, prefix: tokenizer.before.length, unit: isSplit ? 'sequence' : 'record' };
     all = all.concat(
       kind === 'text' ? records.flatMap(([span]) => windowsOf(span!, context)) : fitted(records, limit, notices),
     );
@@ -221,11 +225,12 @@ function tokenized(
   tokenizer: Tokenizer,
   passages: Passages,
   isWanted = (_: Document) => true,
-): TokenizedText & { readonly characters: number } {
-  let characters = 0;
+): TokenizedText & { readonly characters: number; readonly records: number } {
+  let [characters, records] = [0, 0];
   function* documents(): Generator<Document> {
     for (const document of passages.documents()) {
       if (!isWanted(document)) continue;
+      records++;
       for (const { text, conversation } of [document, ...(document.rejected ? [document.rejected] : [])])
         characters += (conversation === undefined ? text : textOf(conversation, 'targets')).length;
       yield document;
@@ -239,7 +244,7 @@ function tokenized(
       return scratch;
     },
   };
-  return { ...tokenizePassages(tokenizer, { ...passages, documents }, cache), characters };
+  return { ...tokenizePassages(tokenizer, { ...passages, documents }, cache), characters, records };
 }
 
 function recordsOf({ tokens, documents }: TokenizedText, arePairs: boolean): readonly (readonly Span[])[] {
@@ -263,12 +268,14 @@ interface Limit {
   readonly positions: number;
   /** The number of masked tokens that the tokenizer puts before every text. */
   readonly prefix: number;
+  /** What the notices call one item. */
+  readonly unit: string;
 }
 
 /** A record that is too long is cut into windows if it is plain text, and truncated if it has a prompt. */
 function fitted(
   records: readonly (readonly Span[])[],
-  { context, positions, prefix }: Limit,
+  { context, positions, prefix, unit }: Limit,
   notices: string[],
 ): readonly (readonly Span[])[] {
   let [split, truncated, lostTargets, empty] = [0, 0, 0, 0];
@@ -285,7 +292,7 @@ function fitted(
     if (isLong) lostTargets += targetsInSpans(spans) - targetsInSpans(kept.flat());
     return kept;
   });
-  const share = (some: number): string => `${integer(some)} of ${count(records.length, 'record')}`;
+  const share = (some: number): string => `${integer(some)} of ${count(records.length, unit)}`;
   const remedy =
     context < positions
       ? `--sequence-length raises the limit, up to ${positions}.`

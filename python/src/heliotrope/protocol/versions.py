@@ -13,6 +13,7 @@ CAPABILITIES: Final = (
     "short-pieces",
     "stream",
     "text-4",
+    "text-5",
     "preview",
     "transformers",
     "nf4",

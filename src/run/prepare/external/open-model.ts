@@ -2,6 +2,7 @@ import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { requireModelFolder } from '../../../ml/models/model-folder.ts';
 import { weightFiles } from '../../../ml/models/shards.ts';
+import { namedTemplateFiles, filesBeside as tokenizerFilesBeside } from '../../../ml/models/tokenizer-files.ts';
 import type { Safetensors } from '../../../ml/tensor/safetensors.ts';
 import { openSafetensors } from '../../../ml/tensor/safetensors-file.ts';
 import type { TensorSource } from '../../../ml/tensor/tensor-source.ts';
@@ -83,9 +84,11 @@ function isFolder(place: string): boolean {
   );
 }
 
-const filesBeside = (folder: string): OpenedExternal['beside'] =>
-  new Map(
-    readdirSync(folder)
-      .filter(isModelCompanionFile)
-      .map((name) => [name, readFileSync(path.join(folder, name))]),
-  );
+function filesBeside(folder: string): OpenedExternal['beside'] {
+  const names = readdirSync(folder).filter(isModelCompanionFile);
+  const files = new Map<string, Uint8Array>(names.map((name) => [name, readFileSync(path.join(folder, name))]));
+  if (namedTemplateFiles(folder).length === 0) return files;
+  files.delete('chat_template.jinja');
+  const { 'tokenizer_config.json': config } = tokenizerFilesBeside(path.join(folder, 'tokenizer.json'));
+  return files.set('tokenizer_config.json', Buffer.from(config!));
+}

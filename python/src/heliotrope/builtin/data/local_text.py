@@ -32,8 +32,9 @@ _PLAIN_JSON = re.compile(r"^(?!(.*/)?\.).*\.json$")
 _LINES = re.compile(r"\.(jsonl|ndjson|json)(\.gz)?$", re.IGNORECASE)
 _UNSUPPORTED = re.compile(r"\.(zst|parquet|xlsx|[ct]sv(\.gz)?)$", re.IGNORECASE)
 
-# Latest version of the text reader. A run keeps the version that it started with.
-_READER_VERSION = 4
+# Latest version of the text reader; 5 differs from 4 only in conversations.
+# A run keeps the version that it started with.
+_READER_VERSION = 5
 
 # Long texts are tokenized in pieces of about this many characters.
 _PIECE = 16_384
@@ -94,7 +95,7 @@ def read_local_text(data: Path, field: str | None, preparation: Mapping[str, Any
     return LocalText(np.concatenate(blocks), np.array(starts, np.int64), tuple(options.report.notices()))
 
 
-def read_documents(file: Path, options: RecordOptions, reader: int = _READER_VERSION) -> Iterator[_Document]:
+def read_documents(file: Path, options: RecordOptions, reader: int = 4) -> Iterator[_Document]:
     """Yield one document for a text file, or one per JSON record."""
     text, encoding = decode_text(_unpacked(file), str(file))
     if encoding == "windows-1252":

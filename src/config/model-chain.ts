@@ -9,8 +9,11 @@ import { isLanguage, type ModelConfig, readModelConfig } from '../ml/models/mode
 import { isAdapterFolder } from '../ml/models/model-folder.ts';
 import { readText } from '../ml/models/shards.ts';
 import { withVocabulary } from '../ml/models/vocabulary.ts';
+import { openSafetensors } from '../ml/tensor/safetensors-file.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
+import { orUndefined } from '../util/attempt.ts';
 import { HelioError } from '../util/errors.ts';
+import { modelChecksum } from './base-checksum.ts';
 
 /** Opens a model folder that may hold a PEFT adapter, by following `base_model_name_or_path` to the full model. */
 
@@ -137,7 +140,7 @@ export function openModel(folder: string, depth = 0): OpenedModel {
     throw asBaseOf(folder, error);
   }
   try {
-    const notices = [...(base.notices ?? []), ...changedBaseNotices(folder, placeOfModel(name, ''))];
+    const notices = [...(base.notices ?? []), ...checkAdapterBase(folder, placeOfModel(name, ''))];
     return applyAdapter(folder, { ...base, notices }, nameOfModel(name));
   } catch (error) {
     base.close();
@@ -145,16 +148,59 @@ export function openModel(folder: string, depth = 0): OpenedModel {
   }
 }
 
-/** A prepared job's base model, with the rows that the run added for new tokens. */
+/**
+ * @returns the checksum of the job's base, which a run of version 0.5.0 or earlier has not recorded
+ * @throws HelioError HELIO-3001 if the base is not the one with which the run began
+ */
+export function requireSameBase({ model }: Pick<Job, 'model'>, dataFolder: string): string {
+  const folder = placeOfModel(model.base!, dataFolder);
+  const checksum = modelChecksum(modelChain(folder));
+  if (checksum === (model.baseSha256 ?? checksum)) return checksum;
+  throw new HelioError(
+    'HELIO-3001',
+    `The base model ${folder} has changed since the run began: its weights or config.json differ from those that the run trained on.`,
+    "Restore it, or set model.base in the run's run.yaml to a copy of the original. To train on the changed base, start a new run, without model.baseSha256.",
+  );
+}
+
+/** A prepared job's base model, with the rows that the run added for new tokens. @throws as {@link requireSameBase} */
 export function openBase({ model }: Pick<Job, 'model'>, dataFolder: string): OpenedModel {
+  if (model.baseSha256 !== undefined) requireSameBase({ model }, dataFolder);
   const base = openModel(placeOfModel(model.base!, dataFolder));
   const size = model.config?.vocab_size;
   if (!isLanguage(base.model) || typeof size !== 'number') return base;
   return { ...base, ...withVocabulary({ model: base.model, parameters: base.parameters }, size) };
 }
 
-/** An adapter names its base by path, but a run at that path may have been trained again since. */
-export function changedBaseNotices(adapter: string, base: string): readonly string[] {
+/**
+ * Metadata for the weights of an adapter, which identify the full model below it. A Hub model needs none.
+ * @param base the folder of the run's base
+ */
+export function baseMetadata(base: string): Readonly<Record<string, string>> {
+  const full = modelChain(base).at(-1)!;
+  return isDownloadedModel(full) ? {} : { base_name: path.basename(full), base_sha256: modelChecksum([full]) };
+}
+
+/**
+ * An adapter names its base by path, but the model at that path may have been replaced since. A folder with another name
+ * is the user's choice, and is not checked.
+ *
+ * @returns a warning if the adapter has no {@link baseMetadata}, and its base is newer
+ * @throws HelioError HELIO-3001 if the base has changed
+ */
+export function checkAdapterBase(adapter: string, base: string): readonly string[] {
+  const file = path.join(adapter, ADAPTER_WEIGHTS);
+  const opened = orUndefined(() => openSafetensors(file));
+  opened?.close();
+  const { base_name: name, base_sha256: checksum } = opened?.metadata ?? {};
+  if (checksum !== undefined && name === path.basename(base) && existsSync(base)) {
+    if (checksum === modelChecksum(modelChain(base))) return [];
+    throw new BaseReferenceError(
+      'HELIO-3001',
+      `The base model ${base} has changed since the adapter ${adapter} was trained on it.`,
+      `Use the merged model of the adapter's run. Or restore the base, or set base_model_name_or_path in ${ADAPTER_CONFIG} to a copy of the original.`,
+    );
+  }
   const savedMs = (...file: string[]): number => statSync(path.join(...file), { throwIfNoEntry: false })?.mtimeMs ?? 0;
   if (savedMs(base, 'summary.json') <= savedMs(adapter, ADAPTER_WEIGHTS)) return [];
   return [

@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { isFolder, listImages } from '../data/images/listing.ts';
 import { Tally } from '../data/images/tally.ts';
-import { allNamedData, namedData } from '../data-loading/data-access.ts';
+import { allNamedData } from '../data-loading/data-access.ts';
 import { hubModelOf, hubNameOf } from '../hub/model.ts';
 import { runsCode } from '../protocol/run-file/rl.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -121,7 +121,7 @@ export async function submittedJob(submission: Submission, roots: readonly strin
   const tasks = job.tasks?.map((task) => ({ ...task, dataRoots: roots.map((root) => path.resolve(root)) }));
   const moved = movePaths({ ...job, ...(tasks && { tasks }) }, (named) => find(named, texts.has(named)));
   // A symbolic link inside a folder of images may lead anywhere.
-  for (const folder of 'images' in moved.data ? namedData(moved).filter(isFolder) : [])
+  for (const folder of 'images' in moved.data ? allNamedData(moved).filter(isFolder) : [])
     listImages(folder, new Tally(), (link) => permittedFiles([link], roots, false));
   const placeTemplate = (named: string): string => place(named, hubTemplateOf);
   return { ...moved, tokenizer: moveTokenizerPaths(job, (named) => find(named, false), placeTemplate) };

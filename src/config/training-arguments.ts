@@ -150,8 +150,6 @@ const MAX_EXPLAINED = 5;
 
 function adviceFor(given: string, section: PropertyKey | undefined): string | undefined {
   if (section === 'outer' && foldKey(given) === 'lr') return `For ${given}, use outer.learningRate.`;
-  if (section === 'data' && given === 'validation')
-    return 'data.validation is for text. Score other rows or images with `heliotrope eval RUN --data FILE`.';
   const named = ALL_SETTINGS.filter(({ name }) => foldKey(name) === foldKey(given));
   const inSection = named.filter(({ key }) => key?.split('.')[0] === section);
   const meant = section !== undefined && inSection.length > 0 ? inSection : named;

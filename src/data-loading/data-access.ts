@@ -76,7 +76,9 @@ export function mapData(job: Job, map: (named: string) => string): Job {
     );
   const mapped = withData(job, namedData(job).map(map));
   const validation = validationSources(job).map(map);
-  return 'paths' in mapped.data && validation.length > 0 ? { ...mapped, data: { ...mapped.data, validation } } : mapped;
+  return 'heldOut' in mapped.data && validation.length > 0
+    ? { ...mapped, data: { ...mapped.data, validation } }
+    : mapped;
 }
 
 /** A copy of the job that uses the owner's files instead of the run's. */

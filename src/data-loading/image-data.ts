@@ -24,6 +24,8 @@ export interface ImagePreparation {
   readonly listing?: ImageListing | undefined;
   /** Of the IDX files or the images that the run began with. Absent in runs of earlier versions. */
   readonly trainingSha256?: string;
+  /** Likewise of `data.validation`. */
+  readonly validationSha256?: string;
   readonly split?: SplitRule;
 }
 

@@ -43,6 +43,7 @@ export type Preparation =
       /** Applied after `scaling`. `shape` includes its ramps. */
       readonly piecewise?: PiecewiseEncoding;
       readonly trainingSha256?: string;
+      readonly validationSha256?: string;
       readonly split?: SplitRule;
     }
   | ImagePreparation;

@@ -139,12 +139,16 @@ export interface RunExamples {
   readonly notices?: readonly string[];
 }
 
-/** Applies the run's feature scaling if `scaled`. Throws HELIO-1003 if there are too few examples. */
+/**
+ * Applies the run's feature scaling if `scaled`. Throws HELIO-1003 if there are too few examples.
+ * @param validationFiles those of `data.validation`, if the caller reads the validation examples
+ */
 export async function openRunExamples(
   job: Job,
   preparation: ExamplePreparation,
   files: readonly string[],
   scaled = true,
+  validationFiles: readonly string[] = [],
 ): Promise<RunExamples> {
   const {
     set,
@@ -153,13 +157,15 @@ export async function openRunExamples(
     notices = [],
   } = await (scaled ? scaledExamples(job, preparation, files) : readExamples(job, files, preparation));
   checkExamples(training, 'The training part of the data');
+  const named =
+    validationFiles.length > 0 ? await openValidationExamples(job, preparation, validationFiles, scaled) : undefined;
   return {
     training({ index, count }) {
       const part = shardOfRows(training, index, count);
       if (part.length === 0) refuseEmptyDpSgdShard(job, count);
       return { set, rows: part.length > 0 ? part : training };
     },
-    heldOut: () => ({ set, rows: validation }),
+    heldOut: () => named ?? { set, rows: validation },
     notices,
   };
 }
@@ -170,11 +176,27 @@ export async function openOwnExamples(
   preparation: ExamplePreparation,
   files: readonly string[],
 ): Promise<ExampleSubset> {
-  const own = preparation.kind === 'images' ? { ...preparation, listing: undefined } : preparation;
-  const { set, training, notices } = await scaledExamples(job, own, files, 0);
+  const { set, training, notices } = await scaledExamples(job, forOtherFiles(preparation), files, 0);
   checkExamples(training, 'The training part of the data');
   return { set, rows: training, notices };
 }
+
+/** All examples of `data.validation`, encoded like the training data. */
+export async function openValidationExamples(
+  job: Job,
+  preparation: ExamplePreparation,
+  files: readonly string[],
+  scaled: boolean,
+): Promise<ExampleSubset & { readonly imageFiles?: readonly string[] | undefined }> {
+  const own = forOtherFiles(preparation);
+  const read = await (scaled ? scaledExamples(job, own, files, 0) : readExamples(job, files, own, 0));
+  checkExamples(read.training, 'data.validation');
+  return { ...read, rows: read.training, notices: read.notices ?? [] };
+}
+
+/** The listing of an image folder describes only the run's training files. */
+const forOtherFiles = (preparation: ExamplePreparation): ExamplePreparation =>
+  preparation.kind === 'images' ? { ...preparation, listing: undefined } : preparation;
 
 async function scaledExamples(job: Job, preparation: ExamplePreparation, files: readonly string[], share?: number) {
   const { set, training, validation, notices = [] } = await readExamples(job, files, preparation, share);

@@ -12,12 +12,13 @@ const sha256 = z.string().regex(/^[0-9a-f]{64}$/);
 const common = {
   split: z.enum(['stratified', 'grouped', 'independent']).optional(),
   trainingSha256: sha256.optional(),
+  validationSha256: sha256.optional(),
 };
 /** Without these, a resumed run would compute them again, and a saved model would get other inputs. */
 const examples = { ...common, scaling, shape: z.array(z.int()), outputs: z.int() };
 const preparationSchema = withFields<Preparation>(
   z.discriminatedUnion('kind', [
-    z.object({ kind: z.literal('text'), ...common, reader: z.int().optional(), validationSha256: sha256.optional() }),
+    z.object({ kind: z.literal('text'), ...common, reader: z.int().optional() }),
     z.object({
       kind: z.literal('table'),
       ...examples,

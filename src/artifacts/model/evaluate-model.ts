@@ -9,7 +9,7 @@ import { exampleEvaluationBatches, rowsOfSet } from '../../data/examples.ts';
 import { isClassOf } from '../../data/images/image-folder.ts';
 import { findClassRoot, isFolder } from '../../data/images/listing.ts';
 import { namedData } from '../../data-loading/data-access.ts';
-import { ownFiles, trustedFiles } from '../../data-loading/data-files.ts';
+import { ownFiles, trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
 import { classesOf } from '../../data-loading/image-data.ts';
 import { requireValidationData } from '../../data-loading/job-data.ts';
 import { outputLabelsOf } from '../../data-loading/output-labels.ts';
@@ -283,7 +283,7 @@ async function heldOutExamples(
     return { file, batches: exampleEvaluationBatches(rowsOfSet(set), rows, batch, tokens) };
   };
   if (data === undefined) {
-    const run = await openRunExamples(job, preparation, trustedFiles(job, folder));
+    const run = await openRunExamples(job, preparation, trustedFiles(job, folder), true, validationFiles(job, folder));
     return [partOf(run.heldOut())];
   }
   const parts = [];

@@ -1,6 +1,6 @@
 import { copyFileSync, existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
-import { changedBaseNotices, openModel } from '../../config/model-chain.ts';
+import { checkAdapterBase, openModel, requireSameBase } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { TOKENIZER_FILES } from '../../data/tokenizer/special-tokens.ts';
 import { hubNameOf, placeOfModel } from '../../hub/model.ts';
@@ -183,22 +183,24 @@ function writePeft(folder: string, out: string | undefined, notify: (notice: str
       'Export the whole model with --format transformers.',
     );
   }
-  const named = storedJobOf(folder).model.base!;
+  const { model } = storedJobOf(folder);
+  const named = model.base!;
   const base = placeOfModel(named, folder);
-  for (const notice of changedBaseNotices(adapter, base)) notify(notice);
+  if (model.baseSha256 === undefined) for (const notice of checkAdapterBase(adapter, base)) notify(notice);
+  else if (existsSync(base)) requireSameBase({ model }, folder);
   // The base may have moved with the run. If it is an adapter, the saved config names the model below it.
   const reference = existsSync(base) && !isAdapterFolder(base) ? baseReference(hubNameOf(named) ?? base) : {};
   const configFile = path.join(adapter, ADAPTER_CONFIG);
   const { json } = configReader(readText(configFile), configFile);
   const target = path.resolve(out ?? adapter);
-  const { tensors, close } = openSafetensors(path.join(adapter, ADAPTER_WEIGHTS));
+  const { tensors, metadata, close } = openSafetensors(path.join(adapter, ADAPTER_WEIGHTS));
   try {
     // Earlier releases also listed targets that were not trained.
     const names = [...tensors.keys()];
     const targets = [json.target_modules]
       .flat()
       .filter((each) => names.some((name) => name.includes(`.${String(each)}.lora_`)));
-    if (target !== path.resolve(adapter)) writeSafetensors(path.join(target, ADAPTER_WEIGHTS), tensors);
+    if (target !== path.resolve(adapter)) writeSafetensors(path.join(target, ADAPTER_WEIGHTS), tensors, metadata);
     const config = { ...json, ...reference, target_modules: targets };
     writeFileAtomic(path.join(target, ADAPTER_CONFIG), `${JSON.stringify(config, null, 2)}\n`);
     writeTokenizerFiles(target, exportedTokenizer(folder));

@@ -1,4 +1,4 @@
-import { hasValidationData, validationSources } from '../../protocol/run-file/job.ts';
+import { hasValidationData, holdsOutOwn, validationSources } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { SettingError } from '../../util/setting-error.ts';
 
@@ -10,6 +10,12 @@ export function checkValidation(job: Job): void {
       ['data.validation'],
       'data.validation and rl.validationFile are both set.',
       'Remove one of them.',
+    );
+  if (holdsOutOwn(job) && validationSources(job).length > 0)
+    throw new SettingError(
+      ['data.validation'],
+      'data.validation is set, but with data.private each site validates on its own examples.',
+      'Remove data.validation, and score that file afterwards with `heliotrope eval RUN --data FILE`.',
     );
   if (hasValidationData(job) || rl?.heldOut !== undefined) return;
   const refuse = (what: string, remedy: string): never => {
@@ -27,9 +33,11 @@ export function checkValidation(job: Job): void {
     'stop.loss': stop.loss !== undefined,
     'stop.patience': stop.patience !== undefined,
   }).find(([, isSet]) => isSet)?.[0];
-  const others = 'paths' in data ? 'set data.validation or raise' : 'raise';
   if (needing !== undefined)
-    refuse(`${needing} needs a validation loss`, `Remove ${needing}, or ${others} data.validationFraction.`);
+    refuse(
+      `${needing} needs a validation loss`,
+      `Remove ${needing}, or set data.validation or raise data.validationFraction.`,
+    );
 }
 
 export const validationNotices = (job: Job): readonly string[] =>

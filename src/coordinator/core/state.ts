@@ -98,6 +98,8 @@ export interface RunSettings {
   readonly work?: WorkSettings | undefined;
   /** Absent in simulations, and in logs from earlier versions. */
   readonly dataOrder?: DataOrder;
+  /** What a resume must not change (`run/lifecycle/run-inputs.ts`). Only in stored sessions. */
+  readonly inputs?: Readonly<Record<string, unknown>>;
   readonly mixture?: MixtureSettings;
   /** The inner optimizer of a fine-tune whose outer step follows its islands (`outer.elastic`). */
   readonly elasticFineTune?: FineTuneOptimizer | undefined;

@@ -62,7 +62,7 @@ export async function clientData(
     };
     return { dataOf, examplesOf };
   }
-  const examples = await openRunExamples(job, preparation, files);
+  const examples = await openRunExamples(job, preparation, files, true, validationFiles(job, dataFolder));
   const { set, rows: held } = examples.heldOut();
   const heldOut = (batch: number): BatchList =>
     exampleEvaluationBatches(rowsOfSet(set), held, batch, job.evaluation.tokens);

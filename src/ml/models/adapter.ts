@@ -25,6 +25,7 @@ import { HEAD, libraryName, modelTypeOf, TOKEN_EMBEDDING } from './transformers.
  * the model below them.
  *
  * @param base the base model's folder or Hub name, for PEFT to load
+ * @param metadata stored with the weights
  */
 export function saveAdapter(
   folder: string,
@@ -32,6 +33,7 @@ export function saveAdapter(
   parameters: ParameterArrays,
   base: string,
   origin: Origin = {},
+  metadata: Readonly<Record<string, string>> = {},
 ): void {
   const lora = model.lora!;
   const specs = baseSpecsOf(model);
@@ -85,7 +87,7 @@ export function saveAdapter(
   };
   writeFileAtomic(path.join(folder, ADAPTER_CONFIG), `${JSON.stringify(config, null, 2)}\n`);
   const named = [...tensors].flatMap(([name, tensor]) => inBase(name).map((each) => [PREFIX + each, tensor] as const));
-  writeSafetensors(path.join(folder, ADAPTER_WEIGHTS), new Map(named));
+  writeSafetensors(path.join(folder, ADAPTER_WEIGHTS), new Map(named), { format: 'pt', ...metadata });
 }
 
 /** The tensors and config keys of PEFT's `target_parameters`. */

@@ -15,6 +15,9 @@ const tableSchema = z.strictObject({
       z.array(z.string().min(1)).min(1).max(1_000),
     ])
     .describe('The column to predict, or several for a regression.'),
+  validation: paths
+    .optional()
+    .describe('Validation rows, in files with the columns of `table`. Nothing is then held out of `table`.'),
   columns: z
     .union([
       z.array(z.string().min(1)).min(1).max(200_000),
@@ -56,6 +59,11 @@ const imagesSchema = z.strictObject({
       'A folder with one subfolder of PNG or JPEG images for each class; or an IDX file of images, as of MNIST, plain or gzipped.',
     ),
   labels: z.string().min(1).optional().describe('IDX file of labels. Only used with an IDX file of images.'),
+  validation: paths
+    .optional()
+    .describe(
+      'Validation images: folders like `images`, or an IDX file of images and one of labels. Nothing is then held out of `images`.',
+    ),
   size: z
     .union([
       imageSide,

@@ -15,7 +15,7 @@ export function unitOf(job: Pick<Job, 'data' | 'model'>): Unit {
 
 /** The files, folders, globs, URLs and Hub data sets of `data.validation`. */
 export const validationSources = ({ data }: Pick<Job, 'data'>): readonly string[] =>
-  ('paths' in data && data.validation) || [];
+  ('validation' in data && data.validation) || [];
 
 /** The fraction of the data held out for validation; 0 with `data.validation`, and for an external model. */
 export const heldOutShare = ({ data }: Pick<Job, 'data'>): number =>

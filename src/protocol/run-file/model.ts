@@ -24,7 +24,7 @@ const MODEL_KEYS: Readonly<Record<(typeof ARCHITECTURES)[number], readonly strin
     'quantization',
   ],
   gpt2: ['layers', 'width', 'heads', 'base', 'lora', 'quantization'],
-  base: ['base', 'lora', 'quantization', 'config', 'tensors', 'published'],
+  base: ['base', 'lora', 'quantization', 'config', 'tensors', 'published', 'baseSha256'],
   mlp: ['hidden', 'task', 'personal'],
   cnn: ['stages', 'personal'],
   external: ['weights', 'unit', 'tokensPerStep'],
@@ -196,6 +196,13 @@ export const modelSchema = z
       .optional()
       .describe(
         'With lora: a base that is published in four or eight bits, and that islands hold so. Filled in automatically.',
+      ),
+    baseSha256: z
+      .string()
+      .regex(/^[0-9a-f]{64}$/, 'must be 64 hexadecimal digits')
+      .optional()
+      .describe(
+        'Checksum of the weights and configuration of `base`. A run refuses any other. Filled in automatically.',
       ),
   })
   .prefault({})

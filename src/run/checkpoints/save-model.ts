@@ -1,4 +1,6 @@
+import { rmSync } from 'node:fs';
 import path from 'node:path';
+import { baseMetadata, requireSameBase } from '../../config/model-chain.ts';
 import { writeRunFile } from '../../config/run-file.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import { readingOf } from '../../data-loading/preparation.ts';
@@ -10,7 +12,7 @@ import { inOriginalUnits } from '../../ml/models/mlp.ts';
 import { isLanguage, loraOf, parametersOf } from '../../ml/models/model.ts';
 import { originOf } from '../../ml/models/origin.ts';
 import type { BaseStorage } from '../../ml/models/quantization.ts';
-import { savedWeightBytes, totalBytes } from '../../ml/models/shards.ts';
+import { savedWeightBytes, totalBytes, weightFiles } from '../../ml/models/shards.ts';
 import { saveTokenizer, tokenIdsOf } from '../../ml/models/tokenizer-files.ts';
 import { type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
 import { inMemory, joinArrays, LazyArrays } from '../../ml/tensor/tensor-source.ts';
@@ -77,7 +79,11 @@ export function saveTrained(folder: string, prepared: PreparedRun, parameters: P
   writeNow(savingTrained(folder, prepared, parameters));
 }
 
-/** The steps of {@link saveTrained}. @param mergeInto the form of the base into which the adapters are merged */
+/**
+ * The steps of {@link saveTrained}.
+ * @param mergeInto the form of the base into which the adapters are merged
+ * @throws HelioError HELIO-3001 if that base has changed since the run began
+ */
 export function* savingTrained(
   folder: string,
   prepared: PreparedRun,
@@ -88,11 +94,14 @@ export function* savingTrained(
   const { model, tokenizer, job, preparation } = prepared;
   if (model === null) return yield* savingExternal(folder, prepared, parameters);
   const origin = originOf(prepared.base);
+  const mustMatchBase = loraOf(model) !== undefined && job.model.baseSha256 !== undefined;
+  if (mustMatchBase) requireSameBase(job, prepared.dataFolder);
   // The adapter comes first: it is small, and the merged model may not fit on the disk.
   if (isLanguage(model) && model.lora !== undefined) {
-    const base = hubNameOf(job.model.base!) ?? placeOfModel(job.model.base!, prepared.dataFolder);
+    const place = placeOfModel(job.model.base!, prepared.dataFolder);
     const adapter = path.join(folder, 'adapter');
-    saveAdapter(adapter, model, parameters, base, origin);
+    const metadata = mustMatchBase ? baseMetadata(place) : {};
+    saveAdapter(adapter, model, parameters, hubNameOf(job.model.base!) ?? place, origin, metadata);
     if (keepsHalf(model))
       say(`the adapter is saved in ${adapter}; merging it into the base (${bytesText(resultBytes(prepared))})`);
   }
@@ -105,6 +114,13 @@ export function* savingTrained(
         : mergedParameters(model, parameters, mergeInto),
   };
   yield* savingWeights(folder, whole, tokenizer === undefined ? undefined : tokenIdsOf(tokenizer));
+  try {
+    // A large base is read for minutes, during which it may be written to.
+    if (mustMatchBase) requireSameBase(job, prepared.dataFolder);
+  } catch (error) {
+    for (const file of weightFiles(folder)) rmSync(file, { force: true });
+    throw error;
+  }
 }
 
 /**

@@ -1,13 +1,15 @@
 import { checkExamples, type ExampleSet, measureScaling, measureTargets, type Scaling } from '../../data/examples.ts';
 import type { TableLayout } from '../../data/tables/layout.ts';
-import { trustedFiles } from '../../data-loading/data-files.ts';
+import { trustedFiles, validationFiles } from '../../data-loading/data-files.ts';
 import { checkDpSgdSplit, readExamples, refuseEmptyDpSgdShard } from '../../data-loading/job-data.ts';
 import { type Preparation, splitRuleFor } from '../../data-loading/preparation.ts';
-import { hasValidationData, holdsOutOwn } from '../../protocol/run-file/job.ts';
+import { type ExamplePreparation, openValidationExamples } from '../../data-loading/run-data.ts';
+import { heldOutShare, holdsOutOwn } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { DataSummary } from './data-summary.ts';
 import { encodingNotices, piecewiseFor } from './table-encoding.ts';
 import { trainingHash } from './training-files.ts';
+import { sharedExampleNotices, validationHash } from './validation-files.ts';
 
 export async function prepareExamples(job: Job, folder: string, given: Preparation | undefined): Promise<DataSummary> {
   const files = trustedFiles(job, folder);
@@ -38,7 +40,7 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
     if (training.length < job.islands) refuseEmptyDpSgdShard(job, job.islands);
   }
   // With private data each site holds out its own examples, and the host's file may only describe the columns.
-  if (!holdsOutOwn(job) && hasValidationData(job)) checkExamples(validation, 'The held-out part');
+  if (!holdsOutOwn(job) && heldOutShare(job) > 0) checkExamples(validation, 'The held-out part');
   const known = given !== undefined && given.kind !== 'text' ? given : undefined;
   // Pixels are scaled per channel. Scaled on its own, a pixel that is almost always black would get huge values.
   const groups = channels ?? set.shape.reduce((product, d) => product * d, 1);
@@ -52,7 +54,7 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
   const common = { scaling, shape, outputs, ...(split && { split }), ...(trainingSha256 && { trainingSha256 }) };
   // The listing describes the host's folder, and a federation's sites read their own. A begun run keeps what it has.
   const hasListing = given !== undefined || !job.data.private;
-  const preparation: Preparation =
+  const preparation: ExamplePreparation =
     layout === undefined
       ? { kind: 'images', ...common, ...(format && { format }), ...(listing && hasListing && { listing }) }
       : {
@@ -62,15 +64,25 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
           ...targetScalingOf(set, training, known),
           ...(piecewise && { piecewise }),
         };
+  const named = validationFiles(job, folder);
+  const separate = named.length > 0 ? await openValidationExamples(job, preparation, named, false) : undefined;
+  const validationSha256 = await validationHash(
+    job,
+    separate?.imageFiles ?? named,
+    given?.validationSha256,
+    separate?.imageFiles && separate.set.targets.join(),
+  );
   return {
-    preparation,
+    preparation: { ...preparation, ...(validationSha256 && { validationSha256 }) },
     sizes: { kind: 'examples', shape, outputs },
     training: training.length,
-    heldOut: validation.length,
+    heldOut: (separate?.rows ?? validation).length,
     targets: { perEpoch: training.length, perStep: job.batch },
     readings,
     notices: [
       ...notices,
+      ...(separate?.notices ?? []).map((notice) => `data.validation: ${notice}`),
+      ...(separate && given === undefined ? sharedExampleNotices(set, separate.set) : []),
       ...(job.model.task === undefined ? numbersAsClasses(layout) : []),
       ...(job.data.private ? disclosureNotices(layout, set.count) : []),
       ...(isNewTable ? encodingNotices(job, layout) : []),

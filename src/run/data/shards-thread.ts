@@ -95,7 +95,7 @@ async function open({ job, preparation, dataFolder, folder }: ThreadOptions) {
     return { key, cut };
   }
   const pixels = preparation.kind === 'images' ? preparation.scaling : null;
-  const examples = await openRunExamples(job, preparation, files, pixels === null);
+  const examples = await openRunExamples(job, preparation, files, pixels === null, validation);
   const cut: Cutter = (part, write) => {
     const { set, rows } = part === 'held-out' ? examples.heldOut() : examples.training(shardOf(part));
     return write((sink) => cutExamples(set, rows, pixels, sink));

@@ -1,17 +1,20 @@
 /** Checks of the files that `data.validation` names. */
-import { createHash } from 'node:crypto';
+import { createHash, hash as hashOf } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { DataError } from '../../data/data-keys.ts';
+import { type ExampleSet, rowsOfSet } from '../../data/examples.ts';
 import type { Corpus, Passages } from '../../data/text/corpus.ts';
 import { isRemoteData } from '../../data-loading/data-files.ts';
 import { validationSources } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { integer } from '../../util/format.ts';
 
 /**
  * The SHA-256 of a run's local validation files. Losses on different files cannot be compared, so a resumed run must
  * find the same ones.
  *
  * @param stored the hash with which a resumed run began
+ * @param labels of images in class folders, whose files do not contain them
  * @returns undefined without such files; a URL or Hub split is pinned by its name
  * @throws HelioError HELIO-1003 if the files have changed
  */
@@ -19,9 +22,10 @@ export async function validationHash(
   job: Job,
   files: readonly string[],
   stored: string | undefined,
+  labels = '',
 ): Promise<string | undefined> {
   const sources = validationSources(job);
-  const hash = createHash('sha256');
+  const hash = createHash('sha256').update(labels);
   const isLocal = sources.length > 0 && !sources.some(isRemoteData);
   for (const file of isLocal ? files : []) for await (const chunk of createReadStream(file)) hash.update(chunk);
   const current = isLocal ? hash.digest('hex') : undefined;
@@ -32,6 +36,21 @@ export async function validationHash(
       `The files of ${validation} have changed since the run began, so its losses could not be compared.`,
     'Restore them, or start a new run. `heliotrope eval RUN --data FILE` scores the model on other data.',
   );
+}
+
+/** Warns of validation examples that are also trained on. Few distinct rows, as of categories, repeat by chance. */
+export function sharedExampleNotices(training: ExampleSet, validation: ExampleSet): readonly string[] {
+  const keysOf = (set: ExampleSet): readonly string[] => {
+    const { features, targets } = rowsOfSet(set);
+    const bytes = (row: number) => features(row) as Float32Array | Float64Array;
+    return Array.from({ length: set.count }, (_, row) => hashOf('sha1', bytes(row), 'base64') + targets(row)[0]);
+  };
+  const trained = new Set(keysOf(training));
+  const shared = keysOf(validation).filter((key) => trained.has(key)).length;
+  if (shared === 0 || 2 * trained.size < training.count) return [];
+  return [
+    `${integer(shared)} of the ${integer(validation.count)} examples of data.validation are also training examples, so the validation loss may be too low.`,
+  ];
 }
 
 function layoutOf(passages: Passages): string | undefined {

@@ -29,6 +29,7 @@ import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { requireSameDataOrder } from '../prepare/work-defaults.ts';
 import { storePhaseStarts } from './phase-starts.ts';
+import { inputsOf, requireSameInputs } from './run-inputs.ts';
 import { checkBudgetToExtend } from './spent-budget.ts';
 
 export interface LoadRunStateOptions {
@@ -96,8 +97,10 @@ export async function loadRunState({
     );
   }
   const last = history.sessions.at(-1);
+  const inputs = await inputsOf(prepared);
   if (last !== undefined) checkResumedSettings(last.settings.outer, settings.outer);
   if (last !== undefined && recovery?.state.merges !== 0) {
+    requireSameInputs(last.settings.inputs, inputs);
     requireSameDataOrder(last.settings, settings);
     if (recovery !== undefined) requireSameMixture(last.settings, settings, recovery.state);
   }
@@ -144,14 +147,14 @@ export async function loadRunState({
   const aggregation = await WorkerAggregation.begin(fragments, job.outer, from, undefined, disk, hosting);
   try {
     if (recovery === undefined) {
-      await store.beginSession(settings);
+      await store.beginSession({ ...settings, inputs });
       return { state: initialState(settings), recoveredMs: undefined, records: [], aggregation };
     }
     const { records, seq, trainedMs } = recovery;
     const state = best === undefined ? recovery.state : rolledBack({ ...recovery.state, trainedMs }, best.validated);
     if (best === undefined) await replay(aggregation, kept === history ? recovery : recover(kept)!);
     await store.truncate(seq);
-    await store.beginSession(settings);
+    await store.beginSession({ ...settings, inputs });
     if (best !== undefined) {
       await store.saveSuspended({ state, blobs: await saveCheckpoint(blobs, aggregation) });
       const step = stepText(runStepOf(state), settings.steps);

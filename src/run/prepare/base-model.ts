@@ -1,6 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { fetchModel, modelChain, openModel, tokenizerFolderOf } from '../../config/model-chain.ts';
+import { fetchModel, modelChain, openModel, requireSameBase, tokenizerFolderOf } from '../../config/model-chain.ts';
 import { baseTokenizer } from '../../config/run-tokenizer.ts';
 import { type Preparation, type Reading, readingOf, type TextPreparation } from '../../data-loading/preparation.ts';
 import { placeOfModel } from '../../hub/model.ts';
@@ -35,7 +35,7 @@ export interface PreparedBase {
  * Downloads and opens the base model, if the job has one.
  *
  * @param isNew false for a resumed run, whose LoRA settings keep the meaning that they started with
- * @throws HelioError HELIO-3001 if the model cannot be used, HELIO-1002 if the job contradicts it
+ * @throws HelioError HELIO-3001 if the model cannot be used or has changed, HELIO-1002 if the job contradicts it
  */
 export async function prepareBase(job: Job, dataFolder: string, isNew: boolean): Promise<PreparedBase | undefined> {
   const { base, lora: given, quantization } = job.model;
@@ -45,6 +45,7 @@ export async function prepareBase(job: Job, dataFolder: string, isNew: boolean):
   const opened = openModel(folder);
   try {
     const model = modelForContext(asStarted(matchingModel(job, opened.model), job, isNew), job.context);
+    const baseSha256 = requireSameBase(job, dataFolder);
     const own = basePreparation(folder);
     const text = isNew ? await baseTokenizer(job, dataFolder, own) : { preparation: own, notices: [] };
     const { lora, notices } = isNew && given !== undefined ? resolveLora(given, model) : { lora: given, notices: [] };
@@ -61,6 +62,7 @@ export async function prepareBase(job: Job, dataFolder: string, isNew: boolean):
           ...(quantization && { quantization }),
           ...jobModelOf(model),
           ...(published && { published }),
+          baseSha256,
         },
       },
       model,
@@ -124,6 +126,7 @@ function matchingModel(job: Job, base: ModelConfig): LanguageConfig {
     config: _config,
     tensors: _tensors,
     published: _published,
+    baseSha256: _baseSha256,
     ...specified
   } = job.model;
   if (architecture === 'gpt2' && base.architecture !== 'gpt2')

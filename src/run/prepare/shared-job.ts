@@ -12,7 +12,8 @@ export const WITHHELD = 'withheld';
  * The base model, weights and tokenizer are transferred, so only their names remain.
  */
 export function sharedJob(job: Job): Job {
-  const { model } = job;
+  // Released islands reject this key. Islands check the base against the hash of its offer.
+  const { baseSha256: _baseSha256, ...model } = job.model;
   // Islands get the template with the tokenizer's files, and released islands reject the key.
   const { chatTemplate: _chatTemplate, ...tokenizer } = job.tokenizer;
   // Islands must not learn what the tenant is willing to pay. Only the host uses tasks and trackers, and publishes.
@@ -52,7 +53,6 @@ export function sharedJob(job: Job): Job {
 function withoutValidationSettings(data: Job['data']): Job['data'] {
   if (!('heldOut' in data)) return data;
   const heldOut = data.heldOut || Number.EPSILON;
-  if (!('paths' in data)) return { ...data, heldOut };
   const { validation: _, ...rest } = data;
   return { ...rest, heldOut };
 }

@@ -1,6 +1,7 @@
 /** Low-priority child process that scores a run's initial or trained model on its tasks. `score-run.ts` starts it. */
 
 import { loadJobTask } from '../../config/job-tasks.ts';
+import { requireSameBase } from '../../config/model-chain.ts';
 import { storedJobOf } from '../../config/run-file.ts';
 import { placeOfModel } from '../../hub/model.ts';
 import { lowerBackgroundPriority } from '../../util/priority.ts';
@@ -15,6 +16,7 @@ const notify = (notice: string): void => void send({ kind: 'notice', notice });
 
 async function scoreAll(): Promise<void> {
   const { model, seed, tasks = [] } = storedJobOf(folder);
+  if (stage === 'before' && model.baseSha256 !== undefined) requireSameBase({ model }, folder);
   // Adapters start at zero, so the initial model of a fine-tuning run is its base.
   const scorer =
     stage === 'before' && model.base !== undefined

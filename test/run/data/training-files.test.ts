@@ -3,7 +3,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
+import { trustedFiles, validationFiles } from '../../../src/data-loading/data-files.ts';
+import { type ExamplePreparation, openRunExamples } from '../../../src/data-loading/run-data.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
+import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 import { folderWith, grayPng, idx, pattern } from '../../fixtures/images/files.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-changed-'));
@@ -44,6 +47,48 @@ it.each([
   expect((await prepareRun(job, folder, preparation)).preparation).toEqual(preparation);
   writeFileSync(path.join(folder, name), contentOf(2));
   await expect(prepareRun(job, folder, preparation)).rejects.toThrow('have changed since the run began');
+});
+
+describe('data.validation', () => {
+  const rows = (from: number, count: number): string =>
+    `x,y\n${numbers(count, (i) => from + i)
+      .map((x) => `${x + 0.5},${x % 2 === 0 ? 'a' : 'b'}`)
+      .join('\n')}`;
+  const pictures = (from: number, count: number) =>
+    Object.fromEntries(
+      numbers(count, (i) => from + i).map((i) => [`${i % 2 ? 'cat' : 'dog'}/${i}.png`, grayPng(pattern(i, 8))]),
+    );
+  const prepare = (data: object) =>
+    prepareRun(resolveRunFile(JSON.stringify({ data, islands: 1 }), 'run.yaml', folder), folder);
+  const table = { table: 'train.csv', target: 'y', validation: 'valid.csv' };
+
+  it.each<[string, () => { readonly validation: string }, string, string | Uint8Array]>([
+    ['a table', () => table, '', rows(100, 5)],
+    [
+      'images',
+      () => ({ images: folderWith(folder, pictures(0, 20)), validation: folderWith(folder, pictures(19, 5)) }),
+      'cat/21.png',
+      grayPng(pattern(99, 8)),
+    ],
+  ])('of %s is validated on, and must not change', async (_, dataOf, name, changed) => {
+    writeFileSync(path.join(folder, 'train.csv'), rows(0, 20));
+    writeFileSync(path.join(folder, 'valid.csv'), rows(19, 5));
+    const data = dataOf();
+    const { job, preparation, trainingTokens, heldOutTokens, notices } = await prepare(data);
+    expect([trainingTokens, heldOutTokens]).toEqual([20, 5]);
+    expect(notices.join()).toContain('1 of the 5 examples of data.validation are also training examples');
+    expect(sharedJob(job).data).not.toHaveProperty('validation');
+    const files = [trustedFiles(job, folder), true, validationFiles(job, folder)] as const;
+    const examples = await openRunExamples(job, preparation as ExamplePreparation, ...files);
+    expect([examples.training({ index: 0, count: 1 }).rows.length, examples.heldOut().rows.length]).toEqual([20, 5]);
+    expect((await prepareRun(job, folder, preparation)).preparation).toEqual(preparation);
+    writeFileSync(path.resolve(folder, data.validation, name), changed);
+    await expect(prepareRun(job, folder, preparation)).rejects.toThrow('data.validation have changed');
+  });
+
+  it('is refused if the sites hold out their own examples', async () => {
+    await expect(prepare({ ...table, private: true })).rejects.toThrow('each site validates on its own examples');
+  });
 });
 
 describe('a run on a folder of images', () => {

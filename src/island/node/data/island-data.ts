@@ -143,7 +143,7 @@ export async function openRunData(
     if (say !== undefined) reportTruncation(job, training, say);
     return { ...textBatches(job, training, seed), heldOut };
   }
-  const examples = await openRunExamples(job, preparation, files);
+  const examples = await openRunExamples(job, preparation, files, true, options.validationFiles);
   for (const notice of examples.notices ?? []) say?.(notice);
   const { set, rows } = examples.heldOut();
   return {

@@ -1,0 +1,77 @@
+/** Identifies a base model by its content, so that trained adapters are never combined with other weights. */
+import { createHash } from 'node:crypto';
+import { closeSync, existsSync, openSync, readSync, statSync } from 'node:fs';
+import path from 'node:path';
+import { z } from 'zod';
+import { isDownloadedModel, publishedHashes, publishedHashesSavedMs } from '../hub/model.ts';
+import { baseHashesFolder } from '../island/node/storage/local-base.ts';
+import { fingerprintOf } from '../island/node/storage/verified-bases.ts';
+import { ADAPTER_CONFIG, ADAPTER_WEIGHTS } from '../ml/models/adapter-config.ts';
+import { configReader } from '../ml/models/config-reader.ts';
+import { isAdapterFolder } from '../ml/models/model-folder.ts';
+import { readText, weightFiles } from '../ml/models/shards.ts';
+import { orUndefined } from '../util/attempt.ts';
+import { explainSystemError } from '../util/errors.ts';
+import { writeFileAtomic } from '../util/files.ts';
+import { readRebuildable } from '../util/json-file.ts';
+import { stateFolder } from '../util/state-folder.ts';
+
+const CHUNK_BYTES = 2 ** 22;
+
+/**
+ * The SHA-256 of a model's weights and configuration, wherever its folders are. A large file is read only once on each
+ * machine, and not at all if the Hub has listed its hash.
+ *
+ * @param chain the folders of its adapters, and then that of the full model
+ * @throws HelioError if a file cannot be read
+ */
+export function modelChecksum(chain: readonly string[]): string {
+  const hash = createHash('sha256');
+  for (const folder of chain) {
+    const isAdapter = isAdapterFolder(folder);
+    const file = path.join(folder, isAdapter ? ADAPTER_CONFIG : 'config.json');
+    const { base_model_name_or_path: _, ...config } = configReader(readText(file), file).json;
+    hash.update(JSON.stringify(config));
+    for (const weights of isAdapter ? [path.join(folder, ADAPTER_WEIGHTS)] : weightFiles(folder))
+      hash.update(listedChecksum(weights) ?? cachedChecksum(weights));
+  }
+  return hash.digest('hex');
+}
+
+/** The Hub's hash of a downloaded file that has not been written to since. */
+function listedChecksum(file: string): string | undefined {
+  const folder = path.dirname(file);
+  const isUnchanged =
+    isDownloadedModel(folder) && existsSync(file) && statSync(file).mtimeMs <= publishedHashesSavedMs(folder);
+  return isUnchanged ? publishedHashes(folder)[path.basename(file)] : undefined;
+}
+
+/** By fingerprint, in case the state folder is read-only. */
+const known = new Map<string, string>();
+
+function cachedChecksum(file: string): string {
+  const fingerprint = fingerprintOf(file);
+  if (fingerprint === undefined) return checksumOf(file);
+  const record = path.join(baseHashesFolder(stateFolder(process.env)), `${fingerprint}.sha256.json`);
+  const stored = known.get(fingerprint) ?? readRebuildable(record, z.string().length(64));
+  if (stored !== undefined) return stored;
+  const checksum = checksumOf(file);
+  known.set(fingerprint, checksum);
+  orUndefined(() => writeFileAtomic(record, JSON.stringify(checksum)));
+  return checksum;
+}
+
+function checksumOf(file: string): string {
+  const [hash, chunk] = [createHash('sha256'), Buffer.allocUnsafe(CHUNK_BYTES)];
+  let descriptor: number | undefined;
+  try {
+    descriptor = openSync(file, 'r');
+    for (let bytes = readSync(descriptor, chunk); bytes > 0; bytes = readSync(descriptor, chunk))
+      hash.update(chunk.subarray(0, bytes));
+    return hash.digest('hex');
+  } catch (error) {
+    throw explainSystemError(error, `read ${file}`);
+  } finally {
+    if (descriptor !== undefined) closeSync(descriptor);
+  }
+}

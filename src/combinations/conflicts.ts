@@ -66,6 +66,7 @@ const IN_SIMULATION = { reportedIn: 'src/launch/simulated/open-learning.ts' };
 const IN_EMBEDDED_ENGINE = { reportedIn: 'src/island/trainer/embedded-engine.ts' };
 const IN_PYTORCH_ENGINE = { reportedIn: 'src/island/node/trainer/pytorch-engine.ts' };
 
+const IN_LOAD_STATE = { reportedIn: 'src/run/lifecycle/load-state.ts' };
 const IN_SLICED_EXCHANGE = { reportedIn: 'src/coordinator/server/sliced-exchange.ts' };
 const IN_HAND_OVER = { reportedIn: 'src/coordinator/features/hand-over/server.ts' };
 const USE_SHARDS = 'Remove outer.dataAssignment.';
@@ -99,7 +100,7 @@ const UNWEIGHTED_RULES = offWith(
   { ...IN_IGNORED_KEYS, exceptWith: 'geometric-median' },
 );
 
-/** The features behind `canSlice` in `outer/slices.ts`. */
+/** The run-file features behind `canSlice` in `outer/slices.ts`. */
 const WHOLE_FRAGMENTS = [
   'sparse-upload',
   'sparse-download',
@@ -772,9 +773,13 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     ),
   ],
   slices: [
-    offWith(WHOLE_FRAGMENTS, '{setting} needs whole fragments, so one thread merges each of them', NONE, {
-      reportedIn: 'src/run/lifecycle/load-state.ts',
-    }),
+    offWith(WHOLE_FRAGMENTS, '{setting} needs whole fragments, so one thread merges each of them', NONE, IN_LOAD_STATE),
+    offWith(
+      ['running-statistics', 'plug-in-optimizer'],
+      'merged statistics and plug-in optimizers need whole fragments, so one thread or merge worker holds each of them',
+      'To spread a large model, raise outer.fragments.',
+      IN_LOAD_STATE,
+    ),
   ],
   'sliced-transfers': [
     offWith('verification', 'the host checks an update as a whole', NONE, IN_SLICED_EXCHANGE),

@@ -264,8 +264,10 @@ export const CIRCUMSTANCES = {
   'dry-run': { name: 'dry run', when: '`heliotrope train --dry-run`' },
   slices: {
     name: 'slicing',
-    when: 'Automatic for a fragment larger than `outer.sliceElements`, without batch normalization or a plug-in optimizer',
+    when: 'Automatic for a fragment larger than `outer.sliceElements`',
   },
+  'running-statistics': { name: 'merged statistics', when: 'A model with batch normalization or `merged_buffers`' },
+  'plug-in-optimizer': { name: 'plug-in outer optimizer', when: '`outer.optimizer` names one that is not built in' },
   'sliced-transfers': {
     name: 'transfer of slices',
     when: 'Automatic with slicing. An island without it exchanges whole fragments, which the host cuts and joins',

@@ -29,15 +29,16 @@ export const LEFT_OUT: Readonly<Partial<Record<FeatureId, string>>> = {
   'private-examples': 'stands for two other features, which the runs have',
   'private-text': 'stands for two other features, which the runs have',
   'round-verification': 'needs an island without step-checks, which test/e2e/step-checks.test.ts has',
-  slices: 'needs more than 262,144 trained values, which test/coordinator/aggregation/slices.test.ts has',
-  'sliced-transfers': 'needs as many values and a real host, which test/island/slices.test.ts has',
-  'merge-workers': 'needs a bucket and worker processes, which test/e2e/merge-workers.test.ts has',
+  'running-statistics': 'only turns off slicing, which test/coordinator/aggregation/slices.test.ts has',
+  'plug-in-optimizer': 'only turns off slicing, which test/coordinator/aggregation/slices.test.ts has',
   failover: 'needs several hosts and PostgreSQL',
   uploads: 'only puts files into a data folder',
 };
 
 /** A simulation has none of these, because it starts no processes. */
 export const ONLY_HOSTED: readonly CircumstanceId[] = ['python-island', 'regional-averaging', 'market', 'verification'];
+/** A simulation lacks these too. They need a larger model, so they get runs of their own. */
+export const SLICED = ['slices', 'sliced-transfers', 'merge-workers'] as const;
 const ANYWHERE: Features = [
   ...EXAMPLE_IDS.filter((id) => LEFT_OUT[id] === undefined),
   ...(['embedded-engine', 'pytorch-engine', 'relay', 'no-peer-port', 'hub-data', 'streaming'] as const),
@@ -118,7 +119,7 @@ function coveringRuns(always: Features, candidates: Features, trained: Set<strin
   return runs;
 }
 
-/** The cheapest kind of run takes as many pairs as it can: simulated, then simulated with PyTorch, then hosted. */
+/** The cheapest kind of run takes as many pairs as it can: simulated, then simulated with PyTorch, then hosted, then sliced. */
 export function plannedRuns(): readonly Features[] {
   const trained = new Set<string>();
   const withoutPyTorch = ANYWHERE.filter((id) => !needsPyTorch(completed([id])));
@@ -129,6 +130,8 @@ export function plannedRuns(): readonly Features[] {
       trained,
     ),
     ...coveringRuns(['simulation'], ANYWHERE, trained),
-    ...coveringRuns([], [...ANYWHERE, ...ONLY_HOSTED], trained),
+    ...[[], SLICED, SLICED.slice(0, -1)].flatMap((always) =>
+      coveringRuns(always, [...ANYWHERE, ...ONLY_HOSTED], trained),
+    ),
   ];
 }

@@ -1,6 +1,6 @@
 /**
- * Trains a run with a real host and one island of each of the run's types. The host, the relay and the full islands share
- * one process. Python islands, the market and its provider have their own.
+ * Trains a run with a real host and one island of each of the run's types. The host, its merge workers, the relay and
+ * the full islands share one process. Python islands, the market and its provider have their own.
  */
 import { type ChildProcess, execFile, fork } from 'node:child_process';
 import { mkdirSync, readFileSync, symlinkSync } from 'node:fs';
@@ -77,9 +77,8 @@ class Commands {
     });
   }
 
-  /** Waits for the link that a command prints under this JSON key. */
-  link(key: string): Promise<string> {
-    const pattern = RegExp(`"${key}": ?"(http[^"]+)"`);
+  /** Waits for the link that a command prints, which is the pattern's first group. */
+  link(pattern: RegExp): Promise<string> {
     return new Promise((resolve) => {
       const look = (): void => {
         const found = pattern.exec(this.#stdout)?.[1];
@@ -132,13 +131,20 @@ export async function hosted(
     promisify(execFile)(PYTHON!, args, { cwd: folder, env: pythonEnvironment(process.env), signal: ended.signal });
   const stateOf = (who: string): readonly string[] => ['--name', who, '--state', path.join(folder, `${name}-${who}`)];
 
-  const running: Promise<unknown>[] = [commands.run('serve', `${name}.yaml`, '--port', '0', '--no-lan', '--jsonl')];
-  const printed = (key: string): Promise<string> =>
-    Promise.race([commands.link(key), Promise.all(running).then(() => Promise.reject(new Error(`no ${key}`)))]);
+  const flags = has('merge-workers') ? ['--merge-workers', '2', '--blobs', `s3://runs/${name}`] : [];
+  const running: Promise<unknown>[] = [
+    commands.run('serve', `${name}.yaml`, '--port', '0', '--no-lan', '--jsonl', ...flags),
+  ];
+  const printed = (key: string, pattern = RegExp(`"${key}": ?"(http[^"]+)"`)): Promise<string> =>
+    Promise.race([commands.link(pattern), Promise.all(running).then(() => Promise.reject(new Error(`no ${key}`)))]);
+  if (has('merge-workers')) {
+    const link = await printed('link for workers', /heliotrope worker '(http[^']+)'/);
+    running.push(...[1, 2].map(() => commands.run('worker', link, '--state', folder)));
+  }
   let link = await printed('invitation');
   const numbers = islands.map((_, index) => String(index + 1));
   const loops = (at: string, which: readonly string[]): Promise<unknown> =>
-    python(path.join(import.meta.dirname, 'own_loops.py'), at, ...which);
+    python(path.join(import.meta.dirname, 'own_loops.py'), at, has('slices') ? '520' : '16', ...which);
   if (has('relay')) {
     // The host admits a relay once an island has uploaded the external model.
     if (has('external')) running.push(loops(link, numbers.splice(0, 1)));
@@ -165,6 +171,7 @@ export async function hosted(
   const read = (file: string): string => readFileSync(path.join(folder, 'runs', name, file), 'utf8').trim();
   const summary = JSON.parse(read('summary.json')) as Summary;
   expect(summary.islandDetails, commands.stderr).toHaveLength(islands.length);
+  if (has('merge-workers')) expect(commands.stderr).toContain('merging share 2');
   const records = read('metrics.jsonl')
     .split('\n')
     .map((line) => JSON.parse(line) as RunRecord);

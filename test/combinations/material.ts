@@ -52,6 +52,14 @@ export async function writeTransformersBase(folder: string): Promise<void> {
   writeFileSync(tokenizer, JSON.stringify(trainBpe(['to be'], 257)));
 }
 
+/** Enough trained values for two slices in each of two fragments. A fine-tune starts from `runs/wide`, or from gemma. */
+function slicedModel(ids: readonly FeatureId[]): Readonly<Record<string, unknown>> {
+  if (ids.includes('external')) return {};
+  if (ids.includes('classifier')) return { hidden: [520, 520] };
+  if (ids.includes('transformers')) return { lora: { rank: 336 } };
+  return ids.includes('fine-tuning') ? { base: './runs/wide', lora: { rank: 96 } } : { hiddenSize: 160 };
+}
+
 /** The run file of `examples.ts`, with the data and base of this file. */
 export function trainableRunFile(ids: readonly FeatureId[]): Readonly<Record<string, unknown>> {
   const has = (id: FeatureId): boolean => ids.includes(id);
@@ -64,6 +72,7 @@ export function trainableRunFile(ids: readonly FeatureId[]): Readonly<Record<str
   return [
     has('external') ? {} : { data: has('classifier') ? { table: pathOf('a') } : textData(ids, pathOf) },
     has('transformers') ? { model: { base: './gemma' } } : {},
+    has('slices') ? { model: slicedModel(ids), outer: { sliceElements: 2 ** 18 } } : {},
     has('market') ? { market: {} } : {},
   ].reduce(merged, runFileWith(examples));
 }

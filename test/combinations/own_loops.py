@@ -1,4 +1,4 @@
-"""Runs one training loop of an external model for each number. Usage: own_loops.py LINK NUMBER..."""
+"""Runs one training loop of an external model for each number. Usage: own_loops.py LINK WIDTH NUMBER..."""
 
 import multiprocessing
 import multiprocessing.connection
@@ -13,9 +13,11 @@ import heliotrope
 ROWS = 64
 
 
-def train(number: int, link: str) -> None:
+def train(number: int, link: str, width: int) -> None:
     torch.manual_seed(0)
-    model = nn.Sequential(nn.Linear(8, 16), nn.Tanh(), nn.Linear(16, 16), nn.Tanh(), nn.Linear(16, 1))
+    model = nn.Sequential(
+        nn.Linear(8, width), nn.Tanh(), nn.Linear(width, width), nn.Tanh(), nn.Linear(width, 1)
+    )
     optimizer = torch.optim.AdamW(model.parameters(), 0.01)
     held_out = torch.randn(ROWS, 8)
     torch.manual_seed(number)
@@ -46,7 +48,8 @@ if __name__ == "__main__":
     torch.optim.AdamW([torch.zeros(1, requires_grad=True)])
     context = multiprocessing.get_context("fork")
     loops = [
-        context.Process(target=train, args=(int(number), sys.argv[1]), daemon=True) for number in sys.argv[2:]
+        context.Process(target=train, args=(int(number), sys.argv[1], int(sys.argv[2])), daemon=True)
+        for number in sys.argv[3:]
     ]
     for loop in loops:
         loop.start()

@@ -12,6 +12,7 @@ import { streamedDatasetOf } from '../../src/data-loading/hub-dataset-files.ts';
 import { fetchHubDatasets } from '../../src/hub/dataset.ts';
 import { trainInWorld } from '../../src/launch/simulated/train-in-world.ts';
 import { readSafetensors } from '../../src/ml/tensor/safetensors.ts';
+import { sliceElementsOf } from '../../src/outer/slices.ts';
 import { saveTrained } from '../../src/run/checkpoints/save-model.ts';
 import { initialParameters } from '../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
@@ -20,8 +21,9 @@ import { type LearningWorld, parseWorld } from '../../src/simulate/world-file.ts
 import { scratch } from '../e2e/command.ts';
 import { type DatasetHub, startDatasetHub } from '../hub/dataset-hub.ts';
 import { PYTHON } from '../pytorch/python.ts';
+import { HAS_S3, type S3Server, startS3 } from '../services/s3.ts';
 import { IS_SOAK } from '../soak.ts';
-import { completed, isOn, LEFT_OUT, needsPyTorch, ONLY_HOSTED, plannedRuns, trains } from './covering.ts';
+import { completed, isOn, LEFT_OUT, needsPyTorch, ONLY_HOSTED, plannedRuns, SLICED, trains } from './covering.ts';
 import { isAccepted, isExample, merged, pairsOf } from './examples.ts';
 import { hosted, islandsOf } from './hosted.ts';
 import { trainableRunFile, writeData, writeTransformersBase } from './material.ts';
@@ -32,6 +34,7 @@ const RUNS = plannedRuns().map((ids, index) => ({ name: `run-${index}`, ids }));
 const folder = scratch();
 const authorities = getCACertificates();
 let hub: DatasetHub;
+let s3: S3Server | undefined;
 
 function write(name: string, content: object): string {
   writeFileSync(path.join(folder, `${name}.yaml`), JSON.stringify(content));
@@ -48,11 +51,14 @@ beforeAll(async () => {
     HELIOTROPE_HOME: path.join(folder, 'home'),
     HELIOTROPE_PYTHON: PYTHON,
   };
-  for (const [name, value] of Object.entries(environment)) vi.stubEnv(name, value);
+  // The hosted runs share a process, which gets the environment once.
+  if (IS_SOAK && HAS_S3) s3 = await startS3();
+  for (const [name, value] of Object.entries({ ...environment, ...s3?.environment })) vi.stubEnv(name, value);
   writeData(folder, hub);
   await simulate('base', []);
 });
-afterAll(() => {
+afterAll(async () => {
+  await s3?.stop();
   hub.close();
   setDefaultCACertificates(authorities);
   vi.unstubAllEnvs();
@@ -122,6 +128,8 @@ async function expectTrained(name: string, ids: Features): Promise<void> {
   const missing = ids.filter((id) => isExample(id) && RUN_FEATURES[id].valueIn(prepared?.job ?? job) === false);
   // One key gives the weights for merging or for sampling.
   expect(missing).toEqual(ids.includes('weighted-sampling') ? ids.filter((id) => id === 'site-weights') : []);
+  if (prepared !== undefined)
+    expect(sliceElementsOf(prepared.job.outer, prepared.fragments) !== undefined).toBe(isOn('slices', ids));
   // The loops define an external model, and the best model may be the first. Their validation loss has changed.
   if (prepared === undefined || isOn('keep-best', ids)) return;
   const untrained = path.join(folder, `${name}-untrained`);
@@ -136,7 +144,7 @@ async function expectTrained(name: string, ids: Features): Promise<void> {
 it('the runs cover every accepted pair of the table', () => {
   const pairs = pairsOf((Object.keys(FEATURES) as FeatureId[]).filter((id) => LEFT_OUT[id] === undefined));
   const cannotOccur = (pair: Features): boolean =>
-    pair.includes('simulation') && ONLY_HOSTED.some((id) => pair.includes(id));
+    pair.includes('simulation') && [...ONLY_HOSTED, ...SLICED].some((id) => pair.includes(id));
   const untrained = pairs.filter(
     (pair) => isAccepted(completed(pair)) && !cannotOccur(pair) && !RUNS.some(({ ids }) => trains(ids, pair)),
   );
@@ -151,9 +159,12 @@ it('DPO with packing is refused once the data are read', async () => {
 for (const { name, ids } of RUNS) {
   const isSimulated = ids.includes('simulation');
   const isSlow = !isSimulated || needsPyTorch(ids);
-  const canRun = (IS_SOAK || !isSlow) && (PYTHON !== undefined || !needsPyTorch(ids));
+  const hasPrograms = (PYTHON !== undefined || !needsPyTorch(ids)) && (HAS_S3 || !ids.includes('merge-workers'));
+  const canRun = (IS_SOAK || !isSlow) && hasPrograms;
   it.runIf(canRun)(`${isSlow ? '[soak] ' : ''}${name} trains with ${ids.join(', ')}`, async () => {
     if (ids.includes('transformers')) await writeTransformersBase(folder);
+    else if (ids.includes('slices') && ids.includes('fine-tuning') && !existsSync(path.join(folder, 'runs/wide')))
+      await simulate('wide', ['slices']);
     await (isSimulated ? simulate : host)(name, ids);
     await expectTrained(name, ids);
   });

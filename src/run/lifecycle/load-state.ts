@@ -1,3 +1,4 @@
+import type { CircumstanceId } from '../../combinations/features.ts';
 import { noticeOf, refusalError, refusalIn, whyOff } from '../../combinations/lookup.ts';
 import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkResumedSettings } from '../../config/checks/outer-checks.ts';
@@ -14,7 +15,8 @@ import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import { exchangeFitsInMemory } from '../../island/core/memory-need.ts';
 import { spareMemoryBytes } from '../../ml/engine/machine-memory.ts';
-import { DEFAULT_SLICE_ELEMENTS } from '../../outer/slices.ts';
+import { statisticsOffset } from '../../outer/fragments/statistics.ts';
+import { DEFAULT_SLICE_ELEMENTS, isBuiltInOptimizer } from '../../outer/slices.ts';
 import { isEndless, stepText } from '../../protocol/run-file/endless.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { readStoredSummary } from '../../run-folder/summary-file.ts';
@@ -169,10 +171,13 @@ export async function loadRunState({
 }
 
 /** Says why a model that is large enough for slices has none. */
-function slicingNotices({ job, fragments }: PreparedRun): readonly string[] {
+export function slicingNotices({ job, fragments }: Pick<PreparedRun, 'job' | 'fragments'>): readonly string[] {
   const { sliceElements = DEFAULT_SLICE_ELEMENTS } = job.outer;
   const isLarge = sliceElements > 0 && fragments.some(({ elements }) => elements > sliceElements);
-  const conflict = isLarge ? whyOff('slices', job, ['slices']) : undefined;
+  const circumstances: CircumstanceId[] = ['slices'];
+  if (fragments.some((each) => statisticsOffset(each) < each.elements)) circumstances.push('running-statistics');
+  if (!isBuiltInOptimizer(job.outer.optimizer)) circumstances.push('plug-in-optimizer');
+  const conflict = isLarge ? whyOff('slices', job, circumstances) : undefined;
   return conflict === undefined ? [] : [noticeOf(conflict)];
 }
 

@@ -14,6 +14,7 @@ import { sliceElementsOf } from '../../../src/outer/slices.ts';
 import type { NumberCodecName } from '../../../src/protocol/codec-names.ts';
 import { contentHash } from '../../../src/protocol/hash.ts';
 import { openCheckpoint, readModel, saveCheckpoint } from '../../../src/run/checkpoints/run-checkpoint.ts';
+import { slicingNotices } from '../../../src/run/lifecycle/load-state.ts';
 import { sharedJob } from '../../../src/run/prepare/shared-job.ts';
 import { scratch } from '../../e2e/command.ts';
 import {
@@ -105,6 +106,16 @@ describe('the size of a slice', () => {
     { secureAggregation: { minSites: 3, range: 8 } },
   ])('is the whole fragment with %j', (change) => {
     expect(sliceElementsOf({ ...outer, ...change }, sized(1e9))).toBeUndefined();
+  });
+
+  it('is the whole fragment with statistics or a plug-in optimizer, and the run says so', () => {
+    const job = resolveJob(parseRunFile('data: a\nislands: 2', 'run.yaml'), 'run');
+    const tensors = [{ name: 'mean', elements: 1e7, role: 'other', statistic: 'mean' }] as const;
+    const said = [expect.stringMatching(/^Slicing is off: .* need whole fragments/)];
+    expect(slicingNotices({ job, fragments: sized(1e7) })).toEqual([]);
+    expect(slicingNotices({ job, fragments: [{ index: 0, elements: 1e7, tensors }] })).toEqual(said);
+    const withPlugIn = { ...job, outer: { ...job.outer, optimizer: 'a-plug-in' } };
+    expect(slicingNotices({ job: withPlugIn, fragments: sized(1e7) })).toEqual(said);
   });
 });
 

@@ -4,6 +4,7 @@ import { describe, expect, it } from 'vitest';
 import type { Curve } from '../../src/api-schemas/history.ts';
 import type { LiveRecord } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
+import { CONVERSATIONS, writeTinyBase } from '../host/new-run/fixtures.ts';
 import { leaksIn, secretTexts } from '../run-folder/secrets.ts';
 import { SLOW_STEPS } from '../slow-steps.ts';
 import { firstVariants, IS_SOAK } from '../soak.ts';
@@ -252,6 +253,36 @@ describe('heliotrope train', () => {
       stderr: expect.stringContaining('Stopped while it was paused. To resume: heliotrope train --resume busy'),
     });
     expect(existsSync(path.join(folder, 'runs/busy/run.lock'))).toBe(false);
+  });
+
+  it('keeps the steps of a fine-tune that flags describe, if it is stopped in its only round', async () => {
+    const folder = scratch();
+    writeTinyBase(path.join(folder, 'tiny'));
+    writeFileSync(path.join(folder, 'chats.jsonl'), CONVERSATIONS);
+    const flags = '--model tiny --data chats.jsonl --engine embedded stop.steps=9000 outer.innerSteps=9000';
+    const training = startWarm(['train', ...flags.split(' ')], folder, SLOW_STEPS);
+    const made = path.join(folder, 'runs/chats');
+    await training.said(/ training$/m);
+    const reportedStep = (): number =>
+      Number([...readFileSync(path.join(made, 'metrics.jsonl'), 'utf8').matchAll(/"step":(\d+)/g)].at(-1)?.[1] ?? 0);
+    await expect.poll(reportedStep).toBeGreaterThan(0);
+    const step = reportedStep();
+    training.child.kill('SIGINT');
+    const { status, stdout } = await training.done;
+    expect([status, stdout]).toEqual([130, expect.not.stringContaining('Nothing was trained')]);
+    expect(summaryIn(made).checkpointStep).toBeGreaterThanOrEqual(step);
+    expect(globSync('**/*model.safetensors', { cwd: made })).toEqual([]);
+    expect(existsSync(path.join(made, 'command.sha256'))).toBe(true);
+  });
+
+  it('does not speak of waiting islands if its host is stopped without any', async () => {
+    const folder = scratch();
+    const serving = startWarm(['serve', lightRun(folder, 'alone', {}), '--port', '0'], folder);
+    await serving.said('heliotrope join');
+    serving.child.kill('SIGINT');
+    const { status, stderr } = await serving.done;
+    expect([status, stderr]).toEqual([130, expect.stringContaining('To resume: heliotrope serve --resume alone')]);
+    expect(stderr).not.toMatch(/islands (are )?wait/);
   });
 
   it('can be stopped before its coordinator listens', async () => {

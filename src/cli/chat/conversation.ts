@@ -1,13 +1,11 @@
-/** A conversation with a model in this process, on a terminal or for one message. */
+/** A conversation with a model in this process. */
 import { randomInt } from 'node:crypto';
 import { availableParallelism, tmpdir } from 'node:os';
-import { createInterface } from 'node:readline';
 import pc from 'picocolors';
 import type { Message } from '../../data/chat/conversation.ts';
 import { savedWeights } from '../../host/inference/run-model.ts';
 import type { Progress, Weights } from '../../host/inference/tasks.ts';
 import { TextGeneration } from '../../host/inference/text-generation.ts';
-import { HelioError } from '../../util/errors.ts';
 import { plain } from '../../util/terminal-text.ts';
 import { type CommandContext, printJson, tell } from '../common/context.ts';
 
@@ -71,67 +69,5 @@ export class Conversation {
 
   close(): Promise<void> {
     return this.#generation.release();
-  }
-}
-
-const MULTILINE = '"""';
-const HELP = [
-  '/clear   forget the conversation',
-  '/bye     exit, as does Ctrl-D',
-  `${MULTILINE}      begin and end a message of several lines`,
-  'Ctrl-C   stop an answer, or exit at an empty prompt',
-];
-
-/** Reads messages from the terminal until the user exits. */
-export async function converse(conversation: Conversation): Promise<void> {
-  const terminal = createInterface({ input: process.stdin, output: process.stderr, historySize: 1_000 });
-  let answering: AbortController | undefined;
-  /** The lines of a message whose closing quotes are still missing. */
-  let draft: readonly string[] = [];
-  let isOpen = true;
-  const prompt = (): void => {
-    terminal.setPrompt(draft.length === 0 ? '>>> ' : '... ');
-    if (isOpen) terminal.prompt();
-  };
-  const answer = async (message: string): Promise<void> => {
-    answering = new AbortController();
-    try {
-      await conversation.ask(message, answering.signal);
-    } catch (error) {
-      // The chat template has refused this message. The conversation is intact.
-      if (!(error instanceof HelioError) || error.code !== 'HELIO-1003') throw error;
-      tell(`${error.what} ${error.remedy}`);
-    }
-    answering = undefined;
-    process.stderr.write('\n');
-  };
-  terminal.once('close', () => {
-    isOpen = false;
-    process.stderr.write('\n');
-  });
-  terminal.on('SIGINT', () => {
-    if (answering !== undefined) return answering.abort();
-    if (terminal.line === '' && draft.length === 0) return terminal.close();
-    draft = [];
-    terminal.write(null, { ctrl: true, name: 'e' });
-    terminal.write(null, { ctrl: true, name: 'u' });
-    prompt();
-  });
-  try {
-    prompt();
-    for await (const line of terminal) {
-      const text = [...draft, line].join('\n').trim();
-      const isQuoted = text.startsWith(MULTILINE);
-      const quoted = text.slice(MULTILINE.length);
-      draft = isQuoted && !quoted.endsWith(MULTILINE) ? [...draft, line] : [];
-      if (isQuoted && draft.length === 0) await answer(quoted.slice(0, -MULTILINE.length).trim());
-      else if (/^\/(bye|exit|quit)$/.test(text)) return;
-      else if (text === '/clear') conversation.clear();
-      else if (/^\/[a-z?]+$/.test(text)) for (const help of HELP) tell(help);
-      else if (!isQuoted && text !== '') await answer(text);
-      prompt();
-    }
-  } finally {
-    terminal.close();
   }
 }

@@ -179,8 +179,10 @@ async function trainHere(
   if (summary === undefined) return leftPaused(folder);
   if (json) printJson({ ...summary, folder });
   else printSummary(summary, path.relative('', folder) || '.', { verbose: options.verbose, environment });
-  if (summary.status === 'interrupted')
-    tell(`Stopped with a checkpoint. To resume: heliotrope train --resume ${runArgument(folder)}`);
+  if (summary.status === 'interrupted') {
+    const kept = (summary.checkpointStep ?? summary.steps) > 0 ? 'Stopped with a checkpoint. ' : '';
+    tell(`${kept}To resume: heliotrope train --resume ${runArgument(folder)}`);
+  }
   return exitStatusOf(summary);
 }
 
@@ -207,7 +209,7 @@ export async function trainLocally(
   const homes = options.homes === undefined ? undefined : await livingHomes(options, context);
   const { environment } = context;
   const display = new TrainingDisplay(process.stderr, { environment, verbose: options.verbose, panel: homes?.view });
-  const stopping = (): void => display.say('saving a checkpoint after this step; press Ctrl-C again to exit at once');
+  const stopping = (): void => display.say('stopping; the finished steps are kept (Ctrl-C again: exit immediately)');
   const emit = (event: TrainEvent): void => {
     display.emit(event);
     if (event.kind !== 'serving') return;

@@ -9,7 +9,12 @@ export const optimizerOf = (file: RunFile): Job['inner']['optimizer'] =>
   (optimizerDefault(file, {}).values as Job['inner']).optimizer;
 
 /** @deprecated Use `resolveJob`. */
-export function resolveInner(file: RunFile, twoBits: { readonly innerSteps: number } | undefined, baseWidth?: number) {
+export function resolveInner(
+  file: RunFile,
+  twoBits: { readonly innerSteps: number } | undefined,
+  baseWidth?: number,
+  _isPretraining?: boolean,
+) {
   const outer = { ...file.outer, ...(twoBits && { innerSteps: twoBits.innerSteps }) };
   return resolveJob({ ...file, outer }, 'run', { twoBits: twoBits !== undefined, baseWidth }).inner;
 }

@@ -5,7 +5,7 @@
 # Host: heliotrope serve federation.yaml --host 0.0.0.0   Each site: heliotrope join LINK --data records.csv
 name: federation
 model: { architecture: mlp, hidden: [32, 32] }
-data: { table: ../data/breast-cancer/patients.csv, target: diagnosis }
+data: { table: ../data/breast-cancer/patients.csv, target: diagnosis, validationFraction: 0.1 }
 islands: 3
 outer:
   strategy: fedavg

@@ -15,7 +15,7 @@ const STEPS = 200;
 const TRAINING = {
   model: { architecture: 'mlp', hidden: [32] },
   batch: 16,
-  inner: { optimizer: 'adamw', rate: 0.01 },
+  inner: { optimizer: 'adamw', rate: 0.01, weightDecay: 0.1, dropout: 0 },
   stop: { steps: STEPS },
   evaluation: { everyMerges: STEPS },
 };
@@ -87,7 +87,14 @@ interface Measured {
 /** @returns the names of the runs */
 async function trainAll(folder: string, seed: number, { hospitals, examples }: Shared): Promise<readonly string[]> {
   const write = (name: string, table: readonly string[], more: object = {}, data: object = {}): string => {
-    const run = { name, seed, ...TRAINING, data: { table, target: 'diagnosis', ...data }, islands: 1, ...more };
+    const run = {
+      name,
+      seed,
+      ...TRAINING,
+      data: { table, target: 'diagnosis', heldOut: 0.1, ...data },
+      islands: 1,
+      ...more,
+    };
     writeFileSync(path.join(folder, `${name}.yaml`), JSON.stringify(run));
     return `${name}.yaml`;
   };

@@ -21,7 +21,7 @@ export const FOREIGN_SETTINGS: Readonly<Record<string, readonly ForeignSetting[]
     {
       name: 'learning_rate',
       key: 'inner.learningRate',
-      note: 'With a rate that was tuned for AdamW, also set inner.optimizer to adamw.',
+      note: 'With plain LoRA, a rate of up to 0.001 also selects AdamW.',
     },
     { name: 'per_device_train_batch_size', key: 'batchSize', note: 'It is the batch of one island in one step.' },
     {

@@ -75,7 +75,6 @@ describe('a run file without outer settings', () => {
     ['η', { outer: { rate: 1 } }],
     ['error feedback', { outer: { errorFeedback: true } }],
     ['a robust averaging rule', { outer: { averaging: 'median' } }],
-    ['an explicit plain mean', { outer: { averaging: 'mean' } }],
     ['fragments', { outer: { fragments: 8 } }],
     ['an overlap', { outer: { overlapSteps: 7 } }],
     ['sampling', { outer: { sampling: { sites: 2 } } }],
@@ -113,12 +112,15 @@ describe('a run file without outer settings', () => {
     expect(jobOf({ model }).outer).toMatchObject({ upCodec: 'int2', errorFeedback: false });
   });
 
-  it.each([{ errorFeedback: false }, { topology: 'star' }, { rate: 1.07, momentum: 0.7 }])(
-    'keeps its values when a default is spelled out: %o',
-    (outer) => expect(jobOf({ outer: { ...outer, schedule: 'measured', elastic: true } })).toEqual(jobOf({})),
-  );
+  it.each([
+    { errorFeedback: false },
+    { averaging: 'mean' },
+    { overlapSteps: 0 },
+    { topology: 'star' },
+    { rate: 1.07, momentum: 0.7 },
+  ])('keeps its values when a default is spelled out: %o', (outer) => expect(jobOf({ outer })).toEqual(jobOf({})));
 
-  it('follows measured times, unless the file sets how to merge or the run is a federation', () => {
+  it('follows measured times, unless the file sets its own rounds or the run is a federation', () => {
     const timed = ({ outer, evaluation, checkpoints }: ReturnType<typeof jobOf>) => [
       outer.schedule,
       evaluation.maxTimeShare,
@@ -131,7 +133,7 @@ describe('a run file without outer settings', () => {
     for (const file of [
       { outer: { innerSteps: 7 } },
       { outer: { strategy: 'diloco' } },
-      { outer: earlier },
+      { outer: earlier, inner: jobOf({}).inner },
       { data: { paths: ['a.txt'], private: true } },
     ])
       expect(timed(jobOf(file))).toEqual([undefined, undefined, undefined]);
@@ -144,13 +146,7 @@ describe('a run file without outer settings', () => {
     const { adaptiveRates, adaptiveOverlap, elastic, ...earlier } = jobOf({}).outer;
     expect([adaptiveRates, adaptiveOverlap, elastic]).toEqual([true, true, true]);
     expect(read(writeRunFile({ ...jobOf({}), outer: earlier })).outer).toEqual(earlier);
-    for (const outer of [{ adaptiveOverlap: false }, { overlapSteps: 0 }])
-      expect(jobOf({ outer }).outer).toEqual({
-        ...jobOf({}).outer,
-        schedule: undefined,
-        elastic: undefined,
-        adaptiveOverlap: false,
-      });
+    expect(jobOf({ outer: { adaptiveOverlap: false } }).outer).toEqual({ ...jobOf({}).outer, adaptiveOverlap: false });
     for (const file of [{ outer: { rate: 1 } }, { outer: { strategy: 'diloco' } }, { model: { base: 'b', lora: {} } }])
       expect(Object.keys(jobOf(file).outer).filter((key) => /^adaptive[RO]/.test(key))).toEqual([]);
   });

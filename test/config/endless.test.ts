@@ -29,7 +29,7 @@ it('an endless job round-trips through a readable run file', () => {
   const job = jobOf('stop: { minutes: 30 }');
   const written = writeRunFile(job);
   expect(written).toContain('steps: endless');
-  expect(resolveRunFile(written, 'run.yaml', '.')).toEqual(job);
+  expect(resolveRunFile(written, 'run.yaml', '.')).toEqual({ ...job, draft: undefined });
 });
 
 it('differential privacy requires a finite number of steps', () => {

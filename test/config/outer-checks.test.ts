@@ -172,7 +172,7 @@ describe('the default', () => {
     ['sign', 0.9, 0.3],
     ['top-1/64+int4', 1, 0],
     ['low-rank-8+int4', 1, 0],
-    ['int2', 0.8, 0.7],
+    ['int8', 0.8, 0.7],
   ])('uses the momentum that %s tolerates, in either direction', (codec, rate, momentum) => {
     for (const way of ['upCodec', 'downCodec'])
       expect(job(`${way}: ${codec}`).outer).toMatchObject({ rate, momentum, [way]: codec });

@@ -1,7 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import { stringify } from 'yaml';
 import { validationIntervalOf } from '../../src/config/defaults/validation-defaults.ts';
-import { explicitRunFile, resolveAgain, resolveRunFile, writeRunFile } from '../../src/config/run-file.ts';
+import { writtenOf } from '../../src/config/draft.ts';
+import { resolve } from '../../src/config/resolve.ts';
+import { resolveRunFile, writeRunFile } from '../../src/config/run-file.ts';
 
 const NEW_MODEL = { model: { layers: 5, width: 128, heads: 4 }, data: 'text.txt', islands: 2, stop: { steps: 300 } };
 const jobOf = (more = {}) => resolveRunFile(stringify({ ...NEW_MODEL, ...more }), 'run.yaml', '.');
@@ -24,7 +26,8 @@ describe('the default size of a validation', () => {
 
   it('stays when the length follows from the data, and when the run is stored', () => {
     const job = jobOf({ stop: { epochs: 2 } });
-    expect(resolveAgain(explicitRunFile(job), undefined).evaluation.tokens).toBe(8_192);
+    const data = { training: 1e6, validation: HELD_OUT, targets: { perStep: 1_024, perEpoch: 1e6 } };
+    expect(resolve(writtenOf(job), { data }).job.evaluation.tokens).toBe(8_192);
     expect(resolveRunFile(writeRunFile(jobOf()), 'run.yaml', '.').evaluation.tokens).toBe(8_192);
   });
 

@@ -95,7 +95,11 @@ describe('an island in a home', () => {
   it('is paused and resumed by its owner, is shown as away, and does not block the run', async () => {
     const folder = scratch();
     const site = siteFile(folder, 'policy: { mode: always }\n');
-    const file = lightRun(folder, 'sunny', { islands: 2, stop: { steps: 5_000 }, outer: { quorum: 1 } });
+    const file = lightRun(folder, 'sunny', {
+      islands: 2,
+      stop: { steps: 5_000 },
+      outer: { innerSteps: 25, quorum: 1 },
+    });
     const serving = startWarm(['serve', file, '--port', '0'], folder);
     const link = /heliotrope join '(https?:[^']+)'/;
     await serving.said(link);
@@ -154,7 +158,11 @@ machine: { idleW: 30, trainW: 150, embodiedKg: 300 }
 policy: { mode: always }
 `,
     );
-    const file = lightRun(folder, 'counted', { islands: 2, stop: { steps: 100_000 }, outer: { quorum: 1 } });
+    const file = lightRun(folder, 'counted', {
+      islands: 2,
+      stop: { steps: 100_000 },
+      outer: { innerSteps: 100, quorum: 1 },
+    });
     const serving = startWarm(['serve', file, '--port', '0'], folder);
     const link = /heliotrope join '(https?:[^']+)'/;
     await serving.said(link);

@@ -47,7 +47,7 @@ it('bounds a claim by the median, which also stands in for a missing count', () 
 it.each([
   [{}, {}, /in proportion to their training examples/],
   [{ strategy: 'fedavg', secureAggregation: {} }, {}, /no site counts more than 8 times another/],
-  [{ strategy: 'fedavg', weighting: 'tokens' }, {}, /count equally.*weightByExamples changes that/],
+  [{ strategy: 'fedavg', weightByExamples: false }, {}, /count equally.*weightByExamples changes that/],
   [{ secureAggregation: {}, differentialPrivacy: { epsilon: 4, clip: 1 } }, {}, /equally, because site-level/],
   [{}, { differentialPrivacy: { epsilon: 4 } }, /outside the privacy budget/],
   [{ averaging: 'geometric-median' }, {}, /by overstating it/],

@@ -215,7 +215,7 @@ describe.skipIf(PYTHON === undefined)('an island with the PyTorch engine', () =>
         islands: 2,
         stop: { steps: 15 },
         ...more,
-        outer: { graceS: 600, ...more.outer },
+        outer: { schedule: 'fixed', graceS: 600, ...more.outer },
       });
       const engine = name === 'embedded' ? EMBEDDED : ['--selected', selectedCpu(forkedPython())];
       const { status, stdout, stderr } = await trainInOneProcess(file, folder, engine);

@@ -39,7 +39,8 @@ def test_islands_train_each_record_once_in_each_epoch(
     records = (json.dumps({"prompt": f"{n}?", "completion": " Yes."}) for n in range(200))
     (tmp_path / "records.jsonl").write_text("\n".join(records))
     (tmp_path / "table.csv").write_text("x,kind\n" + "".join(f"{n**0.5},{'ab'[n % 2]}\n" for n in range(200)))
-    run = {**run, "islands": len(names), "outer": {"innerSteps": 5, "fragments": 1}, "stop": {"epochs": 3}}
+    outer = {"innerSteps": 5, "fragments": 1, "elastic": False, "handOver": False}
+    run = {**run, "islands": len(names), "outer": outer, "stop": {"epochs": 3}}
     with hosting(tmp_path, run) as host, ExitStack() as stack:
         islands = []
         for name in names:

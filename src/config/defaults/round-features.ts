@@ -2,13 +2,14 @@
 import { CONFLICTS } from '../../combinations/conflicts.ts';
 import { FEATURES, type FeatureId } from '../../combinations/features.ts';
 import { withSetting } from '../../combinations/lookup.ts';
+import { keyNamesOf, writtenPath } from '../../formats/key-names.ts';
 import { elasticInnerSteps, fineTuneRates } from '../../outer/elastic.ts';
 import type { OuterSettings } from '../../outer/settings.ts';
 import { codecParts } from '../../protocol/codec-names.ts';
 import { isExternal } from '../../protocol/run-file/external.ts';
 import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
-import { keyLabel } from '../key-names.ts';
+import { aliasesOf } from '../../util/aliases.ts';
 import { because, type Choice, isOwn } from './choice.ts';
 import { isFineTune } from './fine-tune-defaults.ts';
 
@@ -19,6 +20,8 @@ export interface Obstacle {
   readonly isKind?: boolean;
 }
 
+const NAMES = keyNamesOf(aliasesOf('run file'));
+
 export const STEP_KEYS = ['optimizer', 'rate', 'momentum'] as const;
 const ROUND_KEYS = ['innerSteps', 'innerStepsGrowth', 'startSteps', 'stepsBySpeed'] as const;
 
@@ -26,7 +29,9 @@ const ROUND_KEYS = ['innerSteps', 'innerStepsGrowth', 'startSteps', 'stepsBySpee
 export function ownSetting({ outer }: RunFile, usual: object, keys: readonly string[]): string | undefined {
   const key = keys.find((each) => isOwn(Reflect.get(outer, each), Reflect.get(usual, each)));
   const value: unknown = key && Reflect.get(outer, key);
-  return key && keyLabel(`outer.${key}`) + (typeof value === 'object' ? '' : ` ${value}`);
+  return (
+    key && writtenPath(NAMES, ['outer', key], undefined).join('.') + (typeof value === 'object' ? '' : ` ${value}`)
+  );
 }
 
 /** A sparse or 1-bit codec of the file. Error feedback delays so much of its updates that they need less momentum. */

@@ -18,6 +18,7 @@ import { refusesLocalData } from '../../protocol/run-file/publish.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { type RunKind, runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { mixtureSettingsOf } from '../data/mixture-plan.ts';
+import { validationSizeOf } from './data-defaults.ts';
 import type { BuiltinRun, PreparedRun } from './prepare-run.ts';
 
 const BRIEF_GATHER_S = 300;
@@ -47,9 +48,7 @@ export function settingsOf(
   { gatherS, leaseS, waitsForIslands, rentsIslands, briefGatherS = BRIEF_GATHER_S, isOpen }: Timeouts,
 ): RunSettings {
   const kind = runKindOf(job);
-  // `evaluation.tokens` counts a whole record as `context` tokens, however short it is.
-  const isWhole = records !== undefined && 'packing' in job.data && !job.data.packing;
-  const heldOut = isWhole ? records.heldOutCount * job.context : heldOutTokens;
+  const heldOut = validationSizeOf(job, records, heldOutTokens);
   const hasLoss = kind.name === 'built-in' || kind.name === 'external';
   const elasticFineTune = elasticFineTuneOf(job, job.outer, job.inner.optimizer);
   const isPretraining = model !== null && isLanguage(model) && !isFineTune(job);

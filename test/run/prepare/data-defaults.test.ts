@@ -5,7 +5,8 @@ import { afterAll, describe, expect, it } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { loadRunConfig, temporaryRunFile } from '../../../src/api/run-config.ts';
 import { runOriginOf, SERVE_DEFAULTS } from '../../../src/api/serve.ts';
-import { usesIslandPerDevice } from '../../../src/config/defaults/fine-tune-defaults.ts';
+import { usesIslandPerDevice } from '../../../src/config/draft.ts';
+import { withValue } from '../../../src/config/resolve.ts';
 import { parseRunFile, readRunFile, resolveJob, resolveRunFile, writeRunFile } from '../../../src/config/run-file.ts';
 import { submittedJob } from '../../../src/config/submitted-run.ts';
 import { initialState } from '../../../src/coordinator/core/phases.ts';
@@ -59,7 +60,7 @@ describe('a run file with only model and data', () => {
     expect(job).toMatchObject({ model: { lora: { rank: 8 } }, data: { packing: false }, stop: { steps: 27 } });
     expect([job.inner.warmUpSteps, job.outer.innerSteps * job.evaluation.everyMerges]).toEqual([3, 9]);
     expect([chosen, notices]).toEqual([expect.stringContaining('27 steps (3 epochs)'), []]);
-    expect(JSON.stringify(sharedJob(job))).not.toMatch(/provisional|epochs|keepBest/);
+    expect(JSON.stringify(sharedJob(job))).not.toMatch(/draft|epochs|keepBest/);
   });
 
   it('gets the same settings as an API object, a loaded file, a submission and a rewritten file', async () => {
@@ -87,11 +88,28 @@ describe('a run file with only model and data', () => {
     expect(sharedJob(run.job).outer).not.toHaveProperty('elastic');
   });
 
-  it('is not elastic with outer settings, or if an earlier version started it', async () => {
-    const { elastic: _, ...stored } = (await jobOf()).outer;
-    for (const outer of [stored, { momentum: 0.5 }, { innerSteps: 3 }, { schedule: 'fixed' }, { elastic: false }])
-      expect((await jobOf({ outer })).outer.elastic).not.toBe(true);
+  it('is not elastic with its own outer step or exact rounds, or if an earlier version started it', async () => {
+    const {
+      inner,
+      outer: { elastic: _, ...stored },
+    } = await jobOf();
+    const exact = { outer: { innerSteps: 3 }, stop: { steps: 20 } };
+    const own = [{ momentum: 0.5 }, { schedule: 'fixed' }, { elastic: false }].map((outer) => ({ outer }));
+    for (const more of [{ inner, outer: stored }, exact, ...own])
+      expect((await jobOf(more)).outer.elastic).not.toBe(true);
   });
+
+  it.each(['a.jsonl', 'texts.jsonl'])(
+    'keeps its settings if one that %s has decided is written down',
+    async (paths) => {
+      const file = { ...MINIMAL, data: { paths }, islands: 2 };
+      const { job, defaults } = await prepare(file);
+      const decided = defaults!.filter(({ key }) => /^(data|context|stop|evaluation)|innerSteps$/.test(key));
+      expect(decided.map(({ key }) => key)).toEqual(expect.arrayContaining(['context', 'data.packing', 'stop.steps']));
+      for (const { key, value } of decided)
+        expect(await jobOf(withValue(file, key.split('.'), value) as object), key).toEqual(job);
+    },
+  );
 
   it('trains preference pairs with DPO at its customary rate', async () => {
     const job = await jobOf({ data: 'pairs.jsonl' });
@@ -283,6 +301,13 @@ describe('the work of a new run', () => {
     expect(await noticesOf({ stop: { totalSteps: 11, steps: 4 } })).toContain('has 8 steps in all');
     expect(await noticesOf({ stop: { totalSteps: 11 }, outer: { schedule: 'fixed' } })).toContain('takes 6 steps');
   });
+});
+
+it('stores the validation interval that the coordinator uses', async () => {
+  const run = await prepare({ model: {}, data: 'texts.jsonl', context: 8, batch: 1, stop: { steps: 600 } });
+  // Four merges is the shortest interval of a run with 2-bit updates.
+  expect(run.job.evaluation.everyMerges).toBeGreaterThan(4);
+  expect(settingsOf(run, { gatherS: 1, leaseS: 1 }).evaluation.everyMerges).toBe(run.job.evaluation.everyMerges);
 });
 
 it('continuing from an unchanged run file does not warn about the data assignment that the run chose', async () => {

@@ -138,7 +138,7 @@ function factsOf(s: Summary, folder: string, { sample, notes = [] }: ShortSummar
     ...sampleFacts(s, sample),
     ...privacyFacts(s),
     ...warnings,
-    ...notes.map((text): Fact => ({ priority: 'useful', label: 'rented', text, fit: 'wrap' })),
+    ...notes.map((text): Fact => ({ priority: 'reference', label: 'market', text, fit: 'wrap' })),
     { priority: 'essential', label: 'energy', text: energyLine(s) },
     ...costFacts(s),
     report === undefined ? folderFact : { ...folderFact, priority: 'reference', label: 'report', text: report },

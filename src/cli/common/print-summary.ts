@@ -15,7 +15,7 @@ const MIN_COLUMNS = 60;
 export interface SummaryOptions {
   readonly verbose?: boolean | undefined;
   readonly environment: NodeJS.ProcessEnv;
-  /** Sections about rented islands. The short summary has the first line of each. */
+  /** Sections about rented islands. The short summary has the first line of each, unless it is a heading. */
   readonly sections?: readonly (readonly string[])[];
 }
 
@@ -30,7 +30,7 @@ export function printSummary(summary: Summary, folder: string, options: SummaryO
     return;
   }
   const columns = Math.min(MAX_COLUMNS, Math.max(MIN_COLUMNS, process.stdout.columns || DEFAULT_COLUMNS));
-  const notes = sections.flatMap((lines) => lines.slice(0, 1));
+  const notes = sections.flatMap((lines) => lines.slice(0, 1)).filter((line) => !line.endsWith(':'));
   const { lines, overflow } = shortSummary(summary, folder, {
     columns,
     colorful: colorful(environment),

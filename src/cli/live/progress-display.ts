@@ -236,7 +236,8 @@ export class ProgressDisplay {
   }
 
   #erase(): void {
-    if (this.#drawnLines > 0) this.#out.write(`\u001b[${this.#drawnLines}A\u001b[0J`);
+    // The terminal's echo of Ctrl-C moves the cursor away from the first column.
+    if (this.#drawnLines > 0) this.#out.write(`\u001b[${this.#drawnLines}A\r\u001b[0J`);
     this.#drawnLines = 0;
   }
 }

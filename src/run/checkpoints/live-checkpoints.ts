@@ -108,20 +108,28 @@ export async function checkpointsIn(
   const samples = new Map<string, NonNullable<Checkpoint['sample']>>();
   const losses = new Map<number, number>();
   let checkpoints: Checkpoint[] = [];
-  let validationLoss: number | null = null;
+  let validatedStep = -1;
   for (const { atS, record } of records) {
     if (record.kind === 'evaluation') {
-      validationLoss = record.loss;
+      validatedStep = record.runStep;
       losses.set(record.runStep, record.loss);
     }
     if (record.kind === 'sample') samples.set(record.checkpoint, { prompt: record.prompt, text: record.text });
     if (record.kind === 'rollback') {
       checkpoints = checkpoints.filter(({ runStep }) => runStep <= record.toStep);
-      validationLoss = losses.get(record.toStep) ?? null;
+      for (const step of losses.keys()) if (step > record.toStep) losses.delete(step);
+      validatedStep = record.toStep;
     }
     if (record.kind !== 'checkpoint') continue;
     const { checkpoint: id, runStep } = record;
-    checkpoints.push({ id, atS, runStep, validationLoss, formats: [...formatsOf(id)], sample: null });
+    const validationLoss = losses.get(validatedStep) ?? null;
+    const validation = { validationLoss, ...(validationLoss !== null && { validatedStep }) };
+    checkpoints.push({ id, atS, runStep, ...validation, formats: [...formatsOf(id)], sample: null });
   }
-  return checkpoints.toReversed().map((each) => ({ ...each, sample: samples.get(each.id) ?? null }));
+  return checkpoints.toReversed().map((each) => ({
+    ...each,
+    // The validation of a checkpoint's own step ends after the checkpoint is written.
+    ...(losses.has(each.runStep) && { validationLoss: losses.get(each.runStep)!, validatedStep: each.runStep }),
+    sample: samples.get(each.id) ?? null,
+  }));
 }

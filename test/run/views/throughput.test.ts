@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest';
+import { checkpointsIn } from '../../../src/run/checkpoints/live-checkpoints.ts';
 import { placeValidations, throughputOf } from '../../../src/run/views/curve.ts';
 import { reportedActivities } from '../../../src/run/views/timeline.ts';
 import { plottedRows } from '../../../web/src/charts/curves.ts';
@@ -48,4 +49,17 @@ it.each([
   // Ten steps, to within one bucket.
   expect(Math.abs(drawnS('train') - 10 * computeS)).toBeLessThanOrEqual(10);
   expect(Math.abs(drawnS('wait') - 10 * waitS)).toBeLessThanOrEqual(10);
+});
+
+it("lists a checkpoint with its own step's validation, or says which step was validated", async () => {
+  const records = [
+    { kind: 'evaluation', runStep: 0, loss: 7 },
+    { kind: 'checkpoint', checkpoint: '1', runStep: 30 },
+    { kind: 'evaluation', runStep: 30, loss: 5 },
+    { kind: 'checkpoint', checkpoint: '2', runStep: 50 },
+  ].map((record, atS) => ({ atS, record }));
+  expect(await checkpointsIn({ records: async () => records as never }, () => [])).toMatchObject([
+    { runStep: 50, validationLoss: 5, validatedStep: 30 },
+    { runStep: 30, validationLoss: 5, validatedStep: 30 },
+  ]);
 });

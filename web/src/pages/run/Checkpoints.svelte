@@ -15,6 +15,8 @@
   const unwrap = (text: string): string => text.replaceAll(/([^\n])\n(?!\n)/g, '$1 ').replaceAll(/ {2,}/g, ' ');
   const canDownload = $derived(saved === undefined && !live.exited);
   const hasLoss = $derived(checkpoints.some(({ validationLoss }) => validationLoss !== null));
+  const lossText = ({ runStep, validationLoss, validatedStep = runStep }: Checkpoint): string =>
+    validationLoss === null ? '–' : `${validationLoss.toFixed(3)}${validatedStep === runStep ? '' : ` at step ${integer(validatedStep)}`}`;
   const samples = $derived(checkpoints.filter(({ sample }) => sample !== null).toReversed());
 </script>
 
@@ -22,9 +24,10 @@
   <section>
     <h2>{samples.length > 1 ? 'Text samples during training' : 'Text sample'}</h2>
     <ol>
-      {#each samples as { id, runStep, validationLoss, sample } (id)}
+      {#each samples as checkpoint (checkpoint.id)}
+        {@const { runStep, validationLoss, sample } = checkpoint}
         <li>
-          <div class="muted small">Step {integer(runStep)}{#if validationLoss !== null}<br />Loss {validationLoss.toFixed(3)}{/if}</div>
+          <div class="muted small">Step {integer(runStep)}{#if validationLoss !== null}<br />Loss {lossText(checkpoint)}{/if}</div>
           <blockquote><b>{sample!.prompt}</b>{unwrap(sample!.text)}</blockquote>
         </li>
       {/each}
@@ -41,11 +44,12 @@
       <table>
         <thead><tr><th scope="col">Step</th><th scope="col">Saved</th>{#if hasLoss}<th scope="col">Validation loss</th>{/if}{#if canDownload}<th scope="col">Download</th>{/if}</tr></thead>
         <tbody>
-          {#each checkpoints as { id, atS, runStep, validationLoss, formats } (id)}
+          {#each checkpoints as checkpoint (checkpoint.id)}
+            {@const { id, atS, runStep, formats } = checkpoint}
             <tr>
               <td>{integer(runStep)}</td>
               <td>{#if atS !== null}<time title={utcOf(atS)}>{dateOf(atS)}</time>{:else}–{/if}</td>
-              {#if hasLoss}<td>{validationLoss?.toFixed(3) ?? '–'}</td>{/if}
+              {#if hasLoss}<td>{lossText(checkpoint)}</td>{/if}
               {#if canDownload}
                 <td>
                   {#each formats as format (format)}

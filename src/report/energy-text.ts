@@ -37,7 +37,7 @@ export function energyBasisOf(
 ): string {
   const cpuTime = `estimated from CPU time, at ${wattsPerCore} W per busy core`;
   if (withBooks === 0 && unreportedWh === undefined)
-    return `The energy is ${cpuTime}. That leaves out any GPU and the rest of the computer, so a provider's own log shows more for the same work.`;
+    return `The energy is ${cpuTime}. That leaves out any GPU and the rest of the computer, so a machine's own energy log shows more for the same work.`;
   const others =
     withBooks > 0 && withBooks < islands ? ` For ${islands - withBooks} of ${islands} machines, it is ${cpuTime}.` : '';
   return `The energy is that of whole computers, from their meters or the power that their owners have stated. An estimate from CPU time shows less for the same work.${others}`;

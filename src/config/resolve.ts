@@ -5,7 +5,7 @@
 import { z } from 'zod';
 import { assignsWork } from '../protocol/run-file/job.ts';
 import { type Job, jobSchema, type RunFile, runFileSchemaOf } from '../protocol/run-file/run-file.ts';
-import { because, type Choices } from './defaults/choice.ts';
+import { because, type Choices, GENERAL } from './defaults/choice.ts';
 import type { Facts } from './defaults/facts.ts';
 import { innerDefaults, optimizerDefault } from './defaults/inner-defaults.ts';
 import { lengthDefaults } from './defaults/length-defaults.ts';
@@ -82,7 +82,7 @@ export function resolve(written: Mapping, facts: Facts = {}): Resolved {
     .map((key) => ({
       key,
       value: valueAt(job, key) ?? null,
-      reason: reasons.get(key) ?? (valueAt(given, key) === undefined ? 'the general default' : ofKind),
+      reason: reasons.get(key) ?? (valueAt(given, key) === undefined ? GENERAL : ofKind),
     }));
   return { job, defaults, notices };
 }

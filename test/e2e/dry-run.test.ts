@@ -51,6 +51,11 @@ describe('train --dry-run', () => {
     const { status, stdout, stderr } = await runWarm(['train', file, '--dry-run', '--json'], folder);
     expect(status, stderr).toBe(0);
     expect((JSON.parse(stdout) as Plan).warnings.join('\n')).toMatch(/leaves out the time for masks.*\n.*every round/);
+    expect((JSON.parse(stdout) as Plan).defaults).toContainEqual({
+      key: 'outer.differentialPrivacy.noiseMultiplier',
+      value: expect.any(Number),
+      reason: expect.stringContaining('ε lasts for all merges'),
+    });
   });
 
   // A measurement of peak memory, which only the soak runs.

@@ -34,7 +34,7 @@ function settingText({ key, value }: Plan['defaults'][number]): string {
 }
 
 /** One line for each reason. */
-const defaultLines = ({ defaults }: Plan): readonly string[] =>
+const defaultLines = ({ defaults = [] }: Plan): readonly string[] =>
   [...Map.groupBy(defaults, ({ reason }) => reason)]
     .toSorted(([, a], [, b]) => Number(a.length > MAX_LISTED_KEYS) - Number(b.length > MAX_LISTED_KEYS))
     .map(([reason, all]) =>
@@ -49,8 +49,6 @@ export function planLines(plan: Plan, duration: (seconds: number) => string): re
   const unit = plan.vocabularySize === null ? 'examples' : 'tokens';
   return [
     `${plan.name}: estimate, nothing is trained`,
-    '  defaults',
-    ...defaultLines(plan).map((line) => `    ${line}`),
     fact(
       'model',
       `${integer(plan.parameters)} parameters${plan.trainedParameters < plan.parameters ? `, ${integer(plan.trainedParameters)} of them trainable and shared` : ''}${plan.vocabularySize === null ? '' : `, vocabulary ${integer(plan.vocabularySize)}`}`,
@@ -84,6 +82,7 @@ export function planLines(plan: Plan, duration: (seconds: number) => string): re
     fact('time', `about ${duration(plan.timeS)}`),
     fact('energy', `about ${watthours(plan.energyWh)}, ${gramsCO2e(plan.gCO2e)} (${plan.energyMethod})`),
     ...readingLines(plan.columns ?? []).map((line, i) => fact(i === 0 ? 'columns' : '', line)),
+    ...defaultLines(plan).map((line, i) => fact(i === 0 ? 'defaults' : '', line)),
     ...(plan.chosen === undefined ? [] : [`  ${plan.chosen}`]),
     ...plan.warnings.map((warning) => `  warning: ${warning}`),
   ];

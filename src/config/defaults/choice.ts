@@ -12,6 +12,9 @@ export interface Choice {
 /** Later choices override earlier ones. */
 export type Choices = readonly (Choice | false)[];
 
+/** The reason for a value that does not depend on the run, or that the run does not use. */
+export const GENERAL = 'the general default';
+
 export const because = (reason: string, section: string, values: object, notice?: string): Choice => ({
   reason,
   section,

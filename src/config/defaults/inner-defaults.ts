@@ -4,7 +4,7 @@ import { isExternal } from '../../protocol/run-file/external.ts';
 import { DEFAULT_MUON_MOMENTUM, DEFAULT_WEIGHT_DECAY } from '../../protocol/run-file/inner.ts';
 import type { Job, RunFile } from '../../protocol/run-file/run-file.ts';
 import { integer } from '../../util/format.ts';
-import { because, type Choice, type Choices, isOwn, twoDigits } from './choice.ts';
+import { because, type Choice, type Choices, GENERAL, isOwn, twoDigits } from './choice.ts';
 import type { Facts } from './facts.ts';
 import {
   fineTuneRate,
@@ -54,7 +54,7 @@ export function optimizerDefault(file: RunFile, { width = NARROW }: Facts): Choi
   }
   return isWide
     ? use('adamw', `Muon was measured only up to a hidden size of ${integer(MAX_MEASURED_WIDTH)}`)
-    : use('muon', 'it reached a lower loss than AdamW in the same steps');
+    : use('muon', 'it reached a lower loss than AdamW on language models');
 }
 
 /** Pretrained embeddings beside Muon's adapters do not tolerate a share of Muon's rate. */
@@ -78,7 +78,9 @@ export function innerDefaults(
     model.base === undefined ? 'a new model' : `this kind of fine-tune at a hidden size of ${integer(width)}`;
   return [
     inner(`for ${optimizer}, ${basis} and a run of this length`, { rate: usualRate }),
-    inner('Muon leaves embeddings and norms to AdamW, at a lower rate', { adamRate: adamRateOf(file, rate) }),
+    inner(optimizer === 'muon' ? 'Muon leaves embeddings and norms to AdamW' : GENERAL, {
+      adamRate: adamRateOf(file, rate),
+    }),
     isEndless(steps)
       ? inner('a run without a step limit may stop at any time', { schedule: 'inverse-time' })
       : inner('the number of steps is known', { schedule: 'cosine' }),

@@ -67,7 +67,7 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
           outer('measured for this inner optimizer, islands and number of rounds', { rate, momentum }),
           twoBits
             ? outer('2-bit updates beat 4-bit ones on small new models', { upCodec, downCodec, errorFeedback })
-            : outer('4-bit updates lose almost nothing', { upCodec, downCodec }),
+            : outer('4 bits with error feedback need an eighth of the bytes', { upCodec, downCodec }),
         ]
       : []),
     usualSteps < byLength && outer('one epoch, as only merged models are validated', { innerSteps: usualSteps }),

@@ -149,8 +149,8 @@ export function roundFeatures(
     );
   }
   for (const [setting, { why, names }] of lost)
-    choices.push(because(why, 'outer', {}, `${setting} turns off ${LIST.format(names)}, because ${why}.`));
+    choices.push(
+      because(why, 'outer', {}, `${setting} turns off ${new Intl.ListFormat('en-GB').format(names)}, because ${why}.`),
+    );
   return { choices, hasElasticRates: outer.elastic ?? (isElasticTune && unsuited === undefined) };
 }
-
-const LIST = new Intl.ListFormat('en-GB');

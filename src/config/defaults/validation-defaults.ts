@@ -12,7 +12,7 @@ import {
   type Job,
   type RunFile,
 } from '../../protocol/run-file/run-file.ts';
-import { because, type Choices, isOwn } from './choice.ts';
+import { because, type Choices, GENERAL, isOwn } from './choice.ts';
 import type { Facts } from './facts.ts';
 import { isFineTune, isPrivate } from './fine-tune-defaults.ts';
 import { stepsPerEpoch } from './length-defaults.ts';
@@ -38,9 +38,9 @@ export function sequenceDefaults(file: RunFile, written: { readonly evaluation?:
   const isSmall = isSharedText && (model.base ?? rl ?? Object(written.evaluation).tokens) === undefined;
   const fitted = isFineTune(file) ? text : undefined;
   return [
-    because('longer sequences cost memory, and gain little on running text', '', { context }),
+    because(text ? 'longer sequences cost memory, and gain little on running text' : GENERAL, '', { context }),
     isSmall && because(`${VALIDATED_SEQUENCES} sequences give a steady loss`, 'evaluation', { tokens }),
-    text !== undefined && because('the general default', 'data', { packing: text.packing, heldOut: text.heldOut }),
+    text !== undefined && because(GENERAL, 'data', { packing: text.packing, heldOut: text.heldOut }),
     ...(fitted === undefined
       ? []
       : [
@@ -95,7 +95,7 @@ export function validationDefaults(
       because('a measured schedule keeps this cost small', section, { maxTimeShare: DEFAULT_TIME_SHARES[section] }),
   ];
   const usual = (merges: number): number => (hasShortRounds ? 2 * merges : merges);
-  const usualReason = hasShortRounds ? 'twice the usual merges, as 2-bit rounds are short' : 'the general default';
+  const usualReason = hasShortRounds ? 'twice the usual merges, as 2-bit rounds are short' : GENERAL;
   const min = pace
     ? Math.max(1, Math.floor(pace.interval / outer.innerSteps))
     : usual(DEFAULT_MERGE_INTERVALS.evaluation);

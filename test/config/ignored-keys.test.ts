@@ -20,7 +20,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   question: 'columns minSites minCount differentialPrivacy.epsilon differentialPrivacy.delta',
   'question.columns.*': 'range mean deviation bins quantiles categories',
   model: `layers width heads keyValueHeads hiddenWidth tied ropeTheta normEpsilon hidden task stages personal base
-    weights unit tokensPerStep`,
+    baseSha256 weights unit tokensPerStep`,
   'model.lora': `rank alpha targets modulesToSave trainableTokens expertRank tokenRows.modules tokenRows.ids
     tokenRows.scale experts.rank experts.targets`,
   data: 'paths field private table target columns decimal dateOrder numericEncoding images labels size.height size.width',

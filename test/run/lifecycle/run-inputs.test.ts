@@ -104,26 +104,21 @@ describe('a LoRA run whose base', () => {
 it('a resume refuses another split, adapter scale, tokenizer or template', async () => {
   const { prepared, at, resume } = await begun();
   const before = JSON.parse(JSON.stringify(await inputsOf(prepared)));
-  const check = async (recorded = before) => requireSameInputs(recorded, await inputsOf((await resume()).prepared));
+  const check = async () => requireSameInputs(before, await inputsOf((await resume()).prepared));
   await check();
   const changes: readonly [string, string | RegExp, string, string][] = [
-    [
-      'run.yaml',
-      'validationFraction: 0.1',
-      'validationFraction: 0.4',
-      'data.validationFraction is 0.4, but it was 0.1',
-    ],
+    ['run.yaml', 'heldOut: 0.1', 'heldOut: 0.4', 'data.validationFraction is 0.4, but it was 0.1'],
     ['run.yaml', /^data:\n/m, '$&  validation: ../../a.jsonl\n', 'or validation data than this run was started with'],
     ['run.yaml', /^data:\n/m, '$&  field: messages\n', 'data.field is messages, but it was not set'],
     ['run.yaml', /alpha: \d+/, 'alpha: 3', 'model.lora.alpha is 3'],
     ['run.yaml', /^tokenizer:.*(\n .*)*/m, 'tokenizer: { chatTemplate: other.jinja }', 'keeps the chat template'],
     ['chat_template.jinja', '{{', '> {{', 'The chat template in the folder of this run has changed'],
-    ['tokenizer.json', '"NFC"', '"NFKC"', 'The tokenizer in the folder of this run has changed'],
+    ['tokenizer.json', '"<|im_start|>"', '"<|turn|>"', 'The tokenizer in the folder of this run has changed'],
   ];
   for (const [name, from, to, message] of changes) {
     const original = readFileSync(at(name));
     edit(at(name), from, to);
-    await expect(check()).rejects.toThrow(message);
+    await expect(check(), to).rejects.toThrow(message);
     writeFileSync(at(name), original);
   }
   expect(() => requireSameInputs(undefined, before)).not.toThrow();

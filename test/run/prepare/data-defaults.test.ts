@@ -211,7 +211,12 @@ it('an adapter names its base after that earlier run of the same name is renamed
   const notices = async () => (await prepare({ model: './runs/again/adapter' })).notices.join();
   expect(await notices()).not.toContain('saved after the adapter');
   writeFileSync(path.join(runs, 'again-1/summary.json'), '{}');
-  utimesSync(path.join(runs, 'again/adapter/adapter_model.safetensors'), 1, 1);
+  const weights = path.join(runs, 'again/adapter/adapter_model.safetensors');
+  utimesSync(weights, 1, 1);
+  expect(await notices()).not.toContain('saved after the adapter');
+  // Without the checksum of its base, as from an earlier release, only the times can tell.
+  writeFileSync(weights, readFileSync(weights, 'latin1').replace('base_sha256', 'unknown_key'), 'latin1');
+  utimesSync(weights, 1, 1);
   expect(await notices()).toContain('again-1 was saved after the adapter');
   await train('./runs/again/adapter');
   expect(readRunFile(path.join(runs, 'again/run.yaml')).job.model.base).toBe('../again-2/adapter');

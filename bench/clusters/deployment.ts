@@ -39,6 +39,13 @@ export function peakBytesOf(pid: number | undefined): number {
   return 1024 * Number(/^VmHWM:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]);
 }
 
+/** The CPU time of a live process, in all its threads. Linux only. */
+export function cpuSecondsOf(pid: number | undefined): number {
+  // The fields after the program's name; user and system time are in ticks of 10 ms.
+  const fields = readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ').at(-1)!.split(' ');
+  return (Number(fields[11]) + Number(fields[12])) / 100;
+}
+
 export const startCommand = (args: readonly string[], cwd: string, environment: NodeJS.ProcessEnv): ChildProcess =>
   spawn(process.execPath, ['--disable-warning=ExperimentalWarning', MAIN, ...args], {
     cwd,

@@ -16,7 +16,7 @@ import { runIdentity } from '../../src/run-folder/run-identity.ts';
 import { compact } from '../../src/util/format.ts';
 import type { Figure } from '../common/figures.ts';
 import type { Section } from '../common/sections.ts';
-import { peakBytesOf, type Stores, startCommand, withStores } from './deployment.ts';
+import { cpuSecondsOf, peakBytesOf, type Stores, startCommand, withStores } from './deployment.ts';
 
 export const [WORKERS, UPDATES] = [32, 4];
 /** The slices of 100 B parameters, and those of one of its workers: 3.1 B values. */
@@ -28,7 +28,7 @@ export const worker: Section = {
   id: 'worker',
   async figures({ short }) {
     const values = (short ? SHORT_SLICES : SLICES) * SLICE_ELEMENTS;
-    const { takeS, mergeS, peakBytes } = await withStores((stores) => measure(stores, values));
+    const { takeS, mergeS, cpuS, peakBytes } = await withStores((stores) => measure(stores, values));
     const note = `${compact(values)} values, ${UPDATES} synthetic int4 updates; the S3 server shares the cores`;
     const figure = (id: string, value: number, unit: string, max?: number): Figure => ({
       ...{ id: `clusters.worker${id}`, value, unit, note },
@@ -37,6 +37,7 @@ export const worker: Section = {
     });
     return [
       figure('', takeS + mergeS, 's', TARGET.s),
+      figure('.cpu', cpuS, 's'),
       figure('.memory', peakBytes / 1e9, 'GB', TARGET.gb),
       figure('.take-rate', (UPDATES * values) / takeS / 1e6, 'M values/s'),
       figure('.merge-rate', (UPDATES * values) / mergeS / 1e6, 'M values/s'),
@@ -74,7 +75,7 @@ async function measure(stores: Stores, values: number) {
     const aggregation = await WorkerAggregation.begin(fragments, job.outer, state, undefined, undefined, hosting);
     const islands = Array.from({ length: UPDATES }, (_, m) => ({ island: `island-${m}`, weight: 1 }));
 
-    const beganMs = performance.now();
+    const [beganMs, beganCpuS] = [performance.now(), cpuSecondsOf(child.pid)];
     await Promise.all(
       islands.map(async ({ island }) => {
         const upload = aggregation.beginUpload(0, { form: 'update', codec: 'int4' });
@@ -85,9 +86,9 @@ async function measure(stores: Stores, values: number) {
     const takenMs = performance.now();
     await aggregation.merge(0, islands, [], undefined, { asBlobs: true, joins: false, onSlice: nothing });
     const [takeS, mergeS] = [(takenMs - beganMs) / 1000, (performance.now() - takenMs) / 1000];
-    const peakBytes = peakBytesOf(child.pid);
+    const [cpuS, peakBytes] = [cpuSecondsOf(child.pid) - beganCpuS, peakBytesOf(child.pid)];
     await aggregation.close();
-    return { takeS, mergeS, peakBytes };
+    return { takeS, mergeS, cpuS, peakBytes };
   } finally {
     child.kill('SIGKILL');
     pool.close(true);

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import errno
-import os
 import sys
-from types import TracebackType
 from typing import Final
 
 # Exit status of each kind of failure: 1 failed, 2 usage, 3 unreachable, 4 refused, 5 timed out.
@@ -95,22 +93,3 @@ def explain_os_error(error: OSError, doing: str) -> HelioError:
     return HelioError(
         "HELIO-3004", f"Could not {doing}: {error}.", "Fix that and run the same command again."
     )
-
-
-def explain_errors() -> None:
-    """Install an excepthook that prints a HelioError as one line, on rank 0 only."""
-    before = sys.excepthook
-
-    def explain(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
-        is_first = os.environ.get("RANK", "0") == "0"
-        if isinstance(error, HelioError):
-            if is_first:
-                print(f"error {error.code}: {error}", file=sys.stderr)
-        elif isinstance(error, KeyboardInterrupt):
-            if is_first:
-                print("stopped; run the same command to rejoin", file=sys.stderr)
-        else:
-            before(kind, error, trace)
-
-    if getattr(before, "__name__", "") != "explain":
-        sys.excepthook = explain

@@ -30,7 +30,7 @@ import heliotrope
 from heliotrope.errors import HelioError
 from heliotrope.protocol.manifest import Fragment, Tensor
 from heliotrope.torch.conversion import Conversion
-from heliotrope.torch.fragments import ModelFragments
+from heliotrope.torch.fragments import ModelFragments, Span
 from heliotrope.torch.holdings import StoredHoldings
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.stored import stored
@@ -331,7 +331,8 @@ def strided_shards() -> None:
                 into = torch.zeros(values.numel()).numpy() if ranks.is_first else None
                 model.read(number, into)
                 assert into is None or into.tolist() == values.flatten().tolist()
-                model.write(model.received(number, None if into is None else -into), 0.0, None)
+                span = Span(number, 0, values.numel(), 0)
+                model.write(model.scatter([span], {} if into is None else {span: -into}), 0.0, None)
             assert torch.equal(tensor.full_tensor(), -whole)
 
 

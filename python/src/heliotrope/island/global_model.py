@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 import numpy as np
 
-from heliotrope.exchange import ExchangeState
+from heliotrope.exchange import ExchangeState, FragmentExchange
 from heliotrope.island import state as sm
 from heliotrope.island.background import Background
 from heliotrope.island.clocks import Outer
@@ -48,6 +48,11 @@ class GlobalModel:
     def owners(self) -> Owners:
         assert self._owners is not None
         return self._owners
+
+    @property
+    def exchange(self) -> FragmentExchange:
+        """Deprecated name of `owners.first.exchange`."""
+        return self.owners.first.exchange
 
     @property
     def arrays(self) -> GlobalArrays:

@@ -51,6 +51,10 @@ class Piece:
         return tensors[self.region][self.shared.in_local]
 
 
+# The result of `scatter`, or of `received`.
+Values = Sequence[tuple[Piece, torch.Tensor]] | Mapping[str, torch.Tensor]
+
+
 class ModelFragments:
     """All ranks must make the same calls. The spans of one call move at the same time."""
 
@@ -164,29 +168,41 @@ class ModelFragments:
         self.gather([span], {} if into is None else {span: into})
         return True
 
-    def received(self, fragment: int, parameters: Floats | None) -> list[tuple[Piece, torch.Tensor]]:
-        """:meth:`scatter` for a whole fragment, which only rank 0 passes."""
+    def received(self, fragment: int, parameters: Floats | None) -> dict[str, torch.Tensor]:
+        """:meth:`scatter` for a whole fragment, which only rank 0 passes, and tensors of one region each."""
         span = self._whole(fragment)
-        return self.scatter([span], {} if parameters is None else {span: parameters})
+        pieces = self.scatter([span], {} if parameters is None else {span: parameters})
+        return {piece.tensor.name: values for piece, values in pieces}
 
     @torch.no_grad()
     def write(
         self,
-        new: Sequence[tuple[Piece, torch.Tensor]],
+        new: Values,
         share: float,
-        moved_from: Sequence[tuple[Piece, torch.Tensor]] | None,
+        moved_from: Values | None,
     ) -> None:
         """θ ← share · θ + (1 − share) · global, or θ ← global + (θ − moved_from).
 
         Statistics are replaced: a difference added to a variance could make it negative."""
-        for number, (piece, values) in enumerate(new):
+        origins = [] if moved_from is None else self._as_pieces(moved_from)
+        for number, (piece, values) in enumerate(self._as_pieces(new)):
             local = self.local(piece)
             if piece.tensor.statistic or (moved_from is None and share == 0):
                 local.copy_(values)
             elif moved_from is not None:
-                local.sub_(moved_from[number][1].to(local.device)).add_(values.to(local.device))
+                local.sub_(origins[number][1].to(local.device)).add_(values.to(local.device))
             else:
                 local.mul_(share).add_(values.to(local.device), alpha=1 - share)
+
+    def _as_pieces(self, values: Values) -> Sequence[tuple[Piece, torch.Tensor]]:
+        if not isinstance(values, Mapping):
+            return values
+        return [
+            (Piece(tensor, 0, shared), values[tensor.name])
+            for tensor in map(self._tensors.__getitem__, values)
+            for region in self._regions[self._ranks.rank][tensor.name]
+            for shared in intersections(tensor.shape, region, 0, tensor.elements)
+        ]
 
     def _whole(self, fragment: int) -> Span:
         return Span(fragment, 0, self._fragments[fragment].elements, 0)

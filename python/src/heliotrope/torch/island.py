@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,7 +15,7 @@ import torch
 from torch import nn
 from torch.utils.hooks import RemovableHandle
 
-from heliotrope.errors import HelioError, explain_errors
+from heliotrope.errors import HelioError
 from heliotrope.island.calls import Options, Work
 from heliotrope.island.naming import IslandName, state_folder
 from heliotrope.island.process import ExchangeProcess
@@ -413,3 +414,22 @@ class Island:
         finally:
             parts.loop.close()
             parts.name.release()
+
+
+def explain_errors() -> None:
+    """Install an excepthook that prints a HelioError as one line, on rank 0 only."""
+    before = sys.excepthook
+
+    def explain(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
+        is_first = os.environ.get("RANK", "0") == "0"
+        if isinstance(error, HelioError):
+            if is_first:
+                print(f"error {error.code}: {error}", file=sys.stderr)
+        elif isinstance(error, KeyboardInterrupt):
+            if is_first:
+                print("stopped; run the same command to rejoin", file=sys.stderr)
+        else:
+            before(kind, error, trace)
+
+    if getattr(before, "__name__", "") != "explain":
+        sys.excepthook = explain

@@ -1,4 +1,4 @@
-"""Triton builds its GPU launcher at run time, with the system's C compiler. Does not import PyTorch."""
+"""What Triton needs at run time: the system's C compiler, and a cache folder. Does not import PyTorch."""
 
 from __future__ import annotations
 
@@ -6,7 +6,10 @@ import os
 import shutil
 import sys
 import sysconfig
+import tempfile
 from pathlib import Path
+
+from heliotrope import _platform
 
 
 def missing_for_triton() -> str | None:
@@ -21,6 +24,36 @@ def missing_for_triton() -> str | None:
     if not Path(sysconfig.get_path("include", scheme), "Python.h").is_file():
         missing.append(f"Python's headers (python3.{sys.version_info.minor}-dev)")
     return " and ".join(missing) or None
+
+
+def keep_compiled_kernels() -> None:
+    """Have Triton and Inductor cache in the state folder, unless the user has chosen other folders.
+
+    Their defaults are the home folder, which a service cannot write, and the temporary folder, which a
+    service or container loses at each restart.
+    """
+    state = os.environ.get("HELIOTROPE_HOME") or os.environ.get("HELIOTROPE_STATE")
+    folder = Path(state or _platform.default_state_folder(), "compiled-kernels").absolute()
+    if not _can_hold_libraries(folder):
+        if os.access(os.path.expanduser("~"), os.W_OK):
+            return
+        folder = Path(tempfile.mkdtemp(prefix="heliotrope-kernels-"))
+    if "TRITON_HOME" not in os.environ:
+        os.environ.setdefault("TRITON_CACHE_DIR", str(folder / "triton"))
+    # Inductor writes its default, `torchinductor_USER` in the temporary folder, into the variable.
+    inductor = os.environ.get("TORCHINDUCTOR_CACHE_DIR")
+    if inductor is None or inductor.startswith(str(Path(tempfile.gettempdir(), "torchinductor_"))):
+        os.environ["TORCHINDUCTOR_CACHE_DIR"] = str(folder / "inductor")
+
+
+def _can_hold_libraries(folder: Path) -> bool:
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+    except OSError:
+        return False
+    if sys.platform == "linux" and os.statvfs(folder).f_flag & os.ST_NOEXEC:
+        return False
+    return os.access(folder, os.W_OK)
 
 
 def avoid_unusable_triton() -> None:

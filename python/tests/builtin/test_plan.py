@@ -145,6 +145,21 @@ def test_backing_off_ends_at_the_plan_that_preflight_checks(monkeypatch: pytest.
     assert bases == [(None, 0), (8, 0), (4, 0), (4, 8), (4, 14), (4, 20), (4, 24)]
 
 
+def test_sharded_gpus_checkpoint_before_they_add_passes(monkeypatch: pytest.MonkeyPatch) -> None:
+    fake_gpu(monkeypatch, major=8)
+    # A row keeps 2.5 GB, or 0.34 GB if all 24 layers are checkpointed. 2.8 GB may be filled.
+    whole = Workload(True, 1, 10**9, 16 * GB, 0, 0, Activations(24, GB // 10, GB // 100))
+    sharded = replace(whole, sharded=True)
+    plans = [choose_plan(job_of(), each, CUDA, 20 * GB, compile=False) for each in (whole, sharded)]
+    assert [(plan.micro_rows, plan.checkpointed_layers) for plan in plans] == [(1, 0), (8, 24)]
+    # With room for 14 GB, one pass needs 9 checkpoints. They are also the first to grow after a failure.
+    plan = choose_plan(job_of(), sharded, CUDA, 36 * GB)
+    smaller = plan_after_oom(plan, sharded, CUDA, [None])
+    assert [(each.micro_rows, each.checkpointed_layers) for each in (plan, smaller)] == [(8, 9), (8, 24)]
+    assert plan_after_oom(smaller, sharded, CUDA, [None]).micro_rows == 4
+    assert choose_plan(job_of(), sharded, CPU, 36 * GB).micro_rows == 1
+
+
 def test_a_quantized_file_is_streamed_instead_of_quantized_again(monkeypatch: pytest.MonkeyPatch) -> None:
     fake_gpu(monkeypatch, major=8)
     in_int8, in_fp8 = (replace(LONG, stored_formats=each) for each in ((8,), (None, 4)))

@@ -52,6 +52,7 @@ def install() -> Any:
     torch.autograd.set_multithreading_enabled(False)
     FakeTensorMode.avoid_device_init = True
     torch.cuda.amp.common.amp_definitely_not_available = lambda: False
+    torch.cuda.get_device_capability = lambda *_: (8, 0)
     torch.cuda.is_bf16_supported = lambda *_, **__: True
     torch.optim.Optimizer._accelerator_graph_capture_health_check = lambda _: None
     on_cpu = torch.nn.functional.scaled_dot_product_attention

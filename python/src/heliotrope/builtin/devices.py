@@ -18,7 +18,7 @@ from typing import Any, Literal
 import torch
 import torch.distributed as dist
 
-from heliotrope import _platform
+from heliotrope import _platform, _toolchain
 from heliotrope.errors import HelioError
 
 # Precision of matrix products. Parameters, gradients and optimizer state are always float32.
@@ -72,6 +72,7 @@ def select_device(name: str | None) -> torch.device:
             "Choose a lower index, and start at most one rank per GPU.",
         )
     module.set_device(index)
+    _toolchain.keep_compiled_kernels()
     if kind == "cuda" and _platform.IS_WINDOWS:
         # NVIDIA's Windows driver spills into system memory, which is very slow, instead of failing.
         free, total = module.mem_get_info(index)

@@ -198,6 +198,11 @@ class Learner:
             seed, inner["dropout"], inner["microBatches"], shape, self.model.dropout_widths
         )
 
+    @property
+    def planned_bytes(self) -> int:
+        """The device memory that a step of full rows is expected to need at its peak."""
+        return self._workload.peak_bytes(self.plan)
+
     def observe(self, observer: StepObserver) -> None:
         self._observer = observer
         if self.ranks.count == 1:
@@ -343,6 +348,7 @@ class Learner:
             else:
                 self._sharded.allocate(base)
             self._passes = self._new_passes(base)
+            self._passes.offloading.report = self._report
             state = TrainingState(
                 self._job, self.model, self.ranks, muon_dtype(self.plan, device), self._sharded
             )

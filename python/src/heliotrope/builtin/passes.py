@@ -17,7 +17,8 @@ from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.models.layers import Dropout
 from heliotrope.builtin.models.prefix_tree import LENGTH_STEP
 from heliotrope.builtin.models.router_loss import with_batch_router_loss
-from heliotrope.builtin.plan import Activations, Plan
+from heliotrope.builtin.offloading import Offloading
+from heliotrope.builtin.plan import Activations, Plan, gathers_between_gpus
 from heliotrope.builtin.prefix_sharing import Pack, PrefixSharing, pass_cost, tree_hidden
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.builtin.sharding.casts import recasting_weights
@@ -52,6 +53,7 @@ class Passes:
             else None
         )
         self._compiled_model: nn.Module | None = None
+        self.offloading = Offloading(device)
         # Called with the rows of each micro-batch, once its gradient has been added.
         self.after_micro_batch: Callable[[Sequence[int]], None] | None = None
 
@@ -152,9 +154,7 @@ class Passes:
     def _offloading(self, plan: Plan) -> AbstractContextManager[None]:
         if plan.sharded and not plan.offloaded:
             return recasting_weights()
-        # A copy to pinned memory does not make the host wait for the GPU.
-        is_pinned = self._device.type == "cuda"
-        return torch.autograd.graph.save_on_cpu(pin_memory=is_pinned) if plan.offloaded else nullcontext()
+        return self.offloading.saving() if plan.offloaded else nullcontext()
 
     def _micro_batches(self, batch: Batch, plan: Plan, *, may_share: bool) -> list[Pack]:
         """Each of n ranks takes every n-th row."""
@@ -175,8 +175,9 @@ class Passes:
         Each has its own row, because no attention mask isolates them in recurrent or convolutional layers.
         """
         lengths = _lengths_of(batch.weights)
-        planned_tokens = plan.micro_rows * batch.weights.shape[1]
-        max_tokens = planned_tokens if self._activations is None else self._activations.pass_tokens(plan)
+        max_tokens = plan.micro_rows * batch.weights.shape[1]
+        if self._activations is not None and not gathers_between_gpus(plan, self._device):
+            max_tokens = self._activations.pass_tokens(plan)
         # A record joins a group if its padding costs no more than another pass would.
         max_padding = pass_cost(plan, self._device)
         groups: list[list[int]] = []

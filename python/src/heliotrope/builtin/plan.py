@@ -350,14 +350,28 @@ def formats_of(
     return [None, 8, 4] if workload.four_bit_base_bytes > 0 else [None, 8]
 
 
-def fit(plan: Plan, activations: Activations, budget_bytes: int, *, on_cpu: bool) -> Plan:
+def gathers_between_gpus(plan: Plan, device: torch.device) -> bool:
+    """Whether another pass costs more than checkpointing.
+
+    In each pass, FSDP2 gathers a block twice and reduces it once: 12 bytes per parameter. Over PCIe, that
+    takes as long as the arithmetic of about 15,000 tokens (assumed: 20 GB/s and 150 TFLOP/s).
+    """
+    return plan.sharded and device.type != "cpu"
+
+
+def fit(
+    plan: Plan, activations: Activations, budget_bytes: int, *, on_cpu: bool, fewest_passes: bool = False
+) -> Plan:
     """Shrink `plan` until its activations fit, or as far as possible.
 
     Micro-batches shrink first, which adds no arithmetic. Then as few layers as needed are checkpointed.
     Last, a GPU offloads their inputs.
+
+    :param fewest_passes: shrink micro-batches only as far as they must with all layers checkpointed
     """
     rows_budget_bytes = min(budget_bytes, _CPU_MICRO_BATCH_BYTES) if on_cpu else budget_bytes
-    max_rows = activations.max_rows(plan, rows_budget_bytes)
+    sized = replace(plan, checkpointed_layers=activations.layers) if fewest_passes else plan
+    max_rows = activations.max_rows(sized, rows_budget_bytes)
     # Equal micro-batches: 8 rows with room for 5 become 4 + 4.
     plan = replace(plan, micro_rows=math.ceil(plan.micro_rows / math.ceil(plan.micro_rows / max_rows)))
     while activations.bytes_of(plan) > budget_bytes and plan.checkpointed_layers < activations.layers:
@@ -369,7 +383,8 @@ def fit(plan: Plan, activations: Activations, budget_bytes: int, *, on_cpu: bool
 
 def _fit(plan: Plan, workload: Workload, device: torch.device, budget_bytes: int) -> Plan:
     """As `fit`, but offloads only what the host's memory can hold."""
-    plan = fit(plan, workload.activations, budget_bytes, on_cpu=device.type == "cpu")
+    on_cpu, fewest_passes = device.type == "cpu", gathers_between_gpus(plan, device)
+    plan = fit(plan, workload.activations, budget_bytes, on_cpu=on_cpu, fewest_passes=fewest_passes)
     return replace(plan, offloaded=plan.offloaded and workload.can_offload(device))
 
 
@@ -394,6 +409,8 @@ def plan_after_oom(
     """The plan to try after `plan` ran out of memory; None if there is no smaller one."""
     activations = workload.activations
     smaller = back_off(plan, activations.layers, on_cpu=not workload.can_offload(device))
+    if gathers_between_gpus(plan, device) and plan.checkpointed_layers < activations.layers:
+        smaller = replace(plan, checkpointed_layers=activations.layers)
     if smaller is None and plan.spare_bytes > activations.bytes_of(plan):
         smaller = plan
     if smaller is None:

@@ -24,6 +24,8 @@ from heliotrope.builtin.plan import Activations, Plan
 
 # The cost of one more pass. With streamed layers, it also copies those again.
 _CPU_PASS_TOKENS, _GPU_PASS_TOKENS, _STREAMED_PASS_TOKENS = 32, 256, 1024
+# Between the cost of gathering the weights over NVLink and over PCIe.
+_SHARDED_PASS_TOKENS = 8192
 # The cost of gathering one token of a row for attention. It is measured for small models, and less for large.
 _GATHER_TOKENS = 0.1
 # With a frozen base, a forward pass is half of the work. A checkpointed block repeats it.
@@ -43,6 +45,8 @@ class Pack(NamedTuple):
 def pass_cost(plan: Plan, device: torch.device) -> int:
     if device.type == "cpu":
         return _CPU_PASS_TOKENS
+    if plan.sharded:
+        return _SHARDED_PASS_TOKENS
     return _STREAMED_PASS_TOKENS if plan.streamed_layers else _GPU_PASS_TOKENS
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import torch
 
@@ -21,7 +22,7 @@ class BackgroundCopies:
 
     def begin(self, fragment: int, tensors: Sequence[torch.Tensor], into: Floats) -> bool:
         """Start a copy. Returns False, without copying, if the tensors are not on CUDA or pinning fails."""
-        if not all(tensor.is_cuda for tensor in tensors) or not self._pin(into):
+        if not all(tensor.is_cuda for tensor in tensors) or not self._pin(into, tensors[0].device):
             return False
         if self._stream is None:
             self._stream = torch.cuda.Stream(tensors[0].device)  # type: ignore[no-untyped-call]
@@ -33,7 +34,11 @@ class BackgroundCopies:
             snapshot.record_stream(self._stream)
             copied = self._stream.record_event()
 
+        device = snapshot.device
+
         def wait() -> None:
+            # A new thread's device is GPU 0, on which a call to CUDA may create another context.
+            torch.cuda.set_device(device)
             copied.synchronize()
             self._done(fragment)
 
@@ -46,9 +51,13 @@ class BackgroundCopies:
             if is_pinned:
                 torch.cuda.cudart().cudaHostUnregister(address)  # type: ignore[no-untyped-call]
 
-    def _pin(self, array: Floats) -> bool:
+    def _pin(self, array: Floats, device: torch.device) -> bool:
         address = array.ctypes.data
         if address not in self._pinned:
             status = torch.cuda.cudart().cudaHostRegister(address, array.nbytes, 0)  # type: ignore[no-untyped-call]
             self._pinned[address] = int(status) == 0
+            if not self._pinned[address]:
+                # WSL limits pinned memory. CUDA keeps the error, and the next kernel launch raises it.
+                with suppress(RuntimeError):
+                    torch.ones(1, device=device)
         return self._pinned[address]

@@ -150,7 +150,7 @@ class LayerWindow:
             if device.type == "cpu"
             else [_host_buffer(size_bytes, pinned=self._stream is not None) for _ in self._buffers]
         )
-        self._thread = ThreadPoolExecutor(1, "base-prefetch")
+        self._thread = ThreadPoolExecutor(1, "base-prefetch", _select_device_of, (self._stream,))
         # For each buffer: its layer, and the copy if no one has waited for it yet.
         self._held: list[int | None] = [None, None]
         self._copies: list[Future[None] | None] = [None, None]
@@ -244,6 +244,12 @@ def _layout(matrices: Sequence[StoredMatrix]) -> tuple[list[list[int]], int]:
 
 def _copy_stream(device: torch.device) -> object:
     return torch.cuda.Stream(device) if device.type == "cuda" else None  # type: ignore[no-untyped-call]
+
+
+def _select_device_of(stream: Any) -> None:
+    """A new thread's device is GPU 0. Leaving `torch.cuda.stream` selects it, which creates a context."""
+    if stream is not None:
+        torch.cuda.set_device(stream.device)
 
 
 def _host_buffer(size_bytes: int, *, pinned: bool) -> Tensor:

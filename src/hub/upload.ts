@@ -3,6 +3,7 @@
 import { pathToFileURL } from 'node:url';
 import type { CommitOperation } from '@huggingface/hub';
 import { HelioError } from '../util/errors.ts';
+import { foreignCode } from '../util/foreign-errors.ts';
 import { fetchWithProxy } from '../util/http/fetch.ts';
 import { withoutSecrets } from '../util/secret-text.ts';
 import { isOffline, tokenOf } from './local-cache.ts';
@@ -134,6 +135,13 @@ function uploadFailure({ repo }: UploadTarget, error: unknown, status: number | 
   // The client appends the request's URL, which for large files carries a signature.
   const why = (cause instanceof Error ? cause.message : message).replace(/\.* URL: .*/s, '');
   const what = `The upload to ${repo} failed: ${why}.`;
+  // The Hub answers 403 for this too (huggingface/huggingface_hub#3048).
+  if (foreignCode('hub', why) === 'storage-full')
+    return new HelioError(
+      'HELIO-3008',
+      what,
+      "The account's storage is full, and every earlier upload counts. Delete old LFS files in the repository's settings, squash its history, or get more storage.",
+    );
   if (status === 401 || status === 403)
     return new HubTokenError('HELIO-3008', what, `${LOG_IN} Check that you may write to ${repo.split('/')[0]}.`);
   const remedy =

@@ -15,7 +15,7 @@ const PATTERNS = {
   // libjpeg fills in missing pixels with gray, and only warns.
   libjpeg: { 'lost-pixels': /premature end|bad huffman|bad arithmetic|instead of RST/i },
   'node-postgres': { 'authentication-or-tls': /SASL|SSL|password|certificate/i },
-  hub: { 'invalid-token': /^Invalid credentials/ },
+  hub: { 'invalid-token': /^Invalid credentials/, 'storage-full': /storage (limit|quota|space|patterns)/i },
   uv: { 'disk-full': /No space left|not enough space|quota exceeded/i },
   python: { 'missing-dll': /WinError (126|1114)/ },
   'python-output': { crash: /^(Fatal Python error|Windows fatal|\w+Error)|\(SIG\w+\)/ },

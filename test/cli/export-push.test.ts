@@ -12,6 +12,8 @@ import { modelCard } from '../../src/report/model-card.ts';
 import { savePreparation, saveTrained } from '../../src/run/checkpoints/save-model.ts';
 import { initialParameters } from '../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
+import { storageNotice } from '../../src/run/publish/hub-pusher.ts';
+import { duration } from '../../src/util/format.ts';
 import { endpoint, hub, ROUTES, resetHub, server } from '../hub/upload-hub.ts';
 
 const scratch = mkdtempSync(path.join(tmpdir(), 'heliotrope-push-'));
@@ -81,6 +83,24 @@ it('announces the whole size of a file above 4 GiB', async () => {
   const upload = { files: [{ name: 'a.gguf', file }], title: 'a', isPublic: false, supersedes: () => false, say() {} };
   await expect(uploadToHub(target, upload)).rejects.toThrow(/status 403/);
   expect(JSON.parse(preupload.mock.calls[0][0]).files[0].size).toBe(5e9);
+});
+
+it('tells a full quota from a missing permission', async () => {
+  // The Hub's message in huggingface/huggingface_hub#3048.
+  const error = 'Private repository storage limit reached, please upgrade your plan';
+  vi.spyOn(ROUTES, 'POST /ada/tiny.git/info/lfs/objects/batch').mockReturnValue({ status: 403, error });
+  await expect(push()).rejects.toMatchObject({ remedy: expect.stringMatching(/^The account's storage is full/) });
+  await expect(push({ push: 'bob/tiny' })).rejects.toMatchObject({ remedy: expect.stringMatching(/^Log in/) });
+});
+
+it('says when regular pushes fill a free account', () => {
+  const settings = { repo: 'ada/tiny', everyMinutes: 360, public: false };
+  // 16 pushes of 6 GB, four a day.
+  expect(storageNotice(settings, 6e9)).toContain(`in ${duration(4 * 86_400)},`);
+  expect([storageNotice(settings, 2e7), storageNotice({ ...settings, public: true }, 6e9)]).toEqual([
+    undefined,
+    undefined,
+  ]);
 });
 
 it('describes a GGUF upload as one', async () => {

@@ -45,7 +45,9 @@ export const server = createServer(async (request, response) => {
   const body = await buffer(request);
   const isKnown = route === 'PUT /lfs' || request.headers.authorization === 'Bearer hf_right';
   const answer = !isKnown ? 401 : hub.fails?.test(route) ? 503 : (ROUTES[route]?.(body) ?? 404);
-  response.writeHead(typeof answer === 'number' ? answer : 200, { 'content-type': 'application/json' });
+  response.writeHead(typeof answer === 'number' ? answer : (answer.status ?? 200), {
+    'content-type': 'application/json',
+  });
   response.end(JSON.stringify(typeof answer === 'number' ? { error: `status ${answer}` } : answer));
 });
 export const endpoint = () => `http://127.0.0.1:${server.address().port}`;

@@ -21,7 +21,9 @@ export function modelfileOf(files: GgufTokenizerFiles): Modelfile {
   const notices = [
     differing.length > 0 &&
       `No Ollama template is equivalent to this chat template: the prompt differs from training for ${differing.join(', and for ')}. llama-server --jinja uses the original.`,
-    differences.includes('tools') && 'The Modelfile has no tool calls. For those, use llama-server --jinja.',
+    // Ollama prefers the GGUF file's template if that has more capabilities (`server/images.go`, August 2026).
+    differences.includes('tools') &&
+      `The Modelfile's template has no tool calls. Recent versions of Ollama use the original instead${differing.length > 0 ? ', so that prompts do not differ' : ''}. With an older one, use llama-server --jinja.`,
     hasTemplate &&
       isChat === false &&
       'The Modelfile applies the chat template, but the run did not train on conversations. For its prompts, send "raw": true to Ollama.',

@@ -11,7 +11,8 @@ import type { Summary } from '../../report/summary.ts';
 import { inBackgroundProcess } from '../../util/background-process.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
-import { duration, integer } from '../../util/format.ts';
+import { foreignCode } from '../../util/foreign-errors.ts';
+import { duration, bytes as formatBytes, integer } from '../../util/format.ts';
 import { readRebuildable } from '../../util/json-file.ts';
 import { type CardFacts, checkpointCard } from '../checkpoints/checkpoint-card.ts';
 import type { Checkpoints } from '../checkpoints/live-checkpoints.ts';
@@ -49,6 +50,19 @@ export function checkHubLogin({ publish }: Job, environment: NodeJS.ProcessEnv =
   }
 }
 
+/** The private storage of a free account (huggingface/hub-docs, `storage-limits.md`). */
+const FREE_PRIVATE_BYTES = 100e9;
+/** A quota that lasts for more pushes is not worth a notice. */
+const MAX_NOTICED_PUSHES = 500;
+
+/** The Hub keeps every pushed version. @returns when they fill a free account; undefined if that is far off */
+export function storageNotice(hub: HubSettings, pushBytes: number): string | undefined {
+  const pushes = Math.floor(FREE_PRIVATE_BYTES / pushBytes);
+  if (hub.public || pushes > MAX_NOTICED_PUSHES) return undefined;
+  const soonest = duration(60 * hub.everyMinutes * pushes);
+  return `Each push adds ${formatBytes(pushBytes)} to the history of ${hub.repo}. That can fill a free account's ${formatBytes(FREE_PRIVATE_BYTES)} of private storage in ${soonest}, and the trained model is then refused too. To push less often, raise publish.hub.everyMinutes.`;
+}
+
 export class HubPusher {
   readonly #options: HubPusherOptions;
   /** The latest settings that had a repository. */
@@ -58,6 +72,7 @@ export class HubPusher {
   readonly #stopped = new AbortController();
   /** One loop makes every push of a checkpoint, so that none overlap. */
   readonly #loop: Promise<void>;
+  #hasEstimatedStorage = false;
   #pushed: z.output<typeof pushedSchema> | undefined;
 
   /** @param options of a job with `publish.hub` */
@@ -124,8 +139,9 @@ export class HubPusher {
     if (signal.aborted) return;
     const delayMs = Math.min(MAX_RETRY_MS, this.#pollMs * 2 ** (failures - 1));
     // Other remedies tell the user of `export --push` to repeat the command.
-    const why =
-      error instanceof HelioError ? `${error.what} ${error instanceof HubTokenError ? error.remedy : ''}` : error;
+    const needsUser = (known: HelioError): boolean =>
+      known instanceof HubTokenError || foreignCode('hub', known.what) === 'storage-full';
+    const why = error instanceof HelioError ? `${error.what} ${needsUser(error) ? error.remedy : ''}` : error;
     this.#options.say(`The push to the Hub is repeated in ${duration(delayMs / 1000)}: ${String(why).trim()}`);
     await pause(delayMs, signal);
   }
@@ -156,6 +172,10 @@ export class HubPusher {
     const title = `${facts.ending === undefined ? 'Checkpoint' : 'Trained model'} of ${job.name} at step ${facts.runStep}`;
     const request: PushRequest = { repo, files, title, isPublic: this.#hub.public };
     const bytes = files.reduce((sum, each) => sum + ('file' in each ? statSync(each.file).size : 0), 0);
+    const notice =
+      this.#hasEstimatedStorage || facts.ending !== undefined ? undefined : storageNotice(this.#hub, bytes);
+    this.#hasEstimatedStorage = true;
+    if (notice !== undefined) this.#options.say(notice);
     const overdue = new AbortController();
     const timeoutMs = Math.min(TIMEOUT.maxMs, TIMEOUT.baseMs + bytes / TIMEOUT.bytesPerMs);
     const timer = setTimeout(() => overdue.abort(), timeoutMs);

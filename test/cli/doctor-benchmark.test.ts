@@ -41,6 +41,9 @@ it.each([
   ['/home/user', '/home/user/.venv/bin/python', '~/.venv/bin/python'],
   ['C:\\Users\\user', 'C:\\Users\\user\\python.exe', '~\\python.exe'],
   ['/', '/usr/bin/python', '/usr/bin/python'],
+  ['/home/ada', '/mnt/c/Users/Ada Lovelace/venv/bin/python', '…/python'],
+  ['C:\\Users\\ada', 'D:\\ada\\venv\\python.exe', '…/python.exe'],
+  ['/home/ada', '900 tokens/s and 2 J/token', '900 tokens/s and 2 J/token'],
 ])('the report hides the home folder %s', (home, python, shown) => {
   const finding = { name: 'PyTorch', ok: false, found: python, fix: `Repair ${python}.` };
   expect(benchmarkReport([finding], null, home).findings).toEqual([

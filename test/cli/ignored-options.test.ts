@@ -53,7 +53,7 @@ const REVIEWED: Readonly<Record<string, string>> = {
   market: `${ADDRESS} ${CONDITIONS} store fee silence parent market islands budget stand byHand keep all`,
   ledger: 'market deployment csv operator reference',
   meters: 'host port set at peak',
-  doctor: 'site benchmark',
+  doctor: 'site benchmark gpu',
   pytorch: 'yes cpu index',
 };
 

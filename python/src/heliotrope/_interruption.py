@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -11,6 +11,9 @@ if TYPE_CHECKING:
 
 # Set by the thread that reads Node's requests. It is never cleared, because Node then ends the process.
 requested = threading.Event()
+
+# Called by that thread when Node ends the process, which then unwinds no stack.
+before_exit: list[Callable[[], None]] = []
 
 _MAX_HOOKS = 32
 

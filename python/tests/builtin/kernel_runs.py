@@ -10,9 +10,13 @@ from tests.builtin.tiny_bases import CPU, VOCABULARY, all_linear, batch_of, job_
 
 
 class Pair:
-    """A learner with the plain operators, and one with the same weights that may use kernels."""
+    """A learner with the plain operators, and one with the same weights that may use kernels.
+
+    :param timed: keep a kernel only if it is faster; otherwise every kernel counts as twice as fast
+    """
 
     def __init__(self, folder, model_type, precision="bfloat16", lora=None, quantization="int8", **options):
+        speed_test = kernel_choice.speed_test if options.pop("timed", False) else lambda *_: 2
         model = tiny_model(model_type)
         job = job_of(model, lora=all_linear(model) | (lora or {}), quantization=quantization)
         job["inner"]["precision"] = precision
@@ -20,10 +24,16 @@ class Pair:
             # Heliotrope's own implementation.
             del job["model"]["tensors"]
         self.plain, self.said = learner_of(job, model, folder), []
-        options |= {"base": folder / "base.safetensors", "report": self.said.append}
+        # The notices before and after a self-test.
+        self.progress = []
+        options |= {
+            "base": folder / "base.safetensors",
+            "report": lambda each: (self.progress if each.startswith("test") else self.said).append(each),
+        }
         with (
             patch.dict("os.environ", HELIOTROPE_HOME=str(folder)),
             patch.multiple(kernel_choice, is_worthwhile=lambda *_: True, missing_triton=lambda _: None),
+            patch.object(kernel_choice, "speed_test", speed_test),
         ):
             self.fused = Learner(job, DataShape(VOCABULARY), seed=0, device=CPU, **options)
         for name, parameter in self.fused.parameters.items():

@@ -1,6 +1,8 @@
 """The choice of kernels, and those of PyTorch. `tests/kernels` runs the ones that need a package."""
 
 import sys
+from itertools import count
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
@@ -10,8 +12,9 @@ import torch
 import torch.nn.functional as F  # noqa: N812
 from torch.nn.attention import flex_attention as library
 
+from heliotrope import _interruption
 from heliotrope.builtin import kernel_choice
-from heliotrope.builtin.kernels import flex_attention
+from heliotrope.builtin.kernels import delta_rule, flex_attention, kernel
 from heliotrope.builtin.kernels.flex_attention import FLEX_ATTENTION
 from heliotrope.builtin.kernels.grouped_mm import GROUPED_MM
 from heliotrope.builtin.kernels.swiglu import LIGER_SWIGLU
@@ -114,6 +117,67 @@ def test_a_kernel_that_ended_the_process_is_left_out_at_the_next_start(tmp_path,
     assert "its last self-test did not finish" in said
     monkeypatch.setattr(kernel_choice, "_CRASH_MEMORY_S", 0)
     assert Pair(tmp_path, "llama").said == ["training with Liger's SwiGLU"]
+
+
+def test_a_stop_during_a_self_test_does_not_count_as_a_crash(tmp_path, monkeypatch):
+    def stopped(*_):
+        # What `Channel` does when Node closes the connection.
+        for clean_up in _interruption.before_exit:
+            clean_up()
+        sys.exit()
+
+    offer(monkeypatch, stopped)
+    with pytest.raises(SystemExit):
+        Pair(tmp_path, "llama")
+    offer(monkeypatch, right)
+    assert Pair(tmp_path, "llama").said == ["training with Liger's SwiGLU"]
+
+
+@pytest.mark.parametrize(
+    ("call_s", "said"),
+    [
+        (1, "training without Liger's SwiGLU: it takes 1.50 times as long as the plain operators here"),
+        (-1, "training with Liger's SwiGLU"),
+    ],
+)
+def test_a_kernel_is_kept_only_if_it_is_faster(call_s, said, tmp_path, monkeypatch):
+    # A timing of four passes takes 8 s, and each call of the kernel adds `call_s`. One of them also compiles.
+    ticks, tokens = count(step=8), []
+    monkeypatch.setattr(
+        kernel, "perf_counter", lambda: next(ticks) + call_s * len(tokens) + 600 * (len(tokens) > 1)
+    )
+    offer(monkeypatch, lambda gate, up: tokens.append(gate.shape[:2].numel()) or right(gate, up))
+    pair = Pair(tmp_path, "llama", timed=True)
+    assert pair.said == [said]
+    assert pair.progress[0].startswith("testing Liger's SwiGLU")
+    assert tokens[-1] == 2048
+
+
+@pytest.mark.parametrize("model_type", ["gpt_oss", "qwen3_5_text"])
+def test_every_trial_runs_at_its_timed_length(model_type, tmp_path, monkeypatch):
+    for module in (flex_attention, delta_rule):
+        monkeypatch.setattr(module, "TIMED_TOKENS", 128)
+    monkeypatch.setattr(kernel, "_PASSES_PER_TIMING", 1)
+    trials, real = [], kernel_choice.trials_of
+    monkeypatch.setattr(kernel_choice, "trials_of", lambda model: trials.extend(real(model)) or [])
+    Pair(tmp_path, model_type)
+    assert len(trials) == (2 if model_type == "gpt_oss" else 1)
+    for trial in trials:
+        leaves = [each.bfloat16().requires_grad_() for each in trial.timed_example()]
+        assert leaves[0].shape != trial.example()[0].shape
+        assert kernel._passes_s(trial, leaves, torch.bfloat16) > 0
+
+
+def test_tuning_compiles_one_configuration_per_tile_size():
+    configs = [
+        SimpleNamespace(kwargs={"BK": tile}, num_warps=warps, num_stages=stages)
+        for tile in (32, 64)
+        for warps in (2, 4, 8)
+        for stages in (4, 3, 2)
+    ]
+    # The library's own rule comes first.
+    kept = delta_rule._one_per_tile_size(lambda _: configs[:12], {})
+    assert [(each.kwargs["BK"], each.num_warps, each.num_stages) for each in kept] == [(32, 4, 2), (64, 2, 2)]
 
 
 EXPERT_LORA = {"experts": {"targets": ["gate_up_proj", "down_proj"], "rank": 2}}

@@ -2,6 +2,7 @@ import { accessSync, constants, existsSync, readFileSync, statfsSync, statSync }
 import { arch, availableParallelism, cpus, freemem, platform, totalmem } from 'node:os';
 import path from 'node:path';
 import { measureMachine } from '../../engine-choice/benchmark.ts';
+import { MACHINE } from '../../engine-choice/select-engine.ts';
 import { describeSelection, type Selection } from '../../engine-choice/selection.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
 import { nodeProviders } from '../../ml/engine/node-runtime.ts';
@@ -17,6 +18,7 @@ import { benchmarkReport, trainingFindings } from '../doctor/benchmark-report.ts
 import { energyFindings } from '../doctor/energy-findings.ts';
 import { checkEngines } from '../doctor/engine-findings.ts';
 import type { Finding } from '../doctor/finding.ts';
+import { checkGpu } from '../doctor/gpu-check.ts';
 import { benchmarkTraining, type TrainingBenchmark } from '../doctor/training-benchmark.ts';
 
 /** A typical intercontinental round-trip time. */
@@ -48,22 +50,24 @@ export function linkFinding(file = '/proc/sys/net/ipv4/tcp_wmem'): readonly Find
 export interface DoctorOptions {
   readonly site?: string;
   readonly benchmark?: boolean;
+  readonly gpu?: boolean;
 }
 
 export function registerDoctor({ command, finish, context }: Registrar): void {
   command(
     'doctor',
     'check what this machine has for training, and report what is missing',
-    '  heliotrope doctor\n  heliotrope doctor --benchmark',
+    '  heliotrope doctor\n  heliotrope doctor --benchmark\n  heliotrope doctor --gpu',
   )
     .option('--site <file>', "site file to check; default: this provider's")
     .option('--benchmark', 'also train, and write a report on speed and energy; takes up to five minutes')
+    .option('--gpu', "also check fine-tuning on the GPU against the CPU's, and write a report; takes a few minutes")
     .action(async (options: DoctorOptions) => finish(await doctor(options, context())));
 }
 
 /** Checks this machine's resources for training, and suggests a fix for each problem. */
-export async function doctor({ site, benchmark }: DoctorOptions, context: CommandContext): Promise<number> {
-  if (benchmark === true) requireReportFolder();
+export async function doctor({ site, benchmark, gpu }: DoctorOptions, context: CommandContext): Promise<number> {
+  if (benchmark === true || gpu === true) requireReportFolder();
   const deadline = AbortSignal.timeout(BENCHMARK_TIMEOUT_MS);
   const energy = await energyFindings({
     siteFile: path.resolve(site ?? path.join(siteFolder(context.environment), 'site.yaml')),
@@ -79,8 +83,12 @@ export async function doctor({ site, benchmark }: DoctorOptions, context: Comman
   const engines = [...providers(), ...(checked?.findings ?? [])];
   const trained = benchmark === true ? await tryBenchmark(checked?.selection, deadline) : undefined;
   const speeds = trained?.findings ?? (await speed());
-  const findings = [...machine, runsFolderFinding(context), ...engines, ...linkFinding(), ...energy, ...speeds];
-  const report = trained && benchmarkReport([...machine, ...engines, ...speeds], trained.figures);
+  const work = [...speeds, ...(gpu === true ? await tryGpu(checked?.selection, context.environment) : [])];
+  const findings = [...machine, runsFolderFinding(context), ...engines, ...linkFinding(), ...energy, ...work];
+  const report =
+    trained !== undefined || gpu === true
+      ? benchmarkReport([...machine, ...engines, ...work], trained?.figures ?? null)
+      : undefined;
   if (context.json) printJson({ heliotrope: VERSION, findings, ...(report && { training: report.training }) });
   else {
     print(`heliotrope ${VERSION} on ${platform()}-${arch()}`);
@@ -90,7 +98,7 @@ export async function doctor({ site, benchmark }: DoctorOptions, context: Comman
     }
   }
   if (report !== undefined) {
-    const file = `heliotrope-benchmark-${new Date().toISOString().slice(0, 19).replaceAll(':', '')}.json`;
+    const file = `heliotrope-${gpu === true ? 'gpu' : 'benchmark'}-${new Date().toISOString().slice(0, 19).replaceAll(':', '')}.json`;
     writeFileAtomic(file, `${JSON.stringify(report, null, 2)}\n`);
     tell(`wrote ${file}, which holds no keys, tokens or location`);
   }
@@ -103,7 +111,7 @@ function requireReportFolder(): void {
   } catch (cause) {
     throw new HelioError(
       'HELIO-3003',
-      `The benchmark writes its report to the current folder, but ${process.cwd()} is not writable.`,
+      `The report is written to the current folder, but ${process.cwd()} is not writable.`,
       'Run the command in another folder.',
       { cause },
     );
@@ -130,6 +138,23 @@ async function tryBenchmark(
     if (!(error instanceof HelioError)) throw error;
     return { findings: [{ name: 'Training', ok: false, found: error.what, fix: error.remedy }], figures: null };
   }
+}
+
+/** Without a GPU that has passed its self-test, PyTorch runs the same checks on the CPU, with a tiny model. */
+async function tryGpu(selection: Selection | undefined, environment: NodeJS.ProcessEnv): Promise<readonly Finding[]> {
+  const name = 'Checked device';
+  const python = selection?.pytorch?.python ?? MACHINE.findPytorch(environment)?.python;
+  if (python === undefined)
+    return [
+      { name, ok: false, found: 'none, because PyTorch is not installed', fix: 'Run `heliotrope pytorch install`.' },
+    ];
+  const choice = { kind: 'pytorch', python, device: 'cpu', ...selection?.pytorch } as const;
+  const found =
+    choice.device === 'cpu'
+      ? 'the CPU, because PyTorch has no usable GPU'
+      : `${selection?.gpus?.name ?? choice.device}${(choice.gpus ?? 1) > 1 ? `, the first of ${choice.gpus}` : ''}`;
+  tell(`checking ${found}; this takes a few minutes`);
+  return [{ name, ok: true, found }, ...(await checkGpu(choice, { signal: stopSignal(), say: tell }))];
 }
 
 function node(): Finding {

@@ -1,4 +1,4 @@
-/** The lines and the report file of `doctor --benchmark`. */
+/** The lines and the report file of `doctor --benchmark`. `doctor --gpu` writes the same file. */
 import { arch, homedir, platform, release } from 'node:os';
 import { compact, duration, integer, percent } from '../../util/format.ts';
 import { VERSION } from '../../util/package.ts';
@@ -9,9 +9,16 @@ export interface BenchmarkReport {
   readonly heliotrope: string;
   readonly system: string;
   readonly findings: readonly Finding[];
-  /** Null if training failed. The findings then say why. */
+  /** Null without `--benchmark`, or if training failed. The findings then say why. */
   readonly training: TrainingBenchmark | null;
 }
+
+/**
+ * The folders of an absolute path, except the system's. Such a path may name a user or an employer, as `/mnt/c/Users/…`
+ * does under WSL. A folder's name may contain one space.
+ */
+const PRIVATE_FOLDERS =
+  /(?<=^|[\s"'`(=])(?!\/(?:usr|bin|lib|dev|proc|sys)\/)(?:[A-Za-z]:)?[\\/]+(?:[^\s\\/]+(?: [^\s\\/]+)?[\\/]+)+/g;
 
 export function trainingFindings(benchmark: TrainingBenchmark): readonly Finding[] {
   const { parameters, batchSize, sequenceLength, measuredS, tokensPerS, utilization, energy } = benchmark;
@@ -28,7 +35,7 @@ export function trainingFindings(benchmark: TrainingBenchmark): readonly Finding
 
 /**
  * A report that its owner can publish. Remedies and error messages may hold paths, so the home folder, which usually
- * contains the user's name, is replaced.
+ * contains the user's name, is replaced. Of any other path, only the last component is kept.
  *
  * @param findings on the hardware and the engine only: those of the site file would reveal a location
  */
@@ -39,7 +46,8 @@ export function benchmarkReport(
 ): BenchmarkReport {
   const report = { heliotrope: VERSION, system: `${platform()}-${arch()} ${release()}`, findings, training };
   // The home folder of a service account can be the root folder.
+  const withoutHome = (text: string): string => (home.length > 1 ? text.replaceAll(home, '~') : text);
   const hide = (_: string, value: unknown): unknown =>
-    typeof value === 'string' && home.length > 1 ? value.replaceAll(home, '~') : value;
+    typeof value === 'string' ? withoutHome(value).replace(PRIVATE_FOLDERS, '…/') : value;
   return JSON.parse(JSON.stringify(report, hide)) as BenchmarkReport;
 }

@@ -8,7 +8,7 @@ import { PythonProcesses } from './python-processes.ts';
 
 export interface ChannelSetup {
   readonly choice: PyTorchChoice;
-  /** Carries requests to Python, or null to close, and one {@link ChannelReply} for each. */
+  /** Carries requests to Python, or null to close, and one {@link ChannelReply} for each. A string is a notice. */
   readonly port: MessagePort;
   /** Carries the requests for which the caller blocks. */
   readonly blockingPort: MessagePort;
@@ -26,7 +26,7 @@ export type ChannelReply = { readonly id: number } & (
 );
 
 const { choice, port, blockingPort, replies } = workerData as ChannelSetup;
-const python = new PythonProcesses(choice);
+const python = new PythonProcesses(choice, (notice) => port.postMessage(notice));
 
 async function answer(to: MessagePort, { id, ...request }: ChannelRequest): Promise<void> {
   try {

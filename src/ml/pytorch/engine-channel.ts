@@ -21,13 +21,17 @@ export class EngineChannel {
   readonly #replies = new Int32Array(new SharedArrayBuffer(4));
   readonly #exited: Promise<unknown>;
   readonly #pending = new Map<number, PromiseWithResolvers<ChannelReply> & { readonly isBackground: boolean }>();
+  /** Receives Python's notices for the user, also during a request. */
+  onNotice: (sentence: string) => void = () => {};
   #requests = 0;
   #failure: HelioError | undefined;
 
   /** Starts Python. The first request reports a failure to start. */
   constructor(choice: PyTorchChoice) {
     const { port1, port2 } = new MessageChannel();
-    this.#port = port1.on('message', (reply: ChannelReply) => this.#pending.get(reply.id)?.resolve(reply));
+    this.#port = port1.on('message', (reply: ChannelReply | string) =>
+      typeof reply === 'string' ? this.onNotice(reply) : this.#pending.get(reply.id)?.resolve(reply),
+    );
     const blocking = new MessageChannel();
     this.#blockingPort = blocking.port1;
     const entry = new URL(`./channel-thread${import.meta.url.endsWith('.ts') ? '.ts' : '.js'}`, import.meta.url);

@@ -45,6 +45,7 @@ interface Pending {
  */
 export class PythonProcesses {
   readonly #choice: PyTorchChoice;
+  readonly #say: (sentence: string) => void;
   readonly #rankCount: number;
   readonly #token = randomBytes(32).toString('hex');
   readonly #server: Server = createServer({ noDelay: true }, (socket) => this.#accept(socket));
@@ -61,7 +62,9 @@ export class PythonProcesses {
   #pending: Pending[] = [];
   #failure: HelioError | undefined;
 
-  constructor(choice: PyTorchChoice) {
+  /** @param say receives the notices of the first rank */
+  constructor(choice: PyTorchChoice, say: (sentence: string) => void = () => {}) {
+    this.#say = say;
     this.#choice = choice;
     this.#rankCount = choice.gpus ?? 1;
     this.#server.maxConnections = MAX_CONNECTIONS;
@@ -198,12 +201,14 @@ export class PythonProcesses {
   }
 
   #receive(rank: number, frame: Frame): void {
-    const { usage, error, isReply } = frame.header as {
+    const { usage, error, isReply, notice } = frame.header as {
+      readonly notice?: string;
       readonly usage?: Usage;
       readonly error?: ErrorJson;
       readonly isReply?: boolean;
     };
     if (usage !== undefined) this.#count(rank, usage);
+    if (notice !== undefined && rank === 0) this.#say(notice);
     const isBackground = frame.header.isBackground === true;
     const pending = this.#pending.find((each) => each.isBackground === isBackground && each.waiting.has(rank));
     if (isReply !== true || pending === undefined) return;

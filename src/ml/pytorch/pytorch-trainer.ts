@@ -52,7 +52,6 @@ export class PyTorchTrainer implements TrainingEngine {
   readonly queuesSteps = true;
   readonly #channel: EngineChannel;
   readonly #recording: TrainerOptions['recording'];
-  readonly #say: (sentence: string) => void;
   readonly #parameters: ReadonlyMap<string, readonly number[]>;
   readonly #moments: ReadonlyMap<string, readonly number[]>;
   /** The latest global parameters, which `evaluate` uses. */
@@ -70,7 +69,6 @@ export class PyTorchTrainer implements TrainingEngine {
     this.facts = facts;
     this.#channel = channel;
     this.#recording = options.recording;
-    this.#say = options.say ?? (() => {});
     this.#seed = options.seed ?? 0;
     ({ parameters: this.#parameters, moments: this.#moments } = stateShapesOf(options));
     const shapes = new Map([...this.#parameters, ...this.#moments]);
@@ -98,6 +96,7 @@ export class PyTorchTrainer implements TrainingEngine {
     const shapes = stateShapesOf(options);
     const tensors = Object.fromEntries([...shapes.parameters, ...shapes.moments]);
     return EngineChannel.start(choice, options.mustYield, async (channel) => {
+      if (options.say !== undefined) channel.onNotice = options.say;
       const { header } = await channel.request({
         op: 'create',
         job,
@@ -112,7 +111,6 @@ export class PyTorchTrainer implements TrainingEngine {
         tensors,
       });
       const trainer = new PyTorchTrainer(channel, options, header.facts as PyTorchFacts);
-      trainer.#sayNotices(header);
       await sendTensors(channel, { op: 'write', isGlobal: true }, sourcesIn(parameters, shapes.parameters));
       return trainer;
     });
@@ -147,7 +145,6 @@ export class PyTorchTrainer implements TrainingEngine {
         { op: 'step', step: this.#step++, scheduleLead, seed: this.#seed, buffer },
         batches,
       );
-      this.#sayNotices(header);
       if (header.interrupted === true) {
         this.#step--;
         throw new StepInterrupted();
@@ -173,13 +170,9 @@ export class PyTorchTrainer implements TrainingEngine {
 
   /** Sends a feature's request. During it, `replaced` take the place of the local parameters. */
   request(header: Frame['header'], payload: Frame['payload'], replaced: ParameterArrays = new Map()): Promise<Frame> {
-    return this.#serialized(async () => {
-      const reply = await this.#with(sourcesIn(replaced, this.#parameters), () =>
-        this.#channel.request(header, payload),
-      );
-      this.#sayNotices(reply.header);
-      return reply;
-    });
+    return this.#serialized(async () =>
+      this.#with(sourcesIn(replaced, this.#parameters), () => this.#channel.request(header, payload)),
+    );
   }
 
   /** Takes the optimizer step for the gradients that a {@link request} has left in Python. */
@@ -335,10 +328,6 @@ export class PyTorchTrainer implements TrainingEngine {
 
   #elementsOf(name: string): number {
     return elementsOf({ shape: this.#parameters.get(name) ?? this.#moments.get(name)! });
-  }
-
-  #sayNotices({ notices = [] }: Frame['header']): void {
-    for (const sentence of notices as readonly string[]) this.#say(sentence);
   }
 
   #serialized<T>(work: () => Promise<T>): Promise<T> {

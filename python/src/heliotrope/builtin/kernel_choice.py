@@ -1,7 +1,7 @@
 """Chooses the maintained kernels (`kernels/`) that a learner's 16-bit passes use on a GPU.
 
-Each kernel must first pass a self-test on the device, with the model's own widths. The plain operators are
-the fallback, which the memory plan assumes and verifiers use. No kernel has run on a real GPU.
+Each kernel must first be accurate and faster on the device, with the model's own widths. The plain operators
+are the fallback, which the memory plan assumes and verifiers use. No kernel has run on a real GPU.
 
 The self-test runs in this process, because a provider would take a child process on the GPU for its owner's
 program, and pause.
@@ -18,13 +18,13 @@ from pathlib import Path
 import torch
 from torch import nn
 
-from heliotrope import _platform, _toolchain
+from heliotrope import _interruption, _platform, _toolchain
 from heliotrope._interruption import StepInterruptedError
 from heliotrope.builtin import devices
 from heliotrope.builtin.kernels.delta_rule import delta_rule_trial
 from heliotrope.builtin.kernels.flex_attention import flex_attention_trial, has_sinks
 from heliotrope.builtin.kernels.grouped_mm import grouped_mm_trial
-from heliotrope.builtin.kernels.kernel import Function, Kernel, SelfTestError, Trial, self_test
+from heliotrope.builtin.kernels.kernel import Function, Kernel, SelfTestError, Trial, self_test, speed_test
 from heliotrope.builtin.kernels.swiglu import swiglu_trial
 from heliotrope.builtin.models.attention import chunked_modules, eager_attention_of
 from heliotrope.builtin.models.decoder import SwiGluMlp
@@ -56,15 +56,19 @@ class Kernels:
         # The compiler fuses operators itself.
         if dtype is None or plan.compiled or not is_worthwhile(model, device):
             return
-        for trial in trials_of(model):
-            self._may_repeat = True
-            try:
-                self._functions[trial.kernel] = _tested(trial, device, dtype)
-            except SelfTestError as error:
-                self._report(f"training without {trial.kernel.title}: {error}")
+        self._test(trials_of(model), device, dtype)
         devices.release_cache(device)
         if self._functions:
             self._report(f"training with {self._titles()}")
+
+    def _test(self, trials: list[Trial], device: torch.device, dtype: torch.dtype) -> None:
+        """The trials hold device memory until this returns."""
+        for trial in trials:
+            self._may_repeat = True
+            try:
+                self._functions[trial.kernel] = _tested(trial, device, dtype, self._report)
+            except SelfTestError as error:
+                self._report(f"training without {trial.kernel.title}: {error}")
 
     @contextmanager
     def active(self) -> Iterator[None]:
@@ -119,15 +123,19 @@ def missing_triton(device: torch.device) -> str | None:
     return missing and f"Triton needs {missing}"
 
 
-def _tested(trial: Trial, device: torch.device, dtype: torch.dtype) -> Function:
-    """:raises SelfTestError: if the kernel is missing or wrong"""
+def _tested(trial: Trial, device: torch.device, dtype: torch.dtype, say: Callable[[str], None]) -> Function:
+    """:raises SelfTestError: if the kernel is missing, wrong or slow"""
     if trial.kernel.needs_triton and (reason := missing_triton(device)):
         raise SelfTestError(reason)
     with _remembering_crash(trial.kernel, device):
         try:
             function = trial.kernel.load()
+            if trial.kernel.needs_triton:
+                say(f"testing {trial.kernel.title}; its first compilation can take a few minutes")
             with devices.tf32(False):
                 self_test(trial, function, device, dtype)
+                speedup = speed_test(trial, function, device, dtype)
+            say(f"tested {trial.kernel.title}: {speedup:.2f} times as fast as the plain operators")
             return function
         except SelfTestError as error:
             reason = str(error)
@@ -152,10 +160,18 @@ def _remembering_crash(kernel: Kernel, device: torch.device) -> Iterator[None]:
     with suppress(OSError):
         marker.parent.mkdir(parents=True, exist_ok=True)
         marker.touch()
+
+    def forget() -> None:
+        with suppress(OSError):
+            marker.unlink()
+
+    # A pause or a stop during a long compilation is no crash.
+    _interruption.before_exit.append(forget)
     try:
         yield
     except KeyboardInterrupt:
-        marker.unlink(missing_ok=True)
+        forget()
         raise
-    with suppress(OSError):
-        marker.unlink()
+    finally:
+        _interruption.before_exit.remove(forget)
+    forget()

@@ -57,6 +57,10 @@ class Channel:
             if len(payload) > 0:
                 self._socket.sendall(payload)
 
+    def say(self, sentence: str) -> None:
+        """Tell the user at once, while a request is still running."""
+        self.send({"notice": sentence})
+
     def _read_requests(self) -> None:
         try:
             while True:
@@ -69,6 +73,8 @@ class Channel:
                 else:
                     self._requests.put((request, payload))
         finally:
+            for clean_up in _interruption.before_exit.copy():
+                clean_up()
             self.on_close()
             # The main thread may be in a long kernel or a collective, where no exception would reach it.
             os._exit(0)

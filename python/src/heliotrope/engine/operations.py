@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import struct
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -35,14 +35,16 @@ class Engine:
     """One rank's model and optimizers.
 
     :param request: the `create` request
+    :param say: receives each notice for the user
     :raises HelioError: HELIO-2003 if the device is missing, HELIO-4006 if the model differs from Node's
     """
 
-    def __init__(self, request: Header, *, is_distributed: bool) -> None:
+    def __init__(
+        self, request: Header, *, is_distributed: bool, say: Callable[[str], None] = lambda _: None
+    ) -> None:
         ranks = int(os.environ["WORLD_SIZE"]) if is_distributed else 1
         torch.set_num_threads(max(1, request["threads"] // ranks))
         self._device = devices.select_device(request["device"])
-        self._notices: list[str] = []
         data = request["data"]
         self._learner = Learner(
             request["job"],
@@ -55,9 +57,9 @@ class Engine:
             else None,
             exact=request["exact"],
             verifies=request.get("verifies", False),
-            report=self._notices.append,
+            report=say,
         )
-        self._notices.append(f"PyTorch uses {self._learner.plan.describe()}")
+        say(f"PyTorch uses {self._learner.plan.describe()}")
         learner = self._learner
         # The parameters and the optimizer state, by their names in a checkpoint.
         moments = {name: value for name, value in learner.state().items() if isinstance(value, Tensor)}
@@ -80,11 +82,7 @@ class Engine:
 
     def run(self, request: Header, payload: bytearray) -> Reply:
         reply: Reply | None = getattr(self, f"_on_{request['op']}")(request, payload)
-        header, data = reply or ({}, b"")
-        if request["op"] in ("create", "step", "score", "policy_gradient"):
-            header = {**header, "notices": self._notices.copy()}
-            self._notices.clear()
-        return header, data
+        return reply or ({}, b"")
 
     def free_cache(self) -> None:
         """Return the memory of activations to the device, for its owner's programs. The model stays there."""

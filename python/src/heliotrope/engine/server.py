@@ -35,6 +35,11 @@ def serve(channel: Channel, *, is_distributed: bool) -> NoReturn:
             if request["op"] == "download_format":
                 channel.send({"isReply": True, "quantization": _download_format(request)}, b"")
                 continue
+            if request["op"] == "trial":
+                from heliotrope.engine.trial import run_trial
+
+                channel.send({**run_trial(request, channel.say), "isReply": True}, b"")
+                continue
             if engine is not None and request["op"] == "create":
                 # Free the model before the next is sized. Reusing the process saves the imports.
                 engine = None
@@ -103,7 +108,7 @@ def _create(request: Header, channel: Channel, *, is_distributed: bool) -> _Engi
         return InferenceEngine(request, channel)
     if request.get("generates"):
         return GenerationEngine(request)
-    engine = Engine(request, is_distributed=is_distributed)
+    engine = Engine(request, is_distributed=is_distributed, say=channel.say)
     channel.on_background = partial(_answer_in_background, channel, engine.buffers)
     return engine
 

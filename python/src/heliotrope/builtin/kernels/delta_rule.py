@@ -17,7 +17,7 @@ import torch
 import torch.nn.functional as F  # noqa: N812
 from torch import Tensor, nn
 
-from heliotrope.builtin.kernels.kernel import Function, Kernel, Trial
+from heliotrope.builtin.kernels.kernel import TIMED_TOKENS, Function, Kernel, Trial
 
 
 def _load(module: str, name: str) -> Function:
@@ -25,10 +25,33 @@ def _load(module: str, name: str) -> Function:
     if is_hidden:
         del sys.modules["fla"]
     try:
-        return getattr(importlib.import_module(module), name)  # type: ignore[no-any-return]
+        function: Function = getattr(importlib.import_module(module), name)
+        _shorten_tuning()
+        return function
     finally:
         if is_hidden:
             sys.modules.setdefault("fla", None)  # type: ignore[arg-type]
+
+
+def _shorten_tuning() -> None:
+    """Triton compiles every configuration of a kernel before it picks one, and each can take ten seconds."""
+    from triton.runtime import Autotuner, KernelInterface
+
+    modules = [each for name, each in sys.modules.copy().items() if name.startswith("fla.") and each]
+    for kernel in (each for module in modules for each in vars(module).values()):
+        # Decorators wrap each other.
+        while isinstance(kernel, KernelInterface):
+            if isinstance(kernel, Autotuner) and "prune_configs" not in vars(kernel):
+                kernel.prune_configs = partial(_one_per_tile_size, kernel.prune_configs)
+            kernel = getattr(kernel, "fn", None)
+
+
+def _one_per_tile_size(permitted: Callable[[Any], list[Any]], arguments: Any) -> list[Any]:
+    """Prefers Triton's default of four warps, and the fewest stages, which need the least shared memory."""
+    best: dict[str, Any] = {}
+    for config in sorted(permitted(arguments), key=lambda each: (abs(each.num_warps - 4), each.num_stages)):
+        best.setdefault(repr(config.kwargs), config)
+    return list(best.values())
 
 
 GATED_DELTA_RULE = Kernel(
@@ -76,11 +99,13 @@ def delta_rule_trial(module: nn.Module) -> Trial | None:
     def compute(query: Tensor, key: Tensor, value: Tensor, beta: Tensor, decay: Tensor) -> Tensor:
         return source[name](query, key, value, g=decay, beta=beta, use_qk_l2norm_in_kernel=True)[0]  # type: ignore[no-any-return]
 
-    def example() -> list[Tensor]:
+    def example(tokens: int = 160) -> list[Tensor]:
         # Two chunks and a part of a third. Kimi's decay has a value per channel.
-        rows = (1, 160, heads)
+        rows = (1, tokens, heads)
         decay = torch.randn(*rows, key_width) if kernel is KIMI_DELTA_RULE else torch.randn(rows)
         tensors = [torch.randn(*rows, width) for width in (key_width, key_width, value_width)]
         return [*tensors, torch.rand(rows), F.logsigmoid(decay + 3)]
 
-    return Trial(kernel, compute, example, 4)
+    # Kimi's reference keeps a square matrix per chunk and channel, which takes gigabytes for a long row.
+    timed_tokens = TIMED_TOKENS // 8 if kernel is KIMI_DELTA_RULE else TIMED_TOKENS
+    return Trial(kernel, compute, example, 4, lambda: example(timed_tokens))

@@ -13,7 +13,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from heliotrope.builtin.kernels.kernel import Function, Kernel, Trial
+from heliotrope.builtin.kernels.kernel import TIMED_TOKENS, Function, Kernel, Trial
 
 _BLOCK = 128
 # Shorter rows have few scores, and would each need another compilation.
@@ -85,9 +85,10 @@ def flex_attention_trial(module: Any, eager: Callable[..., Any]) -> Trial:
 
     :param eager: the model's own attention function
     """
-    heads, groups, length = len(module.sinks), module.num_key_value_groups, MIN_TOKENS + 32
+    heads, groups = len(module.sinks), module.num_key_value_groups
 
     def compute(query: Tensor, key: Tensor, value: Tensor) -> Tensor:
+        length = query.shape[2]
         places = torch.arange(length, device=query.device)
         distances, results = places[:, None] - places, []
         sinks = nn.Parameter(torch.linspace(-2, 6, heads, device=query.device), module.sinks.requires_grad)
@@ -101,7 +102,8 @@ def flex_attention_trial(module: Any, eager: Callable[..., Any]) -> Trial:
             results.append(result)
         return torch.stack(results)
 
-    counts = (heads, heads // groups, heads // groups)
-    return Trial(
-        FLEX_ATTENTION, compute, lambda: [torch.randn(1, n, length, module.head_dim) for n in counts], 3
-    )
+    def example(length: int = MIN_TOKENS + 32) -> list[Tensor]:
+        return [torch.randn(1, n, length, module.head_dim) for n in (heads, heads // groups, heads // groups)]
+
+    # Eager attention keeps all scores, so a whole pass would not fit a small GPU.
+    return Trial(FLEX_ATTENTION, compute, example, 3, lambda: example(TIMED_TOKENS // 2))

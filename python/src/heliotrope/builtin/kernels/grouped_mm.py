@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cache
 from itertools import accumulate
 from typing import Any
 
@@ -10,7 +11,7 @@ import torch
 import torch.nn.functional as F  # noqa: N812
 from torch import Tensor
 
-from heliotrope.builtin.kernels.kernel import Function, Kernel, SelfTestError, Trial
+from heliotrope.builtin.kernels.kernel import TIMED_TOKENS, Function, Kernel, SelfTestError, Trial
 
 
 def _load() -> Function:
@@ -69,8 +70,18 @@ def grouped_mm_trial(outputs: int, inputs: int) -> Trial:
     """Uses a matrix in both layouts, and groups that are no multiple of a tile."""
     counts = [1, 70, 13]
 
-    def compute(x: Tensor) -> Tensor:
-        matrices = torch.randn(len(counts), outputs, inputs, generator=torch.Generator().manual_seed(1))
-        return _BothWays.apply(x, matrices.mul_(inputs**-0.5).to(x), counts)  # type: ignore[no-any-return]
+    @cache
+    def matrices(repeats: int, device: torch.device, dtype: torch.dtype) -> Tensor:
+        values = torch.randn(len(counts), outputs, inputs, generator=torch.Generator().manual_seed(1))
+        return values.mul_(inputs**-0.5).to(device, dtype).repeat(repeats, 1, 1)
 
-    return Trial(GROUPED_MM, compute, lambda: [torch.randn(sum(counts), inputs)], 1)
+    def compute(x: Tensor) -> Tensor:
+        repeats = len(x) // sum(counts)
+        return _BothWays.apply(x, matrices(repeats, x.device, x.dtype), counts * repeats)  # type: ignore[no-any-return]
+
+    def example(repeats: int = 1) -> list[Tensor]:
+        return [torch.randn(repeats * sum(counts), inputs)]
+
+    # As many experts as a layer dequantizes at once.
+    timed_repeats = min(TIMED_TOKENS // sum(counts), max(1, 2**26 // (len(counts) * outputs * inputs)))
+    return Trial(GROUPED_MM, compute, example, 1, lambda: example(timed_repeats))

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from time import perf_counter
 from typing import Any
 
 import torch
@@ -14,6 +16,10 @@ Function = Callable[..., Any]
 
 # A kernel may have twice the relative error of the plain operators, plus one rounding to bfloat16 or two.
 _ERROR_FACTOR, _ERROR_MARGIN = 2, 0.01
+# The tokens of a timed pass. With few, only the cost of launching operators would be measured.
+TIMED_TOKENS = 2048
+# Both paths are timed in turn. A timing has several passes, so that launches overlap as in training.
+_TIMINGS, _PASSES_PER_TIMING = 5, 4
 
 
 @dataclass(eq=False)
@@ -52,6 +58,8 @@ class Trial:
     example: Callable[[], Sequence[Tensor]]
     # The first arguments that training passes in 16 bits.
     half_arguments: int
+    # Like `example`, with the length of a training pass.
+    timed_example: Callable[[], Sequence[Tensor]] | None = None
 
 
 class SelfTestError(Exception):
@@ -83,6 +91,45 @@ def self_test(trial: Trial, function: Function, device: torch.device, dtype: tor
         if not error <= _ERROR_FACTOR * usual_error + _ERROR_MARGIN:
             what = "gradient" if number else "result"
             raise SelfTestError(f"its {what} has an error of {error:.1%}, instead of {usual_error:.1%}")
+
+
+def speed_test(trial: Trial, function: Function, device: torch.device, dtype: torch.dtype) -> float:
+    """How many times as fast as the plain operators the kernel is, forward and backward.
+
+    Triton uses no tensor cores before Ampere, for example, while the plain operators do.
+
+    :raises SelfTestError: if it is not faster
+    """
+    with torch.random.fork_rng(devices=[]):
+        example = (trial.timed_example or trial.example)()
+    leaves = [
+        x.to(device, dtype if n < trial.half_arguments else x.dtype).requires_grad_()
+        for n, x in enumerate(example)
+    ]
+    plain_s = fused_s = math.inf
+    # The shortest timing leaves out compilation, and other programs' use of the GPU.
+    for _ in range(_TIMINGS):
+        plain_s = min(plain_s, _passes_s(trial, leaves, dtype))
+        with trial.kernel.using(function):
+            fused_s = min(fused_s, _passes_s(trial, leaves, dtype))
+    if fused_s >= plain_s:
+        raise SelfTestError(f"it takes {fused_s / plain_s:.2f} times as long as the plain operators here")
+    return plain_s / fused_s
+
+
+@torch.enable_grad()
+def _passes_s(trial: Trial, leaves: Sequence[Tensor], dtype: torch.dtype) -> float:
+    """A kernel may overwrite `leaves`, whose values do not matter here."""
+    device = leaves[0].device
+    wait = torch.get_device_module(device).synchronize
+    wait(device)
+    started_s = perf_counter()
+    for _ in range(_PASSES_PER_TIMING):
+        with torch.autocast(device.type, dtype):
+            result = trial.compute(*leaves)
+        torch.autograd.grad(result, leaves, torch.ones_like(result))
+    wait(device)
+    return perf_counter() - started_s
 
 
 @torch.enable_grad()

@@ -8,7 +8,7 @@ import torch
 import torch.nn.functional as F  # noqa: N812
 from torch import Tensor
 
-from heliotrope.builtin.kernels.kernel import Kernel, Trial
+from heliotrope.builtin.kernels.kernel import TIMED_TOKENS, Kernel, Trial
 
 LIGER_SWIGLU = Kernel(
     "Liger's SwiGLU", lambda: importlib.import_module("liger_kernel.ops.swiglu").LigerSiLUMulFunction.apply
@@ -22,4 +22,7 @@ def swiglu(gate: Tensor, up: Tensor) -> Tensor:
 
 
 def swiglu_trial(width: int) -> Trial:
-    return Trial(LIGER_SWIGLU, swiglu, lambda: [torch.randn(2, 3, width) for _ in range(2)], 2)
+    def example(tokens: int = 3) -> list[Tensor]:
+        return [torch.randn(2, tokens, width) for _ in range(2)]
+
+    return Trial(LIGER_SWIGLU, swiglu, example, 2, lambda: example(TIMED_TOKENS // 2))

@@ -10,10 +10,10 @@
 export const COORDINATOR_VALUES_PER_S = (8 * 1e8) / 8.4;
 
 /**
- * One merge worker, from four uploads in the bucket to the broadcast in the bucket: 4 × 134 M values took 11.7 s of its
- * CPU time on a busy machine (`npm run bench clusters -- --short --only worker`).
+ * One merge worker, from four uploads in the bucket to the broadcast in the bucket: 4 × 3.12 B values took 208 s on two
+ * cores that also ran the S3 server (`npm run bench clusters -- --only worker`).
  */
-export const WORKER_VALUES_PER_S = 46e6;
+export const WORKER_VALUES_PER_S = 60e6;
 
 /**
  * One thread of a Python island's rank, by its CPU time for 16.8 M values on a busy machine. Per value, the snapshot,

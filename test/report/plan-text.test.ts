@@ -54,7 +54,7 @@ it('mentions a faster alternative, with its deadline and its cost', () => {
   );
   expect(lines.join('\n')).toMatch(/8 times as fast .*, 20 islands would take 72 days, and end 4\.2 % above the loss/);
   expect(lines.join('\n')).toMatch(
-    /workers +36 merge workers.*\n +bucket +[\d.]+ TB\n +ranks +per island, 32 .*\n +computing +\d+.%/,
+    /workers +35 merge workers.*\n +bucket +[\d.]+ TB\n +ranks +per island, 32 .*\n +computing +\d+.%/,
   );
 });
 

@@ -35,7 +35,7 @@ import type { ClusterSnapshot } from './failover/presence.ts';
 import { RunFailover } from './failover/run-failover.ts';
 import { type InactiveRunChange, inactiveRunSource, inactiveRunStatus } from './inactive-run.ts';
 import { Reader } from './new-run/reader.ts';
-import { preparerIn } from './new-run/run-preparer.ts';
+import { preparerIn, readStoredRunFile } from './new-run/run-preparer.ts';
 import { invitationOf, RunSupervisor, type RunSupervisorOptions, type Stage } from './run-supervisor.ts';
 
 export interface RunRegistryOptions
@@ -71,6 +71,7 @@ export class RunRegistry implements Runs {
   /** Names that a submission is taking over in the database. The earlier run must not be changed meanwhile. */
   readonly #registering = new Set<string>();
   readonly #ended: EndedRuns;
+  readonly #endedReader = new Reader();
   readonly #cpu = new SharedCpu();
   /** Tracks the run that each async callback belongs to, so that an uncaught error fails only that run. */
   readonly #currentRun = new AsyncLocalStorage<RunSupervisor>();
@@ -85,6 +86,7 @@ export class RunRegistry implements Runs {
     this.#ended = new EndedRuns(
       options.runs,
       (run) => !this.#isLive(run) && !this.#removals.has(run) && this.#isOwn(run),
+      (folder) => readStoredRunFile(this.#endedReader, folder),
     );
     const { cluster, isLasting } = options;
     if (cluster === undefined) return;
@@ -289,8 +291,8 @@ export class RunRegistry implements Runs {
     await Promise.all([...this.#runs.values()].flatMap((run) => [run.reader.close(), run.handOver()]));
   }
 
-  close(): Promise<void> {
-    return this.#ended.close();
+  async close(): Promise<void> {
+    await Promise.all([this.#endedReader.close(), this.#ended.close()]);
   }
 
   #newRun(run: string): RunSupervisor {

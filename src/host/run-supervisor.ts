@@ -26,6 +26,7 @@ import { HelioError } from '../util/errors.ts';
 import { LiveRun } from './live/live-run.ts';
 import { readPlacement } from './new-run/placement-file.ts';
 import { Reader } from './new-run/reader.ts';
+import { matcherIn } from './new-run/run-preparer.ts';
 
 /**
  * The stages of a run on its host:
@@ -233,7 +234,7 @@ export class RunSupervisor {
     }
   }
 
-  readonly #match: ModelMatcher = (...places) => this.reader.call('matchModel', places);
+  readonly #match: ModelMatcher = matcherIn(this.reader);
 
   /** Ends the run with a checkpoint and a report. */
   stop(): void {

@@ -3,11 +3,13 @@
 import path from 'node:path';
 import { atSettingLine } from '../../config/checks/setting-lines.ts';
 import { movePaths, moveTokenizerPaths } from '../../config/job-paths.ts';
+import { openBase } from '../../config/model-chain.ts';
 import { parseRunFile, storedJobOf, writeRunFile } from '../../config/run-file.ts';
 import { type Submission, submittedJob } from '../../config/submitted-run.ts';
 import { factsOf } from '../../data/lazy-tokenizer.ts';
 import { tokenizerOf } from '../../data-loading/preparation.ts';
 import { nameOfModel } from '../../hub/model.ts';
+import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
 import { addPluginRules } from '../../outer/plugin-rules.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { RunDescription } from '../../run/checkpoints/run-description.ts';
@@ -16,6 +18,7 @@ import { hostedWorkloadOf } from '../../run/market/workload.ts';
 import { matchModel } from '../../run/model-upload/model-description.ts';
 import { keyWarnings } from '../../run/prepare/key-warnings.ts';
 import { type ErrorJson, HelioError } from '../../util/errors.ts';
+import { type ParsedFile, recordParsedFiles } from '../../util/parsed-files.ts';
 import { loadPlugins } from '../../util/plugins.ts';
 import { answerPool } from '../../util/pool-worker.ts';
 import { SettingError } from '../../util/setting-error.ts';
@@ -44,11 +47,14 @@ async function withShortPaths<T extends { readonly notices: readonly string[] }>
   }
 }
 
+const parsedRunFile = (folder: string): readonly ParsedFile[] => recordParsedFiles(() => storedJobOf(folder));
+
 const calls = {
   parse: (file: string) => parseRunFile(file, 'run.yaml'),
   checkTenantFile: requireTenantRunFile,
   sweep: readTenantSweep,
   keyWarnings,
+  storedJob: parsedRunFile,
   /** Throws an error about settings again, with their line in the run file. */
   locate({ code, what, remedy }: ErrorJson, keys: readonly string[], { name, file }: Submission): never {
     throw atSettingLine(new SettingError(keys, what, remedy, code), `${name}.yaml`, file);
@@ -94,17 +100,24 @@ const calls = {
     requireSmallJob(job);
     return job;
   },
+  resumedJob: async (folder: string) => ({ job: await IN_THIS_PROCESS.readJob(folder), stored: parsedRunFile(folder) }),
   async prepare(job: Job, dataFolder: string, isResumed: boolean) {
     const { tokenizer, base: _, close, ...prepared } = await IN_THIS_PROCESS.prepare(job, dataFolder, isResumed);
     close?.();
-    return { ...prepared, tokenizer: tokenizer && factsOf(tokenizer) };
+    const hasBase = prepared.job.model.base !== undefined;
+    const headers = hasBase ? recordParsedFiles(() => openBase(prepared.job, dataFolder).close()) : [];
+    return { ...prepared, tokenizer: tokenizer && factsOf(tokenizer), headers };
   },
-  savePreparation(folder: string, run: RunDescription): Promise<void> {
+  async savePreparation(folder: string, run: RunDescription): Promise<readonly ParsedFile[]> {
     const tokenizer = run.preparation.kind === 'text' ? tokenizerOf(run.preparation) : undefined;
-    return IN_THIS_PROCESS.save(folder, { ...run, tokenizer, base: undefined });
+    await IN_THIS_PROCESS.save(folder, { ...run, tokenizer, base: undefined });
+    return parsedRunFile(folder);
   },
   workload: (folder: string) => hostedWorkloadOf(storedJobOf(folder), folder),
-  matchModel,
+  matchModel: async (upload: string, place: string | undefined) => ({
+    model: await matchModel(upload, place),
+    headers: recordParsedFiles(() => openSafetensors(upload).close()),
+  }),
 };
 export type ReaderCalls = typeof calls;
 

@@ -1,5 +1,5 @@
 /**
- * A host's main thread parses the run file that it has stored, and the headers of the base model's weight files. So a
+ * A host's main thread holds a run's settings and its base model's list of tensors, which a reader has parsed. So the
  * reader checks their sizes first.
  */
 import { closeSync, openSync, readdirSync, readSync } from 'node:fs';

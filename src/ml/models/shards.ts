@@ -2,6 +2,7 @@ import { existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs
 import path from 'node:path';
 import { orUndefined } from '../../util/attempt.ts';
 import { bytesOf as fileBytes, type Writing, writeFileAtomic, writeNow, writingPieces } from '../../util/files.ts';
+import { parsedFile } from '../../util/parsed-files.ts';
 import { elementsOf } from '../tensor/parameters.ts';
 import type { Safetensors } from '../tensor/safetensors.ts';
 import { openSafetensors } from '../tensor/safetensors-file.ts';
@@ -11,7 +12,7 @@ import { unusableModel } from './config-reader.ts';
 
 /** Hugging Face weight files: `model.safetensors`, or `model-00001-of-0000N.safetensors` shards with an index. */
 
-/** Far above those of published models. A host parses these files of a user's model on its main thread. */
+/** Far above those of published models. A host parses the configuration of a user's model on its main thread. */
 const MAX_CONFIG_BYTES = 2 ** 23;
 const MAX_INDEX_BYTES = 2 ** 25;
 
@@ -96,7 +97,11 @@ function removeOthers(folder: string, kept: ReadonlySet<string>): void {
 /** Lists a folder's weight files. @throws HelioError HELIO-3001 if the index names a path outside the folder */
 export function weightFiles(folder: string): readonly string[] {
   const index = path.join(folder, INDEX);
-  if (!existsSync(index)) return [path.join(folder, SINGLE)];
+  const names = existsSync(index) ? parsedFile(index, () => shardNamesIn(index)) : [SINGLE];
+  return names.map((name) => path.join(folder, name));
+}
+
+function shardNamesIn(index: string): readonly string[] {
   let names: readonly unknown[];
   try {
     names = Object.values(
@@ -108,7 +113,7 @@ export function weightFiles(folder: string): readonly string[] {
   return [...new Set(names)].map((name) => {
     if (typeof name !== 'string' || path.basename(name) !== name)
       throw unusableModel(index, `it names ${String(name)}`);
-    return path.join(folder, name);
+    return name;
   });
 }
 

@@ -1,6 +1,7 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 import { writePiecesAtomic } from '../../util/files.ts';
-import { type ByteSource, damaged, openBytes, type Safetensors } from './safetensors.ts';
+import { parsedFile } from '../../util/parsed-files.ts';
+import { type ByteSource, damaged, headerOf, openBytes, type Safetensors } from './safetensors.ts';
 import { layOutSafetensors } from './safetensors-layout.ts';
 import type { TensorSource } from './tensor-source.ts';
 
@@ -45,7 +46,8 @@ export function openSafetensors(file: string): Safetensors {
   try {
     // POSIX systems open a folder, and fail only at the first read, without naming it.
     if (fstatSync(descriptor).isDirectory()) throw damaged(file, 'it is a folder');
-    return openBytes(source, file);
+    const parseHeader = () => headerOf(source, file);
+    return openBytes(source, file, parsedFile(file, parseHeader));
   } catch (error) {
     source.close();
     throw error;

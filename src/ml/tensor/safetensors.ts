@@ -54,14 +54,23 @@ interface Entry {
   readonly end: number;
 }
 
+export interface Header {
+  readonly metadata: Safetensors['metadata'];
+  readonly entries: ReadonlyMap<string, Entry>;
+}
+
 /** Reads the header and checks it against the length of the file named `source`. Throws HELIO-3001 if it is damaged. */
-export function openBytes(bytes: ByteSource, source: string): Safetensors {
+export function headerOf(bytes: ByteSource, source: string): Header {
   if (bytes.length < 8) throw damaged(source, `it has ${bytes.length} bytes, too few for a header`);
   const headerBytes = Number(new DataView(bytes.read(0, 8).buffer).getBigUint64(0, true));
   if (headerBytes > MAX_HEADER_BYTES || 8 + headerBytes > bytes.length) {
     throw damaged(source, `its header says ${headerBytes} bytes and the file has ${bytes.length}`);
   }
-  const { metadata, entries } = readHeader(bytes.read(8, 8 + headerBytes), 8 + headerBytes, bytes.length, source);
+  return readHeader(bytes.read(8, 8 + headerBytes), 8 + headerBytes, bytes.length, source);
+}
+
+export function openBytes(bytes: ByteSource, source: string, header: Header = headerOf(bytes, source)): Safetensors {
+  const { metadata, entries } = header;
   const tensors = new Map([...entries].map(([name, entry]) => [name, tensorAt(bytes, entry, name, source)]));
   return {
     metadata,

@@ -4,7 +4,7 @@ import { checkCoordinatorMemory } from '../../config/checks/memory-checks.ts';
 import { checkRl } from '../../config/checks/rl-checks.ts';
 import { withSettingLine } from '../../config/checks/setting-lines.ts';
 import { movePaths, storedTokenizer } from '../../config/job-paths.ts';
-import { readRunFile, storeJob } from '../../config/run-file.ts';
+import { storeJob } from '../../config/run-file.ts';
 import { fetchHubModel, placeOfModel } from '../../hub/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
@@ -173,7 +173,7 @@ async function reopen(
   awaitedIslands: number | undefined,
   preparer: Preparer,
 ): Promise<OpenedRun | AwaitedRun> {
-  const { job } = readRunFile(path.join(folder, 'run.yaml'));
+  const job = await preparer.readJob(folder);
   // Refuses damaged verification results before anything is changed.
   findingsIn(folder);
   const opened = await withSettingLine(path.join(folder, 'run.yaml'), reopenJob(job, folder, preparer));

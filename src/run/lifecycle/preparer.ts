@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { readRunFile } from '../../config/run-file.ts';
 import type { Preparation } from '../../data-loading/preparation.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { readPreparationFile } from '../../run-folder/preparation-file.ts';
@@ -9,6 +10,8 @@ import { type BuiltinRun, folderPreparation, type PreparedRun, prepareRun } from
 
 /** The steps of opening a run that read its data, or use its tokenizer and chat template. */
 export interface Preparer {
+  /** Reads the run file of a run that resumes. */
+  readJob(folder: string): Promise<Job>;
   /** @param dataFolder base of the job's relative paths; for a resumed run, its folder */
   prepare(job: Job, dataFolder: string, isResumed: boolean): Promise<BuiltinRun>;
   /** Stores a new run's tokenizer or other preprocessing. */
@@ -17,6 +20,7 @@ export interface Preparer {
 
 /** For a process that serves nobody yet. */
 export const IN_THIS_PROCESS: Preparer = {
+  readJob: async (folder) => readRunFile(path.join(folder, 'run.yaml')).job,
   prepare: async (job, dataFolder, isResumed) =>
     prepareRun(job, dataFolder, isResumed ? storedPreparation(dataFolder, 'paths' in job.data) : undefined),
   save: async (folder, prepared) => savePreparation(folder, prepared),

@@ -31,12 +31,21 @@ const keepUntil = (beganMs: number): number => {
 export class EndedRuns implements Runs {
   readonly #runs: string;
   readonly #isShown: (run: string) => boolean;
+  readonly #prepare: (folder: string) => Promise<void>;
   /** LRU cache: the most recently used run is last. */
   readonly #open = new Map<string, Opened>();
   readonly #lines = new Map<string, { readonly mark: FileStamp; readonly line: RunLine; readonly keepMs: number }>();
 
-  /** @param isShown filters out runs that another source lists */
-  constructor(runs: string, isShown: (run: string) => boolean = () => true) {
+  /**
+   * @param isShown filters out runs that another source lists
+   * @param prepare called before a run's folder is read
+   */
+  constructor(
+    runs: string,
+    isShown: (run: string) => boolean = () => true,
+    prepare: (folder: string) => Promise<void> = async () => {},
+  ) {
+    this.#prepare = prepare;
     this.#runs = runs;
     this.#isShown = isShown;
   }
@@ -61,6 +70,7 @@ export class EndedRuns implements Runs {
     const known = this.#lines.get(name);
     if (known !== undefined && isFresh(known, mark)) return known.line;
     const beganMs = performance.now();
+    await this.#prepare(folder);
     const run = withHomes(await openEndedRun(folder));
     try {
       const line = await lineOf(run);
@@ -97,7 +107,8 @@ export class EndedRuns implements Runs {
 
   #read(folder: string, mark: FileStamp): Opened {
     const beganMs = performance.now();
-    const run = openEndedRun(folder).then((source) => {
+    const run = this.#prepare(folder).then(async () => {
+      const source = await openEndedRun(folder);
       opened.keepMs = keepUntil(beganMs);
       return withHomes(source);
     });

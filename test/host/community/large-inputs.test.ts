@@ -28,7 +28,7 @@ afterAll(async () => {
   rmSync(shared, { recursive: true });
 });
 
-/** The source files in which V8's profiler finds this thread during `work`. */
+/** The functions, as `FILE#NAME`, in which V8's profiler finds this thread during `work`. */
 async function filesRunDuring(work: () => Promise<void>): Promise<readonly string[]> {
   const session = new Session();
   session.connect();
@@ -37,7 +37,7 @@ async function filesRunDuring(work: () => Promise<void>): Promise<readonly strin
     await session.post('Profiler.start');
     await work();
     const { profile } = await session.post('Profiler.stop');
-    return [...new Set(profile.nodes.map(({ callFrame }) => callFrame.url))];
+    return [...new Set(profile.nodes.map(({ callFrame }) => `${callFrame.url}#${callFrame.functionName}`))];
   } finally {
     session.disconnect();
   }
@@ -63,7 +63,7 @@ it('parses no run file, class list or workbook on its main thread', async () => 
   expect(files.filter((file) => /\/yaml\/dist\/|read-excel-file|class-list|import-plan/.test(file))).toEqual([]);
 });
 
-it('neither reads the data nor parses the tokenizer of a run that starts or resumes there', async () => {
+it('neither reads the data nor parses the stored run file, weights or tokenizer of a run that starts or resumes there', async () => {
   const file = JSON.stringify({ name: 'tuned', model: 'tiny', data: 'chats.jsonl', islands: 1, stop: { steps: 2 } });
   const files = await filesRunDuring(async () => {
     await server.operator.ask('POST', '/v1/runs', { name: 'tuned', file });
@@ -71,6 +71,8 @@ it('neither reads the data nor parses the tokenizer of a run that starts or resu
   });
   expect(server.host.hosted('tuned')!.stage.kind).toBe('live');
   expect(readFileSync(path.join(server.runs, 'tuned/chat_template.jinja'), 'utf8')).toContain('<|im_start|>');
+  // The host writes the run file with the same library.
+  expect(files.filter((each) => /yaml\/dist\/(parse|compose)\/|#parseHeader$/.test(each))).toEqual([]);
   expect(files.filter((each) => /prepare-run|prepare-text|\/jinja\/|data\/tokenizer\.ts/.test(each))).toEqual([]);
   await server.operator.ask('POST', '/v1/runs/tuned/commands', { kind: 'pause' });
 });

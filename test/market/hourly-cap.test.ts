@@ -61,6 +61,18 @@ it('time alone adds nothing to the bill: neither without new tokens, nor after t
   expect(billedMicro()).toBe(2_000);
 });
 
+it('the time after a machine has lost power is not billed with its last tokens', () => {
+  const { world, lease, work, billedMicro } = leased();
+  world.pass(90);
+  work('P', 72_000);
+  world.silent.add('P');
+  world.pass(3_600);
+  expect(world.market.leases.get(lease)!.life).toMatchObject({ end: 'provider-silent' });
+  work('T', 14_400);
+  // At 800 tokens/s, the machine has trained for 108 s.
+  expect(billedMicro()).toBe((HOURLY_MICRO * 108) / 3_600);
+});
+
 it("an order's hourly limit holds against the cap, however slow the bid claims to be", () => {
   const world = new World();
   world.fund('T', 20);

@@ -2,6 +2,7 @@ import { costMicro } from '../ledger/money.ts';
 import { updateReputation } from '../matching/reputation.ts';
 import type { CommandOf } from '../model/commands.ts';
 import { isCounted, withMerge } from '../model/counted-merges.ts';
+import { isStalled } from '../model/health.ts';
 import { PAYMENT, type PaymentEnd } from '../model/lifecycles.ts';
 import {
   amountOf,
@@ -41,6 +42,22 @@ export function totalCostMicro(lease: Lease, nowS: number): number {
   // The market's clock has a resolution of one second, so any work counts as at least one second.
   const trainingS = Math.max(1, Math.round(islands * elapsedS(lease, nowS) - idleS));
   return Math.min(forTokens, costMicro(trainingS, price.maxPerHourMicro, 3_600));
+}
+
+/** A provider that works polls more often than this. */
+const UNHEARD_S = 60;
+
+/**
+ * The cost of the tokens that `counted` adds to a lease. A machine that sleeps or loses power keeps its lease for minutes
+ * or hours, which are no training time. Its last tokens therefore cost as much as its earlier ones, or the offered price.
+ */
+function addedCostMicro({ nowS, heardS }: MarketContext, lease: Lease, counted: Lease): number {
+  const dueMicro = totalCostMicro(counted, nowS) - lease.billedMicro;
+  const { life, price, tokensPerS, tokens, billedMicro } = lease;
+  if (life.state !== 'closed' || price.maxPerHourMicro === undefined) return dueMicro;
+  const wasCut = life.end === 'provider-silent' || isStalled(lease) || heardS(lease.provider) < life.sinceS - UNHEARD_S;
+  const microPerToken = Math.max(billedMicro / Math.max(1, tokens), price.maxPerHourMicro / 3_600 / tokensPerS);
+  return wasCut ? Math.min(dueMicro, Math.ceil((counted.tokens - tokens) * microPerToken)) : dueMicro;
 }
 
 /** How long after a lease closes its provider may still submit receipts, for updates that were in flight. */
@@ -83,7 +100,7 @@ export function work(
   // Idle time lowers the bill, so only the provider may report it.
   const idle = idleS === undefined || context.by !== lease.provider ? {} : { idleS: (lease.idleS ?? 0) + idleS };
   const counted = { ...lease, ...idle, tokens };
-  const dueMicro = tokens > lease.tokens ? totalCostMicro(counted, nowS) - lease.billedMicro : 0;
+  const dueMicro = tokens > lease.tokens ? addedCostMicro(context, lease, counted) : 0;
   market.leases.set(id, counted);
   if (dueMicro > 0) hold(context, counted, dueMicro, tokens);
   if (lease.rejected !== undefined) {

@@ -149,8 +149,8 @@ export function acquit(tx: Transition, merges: number, isBest: boolean): readonl
 
 /**
  * Whether two groups of islands have failed independently. An island that joined on a suspect's invitation after its
- * fault or departure may be the same machine. So may two newcomers on one invitation, who therefore cannot end a run that other
- * islands have trained well.
+ * fault or departure may be the same machine. So may two newcomers on one invitation, who therefore cannot end a run
+ * that other islands have trained well.
  */
 function areIndependent(
   tx: Transition,

@@ -90,7 +90,7 @@ const NO_EVALUATOR =
 const NO_SCORED_TOKENS =
   'the validation data have no tokens to score: the prompts, or the text before the answers, fill the whole context';
 
-/** The islands that can evaluate. Newcomers that are untried or on probation, and islands that are downloading a merge, are the last choice. */
+/** The islands that can evaluate. Those that are untried, on probation or downloading a merge are the last choice. */
 function evaluators(tx: Transition): readonly Island[] {
   const all = trainingIslands(tx.state);
   // A final validation that did not count is repeated without the islands that were contradicted.

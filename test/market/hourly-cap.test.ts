@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { priceOfWork } from '../../src/market/core/matching/bidding.ts';
 import { sustainedTokensPerS } from '../../src/market/core/model/throughput.ts';
-import { islandKey, OFFER, receiptOf, World } from './world.ts';
+import { islandKey, keyOf, OFFER, receiptOf, World } from './world.ts';
 
 const HOURLY_MICRO = 100_000;
 /** For an estimate of 1,000 tokens a second. */
@@ -65,7 +65,7 @@ it('the time after a machine has lost power is not billed with its last tokens',
   const { world, lease, work, billedMicro } = leased();
   world.pass(90);
   work('P', 72_000);
-  world.silent.add('P');
+  world.silent.add(keyOf('P'));
   world.pass(3_600);
   expect(world.market.leases.get(lease)!.life).toMatchObject({ end: 'provider-silent' });
   work('T', 14_400);

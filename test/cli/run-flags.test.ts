@@ -11,6 +11,7 @@ import { bundleRun } from '../../src/client/run-bundle.ts';
 const [before, cwd] = [process.cwd(), realpathSync(mkdtempSync(path.join(tmpdir(), 'heliotrope-flags-')))];
 const FILES = {
   'chats.jsonl': '{"messages":[]}\n{"messages":[]}\n',
+  'lr=1.yaml': '',
   'rows.csv': 'a,b\n1,2\n',
   'base/config.json': '{}',
   'sub/own.txt': 'text',
@@ -74,6 +75,11 @@ it.each<[string | undefined, RunFlags, string]>([
 it('takes key=value arguments with and without a run file', () => {
   expect(splitArguments('a=1', ['b.c=2'], { set: ['d=3'] })).toEqual([undefined, { set: ['d=3', 'a=1', 'b.c=2'] }]);
   expect(splitArguments('lr=1.yaml', ['a=1'], {})).toEqual(['lr=1.yaml', { set: ['a=1'] }]);
+});
+
+it('takes all files of a pattern that the shell has expanded', () => {
+  const data = ['first.txt', 'sub/own.txt'];
+  expect(splitArguments('sub/own.txt', ['chats.yaml'], { data: ['first.txt'] })).toEqual(['chats.yaml', { data }]);
 });
 
 it('uploads the files that the flags name', async () => {

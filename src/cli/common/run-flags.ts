@@ -1,5 +1,5 @@
 /** The options of `train`, `runs submit` and `runs quote` that set keys of a run file. */
-import { existsSync } from 'node:fs';
+import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import type { Command } from 'commander';
 import { isMapping } from '../../config/defaults/table-defaults.ts';
@@ -57,15 +57,23 @@ export const withRunFlags = (command: Command): Command =>
 
 const ASSIGNMENT = /^([\w-]+(?:\.[^.=]+)*)=(.*)$/s;
 
-/** Tells the run file from `key=value` arguments, which mean the same as `--set`. */
+/**
+ * Tells the run file from `key=value` arguments, which mean the same as `--set`, and from the further files into which
+ * a shell has expanded `--data *.txt`.
+ */
 export function splitArguments<Flags extends RunFlags>(
-  first: string | undefined,
+  given: string | undefined,
   others: readonly string[],
   flags: Flags,
 ): readonly [file: string | undefined, flags: Flags] {
-  const isFile =
-    first !== undefined && (existsSync(first) || !ASSIGNMENT.test(first) || /^[^=]*=[^=]*\.ya?ml$/.test(first));
-  const assignments = first === undefined || isFile ? others : [first, ...others];
+  const words = given === undefined ? others : [given, ...others];
+  const extension = path.extname(flags.data?.at(-1) ?? '');
+  const isData = (word: string): boolean =>
+    !/^(\.ya?ml|\.json)?$/i.test(extension) && path.extname(word) === extension && existsSync(word);
+  const [files, rest] = [words.filter(isData), words.filter((word) => !isData(word))];
+  const [first] = rest;
+  const isFile = first !== undefined && (existsSync(first) || !ASSIGNMENT.test(first));
+  const assignments = isFile ? rest.slice(1) : rest;
   const stray = assignments.find((word) => !ASSIGNMENT.test(word));
   if (stray !== undefined)
     throw new HelioError(
@@ -74,7 +82,10 @@ export function splitArguments<Flags extends RunFlags>(
       'Give one run file. For several data files, repeat --data, or put a pattern in quotes.',
     );
   const set = [...(flags.set ?? []), ...assignments];
-  return [isFile ? first : undefined, set.length === 0 ? flags : { ...flags, set }];
+  return [
+    isFile ? first : undefined,
+    { ...flags, ...(set.length > 0 && { set }), ...(files.length > 0 && { data: [...flags.data!, ...files] }) },
+  ];
 }
 
 export const hasRunFlags = ({ model, data, lr, epochs, set, runName }: RunFlags): boolean =>
@@ -107,9 +118,14 @@ export function applyRunFlags(file: string | undefined, flags: RunFlags, command
   return { file: file ?? `${runNameOf(flags.data?.[0] ?? '')}.yaml`, document };
 }
 
-/** A run file may have any name, so one that is named like data counts as data only if it is not a YAML mapping with `data`. */
+/** A larger file is not parsed as YAML to tell what it is. */
+const MAX_RUN_FILE_BYTES = 2 ** 20;
+
+/** A run file may have any name, so one that is named like data is data unless it is a YAML mapping with `data`. */
 const isDataFile = (file: string): boolean =>
-  DATA_FILE.test(file) && existsSync(file) && orUndefined(() => readDocument(file).data) === undefined;
+  DATA_FILE.test(file) &&
+  existsSync(file) &&
+  (statSync(file).size > MAX_RUN_FILE_BYTES || orUndefined(() => readDocument(file).data) === undefined);
 
 function notARunFile(file: string, command: string): HelioError {
   const word = shellWord(file);

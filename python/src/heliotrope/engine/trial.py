@@ -36,9 +36,10 @@ def run_trial(request: Header, say: Callable[[str], None]) -> Header:
         _write_base(job, base)
     learner = Learner(job, DataShape(), seed=0, device=device, base=base, exact=request["exact"], report=say)
     random = torch.Generator().manual_seed(1)
-    for name, parameter in learner.parameters.items():
-        if ".lora_A." in name:
-            parameter.data.copy_(_WEIGHT_STD * torch.randn(parameter.shape, generator=random))
+    # No adapter starts at zero. In bfloat16, its first updates would be rounded away when they are added to
+    # the base's output, and the loss would lag behind the CPU's by more than the tolerance.
+    for parameter in learner.parameters.values():
+        parameter.data.copy_(_WEIGHT_STD * torch.randn(parameter.shape, generator=random))
     if request.get("resumes"):
         _load(learner, checkpoint)
     if request.get("streams"):

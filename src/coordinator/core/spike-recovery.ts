@@ -115,7 +115,9 @@ const withStepsOf = (state: RunState, returned: RunState): RunState => ({
     const { runStep, progress, nextStep } = state.fragments[index]!;
     return { ...fragment, runStep, progress, nextStep };
   }),
-  ...{ mergedTokens: state.mergedTokens, mergedSteps: state.mergedSteps, mergedByIsland: state.mergedByIsland },
+  mergedTokens: state.mergedTokens,
+  mergedByIsland: state.mergedByIsland,
+  ...(state.mergedSteps !== undefined && { mergedSteps: state.mergedSteps }),
   ...(state.schedule && { schedule: state.schedule }),
   work: state.work && withoutLeases(state.work),
 });

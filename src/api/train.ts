@@ -101,16 +101,14 @@ interface TrainContext extends Pick<OperationContext, 'runs' | 'environment' | '
   readonly homes?: RunInHomes | undefined;
 }
 
-const runOf = (source: string | ReadRun): ReadRun => (typeof source === 'string' ? readRunFile(source) : source);
-
 /** The number of islands: as given, or one per device for a new fine-tune. Undefined leaves it to the run file. */
 export async function localIslandsOf(
-  source: string | ReadRun,
+  { job }: ReadRun,
   options: LocalTraining,
   environment: NodeJS.ProcessEnv,
 ): Promise<number | undefined> {
   if (options.islands !== undefined || options.resume !== undefined) return options.islands;
-  if (!usesIslandPerDevice(runOf(source).job)) return undefined;
+  if (!usesIslandPerDevice(job)) return undefined;
   return options.torch || countLocalDevices(options, environment);
 }
 
@@ -127,7 +125,7 @@ export async function engineArgumentsFor(
   context: EngineContext,
 ): Promise<readonly (readonly string[])[]> {
   const { dryRun, homes, torch = 0 } = options;
-  const run = reread(runOf(runFile), options.islands);
+  const run = reread(typeof runFile === 'string' ? readRunFile(runFile) : runFile, options.islands);
   // Count one island for a dry run or simulated homes, and skip Python islands, which check their own memory.
   const islands = dryRun === true || homes !== undefined ? 1 : run.job.islands - torch;
   await requireLocalMemory(run, islands, options, context.environment);

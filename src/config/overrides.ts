@@ -2,20 +2,18 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { parseDocument, stringify } from 'yaml';
-import { z } from 'zod';
 import { isTemplateText } from '../data/chat/template.ts';
-import { parseYaml } from '../formats/yaml-document.ts';
-import { aliasesOf } from '../util/aliases.ts';
 import { HelioError } from '../util/errors.ts';
 import { problemOf } from '../util/located-error.ts';
 import { portablePath } from '../util/platform/files.ts';
 import { withoutSecrets } from '../util/secret-text.ts';
 import { withImageShorthand } from './defaults/image-shorthand.ts';
-import { isMapping } from './defaults/table-defaults.ts';
+import { isMapping, type Mapping } from './defaults/table-defaults.ts';
 import { keyLabel, storedKeyPath, withStandardKeys } from './key-names.ts';
 import { isUrl, pathKindOf } from './path-keys.ts';
 import { parseRunFile } from './run-file.ts';
 import { readSource } from './source-file.ts';
+import { documentIn } from './written-keys.ts';
 
 export interface Override {
   /** How the user gave it, for messages: `--lr 2e-4`. */
@@ -26,17 +24,7 @@ export interface Override {
   readonly value: unknown;
 }
 
-type Mapping = Readonly<Record<string, unknown>>;
-
-/** A run file's keys, in stored names and without defaults. @throws HelioError HELIO-1001 if it is not a YAML mapping */
-export const readDocument = (file: string): Mapping =>
-  parseYaml(sourceOf(file), {
-    file,
-    schema: z.looseObject({}),
-    code: 'HELIO-1001',
-    published: 'schema/run.schema.json',
-    aliases: aliasesOf('run file'),
-  });
+export const readDocument = (file: string): Mapping => documentIn(sourceOf(file), file);
 
 const sourceOf = (file: string): string =>
   readSource(file, { code: 'HELIO-1001', what: 'run file', where: 'Check its path.' });

@@ -2,7 +2,8 @@ import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
 import { parseYaml } from '../formats/yaml-document.ts';
 import { aliasesOf } from '../util/aliases.ts';
-import { isMapping } from './defaults/table-defaults.ts';
+import { isStored } from './defaults/outer-defaults.ts';
+import { isMapping, type Mapping } from './defaults/table-defaults.ts';
 import { keyLabel } from './key-names.ts';
 import { runFileSchema } from './run-file.ts';
 
@@ -22,7 +23,7 @@ function leavesOf(value: unknown, key = ''): readonly (readonly [string, unknown
   return Object.entries(value).flatMap(([name, inner]) => leavesOf(inner, key === '' ? name : `${key}.${name}`));
 }
 
-/** Reads a file that has passed validation, without adding defaults. */
+/** Accepts any mapping, and adds no defaults. */
 const ANY_RUN_FILE = {
   file: 'run.yaml',
   schema: z.looseObject({}),
@@ -30,12 +31,14 @@ const ANY_RUN_FILE = {
   published: 'schema/run.schema.json',
 } as const;
 
+/** A run file's keys, in stored names and without defaults. @throws HelioError HELIO-1001 if it is not a YAML mapping */
+export const documentIn = (source: string, file: string = ANY_RUN_FILE.file): Mapping =>
+  parseYaml(source, { ...ANY_RUN_FILE, file, aliases: aliasesOf('run file') });
+
 /** Every file from `writeRunFile` has all these keys. */
 const GENERATED_MARKS = ['name', 'seed', 'sample.temperature', 'energy.wattsPerCore', 'energy.intensityGPerKWh'];
 /** Such a file lists the defaults of these sections only once they no longer depend on the data. */
-const PROVISIONAL = /^(inner|outer|stop|evaluation|checkpoints)\./;
-/** It then has these keys, which belong to optimizers that exclude each other. */
-const RESOLVED_MARKS = ['inner.muonMomentum', 'inner.sgdMomentum', 'outer.momentumPeriod', 'outer.adaptivity'];
+const DATA_DEPENDENT = /^(inner|outer|stop|evaluation|checkpoints)\./;
 /** Keys that have no default, so they are the author's even in a resolved file. */
 const WITHOUT_DEFAULT = /^(market\.|tasks$|stop\.(tokens|loss|patience)$|outer\.siteWeights$)/;
 
@@ -44,13 +47,14 @@ const WITHOUT_DEFAULT = /^(market\.|tasks$|stop\.(tokens|loss|patience)$|outer\.
  * `loadRunFile`) also lists every default, so only the values that cannot be defaults count there.
  */
 export function writtenKeys(source: string): ReadonlyMap<string, unknown> {
-  const written = new Map(leavesOf(parseYaml(source, { ...ANY_RUN_FILE, aliases: aliasesOf('run file') })));
-  const isResolved = RESOLVED_MARKS.every((key) => written.has(key));
+  const document = documentIn(source);
+  const written = new Map(leavesOf(document));
+  const isResolved = isStored({ inner: Object(document.inner), outer: Object(document.outer) });
   if (!isResolved && !GENERATED_MARKS.every((key) => written.has(key))) return written;
   const defaults = new Map(leavesOf(runFileSchema.parse({ data: 'text' })));
   const isChosen = ([key, value]: readonly [string, unknown]): boolean =>
     WITHOUT_DEFAULT.test(key) ||
-    (!isResolved && PROVISIONAL.test(key)) ||
+    (!isResolved && DATA_DEPENDENT.test(key)) ||
     (defaults.has(key) && !isDeepStrictEqual(value, defaults.get(key)));
   return new Map([...written].filter(isChosen));
 }

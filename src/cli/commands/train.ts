@@ -12,6 +12,7 @@ import {
   trainRun,
 } from '../../api/train.ts';
 import type { TrainEvent } from '../../api/types.ts';
+import { readRunFile } from '../../config/run-file.ts';
 import { withoutRepeats } from '../../engine-choice/select-engine.ts';
 import type { LocalRun } from '../../launch/local/local-run.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
@@ -234,10 +235,11 @@ async function dryRun(file: string, options: TrainOptions, context: CommandConte
   const parentGone = new AbortController();
   if (options.parent === true) onParentGone(() => parentGone.abort());
   const [signal, confirm] = [AbortSignal.any([stopSignal(), parentGone.signal]), confirmation(options.yes)];
-  const islands = await localIslandsOf(file, options, environment);
+  const run = readRunFile(file);
+  const islands = await localIslandsOf(run, options, environment);
   const chosen = { ...options, ...(islands === undefined ? {} : { islands }) };
   const selecting = { environment, notify: withoutRepeats(tell), confirm, signal };
-  const engineArguments = await engineArgumentsFor(file, chosen, selecting);
+  const engineArguments = await engineArgumentsFor(run, chosen, selecting);
   const selectEngine = (job: Job) => reselectFor(job, chosen, selecting);
   signal.addEventListener('abort', () => tell('stopping the dry run; press Ctrl-C again to stop at once'), {
     once: true,

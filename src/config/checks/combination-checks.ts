@@ -31,7 +31,7 @@ function circumstancesOf({
 
 /**
  * Checks a new or a stored run.
- * @param only limits the check to the pairs with this feature, for a job whose other defaults are still provisional
+ * @param only limits the check to the pairs with this feature, for a draft, whose other settings may yet change
  * @throws HelioError HELIO-1001 for the first pair of features that is refused
  */
 export function checkCombinations(job: Job, only?: FeatureId): void {

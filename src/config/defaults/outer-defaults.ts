@@ -31,7 +31,7 @@ export interface Merging {
  * Whether this is the run.yaml of a run that has begun. No author sets all these keys, as their optimizers exclude each
  * other. Such a file lacks the features that are newer than its release, and they stay off.
  */
-export const isStored = ({ inner, outer }: RunFile): boolean =>
+export const isStored = ({ inner, outer }: Pick<RunFile, 'inner' | 'outer'>): boolean =>
   ![inner.muonMomentum, inner.sgdMomentum, outer.momentumPeriod, outer.adaptivity].includes(undefined);
 
 const outer = (reason: string, values: object): Choice => because(reason, 'outer', values);

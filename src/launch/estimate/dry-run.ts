@@ -1,7 +1,4 @@
 import { availableParallelism, totalmem } from 'node:os';
-import { energyPlanNotices } from '../../config/checks/energy-plan-checks.ts';
-import { examplePrivacyNotices } from '../../config/checks/example-privacy-checks.ts';
-import { outerNotices } from '../../config/checks/outer-checks.ts';
 import { refuseRl } from '../../config/checks/rl-checks.ts';
 import { withSettingLine } from '../../config/checks/setting-lines.ts';
 import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
@@ -15,17 +12,17 @@ import { estimateEnergy } from '../../energy/accounting/index.ts';
 import { MAX_ISLAND_CHECKPOINTS } from '../../island/trainer/checkpoint.ts';
 import { isLanguage } from '../../ml/models/model.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
+import { elasticInnerSteps } from '../../outer/elastic.ts';
 import { mergedCodec, roundsIn } from '../../outer/settings.ts';
 import { bytesPerRound, momentumMergesIn } from '../../outer/shared-momentum.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
-import { totalStepsOf } from '../../protocol/run-file/job.ts';
+import { sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import { privacyNotices } from '../../report/run-notices.ts';
 import { type MixturePlan, mixturePlanOf } from '../../run/data/mixture-results.ts';
 import { keyWarnings, runFileText } from '../../run/prepare/key-warnings.ts';
+import { noticesOf } from '../../run/prepare/notices.ts';
 import { frozenFile, publishedFile } from '../../run/prepare/parameters.ts';
 import { type BuiltinRun, prepareRun } from '../../run/prepare/prepare-run.ts';
-import { plannedInnerSteps } from '../../run/prepare/work-defaults.ts';
 import { checkHubLogin } from '../../run/publish/hub-pusher.ts';
 import { previewRecord, type RecordPreview } from '../../run/views/record-preview.ts';
 import { readRunFileAndBase } from '../../run-folder/find-model.ts';
@@ -126,7 +123,9 @@ export async function planRun(
   const tokensPerStep = targets.perStep * job.islands;
   const share = Math.min(1, targets.perEpoch / prepared.trainingTokens);
   const validated = share * Math.min(prepared.heldOutTokens, job.evaluation.tokens);
-  const merging = { ...job.outer, innerSteps: plannedInnerSteps(job) };
+  // The planned islands are assumed to train on fast links.
+  const innerSteps = elasticInnerSteps(job.outer, sharesSteps(job) ? totalStepsOf(job) : undefined, job.islands);
+  const merging = { ...job.outer, innerSteps };
   const timeOf = (steps: number): number => {
     const rounds = roundsIn(steps, merging);
     // A default interval covers the same steps however short the rounds are.
@@ -169,7 +168,7 @@ export async function planRun(
     record,
     totalSteps,
     outer: job.outer,
-    innerSteps: merging.innerSteps,
+    innerSteps,
     tokens,
     trainingTextTokens: targets.perEpoch,
     mixture: mixturePlanOf(prepared, totalSteps),
@@ -227,12 +226,8 @@ const mergesIn = (rounds: number, { outer }: Job): number => rounds * outer.frag
 const mergingS = ({ outer }: Job, merges: number, mergeS: number): number =>
   outer.overlapSteps > 0 || outer.oneStepDelay ? 0 : merges * mergeS;
 
-function warningsOf(
-  { job, model, trainedCount, targets, heldOutTokens, notices, keyEffects = [] }: BuiltinRun,
-  tokens: number,
-  memoryBytes: number,
-  cores: number,
-): readonly string[] {
+function warningsOf(prepared: BuiltinRun, tokens: number, memoryBytes: number, cores: number): readonly string[] {
+  const { job, model, targets, heldOutTokens } = prepared;
   const { steps, minutes, tokens: maxTokens } = job.stop;
   const epochs = tokens / targets.perEpoch;
   const when = (condition: boolean, sentence: string): readonly string[] => (condition ? [sentence] : []);
@@ -241,12 +236,7 @@ function warningsOf(
       isEndless(steps) && minutes === undefined && maxTokens === undefined,
       'This run has no stop condition: these figures cover its first hour.',
     ),
-    ...notices,
-    ...keyEffects,
-    ...outerNotices(job),
-    ...privacyNotices(job, trainedCount),
-    ...examplePrivacyNotices(job),
-    ...energyPlanNotices(job, Date.now()),
+    ...noticesOf(prepared, null),
     ...when(
       job.outer.secureAggregation !== undefined,
       'The estimate leaves out the time for masks and the traffic of their key shares, which one island cannot measure.',

@@ -24,10 +24,6 @@ export type RunKind<Run extends KindKeys = Job> =
   /** Federated analytics: a query over the sites' tables, which trains no model. */
   | { readonly name: 'analytics'; readonly question: Question; readonly job: Run & { readonly question: Question } };
 
-export type RunKindName = RunKind['name'];
-
-export const RUN_KIND_NAMES = ['built-in', 'external', 'rl', 'analytics'] as const satisfies readonly RunKindName[];
-
 /** A run file with both an external model and `rl` is `external` here, and is refused when the run is prepared. */
 export function runKindOf<Run extends KindKeys>(run: Run): RunKind<Run> {
   const { model, rl, question } = run;

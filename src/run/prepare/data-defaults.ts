@@ -68,10 +68,6 @@ export function dataFactsOf(job: Job, { training, heldOut, targets, records, pre
   };
 }
 
-/** A table is read before its batch size is chosen, so its examples per step are counted again. */
-export const withChosenBatch = <Data extends Amounts>(data: Data, job: Job): Data =>
-  'table' in job.data ? { ...data, targets: { ...data.targets, perStep: job.batch } } : data;
-
 /** Whether the run file of a fine-tune has no stop condition. */
 const hasDefaultLength = (job: Job): boolean =>
   isFineTune(job) &&

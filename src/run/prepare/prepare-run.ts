@@ -26,7 +26,7 @@ import { prepareData } from '../data/prepare-data.ts';
 import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
 import { validationSizeNotices } from '../data/validation-size.ts';
 import { prepareBase } from './base-model.ts';
-import { dataFactsOf, describeSettings, lengthNotices, withChosenBatch, withRecordDefaults } from './data-defaults.ts';
+import { dataFactsOf, describeSettings, lengthNotices, withRecordDefaults } from './data-defaults.ts';
 import { withTrainableTokens } from './trainable-tokens.ts';
 import { totalStepsNotices } from './work-defaults.ts';
 
@@ -109,17 +109,13 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
 
     const mixture =
       isMixture(settled) && summary.preparation.kind === 'text' ? planMixture(settled, summary.preparation) : undefined;
-    const data =
-      mixture === undefined
-        ? withChosenBatch(summary, settled)
-        : {
-            ...summary,
-            preparation: mixture.preparation,
-            targets: { ...summary.targets, perStep: mixture.tokensPerStep },
-          };
+    // A table is read before its batch size is chosen, so its examples per step are counted again.
+    const perStep = mixture?.tokensPerStep ?? ('table' in settled.data ? settled.batch : summary.targets.perStep);
+    const targets = { ...summary.targets, perStep };
+    const data = { ...summary, preparation: mixture?.preparation ?? summary.preparation, targets };
     const { prompt = data.opening, chat = data.isChat } = asked.sample;
     const sampled = {
-      ...withTask(mixture?.job ?? settled, data.preparation),
+      ...withTask(mixture?.job ?? settled, facts.data.task),
       sample: { ...asked.sample, prompt, chat },
     };
     const tokenizer = data.preparation.kind === 'text' ? tokenizerOf(data.preparation) : undefined;
@@ -150,7 +146,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
       trainedCount: countParameters(trainable(specs)) - countParameters(personal),
       trainingTokens: data.training,
       heldOutTokens: data.heldOut,
-      targets: data.targets,
+      targets,
       records: data.records,
       answeredRecords: data.answeredRecords,
       readings: data.readings,
@@ -187,11 +183,8 @@ async function fetchData(job: Job): ReturnType<typeof fetchHubDatasets> {
 }
 
 /** Resolves the task from the table's target column. Islands never receive `auto`. */
-function withTask(job: Job, preparation: Preparation): Job {
-  const isRegression = preparation.kind === 'table' && preparation.layout.targets[0]?.kind === 'number';
-  if (!isRegression && job.model.task !== 'auto') return job;
-  return { ...job, model: { ...job.model, task: isRegression ? 'regression' : 'classification' } };
-}
+const withTask = (job: Job, task: Job['model']['task']): Job =>
+  task === 'regression' || job.model.task === 'auto' ? { ...job, model: { ...job.model, task } } : job;
 
 /** Warns if a newly trained tokenizer has a smaller vocabulary than the default. */
 function vocabularyNotices({ tokenizer }: Job, model: ModelConfig): readonly string[] {

@@ -1,15 +1,10 @@
 /** How a run's islands share its steps, and the data order that a resumed run must keep. */
 import type { RunSettings } from '../../coordinator/core/state.ts';
 import { changedKeyOf, type DataOrder } from '../../coordinator/core/work-state.ts';
-import { elasticInnerSteps } from '../../outer/elastic.ts';
-import { assignsWork, sharesSteps, totalStepsOf } from '../../protocol/run-file/job.ts';
+import { assignsWork, totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
-
-/** Each island's steps in a round, if the planned islands train on fast links. */
-export const plannedInnerSteps = (job: Job): number =>
-  elasticInnerSteps(job.outer, sharesSteps(job) ? totalStepsOf(job) : undefined, job.islands);
 
 export function withFixedShards({
   outer: { dataAssignment: _, ...outer },

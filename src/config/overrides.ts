@@ -60,8 +60,7 @@ export function withOverrides(file: string | undefined, overrides: readonly Over
   const result = withStandardKeys(documents.at(-1)!);
   // A sweep is valid if its trials are, which `readSweep` checks.
   if ('sweep' in result) return result;
-  const errorAfter = (count: number): HelioError | undefined => {
-    const source = count === 0 && file !== undefined ? sourceOf(file) : stringify(withStandardKeys(documents[count]!));
+  const errorIn = (source: string): HelioError | undefined => {
     try {
       parseRunFile(source, file ?? 'run', undefined, (document) => withImageShorthand(document, folder));
       return undefined;
@@ -70,8 +69,20 @@ export function withOverrides(file: string | undefined, overrides: readonly Over
       throw error;
     }
   };
+  const errorAfter = (count: number): HelioError | undefined =>
+    errorIn(count === 0 && file !== undefined ? sourceOf(file) : stringify(withStandardKeys(documents[count]!)));
   const error = errorAfter(overrides.length);
-  if (error === undefined) return result;
+  if (error === undefined) {
+    // Removing a misspelled key would leave the intended one in place. Setting it shows whether there is such a key.
+    for (const [i, override] of overrides.entries()) {
+      if (override.value !== null || hasKey(documents[i], override.key)) continue;
+      const probed = withOverride(documents.at(-1)!, { ...override, value: 1 }, folder);
+      const unknown = errorIn(stringify(withStandardKeys(probed)));
+      if (unknown !== undefined && problemOf(unknown).startsWith('unknown key'))
+        throw new HelioError(unknown.code, `${withoutSecrets(override.flag)}: ${problemOf(unknown)}`, unknown.remedy);
+    }
+    return result;
+  }
   // The cause is the last override without which the error would be another.
   for (let count = overrides.length - 1; count >= 0; count--) {
     const earlier = errorAfter(count);
@@ -81,6 +92,9 @@ export function withOverrides(file: string | undefined, overrides: readonly Over
   }
   throw new HelioError(error.code, problemOf(error), error.remedy);
 }
+
+const hasKey = (document: unknown, key: string): boolean =>
+  storedKeyPath(key).reduce((section, name) => Object(section)[name], document) !== undefined;
 
 function withOverride(document: Mapping, { flag, key, value }: Override, folder: string): Mapping {
   const refuse = (what: string, remedy: string): never => {

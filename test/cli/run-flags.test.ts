@@ -17,6 +17,10 @@ const FILES = {
   'sub/own.txt': 'text',
   'sub/run.yaml': 'model: { base: a/b, lora: { rank: 4 } }\ndata: own.txt\ninner: { rate: 0.01 }\nstop: { steps: 5 }\n',
   'sub/wrong.yaml': '# A comment.\ndata: own.txt\nbatchSize: many\n',
+  'mixture.yaml': 'data: { sources: [{ name: a, paths: chats.jsonl, weight: 1 }] }\n',
+  'no-base.yaml': 'model: {}\ndata: chats.jsonl\nbatchSise: 2\n',
+  'records.json': '[{"text":"a"}]',
+  'run.json': '{"seed":1}',
   'sweep.yaml': 'data: chats.jsonl\nsweep: { parameters: { inner.learningRate: [1, 2] } }\n',
   'runs/chats/run.yaml': 'data: ../../chats.jsonl\n',
   'runs/chats/run.id': 'id',
@@ -62,6 +66,7 @@ it.each<[string | undefined, RunFlags, string]>([
     'model: a/b, data: chats.jsonl, name: "007", sample: {prompt: "Q: a=b #1"}',
   ],
   ['sub/run.yaml', { lr: '0.5', epochs: '2' }, FILE.replace('0.01', '0.5').replace('steps: 5', 'epochs: 2')],
+  ['no-base.yaml', { model: 'a/b', set: ['batchSise=null'] }, 'model: {base: a/b, lora: {}}, data: chats.jsonl'],
   ['sub/run.yaml', { model: 'c/d' }, FILE.replace('a/b', 'c/d')],
   [
     'sub/run.yaml',
@@ -80,6 +85,10 @@ it('takes key=value arguments with and without a run file', () => {
 it('takes all files of a pattern that the shell has expanded', () => {
   const data = ['first.txt', 'sub/own.txt'];
   expect(splitArguments('sub/own.txt', ['chats.yaml'], { data: ['first.txt'] })).toEqual(['chats.yaml', { data }]);
+  expect(splitArguments('records.json', ['run.json'], { data: ['a.json'] })).toEqual([
+    'run.json',
+    { data: ['a.json', 'records.json'] },
+  ]);
 });
 
 it('uploads the files that the flags name', async () => {
@@ -102,6 +111,11 @@ it.each([
   ['train chats.yaml --set tasks=[a', '--set tasks=[a: the value is not valid YAML'],
   ['train chats.yaml seed=1 seed.a=2', '--set seed.a=2: seed has no key or item a'],
   ['train chats.yaml --lr 1 --set inner.rate=2', '--lr 1 and --set inner.rate=2 set the same key'],
+  ['train chats.yaml --lr 1 --set inner={}', 'Set its keys one by one: --set inner.KEY=VALUE'],
+  ['train --data chats.jsonl data.paths=rows.csv', '--data chats.jsonl and --set data.paths=rows.csv set the same key'],
+  ['train chats.yaml --model a/b model.base=c/d', '--model a/b and --set model.base=c/d set the same key'],
+  ['train sub/run.yaml model.loar=null', '--set model.loar=null: unknown key model.loar'],
+  ['train mixture.yaml --data chats.jsonl', '--set data.sources.0.paths=PATH'],
   ['train sub/wrong.yaml --lr 1', 'sub/wrong.yaml:3:1: batchSize is "many"'],
   ['train chats.yaml --batch-size 4', 'For batch_size, use batchSize.'],
   ['train --resume chats --lr 1', 'a run that has begun keeps its own'],

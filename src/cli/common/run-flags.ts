@@ -1,5 +1,5 @@
 /** The options of `train`, `runs submit` and `runs quote` that set keys of a run file. */
-import { existsSync, statSync } from 'node:fs';
+import { existsSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import type { Command } from 'commander';
 import { isMapping } from '../../config/defaults/table-defaults.ts';
@@ -69,7 +69,10 @@ export function splitArguments<Flags extends RunFlags>(
   const words = given === undefined ? others : [given, ...others];
   const extension = path.extname(flags.data?.at(-1) ?? '');
   const isData = (word: string): boolean =>
-    !/^(\.ya?ml|\.json)?$/i.test(extension) && path.extname(word) === extension && existsSync(word);
+    !/^(\.ya?ml)?$/i.test(extension) &&
+    path.extname(word) === extension &&
+    existsSync(word) &&
+    (extension.toLowerCase() !== '.json' || holdsRecords(word));
   const [files, rest] = [words.filter(isData), words.filter((word) => !isData(word))];
   const [first] = rest;
   const isFile = first !== undefined && (existsSync(first) || !ASSIGNMENT.test(first));
@@ -109,17 +112,40 @@ export function applyRunFlags(file: string | undefined, flags: RunFlags, command
       `For example: \`heliotrope ${command} --model ${shellWord(flags.model ?? CHAT_MODEL)} --data chats.jsonl\`.`,
     );
   const named = overridesOf(flags, file === undefined ? {} : readDocument(file), assignments);
-  for (const { flag, key, value } of named) {
-    const other = assignments.find((each) => storedKeyPath(each.key).join() === storedKeyPath(key).join());
-    if (other !== undefined && value !== null)
-      throw new HelioError('HELIO-1006', withoutSecrets(`${flag} and ${other.flag} set the same key.`), 'Remove one.');
-  }
+  for (const override of named) refuseReplaced(override, assignments);
   const document = withOverrides(file, [...named, ...assignments]);
   return { file: file ?? `${runNameOf(flags.data?.[0] ?? '')}.yaml`, document };
 }
 
+/** The keys that the shorthands `model: NAME` and `data: PATH` stand for. */
+const LONG_FORMS: Readonly<Record<string, readonly string[]>> = {
+  model: ['model.base'],
+  data: ['data.paths', 'data.images'],
+};
+
+/** @throws HelioError HELIO-1006 if `--set` would replace the value of a named flag, or the section that holds it */
+function refuseReplaced({ flag, key, value }: Override, assignments: readonly Override[]): void {
+  if (value === null || isMapping(value)) return;
+  const own = (LONG_FORMS[key] ?? [key]).map((each) => storedKeyPath(each));
+  const other = assignments.find((each) =>
+    own.some((parts) => storedKeyPath(each.key).every((part, i) => part === parts[i])),
+  );
+  if (other === undefined) return;
+  throw new HelioError(
+    'HELIO-1006',
+    withoutSecrets(`${flag} and ${other.flag} set the same key.`),
+    isMapping(other.value)
+      ? `A section is replaced as a whole. Set its keys one by one: --set ${other.key}.KEY=VALUE.`
+      : 'Remove one.',
+  );
+}
+
 /** A larger file is not parsed as YAML to tell what it is. */
 const MAX_RUN_FILE_BYTES = 2 ** 20;
+
+/** A run file may be JSON too, but is never an array. */
+const holdsRecords = (file: string): boolean =>
+  statSync(file).size > MAX_RUN_FILE_BYTES || orUndefined(() => readFileSync(file, 'utf8').trimStart()[0]) === '[';
 
 /** A run file may have any name, so one that is named like data is data unless it is a YAML mapping with `data`. */
 const isDataFile = (file: string): boolean =>
@@ -155,6 +181,12 @@ function overridesOf(
   const overrides: Override[] = [];
   if (data !== undefined) {
     const section = isMapping(written.data) ? written.data : undefined;
+    if (section?.sources !== undefined)
+      throw new HelioError(
+        'HELIO-1006',
+        '--data is given, but the run file has a mixture (data.sources).',
+        'Name the source whose files to replace, such as the first: --set data.sources.0.paths=PATH.',
+      );
     const isTable = section?.table !== undefined || assignments.some(({ key }) => key === 'data.target');
     const isWhole = section === undefined && data.length === 1;
     const key = isTable
@@ -168,6 +200,9 @@ function overridesOf(
   }
   if (model !== undefined)
     overrides.push({ flag: `--model ${model}`, key: isMapping(written.model) ? 'model.base' : 'model', value: model });
+  // A section without a base has not chosen to train all weights.
+  if (model !== undefined && isMapping(written.model) && (written.model.base ?? written.model.lora) === undefined)
+    overrides.push({ flag: `--model ${model}`, key: 'model.lora', value: {} });
   if (lr !== undefined)
     overrides.push({ flag: `--lr ${lr}`, key: 'inner.learningRate', value: parseValue(lr, '--lr') });
   if (epochs !== undefined) {

@@ -132,3 +132,15 @@ it('`runs compare` shows only the settings that differ, and the results', async 
   ]);
   expect((await command('runs', 'compare', 'chat', 'text')).stdout).toContain('The losses are not comparable');
 });
+
+it('`runs compare` notices data that were edited between two runs', async () => {
+  const compared = async (...hashes: readonly (string | undefined)[]) => {
+    for (const [i, trainingSha256] of hashes.entries()) {
+      cpSync(folder, path.join(runs, `edit-${i}`), { recursive: true });
+      writeFileSync(path.join(runs, `edit-${i}/preparation.json`), JSON.stringify({ kind: 'text', trainingSha256 }));
+    }
+    return (await command('runs', 'compare', 'edit-0', 'edit-1')).stdout;
+  };
+  expect(await compared('a'.repeat(64), 'b'.repeat(64))).toContain('these runs use different data');
+  expect(await compared('a'.repeat(64), undefined)).not.toContain('differ');
+});

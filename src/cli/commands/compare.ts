@@ -5,9 +5,11 @@ import { differences, incomparableIn, settingsOf } from '../../config/run-differ
 import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
 import type { Summary } from '../../report/summary.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
+import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { findRun, isRunFolder } from '../../run-folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { duration, integer, watthours } from '../../util/format.ts';
+import { unlessDamaged } from '../../util/json-file.ts';
 import { portablePath } from '../../util/platform/files.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, print, printJson } from '../common/context.ts';
@@ -16,12 +18,20 @@ import { outcomeOf } from '../common/run-outcome.ts';
 type Row = readonly [label: string, ...cells: (string | null | undefined)[]];
 
 const MAX_CELL_CHARS = 200;
+const CHECKSUM_CHARS = 12;
 
 /** Prints the settings in which runs differ, and their results, side by side. */
 export async function compareRuns(names: readonly string[], context: CommandContext): Promise<number> {
   const runs = names.map((name) => readRun(name, context));
-  const settings = runs.map((run) => run.settings);
-  const differing = differences(settings).filter(({ name }) => name !== 'name');
+  const recorded = runs.map((run) => run.settings);
+  const hasOtherBase = differences(recorded).some(({ name }) => name === 'model.base');
+  // A checksum that only some runs have says nothing. Another base implies another config.json.
+  const isCompared = ([key]: readonly [string, string]): boolean =>
+    key !== 'name' &&
+    !(key.endsWith('Sha256') && recorded.some((each) => !each.has(key))) &&
+    !(hasOtherBase && /^model\.(config\.|baseSha256)/.test(key));
+  const settings = recorded.map((each) => new Map([...each].filter(isCompared)));
+  const differing = differences(settings);
   const incomparable = incomparableIn(settings) ?? null;
   if (context.json) {
     printJson({ runs: runs.map(({ settings: _, ...run }) => run), differences: differing, incomparable });
@@ -52,7 +62,17 @@ function readRun(named: string, { runs }: CommandContext) {
   const { status, summary = null } = outcomeOf(folder);
   const simulation = simulationOf({ folder }) ?? null;
   const name = named === 'latest' ? path.basename(folder) : named;
-  return { name, status, simulation, summary, settings: settingsOf(writeRunFile(job)) };
+  // Files may have been edited between two runs that name the same paths.
+  const { trainingSha256, validationSha256 } = unlessDamaged(() => readPreparationFile(folder)) ?? {};
+  const settings = new Map(settingsOf(writeRunFile(job)));
+  const checksums = {
+    'model.baseSha256': job.model.baseSha256,
+    'data.trainingSha256': trainingSha256,
+    'data.validationSha256': validationSha256,
+  };
+  for (const [key, checksum] of Object.entries(checksums))
+    if (checksum !== undefined) settings.set(key, checksum.slice(0, CHECKSUM_CHARS));
+  return { name, status, simulation, summary, settings };
 }
 
 /** The summary of an earlier version, or from an archive, may lack any figure. */

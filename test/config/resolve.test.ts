@@ -186,3 +186,12 @@ it.each<[Mapping, number, number, string, boolean]>([
   expect([job.inner.optimizer, job.inner.rate, notices.length > 0]).toEqual([optimizer, rate, isAnnounced]);
   expect(job).toEqual(resolve({ ...written, inner: { rate, optimizer } }, textFacts(2e6, width)).job);
 });
+
+it.each<[Mapping, string]>([
+  [{ ...LORA, inner: { optimizer: 'muon', rate: 2e-4 } }, 'suits AdamW, but the run uses Muon'],
+  [{ ...TEXT, outer: { strategy: 'muloco' }, inner: { rate: 3e-4 } }, 'suits AdamW, but the run uses Muon'],
+  [{ ...TEXT, model: { base: 'base' }, inner: { rate: 0.005 } }, 'is 250 times the default'],
+  [{ ...LORA, dpo: {}, inner: { rate: 2e-4 } }, 'is 40 times the default'],
+])('warns of a learning rate that is far from the default: %#', (written, notice) => {
+  expect(resolve(written, textFacts()).notices).toContainEqual(expect.stringContaining(notice));
+});

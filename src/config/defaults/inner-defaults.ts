@@ -77,7 +77,12 @@ export function innerDefaults(
   const basis =
     model.base === undefined ? 'a new model' : `this kind of fine-tune at a hidden size of ${integer(width)}`;
   return [
-    inner(`for ${optimizer}, ${basis} and a run of this length`, { rate: usualRate }),
+    because(
+      `for ${optimizer}, ${basis} and a run of this length`,
+      'inner',
+      { rate: usualRate },
+      rateNotice(file, rate, usualRate),
+    ),
     inner(optimizer === 'muon' ? 'Muon leaves embeddings and norms to AdamW' : GENERAL, {
       adamRate: adamRateOf(file, rate),
     }),
@@ -103,6 +108,20 @@ export function innerDefaults(
     merging.twoBits && inner('tuned for 2-bit updates', twoBitInnerDefaults(file, merging.innerSteps, usualRate)),
   ];
 }
+
+const MAX_RATE_FACTOR = 20;
+
+/** Warns of a learning rate that suits another optimizer or kind of run. */
+function rateNotice(file: RunFile, rate: number, usualRate: number): string | undefined {
+  if (isExternal(file) || file.rl !== undefined) return undefined;
+  const { optimizer } = file.inner;
+  if (optimizer === 'muon' && rate <= Math.min(MAX_ADAMW_RATE, usualRate / 4))
+    return `inner.learningRate ${rate} suits AdamW, but the run uses Muon, whose default here is ${usualRate}. Raise the rate, or set \`inner.optimizer: adamw\`.`;
+  if (isFineTune(file) && rate > MAX_RATE_FACTOR * usualRate)
+    return `inner.learningRate ${rate} is ${integer(Math.round(rate / usualRate))} times the default for this fine-tune with ${optimizer}, ${usualRate}. Lower it if the validation loss rises.`;
+  return undefined;
+}
+
 /** With more islands, the limit of the outer learning rate keeps the gain from growing. */
 const MAX_GAIN_ISLANDS = 8;
 

@@ -9,7 +9,7 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { DataSummary } from './data-summary.ts';
 import { encodingNotices, piecewiseFor } from './table-encoding.ts';
 import { trainingHash } from './training-files.ts';
-import { sharedExampleNotices, validationHash } from './validation-files.ts';
+import { exampleKeys, sharedExampleNotices, validationHash } from './validation-files.ts';
 
 export async function prepareExamples(job: Job, folder: string, given: Preparation | undefined): Promise<DataSummary> {
   const files = trustedFiles(job, folder);
@@ -47,6 +47,9 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
   const scaling = known?.scaling ?? measureScaling(set, training, groups);
   const outputs = known?.outputs ?? set.outputs;
   const split = given === undefined ? splitRuleFor(job) : given.split;
+  const named = validationFiles(job, folder);
+  // `piecewiseFor` may scale the set in place.
+  const trainingKeys = named.length > 0 && given === undefined ? exampleKeys(set) : undefined;
   const isNewTable = known === undefined && layout !== undefined;
   const stored = known?.kind === 'table' ? known.piecewise : undefined;
   const piecewise = isNewTable ? piecewiseFor(job, layout, set, training, scaling) : stored;
@@ -64,7 +67,6 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
           ...targetScalingOf(set, training, known),
           ...(piecewise && { piecewise }),
         };
-  const named = validationFiles(job, folder);
   const separate = named.length > 0 ? await openValidationExamples(job, preparation, named, false) : undefined;
   const validationSha256 = await validationHash(
     job,
@@ -82,7 +84,7 @@ export async function prepareExamples(job: Job, folder: string, given: Preparati
     notices: [
       ...notices,
       ...(separate?.notices ?? []).map((notice) => `data.validation: ${notice}`),
-      ...(separate && given === undefined ? sharedExampleNotices(set, separate.set) : []),
+      ...(separate && trainingKeys ? sharedExampleNotices(trainingKeys, separate.set) : []),
       ...(job.model.task === undefined ? numbersAsClasses(layout) : []),
       ...(job.data.private ? disclosureNotices(layout, set.count) : []),
       ...(isNewTable ? encodingNotices(job, layout) : []),

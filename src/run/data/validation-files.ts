@@ -38,16 +38,18 @@ export async function validationHash(
   );
 }
 
+/** A hash of each example. Take them before the set is scaled. */
+export function exampleKeys(set: ExampleSet): readonly string[] {
+  const { features, targets } = rowsOfSet(set);
+  const bytes = (row: number) => features(row) as Float32Array | Float64Array;
+  return Array.from({ length: set.count }, (_, row) => hashOf('sha1', bytes(row), 'base64') + targets(row)[0]);
+}
+
 /** Warns of validation examples that are also trained on. Few distinct rows, as of categories, repeat by chance. */
-export function sharedExampleNotices(training: ExampleSet, validation: ExampleSet): readonly string[] {
-  const keysOf = (set: ExampleSet): readonly string[] => {
-    const { features, targets } = rowsOfSet(set);
-    const bytes = (row: number) => features(row) as Float32Array | Float64Array;
-    return Array.from({ length: set.count }, (_, row) => hashOf('sha1', bytes(row), 'base64') + targets(row)[0]);
-  };
-  const trained = new Set(keysOf(training));
-  const shared = keysOf(validation).filter((key) => trained.has(key)).length;
-  if (shared === 0 || 2 * trained.size < training.count) return [];
+export function sharedExampleNotices(trainingKeys: readonly string[], validation: ExampleSet): readonly string[] {
+  const trained = new Set(trainingKeys);
+  const shared = exampleKeys(validation).filter((key) => trained.has(key)).length;
+  if (shared === 0 || 2 * trained.size < trainingKeys.length) return [];
   return [
     `${integer(shared)} of the ${integer(validation.count)} examples of data.validation are also training examples, so the validation loss may be too low.`,
   ];

@@ -86,6 +86,13 @@ describe('data.validation', () => {
     await expect(prepareRun(job, folder, preparation)).rejects.toThrow('data.validation have changed');
   });
 
+  it('is compared with the training rows also if their numbers are binned', async () => {
+    writeFileSync(path.join(folder, 'train.csv'), rows(0, 20));
+    writeFileSync(path.join(folder, 'valid.csv'), rows(18, 5));
+    const { notices } = await prepare({ ...table, numericEncoding: 'quantile-bins' });
+    expect(notices.join()).toContain('2 of the 5 examples of data.validation are also training examples');
+  });
+
   it('is refused if the sites hold out their own examples', async () => {
     await expect(prepare({ ...table, private: true })).rejects.toThrow('each site validates on its own examples');
   });

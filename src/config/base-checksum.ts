@@ -17,6 +17,8 @@ import { readRebuildable } from '../util/json-file.ts';
 import { stateFolder } from '../util/state-folder.ts';
 
 const CHUNK_BYTES = 2 ** 22;
+/** These keys, and the order of all keys, may change when a library saves the same model again. */
+const PROVENANCE = new Set(['base_model_name_or_path', '_name_or_path', 'transformers_version', 'peft_version']);
 
 /**
  * The SHA-256 of a model's weights and configuration, wherever its folders are. A large file is read only once on each
@@ -30,13 +32,16 @@ export function modelChecksum(chain: readonly string[]): string {
   for (const folder of chain) {
     const isAdapter = isAdapterFolder(folder);
     const file = path.join(folder, isAdapter ? ADAPTER_CONFIG : 'config.json');
-    const { base_model_name_or_path: _, ...config } = configReader(readText(file), file).json;
-    hash.update(JSON.stringify(config));
+    const settings = Object.entries(configReader(readText(file), file).json).filter(([key]) => !PROVENANCE.has(key));
+    hash.update(JSON.stringify(settings.toSorted(([a], [b]) => (a < b ? -1 : 1))));
     for (const weights of isAdapter ? [path.join(folder, ADAPTER_WEIGHTS)] : weightFiles(folder))
-      hash.update(listedChecksum(weights) ?? cachedChecksum(weights));
+      hash.update(weightsChecksum(weights));
   }
   return hash.digest('hex');
 }
+
+/** The SHA-256 of one file of weights. @throws HelioError if it cannot be read */
+export const weightsChecksum = (file: string): string => listedChecksum(file) ?? cachedChecksum(file);
 
 /** The Hub's hash of a downloaded file that has not been written to since. */
 function listedChecksum(file: string): string | undefined {

@@ -5,6 +5,7 @@
  */
 import { createHash, hash } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
+import { weightsChecksum } from '../../config/base-checksum.ts';
 import { keyLabel } from '../../config/key-names.ts';
 import type { RunSettings } from '../../coordinator/core/state.ts';
 import { filesOf } from '../../data/text/corpus-files.ts';
@@ -12,11 +13,13 @@ import { allNamedData, namedData } from '../../data-loading/data-access.ts';
 import { isRemoteData } from '../../data-loading/data-files.ts';
 import { isHubDataset } from '../../data-loading/hub-dataset-files.ts';
 import { parseDatasetName } from '../../hub/dataset-name.ts';
+import { placeOfModel } from '../../hub/model.ts';
 import { heldOutShare, validationSources } from '../../protocol/run-file/job.ts';
 import { isMixture } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { fileSha256 } from '../../util/file-hash.ts';
+import { weightFilesAt } from '../prepare/external/open-model.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 
 type Inputs = NonNullable<RunSettings['inputs']>;
@@ -35,6 +38,10 @@ const HASHED = {
     'The run file names other URLs, Hub data sets or validation data than this run was started with.',
     'Restore the data section of its run.yaml',
   ],
+  weights: [
+    'The files of model.weights have changed since this run began.',
+    'Restore them, set model.weights in its run.yaml to a copy of the originals',
+  ],
   prompts: ['The files of prompts have changed since this run began.', 'Restore them'],
 } as const;
 
@@ -42,7 +49,12 @@ const digestOf = (value: unknown): string => hash('sha256', JSON.stringify(value
 
 /** What a session records, as JSON values by run-file key or by key of {@link HASHED}. */
 export async function inputsOf({ job, model, preparation, tokenizer, dataFolder }: PreparedRun): Promise<Inputs> {
-  if (model === null) return {};
+  if (model === null) {
+    // The result copies the tensors that are not exchanged, and the first merges are replayed on the initial ones.
+    const { weights } = job.model;
+    if (weights === undefined) return {};
+    return { weights: digestOf(weightFilesAt(placeOfModel(weights, dataFolder)).map(weightsChecksum)) };
+  }
   const { heads, keyValueHeads, ropeTheta, normEpsilon, lora } = job.model;
   const inputs = {
     ...(!isMixture(job) && dataInputsOf(job)),

@@ -5,6 +5,7 @@ import { afterAll, describe, expect, it, vi } from 'vitest';
 import { writeModel } from '../../../src/artifacts/model/export-model.ts';
 import { openBase, openModel } from '../../../src/config/model-chain.ts';
 import { promptRenderer } from '../../../src/data/chat/encode-chat.ts';
+import { namedData } from '../../../src/data-loading/data-access.ts';
 import { saveWeights } from '../../../src/ml/models/hugging-face.ts';
 import { type LanguageConfig, parametersOf } from '../../../src/ml/models/model.ts';
 import { loadFolderTokenizer } from '../../../src/ml/models/tokenizer-files.ts';
@@ -89,9 +90,14 @@ describe('a LoRA run whose base', () => {
     expect(existsSync(at('model.safetensors'))).toBe(false);
   });
 
-  it('has moved resumes, and so does a run that recorded no checksum', async () => {
+  it('has moved or was saved again resumes, and so does a run that recorded no checksum', async () => {
     const { base, prepared, at, resume } = await begun();
     expect(sharedJob(prepared.job).model).not.toHaveProperty('baseSha256');
+    const config = path.join(base, 'config.json');
+    const reversed = Object.entries(JSON.parse(readFileSync(config, 'utf8'))).toReversed();
+    writeFileSync(config, JSON.stringify({ ...Object.fromEntries(reversed), transformers_version: '5.1.0' }));
+    writeWeights(path.join(base, '../again'), 1);
+    cpSync(path.join(base, '../again/model.safetensors'), path.join(base, 'model.safetensors'));
     renameSync(base, `${base}-moved`);
     edit(at('run.yaml'), '/base', '/base-moved');
     await resume();
@@ -122,6 +128,39 @@ it('a resume refuses another split, adapter scale, tokenizer or template', async
     writeFileSync(at(name), original);
   }
   expect(() => requireSameInputs(undefined, before)).not.toThrow();
+});
+
+it('a resume refuses other URLs and prompts', async () => {
+  const { prepared } = await begun();
+  const changed = (keys: object) => inputsOf({ ...prepared, job: { ...prepared.job, ...keys } });
+  const from = (...paths: string[]) => changed({ data: { ...prepared.job.data, paths } });
+  const [url, otherUrl] = [await from('https://example.invalid/a'), await from('https://example.invalid/b')];
+  expect(() => requireSameInputs(url, otherUrl)).toThrow('names other URLs');
+  requireSameInputs(await from('a.jsonl'), await from('moved/a.jsonl'));
+
+  const rl = { rl: { heldOutPrompts: 4 } };
+  const before = await changed(rl);
+  requireSameInputs(before, await changed(rl));
+  edit(path.resolve(prepared.dataFolder, namedData(prepared.job)[0]!), 'user 1', 'user one');
+  const after = await changed(rl);
+  expect(() => requireSameInputs(before, after)).toThrow('The files of prompts have changed');
+});
+
+it('an external run resumes with moved weights, but not with other ones', async () => {
+  const home = mkdtempSync(path.join(root, 'external-'));
+  const [weights, file] = [path.join(home, 'initial'), path.join(home, 'r.yaml')];
+  mkdirSync(weights);
+  writeWeights(weights, 1);
+  writeFileSync(file, 'model: { architecture: external, weights: ./initial }');
+  const { folder, prepared } = await open({ kind: 'file', file, runs: path.join(home, 'runs') });
+  const before = await inputsOf(prepared);
+  const check = async () =>
+    requireSameInputs(before, await inputsOf((await open({ kind: 'resume', folder })).prepared));
+  cpSync(weights, `${weights}-copy`, { recursive: true });
+  writeWeights(weights, 2);
+  await expect(check()).rejects.toThrow('The files of model.weights have changed');
+  edit(path.join(folder, 'run.yaml'), '/initial', '/initial-copy');
+  await check();
 });
 
 it('a fine-tuned model keeps the named templates of its base, and uses tool_use with tools', async () => {

@@ -54,6 +54,9 @@ export function openWeightFiles(place: string): Weights {
   }
 }
 
+/** The files that {@link openWeightFiles} reads tensors from. */
+export const weightFilesAt = (place: string): readonly string[] => (isFolder(place) ? filesIn(place) : [place]);
+
 const safetensorsIn = (folder: string): readonly string[] =>
   readdirSync(folder)
     .filter((name) => name.endsWith('.safetensors'))

@@ -14,6 +14,8 @@ from typing import Literal
 import numpy as np
 
 from heliotrope.codecs import Buffer, Codec, FloatArray, Update, codec_for, encode_numbers, malformed
+from heliotrope.codecs.codec import Bytes
+from heliotrope.codecs.numbers import NumberCodec
 from heliotrope.errors import HelioError
 from heliotrope.protocol.manifest import Fragment
 
@@ -53,19 +55,25 @@ class Encoder:
     following: _CodecState | None
     error_feedback: bool
 
-    def encode(self, part: slice) -> Buffer:
-        """Encode the whole fragment or one slice. Raises HELIO-2002 if a value is NaN or infinite."""
+    def encode(self, part: slice, reusable: Bytes | None = None) -> Bytes:
+        """Encode the whole fragment or one slice. Raises HELIO-2002 if a value is NaN or infinite.
+
+        :param reusable: an earlier payload that nothing reads any more, and that may be overwritten
+        """
         update, following = self.update, self.following
         if following is None:
-            return encode_numbers("f32", update.own[part]).data
+            return encode_numbers("f32", update.own[part], reusable)
         inputs = Update(update.own[part], update.base[part], update.residual[part], update.memory)
         codec, residual = _codec_of(self.codec, self.layout, part), following.residual[part]
         # Non-finite values raise a HelioError, so numpy's warnings are redundant.
         with np.errstate(all="ignore"):
-            payload = codec.encode(inputs, residual, following.memory)
+            if isinstance(codec, NumberCodec):
+                payload = codec.encode(inputs, residual, following.memory, reusable)
+            else:
+                payload = codec.encode(inputs, residual, following.memory)
         if not self.error_feedback:
             residual.fill(0)
-        return payload.data
+        return payload
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,7 +177,7 @@ class FragmentExchange:
         """Encode a whole update with :meth:`encoder`. `own` can be reused as soon as this returns."""
         form, codec = self.encoding()
         return EncodedFragment(
-            form, codec, self.encoder(fragment, own, round, codec).encode(slice(0, own.size))
+            form, codec, self.encoder(fragment, own, round, codec).encode(slice(0, own.size)).data
         )
 
     def base(self, fragment: int) -> FloatArray:

@@ -16,6 +16,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+from heliotrope.codecs.numbers import join_numbers
 from heliotrope.connection import Download, Received
 from heliotrope.connection.route_search import Route
 from heliotrope.connection.web_socket import is_near
@@ -137,6 +138,29 @@ def test_frames_have_the_bytes_of_whole_fragments(codec: str, preferred: str | N
         assert {"kind": "encoding", "fragment": 0} in island.events
 
     asyncio.run(exchange())
+
+
+@pytest.mark.parametrize(("codec", "second"), [("int4", "int4"), ("f32", "f32"), ("int4", "bf16")])
+def test_an_update_reuses_the_memory_of_payloads_of_its_size(codec: str, second: str) -> None:
+    outer, owner = outer_with(codec), SliceOwner()
+    partition = partition_of(LAYOUT, outer, SLICE, 1)
+    owner.begin(LAYOUT, outer, partition)
+    whole = FragmentExchange(LAYOUT, second, 0, [np.zeros_like(FIRST)])
+    parts = partition.slices[0]
+    try:
+        for name, own in ((codec, FIRST), (second, FIRST[::-1])):
+            earlier = dict(owner._updates[0].payloads) if owner._updates else {}
+            owner.snapshots[0][...] = own
+            owner.begin_update(0, 1, name)
+            for part in parts:
+                owner.encode(part, 0, None, False).result()
+        payloads = [owner.take_payload(part) for part in parts]
+    finally:
+        owner.close()
+    for part, payload in zip(parts, payloads, strict=True):
+        assert (payload is earlier[part.number]) == (codec == second)
+    joined = join_numbers(second, payloads, [part.elements for part in parts])
+    assert joined.tobytes() == bytes(whole.contribute(0, FIRST[::-1].copy(), 1).payload)
 
 
 class Bucket(ThreadingHTTPServer):

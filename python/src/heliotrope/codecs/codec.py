@@ -23,6 +23,8 @@ Buffer: TypeAlias = bytes | bytearray | memoryview
 BLOCK: Final = 256
 # Values per chunk. Measured: smaller chunks add call overhead, larger ones miss the CPU cache.
 CHUNK: Final = 65_536
+# The same for dense codecs, which make more and shorter NumPy calls on each chunk.
+DENSE_CHUNK: Final = 2 * CHUNK
 
 
 @dataclass(frozen=True, slots=True)

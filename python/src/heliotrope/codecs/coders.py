@@ -16,7 +16,7 @@ from typing import Final
 
 import numpy as np
 
-from heliotrope.codecs.codec import BLOCK, CHUNK, Bytes, FloatArray, not_finite
+from heliotrope.codecs.codec import BLOCK, DENSE_CHUNK, Bytes, FloatArray, not_finite
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ _LARGEST_BF16: Final = float(np.uint32(0x7F7F0000).view(np.float32))
 # Values at or above this round to infinity in f16.
 _BEYOND_F16: Final = 65_520.0
 _INFINITY_BITS: Final = 0x7F800000
-_BLOCK_STARTS: Final = np.arange(0, CHUNK, BLOCK)
+_BLOCK_STARTS: Final = np.arange(0, DENSE_CHUNK, BLOCK)
 
 
 def _require_below(limit: float, numbers: FloatArray, spare: FloatArray) -> float:
@@ -118,20 +118,19 @@ def _divide(numbers: FloatArray, steps: int, scales: FloatArray, quotients: Floa
     magnitudes = np.abs(numbers, out=quotients).view(np.int32).reshape(-1)
     # Twice as fast as reducing along an axis.
     largest = np.maximum.reduceat(magnitudes, _BLOCK_STARTS[: len(numbers)])
-    if largest.max() >= _INFINITY_BITS:
+    # On a short array, `argmax` has a third of the overhead of `max`.
+    if largest[largest.argmax()] >= _INFINITY_BITS:
         raise not_finite()
-    scale = _store_scales(largest.view(np.float32) / np.float32(steps), scales)
-    inverse = np.divide(1, scale, out=np.zeros(scale.shape, np.float32), where=scale > 0)
+    scale = np.divide(largest.view(np.float32), steps, out=scales)[:, None]
+    if scales.item(scales.argmin()) >= _SMALLEST_NORMAL:
+        inverse = np.reciprocal(scale)
+    else:
+        scale[scale < _SMALLEST_NORMAL] = 0
+        inverse = np.divide(1, scale, out=np.zeros(scale.shape, np.float32), where=scale > 0)
     # Faster than a multiplication that broadcasts.
     quotients[...] = inverse
     quotients *= numbers
     return scale
-
-
-def _store_scales(scale: FloatArray, scales: FloatArray) -> FloatArray:
-    scale[scale < _SMALLEST_NORMAL] = 0
-    scales[...] = scale
-    return scale[:, None]
 
 
 def _encode_int8(
@@ -164,11 +163,12 @@ def _encode_int4(
 def _decode_int4(codes: Bytes, scales: FloatArray, numbers: FloatArray) -> None:
     # Spreading the nibbles over bytes is faster than a lookup table.
     pairs = codes.astype(np.uint16)
-    pairs |= pairs << 4
+    # NumPy multiplies faster than it shifts.
+    pairs |= pairs * 16
     pairs &= 0x0F0F
     chosen = pairs.view(np.int8)
     # Code 0 is never sent; it decodes like code 1.
-    if chosen.min() == 0:
+    if chosen.item(chosen.argmin()) == 0:
         np.maximum(chosen, 1, out=chosen)
     chosen -= 8
     _decode_int8(chosen.view(np.uint8), scales, numbers)
@@ -221,7 +221,9 @@ def _mean_scales(
     total = (sums[0] + sums[2]) + (sums[1] + sums[3])
     if not np.isfinite(total).all():
         raise not_finite()
-    return _store_scales((total / count).astype(np.float32) * np.float32(factor), scales)
+    np.multiply((total / count).astype(np.float32), np.float32(factor), out=scales)
+    scales[scales < _SMALLEST_NORMAL] = 0
+    return scales[:, None]
 
 
 def _encode_int2(

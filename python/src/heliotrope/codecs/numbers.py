@@ -7,7 +7,17 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from heliotrope.codecs.codec import BLOCK, CHUNK, Buffer, Bytes, Codec, FloatArray, Update, malformed
+from heliotrope.codecs.codec import (
+    BLOCK,
+    CHUNK,
+    DENSE_CHUNK,
+    Buffer,
+    Bytes,
+    Codec,
+    FloatArray,
+    Update,
+    malformed,
+)
 from heliotrope.codecs.coders import CODERS
 
 # No code stands for more than 2^7 times its scale, so smaller scales cannot overflow float32.
@@ -18,18 +28,21 @@ _MAX_SAFE_SCALE = 2.0**120
 class NumberCodec(Codec):
     numbers: str
 
-    def encode(self, update: Update, left: FloatArray, memory: FloatArray) -> Bytes:
-        writer = NumberWriter(self.numbers, self.elements)
-        for start in range(0, self.elements, CHUNK):
-            chunk = left[start : start + CHUNK]
+    def encode(
+        self, update: Update, left: FloatArray, memory: FloatArray, reusable: Bytes | None = None
+    ) -> Bytes:
+        """:param reusable: see :class:`NumberWriter`"""
+        writer = NumberWriter(self.numbers, self.elements, reusable, DENSE_CHUNK)
+        for start in range(0, self.elements, DENSE_CHUNK):
+            chunk = left[start : start + DENSE_CHUNK]
             update.write(start, chunk)
             writer.write(start, chunk)
         return writer.payload
 
     def read(self, payload: Buffer) -> Iterator[tuple[int, FloatArray]]:
-        reader = NumberReader(self.numbers, self.elements, np.frombuffer(payload, np.uint8))
-        for start in range(0, self.elements, CHUNK):
-            yield start, reader.read(start, min(CHUNK, self.elements - start))
+        reader = NumberReader(self.numbers, self.elements, np.frombuffer(payload, np.uint8), DENSE_CHUNK)
+        for start in range(0, self.elements, DENSE_CHUNK):
+            yield start, reader.read(start, min(DENSE_CHUNK, self.elements - start))
 
     def is_surely_finite(self, payload: Buffer) -> bool:
         data = np.frombuffer(payload, np.uint8)
@@ -82,14 +95,20 @@ def _scratch(blocks: int) -> FloatArray:
 class NumberWriter:
     """Encodes values into a payload, chunk by chunk."""
 
-    def __init__(self, name: str, elements: int) -> None:
-        self.payload: Bytes = np.empty(encoded_bytes(name, elements), np.uint8)
+    def __init__(
+        self, name: str, elements: int, reusable: Bytes | None = None, max_chunk: int = CHUNK
+    ) -> None:
+        """`reusable` becomes the payload if it has its size, which saves the page faults of new memory."""
+        size = encoded_bytes(name, elements)
+        self.payload: Bytes = (
+            np.empty(size, np.uint8) if reusable is None or reusable.size != size else reusable
+        )
         self._coder = CODERS[name]
         front = _scale_bytes(name, elements)
         self._scales: FloatArray = self.payload[:front].view(np.float32)
         self._codes = self.payload[front:]
         self._elements = elements
-        blocks = -(-min(elements, CHUNK) // BLOCK)
+        blocks = -(-min(elements, max_chunk) // BLOCK)
         self._spare = _scratch(2 * blocks).reshape(2, blocks, BLOCK)
         self._gathered = np.empty(min(elements, CHUNK), np.float32)
         self._held = self._written = 0
@@ -137,9 +156,9 @@ class NumberWriter:
         numbers -= spare[0]
 
 
-def encode_numbers(name: str, numbers: FloatArray) -> Bytes:
+def encode_numbers(name: str, numbers: FloatArray, reusable: Bytes | None = None) -> Bytes:
     """Encode values without error feedback. Raises HELIO-2002 if one is NaN or infinite."""
-    writer = NumberWriter(name, numbers.size)
+    writer = NumberWriter(name, numbers.size, reusable)
     writer.append(numbers)
     return writer.payload
 
@@ -147,7 +166,7 @@ def encode_numbers(name: str, numbers: FloatArray) -> Bytes:
 class NumberReader:
     """Decodes an untrusted payload. Raises HELIO-4004 if it is malformed."""
 
-    def __init__(self, name: str, elements: int, payload: Bytes) -> None:
+    def __init__(self, name: str, elements: int, payload: Bytes, max_chunk: int = CHUNK) -> None:
         _require_size(name, elements, payload)
         self._coder = CODERS[name]
         front = _scale_bytes(name, elements)
@@ -156,7 +175,7 @@ class NumberReader:
             raise malformed("a scale is not finite")
         self._codes = payload[front:]
         # One extra block, because a chunk may start and end in the middle of a block.
-        self._numbers = _scratch(-(-min(elements, CHUNK) // BLOCK) + 1)
+        self._numbers = _scratch(-(-min(elements, max_chunk) // BLOCK) + 1)
 
     def read(self, start: int, count: int) -> FloatArray:
         """Decode up to one chunk of values from any index. The result is valid until the next call."""

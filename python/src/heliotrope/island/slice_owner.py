@@ -59,6 +59,8 @@ class _Update:
     # None for a masked update, which has no codec state.
     encoder: Encoder | None
     base: Floats
+    # The previous update's payloads, whose memory this one takes over slice by slice.
+    reusable: dict[int, Bytes]
     payloads: dict[int, Bytes] = field(default_factory=dict)
     client: SliceClient = field(default_factory=SliceClient)
 
@@ -130,11 +132,12 @@ class SliceOwner:
 
         :param codec: None for a masked update
         """
+        # After this, no request can send from the previous payloads.
         self.end_upload(fragment)
-        self._updates.pop(fragment, None)
+        reusable = self._updates.pop(fragment).payloads if fragment in self._updates else {}
         own = self.snapshots[fragment]
         encoder = None if codec is None else self.exchange.encoder(fragment, own, round, codec)
-        self._updates[fragment] = _Update(encoder, self.exchange.base(fragment))
+        self._updates[fragment] = _Update(encoder, self.exchange.base(fragment), reusable)
 
     def encode(self, part: Slice, place: int, hiding: Hiding | None, hashes: bool) -> Future[Encoded]:
         """Encode a slice of the snapshot. Fails with HELIO-2002 if a value is not finite."""
@@ -221,6 +224,7 @@ class SliceOwner:
         self, update: _Update, part: Slice, place: int, hiding: Hiding | None, hashes: bool
     ) -> Encoded:
         own, warning = self.snapshots[part.fragment][part.in_owner], None
+        reusable = update.reusable.pop(part.number, None)
         if hiding is not None:
             delta = update.base[part.in_owner] - own
             self._require_finite(delta, part, place)
@@ -229,7 +233,7 @@ class SliceOwner:
         else:
             assert update.encoder is not None
             try:
-                payload = np.frombuffer(update.encoder.encode(part.in_owner), np.uint8)
+                payload = update.encoder.encode(part.in_owner, reusable)
             except HelioError:
                 self._require_finite(own, part, place)
                 raise

@@ -101,6 +101,26 @@ describe('a run in simulated homes of an earlier version', () => {
   });
 });
 
+it("the list of runs shows a checkpoint's step, and islands only if a run has several", async () => {
+  const { parent, old, write } = simulated();
+  const listed = async (islands: number) => {
+    write('summary.json', { ...old, status: 'interrupted', islands, steps: 0, checkpointStep: 3 });
+    const out = vi.spyOn(process.stdout, 'write').mockReturnValue(true);
+    onTestFinished(() => out.mockRestore());
+    out.mockClear();
+    await runs({ json: false, runs: parent, environment: {} });
+    return out.mock.calls.map(([text]) => String(text));
+  };
+  expect(await listed(1)).toEqual([
+    expect.stringMatching(/^ +run +status +loss +steps +time\n$/),
+    expect.stringMatching(/ lab +interrupted +– +3 /),
+  ]);
+  const [heading, row] = await listed(2);
+  expect(heading).toMatch(/^ +run +status +loss +islands +steps +exchanged +time\n$/);
+  expect(heading!.length).toBeLessThanOrEqual(80);
+  expect(row).toMatch(/ lab +interrupted +– +2 +3 /);
+});
+
 it('a run list from a host of an earlier version, without the field, is still valid', async () => {
   const { simulation: _, ...old } = await answerOf(simulated().folder);
   expect(runLineSchema.safeParse(old).success).toBe(true);

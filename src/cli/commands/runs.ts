@@ -1,5 +1,6 @@
 import path from 'node:path';
 import type { ExportOptions as ArchiveOptions } from '../../artifacts/archive/run-archive.ts';
+import type { Summary } from '../../report/summary.ts';
 import { simulationOf } from '../../run-folder/folder-simulation.ts';
 import { latestRun, listRuns } from '../../run-folder/run-folder.ts';
 import { bytes, duration } from '../../util/format.ts';
@@ -63,36 +64,36 @@ export async function runs(context: CommandContext): Promise<number> {
   if (context.json) printJson(rows);
   else if (rows.length === 0) print(`No runs in ${context.runs}. Train one: heliotrope train RUN.yaml`);
   else {
-    print(
+    const nameWidth = Math.max('run'.length, ...rows.map(({ name }) => name.length));
+    const isDistributed = rows.some(({ summary }) => (summary?.islands ?? 1) > 1);
+    const line = (mark: string, name: string, status: string, figures: Figures): string =>
       [
-        '  run'.padEnd(30),
-        'status'.padEnd(13),
-        'loss'.padStart(8),
-        'islands'.padStart(9),
-        'steps'.padStart(8),
-        'exchanged'.padStart(11),
-        'time'.padStart(14),
-      ].join(''),
-    );
-    for (const { name, latest: newest, status, summary: s, simulation } of rows) {
-      const loss = s?.validationLoss.after?.toFixed(4) ?? '–';
-      const rest =
-        s === undefined
-          ? ['–', '–', '–', '–']
-          : [String(s.islands), String(s.steps), bytes(s.bytesPerIsland), duration(s.wallS)];
-      print(
-        [
-          `${newest ? '→' : ' '} ${name}`.padEnd(30),
-          status.padEnd(13),
-          loss.padStart(8),
-          rest[0]!.padStart(9),
-          rest[1]!.padStart(8),
-          rest[2]!.padStart(11),
-          rest[3]!.padStart(14),
-          simulation === null ? '' : `  ${simulation.label}`,
-        ].join(''),
-      );
+        `${mark} ${name.padEnd(nameWidth)}  ${status.padEnd(13)}`,
+        figures.loss.padStart(8),
+        isDistributed ? figures.islands.padStart(9) : '',
+        figures.steps.padStart(8),
+        isDistributed ? figures.exchanged.padStart(11) : '',
+        figures.time.padStart(14),
+      ].join('');
+    print(line(' ', 'run', 'status', HEADINGS));
+    for (const { name, latest: newest, status, summary, simulation } of rows) {
+      const label = simulation === null ? '' : `  ${simulation.label}`;
+      print(line(newest ? '→' : ' ', name, status, figuresOf(summary)) + label);
     }
   }
   return 0;
+}
+
+const HEADINGS = { loss: 'loss', islands: 'islands', steps: 'steps', exchanged: 'exchanged', time: 'time' };
+type Figures = Readonly<typeof HEADINGS>;
+
+function figuresOf(summary: Summary | undefined): Figures {
+  if (summary === undefined) return { loss: '–', islands: '–', steps: '–', exchanged: '–', time: '–' };
+  return {
+    loss: summary.validationLoss.after?.toFixed(4) ?? '–',
+    islands: String(summary.islands),
+    steps: String(summary.checkpointStep ?? summary.steps),
+    exchanged: bytes(summary.bytesPerIsland),
+    time: duration(summary.wallS),
+  };
 }

@@ -29,7 +29,7 @@ describe('a run file without outer settings', () => {
 
   it('keeps the embedding learning rate in a long run, and lowers it with inner.rate', () => {
     expect(jobOf({ stop: { steps: 6400 } }).inner).toMatchObject({ rate: 0.0075, adamRate: 0.025, muonMomentum: 0.8 });
-    expect(jobOf({ inner: { rate: 0.003 } }).inner.adamRate).toBe(0.0025);
+    expect(jobOf({ inner: { optimizer: 'muon', rate: 0.003 } }).inner.adamRate).toBe(0.0025);
     expect(jobOf({ model: { width: 1024 } }).inner).toMatchObject({ rate: 0.03, adamRate: 0.024 });
   });
 

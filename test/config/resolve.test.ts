@@ -180,6 +180,7 @@ it.each<[Mapping, number, number, string, boolean]>([
   [LORA, 4_096, 2e-4, 'adamw', false],
   [LORA, 4_096, 0.003, 'muon', true],
   [TEXT, 128, 3e-4, 'adamw', true],
+  [TEXT, 128, 3e-3, 'adamw', true],
   [TEXT, 128, 0.02, 'muon', false],
 ])('selects the optimizer by the learning rate: %#', (written, width, rate, optimizer, isAnnounced) => {
   const { job, notices } = resolve({ ...written, inner: { rate } }, textFacts(2e6, width));

@@ -20,8 +20,13 @@ type Optimizer = Job['inner']['optimizer'];
 
 const inner = (reason: string, values: object): Choice => because(reason, 'inner', values);
 
-/** Customary AdamW rates end here. Muon's defaults are at least four times as high. */
+/** Customary AdamW rates of fine-tunes end here. Muon's defaults are at least four times as high. */
 const MAX_ADAMW_RATE = 0.001;
+/** The lowest default of a new model. Small new models use AdamW up to this rate. */
+const MIN_MUON_RATE = 0.004;
+
+const suitsAdamW = ({ model }: RunFile, rate: number): boolean =>
+  model.base === undefined ? rate < MIN_MUON_RATE : rate <= MAX_ADAMW_RATE;
 
 export function optimizerDefault(file: RunFile, { width = NARROW }: Facts): Choice {
   const { model, outer } = file;
@@ -41,7 +46,7 @@ export function optimizerDefault(file: RunFile, { width = NARROW }: Facts): Choi
   if (file.dpo !== undefined || trainsWholeModules(file))
     return use('adamw', 'Muon was not measured with DPO or model.lora.modulesToSave');
   const isWide = isFineTune(file) && width > MAX_MEASURED_WIDTH;
-  if (rate !== undefined && rate <= MAX_ADAMW_RATE !== isWide) {
+  if (rate !== undefined && suitsAdamW(file, rate) !== isWide) {
     const [optimizer, name, other] = isWide
       ? (['muon', 'Muon', 'adamw'] as const)
       : (['adamw', 'AdamW', 'muon'] as const);
@@ -178,7 +183,7 @@ function defaultRate(optimizer: Optimizer, file: RunFile, baseWidth: number): nu
   const { steps } = stop;
   if (optimizer === 'muon' && isEndless(steps)) return MAX_MUON_RATE;
   if (optimizer === 'muon') {
-    const rate = Math.min(MAX_MUON_RATE, Math.max(0.004, twoDigits(0.6 / Math.sqrt(steps))));
+    const rate = Math.min(MAX_MUON_RATE, Math.max(MIN_MUON_RATE, twoDigits(0.6 / Math.sqrt(steps))));
     // Data-parallel tolerates twice the rate: averaging every step shrinks the update, and islands never drift apart.
     return outer.strategy === 'data-parallel' ? 2 * rate : rate;
   }

@@ -56,7 +56,7 @@ export const innerSchema = z
     optimizer: optimizer
       .optional()
       .describe(
-        'Inner optimizer. muon (default) uses Muon for the matrices of the blocks and AdamW for the rest. The default is adamw for tables (except with DP-SGD), `rl`, full fine-tuning, DPO, model.lora.modulesToSave, and LoRA above a width of 2,048. With plain LoRA, images or a new model, inner.learningRate selects it instead: adamw up to 0.001, and muon above. It is sgd with outer.strategy scaffold. With model.architecture external, name the optimizer that the islands use (default: adamw), because the outer defaults depend on it.',
+        'Inner optimizer. muon (default) uses Muon for the matrices of the blocks and AdamW for the rest. The default is adamw for tables (except with DP-SGD), `rl`, full fine-tuning, DPO, model.lora.modulesToSave, and LoRA above a width of 2,048. With plain LoRA, images or a new model, inner.learningRate selects it instead: adamw up to 0.001 (without a base, below 0.004), and muon above. It is sgd with outer.strategy scaffold. With model.architecture external, name the optimizer that the islands use (default: adamw), because the outer defaults depend on it.',
       ),
     rate: positive
       .max(10)

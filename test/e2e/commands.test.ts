@@ -1,6 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { planLines } from '../../src/cli/common/estimate-text.ts';
 import type { Finding } from '../../src/cli/doctor/finding.ts';
 import type { Plan } from '../../src/launch/estimate/dry-run.ts';
 import { ROOT, run, runWarm, scratch, tinyRun } from './command.ts';
@@ -28,6 +29,17 @@ describe('auxiliary commands', () => {
     });
     expect(plan.tokens).toBe(105 * 4 * 64 * 9);
     expect(plan.timeS).toBeGreaterThan(0);
+    const textOf = (islands: number) =>
+      planLines({ ...plan, islands, defaults: [], warnings: [] }, String, 80).join('\n');
+    expect(textOf(9)).toMatch(/on 9 islands.*11 merges/s);
+    expect(textOf(1)).not.toMatch(/island|merge|data-parallel/);
+    expect(
+      Math.max(
+        ...textOf(9)
+          .split('\n')
+          .map((line) => line.length),
+      ),
+    ).toBeLessThanOrEqual(80);
     expect(plan.warnings.join(' ')).toMatch(
       /not a multiple of outer\.innerSteps 10: the last round has only 5 steps.*9 islands: beyond 8/,
     );

@@ -80,6 +80,7 @@ function figuresOf(summary: Partial<Summary>): readonly (readonly [label: string
   const shown = (value: unknown, format = (figure: number) => figure.toFixed(4)): string | undefined =>
     typeof value === 'number' ? format(value) : undefined;
   const {
+    checkpointStep,
     steps,
     work,
     tokens,
@@ -93,7 +94,7 @@ function figuresOf(summary: Partial<Summary>): readonly (readonly [label: string
     energyQuality,
   } = summary;
   return [
-    ['steps', shown(steps, integer)],
+    ['steps', shown(checkpointStep ?? steps, integer)],
     ['tokens or examples', shown(work?.tokens ?? tokens, integer)],
     ['validation loss before', shown(validationLoss?.before)],
     ['validation loss after', shown(validationLoss?.after)],

@@ -256,6 +256,6 @@ async function dryRun(file: string, options: TrainOptions, context: CommandConte
   );
   if (plan === undefined) return 130;
   if (context.json) printJson(plan);
-  else for (const line of planLines(plan, duration)) print(line);
+  else for (const line of planLines(plan, duration, process.stdout.columns)) print(line);
   return 0;
 }

@@ -4,6 +4,7 @@ import { isEndless } from '../../protocol/run-file/endless.ts';
 import { assignsWork } from '../../protocol/run-file/job.ts';
 import { readingLines } from '../../report/column-text.ts';
 import { bytes, count, gramsCO2e, integer, percent, watthours } from '../../util/format.ts';
+import { wrapped } from '../../util/terminal-width.ts';
 
 function outerLines({ outer, innerSteps }: Plan): readonly string[] {
   const { strategy, optimizer, rate, momentum, schedule, averaging, upCodec } = outer;
@@ -13,6 +14,13 @@ function outerLines({ outer, innerSteps }: Plan): readonly string[] {
     ...(outer.elastic === true ? ['adjusted to the islands in each merge'] : []),
   ];
 }
+
+const exchangeLines = (plan: Plan): readonly string[] => [
+  `${count(plan.merges, 'merge')} of ${bytes(plan.bytesPerMerge)} per island, upload plus download: ${bytes(plan.bytesPerIsland)} in total`,
+  'messages and receipts add a few kB per merge',
+  `initial model download per island: ${bytes(plan.bytesToBegin)}`,
+  `per-step data-parallel in float32: ${bytes(plan.bytesPerIslandDataParallel)}`,
+];
 
 function mixtureLines({ mixture }: Plan): readonly string[] {
   if (mixture === undefined) return [];
@@ -43,41 +51,45 @@ const defaultLines = ({ defaults = [] }: Plan): readonly string[] =>
         : `${all.map(settingText).join(', ')}: ${reason}`,
     );
 
-/** The output of `train --dry-run`. */
-export function planLines(plan: Plan, duration: (seconds: number) => string): readonly string[] {
-  const fact = (name: string, text: string): string => `  ${name.padEnd(18)}${text}`;
+const LABEL_COLUMNS = 20;
+
+/** The output of `train --dry-run`. @param columns the terminal's width; without it, no line is wrapped */
+export function planLines(plan: Plan, duration: (seconds: number) => string, columns?: number): readonly string[] {
+  const fact = (name: string, text: string): string =>
+    `  ${name}`.padEnd(LABEL_COLUMNS) +
+    (columns ? wrapped(text, columns - LABEL_COLUMNS).join(`\n${' '.repeat(LABEL_COLUMNS)}`) : text);
+  const isAlone = plan.islands === 1;
+  const ifShared = (text: string): string => (isAlone ? '' : text);
   const unit = plan.vocabularySize === null ? 'examples' : 'tokens';
   return [
     `${plan.name}: estimate, nothing is trained`,
     fact(
       'model',
-      `${integer(plan.parameters)} parameters${plan.trainedParameters < plan.parameters ? `, ${integer(plan.trainedParameters)} of them trainable and shared` : ''}${plan.vocabularySize === null ? '' : `, vocabulary ${integer(plan.vocabularySize)}`}`,
+      `${integer(plan.parameters)} parameters${plan.trainedParameters < plan.parameters ? `, ${integer(plan.trainedParameters)} of them trainable${ifShared(' and shared')}` : ''}${plan.vocabularySize === null ? '' : `, vocabulary ${integer(plan.vocabularySize)}`}`,
     ),
     fact(
       'training',
-      `${integer(plan.tokens)} ${unit} on ${count(plan.islands, 'island')}; one epoch has about ${integer(plan.trainingTextTokens)} ${unit}`,
+      `${integer(plan.tokens)} ${unit}${ifShared(` on ${plan.islands} islands`)}; one epoch has about ${integer(plan.trainingTextTokens)} ${unit}`,
     ),
     fact(
       '',
-      `${count(plan.totalSteps, 'step')} in all, on ${assignsWork(plan) ? 'ranges of one data order' : 'one fixed shard per island'}`,
+      count(plan.totalSteps, 'step') +
+        ifShared(` in all, on ${assignsWork(plan) ? 'ranges of one data order' : 'one fixed shard per island'}`),
     ),
     ...mixtureLines(plan).map((line, i) => fact(i === 0 ? 'sources' : '', line)),
-    ...outerLines(plan).map((line, i) => fact(i === 0 ? 'outer settings' : '', line)),
+    ...(isAlone ? [] : outerLines(plan)).map((line, i) => fact(i === 0 ? 'outer settings' : '', line)),
     fact(
       'memory',
-      `${bytes(plan.memoryPerIslandBytes)} per island (measured), ${bytes(plan.coordinatorMemoryBytes)} for the coordinator; more if RAM is spare`,
+      `${bytes(plan.memoryPerIslandBytes)} ${isAlone ? 'for training' : 'per island'} (measured), ${bytes(plan.coordinatorMemoryBytes)} for the coordinator; more if RAM is spare`,
     ),
-    fact('disk', `${bytes(plan.diskBytes)}, if all islands are on this machine: checkpoints and the model`),
     fact(
-      'exchange',
-      `${count(plan.merges, 'merge')} of ${bytes(plan.bytesPerMerge)} per island, upload plus download: ${bytes(plan.bytesPerIsland)} in total`,
+      'disk',
+      `${bytes(plan.diskBytes)}${ifShared(', if all islands are on this machine')}: checkpoints and the model`,
     ),
-    fact('', 'messages and receipts add a few kB per merge'),
-    fact('', `initial model download per island: ${bytes(plan.bytesToBegin)}`),
-    fact('', `per-step data-parallel in float32: ${bytes(plan.bytesPerIslandDataParallel)}`),
+    ...(isAlone ? [] : exchangeLines(plan).map((line, i) => fact(i === 0 ? 'exchange' : '', line))),
     fact(
       'speed',
-      `${integer(plan.tokensPerS)} ${unit}/s per island on ${count(plan.threadsPerIsland, 'thread')} (measured)`,
+      `${integer(plan.tokensPerS)} ${unit}/s${ifShared(' per island')} on ${count(plan.threadsPerIsland, 'thread')} (measured)`,
     ),
     fact('time', `about ${duration(plan.timeS)}`),
     fact('energy', `about ${watthours(plan.energyWh)}, ${gramsCO2e(plan.gCO2e)} (${plan.energyMethod})`),

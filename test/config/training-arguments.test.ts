@@ -7,7 +7,7 @@ const read = (file: string): string => readFileSync(new URL(`../../${file}`, imp
 
 it.each([
   ['learning_rate: 2e-4', 'run.yaml:2:1: unknown key learning_rate. For learning_rate, use inner.learningRate.'],
-  ['inner: { learning_rate: 2e-4 }', /Did you mean learningRate\? .*AdamW, also set inner.optimizer/],
+  ['inner: { learning_rate: 2e-4 }', /Did you mean learningRate\? .*also selects AdamW/],
   ['inner: { warmup_steps: 0.1 }', 'Did you mean warmupSteps? It is a number of steps, never a ratio.'],
   ['outer: { learning_rate: 0.7 }', /Did you mean learningRate\?$/],
   ['inner: { lr: 2e-4 }', 'use inner.learningRate.'],

@@ -85,7 +85,7 @@ export class BestModel {
    */
   async result(prepared: PreparedRun, state: RunState): Promise<KeptModel | undefined> {
     if (state.divergence?.diverged !== undefined) return this.read(prepared, state);
-    const prefersBest = prepared.job.checkpoints.keepBest === true || endsDamaged(state);
+    const prefersBest = prepared.job.checkpoints.keepBest ?? endsDamaged(state);
     const best = prefersBest ? await soundBest(this.#store, state) : undefined;
     if (best === undefined || !beatsLastModel(best.model.loss, state, 'paths' in prepared.job.data)) return undefined;
     const parameters = await readWeights(this.#blobs, best.blobs, prepared, folderForCopy(this.#aggregation));

@@ -126,6 +126,8 @@ describe.skipIf(findChromium() === undefined)('a browser with an invitation', ()
     serve.child.kill('SIGINT');
     const summary = await lines.first((line) => (line.kind === 'result' ? line.summary : undefined));
     expect(summary.islandDetails.map(({ island }) => island.split('-')[0]).toSorted()).toEqual(['browser', 'node']);
-    expect(summary.validationLoss.after!).toBeLessThan(summary.validationLoss.before! - 1);
+    // A loss that only the remaining island has measured is not the reported one.
+    const { before, after } = summary.validationLoss.onIslands ?? summary.validationLoss;
+    expect(after!).toBeLessThan(before! - 1);
   });
 });

@@ -166,9 +166,9 @@ describe.skipIf(findChromium() === undefined)("a run's page", () => {
     }
     const summary = JSON.parse(readFileSync(path.join(folder, 'runs/brief/summary.json'), 'utf8'));
     expect(await page.getByRole('note', { name: 'The host has exited' }).textContent()).toContain('heliotrope serve');
-    await page
-      .getByRole('heading', { level: 1, name: `The run was stopped at step ${summary.steps.toLocaleString('en-US')}` })
-      .waitFor();
+    const heading = page.getByRole('heading', { level: 1, name: 'The run was stopped at step' });
+    const step = summary.checkpointStep ?? summary.steps;
+    await expect.poll(() => heading.textContent()).toContain(`at step ${step.toLocaleString('en-US')} of`);
     expect(await page.textContent('[data-figure="Validation loss"]')).toBe(summary.validationLoss.after.toFixed(3));
     expect(await page.locator('main [role=alert], main a[download], main textarea').count()).toBe(0);
     expect(await page.textContent('header .chip')).toBe('host exited');

@@ -7,9 +7,9 @@ import { freePort } from '../../test/services/ports.ts';
 import { type Figure, publish } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
 import type { BenchOptions } from '../common/sections.ts';
-import { type Footprint, watchFootprint } from './footprint.ts';
 import { dealDigits, filesOf } from './mnist.ts';
 import { federate, heliotrope } from './processes.ts';
+import { type ResourceUse, watchResourceUse } from './resource-use.ts';
 
 /** Holds MNIST and the virtual environments of the other frameworks. */
 const CACHE = path.resolve(import.meta.dirname, '../../.heliotrope/peers');
@@ -56,12 +56,12 @@ export async function frameworks({ short, json, only }: BenchOptions): Promise<b
   return true;
 }
 
-type Measured = Trained & Footprint & { readonly wallS: number };
+type Measured = Trained & ResourceUse & { readonly wallS: number };
 
 async function measure(train: () => Promise<(() => Promise<Trained>) | undefined>): Promise<Measured | undefined> {
   const start = await train();
   if (start === undefined) return undefined;
-  const watch = watchFootprint((command) => SITE.test(command));
+  const watch = watchResourceUse((command) => SITE.test(command));
   const beganMs = performance.now();
   const trained = await start();
   return { ...trained, wallS: (performance.now() - beganMs) / 1_000, ...watch.end() };

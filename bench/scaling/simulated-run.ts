@@ -25,7 +25,7 @@ export interface Outcome {
 }
 
 const LINK = { upBitsPerS: 1e11, downBitsPerS: 1e11, roundTripMs: 0 };
-const LEASE_S = 15;
+const HEARTBEAT_TIMEOUT_S = 15;
 
 /** @param machines may be more than the run file's `islands` @param out folder for the trained model */
 export async function trainSimulated(runFile: object, machines: readonly Machine[], out?: string): Promise<Outcome> {
@@ -36,14 +36,20 @@ export async function trainSimulated(runFile: object, machines: readonly Machine
   const job = resolve();
   const islands = machines.map((machine, i) => ({ name: `island-${i + 1}`, ...LINK, ...machine }));
   const names = islands.map(({ name }) => name);
-  const opened = await openLearning(job, PACKAGE_FOLDER, names.slice(0, job.islands), undefined, 1_000 * LEASE_S);
+  const opened = await openLearning(
+    job,
+    PACKAGE_FOLDER,
+    names.slice(0, job.islands),
+    undefined,
+    1_000 * HEARTBEAT_TIMEOUT_S,
+  );
   try {
     const { run, prepared } = opened;
     const seeds = new Map(
       await Promise.all(names.map(async (name) => [name, await seedOf(prepared.job, name)] as const)),
     );
     const learning = new CountingLearning({ ...opened.learning.lessons, seeds }, initialParameters(prepared));
-    const { expectedIslands, handsOver, measured } = settingsOf(prepared, { gatherS: 0, leaseS: LEASE_S });
+    const { expectedIslands, handsOver, measured } = settingsOf(prepared, { gatherS: 0, leaseS: HEARTBEAT_TIMEOUT_S });
     const more = { ...run.more, expectedIslands, handsOver, measured };
     const outcome = await trainWorld({ run: { ...run, more }, host: LINK, islands, seed: job.seed }, learning);
     const tokens = run.more!.work!.totalSteps! * run.tokensPerStep;

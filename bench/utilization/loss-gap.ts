@@ -25,7 +25,7 @@ const SHORT_STEPS = 1_000;
 /** The links are slowed so that the small model's update takes as long as a LoRA adapter of SmolLM2-135M in int4. */
 const ADAPTER_BITS = 4 * 2.4e6;
 const LINK = { upBitsPerS: 20e6, downBitsPerS: 100e6, roundTripMs: 80 };
-const LEASE_MS = 15_000;
+const HEARTBEAT_TIMEOUT_MS = 15_000;
 
 async function train(seed: number, steps: number, schedule: 'measured' | 'fixed'): Promise<WorldOutcome> {
   const file = {
@@ -37,7 +37,13 @@ async function train(seed: number, steps: number, schedule: 'measured' | 'fixed'
     evaluation: { everyMerges: 1_000_000, tokens: 131_072 },
   };
   const job = resolveRunFile(JSON.stringify(file), path.join(PACKAGE_FOLDER, 'loss-gap.yaml'), PACKAGE_FOLDER);
-  const { learning, run, measured, close } = await openLearning(job, PACKAGE_FOLDER, NAMES, undefined, LEASE_MS);
+  const { learning, run, measured, close } = await openLearning(
+    job,
+    PACKAGE_FOLDER,
+    NAMES,
+    undefined,
+    HEARTBEAT_TIMEOUT_MS,
+  );
   const scale = ((run.outer.upCodec === 'int2' ? 2 : 4) * run.parameters) / ADAPTER_BITS;
   const link = { ...LINK, upBitsPerS: scale * LINK.upBitsPerS, downBitsPerS: scale * LINK.downBitsPerS };
   const islands = NAMES.map((name, i) => ({

@@ -16,7 +16,7 @@ import {
   withContext,
 } from '../ml/models/model.ts';
 import { countParameters, trainable } from '../ml/tensor/parameters.ts';
-import { NF4_BYTES } from '../plan/footprint.ts';
+import { NF4_BYTES } from '../plan/engine-memory.ts';
 import { holdingBytes } from '../plan/gpu-plan.ts';
 import type { ModelSize } from '../plan/index.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';

@@ -13,7 +13,7 @@ import { decodeFloats, type Transfer } from '../protocol/frame.ts';
 import type { CoordinatorMessage, IslandMessage } from '../protocol/messages.ts';
 import { holdsOutOwn } from '../protocol/run-file/job.ts';
 import { type Bytes, hold, release } from '../util/floats.ts';
-import { leasePositionOf } from './core/leases.ts';
+import { rangePositionOf } from './core/assigned-work.ts';
 import type { CoordinatorConnection, Incoming, IslandPlatform } from './core/platform.ts';
 import { dataLeadOf } from './core/rounds.ts';
 import { SessionContext } from './core/session/context.ts';
@@ -194,7 +194,7 @@ export class IslandSession {
       const queuesNext: boolean = mayQueueNext && !(isQueued && (await this.#inbox.hasItem()));
       const { state } = this.#context;
       const step = (): Promise<IslandStep | null> =>
-        longTask(source?.step() ?? trainer.step(dataLeadOf(state), queuesNext, leasePositionOf(state)));
+        longTask(source?.step() ?? trainer.step(dataLeadOf(state), queuesNext, rangePositionOf(state)));
       const [, result] = await this.#context.timed('step', step);
       const endMs = platform.nowMs();
       const stepMs = endMs - startMs;

@@ -7,7 +7,7 @@ import {
   checkpointBytes,
   stateBytes,
   type Workload,
-} from './footprint.ts';
+} from './engine-memory.ts';
 
 export interface Gpus {
   readonly count: number;

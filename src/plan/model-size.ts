@@ -1,5 +1,5 @@
 import type { Device } from './devices.ts';
-import { checkpointBytes, typicalShape, type Workload } from './footprint.ts';
+import { checkpointBytes, typicalShape, type Workload } from './engine-memory.ts';
 import { canShard, type GpuPlan, minDeviceBytes, offloadHostBytes, planOn } from './gpu-plan.ts';
 
 export interface ModelSize {

@@ -1,6 +1,6 @@
 import { isConsistent, maxUpdateNorm } from '../../src/coordinator/core/claims.ts';
 import type { Effect, Event, RunRecord } from '../../src/coordinator/core/events.ts';
-import { Leases, timeoutReason } from '../../src/coordinator/core/leases.ts';
+import { HeartbeatMonitor, timeoutReason } from '../../src/coordinator/core/heartbeats.ts';
 import { deadlineMs } from '../../src/coordinator/core/merging.ts';
 import { has } from '../../src/coordinator/core/persistent-map.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
@@ -182,7 +182,7 @@ export class World {
   /** Restarts at which merge records overrode the replay. */
   upgrades = 0;
   readonly #chances: Chances;
-  #leases: Leases;
+  #heartbeats: HeartbeatMonitor;
   /** Messages in flight. */
   readonly #timeline = new Timeline();
   #lastArrivalMs = new Map<string, number>();
@@ -212,7 +212,7 @@ export class World {
     this.options = options;
     this.#chances = { ...NONE, ...options.chances };
     this.state = initialState(options.settings);
-    this.#leases = new Leases(options.settings.leaseMs);
+    this.#heartbeats = new HeartbeatMonitor(options.settings.leaseMs);
     this.#store = { checkpoint: undefined, sessions: [{ seq: 0, settings: options.settings }], saved: [] };
     const names = options.names ?? Array.from({ length: options.islands }, (_, i) => `island-${i + 1}`);
     this.islands = names.map((name) => ({
@@ -300,7 +300,7 @@ export class World {
     const deadline = deadlineMs(this.options.settings, this.state);
     if (deadline !== undefined && deadline <= this.#clockMs) this.dispatch({ kind: 'tick' });
     if (this.nowMs % 250 !== 0) return;
-    for (const { island, silentMs } of this.#leases.expire(this.#clockMs)) {
+    for (const { island, silentMs } of this.#heartbeats.expire(this.#clockMs)) {
       const connection = this.#accepted.get(island);
       this.#accepted.delete(island);
       this.dispatch({ kind: 'left', island, reason: timeoutReason(silentMs), because: 'lease-expired' });
@@ -325,7 +325,7 @@ export class World {
     this.#aheadMs = 0;
     for (const { name } of this.islands) this.#cut(name);
     this.#accepted.clear();
-    this.#leases = new Leases(this.options.settings.leaseMs);
+    this.#heartbeats = new HeartbeatMonitor(this.options.settings.leaseMs);
   }
 
   /** Restarts the coordinator as the host does. */
@@ -559,7 +559,7 @@ export class World {
     const deliver = (): void =>
       this.#onLine(island, connection, () => {
         if (this.#accepted.get(name) !== connection || this.#life !== life || this.#downUntilMs > 0) return;
-        this.#leases.seen(name, this.#clockMs);
+        this.#heartbeats.seen(name, this.#clockMs);
         const event = typeof said === 'function' ? said() : said;
         if (event !== undefined) this.dispatch(event);
       });
@@ -593,7 +593,7 @@ export class World {
     this.#post(`${name} cut ${connection}`, () => {
       if (this.#life === life && this.#downUntilMs === 0 && this.#accepted.get(name) === connection) {
         this.#accepted.delete(name);
-        this.#leases.end(name);
+        this.#heartbeats.end(name);
         this.dispatch({ kind: 'left', island: name, reason: 'connection closed', because: 'connection-lost' });
       }
       if (!island.alive || island.connection !== connection) return;
@@ -705,7 +705,7 @@ export class World {
       if (!island.alive || island.connection !== connection || this.#life !== life || this.#downUntilMs > 0) return;
       if (has(this.state.banned, name)) return this.#cut(name);
       this.#accepted.set(name, connection);
-      this.#leases.seen(name, this.#clockMs);
+      this.#heartbeats.seen(name, this.#clockMs);
       island.connectedMs = this.nowMs;
       const follows = this.options.followsOf?.(name);
       const isSecure = this.options.settings.outer.secureAggregation !== undefined;
@@ -826,7 +826,7 @@ export class World {
     if (this.#chance('cut')) this.#cut(name);
     if (this.#chance('stall')) this.#stall(island);
     if (island.connected && this.nowMs >= island.stalledUntilMs && this.#accepted.get(name) === island.connection)
-      this.#leases.seen(name, this.#clockMs);
+      this.#heartbeats.seen(name, this.#clockMs);
     if (island.stepping) this.#finishStep(island);
     this.#mayRest(island);
     this.#lie(island);
@@ -926,7 +926,7 @@ export class World {
     this.#post(`${name} up ${connection}`, () => {
       if (this.#life !== life || this.#downUntilMs > 0 || this.#accepted.get(name) !== connection) return;
       this.#accepted.delete(name);
-      this.#leases.end(name);
+      this.#heartbeats.end(name);
       this.dispatch({ kind: 'left', island: name, reason: 'connection closed', because: 'connection-lost' });
     });
   }

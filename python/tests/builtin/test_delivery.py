@@ -73,7 +73,7 @@ def test_only_the_blocks_of_a_lease_are_downloaded() -> None:
     assert sorted(host.asked) == ["blocks/1", "blocks/4", "blocks/5", "training"]
 
 
-def test_leased_rows_are_downloaded_once_and_checked() -> None:
+def test_assigned_rows_are_downloaded_once_and_checked() -> None:
     host = Host()
     index = {"kind": "text", "tokens": host.cut(TOKENS, "u16"), "documents": None, "servesRows": True}
     host.tell("training", index)

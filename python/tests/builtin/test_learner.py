@@ -21,8 +21,8 @@ from heliotrope import _toolchain  # noqa: E402
 from heliotrope.builtin import devices, loss_scale, losses  # noqa: E402
 from heliotrope.builtin.data.batches import Batch  # noqa: E402
 from heliotrope.builtin.dropout import DropoutMasks  # noqa: E402
-from heliotrope.builtin.footprint import activations_of, state_bytes  # noqa: E402
 from heliotrope.builtin.learner import DataShape, Learner  # noqa: E402
+from heliotrope.builtin.memory_estimate import activations_of, state_bytes  # noqa: E402
 from heliotrope.builtin.models import frozen, language_model, layers  # noqa: E402
 from heliotrope.builtin.models.families import build_model  # noqa: E402
 from heliotrope.errors import HelioError  # noqa: E402

@@ -13,7 +13,7 @@ import pytest
 torch = pytest.importorskip("torch", reason="PyTorch is not installed", exc_type=ImportError)
 from heliotrope import _platform  # noqa: E402
 from heliotrope.builtin import devices  # noqa: E402
-from heliotrope.builtin.footprint import memory_remedy  # noqa: E402
+from heliotrope.builtin.memory_estimate import memory_remedy  # noqa: E402
 from heliotrope.builtin.plan import (  # noqa: E402
     Activations,
     Plan,

@@ -1,4 +1,4 @@
-"""Python islands on leased ranges, with this repository's host."""
+"""Python islands on assigned ranges, with this repository's host."""
 
 from __future__ import annotations
 

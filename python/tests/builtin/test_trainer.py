@@ -15,7 +15,7 @@ import torch.distributed as dist  # noqa: E402
 import torch.multiprocessing as processes  # noqa: E402
 
 from heliotrope.errors import HelioError  # noqa: E402
-from heliotrope.island.clocks import Lease  # noqa: E402
+from heliotrope.island.clocks import RoundRanges  # noqa: E402
 from tests.builtin.reference_runs import RUNS, trainer_of  # noqa: E402
 
 MUON, ADAMW = RUNS["llama, 200 steps"], RUNS["llama, adamw, wsd"]
@@ -83,7 +83,7 @@ def test_a_lease_sets_the_batch_and_the_pace_of_the_schedule(tmp_path: Path) -> 
     job = changed(ADAMW, warmUpSteps=10)
     with trainer_of(ADAMW, tmp_path, job) as leased, trainer_of(ADAMW, tmp_path, job) as plain:
         # The round began at step 3, and this is its second step.
-        leased.follow_lease(Lease(((2, 1), (7, 5)), 0.5), 1, 4)
+        leased.follow_ranges(RoundRanges(((2, 1), (7, 5)), 0.5), 1, 4)
         plain.go_to(7)
         assert leased.step().loss == pytest.approx(plain.step().loss, abs=1e-6)
         rate = job["inner"]["rate"] * (3 + 2 * 0.5) / 10

@@ -13,7 +13,7 @@ transformers = pytest.importorskip("transformers", reason="transformers is not i
 import torch
 from torch.func import functional_call
 
-from heliotrope.builtin.footprint import activations_of
+from heliotrope.builtin.memory_estimate import activations_of
 from heliotrope.builtin.models.nf4 import nf4_library, quantize_nf4
 from heliotrope.builtin.models.safe_config import safe_config
 from heliotrope.builtin.preflight import check_job

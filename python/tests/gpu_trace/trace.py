@@ -25,8 +25,8 @@ import torch
 from heliotrope import _platform
 from heliotrope.builtin import learner as learner_module
 from heliotrope.builtin import preflight
-from heliotrope.builtin.footprint import workload_of
 from heliotrope.builtin.learner import DataShape, Learner
+from heliotrope.builtin.memory_estimate import workload_of
 from heliotrope.builtin.plan import Plan, Workload, choose_plan
 from heliotrope.builtin.preflight import GPU_RESERVE_BYTES
 from heliotrope.errors import HelioError

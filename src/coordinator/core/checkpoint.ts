@@ -5,7 +5,7 @@ import type { PendingCheckpoint } from './state.ts';
 import type { Transition } from './transition.ts';
 
 /** Upper bound on a checkpoint's duration, in heartbeat timeouts. */
-const MAX_LEASES = 20;
+const MAX_HEARTBEAT_TIMEOUTS = 20;
 /** An island that takes this many times the median to save is left out. */
 const STRAGGLER_FACTOR = 4;
 
@@ -58,6 +58,6 @@ export function waitsForIslands(tx: Transition, checkpoint: PendingCheckpoint): 
   const halfMs = checkpoint.halfMs ?? (2 * open <= asked ? waitedMs : null);
   if (halfMs !== checkpoint.halfMs) tx.update({ checkpoint: { ...checkpoint, halfMs } });
   const { leaseMs } = tx.settings;
-  const maxMs = MAX_LEASES * leaseMs;
+  const maxMs = MAX_HEARTBEAT_TIMEOUTS * leaseMs;
   return waitedMs < (halfMs === null ? maxMs : Math.min(maxMs, Math.max(leaseMs, STRAGGLER_FACTOR * halfMs)));
 }

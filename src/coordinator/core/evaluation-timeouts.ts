@@ -13,9 +13,9 @@ import type { Transition } from './transition.ts';
 const WAIT_FACTOR = 4;
 const MIN_TIMEOUT_MS = 2_000;
 /** The time allowed for an island's first part, in heartbeat timeouts. */
-const FIRST_LEASES = 4;
+const FIRST_HEARTBEAT_TIMEOUTS = 4;
 /** An island may take twice as long as last time, up to this many heartbeat timeouts, because it controls that time. */
-const MAX_LEASES = 20;
+const MAX_HEARTBEAT_TIMEOUTS = 20;
 
 /** A new request, with the earliest time at which it can time out. @param nth see {@link EvaluationRequest.nth} */
 export function requestOf({ nowMs, settings, state }: Transition, island: string, nth: number): EvaluationRequest {
@@ -50,8 +50,8 @@ function allowedMs(
   { passed }: EvaluationPart,
 ): number {
   // Each island that has timed out on this part makes it likelier that the part is slow.
-  const firstMs = lapses === 0 ? FIRST_LEASES * leaseMs * 2 ** passed.length : 0;
-  const ownMs = Math.min(MAX_LEASES * leaseMs, partMs === undefined ? firstMs : 2 * partMs);
+  const firstMs = lapses === 0 ? FIRST_HEARTBEAT_TIMEOUTS * leaseMs * 2 ** passed.length : 0;
+  const ownMs = Math.min(MAX_HEARTBEAT_TIMEOUTS * leaseMs, partMs === undefined ? firstMs : 2 * partMs);
   return Math.max(ownMs, WAIT_FACTOR * (state.fastestPartMs ?? 0));
 }
 

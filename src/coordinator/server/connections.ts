@@ -61,8 +61,8 @@ export class RunConnections {
       inspect: (peer, hello, isVerified) => {
         for (const feature of context.features()) feature.inspectHello?.(peer, hello, isVerified);
       },
-      arrives: (peer, leaseMs) => {
-        peers.arrives(peer, peer.name!, leaseMs);
+      arrives: (peer, heartbeatTimeoutMs) => {
+        peers.arrives(peer, peer.name!, heartbeatTimeoutMs);
         for (const feature of context.features()) feature.onAdmitted?.(peer);
         guard.letIn(peer.wire);
         peer.limit = messageLimit(options.nowMs());

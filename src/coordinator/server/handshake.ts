@@ -7,7 +7,7 @@ import { agreedVersion, CAPABILITIES, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '
 import { HelioError } from '../../util/errors.ts';
 import { admission, requireMasking, requireOwnKey } from '../core/admission.ts';
 import type { Event } from '../core/events.ts';
-import { leaseOf } from '../core/leases.ts';
+import { heartbeatTimeoutOf } from '../core/heartbeats.ts';
 import { islandOf } from '../core/roster.ts';
 import type { LocalFragmentState, RunState } from '../core/state.ts';
 import { suspensionOf, usesTaken } from '../core/suspension.ts';
@@ -41,7 +41,7 @@ export interface HandshakeContext {
   /** Lets features refuse an island that is about to be admitted. */
   inspect(peer: Peer, hello: Hello, isVerified: boolean): void;
   /** Registers an admitted island, replacing any connection under the same name. */
-  arrives(peer: Peer, leaseMs: number): void;
+  arrives(peer: Peer, heartbeatTimeoutMs: number): void;
   /** Whether `peer` is still its island's current connection, and has not been replaced by a newer one. */
   isThere(peer: Peer): boolean;
   take(event: Event): void;
@@ -260,7 +260,7 @@ export class Handshake {
     requireEncoding(this.#options, hello);
     requireSplitRule(this.#options, hello.capabilities);
     requireTextReader(this.#options, hello.capabilities);
-    const leaseMs = leaseOf(hello.host, settings.leaseMs);
+    const heartbeatTimeoutMs = heartbeatTimeoutOf(hello.host, settings.leaseMs);
     // Federation sites download the final model, unless the model is personalized.
     const offersResult = job.data.private && job.model.personal === undefined;
     const own: readonly string[] = CAPABILITIES.filter((name) => name !== 'result' || offersResult);
@@ -284,7 +284,7 @@ export class Handshake {
     peer.capabilities = hello.capabilities.filter((name) => own.includes(name));
     peer.channel.agree(peer.capabilities);
     peer.isOtherVersion = hello.software !== `heliotrope ${version}`;
-    this.#context.arrives(peer, leaseMs);
+    this.#context.arrives(peer, heartbeatTimeoutMs);
     const base = this.#baseOffers.for(peer.capabilities);
     const { resumeMs = RESUME_TIMEOUT_MS + (base?.hub === undefined ? 0 : base.bytes / HUB_BYTES_PER_MS) } =
       this.#options;
@@ -295,7 +295,7 @@ export class Handshake {
       protocol: agreedVersion(OWN_VERSIONS, hello, 'island'),
       capabilities: [...peer.capabilities],
       run,
-      leaseS: leaseMs / 1000,
+      leaseS: heartbeatTimeoutMs / 1000,
       ...(previews ? { preview: { job, role: peer.role, base } } : {}),
     });
   }

@@ -7,7 +7,7 @@ import type { Reason } from '../../protocol/status.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Delivery, deliveryOver, mergeBytesOf } from '../core/download-time.ts';
 import type { ControlMessage, Event } from '../core/events.ts';
-import { Leases, timeoutReason } from '../core/leases.ts';
+import { HeartbeatMonitor, timeoutReason } from '../core/heartbeats.ts';
 import { relaySumName } from '../core/weights.ts';
 import type { ServerOptions } from './options.ts';
 import {
@@ -70,7 +70,7 @@ export class Peers {
   readonly #traffic: TrafficCounter;
   readonly #machines: Machines;
   readonly #interrupted = new InterruptedTransfers();
-  readonly #leases: Leases;
+  readonly #heartbeats: HeartbeatMonitor;
   readonly #nowMs: () => number;
   readonly #context: PeersContext;
   readonly #mergeBytes: number;
@@ -92,7 +92,7 @@ export class Peers {
     );
     this.#machines = new Machines(earlierMachines, context.isIsland);
     this.#mergeBytes = mergeBytesOf(settings.outer, aggregation.fragments);
-    this.#leases = new Leases(settings.leaseMs);
+    this.#heartbeats = new HeartbeatMonitor(settings.leaseMs);
     this.#nowMs = nowMs;
     this.#context = context;
   }
@@ -184,7 +184,7 @@ export class Peers {
   }
 
   /** Registers an admitted island, replacing any connection under the same name. */
-  arrives(peer: Peer, name: string, leaseMs: number): void {
+  arrives(peer: Peer, name: string, heartbeatTimeoutMs: number): void {
     const before = this.#peers.get(name);
     if (before !== undefined) this.#replace(before, peer);
     peer.channel.resumeFrom(this.#interrupted.take(name));
@@ -192,7 +192,7 @@ export class Peers {
     peer.link = new BandwidthMeter(peer.socket, peer.wire, this.#nowMs);
     peer.link.look(true);
     this.#peers.set(name, peer);
-    this.#leases.seen(name, this.#nowMs(), leaseMs);
+    this.#heartbeats.seen(name, this.#nowMs(), heartbeatTimeoutMs);
   }
 
   /**
@@ -215,7 +215,7 @@ export class Peers {
 
   heard(peer: Peer, island: string): void {
     peer.heardBytes = bytesFrom(peer);
-    this.#leases.seen(island, this.#nowMs());
+    this.#heartbeats.seen(island, this.#nowMs());
   }
 
   /** Drops an island's connection. Does nothing if the connection was already replaced. */
@@ -225,7 +225,7 @@ export class Peers {
     this.#machines.keep(peer);
     this.#interrupted.keep(peer.name, peer.channel.beginnings);
     this.#peers.delete(peer.name);
-    this.#leases.end(peer.name);
+    this.#heartbeats.end(peer.name);
     this.#context.left(peer.name, reason, because);
   }
 
@@ -239,7 +239,7 @@ export class Peers {
       peer.socket.terminate();
     }
     const isHeard = (island: string): boolean => isReceiving(this.#peers.get(island));
-    for (const { island, silentMs } of this.#leases.expire(nowMs, isHeard)) {
+    for (const { island, silentMs } of this.#heartbeats.expire(nowMs, isHeard)) {
       const peer = this.#peers.get(island);
       if (peer !== undefined) this.forget(peer, timeoutReason(silentMs), 'lease-expired');
       peer?.socket.close(1008, 'lease expired');

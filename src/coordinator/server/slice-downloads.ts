@@ -224,9 +224,9 @@ export class SliceDownloads {
   }
 
   /** An island's own loop ends with the last merge, which it can fetch only while the run is served. */
-  awaitLastDownloads(leaseMs: number): Promise<void> {
+  awaitLastDownloads(heartbeatTimeoutMs: number): Promise<void> {
     const bytes = [...this.#open.values()].reduce((max, { peer }) => Math.max(max, peer.slices!.waitingBytes), 0);
-    return this.drained(Math.min(MAX_LAST_WAIT_MS, leaseMs + bytes / LAST_BYTES_PER_MS));
+    return this.drained(Math.min(MAX_LAST_WAIT_MS, heartbeatTimeoutMs + bytes / LAST_BYTES_PER_MS));
   }
 
   /** Resolves when no download is open, or after `maxMs`. */

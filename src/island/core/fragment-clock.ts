@@ -19,11 +19,11 @@ export interface FragmentClock {
   readonly isResumed?: boolean;
   /** Set if the coordinator lets this island train on during this round's merge (`outer.adaptiveOverlap`). */
   readonly overlap?: Overlap | undefined;
-  /** Set if the coordinator assigns the work (`leases.ts`). */
-  readonly lease?: RoundLease;
+  /** Set if the coordinator assigns the work (`assigned-work.ts`). Checkpoints store this key. */
+  readonly lease?: RoundRanges;
 }
 
-export interface RoundLease {
+export interface RoundRanges {
   /** Step k of the round trains on batch k of this list. */
   readonly ranges: Ranges;
   /** Steps of the learning rate schedule per step of this island. */

@@ -7,8 +7,8 @@ import { onlyPyTorch } from '../../protocol/run-file/external.ts';
 import { hasBaseFile } from '../../protocol/run-file/requirements.ts';
 import { agreedVersion, OLDEST_PROTOCOL, PROTOCOL_VERSION } from '../../protocol/versions.ts';
 import { HelioError } from '../../util/errors.ts';
+import { restoredRanges, withRanges } from './assigned-work.ts';
 import { received, withOverlap } from './fragment-clock.ts';
-import { restoredLease, withLease } from './leases.ts';
 import { KEEP_NONE } from './rounds.ts';
 import type { Global, IslandEvent, IslandState, Welcome } from './state.ts';
 import { type IslandTransition, malformedMessage } from './transition.ts';
@@ -65,7 +65,10 @@ export function onWelcome(turn: IslandTransition, welcome: Welcome): void {
 export function takeFull(turn: IslandTransition, content: Global): void {
   const { fragment, version, round, stepsUntilDue } = content;
   const clocks = [...turn.state.clocks];
-  clocks[fragment] = withLease(withOverlap(received(version, round + 1, stepsUntilDue), content.overlapSteps), content);
+  clocks[fragment] = withRanges(
+    withOverlap(received(version, round + 1, stepsUntilDue), content.overlapSteps),
+    content,
+  );
   const newest = [...turn.state.newest];
   newest[fragment] = content;
   const came = [...turn.state.came];
@@ -119,7 +122,7 @@ export function prepared(
             ...before[i]!,
             steps: c.steps,
             tokens: c.tokens,
-            ...(before[i]!.lease && { lease: restoredLease(c, place) }),
+            ...(before[i]!.lease && { lease: restoredRanges(c, place) }),
           })),
   });
   if (isRewound) turn.effect({ kind: 'take', fragment: 0, keep: KEEP_NONE, place: runStep });

@@ -2,7 +2,7 @@ import type { MemoryNeed } from '../../ml/engine/session.ts';
 import { parametersOf } from '../../ml/models/model.ts';
 import { countParameters, trainable } from '../../ml/tensor/parameters.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
-import { NF4_BYTES } from '../../plan/footprint.ts';
+import { NF4_BYTES } from '../../plan/engine-memory.ts';
 import { coordinatorWeightBytes } from '../../plan/host-size.ts';
 import type { Role } from '../../protocol/rl.ts';
 import { pyTorchReason } from '../../protocol/run-file/requirements.ts';

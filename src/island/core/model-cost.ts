@@ -5,7 +5,14 @@ import { type LanguageConfig, type ModelConfig, needsPyTorch, parametersOf } fro
 import { blockOf } from '../../ml/models/tensor-shapes.ts';
 import { modelTypeOf, type TransformersConfig } from '../../ml/models/transformers.ts';
 import { countParameters, elementsOf, type ParameterSpec, trainable } from '../../ml/tensor/parameters.ts';
-import { type Bits, baseBytes, CHUNK, decoderFloats, type ModelShape, type Workload } from '../../plan/footprint.ts';
+import {
+  type Bits,
+  baseBytes,
+  CHUNK,
+  decoderFloats,
+  type ModelShape,
+  type Workload,
+} from '../../plan/engine-memory.ts';
 import { MIN_LARGE_BASE_BYTES } from '../../plan/gpu-plan.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 

@@ -2,6 +2,7 @@ import { overlapScaleOf } from '../../outer/overlap-scale.ts';
 import { isAsynchronous } from '../../outer/round-properties.ts';
 import { innerStepsAt } from '../../outer/settings.ts';
 import { areSameBatches, batchAt } from '../../protocol/ranges.ts';
+import { continuesRanges, withRanges } from './assigned-work.ts';
 import {
   isDue,
   isWritten,
@@ -12,7 +13,6 @@ import {
   unmerged,
   withOverlap,
 } from './fragment-clock.ts';
-import { continuesLease, withLease } from './leases.ts';
 import type { IslandState, Keep, Merged, OrderedMessage } from './state.ts';
 import { type IslandTransition, noSuchFragment, type Pull } from './transition.ts';
 
@@ -30,18 +30,18 @@ export function dataLeadOf({ newest, clocks: [clock], place }: IslandState): num
   return (batchAt(clock.lease.ranges, clock.steps) ?? place) - place;
 }
 
-/** Replaces the round's lease. The round starts again unless its steps so far are the first of the new lease. */
-export function changeLease(turn: IslandTransition, lease: OrderedMessage & { readonly kind: 'lease' }): void {
-  const { version, stepsUntilDue, ranges, overlapSteps } = lease;
+/** Replaces the round's ranges. The round starts again unless its steps so far are the first of the new ranges. */
+export function changeRanges(turn: IslandTransition, message: OrderedMessage & { readonly kind: 'lease' }): void {
+  const { version, stepsUntilDue, ranges, overlapSteps } = message;
   const [clock, newest] = [turn.state.clocks[0], turn.state.newest[0]];
   if (clock?.version !== version || newest?.version !== version) return;
   if (clock.stepsUntilDue === stepsUntilDue && clock.lease !== undefined && areSameBatches(clock.lease.ranges, ranges))
     return;
-  const keepsSteps = clock.handedIn === null && continuesLease(clock, clock.steps, ranges);
+  const keepsSteps = clock.handedIn === null && continuesRanges(clock, clock.steps, ranges);
   const round = keepsSteps
     ? { ...clock, stepsUntilDue, reported: false, heldSinceMs: null, overlap: undefined }
     : received(version, clock.round + 1, stepsUntilDue);
-  turn.clock(0, withLease(withOverlap(round, overlapSteps), lease));
+  turn.clock(0, withRanges(withOverlap(round, overlapSteps), message));
   if (round.steps < clock.steps) {
     turn.update({ place: newest.runStep });
     turn.effect({ kind: 'take', fragment: 0, keep: KEEP_NONE, place: newest.runStep });
@@ -156,14 +156,14 @@ function write(turn: IslandTransition, fragment: number): void {
   const { carryOver, exactOverlap, localShare } = work!.outer;
   const clock = clocks[fragment]!;
   const ahead = overlappedWork(clock, round);
-  const overlapped = ahead !== null && continuesLease(clock, ahead.steps, ranges) ? ahead : null;
+  const overlapped = ahead !== null && continuesRanges(clock, ahead.steps, ranges) ? ahead : null;
   const carried = carryOver || exactOverlap ? unmerged(clock, round) : overlapped;
   const keep: Keep =
     carried === null || (exactOverlap && !carryOver)
       ? { kind: 'share', share: localShare }
       : { kind: 'moved', from: carried.since, ...(overlapped === null ? {} : { scale: overlapScale }) };
   const next = received(version, Math.max(clock.round, round) + 1, stepsUntilDue, carried);
-  turn.clock(fragment, withLease(withOverlap(next, overlapSteps), newest[fragment]!));
+  turn.clock(fragment, withRanges(withOverlap(next, overlapSteps), newest[fragment]!));
   turn.update({ place: Math.max(exactOverlap ? place : 0, nextPlace(turn.state, runStep)) });
   turn.effect({ kind: 'take', fragment, keep, place: turn.state.place });
   turn.effect({ kind: 'rebase', fragment, version });

@@ -10,10 +10,10 @@ import { MODEL_AWAITED } from '../../protocol/refusal.ts';
 import { refusalSubcode } from '../../protocol/released-sentences.ts';
 import { onlyPyTorch } from '../../protocol/run-file/external.ts';
 import { HelioError } from '../../util/errors.ts';
+import { hasUsedUpRanges } from './assigned-work.ts';
 import { holding, holdsUntilMs, isRoundOver, stepped } from './fragment-clock.ts';
 import { finishJoining, onAdmitted, onChallenge, onWelcome, prepared, takeFull } from './joining.ts';
-import { isLeaseUsedUp } from './leases.ts';
-import { begin, changeLease, contribute, KEEP_ALL, opened, reportDue, writeAll } from './rounds.ts';
+import { begin, changeRanges, contribute, KEEP_ALL, opened, reportDue, writeAll } from './rounds.ts';
 import type {
   Activity,
   FragmentCursor,
@@ -37,7 +37,7 @@ export function activity(
   // A secure sum can wait a long time for a site, and DP-SGD pays for each step, so neither trains past the round.
   if ((isBudgeted || outer.secureAggregation !== undefined) && isRoundOver(state.clocks, outer))
     return { state, activity: hold(Number.POSITIVE_INFINITY) };
-  if (state.clocks.some(isLeaseUsedUp)) return { state, activity: hold(Number.POSITIVE_INFINITY) };
+  if (state.clocks.some(hasUsedUpRanges)) return { state, activity: hold(Number.POSITIVE_INFINITY) };
   const clocks = holding(state.clocks, outer, nowMs);
   const untilMs = holdsUntilMs(clocks, outer, nowMs, state.link === 'joined');
   return { state: { ...state, clocks }, activity: untilMs === null ? { kind: 'step' } : hold(untilMs) };
@@ -145,7 +145,7 @@ function handleQueued(turn: IslandTransition): void {
 function handleOrdered(turn: IslandTransition, word: OrderedMessage): void {
   switch (word.kind) {
     case 'lease':
-      return changeLease(turn, word);
+      return changeRanges(turn, word);
     case 'pull':
       return contribute(turn, word);
     case 'evaluate':

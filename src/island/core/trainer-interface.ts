@@ -13,9 +13,9 @@ import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 import type { CommittedUpdate, StepCommitment } from '../../protocol/step-checks.ts';
 import type { Work } from '../../protocol/work.ts';
 import type { Floats, StoredFloats } from '../../util/floats.ts';
+import type { RangePosition } from './assigned-work.ts';
 import type { FragmentClock } from './fragment-clock.ts';
 import type { ExchangeSettings, ExchangeState } from './fragment-exchange.ts';
-import type { LeasePosition } from './leases.ts';
 
 /**
  * The interface between a session and its trainer, which runs in a worker thread or a Web Worker. Here and in
@@ -34,9 +34,9 @@ export interface IslandTrainer extends Partial<StagingTrainer> {
    *
    * @param dataLead steps by which the position in the data is ahead of that in the schedule
    * @param mayQueueNext lets the trainer start the next step as soon as this one ends; see `isNextQueued`
-   * @param lease for prefetching, and for the step's learning rate
+   * @param assigned the round's ranges, for prefetching, and for the step's learning rate
    */
-  step(dataLead?: number, mayQueueNext?: boolean, lease?: LeasePosition): Promise<IslandStep | null>;
+  step(dataLead?: number, mayQueueNext?: boolean, assigned?: RangePosition): Promise<IslandStep | null>;
   /**
    * On a rollout island: samples groups for a moment, so that the caller can pause between calls.
    * @param request abandons any earlier one, and uses the parameters last loaded; null continues the current request

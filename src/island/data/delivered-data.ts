@@ -33,7 +33,7 @@ import { blockFeed, rowFeed } from './row-feeds.ts';
  * Builds batches from data that the coordinator delivers. This file and its imports also run in a browser.
  *
  * The welcome message carries a path and a token (`protocol/delivery.ts`). `openDelivered` requests the index of the
- * island's training data. An island that leases ranges then downloads their rows (`row-feeds.ts`). Fixed shards and
+ * island's training data. An island that follows ranges then downloads their rows (`row-feeds.ts`). Fixed shards and
  * validation data are downloaded as pieces, on demand, and cached in a `PieceStore`.
  *
  * Batch order depends only on data length, seed and step, and is bit-identical to reading the files. A batch waits

@@ -35,7 +35,7 @@ export class RowBuffer<Row> {
   prefetch(ranges: Ranges): void {
     for (const chunk of this.#chunks) if (chunk.rows === undefined) this.#chunks.delete(chunk);
     this.#queue = this.#cover(ranges, CHUNKS_AHEAD);
-    // Some chunks stay after their use, because a range is often leased to the same island again.
+    // Some chunks stay after their use, because a range is often assigned to the same island again.
     for (const chunk of this.#chunks) if (this.#chunks.size > 2 * CHUNKS_AHEAD) this.#chunks.delete(chunk);
     this.#startQueued();
   }

@@ -16,10 +16,10 @@ import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 import type { Work } from '../../protocol/work.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Floats, hold, isStored, loadFloats, release, type StoredFloats, zerosLike } from '../../util/floats.ts';
+import type { RangePosition } from '../core/assigned-work.ts';
 import type { FragmentClock } from '../core/fragment-clock.ts';
 import type { ExchangeState } from '../core/fragment-exchange.ts';
 import { learningRateAt, learningRateSum } from '../core/layout.ts';
-import type { LeasePosition } from '../core/leases.ts';
 import type { Assignment, IslandTrainer, KeptProgress, StagedProgress } from '../core/trainer-interface.ts';
 import type { LoadedData } from '../data/delivered-data.ts';
 import { adoptOptimizerState } from '../features/hand-over/adopt-state.ts';
@@ -70,7 +70,7 @@ export class LocalTrainer implements IslandTrainer {
   #queued: Promise<StepResult> | undefined;
   /** The position in the schedule after the steps that have begun. */
   #place = 0;
-  #leased: Ranges = [];
+  #prefetched: Ranges = [];
   #saving: Promise<void> = Promise.resolve();
 
   constructor(platform: TrainerPlatform) {
@@ -91,12 +91,12 @@ export class LocalTrainer implements IslandTrainer {
     return data.examples?.count ?? data.sequences;
   }
 
-  async step(dataLead = 0, mayQueueNext = false, lease?: LeasePosition): ReturnType<IslandTrainer['step']> {
+  async step(dataLead = 0, mayQueueNext = false, assigned?: RangePosition): ReturnType<IslandTrainer['step']> {
     const { trainer, examples, assignment } = this.#ready();
     let running = this.#queued;
     this.#queued = undefined;
     if (running === undefined) {
-      if (lease !== undefined) this.#prefetch(lease);
+      if (assigned !== undefined) this.#prefetch(assigned);
       const batches = await within(DATA_WAIT_MS, this.#batchesOf(trainer.steps, dataLead));
       if (batches === undefined) return null;
       this.#next = undefined;
@@ -106,12 +106,12 @@ export class LocalTrainer implements IslandTrainer {
       }
       await this.#record?.steps(trainer, dataLead);
       this.#place = trainer.steps + 1;
-      trainer.setScheduleLead?.(scheduleLeadOf(lease, 1));
+      trainer.setScheduleLead?.(scheduleLeadOf(assigned, 1));
       running = trainer.step(...batches);
     }
     const place = this.#place - 1;
     if (mayQueueNext && trainer.queuesSteps === true)
-      await this.#queueAfter(running, dataLead, scheduleLeadOf(lease, 2));
+      await this.#queueAfter(running, dataLead, scheduleLeadOf(assigned, 2));
     const { record, ...measured } = await running.catch(async (error: unknown) => {
       // Whatever stopped this step also stops the next.
       await this.#queued?.catch(() => {});
@@ -120,16 +120,16 @@ export class LocalTrainer implements IslandTrainer {
     });
     const result = {
       ...measured,
-      learningRate: learningRateAt(assignment.job, place + 1 + scheduleLeadOf(lease, 1)),
+      learningRate: learningRateAt(assignment.job, place + 1 + scheduleLeadOf(assigned, 1)),
       ...(record !== undefined && { retained: await this.#retained.retain(record, place) }),
     };
     if (this.#queued !== undefined) return { ...result, isNextQueued: true };
     return examples === undefined ? result : { ...result, epsilon: examples.epsilon };
   }
 
-  #prefetch({ ranges, steps }: LeasePosition): void {
-    if (steps > 0 && areSameBatches(ranges, this.#leased)) return;
-    this.#leased = ranges;
+  #prefetch({ ranges, steps }: RangePosition): void {
+    if (steps > 0 && areSameBatches(ranges, this.#prefetched)) return;
+    this.#prefetched = ranges;
     this.#ready().data.expect?.(sliceRanges(ranges, steps));
   }
 
@@ -436,8 +436,8 @@ export class LocalTrainer implements IslandTrainer {
 }
 
 /** How far the learning rate schedule is ahead of the island's own count, after this many more steps. */
-const scheduleLeadOf = (lease: LeasePosition | undefined, more: number): number =>
-  lease === undefined ? 0 : (lease.steps + more) * (lease.scheduleStride - 1);
+const scheduleLeadOf = (assigned: RangePosition | undefined, more: number): number =>
+  assigned === undefined ? 0 : (assigned.steps + more) * (assigned.scheduleStride - 1);
 
 const variatesFrom = (start: Float32Array, job: Job) => (): ControlVariates =>
   new ControlVariates(start, (from, to) => learningRateSum(job, from, to), shareOf(job));

@@ -4,9 +4,9 @@ import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 import type { Work } from '../../protocol/work.ts';
 import type { Floats, StoredFloats } from '../../util/floats.ts';
 import { answerCalls, type Thread, type ThreadPort } from '../../util/remote-calls.ts';
+import type { RangePosition } from '../core/assigned-work.ts';
 import type { FragmentClock } from '../core/fragment-clock.ts';
 import { buffersOf, type ExchangeState } from '../core/fragment-exchange.ts';
-import type { LeasePosition } from '../core/leases.ts';
 import type {
   Assignment,
   GeneratedGroups,
@@ -34,8 +34,8 @@ export class RemoteTrainer implements IslandTrainer {
   countExamples(): Promise<number | undefined> {
     return this.#thread.call('countExamples', []);
   }
-  step(dataLead = 0, mayQueueNext = false, lease?: LeasePosition): ReturnType<IslandTrainer['step']> {
-    return this.#thread.call('step', [dataLead, mayQueueNext, lease]);
+  step(dataLead = 0, mayQueueNext = false, assigned?: RangePosition): ReturnType<IslandTrainer['step']> {
+    return this.#thread.call('step', [dataLead, mayQueueNext, assigned]);
   }
   canStage(): Promise<boolean> {
     return this.#thread.call('canStage', []);

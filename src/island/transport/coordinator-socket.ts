@@ -28,7 +28,7 @@ const ADMISSION_TIMEOUT_MS = 30_000;
 const CLOSE_TIMEOUT_MS = 1_000;
 /** Parallel slice requests per direction, unless the route asks for more streams. */
 const SLICE_CONNECTIONS = 4;
-const LEASE_MS = { least: 1_000, most: 3_600_000 };
+const HEARTBEAT_TIMEOUT_MS = { least: 1_000, most: 3_600_000 };
 
 /** Platform-neutral interface to a Node or browser WebSocket. */
 export interface Wire extends Socket {
@@ -83,7 +83,7 @@ export interface ConnectionOptions {
   readonly up?: SendScheduler | undefined;
   /** Timeout for the coordinator's first message. */
   readonly connectMs: number;
-  /** Fraction of the heartbeat timeout (lease) after which a silent coordinator is considered lost. */
+  /** Fraction of the heartbeat timeout after which a silent coordinator is considered lost. */
   readonly ofLease: number;
   /** Decides which refusals are not retried. Defaults to the rule for islands. */
   readonly isFinal?: typeof isFinalToIsland | undefined;
@@ -118,7 +118,7 @@ export class CoordinatorSocket {
   #heardMs: number;
   #hasSpoken = false;
   #joinedMs: number | null = null;
-  #leaseMs = ADMISSION_TIMEOUT_MS;
+  #heartbeatTimeoutMs = ADMISSION_TIMEOUT_MS;
   #transferSinceMs: number | undefined;
   #why: string | undefined;
   #remedy: string | undefined;
@@ -333,7 +333,10 @@ export class CoordinatorSocket {
       case 'admitted':
         this.#channel.agree(message.capabilities);
         this.#joinedMs = nowMs();
-        this.#leaseMs = Math.min(LEASE_MS.most, Math.max(LEASE_MS.least, 1000 * message.leaseS));
+        this.#heartbeatTimeoutMs = Math.min(
+          HEARTBEAT_TIMEOUT_MS.most,
+          Math.max(HEARTBEAT_TIMEOUT_MS.least, 1000 * message.leaseS),
+        );
         this.#markHeard();
         return this.#startHeartbeat();
       case 'standing':
@@ -364,7 +367,7 @@ export class CoordinatorSocket {
     clearInterval(this.#heartbeat);
     let checks = 0;
     const check = (): void => this.#checkLiveness(checks++ % 2 === 0);
-    this.#heartbeat = setInterval(() => afterReading(check), Math.min(POLL_MS, this.#leaseMs / 8));
+    this.#heartbeat = setInterval(() => afterReading(check), Math.min(POLL_MS, this.#heartbeatTimeoutMs / 8));
   }
 
   #checkLiveness(sendsHeartbeat: boolean): void {
@@ -376,7 +379,7 @@ export class CoordinatorSocket {
     if (this.#hasSpoken && (bytesRead !== this.#heardBytes || this.#wire.isPaused)) this.#heardMs = nowMs();
     this.#heardBytes = bytesRead;
     const silentMs = nowMs() - this.#heardMs;
-    if (silentMs > this.#leaseMs * (this.#hasSpoken ? ofLease : 1)) {
+    if (silentMs > this.#heartbeatTimeoutMs * (this.#hasSpoken ? ofLease : 1)) {
       this.#isSilent = true;
       this.end(`silent for ${Math.round(silentMs / 1000)} s`);
     } else if (this.#isBetweenTransfers && this.#options.slices?.retry()) this.end('ended to try slices again');

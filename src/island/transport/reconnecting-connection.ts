@@ -18,7 +18,7 @@ import { type ConnectionEnd, describeRoute, type Route, RouteSearch } from './ro
 /** Number of unread items at which the island stops reading from the socket. */
 const MAX_INBOX = 256;
 /** Fraction of the heartbeat timeout after which a silent route is dropped. Less than 1 leaves time for failover. */
-const OF_LEASE = { alone: 1, ofSeveral: 2 / 3 };
+const TIMEOUT_SHARE = { alone: 1, ofSeveral: 2 / 3 };
 /** Consecutive protocol errors per route after which the peer is assumed to be another program or version. */
 const MAX_FAULTS = 5;
 const TICK_MS = 500;
@@ -178,7 +178,7 @@ export class ReconnectingConnection implements CoordinatorConnection {
           up: this.#options.up,
           isFinal: this.#options.isFinal,
           connectMs: this.#search.connectMs(this.#nowMs()),
-          ofLease: hasOthers ? OF_LEASE.ofSeveral : OF_LEASE.alone,
+          ofLease: hasOthers ? TIMEOUT_SHARE.ofSeveral : TIMEOUT_SHARE.alone,
           nowMs: () => this.#nowMs(),
         },
         {

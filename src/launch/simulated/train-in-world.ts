@@ -17,7 +17,7 @@ import { openLearning } from './open-learning.ts';
 import { surroundingsOf } from './world-surroundings.ts';
 
 /** The default heartbeat timeout of a real host. */
-const LEASE_MS = 15_000;
+const HEARTBEAT_TIMEOUT_MS = 15_000;
 
 /** Trains a real model with simulated islands and links. @param out folder for the trained model */
 export async function trainInWorld(
@@ -39,7 +39,7 @@ export async function trainInWorld(
   const names = world.islands.flatMap((group) => membersOf(group).map(({ name }) => name));
   const { job: written, folder, source, isMeasured } = jobOf(world.train, file, names.length);
   const job = world.seed === 0 ? written : { ...written, seed: combineSeeds(world.seed, written.seed) };
-  const opening = openLearning(job, folder, names, world.dealing, LEASE_MS);
+  const opening = openLearning(job, folder, names, world.dealing, HEARTBEAT_TIMEOUT_MS);
   const { learning, run, measured, prepared, close } = await (typeof world.train === 'string'
     ? withSettingLine(path.resolve(path.dirname(file), world.train), opening)
     : withSettingLine(file, opening, ['train']));

@@ -29,7 +29,7 @@ const BLOCK_CACHE_SHARE = 0.5;
 /** A request waits this long for its window. Islands give up on a silent host after 30 s. */
 const WAIT_MS = 5_000;
 const MAX_QUEUED_WINDOWS = 64;
-/** How far an island may read beyond the run's leases. Without a limit, one request could download the data set. */
+/** How far an island may read beyond the assigned ranges. Without a limit, one request could download the data set. */
 const MAX_AHEAD = { rounds: 64, steps: 1_000, blocks: 64 };
 
 const startStreamThread = (onNotice: (notice: unknown) => void): Thread =>

@@ -17,7 +17,7 @@ export type { Cursor };
  *
  * The row groups, epoch after epoch, are tokenized into one endless sequence of rows of `context + 1` tokens. That is
  * cut into windows of about `shuffleTokens`. Each window is shuffled by the run's seed and cut into blocks. Islands
- * that lease ranges read this sequence itself. Block `b` of the fixed shard `s` is its block `b * islands + s`.
+ * that follow ranges read this sequence itself. Block `b` of the fixed shard `s` is its block `b * islands + s`.
  */
 
 export interface Window<Position = Cursor> {

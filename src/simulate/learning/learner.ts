@@ -1,6 +1,6 @@
 import type { Batch, BatchList, BatchSource } from '../../data/batches.ts';
+import type { RangePosition } from '../../island/core/assigned-work.ts';
 import { FragmentExchange } from '../../island/core/fragment-exchange.ts';
-import type { LeasePosition } from '../../island/core/leases.ts';
 import type { IslandEffect, Keep, Merged } from '../../island/core/state.ts';
 import type { KeptProgress } from '../../island/core/trainer-interface.ts';
 import type { LocalTrainer, SimulatedIslandState } from '../../island/trainer/local-trainer.ts';
@@ -41,7 +41,7 @@ type Operation =
       readonly kind: 'steps';
       readonly count: number;
       readonly dataLead: number;
-      readonly lease: LeasePosition | undefined;
+      readonly assigned: RangePosition | undefined;
     }
   | {
       readonly kind: 'take';
@@ -95,11 +95,11 @@ export class Learner {
   }
 
   /** Records one inner step. @returns the number of scored tokens or examples */
-  step(place: number, dataLead = 0, lease?: LeasePosition): number {
+  step(place: number, dataLead = 0, assigned?: RangePosition): number {
     const last = this.#pending.at(-1);
-    if (last?.kind === 'steps' && last.dataLead === dataLead && last.lease?.ranges === lease?.ranges)
+    if (last?.kind === 'steps' && last.dataLead === dataLead && last.assigned?.ranges === assigned?.ranges)
       this.#pending[this.#pending.length - 1] = { ...last, count: last.count + 1 };
-    else this.#pending.push({ kind: 'steps', count: 1, dataLead, lease });
+    else this.#pending.push({ kind: 'steps', count: 1, dataLead, assigned });
     const { data, batch, inner } = this.#context.job;
     // Only text has tokens that do not count toward the loss (prompts and padding).
     if (!('paths' in data)) return batch;
@@ -253,7 +253,8 @@ async function replay(trainer: LocalTrainer, operation: Operation): Promise<void
     const own: KeptProgress = kept.kind === 'share' ? kept : { ...kept, from: await kept.from };
     return trainer.take(fragment, parameters, own, place);
   }
-  const { count, dataLead, lease } = operation;
+  const { count, dataLead, assigned } = operation;
   for (let done = 0; done < count; )
-    if ((await trainer.step(dataLead, false, lease && { ...lease, steps: lease.steps + done })) !== null) done++;
+    if ((await trainer.step(dataLead, false, assigned && { ...assigned, steps: assigned.steps + done })) !== null)
+      done++;
 }

@@ -1,5 +1,5 @@
 import { returnDelay } from '../../coordinator/core/absence.ts';
-import { leasePositionOf } from '../../island/core/leases.ts';
+import { rangePositionOf } from '../../island/core/assigned-work.ts';
 import { dataLeadOf, isNewerVersion } from '../../island/core/rounds.ts';
 import { type IslandEffect, type IslandEvent, type IslandState, newIsland } from '../../island/core/state.ts';
 import { activity, isWanted } from '../../island/core/state-machine.ts';
@@ -454,7 +454,7 @@ export class IslandDriver implements Member {
   #finishStep(): void {
     const { timeline, tokensPerStep, reportMs } = this.#parts;
     const tokens =
-      this.#learner?.step(this.#state.place, dataLeadOf(this.#state), leasePositionOf(this.#state)) ?? tokensPerStep;
+      this.#learner?.step(this.#state.place, dataLeadOf(this.#state), rangePositionOf(this.#state)) ?? tokensPerStep;
     this.#stepping = false;
     this.#steps++;
     this.#computedMs += this.#stepMs;

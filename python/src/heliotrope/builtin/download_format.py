@@ -8,7 +8,7 @@ from typing import Any
 import torch
 
 from heliotrope.builtin import devices
-from heliotrope.builtin.footprint import workload_of
+from heliotrope.builtin.memory_estimate import workload_of
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.weights import quantizable_tensors
 from heliotrope.builtin.plan import choose_plan

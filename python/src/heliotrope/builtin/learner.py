@@ -25,9 +25,9 @@ from heliotrope._interruption import StepInterruptedError
 from heliotrope.builtin import devices
 from heliotrope.builtin.data.batches import Batch
 from heliotrope.builtin.dropout import DropoutMasks
-from heliotrope.builtin.footprint import has_records, memory_remedy, require_host_memory, workload_of
 from heliotrope.builtin.kernel_choice import Kernels
 from heliotrope.builtin.loss_scale import LossScale
+from heliotrope.builtin.memory_estimate import has_records, memory_remedy, require_host_memory, workload_of
 from heliotrope.builtin.models.attention import bound_attention
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.language_model import LanguageModel

@@ -25,7 +25,7 @@ from heliotrope.builtin.preflight import check_job
 from heliotrope.builtin.trainer import BuiltinTrainer
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation
-from heliotrope.island.clocks import Clock, Lease, Work
+from heliotrope.island.clocks import Clock, RoundRanges, Work
 from heliotrope.island.shared_memory import Floats
 from heliotrope.protocol.ranges import join_ranges
 from heliotrope.torch.loop import Loop
@@ -139,8 +139,8 @@ class BuiltinLoop(Loop):
         self.trainer.go_to(place, data_lead)
         return place
 
-    def _follow_lease(self, lease: Lease, steps: int, place: int) -> None:
-        self.trainer.follow_lease(lease, steps, place)
+    def _follow_ranges(self, assigned: RoundRanges, steps: int, place: int) -> None:
+        self.trainer.follow_ranges(assigned, steps, place)
 
     def _checkpointed(self) -> dict[str, torch.Tensor]:
         """The tensors of a checkpoint."""
@@ -186,7 +186,7 @@ def _clock(fields: Mapping[str, Any]) -> Clock:
             **fields,
             "handed_in": None if before is None else Work(**before),
             "held_since_s": None,
-            "lease": lease and Lease(join_ranges(lease["ranges"]), lease["schedule_stride"]),
+            "lease": lease and RoundRanges(join_ranges(lease["ranges"]), lease["schedule_stride"]),
         }
     )
 

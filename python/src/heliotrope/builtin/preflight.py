@@ -10,7 +10,7 @@ from typing import Any
 import torch
 
 from heliotrope.builtin import devices
-from heliotrope.builtin.footprint import can_shard, memory_remedy, workload_of
+from heliotrope.builtin.memory_estimate import can_shard, memory_remedy, workload_of
 from heliotrope.builtin.models.families import build_model
 from heliotrope.builtin.models.nf4 import nf4_library
 from heliotrope.builtin.plan import smallest_plan

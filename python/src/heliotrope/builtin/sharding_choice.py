@@ -10,7 +10,7 @@ import torch
 import torch.distributed as dist
 
 from heliotrope.builtin import devices
-from heliotrope.builtin.footprint import can_shard
+from heliotrope.builtin.memory_estimate import can_shard
 from heliotrope.builtin.models.language_model import LanguageModel
 from heliotrope.builtin.plan import Workload, fits
 from heliotrope.builtin.ranks import Ranks

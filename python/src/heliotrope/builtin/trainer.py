@@ -22,7 +22,7 @@ from heliotrope.builtin.learner import DataShape, Learner, StepResult
 from heliotrope.builtin.ranks import Ranks
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation
-from heliotrope.island.clocks import Lease
+from heliotrope.island.clocks import RoundRanges
 from heliotrope.protocol.ranges import slice_ranges
 
 __all__ = ["BuiltinTrainer", "StepResult"]
@@ -78,8 +78,8 @@ class BuiltinTrainer:
         self.optimizers = self.learner.optimizers
         self._data: IslandData | None = None
         self._data_lead = 0
-        self._lease: Lease | None = None
-        self._leased_steps = 0
+        self._assigned: RoundRanges | None = None
+        self._assigned_steps = 0
 
         def open_data() -> int:
             self._data = IslandData(assignment, preparation, own_data, tls, fingerprint)
@@ -104,14 +104,14 @@ class BuiltinTrainer:
         """Move to step `place` in the learning rate schedule, and `data_lead` steps further in the data."""
         self.steps = place
         self._data_lead = data_lead
-        self._lease = None
+        self._assigned = None
         self.learner.schedule_lead = 0.0
 
-    def follow_lease(self, lease: Lease, steps: int, place: int) -> None:
-        """Continue at step `place`, after the first `steps` batches of a lease."""
-        self.steps, self._lease, self._leased_steps = place, lease, steps
+    def follow_ranges(self, assigned: RoundRanges, steps: int, place: int) -> None:
+        """Continue at step `place`, after the first `steps` batches of an assignment."""
+        self.steps, self._assigned, self._assigned_steps = place, assigned, steps
         if self._data is not None:
-            self._data.expect(slice_ranges(lease.ranges, steps))
+            self._data.expect(slice_ranges(assigned.ranges, steps))
 
     def has_data(self, timeout_s: float) -> bool:
         """Wait at most this long for the next step's data. Only the first rank loads any."""
@@ -123,9 +123,9 @@ class BuiltinTrainer:
         :raises HelioError: HELIO-2002 after too many consecutive non-finite gradients, or a data error
         """
         number = self._next_batch()
-        if self._lease is not None:
-            self._leased_steps += 1
-            self.learner.schedule_lead = self._leased_steps * (self._lease.schedule_stride - 1)
+        if self._assigned is not None:
+            self._assigned_steps += 1
+            self.learner.schedule_lead = self._assigned_steps * (self._assigned.schedule_stride - 1)
         return self.learner.step(self._batch("training", number))
 
     def evaluate(self, part: int, of: int) -> Evaluation:
@@ -157,9 +157,9 @@ class BuiltinTrainer:
             self._data.close()
 
     def _next_batch(self) -> int:
-        if self._lease is None:
+        if self._assigned is None:
             return max(0, self.steps + self._data_lead)
-        return slice_ranges(self._lease.ranges, self._leased_steps)[0][0]
+        return slice_ranges(self._assigned.ranges, self._assigned_steps)[0][0]
 
     def _batch(self, kind: str, number: int) -> Batch:
         """Load a batch on rank 0 and broadcast it."""

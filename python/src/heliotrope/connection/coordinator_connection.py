@@ -32,10 +32,10 @@ from heliotrope.protocol.slices import MAX_SLICES, UploadUrls
 # Backpressure: stop reading from the socket at this many unread items or payload bytes.
 _MAX_UNREAD: Final = 256
 _MAX_UNREAD_BYTES: Final = 2**30
-# Fraction of the lease after which a silent route is dropped. With several routes, this leaves time to fail
-# over before the lease expires.
-_LEASE_FRACTION_ONE_ROUTE: Final = 1.0
-_LEASE_FRACTION_MANY_ROUTES: Final = 2 / 3
+# Fraction of the heartbeat timeout after which a silent route is dropped. With several routes, this leaves
+# time to fail over before the coordinator drops the island.
+_TIMEOUT_SHARE_ONE_ROUTE: Final = 1.0
+_TIMEOUT_SHARE_MANY_ROUTES: Final = 2 / 3
 # After this many consecutive malformed responses per route, assume a different program or version.
 _MAX_FAULTS: Final = 5
 _TICK_S: Final = 0.5
@@ -258,7 +258,7 @@ class CoordinatorConnection:
         socket = CoordinatorSocket(
             route,
             connect_s=search.connect_s(self._now_s()),
-            share_of_lease=_LEASE_FRACTION_MANY_ROUTES if search.has_others else _LEASE_FRACTION_ONE_ROUTE,
+            share_of_lease=_TIMEOUT_SHARE_MANY_ROUTES if search.has_others else _TIMEOUT_SHARE_ONE_ROUTE,
             before=self._partial_transfers,
             sink=self._sink,
             cached_base=self._bases.cached,

@@ -36,8 +36,8 @@ from heliotrope.protocol.schema import displayable
 _HEARTBEAT_CHECK_S: Final = 1.0
 # Timeout from the challenge to admission. Many other islands may be queued.
 _ADMISSION_S: Final = 30.0
-_MIN_LEASE_S: Final = 1.0
-_MAX_LEASE_S: Final = 3_600.0
+_MIN_TIMEOUT_S: Final = 1.0
+_MAX_TIMEOUT_S: Final = 3_600.0
 _CLOSE_NORMAL: Final = 1000
 _CLOSE_POLICY: Final = 1008
 # Close code: the relay that this island used before is available again.
@@ -63,7 +63,7 @@ class CoordinatorSocket:
         """Configure the socket; `run` opens it.
 
         `connect_s`: timeout for the coordinator's first message.
-        `share_of_lease`: heartbeat timeout, as a fraction of the lease.
+        `share_of_lease`: the silence that ends the connection, as a fraction of the heartbeat timeout.
         `now_s`: a clock that excludes local stalls (`ListeningClock`).
         `put` receives items in order. `has_room` returns when the inbox has space.
         """
@@ -73,7 +73,7 @@ class CoordinatorSocket:
         """The protocol violation or local error that closed the socket."""
         self.route = route
         self._connect_s = connect_s
-        self._share_of_lease = share_of_lease
+        self._timeout_share = share_of_lease
         self._now_s = now_s
         self._put = put
         self._has_room = has_room
@@ -87,7 +87,7 @@ class CoordinatorSocket:
         self._watching: list[asyncio.Task[None]] = []
         self._is_greeted = False
         self._is_backpressured = False
-        self._lease_s = _ADMISSION_S
+        self._timeout_s = _ADMISSION_S
         self._since_s: float | None = None
         # When the coordinator last sent anything, and whether it has responded to this island's hello.
         self._heard_s = now_s()
@@ -218,7 +218,7 @@ class CoordinatorSocket:
                 self._watch(wire, tasks)
             case "admitted":
                 self._joined_s = self._now_s()
-                self._lease_s = min(_MAX_LEASE_S, max(_MIN_LEASE_S, message["leaseS"]))
+                self._timeout_s = min(_MAX_TIMEOUT_S, max(_MIN_TIMEOUT_S, message["leaseS"]))
                 self._watch(wire, tasks)
             case "welcome":
                 self._fragments = fragments_in(message["manifest"])
@@ -265,10 +265,10 @@ class CoordinatorSocket:
             item[1].set()
 
     def _watch(self, wire: CountingWebSocket, tasks: asyncio.TaskGroup) -> None:
-        """Start, or restart, sending and checking heartbeats at the rate that the lease requires."""
+        """Start, or restart, sending and checking heartbeats at the rate that the timeout requires."""
         for task in self._watching:
             task.cancel()
-        check_s = min(_HEARTBEAT_CHECK_S, self._lease_s / 8)
+        check_s = min(_HEARTBEAT_CHECK_S, self._timeout_s / 8)
         self._watching = [
             tasks.create_task(self._send_heartbeats(wire, 2 * check_s)),
             tasks.create_task(self._check_heartbeats(wire, check_s)),
@@ -292,7 +292,7 @@ class CoordinatorSocket:
                 self._heard_s = self._now_s()
             heard_bytes = wire.read_bytes
             silent_s = self._now_s() - self._heard_s
-            if silent_s > self._lease_s * (self._share_of_lease if self._has_spoken else 1):
+            if silent_s > self._timeout_s * (self._timeout_share if self._has_spoken else 1):
                 self._is_silent = self._close_reason is None
                 self.end(f"no heartbeat for {round(silent_s)} s")
 

@@ -14,7 +14,7 @@ from typing import Any, Literal, Protocol
 
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
-from heliotrope.island.clocks import Clock, Lease
+from heliotrope.island.clocks import Clock, RoundRanges
 from heliotrope.island.partition import Partition
 from heliotrope.island.shared_memory import Floats
 from heliotrope.privacy.accountant import NoisySteps
@@ -47,7 +47,7 @@ class Options:
     # Whether the loop trains with DP-SGD, so that `Trainer.noisy_steps` accounts for its updates.
     adds_noise: bool = False
     requires_masking: bool = False
-    # Whether the trainer reads the host's data at any position (`Trainer.follow_lease`).
+    # Whether the trainer reads the host's data at any position (`Trainer.follow_ranges`).
     follows_ranges: bool = False
     # The number of ranks that can own slices.
     ranks: int = 1
@@ -153,8 +153,8 @@ class Trainer(Protocol):
         Returns the resulting step.
         """
 
-    def follow_lease(self, lease: Lease, steps: int, place: int) -> None:
-        """Continue at step `place`, after the first `steps` batches of a lease."""
+    def follow_ranges(self, assigned: RoundRanges, steps: int, place: int) -> None:
+        """Continue at step `place`, after the first `steps` batches of an assignment."""
 
     def save(self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...]) -> None:
         """Checkpoint the trainer's state, the fragment clocks and the codec state.

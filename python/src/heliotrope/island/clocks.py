@@ -31,7 +31,7 @@ class Overlap:
 
 
 @dataclass(frozen=True, slots=True)
-class Lease:
+class RoundRanges:
     # Step k of the round trains on batch k of these ranges. Adjacent ones are joined.
     ranges: Ranges
     # Steps of the learning rate schedule per step of this island.
@@ -56,8 +56,8 @@ class Clock:
     is_resumed: bool = False
     # Set if the coordinator lets this island train on during this round's merge (`outer.adaptiveOverlap`).
     overlap: Overlap | None = None
-    # Set if the coordinator assigns the work (`leases.py`).
-    lease: Lease | None = None
+    # Set if the coordinator assigns the work (`assigned_work.py`). Checkpoints store this key.
+    lease: RoundRanges | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from heliotrope.island.assigned_work import continues_ranges, ranges_in
 from heliotrope.island.clocks import (
     Work,
     inner_steps_at,
@@ -16,7 +17,6 @@ from heliotrope.island.clocks import (
     unmerged,
     with_overlap,
 )
-from heliotrope.island.leases import continues_lease, lease_in
 from heliotrope.island.state import (
     KEEP_EVERYTHING,
     KEEP_NOTHING,
@@ -80,22 +80,27 @@ def begin(turn: Transition) -> None:
     report_due(turn)
 
 
-def change_lease(turn: Transition, message: Message) -> None:
-    """Replace the round's lease. The round starts again unless its steps are the first of the new lease."""
+def change_ranges(turn: Transition, message: Message) -> None:
+    """Replace the round's ranges. The round starts again unless its steps are the first of the new ranges."""
     if not turn.state.clocks:
         return
     clock, newest = turn.state.clocks[0], turn.state.newest[0]
-    lease, until_due = lease_in(message), message["stepsUntilDue"]
+    assigned, until_due = ranges_in(message), message["stepsUntilDue"]
     if not clock.version == newest.version == message["version"]:
         return
-    if clock.steps_until_due == until_due and clock.lease and lease and clock.lease.ranges == lease.ranges:
+    if (
+        clock.steps_until_due == until_due
+        and clock.lease
+        and assigned
+        and clock.lease.ranges == assigned.ranges
+    ):
         return
     following = (
         replace(clock, steps_until_due=until_due, reported=False, held_since_s=None, overlap=None)
-        if clock.handed_in is None and continues_lease(clock, clock.steps, lease)
+        if clock.handed_in is None and continues_ranges(clock, clock.steps, assigned)
         else received(clock.version, clock.round + 1, until_due)
     )
-    turn.set_clock(0, replace(with_overlap(following, message.get("overlapSteps", 0)), lease=lease))
+    turn.set_clock(0, replace(with_overlap(following, message.get("overlapSteps", 0)), lease=assigned))
     if following.steps < clock.steps:
         turn.update(place=newest.run_step)
         turn.effect(ApplyGlobal(0, KEEP_NOTHING, newest.run_step))
@@ -209,7 +214,7 @@ def _write(turn: Transition, fragment: int) -> None:
     """Replace or mix the local parameters with the latest global ones, and start the next round."""
     outer, newest, clock = turn.outer, turn.state.newest[fragment], turn.state.clocks[fragment]
     overlapped = overlapped_work(clock, newest.round)
-    if overlapped is not None and not continues_lease(clock, overlapped.steps, newest.lease):
+    if overlapped is not None and not continues_ranges(clock, overlapped.steps, newest.lease):
         overlapped = None
     carried = unmerged(clock, newest.round) if outer.carry_over or outer.exact_overlap else overlapped
     keep = (

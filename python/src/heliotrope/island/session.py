@@ -156,7 +156,7 @@ class Session:
     async def _train(self) -> None:
         steps, clock = steps_until_poll(self._state), self._state.clocks[0]
         if clock.lease is not None:
-            await self._trainer.call("follow_lease", clock.lease, clock.steps, self._state.place)
+            await self._trainer.call("follow_ranges", clock.lease, clock.steps, self._state.place)
         self._board.asks = self._background.has_failed
         asks = await self._await_trainer(self._local.train(steps, self._state.place))
         work = self._progress.trained()

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from heliotrope._compat import inserted_parameter
-from heliotrope.island.clocks import Clock, Lease, Outer
+from heliotrope.island.clocks import Clock, Outer, RoundRanges
 from heliotrope.protocol.status import Status
 
 # A control message or transfer header, already validated by `protocol/messages.py`.
@@ -28,7 +28,7 @@ class FragmentCursor:
     overlap_steps: int = 0
     # Steps by which the island reads its data ahead of the run's step, or behind it.
     data_lead: int = 0
-    lease: Lease | None = None
+    lease: RoundRanges | None = None
     # The share of its overlapped progress that the island keeps, in place of the run's.
     overlap_scale: float | None = None
 
@@ -47,7 +47,7 @@ class Global:
     codec: str = "f32"
     overlap_steps: int = 0
     data_lead: int = 0
-    lease: Lease | None = None
+    lease: RoundRanges | None = None
     overlap_scale: float | None = None
 
 

@@ -11,6 +11,7 @@ from itertools import islice
 from typing import TypeVar
 
 from heliotrope.errors import HelioError
+from heliotrope.island.assigned_work import assigned_steps_left, ranges_in, restored_ranges
 from heliotrope.island.clocks import (
     Outer,
     is_plain_rounds,
@@ -22,9 +23,15 @@ from heliotrope.island.clocks import (
     wait_until_s,
     with_overlap,
 )
-from heliotrope.island.leases import lease_in, leased_steps_left, restored_lease
 from heliotrope.island.pause import apply_policy, report_kept_steps, report_paused
-from heliotrope.island.rounds import apply_due_merges, begin, change_lease, contribute, on_decoded, report_due
+from heliotrope.island.rounds import (
+    apply_due_merges,
+    begin,
+    change_ranges,
+    contribute,
+    on_decoded,
+    report_due,
+)
 from heliotrope.island.state import (
     KEEP_EVERYTHING,
     KEEP_NOTHING,
@@ -92,7 +99,7 @@ def activity(state: IslandState, now_s: float) -> tuple[IslandState, Activity]:
     """Decide whether to train or wait. The returned state records when the wait began."""
     if not state.training or state.outer is None or state.rest is not None or state.is_resuming:
         return state, WAIT_FOREVER
-    if any(leased_steps_left(clock) == 0 for clock in state.clocks):
+    if any(assigned_steps_left(clock) == 0 for clock in state.clocks):
         return state, WAIT_FOREVER
     clocks = mark_waiting(state.clocks, state.outer, now_s)
     return replace(state, clocks=clocks), Activity(
@@ -111,7 +118,7 @@ def steps_until_poll(state: IslandState) -> int:
     for clock, newest in zip(state.clocks, state.newest, strict=True):
         if not clock.reported and clock.steps_until_due > 0:
             until.append(clock.steps_until_due - clock.steps)
-        limits = (steps_until_wait(clock, state.outer), leased_steps_left(clock))
+        limits = (steps_until_wait(clock, state.outer), assigned_steps_left(clock))
         until.extend(steps for steps in limits if steps is not None)
         if state.outer.exact_overlap and newest.version > clock.version:
             until.append(steps_until_apply(clock, state.outer, newest.steps_until_due))
@@ -184,7 +191,7 @@ def _on_message(turn: Transition, message: Message) -> None:
                 message["round"],
                 message.get("overlapSteps", 0),
                 message.get("dataLead", 0),
-                lease_in(message),
+                ranges_in(message),
                 message.get("overlapScale"),
             )
             turn.update(places=_with_place(turn.state.places, place))
@@ -231,7 +238,7 @@ def _handle_queued(turn: Transition) -> None:
         message = queued.message
         match message["kind"]:
             case "lease":
-                change_lease(turn, message)
+                change_ranges(turn, message)
             case "pull":
                 _pulled(turn, message)
             case "evaluate":
@@ -447,7 +454,7 @@ def _take_whole(turn: Transition, content: Global) -> None:
 
 def _place_after(state: IslandState, content: Global) -> int:
     """The position in the schedule and the data after a download. A rollback moves it back."""
-    # The steps that this island lost were leased again, so the schedule continues at the run's step.
+    # The steps that this island lost were assigned again, so the schedule continues at the run's step.
     if content.lease is not None:
         return content.run_step
     known = dict(enumerate(state.newest))
@@ -488,13 +495,13 @@ def _prepared(turn: Transition, event: Prepared) -> None:
                 mine,
                 steps=kept.steps,
                 tokens=kept.tokens,
-                lease=mine.lease and restored_lease(kept, turn.state.newest[0].run_step),
+                lease=mine.lease and restored_ranges(kept, turn.state.newest[0].run_step),
             )
             for mine, kept in zip(before, event.clocks, strict=True)
         )
     )
-    is_leased = any(clock.lease for clock in clocks)
-    place = turn.state.newest[0].run_step + clocks[0].steps if is_leased else event.place
+    follows_ranges = any(clock.lease for clock in clocks)
+    place = turn.state.newest[0].run_step + clocks[0].steps if follows_ranges else event.place
     turn.update(prepared=True, place=place, clocks=clocks)
     awaited = turn.state.awaited
     # After a reconnect during preparation, the new welcome may still be incomplete.

@@ -18,7 +18,7 @@ from heliotrope import _platform
 from heliotrope.assignment import Assignment
 from heliotrope.errors import HelioError
 from heliotrope.island.calls import Evaluation, HostWeights, Options, Origin, OwnerCall, RankFailed
-from heliotrope.island.clocks import Clock, Lease
+from heliotrope.island.clocks import Clock, RoundRanges
 from heliotrope.island.owners import answer
 from heliotrope.island.partition import Partition
 from heliotrope.island.process import ExchangeProcess
@@ -165,8 +165,8 @@ class Loop(ABC):
     def go_to(self, place: int, data_lead: int = 0) -> int:
         return int(self._call("go_to", place, data_lead))
 
-    def follow_lease(self, lease: Lease, steps: int, place: int) -> None:
-        self._call("follow_lease", lease, steps, place)
+    def follow_ranges(self, assigned: RoundRanges, steps: int, place: int) -> None:
+        self._call("follow_ranges", assigned, steps, place)
 
     def count_examples(self) -> int | None:
         return None
@@ -215,7 +215,7 @@ class Loop(ABC):
     @abstractmethod
     def _go_to(self, place: int, data_lead: int) -> int: ...
 
-    def _follow_lease(self, lease: Lease, steps: int, place: int) -> None:
+    def _follow_ranges(self, assigned: RoundRanges, steps: int, place: int) -> None:
         """Called only for loops that read the host's data (`Options.follows_ranges`)."""
         raise NotImplementedError
 

@@ -4,7 +4,7 @@ import { memoryWorkloadOf } from '../../../island/core/model-cost.ts';
 import { checkpointDiskBytes } from '../../../island/trainer/disk-need.ts';
 import { type LanguageConfig, parametersOf } from '../../../ml/models/model.ts';
 import { countParameters } from '../../../ml/tensor/parameters.ts';
-import { baseBytes, cpuBytes, type Workload } from '../../../plan/footprint.ts';
+import { baseBytes, cpuBytes, type Workload } from '../../../plan/engine-memory.ts';
 import {
   canShard,
   holdingBytes,

@@ -19,7 +19,7 @@ export async function batchesOfStep(
   { shard, seed, position }: { readonly shard: TrainingPart; readonly seed: number; readonly position: number },
   signal?: AbortSignal,
 ): Promise<readonly Batch[]> {
-  // Every version that commits to its steps also follows leases.
+  // Every version that commits to its steps also follows ranges.
   const part = assignsWork(job) ? 'whole' : shard;
   const deadlineMs = performance.now() + DATA_TIMEOUT_MS;
   const mayWait = (): boolean => signal?.aborted !== true && performance.now() < deadlineMs;

@@ -27,7 +27,7 @@ export interface TrailLimits {
   readonly maxTokensPerStep: number;
 }
 
-/** A lease, or the steps by which an island reads its data ahead of its place in the schedule. */
+/** Assigned ranges, or the steps by which an island reads its data ahead of its place in the schedule. */
 type AssignedData = Ranges | number;
 
 interface Round {

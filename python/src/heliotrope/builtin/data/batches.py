@@ -63,8 +63,8 @@ class InMemory:
         return False
 
 
-class LeasedBatches(Protocol):
-    """Batches that are downloaded along a lease."""
+class AssignedBatches(Protocol):
+    """Batches that are downloaded along an assignment."""
 
     def read(self, upcoming: Ranges) -> Batch | None:
         """The first of these batches, while the others are prefetched. None if pieces are the better way."""
@@ -87,18 +87,18 @@ class Batches:
         spans: Callable[[int], Sequence[Span]],
         pack: Callable[[Sequence[Numbers]], Batch],
         examples: int | None = None,
-        leased: LeasedBatches | None = None,
+        leased: AssignedBatches | None = None,
     ) -> None:
         self.examples = examples
-        self._leased = leased
+        self._assigned = leased
         self._store = store
         self._spans = spans
         self._pack = pack
         self._next_prefetch = 0
 
     def first_of(self, upcoming: Ranges) -> Batch:
-        """The next batch of a lease."""
-        return (self._leased.read(upcoming) if self._leased else None) or self[upcoming[0][0]]
+        """The next batch of an assignment."""
+        return (self._assigned.read(upcoming) if self._assigned else None) or self[upcoming[0][0]]
 
     def __getitem__(self, number: int) -> Batch:
         rows = self._store.read(self._spans(number))

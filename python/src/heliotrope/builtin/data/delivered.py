@@ -14,6 +14,7 @@ from typing import Any
 
 import numpy as np
 
+from heliotrope.builtin.data.assigned_rows import AssignedRows, block_source, row_source
 from heliotrope.builtin.data.batches import (
     MASKED,
     Batch,
@@ -29,7 +30,6 @@ from heliotrope.builtin.data.batches import (
     pack_text,
     window_spans,
 )
-from heliotrope.builtin.data.leased_rows import LeasedRows, block_source, row_source
 from heliotrope.builtin.data.permutation import Indices
 from heliotrope.builtin.data.pieces import BLOCKS, PIECE_BYTES, Pieces, Wanted
 from heliotrope.builtin.data.port import DataPort
@@ -60,7 +60,7 @@ def training_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any], see
             stream,
             lambda step: [((step * rows + row) * (context + 1), context + 1) for row in range(rows)],
             pack,
-            leased=LeasedRows(blocks, rows, pack),
+            leased=AssignedRows(blocks, rows, pack),
         )
     numbers = _numbers_of(index, pieces)
     spans: Callable[[int], list[Span]]
@@ -82,7 +82,7 @@ def training_batches(port: DataPort, pieces: Pieces, job: Mapping[str, Any], see
     source = row_source(pieces, seed, numbers.dtype, 0 if index.get("documents") else length, length)
     fits = pieces.can_hold(numbers.length * numbers.dtype.itemsize)
     epoch_steps = examples / job["batch"] if fits else math.inf
-    leased = LeasedRows(source, rows, pack, epoch_steps, job["stop"]["steps"] * job["islands"])
+    leased = AssignedRows(source, rows, pack, epoch_steps, job["stop"]["steps"] * job["islands"])
     return Batches(numbers, spans, pack, examples, leased)
 
 

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 
 /** Resource usage of all descendant processes, from /proc and `ss`. Linux only. */
-export interface Footprint {
+export interface ResourceUse {
   /** Total CPU time. */
   readonly processorS: number;
   /** Mean over sites; each connection is counted at its sender. */
@@ -21,7 +21,7 @@ const TICKS_PER_S = 100;
  * Polls the processes until `end()` is called. Usage in a process's last second is missed.
  * @param isSite classifies a process by its command line
  */
-export function watchFootprint(isSite: (command: string) => boolean): { end(): Footprint } {
+export function watchResourceUse(isSite: (command: string) => boolean): { end(): ResourceUse } {
   const seen = new Map<number, { readonly site: boolean; readonly ticks: number; readonly bytes: number }>();
   /** Bytes sent, by process and connection. */
   const sent = new Map<string, number>();

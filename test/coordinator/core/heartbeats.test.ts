@@ -6,20 +6,20 @@ import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
-import { Leases, leaseOf } from '../../../src/coordinator/core/leases.ts';
+import { HeartbeatMonitor, heartbeatTimeoutOf } from '../../../src/coordinator/core/heartbeats.ts';
 import { type Hosted, hosted, Puppet } from '../hosted.ts';
 
 const TICK_MS = 250;
 
-describe('leases', () => {
+describe('heartbeats', () => {
   it('expire once, and only for a silent island', () => {
-    const leases = new Leases(15_000);
-    leases.seen('silent', 0);
-    leases.seen('talking', 0);
+    const heartbeats = new HeartbeatMonitor(15_000);
+    heartbeats.seen('silent', 0);
+    heartbeats.seen('talking', 0);
     const gone: (readonly [string, number])[] = [];
     for (let nowMs = 0; nowMs <= 60_000; nowMs += TICK_MS) {
-      if (nowMs % 2_000 === 0) leases.seen('talking', nowMs);
-      for (const { island, silentMs } of leases.expire(nowMs)) gone.push([island, silentMs]);
+      if (nowMs % 2_000 === 0) heartbeats.seen('talking', nowMs);
+      for (const { island, silentMs } of heartbeats.expire(nowMs)) gone.push([island, silentMs]);
     }
     expect(gone).toEqual([['silent', 15_250]]);
   });
@@ -27,55 +27,55 @@ describe('leases', () => {
   it('ignore a coordinator stall of any length', () => {
     fc.assert(
       fc.property(fc.integer({ min: 1_000, max: 1e9 }), fc.integer({ min: 0, max: 5_000 }), (stallMs, beforeMs) => {
-        const leases = new Leases(15_000);
-        for (const island of ['a', 'b']) leases.seen(island, 0);
+        const heartbeats = new HeartbeatMonitor(15_000);
+        for (const island of ['a', 'b']) heartbeats.seen(island, 0);
         let nowMs = 0;
-        for (; nowMs <= beforeMs; nowMs += TICK_MS) expect(leases.expire(nowMs)).toEqual([]);
+        for (; nowMs <= beforeMs; nowMs += TICK_MS) expect(heartbeats.expire(nowMs)).toEqual([]);
         // Timers fire before any socket is read.
         nowMs += stallMs;
-        expect(leases.expire(nowMs)).toEqual([]);
-        leases.seen('a', nowMs);
+        expect(heartbeats.expire(nowMs)).toEqual([]);
+        heartbeats.seen('a', nowMs);
         const untilMs = nowMs + 15_000;
         for (; nowMs <= untilMs; nowMs += TICK_MS) {
-          leases.seen('a', nowMs);
-          for (const { island } of leases.expire(nowMs)) expect(island).toBe('b');
+          heartbeats.seen('a', nowMs);
+          for (const { island } of heartbeats.expire(nowMs)) expect(island).toBe('b');
         }
-        expect(leases.expire(nowMs)).toEqual([]);
+        expect(heartbeats.expire(nowMs)).toEqual([]);
       }),
     );
   });
 
   it('add up the silence before and after a stall', () => {
-    const leases = new Leases(15_000);
-    leases.seen('a', 0);
+    const heartbeats = new HeartbeatMonitor(15_000);
+    heartbeats.seen('a', 0);
     let nowMs = 0;
-    for (; nowMs < 10_000; nowMs += TICK_MS) expect(leases.expire(nowMs)).toEqual([]);
+    for (; nowMs < 10_000; nowMs += TICK_MS) expect(heartbeats.expire(nowMs)).toEqual([]);
     nowMs += 3_600_000;
     const sinceMs = nowMs;
-    while (leases.expire(nowMs).length === 0) nowMs += TICK_MS;
+    while (heartbeats.expire(nowMs).length === 0) nowMs += TICK_MS;
     expect(nowMs - sinceMs).toBeGreaterThan(3_000);
     expect(nowMs - sinceMs).toBeLessThan(6_000);
   });
 
   it('are longer for a tab, whose timers run once a minute', () => {
-    expect(leaseOf('process', 15_000)).toBe(15_000);
-    expect(leaseOf('cluster', 15_000)).toBe(15_000);
-    expect(leaseOf('tab', 15_000)).toBe(90_000);
-    expect(leaseOf('tab', 120_000)).toBe(120_000);
-    const leases = new Leases(15_000);
-    leases.seen('tab', 0, 90_000);
-    leases.seen('tab', 1_000);
-    const nowMs = Array.from({ length: 1_000 }, (_, i) => i * TICK_MS).find((ms) => leases.expire(ms).length > 0);
+    expect(heartbeatTimeoutOf('process', 15_000)).toBe(15_000);
+    expect(heartbeatTimeoutOf('cluster', 15_000)).toBe(15_000);
+    expect(heartbeatTimeoutOf('tab', 15_000)).toBe(90_000);
+    expect(heartbeatTimeoutOf('tab', 120_000)).toBe(120_000);
+    const heartbeats = new HeartbeatMonitor(15_000);
+    heartbeats.seen('tab', 0, 90_000);
+    heartbeats.seen('tab', 1_000);
+    const nowMs = Array.from({ length: 1_000 }, (_, i) => i * TICK_MS).find((ms) => heartbeats.expire(ms).length > 0);
     expect(nowMs).toBe(91_250);
   });
 
   it('stay alive while partial messages arrive', () => {
-    const leases = new Leases(15_000);
-    leases.seen('thin', 0);
+    const heartbeats = new HeartbeatMonitor(15_000);
+    heartbeats.seen('thin', 0);
     let heard = true;
-    for (let nowMs = 0; nowMs <= 60_000; nowMs += TICK_MS) expect(leases.expire(nowMs, () => heard)).toEqual([]);
+    for (let nowMs = 0; nowMs <= 60_000; nowMs += TICK_MS) expect(heartbeats.expire(nowMs, () => heard)).toEqual([]);
     heard = false;
-    const gone = Array.from({ length: 100 }, (_, i) => leases.expire(60_250 + i * TICK_MS, () => heard)).flat();
+    const gone = Array.from({ length: 100 }, (_, i) => heartbeats.expire(60_250 + i * TICK_MS, () => heard)).flat();
     expect(gone.map(({ island }) => island)).toEqual(['thin']);
   });
 });

@@ -1,6 +1,6 @@
 /**
- * The memory that the PyTorch engine needs on each device, term by term as in its `footprint.py`, which explains the
- * factors. `test/pytorch/gpu-trace.test.ts` holds the two equal, and compares them with traced steps.
+ * The memory that the PyTorch engine needs on each device, term by term as in its `memory_estimate.py`, which explains
+ * the factors. `test/pytorch/gpu-trace.test.ts` holds the two equal, and compares them with traced steps.
  *
  * Every block is checkpointed here, because an island keeps more activations only in memory that is left over. A GPU is
  * assumed to have 16-bit products and fused attention.

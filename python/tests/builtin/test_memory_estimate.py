@@ -8,7 +8,7 @@ torch = pytest.importorskip("torch", reason="PyTorch is not installed", exc_type
 from torch.nn.attention import SDPBackend, sdpa_kernel  # noqa: E402
 
 from heliotrope.builtin import devices  # noqa: E402
-from heliotrope.builtin.footprint import activations_of  # noqa: E402
+from heliotrope.builtin.memory_estimate import activations_of  # noqa: E402
 from heliotrope.builtin.models.families import build_model  # noqa: E402
 from heliotrope.builtin.plan import Plan  # noqa: E402
 from tests.builtin.reference_runs import RUNS  # noqa: E402

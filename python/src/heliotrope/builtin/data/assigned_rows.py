@@ -1,4 +1,4 @@
-"""Downloads only the rows of an island's lease, ahead of time.
+"""Downloads only the rows of an island's assignment, ahead of time.
 
 Mirrors `row-buffer.ts`, `row-feeds.ts` and `read-ahead.ts` in `src/island/data/`.
 """
@@ -72,11 +72,11 @@ def block_source(pieces: Pieces, dtype: np.dtype[Any], rows: int, row_tokens: in
     return start
 
 
-class LeasedRows:
+class AssignedRows:
     """Batches from rows that the host has put in order. Not thread-safe.
 
     Rows are downloaded again in each epoch, but pieces are cached. The island therefore changes to pieces
-    once it has been leased as many steps as an epoch has, if its share of the rest is at least as many again.
+    once it has been assigned an epoch's worth of steps, if its share of the rest is at least as many again.
 
     :param epoch_steps: infinite if the island cannot keep all pieces
     :param total_steps: of all islands together
@@ -106,7 +106,7 @@ class LeasedRows:
             self._chunks.clear()
             return None
         self._read_steps += 1
-        # A failed download is repeated. Used chunks stay a while, because a range is often leased again.
+        # A failed download is repeated. Used chunks stay a while, because a range is often assigned again.
         recent = self._chunks[-2 * _CHUNKS_AHEAD :]
         self._chunks = [each for each in recent if not (each.rows.done() and each.rows.exception())]
         first = upcoming[0][0] * self._rows_per_step
@@ -135,7 +135,7 @@ class LeasedRows:
     def _repeats_data(self, upcoming: Ranges) -> bool:
         self._lowest = min(self._lowest, *(first for first, _ in upcoming))
         self._highest = max(self._highest, *(first + count for first, count in upcoming))
-        leased = count_batches(upcoming)
-        share = min(1, (self._read_steps + leased) / (self._highest - self._lowest))
-        remaining = leased + share * max(0, self._total_steps - self._highest)
-        return min(self._read_steps + leased, remaining) >= self._epoch_steps
+        assigned = count_batches(upcoming)
+        share = min(1, (self._read_steps + assigned) / (self._highest - self._lowest))
+        remaining = assigned + share * max(0, self._total_steps - self._highest)
+        return min(self._read_steps + assigned, remaining) >= self._epoch_steps

@@ -1,4 +1,4 @@
-"""Leased ranges. The expected behavior is that of `src/island/core/leases.ts` and `rounds.ts`."""
+"""Assigned ranges. The expected behavior is that of `src/island/core/assigned-work.ts` and `rounds.ts`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from heliotrope.island import state as sm
-from heliotrope.island.clocks import Lease
+from heliotrope.island.clocks import RoundRanges
 from heliotrope.island.state_machine import steps_until_poll
 from tests.island.test_overlap import Island
 
@@ -26,7 +26,7 @@ def change(island: Island, steps: int, *ranges: Any, version: int = 2) -> list[s
 
 def test_never_trains_beyond_its_lease() -> None:
     island = leased()
-    assert island.state.clocks[0].lease == Lease(((100, 4), (200, 16)), 0.5)
+    assert island.state.clocks[0].lease == RoundRanges(((100, 4), (200, 16)), 0.5)
     change(island, 10, [100, 4])
     assert (island.waits, steps_until_poll(island.state)) == (False, 4)
     island.steps(4)
@@ -64,7 +64,7 @@ def test_keeps_overlapped_steps_only_if_they_begin_the_next_lease() -> None:
 
 def test_steps_of_a_checkpoint_stay_on_the_lease_that_they_were_taken_on() -> None:
     island = leased()
-    saved = replace(island.state.clocks[0], steps=3, lease=Lease(((50, 10),)))
+    saved = replace(island.state.clocks[0], steps=3, lease=RoundRanges(((50, 10),)))
     island.happens(sm.Prepared("latest", (saved,), 20))
     assert island.state.place == 23
     assert change(island, 10, [100, 4], [200, 16]) == [sm.ApplyGlobal(0, sm.KEEP_NOTHING, 20)]

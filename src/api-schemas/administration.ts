@@ -46,7 +46,7 @@ const importedRowSchema = z.object({
   displayName: z.string(),
   group: z.string().nullable(),
   email: z.string().nullable(),
-  /** What the import adds to the balance. */
+  /** The credits that the import adds to the balance. */
   creditsMicro: z.int(),
   /** The error, the change, or something to check. */
   note: z.string().nullable(),
@@ -55,7 +55,7 @@ export type ImportedRow = z.output<typeof importedRowSchema>;
 
 export const classListImportSchema = z.object({
   rows: z.array(importedRowSchema),
-  /** What was skipped or assumed. */
+  /** Notices about entries that were skipped or assumed. */
   notices: z.array(z.string()),
   /** For everyone on the list who is neither signed in nor suspended. Empty in a preview. */
   invitations: z.array(personalLinkSchema),

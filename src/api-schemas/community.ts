@@ -188,13 +188,16 @@ export const jobQuoteSchema = z.object({
   /** The method of `gCO2e` and of every figure in `emissions`. Absent in quotes of earlier versions, as are the next two. */
   emissionsMethod: emissionsMethodSchema.optional(),
   locationBasedGCO2e: amount.optional(),
-  /** What a job with a deadline can wait for on the machines that fit it. */
+  /** The signal that a job with a deadline can wait for on the machines that fit it. */
   waitsFor: z.enum(['marginal', 'average', 'price', 'solar', 'none']).optional(),
-  /** What waiting buys. Absent if the job is too short or cannot move, and in quotes of earlier versions. */
+  /**
+   * The emissions with and without waiting. Absent if the job is too short or cannot move, and in quotes of earlier
+   * versions.
+   */
   emissions: z
     .object({
       signal,
-      /** Of one machine that starts at once. */
+      /** The emissions of the same job on one machine that starts at once. */
       oneMachineGCO2e: amount,
       /** Earliest first, without the deadlines that the job cannot meet. */
       byDeadline: z.array(z.object({ deadlineS: amount, islands: count, gCO2e: amount })),

@@ -10,7 +10,7 @@ export const curveSchema = z.object({
   steps: count,
   atS: z.array(amount),
   step: z.array(amount),
-  /** Of a run on one machine: the steps that it has trained, whereas `step` grows only with a merge. */
+  /** The steps that a run on one machine has trained, whereas `step` grows only with a merge. */
   trainedStep: z.array(amount).optional(),
   tokens: z.array(amount),
   wallS: z.array(amount),

@@ -5,7 +5,7 @@ import { count, known } from './fields.ts';
 
 export const DOWNLOAD_FORMATS = ['hf', 'gguf', 'gguf-q8_0', 'onnx', 'peft'] as const;
 export type DownloadFormat = (typeof DOWNLOAD_FORMATS)[number];
-/** What accompanies a single file: the Modelfile of a GGUF download, and the tokenizer of an ONNX download. */
+/** The files that accompany a single file: the Modelfile of a GGUF download, and the tokenizer of an ONNX download. */
 export const COMPANION_FORMATS = ['modelfile', 'tokenizer'] as const;
 export type CompanionFormat = (typeof COMPANION_FORMATS)[number];
 
@@ -28,7 +28,7 @@ export type InputColumn = z.output<typeof columnSchema>;
 
 /** GET /v1/runs/{run}/inference. */
 export const inferenceSchema = z.object({
-  /** What the model takes. Null if the host cannot run it: an external or partial model, or a run without one. */
+  /** The model's input. Null if the host cannot run it: an external or partial model, or a run without one. */
   input: z
     .discriminatedUnion('kind', [
       z.object({
@@ -103,11 +103,11 @@ export const tablePredictionSchema = z.object({
   rows: count,
   predicted: count,
   warned: count,
-  /** What was skipped, imputed or guessed. */
+  /** Notices about values that were skipped, imputed or guessed. */
   notices: z.array(z.string()),
   /** The first rows as plain text, with the added columns first. */
   preview: z.object({ columns: z.array(z.string()), rows: z.array(z.array(z.string())) }),
-  /** What `heliotrope predict` writes. */
+  /** The CSV text that `heliotrope predict` writes. */
   csv: z.string(),
 });
 export type TablePrediction = z.output<typeof tablePredictionSchema>;

@@ -8,7 +8,7 @@ export const runQualitySchema = z.object({
   validations: z.array(
     z.object({ step: count, loss: z.number(), sourceLosses: z.record(z.string(), z.number()).optional() }),
   ),
-  /** Of a data mixture: its sources, and the steps at which its phases begin. */
+  /** The sources of a data mixture, and the steps at which its phases begin. */
   sources: z.array(sourceResultSchema).optional(),
   phaseSteps: z.array(count).optional(),
   /** `after` belongs to the saved model, or to the latest validation while the run trains. */

@@ -103,7 +103,7 @@ export const runSchema = runLineSchema.extend({
   energyBasis: z.string().optional(),
   /** Emissions if the run's actual energy use had all come from the grid. Null without energy logs. */
   alwaysOnG: known,
-  /** Of a scheduled job that has ended: a sentence that compares its emissions with one machine's that starts at once. */
+  /** A sentence that compares an ended job's emissions with those of one machine that starts at once. */
   comparison: z.string().optional(),
   joinRequests: z.array(z.object({ island: z.string(), key: z.string(), address: z.string() })),
   /** The latest suspended islands, newest first. Absent if there is none. */

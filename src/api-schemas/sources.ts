@@ -1,11 +1,11 @@
 import { z } from 'zod';
 import { amount, count, known } from './fields.ts';
 
-/** What a source of a data mixture supplies to a run. Tokens and epochs rest on its size as measured at the start. */
+/** The usage of one source of a data mixture. Tokens and epochs rest on its size as measured at the start. */
 export const sourceUsageSchema = z.object({
   name: z.string(),
   tokens: count,
-  /** Of the tokens of all sources. */
+  /** This source's share of the tokens of all sources. */
   share: amount,
   epochs: amount,
 });

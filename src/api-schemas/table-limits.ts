@@ -2,5 +2,5 @@
 
 export const MAX_TABLE_BYTES = 16 * 2 ** 20;
 export const PREVIEW_ROWS = 10;
-/** Of the added columns, and again of the input columns. */
+/** A preview shows at most this many added columns, and as many input columns. */
 export const PREVIEW_COLUMNS = 30;

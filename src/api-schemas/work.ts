@@ -13,7 +13,7 @@ const merged = {
 /** The work that is in a run's model: merged, and not undone by a rollback. Steps are summed over islands. */
 export const workSchema = z.object({
   ...merged,
-  /** What `tokens` counts. */
+  /** The unit of `tokens`. */
   unit,
   /** Null if the run has no fixed amount of work. */
   plannedSteps: known,

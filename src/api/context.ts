@@ -1,6 +1,6 @@
 import type { Say } from '../util/notices.ts';
 
-/** What an operation needs from its caller: the runs folder, the environment and a message callback. */
+/** The caller's context for an operation: the runs folder, the environment and a message callback. */
 export interface OperationContext {
   /** Absolute path of the folder that stores runs. */
   readonly runs: string;

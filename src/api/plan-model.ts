@@ -85,7 +85,9 @@ export function sizeOf(model: string, { lora, quantization, context }: ModelOpti
 /** Bytes per quantized weight, with its scales. */
 const PUBLISHED_BYTES = { mxfp4: 17 / 32, fp8: 33 / 32, bitsandbytes: NF4_BYTES } as const;
 
-/** What a host derives from the weights, here from config.json alone. MXFP4 covers only the experts. */
+/**
+ * The published quantization, from config.json alone; a host reads it from the weights. MXFP4 covers only the experts.
+ */
 function publishedOf(reader: ConfigReader, config: LanguageConfig): Job['model']['published'] {
   const method = quantizationOf(reader);
   if (method === undefined) return undefined;

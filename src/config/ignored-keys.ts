@@ -13,7 +13,7 @@ import { count, integer } from '../util/format.ts';
 import { type NoEffectRule, noEffectWarnings } from '../util/no-effect.ts';
 import { keyLabelsOf, writtenKeys } from './written-keys.ts';
 
-/** What is known about a run besides its settings. Rules that need a missing fact do not apply. */
+/** Facts about a run besides its settings. Rules that need a missing fact do not apply. */
 export interface RunFacts {
   /** Where all islands run. Undefined if any island may join, also a rented one. */
   readonly place?: 'local' | 'simulation' | undefined;

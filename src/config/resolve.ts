@@ -26,7 +26,7 @@ export interface ExplainedDefault {
 export interface Resolved {
   readonly job: Job;
   readonly defaults: readonly ExplainedDefault[];
-  /** What the written keys have turned off or selected. */
+  /** Notices about features that the written keys have turned off or selected. */
   readonly notices: readonly string[];
 }
 

@@ -51,7 +51,7 @@ const LOSS_SETTINGS = [
   [/^evaluation\.tokens$/, 'validation sets'],
 ] as const;
 
-/** What differs between runs whose losses are not comparable, or undefined if they are comparable. */
+/** The difference that makes the runs' losses incomparable, or undefined if they are comparable. */
 export function incomparableIn(files: readonly ReadonlyMap<string, string>[]): string | undefined {
   const differing = differences(files);
   return LOSS_SETTINGS.find(([setting]) => differing.some(({ name }) => setting.test(name)))?.[1];

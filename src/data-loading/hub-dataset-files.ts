@@ -42,7 +42,10 @@ export const manifestFileOf = (pinned: string, field: string | undefined): strin
 const readManifest = (pinned: string, field: string | undefined): DatasetManifest | undefined =>
   readRebuildable(manifestFileOf(pinned, field), manifestSchema);
 
-/** The estimated fraction of a job's text that its files hold: 1, unless it streams from the Hub. Of a mixture, the lowest. */
+/**
+ * The estimated fraction of a job's text that its files hold: 1, unless it streams from the Hub. A mixture has the
+ * lowest fraction of its sources.
+ */
 export function cachedShareOf({ data }: Pick<Job, 'data'>): number {
   if (isMixture({ data })) return Math.min(...sourceJobs({ data }).map(cachedShareOf));
   const pinned = streamedDatasetOf({ data });

@@ -22,7 +22,7 @@ export interface ImagePreparation {
   readonly format?: ImageFormat;
   /** The files that the run began with, if its images are in folders. */
   readonly listing?: ImageListing | undefined;
-  /** Of the IDX files or the images that the run began with. Absent in runs of earlier versions. */
+  /** The hash of the IDX files or the images that the run began with. Absent in runs of earlier versions. */
   readonly trainingSha256?: string;
   /** Likewise of `data.validation`. */
   readonly validationSha256?: string;

@@ -25,11 +25,11 @@ export type Preparation =
       readonly split?: SplitRule;
       /** Present if the run's length was derived from it, so that a resumed run need not count again. */
       readonly epoch?: EpochSize;
-      /** Of the local files of `data.validation`, which must not change during the run. */
+      /** The hash of the local files of `data.validation`, which must not change during the run. */
       readonly validationSha256?: string;
       /** Likewise of the local training files. Absent with private data, and in runs of earlier versions. */
       readonly trainingSha256?: string;
-      /** Of a mixture, in the order of `data.sources`. The other members then describe no data. */
+      /** The sources of a mixture, in the order of `data.sources`. The other members then describe no data. */
       readonly sources?: readonly PreparedSource[];
     }
   | {
@@ -76,7 +76,7 @@ export function withReading(preparation: TextPreparation, reading: MaybeReading)
   return { ...(Object.fromEntries(tokenizer) as TextPreparation), ...readingOf(reading) };
 }
 
-/** What a run measured of a source of its mixture when it began. The data order depends on it. */
+/** A source of a mixture, as measured when the run began. The data order depends on these values. */
 export interface PreparedSource extends Omit<Reading, 'sources'> {
   readonly name: string;
   /** The sequence length at which the source was measured. */

@@ -1,6 +1,6 @@
 import { type ErrorCode, HelioError } from '../util/errors.ts';
 
-/** What the user calls the settings that name the data. They differ for a mixture's source, and for `eval`. */
+/** The names of the data settings in messages. They differ for a mixture's source, and for `eval`. */
 export interface DataKeys {
   readonly paths: string;
   readonly field: string;

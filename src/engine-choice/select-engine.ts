@@ -46,7 +46,7 @@ export interface SelectionContext extends SelfTestContext {
   readonly explain?: (sentence: string, ok?: boolean) => void;
 }
 
-/** What the choice asks of the machine. */
+/** The probes of the machine that the choice uses. */
 export const MACHINE = {
   gpus: (environment: NodeJS.ProcessEnv): Promise<readonly Gpu[]> => detectGpus(systemProbe(environment)),
   builds: (gpus: readonly Gpu[]) => chooseBuilds(gpus),

@@ -49,7 +49,7 @@ export function columnFinder(header: readonly string[]): (name: string) => numbe
   };
 }
 
-/** What R, pandas, SQL dumps, spreadsheets and the UCI repository write for "no value". */
+/** The words that R, pandas, SQL dumps, spreadsheets and the UCI repository write for "no value". */
 const MISSING =
   /^(?:|\?+|na|n\/a|n\.a\.?|<na>|-?nan|nat|null|\(null\)|\\n|#n\/a|#nv|#(?:div\/0|value|ref|num|null)!|#name\?|#(?:wert|bezug|zahl|valeur|nombre|valore|waarde|¡valor|¡ref|¡div\/0)!|#n\/[bd])$/;
 /** Extra missing-value markers for numeric and date columns. In a categorical column they may be real labels. */

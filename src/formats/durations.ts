@@ -2,7 +2,7 @@ import { normalizeText } from './cells.ts';
 
 /** Durations and times of day as seconds: 1:30:00, 9:30 PM, 2 days 01:30:00 (pandas), 1h 30min, PT1H30M (ISO 8601). */
 
-/** What a cell with one colon, such as 12:30, means. */
+/** The format of a cell with one colon, such as 12:30. */
 export type Clock = 'h:mm' | 'm:ss';
 
 const WITH_COLONS = /^(?:(\d+) days?,? )?(\d{1,4}):([0-5]\d)(?::([0-5]\d))?(?:[.,](\d+))?(?: ?([ap])\.?m\.?)?$/;

@@ -33,7 +33,7 @@ export interface RawTable {
   /** The decimal mark and date order that the unambiguous values use. */
   readonly decimalMark?: DecimalMark | undefined;
   readonly dateOrder?: DateOrder | undefined;
-  /** What was skipped or assumed, as sentences. */
+  /** Notices about rows that were skipped, and about assumptions. */
   readonly notices: readonly string[];
 }
 
@@ -73,7 +73,7 @@ export function hasNames({ cells }: TableRecord, names: readonly string[]): bool
   return names.length > 0 && names.every((name) => find(name) !== -1);
 }
 
-/** What the rows at the end of the sample, which are data, have in common. */
+/** The common properties of the rows at the end of the sample, which are data. */
 interface Body {
   /** Columns with any content. */
   readonly used: readonly number[];

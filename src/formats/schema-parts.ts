@@ -29,7 +29,7 @@ export const within = (value: unknown, key: PropertyKey): unknown =>
 export const accepts = (parts: readonly SchemaPart[], value: unknown): boolean =>
   parts.some((part) => part.safeParse(value).success);
 
-/** The schemas inside wrappers and unions. Of a discriminated union, only the options that `value` selects. */
+/** The schemas inside wrappers and unions. A discriminated union gives only the options that `value` selects. */
 export function alternativesOf(part: SchemaPart, value: unknown): readonly SchemaPart[] {
   const { innerType, in: input, options, discriminator } = part.def;
   const inner = innerType ?? input;

@@ -1,11 +1,11 @@
 /** Guesses what the author of a file meant by a key that its schema lacks. */
 import { type KeyNames, type KeyPath, standardName, storedPath, writtenPath } from './key-names.ts';
 
-/** What a file may contain. All paths are in stored names. */
+/** The keys that a file may contain. All paths are in stored names. */
 export interface KnownKeys {
   readonly names: KeyNames;
   readonly keysAt: (path: KeyPath) => readonly string[];
-  /** What else to say if `given` is another spelling of the key `meant`, which is dotted and in standard names. */
+  /** A further note if `given` is another spelling of the key `meant`, which is dotted and in standard names. */
   readonly noteOn?: ((given: string, meant: string) => string | undefined) | undefined;
 }
 

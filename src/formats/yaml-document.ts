@@ -198,7 +198,7 @@ function bestIssue(issues: readonly Issue[]): Issue | undefined {
   return best === undefined ? issue : { ...best, path: [...issue.path, ...best.path] };
 }
 
-/** What a union alternative expected, if the value is of a different type altogether. */
+/** The type that a union alternative expected, if the value is of a different type altogether. */
 const expectedBy = (issue: Issue): string | undefined =>
   issue.path.length === 0 && !isMissing(issue) && (issue.code === 'invalid_type' || issue.code === 'invalid_value')
     ? expectedIn(issue)

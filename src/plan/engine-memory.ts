@@ -9,7 +9,7 @@
 /** Bits per frozen weight. 16 stands for the format in which the base is published. */
 export type Bits = 16 | 8 | 4;
 
-/** What memory depends on, of a model and its adapters. Counts are of parameters. */
+/** The sizes of a model and its adapters that determine memory use. Counts are of parameters. */
 export interface ModelShape {
   readonly layers: number;
   readonly width: number;
@@ -35,7 +35,7 @@ export interface ModelShape {
   readonly capsLogits: boolean;
 }
 
-/** What memory depends on, of a run. */
+/** The settings of a run that determine memory use. */
 export interface Training {
   readonly context: number;
   readonly batch: number;
@@ -43,7 +43,7 @@ export interface Training {
   readonly copies: { readonly matrices: number; readonly others: number };
   /** The formats that a GPU may give a frozen base, best first. */
   readonly formats: readonly Bits[];
-  /** Of the streamable weights of a base that is published quantized. */
+  /** Bytes per streamable weight, if the base is published quantized. */
   readonly publishedBytesPerWeight?: number;
   readonly objective?: 'dpo' | 'rl';
   readonly hasDropout?: boolean;

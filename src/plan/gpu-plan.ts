@@ -11,7 +11,7 @@ import {
 
 export interface Gpus {
   readonly count: number;
-  /** Of each GPU. */
+  /** The memory of each GPU. */
   readonly memoryBytes: number;
   /** The RAM per GPU. */
   readonly hostBytes: number;

@@ -80,7 +80,7 @@ export const bucketBytes = (parameters: number, uploadBytes: number): number =>
 /** From this size of its weights on, a merge worker keeps the state arrays on disk. */
 const WORKER_SPILL_BYTES = 2 ** 31;
 
-/** What a merge worker refuses to start without: its weights, and on disk at least the outer momentum. */
+/** The minimum that a merge worker needs to start: its weights, and on disk at least the outer momentum. */
 export function minWorkerBytes(values: number): MachineBytes {
   const bytes = FLOAT_BYTES * values;
   return { memoryBytes: bytes, diskBytes: bytes < WORKER_SPILL_BYTES ? 0 : bytes };

@@ -6,7 +6,7 @@ import { COORDINATOR_VALUES_PER_S, RANK_VALUES_PER_S, WORKER_VALUES_PER_S } from
 
 export interface WorkersPlan {
   readonly count: number;
-  /** Of each worker. */
+  /** The memory of each worker. */
   readonly memoryBytes: number;
   readonly diskBytes: number;
   /** The peak, with the default checkpoints. */

@@ -53,7 +53,7 @@ const [OWN_LOOP_BYTES, OWN_LOOP_SHARE] = [16, 0.8];
 export interface DeviceLayout {
   readonly devices: number;
   readonly fits: boolean;
-  /** Of each GPU: the least memory with this plan or, if it does not fit, with any. */
+  /** The minimum memory per GPU with this plan or, if it does not fit, with any plan. */
   readonly deviceBytes: number;
   /** The built-in engine's plan, if the model fits and its shapes are known. */
   readonly plan?: GpuPlan | undefined;

@@ -1,4 +1,4 @@
-/** What a model computed for new rows or images, and its two output formats. */
+/** A model's predictions for new rows or images, and their two output formats. */
 import { softmax } from '../ml/inference/predictor.ts';
 
 export type InputCell = string | number | boolean | null;
@@ -71,7 +71,7 @@ export function* csvLines(predictions: Predictions, separator = ','): Generator<
   for (const cells of tableRows(predictions)) yield `${cells.map(csvCell).join(separator)}\n`;
 }
 
-/** What makes a spreadsheet evaluate a cell, with the full-width forms (OWASP, "CSV Injection"). */
+/** The prefixes that make a spreadsheet evaluate a cell, with the full-width forms (OWASP, "CSV Injection"). */
 const FORMULA = /^\s*[=+\-@＝＋－＠]|^[\t\r]/;
 /** A signed number in any notation, or a dash for a missing value. Both are harmless and need no escaping. */
 const SIGNED_NUMBER = /^(?:-+|[+-]\p{Sc}?[\p{Zs}.,]?\d[\d.,'’\p{Zs}]*(?:[eE][+-]?\d+)?[%\p{Sc}]?)$/u;

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { HASH_PATTERN } from './hash.ts';
 
-/** What an admitted island learns about the `base` transfer, so that it can resume it or get the bytes elsewhere. */
+/** Describes the `base` transfer to an admitted island, so that it can resume it or get the bytes elsewhere. */
 
 const hash = z.string().regex(HASH_PATTERN);
 const size = z.int().min(0);

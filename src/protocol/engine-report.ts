@@ -2,7 +2,7 @@ import { z } from 'zod';
 
 const label = z.string().max(64);
 
-/** What an island trains with, by its own account. It is known once the island has loaded the model. */
+/** An island's engine and device, as it reports them. They are known once the island has loaded the model. */
 export const engineReportSchema = z.object({
   /** `embedded` or `pytorch`. */
   name: label,

@@ -305,7 +305,9 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     run,
     /** Heartbeat timeout in seconds, for both sides. */
     leaseS: finite.positive(),
-    /** What `welcome` will say, for a run with a base model (capability `preview`). No download starts before `resume`. */
+    /**
+     * A preview of `welcome`, for a run with a base model (capability `preview`). No download starts before `resume`.
+     */
     preview: z
       .object({
         job: z.record(z.string(), z.unknown()),

@@ -10,7 +10,10 @@ const label = z
   .max(MAX_CHARS, `must have at most ${MAX_CHARS} characters`)
   .regex(/^(?:[^\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]|\u200c|\u200d)*$/u, 'must be one line without control characters');
 
-/** What an island's owner consents to show on a run's public page. An island without a profile is anonymous there. */
+/**
+ * The profile that an island's owner consents to show on a run's public page. An island without a profile is anonymous
+ * there.
+ */
 export const publicProfileSchema = z.object({
   name: label.describe('Your name on the public page of a run.'),
   region: label.optional().describe('Your region on that page, as free text, such as "Bavaria, Germany".'),

@@ -129,7 +129,10 @@ export const forUpload = ({ tokens, logProbs }: Completion): Completion => ({
 export const countTokens = (completions: readonly Pick<Completion, 'tokens'>[]): number =>
   completions.reduce((sum, completion) => sum + completion.tokens.length, 0);
 
-/** What an island signs for a group. It has the form of an update's claim, so that rollouts earn ordinary receipts. */
+/**
+ * The claim that an island signs for a group. It has the form of an update's claim, so that rollouts earn ordinary
+ * receipts.
+ */
 export async function rolloutClaim(
   run: string,
   { id, version, completions }: Pick<RlRollouts, 'id' | 'version' | 'completions'>,

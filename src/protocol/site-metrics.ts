@@ -1,6 +1,6 @@
 import { z } from 'zod';
 
-/** What a federation site reports about the final model on its held-out examples. No value belongs to one example. */
+/** A federation site's metrics of the final model on its held-out examples. No value belongs to one example. */
 
 /** A site with fewer held-out examples reports nothing: its totals would describe single examples. */
 export const MIN_REPORTED_EXAMPLES = 10;

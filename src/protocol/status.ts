@@ -85,7 +85,7 @@ export const explainedStatusSchema = z.object({
     .string()
     .max(64)
     .regex(/^[a-z][a-z0-9-]*$/),
-  /** What happens next. `atS` is Unix time in seconds, or null if unknown. */
+  /** The next event. `atS` is Unix time in seconds, or null if unknown. */
   next: z.object({ what: sentence, atS: z.number().nullable() }).nullable(),
   /** A command that resolves the situation. */
   fix: z.string().max(500).nullable(),

@@ -21,7 +21,7 @@ export function writePageAddress(folder: string, address: PageAddress | undefine
   else writeFileAtomic(fileIn(folder), `${JSON.stringify(address)}\n`, 0o600);
 }
 
-/** What the page shows now; undefined if it is not running. */
+/** The page's current state; undefined if the page is not running. */
 export async function askPage(folder: string): Promise<HomeResponse | undefined> {
   const address = readPageAddress(folder);
   if (address === undefined) return undefined;

@@ -29,7 +29,7 @@ export interface RunView extends RunRecord {
   readonly billedMicro: number | null;
   /** Set for a job of a community server, whose `tenant` is a key for that job alone. */
   readonly isJob?: boolean;
-  /** Of the whole job, as its tenant sees it. */
+  /** The emissions of the whole job, as its tenant sees them. */
   readonly emissions?: Emissions;
 }
 
@@ -72,7 +72,7 @@ export interface HomeOverview extends HomeTotals {
   /** The last four weeks, oldest first. */
   readonly days: readonly DayTotals[];
   readonly account: Omit<MarketAccount, 'link' | 'runs'> | null;
-  /** What exported power earns; null if the owner has not entered it. */
+  /** The feed-in tariff; null if the owner has not entered it. */
   readonly feedIn: { readonly perKWh: number; readonly currency: string } | null;
   /** Whether a paused island has freed its engine's memory. */
   readonly isEngineFreed: boolean;

@@ -30,7 +30,7 @@ export function energySummary(energy: RunEnergy, cpuS: number, factors: EnergyFa
   return { energyWh: totalWh, gCO2e: attributionalG, energyQuality: qualityOfTotal(energy.qualityWh), ...methods };
 }
 
-/** What a page says about its energy figure. The two methods give very different figures for the same work. */
+/** A page's explanation of its energy figure. The two methods give very different figures for the same work. */
 export function energyBasisOf(
   { withBooks, islands, unreportedWh }: RunEnergy,
   { wattsPerCore }: EnergyFactors,

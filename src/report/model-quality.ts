@@ -88,7 +88,7 @@ export function headlineOf(
   };
 }
 
-/** What happened to a run that diverged and what to change, as two lines. Empty for other runs. */
+/** The cause and the remedy of a divergence, as two lines. Empty for other runs. */
 export const divergenceLines = ({ diverged }: Pick<Summary, 'diverged'>): readonly string[] =>
   diverged === undefined ? [] : [`${diverged.what.replace(/^t/, 'T')}.`, `${diverged.remedy}.`];
 

@@ -28,7 +28,7 @@ export function adapterBaseText({ quantization, into, originalLoss, dequantizedL
 export const ENDLESS_WARNING =
   "The model does not end its answers: the sample ran on to sample.tokens. Train for longer, check that the chat template ends each answer with a stop token, or train that token's embedding with model.lora.modulesToSave.";
 
-/** What a reader must know beside the headline loss. */
+/** The notices that qualify the headline loss. */
 export const savedModelNotices = (s: {
   readonly adapterMerge?: Summary['adapterMerge'] | undefined;
   readonly lossNotice?: string | undefined;

@@ -248,7 +248,7 @@ function costFacts(s: Summary): readonly Fact[] {
 /** A longer history of faults is only counted. */
 const MAX_LISTED_FAULTS = 2;
 
-/** What the user should act on, most urgent first. */
+/** The warnings that the user should act on, most urgent first. */
 function warningsOf(s: Summary): readonly string[] {
   const [suspensions, rollbacks] = [suspensionLines(s), rollbackLines(s)];
   const worseSites = s.islandDetails.flatMap(({ island, measured }) =>

@@ -2,7 +2,10 @@ import { holdsOutOwn, sendsMetrics } from '../protocol/run-file/job.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import { runKindOf } from '../protocol/run-file/run-kind.ts';
 
-/** What a site reveals in a run beyond any privacy budget. `site review` and `join` both print these. */
+/**
+ * Warnings about data that a site reveals in a run beyond any privacy budget. `site review` and `join` both print
+ * these.
+ */
 export function privacyWarnings(job: Job, { evaluates = true, isCapped = false } = {}): readonly string[] {
   const kind = runKindOf(job);
   if (kind.name === 'analytics')

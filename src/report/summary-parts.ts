@@ -1,4 +1,4 @@
-/** What the short and the full summary have in common, so that they cannot disagree. */
+/** The parts that the short and the full summary share, so that they cannot disagree. */
 
 import { statSync } from 'node:fs';
 import path from 'node:path';
@@ -31,7 +31,7 @@ export function reportIn(folder: string): string | undefined {
 
 type Step = readonly [label: string, text: string];
 
-/** What to do with the saved model, the most useful first. */
+/** Suggested commands for the saved model, the most useful first. */
 export function nextSteps(s: Summary, folder: string, sample: SampleSettings | undefined): readonly Step[] {
   if (s.simulated !== undefined) return [];
   if (s.personal !== undefined) return [['last layer', 'is untrained: each island has its own, and a complete model']];

@@ -70,7 +70,7 @@ export interface Summary {
   };
   /** Set in an open run if the `after` figures are null because only one island has measured them. */
   readonly isLossUnconfirmed?: true;
-  /** Of a data mixture. */
+  /** The results of each source of a data mixture. */
   readonly sources?: readonly SourceResult[];
   /** Set if a figure is not that of the base, or of the saved files: how it was measured instead. */
   readonly lossNotice?: string;

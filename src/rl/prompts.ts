@@ -22,7 +22,7 @@ export interface Prompt {
   /** The file and line. */
   readonly where: string;
   readonly content: string | readonly Message[];
-  /** What the chat template receives besides the messages. */
+  /** The chat template's variables besides the messages. */
   readonly template?: Omit<Conversation, 'messages'>;
   readonly answer: string | null;
   readonly alternatives?: readonly string[];

@@ -13,7 +13,7 @@ export type BuiltinReward = Exclude<RewardSettings, { readonly kind: 'function' 
   readonly isBeforeV4?: boolean;
 };
 
-/** What a reward function receives, and a reward command reads as JSON. */
+/** The input of a reward function, which a reward command reads as JSON. */
 export interface RewardInput {
   /** The prompt's text; for a conversation, its last message. */
   readonly prompt: string;
@@ -106,7 +106,7 @@ export function answerProblem(reward: RewardSettings, answer: string): string | 
   return reward.kind === 'json' ? problemOf(() => schemaProblem(tryParseJson(answer))) : undefined;
 }
 
-/** What is wrong with the reward's own pattern or schema, or undefined. */
+/** The error in the reward's own pattern or schema, or undefined. */
 export function settingsProblem(reward: RewardSettings): string | undefined {
   if (reward.kind === 'json') return problemOf(() => schemaProblem(reward.schema ?? {}));
   const pattern = reward.kind === 'regex' ? reward.pattern : 'extract' in reward ? reward.extract : undefined;

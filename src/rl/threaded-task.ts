@@ -7,7 +7,7 @@ import { ThreadClient } from '../util/threads.ts';
 export type PromptText = Omit<TaskPrompt, 'score'>;
 type Completions = Parameters<TaskPrompt['score']>[0];
 
-/** What `task-thread.ts` answers. */
+/** The calls that `task-thread.ts` answers. */
 export interface TaskCalls {
   open(
     job: Job,

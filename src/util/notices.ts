@@ -38,7 +38,7 @@ export type Say = (sentence: string, code?: NoticeCode) => void;
 export interface Notice {
   readonly sentence: string;
   readonly code?: NoticeCode | undefined;
-  /** What a log shows before the sentence, such as the island's name. */
+  /** The text that a log shows before the sentence, such as the island's name. */
   readonly prefix?: string | undefined;
 }
 

@@ -1,4 +1,4 @@
-"""What Triton needs at run time: the system's C compiler, and a cache folder. Does not import PyTorch."""
+"""Triton's run-time requirements: the system's C compiler and a cache folder. Does not import PyTorch."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from heliotrope import _platform
 
 
 def missing_for_triton() -> str | None:
-    """What to install so that Triton works, looked for as in `triton/runtime/build.py`."""
+    """The package that Triton lacks, if any, looked for as in `triton/runtime/build.py`."""
     if sys.platform != "linux":
         # Triton for Windows brings its own compiler.
         return None

@@ -1,4 +1,4 @@
-/** What is known about AMD and Intel GPUs from their names and PCI ids alone. */
+/** Properties of AMD and Intel GPUs that follow from their names and PCI ids alone. */
 
 import type { Gpu } from './gpu.ts';
 

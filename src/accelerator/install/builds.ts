@@ -45,7 +45,10 @@ export interface BuildChoice {
   readonly reasons: readonly string[];
 }
 
-/** What `python/src` imports besides PyTorch. Each has wheels for every supported platform and Python version. */
+/**
+ * The packages that `python/src` imports besides PyTorch. Each has wheels for every supported platform and Python
+ * version.
+ */
 export const PACKAGES: readonly string[] = [
   'accelerate==1.16.0',
   'bitsandbytes==0.51.0',

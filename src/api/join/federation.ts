@@ -1,4 +1,4 @@
-/** What `join` adds for a site with its own data: the data's ledger, the contract, the audit log and the result. */
+/** The parts of `join` for a site with its own data: the data's ledger, the contract, the audit log and the result. */
 
 import path from 'node:path';
 import { storedJobOf } from '../../config/run-file.ts';

@@ -63,7 +63,10 @@ export function islandNameOf(options: JoinOptions): string {
   return name;
 }
 
-/** What the owner consents to publish: from the options, else from the site file. @throws HelioError HELIO-1006 */
+/**
+ * The profile that the owner consents to publish: from the options, else from the site file. @throws HelioError
+ * HELIO-1006
+ */
 export function publicProfileOf(options: JoinOptions, ofSite: PublicProfile | undefined): PublicProfile | undefined {
   const { publicName: name = ofSite?.name, publicRegion: region = ofSite?.region } = options;
   if (name === undefined && region === undefined) return undefined;

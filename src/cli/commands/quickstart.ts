@@ -32,7 +32,7 @@ const COMMUNITY_JOB = 'quickstart-community.yaml';
  * in one process, which scales less well.
  */
 const COMPARE_TIME_FACTOR = 2.5;
-/** Of the five homes of examples/homes.yaml, about three have power at a time. */
+/** About three of the five homes of examples/homes.yaml have power at a time. */
 const HOMES_TRAINING = 3;
 
 interface Compared {

@@ -56,7 +56,7 @@ export async function budget(options: BudgetOptions, { environment, json }: Comm
   return 0;
 }
 
-/** What a data set and its copies have spent. By default, ε is given at the δ of its cap. */
+/** The privacy budget that a data set and its copies have spent. By default, ε is given at the δ of its cap. */
 export function spendingIn(store: LedgerStore, data: DataSet, earlierEpsilon: number, delta?: number): Spending {
   const ids = store.idsLike(data);
   const caps = store.capsOn(ids).map(({ epsilon, delta }) => ({ epsilon, delta }));

@@ -9,7 +9,7 @@ const SHARED_OPTIONS: readonly string[] =
 const PYTHON_OPTIONS: readonly string[] = ['--compile', '--no-compile', '--exact', '--invitation-file'];
 const PYTHON_DEVICES: readonly string[] = ['xpu', 'mps'];
 
-/** What a run cannot use on the Python island, in short. The manual has the complete list. */
+/** The features that a run cannot use on the Python island, in short. The manual has the complete list. */
 export const PYTHON_ISLAND_LACKS =
   'reinforcement learning, federated analytics, verification, butterfly exchange and energy plans';
 

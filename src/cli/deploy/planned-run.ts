@@ -89,7 +89,10 @@ export function readPlan(file: string): DeployedPlan {
   return plan;
 }
 
-/** What the exchange needs on each node, in addition to the script's own memory. Undefined if the plan does not say. */
+/**
+ * The memory that the exchange needs on each node, in addition to the script's own memory. Undefined if the plan does
+ * not say.
+ */
 export function exchangeGibPerNode({ islands }: DeployedPlan): number | undefined {
   const nodeBytes = islands.map(({ devices, rankBytes = 0 }) => gpusPerNode(devices) * rankBytes);
   return gibibytes(Math.max(...nodeBytes)) || undefined;

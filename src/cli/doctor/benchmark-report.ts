@@ -35,7 +35,7 @@ export function trainingFindings(benchmark: TrainingBenchmark): readonly Finding
 
 /**
  * A report that its owner can publish. Remedies and error messages may hold paths, so the home folder, which usually
- * contains the user's name, is replaced. Of any other path, only the last component is kept.
+ * contains the user's name, is replaced. Any other path is reduced to its last component.
  *
  * @param findings on the hardware and the engine only: those of the site file would reveal a location
  */

@@ -33,7 +33,7 @@ export interface TrialResult {
   readonly steps: readonly { readonly loss: number; readonly gradNorm: number }[];
   readonly precision: string;
   readonly plan: string;
-  /** Of the last step. */
+  /** The throughput of the last step. */
   readonly tokensPerS: number;
   readonly plannedBytes: number;
   /** Null if the device does not record it. */

@@ -21,7 +21,7 @@ export interface TrainingRates {
   readonly tokensPerS: number;
   /** The share of wall time spent in training steps. */
   readonly utilization: number;
-  /** Of the whole CPU and all GPUs, other programs included. Null without a power reading in the interval. */
+  /** Energy use of the whole CPU and all GPUs, other programs included. Null without a power reading. */
   readonly energy: ({ readonly joulesPerToken: number; readonly watts: number } & Origin) | null;
 }
 

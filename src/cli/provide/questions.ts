@@ -36,7 +36,7 @@ export interface Flags {
   readonly idleOnly?: boolean;
 }
 
-/** What the meters measure, so that the matching questions can be skipped. */
+/** The quantities that the meters measure, so that the matching questions can be skipped. */
 export interface Metered {
   readonly power: boolean;
   readonly battery: boolean;

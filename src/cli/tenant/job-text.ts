@@ -1,4 +1,4 @@
-/** What the tenant's commands print. Times are local. */
+/** The output of the tenant's commands. Times are local. */
 
 import type { HostedJob, JobEvent, JobQuote, TenantAccount } from '../../api-schemas/community.ts';
 import { holderText, INCOMPLETE_HOLDERS_TEXT, restrictionText } from '../../api-schemas/machine-text.ts';

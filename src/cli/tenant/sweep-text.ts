@@ -1,4 +1,4 @@
-/** What the tenant's commands print about sweeps. */
+/** The output of the tenant's commands about sweeps. */
 import type { Sweep, SweepTrial } from '../../api-schemas/sweeps.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';

@@ -93,7 +93,7 @@ function lengthNotices(job: Job): readonly string[] {
   return [`This run may train badly or diverge: it has ${rounds}, but ${needs}. Set ${suggestion(job, risks)}.`];
 }
 
-/** What to change after a run has diverged, as a sentence without its full stop. */
+/** The remedy for a diverged run, as a sentence without its full stop. */
 export function divergenceRemedy(job: Job): string {
   const { outer, inner } = job;
   const rates = extremeRates(job);

@@ -1,6 +1,6 @@
-/** What is known about a run besides its file. A default that lacks its facts gets a value for a typical run. */
+/** Facts about a run besides its file. A default that lacks its facts gets a value for a typical run. */
 export interface Facts {
-  /** Of the base model. */
+  /** The hidden size of the base model. */
   readonly width?: number | undefined;
   readonly contextLength?: number | undefined;
   readonly data?: DataFacts | undefined;

@@ -64,7 +64,7 @@ export function lengthDefaults(
       !hasBegun && limit !== undefined && limit < Math.min(totalSteps, steps * islands) && shared(limit),
     ];
   }
-  // Of several limits, the first ends a new run. A stored run follows the steps, which the user may have raised.
+  // A new run ends at its first limit. A stored run follows the steps, which the user may have raised.
   if (limit !== undefined && (isEndless(stop.steps) || (data !== undefined && limit < stop.steps * islands)))
     return [shared(limit)];
   if (isEndless(stop.steps))

@@ -83,7 +83,7 @@ export interface ChunkSum {
 export interface UpdateNorm {
   readonly length: number;
   readonly kept: boolean;
-  /** Of a stored update: values of Δₘ at positions that depend only on the fragment. */
+  /** Values of Δₘ at positions that depend only on the fragment. Set if the update was stored. */
   readonly sample?: Float32Array;
 }
 

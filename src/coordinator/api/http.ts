@@ -72,7 +72,7 @@ const statusSchema = z
     merges: z.int(),
     mergedTokens: z.number(),
     validationLoss: z.number().nullable(),
-    /** Of a data mixture: the validation loss of each source. */
+    /** The validation loss of each source of a data mixture. */
     sourceLosses: z.record(z.string(), z.number()).optional(),
     checkpoint: z.string().nullable(),
     /** Islands that did not save their local state for the latest checkpoint. */

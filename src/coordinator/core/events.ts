@@ -292,7 +292,7 @@ export type RunRecord =
       readonly bases?: readonly BaseStorage[];
       /** Each federation site's result on its own data. Visible to the host only. */
       readonly sites?: readonly MeasuredSite[];
-      /** Of a data mixture: the loss of each source, by name. `loss` is their mean under fixed weights. */
+      /** The loss of each source of a data mixture, by name. `loss` is their mean under fixed weights. */
       readonly sourceLosses?: Readonly<Record<string, number>>;
     }
   /** No island could validate in time. The run continues. */

@@ -14,7 +14,7 @@ import type { Transition } from './transition.ts';
 
 /** Keeps the time below the allowed share, which must also cover the final validation and checkpoint. */
 const SAFETY_FACTOR = 1.25;
-/** What merges, and what checkpoints, may each write per day, and best models half of it: 600 TBW last 20 years. */
+/** Daily write limit for merges, and again for checkpoints; best models get half. 600 TBW then last 20 years. */
 const DISK_BYTES_PER_DAY = 32e9;
 /** The host's weights and momentum, and an island's weights and two moments, in float32. */
 export const CHECKPOINT_BYTES_PER_PARAMETER = 20;
@@ -55,7 +55,7 @@ export function isValidationDue(tx: Transition): boolean {
   return hasPassed(tx, validation, evaluation.everyMerges, lacksCandidate ? 0 : intervalMs);
 }
 
-/** Of many short epochs, not all are validated. */
+/** A run with more epochs than this validates only some of them. */
 const MAX_EPOCH_VALIDATIONS = 100;
 
 function hasEndedEpoch({ settings: { evaluation, steps }, state }: Transition, last: Occurrence): boolean {

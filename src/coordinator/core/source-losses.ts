@@ -1,6 +1,6 @@
 /**
- * Validation of a data mixture. Of `S` sources, part `i` belongs to source `i mod S`. Sources differ in their losses, so
- * a part is cross-checked only against others of its source.
+ * Validation of a data mixture. With `S` sources, part `i` belongs to source `i mod S`. Sources differ in their losses,
+ * so a part is cross-checked only against others of its source.
  */
 import { combineParts, requestRechecks, type ValidationResult } from './evaluation-answers.ts';
 import type { EvaluationPart, PartAnswer } from './evaluation-state.ts';
@@ -76,8 +76,8 @@ export function combineSources(
 }
 
 /**
- * Each evaluator's estimate of the validation loss: its mean over the tokens that it scored. Of a mixture, it has scored
- * only some sources, and the accepted losses stand in for the others.
+ * Each evaluator's estimate of the validation loss: its mean over the tokens that it scored. In a mixture, it has
+ * scored only some sources, and the accepted losses stand in for the others.
  */
 export function evaluatorLosses(
   mixture: MixtureSettings | undefined,

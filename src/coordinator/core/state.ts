@@ -98,7 +98,7 @@ export interface RunSettings {
   readonly work?: WorkSettings | undefined;
   /** Absent in simulations, and in logs from earlier versions. */
   readonly dataOrder?: DataOrder;
-  /** What a resume must not change (`run/lifecycle/run-inputs.ts`). Only in stored sessions. */
+  /** The inputs that a resume must not change (`run/lifecycle/run-inputs.ts`). Only in stored sessions. */
   readonly inputs?: Readonly<Record<string, unknown>>;
   readonly mixture?: MixtureSettings;
   /** The inner optimizer of a fine-tune whose outer step follows its islands (`outer.elastic`). */
@@ -182,7 +182,7 @@ export interface RunState {
   readonly lastRobustLoss?: number;
   /** Set if outlying island results were clamped when the last validation loss was computed. */
   readonly lastLimited?: LimitedLoss | null;
-  /** Of a data mixture: the losses of which `lastLoss` is the mean. */
+  /** The losses of a data mixture's sources. `lastLoss` is their mean. */
   readonly lastSourceLosses?: SourceLosses | undefined;
   readonly firstSourceLosses?: SourceLosses;
   /** A classifier's validation accuracy, initially and at the last evaluation. */

@@ -8,7 +8,7 @@ import { MAX_SLICE_REQUESTS, SLICES_PATH } from '../../protocol/slices.ts';
 import { freeIfUnshared, freeNow } from '../../util/floats.ts';
 import type { SliceLink } from './slice-link.ts';
 
-/** What the URLs of one upload or download permit. */
+/** The permissions of the URLs of one upload or download. */
 export type Grant = {
   readonly link: SliceLink;
   /** The exact size of a slice. */

@@ -52,7 +52,7 @@ export interface AssignedRound {
   readonly ranges?: Ranges;
 }
 
-/** What step checks need of the coordinator. */
+/** The coordinator's interface for step checks. */
 export interface StepChecksHost {
   send(island: string, message: CoordinatorMessage): void;
   ban(island: string, reason: string): Promise<void>;

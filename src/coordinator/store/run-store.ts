@@ -73,7 +73,9 @@ export interface RunStore {
   close(): Promise<void>;
 }
 
-/** What outlives checkpoints: the best weights, those being validated, a hand-over's state, and stream positions. */
+/**
+ * Blobs that outlive checkpoints: the best weights, those being validated, a hand-over's state, and stream positions.
+ */
 export interface Pins {
   readonly best: { readonly model: ValidatedModel & Resumable; readonly blobs: Snapshot['blobs'] };
   /** The best model from before the results of one island alone, in case those prove false. */

@@ -35,7 +35,7 @@ export interface ImageFolder {
   readonly listing: ImageListing;
   /** The file of each example. */
   readonly imageFiles: readonly string[];
-  /** What was skipped or converted. */
+  /** Notices about images that were skipped or converted. */
   readonly notices: readonly string[];
 }
 

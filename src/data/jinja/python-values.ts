@@ -102,7 +102,7 @@ export function contains(container: Value, item: Value): boolean {
   return value.includes(item.value);
 }
 
-/** What a loop over the value visits. An undefined value is empty. */
+/** The items that a loop over the value visits. An undefined value is empty. */
 export function itemsOf(given: Value): readonly Value[] {
   const { value } = given;
   if (Array.isArray(value)) return value;

@@ -6,7 +6,7 @@ import type { Label } from './labels.ts';
  * by class a row number gives the answer away.
  */
 
-/** What pandas, R and Spark call the index that they write. */
+/** The names that pandas, R and Spark give the index that they write. */
 const INDEX_NAME = /^(?:unnamed: \d+(?:\.\d+)?|__index_level_\d+__|\.\.\.1|row\.?names|_c0)$/;
 const ROW_NAME = /^(?:index|idx|row|row (?:number|no|num)|no|nr|#|s no|sl no|serial(?: no| number)?)$/;
 /** Column names that may mean a row number or a measurement: NO (nitric oxide), or a price index. */

@@ -16,7 +16,7 @@ export interface TableExamples extends Split {
   /** The examples, with features not yet standardized. Rows without a target are left out. */
   readonly set: ExampleSet;
   readonly layout: TableLayout;
-  /** What was skipped, filled in or guessed. */
+  /** Notices about values that were skipped, filled in or guessed. */
   readonly notices: readonly string[];
   /** How each column was interpreted; set only if the column types were inferred in this call. */
   readonly readings?: readonly ColumnReading[];

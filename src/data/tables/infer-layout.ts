@@ -13,7 +13,7 @@ import { listed, requireColumn, type TablePart, unusable } from './table-parts.t
 
 /** Decides, once for a run and from the host's table, which columns are features and how each becomes numbers. */
 
-/** What a run file says about its table. */
+/** The run file's settings for its table. */
 export interface TableRequest extends Pick<TableFormat, 'decimal' | 'dateOrder'> {
   readonly target: readonly string[];
   /** If omitted, an integer target is a class. With `auto`, more than ten distinct integers mean regression. */

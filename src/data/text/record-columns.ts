@@ -19,7 +19,7 @@ import {
 } from './field-names.ts';
 import { choiceColumns } from './multiple-choice.ts';
 
-/** What the names of a file's columns say about its records, before any record is read. */
+/** Infers the layout of a file's records from its column names, before any record is read. */
 
 /** The record layout that these field or column names indicate; undefined for a table. */
 export function layoutOfColumns(columns: readonly string[], version?: number): 'text' | 'conversations' | undefined {

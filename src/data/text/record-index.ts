@@ -15,7 +15,7 @@ export interface RecordFile {
 /** Records are fetched in groups, so that a file is opened once for many of them. */
 const GROUP = { records: 4_096, bytes: 2 ** 22 };
 
-/** What a record contributes to training, without its place in the files. Versions 4 and 5 split records alike. */
+/** A record's training content, without its place in the files. Versions 4 and 5 split records alike. */
 const contentOf = (document: Document): string =>
   JSON.stringify(document, (key, value: unknown) =>
     key === 'source' || key === 'isBeforeV5' ? undefined : typeof value === 'bigint' ? String(value) : value,

@@ -1,4 +1,4 @@
-/** What the readers of all record layouts share: the state of one reading, and how a field becomes text or a chat. */
+/** Shared by the readers of all record layouts: the state of one reading, and how a field becomes text or a chat. */
 import type { HelioError } from '../../util/errors.ts';
 import { ASSISTANT, isTrained, textOf } from '../chat/conversation.ts';
 import { readConversation } from '../chat/read-conversation.ts';

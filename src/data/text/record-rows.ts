@@ -22,7 +22,10 @@ export interface RowCount {
 
 const TAG = /<[^<>\s]{1,40}>|\[\/?[A-Z_]{1,40}\]/g;
 
-/** What a template can branch on: roles, fields, empty contents, and the template's own tags inside a content. */
+/**
+ * The properties that a template can branch on: roles, fields, empty contents, and the template's own tags inside a
+ * content.
+ */
 export const shapeOf = ({ messages, tools, chat_template_kwargs: variables }: Conversation, template: string): string =>
   JSON.stringify([
     tools !== undefined,

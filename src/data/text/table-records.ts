@@ -23,7 +23,7 @@ export interface FileRecords {
   /** Set for CSV and workbooks, where every value is text. */
   readonly isTable?: boolean;
   readonly delimiter?: string;
-  /** What was skipped or guessed, as sentences. */
+  /** Notices about rows and values that were skipped or guessed. */
   readonly notices: readonly string[];
 }
 

@@ -10,7 +10,7 @@ export interface TextFile {
   readonly name: string;
   /** Whether each line of the copy begins with its line number in the original file and a tab. */
   readonly hasPlaces?: boolean;
-  /** What the copy leaves out of the original file, as sentences. */
+  /** Notices about the parts of the original file that the copy leaves out. */
   readonly notices?: readonly string[];
 }
 

@@ -49,7 +49,7 @@ export const emissionsOf = (of: {
     ? { gCO2e: of.attributionalG, method: 'location-based' }
     : { gCO2e: of.marginalG, method: 'marginal' };
 
-/** Of a run, job or sweep in the API. A server of an earlier version sends only `gCO2e`, which is location-based. */
+/** The emissions to show for a run, job or sweep. Earlier servers send only `gCO2e`, which is location-based. */
 export const shownEmissions = (of: {
   readonly gCO2e: number | null;
   readonly emissions?: Emissions | undefined;

@@ -37,7 +37,7 @@ export const REGION_NAMES: Readonly<Record<GridRegion, string>> = {
   GB: 'Great Britain',
 };
 
-/** What a home gets in a region, or without one. */
+/** Describes the grid data that a home gets in a region, or without one. */
 export function regionText(region: GridRegion | 'none'): string {
   if (region === 'none')
     return 'Without live data on your grid’s emissions, work can wait only for solar power or a lower price, unless your community supplies such data.';

@@ -14,7 +14,7 @@ type Point = readonly [elapsedS: number, gPerKW: number, knownS: number];
 export interface Footprint {
   /** Ever further apart, so that months need a few hundred points. The last one is the latest sample. */
   readonly reference: readonly Point[];
-  /** Of all leased time, including downloads and hand-overs. */
+  /** The emissions of all leased time, including downloads and hand-overs. */
   readonly usedG: number;
   /** The time and energy that one machine needs for the progress so far. */
   readonly aloneS: number;

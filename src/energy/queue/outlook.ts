@@ -1,4 +1,4 @@
-/** What a kWh of training on one machine emits now, and what it may emit in the next hours. */
+/** The emissions of a kWh of training on one machine, now and as forecast for the next hours. */
 
 export const HOUR_S = 3_600;
 export const DAY_HOURS = 24;
@@ -25,7 +25,7 @@ export function meanRate({ nowGPerKWh, gPerKWh }: Outlook, hour: number): number
   return gPerKWh.subarray(hour * SCENARIOS, (hour + 1) * SCENARIOS).reduce((a, b) => a + b) / SCENARIOS;
 }
 
-/** What a provider knows. The series are hourly, from the start of the current hour. */
+/** A provider's grid signal. The series are hourly, from the start of the current hour. */
 export interface GridSignal {
   readonly nowGPerKWh: number;
   /** A forecast of the grid's rate; null where there is none. */

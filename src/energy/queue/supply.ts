@@ -94,7 +94,7 @@ export const kWhPerToken = ({ machine, tokensPerS }: Fit): number => machine.wat
 /** At most this share of a machine's power counts as standby, so that a false claim cannot make its tokens free. */
 const MAX_STANDBY_SHARE = 0.5;
 
-/** What training adds to the energy that the machine uses anyway. Only this part can move to another hour. */
+/** The energy that training adds to what the machine uses anyway. Only this part can move to another hour. */
 export const addedKWhPerToken = (fit: Fit): number =>
   kWhPerToken(fit) * (1 - Math.min(MAX_STANDBY_SHARE, (fit.machine.standbyWatts ?? 0) / fit.machine.watts));
 

@@ -1,4 +1,4 @@
-/** What a job's tokens emit on a machine now, and how many it can expect to train for less if it waits. */
+/** The current emissions of a job's tokens on a machine, and how many it can expect to train for less if it waits. */
 
 import {
   addedKWhPerToken,

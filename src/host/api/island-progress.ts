@@ -8,7 +8,7 @@ const BROWSER_NAME = /^browser-[a-z0-9]{6}$/;
 const SHARES_CACHE_MS = 1_000;
 const SAMPLE_CACHE_MS = 10_000;
 
-/** What the join page shows about the run. Undefined for a federation, and unless `island` is a browser in the run. */
+/** The run's progress, for the join page. Undefined for a federation, and unless `island` is a browser in the run. */
 export async function islandProgressOf(source: RunSource, island: string | undefined): Promise<Offer['progress']> {
   if (island === undefined || !BROWSER_NAME.test(island) || source.job.data.private) return undefined;
   const { state, validationLoss, losses } = await lineOf(source);

@@ -97,7 +97,7 @@ export class Grants {
     return timingSafeEqual(Buffer.from(sha256(secret)), Buffer.from(grant.sha256)) ? grant : undefined;
   }
 
-  /** Consumes a single-use link. Of two concurrent requests, only one succeeds. */
+  /** Consumes a single-use link. Only one of two concurrent requests succeeds. */
   useUp(secret: string): Grant | undefined {
     const grant = this.find(secret, 'link');
     if (grant === undefined) return undefined;

@@ -39,7 +39,7 @@ export type Manifest = z.output<typeof manifestSchema>;
 export const totalBytesOf = (files: readonly { readonly bytes: number }[]): number =>
   files.reduce((sum, { bytes }) => sum + bytes, 0);
 
-/** What a folder holds, apart from what a new file system has. */
+/** A folder's entries, apart from those of a new file system. */
 export const contentsOf = (folder: string): readonly string[] =>
   existsSync(folder) ? readdirSync(folder).filter((name) => name !== 'lost+found') : [];
 
@@ -92,7 +92,7 @@ export async function writeBackup(
   }
 }
 
-/** Of two commands with the same folder, only one can create `files/`. */
+/** Only one of two commands with the same folder can create `files/`. */
 async function claim(folder: string): Promise<void> {
   if (contentsOf(folder).length > 0)
     throw new HelioError('HELIO-1006', `${folder} is not empty.`, 'Name a new folder for each backup.');

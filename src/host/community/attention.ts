@@ -1,4 +1,4 @@
-/** What needs the operator's attention. Pure; `../api/overview-routes.ts` gathers the facts. */
+/** Lists the problems that need the operator's attention. Pure; `../api/overview-routes.ts` gathers the facts. */
 import type { Attention, AttentionItem, QueueEntry } from '../../api-schemas/administration.ts';
 import type { HostedJob } from '../../api-schemas/community.ts';
 import { OPEN_SERVER_TEXT } from '../../api-schemas/machine-text.ts';

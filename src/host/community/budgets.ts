@@ -23,7 +23,7 @@ export const transferOf = ({ id }: Pick<JobRecord, 'id'>, amountMicro: number): 
       : { reference: `${amountMicro > 0 ? 'budget' : 'refund'} of ${id} ${randomUUID().slice(0, 8)}`, amountMicro },
 });
 
-/** What the job may still take from its payer. */
+/** The credits that the job may still take from its payer. */
 const unfundedMicro = ({ budgetMicro, fundedMicro }: JobRecord): number =>
   Math.max(0, (budgetMicro ?? Number.POSITIVE_INFINITY) - fundedMicro);
 

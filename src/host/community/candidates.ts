@@ -22,7 +22,7 @@ const RL_SPEED_SHARE = 0.25;
 
 const networkWh = (bytes: number): number => networkEnergy(bytes, SUSTAINABLE_WEB_DESIGN).wh;
 
-/** What the placer knows at the time of one decision or forecast. */
+/** The placer's inputs for one decision or forecast. */
 export interface CandidateContext {
   readonly market: Market;
   readonly supply: Supply;

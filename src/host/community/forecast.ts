@@ -31,7 +31,7 @@ export interface Forecast {
   /** The most islands at one time. */
   readonly islands: number;
   readonly costMicro: number;
-  /** What each machine trains, and bills. */
+  /** The work that each machine trains and bills. */
   readonly shares: readonly WorkShare[];
   readonly energyWh: number;
   readonly gCO2e: number;

@@ -1,4 +1,4 @@
-/** What a job holds on the market, and what it wants and can pay for. */
+/** A job's demand on the market: its leases, and the machines that it wants and can pay for. */
 
 import type { QueuedJob } from '../../energy/queue/place-jobs.ts';
 import { escrowOf, fundsOf } from '../../market/core/ledger/accounts.ts';

@@ -4,7 +4,7 @@ import type { LeaseView, ParticipantView } from '../../market/server/schema.ts';
 import { HelioError } from '../../util/errors.ts';
 import { LEAVE_S } from './fleet.ts';
 
-/** What the mover uses of a run. */
+/** The part of a run that the mover uses. */
 export interface HandOverRun {
   limit(maxIslands: number): void;
   /** Resolves once the work and the optimizer state of a lease's islands are stored: with `inPlace`, on their machine. */

@@ -38,7 +38,7 @@ export class JobNames {
     return jobs.flatMap((job) => (job.name === name && job.progress.hasModel ? [job.id] : [])).reverse();
   }
 
-  /** What the provider of these leases may know of their jobs' names. */
+  /** The job names that the provider of these leases may see. */
   async titlesFor(leases: Leases): Promise<JobTitles> {
     const titleOf = (job: JobRecord) => (job.sharesName === true && job.stage !== 'deleted' ? job.name : null);
     return Object.fromEntries((await this.#jobsOf(leases)).map(([run, job]) => [run, titleOf(job)]));

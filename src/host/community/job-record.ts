@@ -36,7 +36,7 @@ export interface Outcome {
   readonly error?: NonNullable<HostedJob['error']>;
 }
 
-/** What validation learned about a job. With it, the job is scheduled without its data or model in memory. */
+/** The result of a job's validation. With this plan, the job is scheduled without its data or model in memory. */
 export interface JobPlan {
   readonly order: OrderRequirements;
   readonly base: string | null;

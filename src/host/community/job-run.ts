@@ -11,7 +11,7 @@ import type { HelioError } from '../../util/errors.ts';
 import { type JobRecord, type Progress, sharingOf } from './job-record.ts';
 import type { Services } from './services.ts';
 
-/** What a job uses of the host's `RunSupervisor` and `RunRegistry`. */
+/** The part of the host's `RunSupervisor` and `RunRegistry` that a job uses. */
 export interface HostedRun {
   readonly stage:
     | { readonly kind: 'preparing' | 'awaiting' | 'paused' | 'over' }

@@ -175,7 +175,7 @@ export class JobStore {
     }
   }
 
-  /** By ascending step. Of a step that was validated again after a restart, the last result counts. */
+  /** The validations by ascending step. If a step was validated again after a restart, its last result counts. */
   async validations(id: string): Promise<NonNullable<JobEvent['metrics']>[]> {
     const sql = `SELECT event FROM helio_job_events WHERE job = $1 AND event LIKE '%"metrics":%' ORDER BY number`;
     const all = (await this.#ask(sql, [id])).flatMap(

@@ -30,7 +30,7 @@ const POLL_MS = 50;
 
 const nowS = (): number => Date.now() / 1000;
 
-/** What tenants do with jobs. `caller` is a tenant's ID, or null for the operator, who may access every job. */
+/** The tenants' operations on jobs. `caller` is a tenant's ID, or null for the operator, who may access every job. */
 export class Jobs {
   readonly #services: Services;
   readonly #scheduler: Scheduler;

@@ -5,7 +5,7 @@ import type { Lease, Market } from '../../market/core/model/state.ts';
 import { type OfferTerms, speedFor } from '../../market/core/model/terms.ts';
 import type { SpeedSample } from './placer-memory.ts';
 
-/** What a machine's finished leases say about its next one. An offer's speed was measured once, on an idle machine. */
+/** Predicts a machine's speed from its finished leases. An offer's speed was measured once, on an idle machine. */
 
 const MAX_SAMPLES = 12;
 /** The weight of a lease relative to the next newer one. */

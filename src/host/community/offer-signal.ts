@@ -70,7 +70,7 @@ export function locationBasedRate({ terms }: Pick<Offer, 'terms'>, atS: number):
 
 export type WaitingBasis = SignalKind | 'solar';
 
-/** What a job can wait for on these machines. `marginal` needs that signal on all of them. */
+/** The signal that a job can wait for on these machines. `marginal` needs that signal on all of them. */
 export function waitingBasisOf(offers: readonly Pick<Offer, 'terms'>[]): WaitingBasis {
   const kinds = offers.map(kindOf);
   if (kinds.length > 0 && kinds.every((kind) => kind === 'marginal')) return 'marginal';

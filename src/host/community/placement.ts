@@ -7,7 +7,7 @@ import { count, integer } from '../../util/format.ts';
 import type { Placeable } from '../new-run/placeable.ts';
 import type { WaitingBasis } from './offer-signal.ts';
 
-/** What is stored about the scheduler's decisions for a job, and how they read. */
+/** The stored decisions of the scheduler for a job, and their descriptions. */
 
 export interface JobPlacement {
   /** One entry per island. */

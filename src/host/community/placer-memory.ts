@@ -3,7 +3,7 @@ import { orderRequirementsSchema } from '../../market/core/model/terms.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import type { SqlQuery } from '../failover/tables.ts';
 
-/** What the scheduler has learned about the fleet. It takes two weeks to learn again, so it is kept in the database. */
+/** The scheduler's statistics of the fleet. They take two weeks to collect, so they are kept in the database. */
 
 /** A finished lease: its offered speed, and its seconds as offered, as trained and as billed. */
 const sampleSchema = z.object({

@@ -24,7 +24,7 @@ const MIN_BUDGET_MICRO = 10_000;
 /** A slow reading is kept for this long after it has ended, for the client's next request. */
 const KEEP_MS = 60_000;
 
-/** What the scheduler reads of a job that has not been submitted. */
+/** The fields that the scheduler reads, for a job that has not been submitted. */
 const NEW_JOB: Partial<JobRecord> = {
   ...{ stage: 'queued', account: '', budgetMicro: null, outcome: null, progress: NO_PROGRESS },
   ...{ createdMs: Number.MAX_SAFE_INTEGER, deadlineS: Number.POSITIVE_INFINITY },

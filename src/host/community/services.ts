@@ -7,7 +7,7 @@ import type { ServerPaths } from './tenant-errors.ts';
 import type { TenantFiles } from './tenant-files.ts';
 import type { Tenants } from './tenants.ts';
 
-/** What the parts of a community server on one host have in common. */
+/** The services that the parts of a community server share on one host. */
 export interface Services {
   readonly tenants: Tenants;
   readonly store: JobStore;

@@ -1,4 +1,4 @@
-/** What the trials of a sweep do to each other: better ones stop a poor one, and an ended one passes on its budget. */
+/** Interactions between a sweep's trials: better ones stop a poor one, and an ended one passes on its budget. */
 import { formatCredits } from '../../market/core/ledger/money.ts';
 import { integer } from '../../util/format.ts';
 import { type Budgets, transferOf } from './budgets.ts';

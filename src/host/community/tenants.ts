@@ -177,7 +177,7 @@ export class Tenants {
     return { id, secret, expiresAtS };
   }
 
-  /** Consumes a link, and returns its tenant. Of two concurrent requests, only one succeeds. */
+  /** Consumes a link, and returns its tenant. Only one of two concurrent requests succeeds. */
   async redeem(secret: string): Promise<Tenant | undefined> {
     if (!SECRET.test(secret)) return undefined;
     const [row] = await this.#ask(

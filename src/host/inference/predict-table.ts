@@ -24,7 +24,7 @@ export async function predictTable(
   scratch: string,
 ): Promise<Omit<TablePrediction, 'runStep'>> {
   const spare = mkdtempSync(path.join(scratch, 'predict-'));
-  // Of the user's name, only the extension reaches the disk: the readers take it as a hint.
+  // Only the extension of the user's file name reaches the disk: the readers take it as a hint.
   const extension = /\.(?:[ct]sv|txt|jsonl?|xlsx|parquet)(?:\.gz|\.zst)?$/i.exec(name)?.[0] ?? '';
   const place = path.join(spare, `upload${extension}`);
   const named = (text: string): string =>

@@ -14,7 +14,7 @@ import { HelioError } from '../../util/errors.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
 import { BLOBS, type Weights } from './tasks.ts';
 
-/** What the host knows about a run's model without loading it: its input, its newest weights and its formats. */
+/** Describes a run's model without loading it: its input, its newest weights and its formats. */
 
 const FINAL = 'final';
 

@@ -77,7 +77,7 @@ export const draftRequestSchema = z.strictObject({
   epochs: z.number().optional(),
   /** Per island. */
   steps: z.number().optional(),
-  /** Of all islands together. */
+  /** The steps of all islands together. */
   totalSteps: z.number().optional(),
   batch: z.number().optional(),
   context: z.number().optional(),

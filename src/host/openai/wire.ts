@@ -1,4 +1,4 @@
-/** What all routes of the OpenAI adapter share: errors, request parsing and lists. */
+/** Shared by all routes of the OpenAI adapter: errors, request parsing and lists. */
 import { isUtf8 } from 'node:buffer';
 import type { Context, MiddlewareHandler } from 'hono';
 import type { ContentfulStatusCode } from 'hono/utils/http-status';

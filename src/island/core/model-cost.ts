@@ -55,7 +55,7 @@ export function memoryWorkloadOf(model: LanguageConfig, settings: MemorySettings
 const isAdapter = ({ name }: ParameterSpec): boolean => name.includes('.lora_');
 const isExperts = ({ name, shape }: ParameterSpec): boolean => shape.length === 3 && name.includes('.experts.');
 const matrixOf = ({ shape }: ParameterSpec): readonly [number, number] => [shape.at(-2)!, shape.at(-1)!];
-/** Of one matrix, also among stacked experts. */
+/** The weights of one matrix, also among stacked experts. */
 const weightsOf = (spec: ParameterSpec): number => (spec.shape.length > 1 ? matrixOf(spec)[0] * matrixOf(spec)[1] : 0);
 const maxOf = <T>(items: readonly T[], of: (item: T) => number): number =>
   items.reduce((max, item) => Math.max(max, of(item)), 0);

@@ -49,7 +49,7 @@ export interface IslandPlatform {
   readonly role?: Role | undefined;
   /** Location, if the owner chooses to share it. */
   readonly place?: IslandLocation | undefined;
-  /** What the owner consents to show on a public page. */
+  /** The profile that the owner consents to show on a public page. */
   readonly publicProfile?: PublicProfile | undefined;
   /** Approved terms that the run must match; undefined if no approval is required. */
   readonly contract?: Terms | undefined;
@@ -125,7 +125,7 @@ export interface OpenedSumsStore {
   write(run: string, opened: OpenedSums): void;
 }
 
-/** What the machine's owner currently allows. The rules override the run and are checked before every step. */
+/** The current rules of the machine's owner. They override the run and are checked before every step. */
 export interface OwnerRules {
   /** Why training is paused and until when; null while it is allowed. Any change produces a new object. */
   readonly rest: ExplainedStatus | null;
@@ -209,7 +209,7 @@ export interface ExchangeBytes {
   readonly downBytes: number;
 }
 
-/** What an island knows of a run before it downloads anything. */
+/** A run as an island sees it before any download. */
 export interface RunPreview {
   readonly job: Job;
   readonly role?: IslandPlatform['role'];

@@ -9,7 +9,9 @@ export type Handlers<T extends { readonly kind: string }, Args extends readonly 
 
 export type Pull = OrderedMessage & { readonly kind: 'pull' };
 
-/** What an optional feature adds to the state machine. All handlers are pure. See `features/table.ts`. */
+/**
+ * The transitions that an optional feature adds to the state machine. All handlers are pure. See `features/table.ts`.
+ */
 export interface FeatureTransitions {
   /** The coordinator messages and local events that only this feature handles. */
   readonly messages?: Handlers<InboundMessage, [IslandTransition], void>;

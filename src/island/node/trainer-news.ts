@@ -1,7 +1,7 @@
 import type { EngineReport } from '../../protocol/engine-report.ts';
 import type { NoticeCode, Say } from '../../util/notices.ts';
 
-/** What the training thread sends besides its replies. */
+/** The messages that the training thread sends besides its replies. */
 export type TrainerNews =
   | { readonly kind: 'notice'; readonly sentence: string; readonly code: NoticeCode | undefined }
   | { readonly kind: 'tokenizing'; readonly share: number }

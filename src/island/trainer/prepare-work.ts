@@ -49,7 +49,7 @@ export interface EngineRequest {
 
 export type StartEngine = (request: EngineRequest) => Promise<TrainingEngine>;
 
-/** What a trainer holds once it is prepared for a run. */
+/** A trainer's state once it is prepared for a run. */
 export interface PreparedWork {
   readonly assignment: Assignment;
   readonly model: ModelConfig;

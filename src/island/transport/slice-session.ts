@@ -28,7 +28,7 @@ const RETRY_MS = { first: 600_000, max: 86_400_000 };
 const TRANSFERS = ['upload', 'download'] as const;
 const EMPTY = new Uint8Array(0);
 
-/** What an island's sliced exchange keeps from one connection to the next. */
+/** The state that an island's sliced exchange keeps from one connection to the next. */
 export class SliceSession {
   readonly #codec: Pick<SlicedExchange, 'takeSlice' | 'dropSlices'>;
   readonly #sink: NonNullable<Reception['sink']>;

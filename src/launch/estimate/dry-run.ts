@@ -50,7 +50,7 @@ export interface Plan {
   /** Tokens that count toward the loss, in the whole run and in one epoch. Prompts and padding are excluded. */
   readonly tokens: number;
   readonly trainingTextTokens: number;
-  /** Of a data mixture: what each source supplies, and its share of the tokens in each phase. */
+  /** The usage of each source of a data mixture, and its share of the tokens in each phase. */
   readonly mixture?: MixturePlan | undefined;
   /** Peak memory of an island's process, measured over a few steps, merges and a checkpoint. */
   readonly memoryPerIslandBytes: number;

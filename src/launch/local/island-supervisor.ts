@@ -57,7 +57,7 @@ export const diskFull = (what: string, folder: string): HelioError =>
 /** One role for all islands would leave the other unfilled. */
 const NO_ROLE = { HELIOTROPE_ROLE: undefined } as const;
 
-/** What islands need to know about the run that they join. */
+/** The properties of a run that its islands need in order to join. */
 type JoinedRun = Pick<ServeLine & { readonly kind: 'serving' }, 'islands' | 'folder' | 'invitation'>;
 
 /** Starts the islands, and restarts them when they crash. */

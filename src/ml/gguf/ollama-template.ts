@@ -133,7 +133,7 @@ function layoutOf(render: Render, system: string | undefined): Layout | undefine
   return { only, first, answer, next, last, end, trimmed: trimmed.map(([role]) => role) };
 }
 
-/** What the Go template of {@link goLines} renders. */
+/** The text that the Go template of {@link goLines} renders. */
 function fill(layout: Layout, { system = '', turns }: Chat): string {
   const content = (role: string, text: string): string => (layout.trimmed.includes(role) ? text.trim() : text);
   const text = (part: string): string => part.split(SYSTEM).join(content('system', system));

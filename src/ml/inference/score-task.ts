@@ -43,7 +43,7 @@ export interface TaskResult {
   readonly chat: boolean;
   readonly metrics: readonly MetricScore[];
   readonly items: readonly ItemResult[];
-  /** What lowered the score other than wrong answers. */
+  /** Notices about causes of a lower score, other than wrong answers. */
   readonly notices?: readonly string[];
 }
 

@@ -21,7 +21,7 @@ import {
 
 type Tensors = ReadonlyMap<string, TensorSource>;
 
-/** What is needed to save a text model in the layout of the checkpoint that it came from. */
+/** The layout of a text model's original checkpoint, in which the model is saved again. */
 export interface CheckpointLayout {
   /** The whole config.json, from {@link parseKeepingFloats}. */
   readonly config: JsonObject;

@@ -12,7 +12,7 @@ import { type LowRankUpdate, stackUpdates } from './low-rank.ts';
  * parameter is a `LowRankUpdate` with A [experts, rank, in] and B [experts, out, rank].
  */
 export interface ExpertLora {
-  /** Of one projection. The fused `gate_up_proj` has twice this rank, as in PEFT. */
+  /** The rank of one projection. The fused `gate_up_proj` has twice this rank, as in PEFT. */
   readonly rank: number;
   /** Last name components of the stacked parameters. */
   readonly targets: readonly string[];

@@ -3,7 +3,7 @@ import { LazyArrays, type TensorSource } from '../tensor/tensor-source.ts';
 import type { CheckpointLayout } from './checkpoint-layout.ts';
 import type { LowRankUpdate } from './low-rank.ts';
 
-/** What the exports of a fine-tuned model need to know about its base, beyond the weights. */
+/** Metadata of a base model that the exports of a fine-tuned model need. */
 export interface Origin {
   /** Only for a `transformers` model. */
   readonly layout?: CheckpointLayout;

@@ -15,7 +15,7 @@ export interface Published {
   readonly parts: ReadonlyMap<string, TensorSource>;
   /** In an island's memory, where each row has its own scales. */
   readonly bytesPerWeight: number;
-  /** Of FP8: the rows and columns that share a scale. Undefined if a whole matrix does. */
+  /** The rows and columns of an FP8 matrix that share a scale. Undefined if the whole matrix does. */
   readonly blockSize?: readonly number[] | undefined;
 }
 

@@ -37,7 +37,7 @@ export function withTokenDeltas(g: Builder, rows: TokenRows, delta: Value, token
   return g.one('Add', [embedded, g.one('Reshape', [added], { shape: embedded.shape })]);
 }
 
-/** What Δ adds to the logits of x [rows, width]. */
+/** The change that Δ adds to the logits of x [rows, width]. */
 export const logitShift = (g: Builder, { ids, scale }: TokenRows, delta: Value, x: Value): ColumnShift => ({
   ids,
   values: g.one('Gemm', [x, delta], { transB: 1, alpha: scale }),

@@ -32,7 +32,7 @@ export interface PyTorchTrainerOptions
   readonly mustYield?: (() => boolean) | undefined;
 }
 
-/** What Python found and chose. */
+/** The hardware that the Python process found, and the settings that it chose. */
 export interface PyTorchFacts {
   readonly torchVersion: string;
   readonly deviceName: string;

@@ -33,7 +33,7 @@ export interface Scores {
   readonly highest: readonly number[];
 }
 
-/** What GRPO needs of an engine. Results are in the order of `sequences`. */
+/** An engine's interface for GRPO. Results are in the order of `sequences`. */
 export interface PolicyEngine {
   /** A forward pass. @param parameters trainable parameters to use instead of the local ones */
   score(sequences: readonly Sequence[], temperature: number, parameters?: ParameterArrays): Promise<readonly Scores[]>;

@@ -16,7 +16,7 @@ export interface PyTorchDecoderOptions {
   readonly mustYield?: (() => boolean) | undefined;
 }
 
-/** What Python found and chose. */
+/** The hardware that the Python process found, and the settings that it chose. */
 export interface PyTorchDecoderFacts {
   readonly deviceName: string;
   readonly precision: 'float32' | 'bfloat16';

@@ -1,4 +1,4 @@
-/** What an engine records of each step for verification. `python/src/heliotrope/engine/step_recorder.py` does the same. */
+/** An engine's record of each step, for verification. `python/src/heliotrope/engine/step_recorder.py` mirrors it. */
 import { elementsOf, type ParameterSpec } from '../tensor/parameters.ts';
 
 /** Indices are ascending, and refer to the trainable tensors concatenated in the order of `names`. */

@@ -4,7 +4,10 @@ import { nearlyExactEpsilon } from '../differential/loss-distribution.ts';
 import { epsilonOfSteps, type NoisySteps } from '../differential/sampled-gaussian.ts';
 import type { Release } from './entries.ts';
 
-/** What releases cost one row: DP-SGD steps, and the zCDP parameter ρ of the sums with discrete Gaussian noise. */
+/**
+ * The privacy cost of releases for one row: DP-SGD steps, and the zCDP parameter ρ of the sums with discrete Gaussian
+ * noise.
+ */
 export interface RowCost {
   readonly steps: readonly NoisySteps[];
   readonly rho: number;

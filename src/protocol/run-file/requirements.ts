@@ -1,4 +1,7 @@
-/** What a run requires of its islands. Islands ignore job keys that they do not know, so the host must check. */
+/**
+ * The capabilities that a run requires of its islands. Islands ignore job keys that they do not know, so the host must
+ * check.
+ */
 import { FIRST_MODEL_TYPES } from '../../util/first-model-types.ts';
 import type { Capability } from '../versions.ts';
 import type { Job } from './run-file.ts';

@@ -1,4 +1,4 @@
-/** What a home is doing at this moment: its power flows and the state of its island. */
+/** A home's current state: its power flows and the state of its island. */
 import { readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';

@@ -19,7 +19,7 @@ const recordSchema = z.object({
   startMs: z.number(),
   endMs: z.number(),
   energyWh: z.number(),
-  /** What the machine would have used if it had idled instead. */
+  /** The energy that the machine would have used if it had idled instead. */
   idleWh: z.number(),
 });
 

@@ -20,7 +20,7 @@ export interface PeriodTotals {
   readonly isMeasured: boolean;
   /** The cost of the grid energy, by currency. Empty without a tariff. */
   readonly gridCost: Readonly<Record<string, number>>;
-  /** Of this machine's training. */
+  /** The emissions of this machine's training. */
   readonly emissions: Emissions;
   readonly updates: number;
   readonly steps: number;

@@ -12,7 +12,7 @@ const recordSchema = z.object({
   run: z.string(),
   /** HOST:PORT. */
   host: z.string(),
-  /** What is trained, in a few words. */
+  /** The run's purpose, in a few words. */
   purpose: z.string(),
   /** The step at which the run ends at the latest. */
   totalSteps: z.number(),

@@ -5,7 +5,7 @@ import { describeGpu, type Gpu } from '../../accelerator/gpus/gpu.ts';
 import { bytes } from '../../util/format.ts';
 
 export interface Hardware {
-  /** What was found, as pairs of a part and its description. */
+  /** The detected hardware, as pairs of a part and its description. */
   readonly parts: readonly (readonly [part: string, found: string])[];
   /** Whether a GPU can train, and whether an NVIDIA one can. */
   readonly hasGpu: boolean;

@@ -1,4 +1,4 @@
-/** What differs between systems when a machine suspends. Every command goes through `Run`, which tests replace. */
+/** The system-specific commands that suspend a machine. Every command goes through `Run`, which tests replace. */
 
 export interface CommandResult {
   readonly isOk: boolean;

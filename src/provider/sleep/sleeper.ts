@@ -44,7 +44,7 @@ export class Sleeper {
   /** The last use that is known apart from `#idle`. Starting the program counts as one. */
   #usedMs: number;
   #idle: Idleness | undefined;
-  /** What `#idle` reports up to this time was caused by resuming. */
+  /** The activity that `#idle` reports up to this time was caused by resuming. */
   #resumedMs = Number.NEGATIVE_INFINITY;
   #notBeforeMs = Number.NEGATIVE_INFINITY;
   #awaitsWorkUntilMs = Number.NEGATIVE_INFINITY;

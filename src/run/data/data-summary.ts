@@ -12,7 +12,7 @@ export interface Targets {
   readonly isEstimated?: true;
 }
 
-/** What the host knows about a run's data before any island joins. */
+/** The host's summary of a run's data, before any island joins. */
 export interface DataSummary {
   readonly preparation: Preparation;
   readonly sizes: DataSizes;

@@ -41,7 +41,7 @@ export function withFolderSplits(job: Job, folder: string): WithNotices {
   return { job: validation.job, notices: [...training.notices, ...validation.notices] };
 }
 
-/** Of a folder in `data.validation`, uses the validation split, or else the test split, and never training data. */
+/** Takes the validation split of a folder in `data.validation`, or else its test split, but never training data. */
 function withValidationSplit(job: Job, folder: string): WithNotices {
   const { data } = job;
   if (!('paths' in data)) return { job, notices: [] };

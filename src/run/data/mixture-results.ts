@@ -4,7 +4,7 @@ import type { Preparation, PreparedSource } from '../../data-loading/preparation
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { scheduleOf, usageOf } from './mixture-schedule.ts';
 
-/** What each source has supplied to the first `steps` batches of the run, and its validation losses. */
+/** Each source's usage in the first `steps` batches of the run, and its validation losses. */
 export function sourceResults(
   job: Job,
   sources: readonly PreparedSource[],
@@ -28,7 +28,7 @@ export interface MixturePlan {
   readonly phases: readonly { readonly startTokens: number; readonly shares: readonly number[] }[];
 }
 
-/** What a run of `steps` batches will read; undefined unless its data are a mixture. */
+/** The planned usage of each source in a run of `steps` batches; undefined unless its data are a mixture. */
 export function mixturePlanOf(
   { job, preparation }: { readonly job: Job; readonly preparation: Preparation },
   steps: number,

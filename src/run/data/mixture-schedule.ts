@@ -90,7 +90,7 @@ export const plannedRows = (job: Job, schedule: Schedule): number =>
     job.stop.tokens === undefined ? Infinity : rowAt(schedule, job.stop.tokens),
   );
 
-/** What each source supplies to the first `rows` rows. Tokens and epochs rest on the sizes measured at the start. */
+/** Each source's usage in the first `rows` rows. Tokens and epochs rest on the sizes measured at the start. */
 export function usageOf(schedule: Schedule, sources: readonly Measured[], rows: number): readonly SourceUsage[] {
   const lengths = schedule.map(({ startRow }, i) =>
     Math.max(0, Math.min(rows, schedule[i + 1]?.startRow ?? rows) - startRow),

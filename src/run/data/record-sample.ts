@@ -27,7 +27,7 @@ interface Candidate extends Omit<SampledRecord, 'weight'> {
 }
 
 /**
- * All records of a small corpus. Of a larger one, the longest records and a uniform sample of the others.
+ * All records of a small corpus, or the longest records of a larger one and a uniform sample of the others.
  *
  * @param visit is called with every record that is read
  * @param shard gives parts of `passages`, so that a huge corpus need not be read completely

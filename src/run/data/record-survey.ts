@@ -11,7 +11,7 @@ import { integer } from '../../util/format.ts';
 import { type SampledRecord, sampleRecords } from './record-sample.ts';
 
 export interface RecordSurvey {
-  /** Of mixed records, the first kind in this list. */
+  /** Mixed records have the first of their kinds in this list. */
   readonly kind: 'pairs' | 'conversations' | 'completions' | 'text';
   /** Training records or pairs in one epoch. A template that rewrites earlier turns gives one record per answer. */
   readonly count: number;

@@ -6,13 +6,13 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { scheduleOf, sourceKeyOf } from './mixture-schedule.ts';
 import { type WindowShape, windowShapeOf } from './stream-windows.ts';
 
-/** What the caches of a streamed run must know about its data order, without reading any data. */
+/** Describes a streamed run's data order for its caches, without reading any data. */
 export interface StreamOrder {
   readonly shape: WindowShape;
   readonly cacheGB: number;
   /** Changes with every setting that affects where windows start, except for those in `tagOf`. */
   readonly key: string;
-  /** Of a mixture: identifies the weights before a window. Those of later windows may change when a run resumes. */
+  /** Identifies a mixture's weights before a window. Those of later windows may change when a run resumes. */
   readonly tagOf?: (window: number) => number;
 }
 

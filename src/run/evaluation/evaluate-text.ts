@@ -19,11 +19,13 @@ export interface PreferenceScores {
 }
 
 export interface TextScores {
-  /** Nats per target. Of a preference pair, only the chosen answer counts. */
+  /** Nats per target. Only the chosen answer of a preference pair counts. */
   readonly loss: number;
   readonly tokens: number;
   readonly preferences?: PreferenceScores;
-  /** Of a data mixture. The other scores are then means under the sources' weights, as in the run's validation. */
+  /**
+   * The loss of each source of a data mixture. The other scores are then weighted means, as in the run's validation.
+   */
   readonly sourceLosses?: Readonly<Record<string, number>>;
 }
 

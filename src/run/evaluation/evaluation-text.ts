@@ -29,7 +29,7 @@ export interface EvaluationText {
   readonly maxLength: number;
   readonly tokensPerCharacter: number;
   readonly notices: readonly string[];
-  /** Of a data mixture: the text of each source, and its weight in the loss. */
+  /** The text of each source of a data mixture, and its weight in the loss. */
   readonly sources?: readonly { readonly name: string; readonly weight: number; readonly text: EvaluationText }[];
 }
 
@@ -268,7 +268,7 @@ interface Limit {
   readonly positions: number;
   /** The number of masked tokens that the tokenizer puts before every text. */
   readonly prefix: number;
-  /** What the notices call one item. */
+  /** The word for one item in notices. */
   readonly unit: string;
 }
 

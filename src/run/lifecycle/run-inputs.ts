@@ -47,7 +47,7 @@ const HASHED = {
 
 const digestOf = (value: unknown): string => hash('sha256', JSON.stringify(value));
 
-/** What a session records, as JSON values by run-file key or by key of {@link HASHED}. */
+/** The inputs that a session records, as JSON values by run-file key or by key of {@link HASHED}. */
 export async function inputsOf({ job, model, preparation, tokenizer, dataFolder }: PreparedRun): Promise<Inputs> {
   if (model === null) {
     // The result copies the tensors that are not exchanged, and the first merges are replayed on the initial ones.

@@ -75,7 +75,7 @@ export function offerOf(site: Site, machine: Machine, nowMs: number): OfferTerms
   };
 }
 
-/** What is left of an offer while the owner has paused or is draining the machine. */
+/** The part of an offer that remains while the owner has paused or is draining the machine. */
 export function outsideOwnersPause(
   terms: OfferTerms | undefined,
   override: Override | null,

@@ -11,7 +11,7 @@ import { SimulatedHome } from '../../simulate/homes/home.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type AskForRates, ServerRatesClient } from './server-rates-client.ts';
 
-/** What an offer says about the emissions that training would cause, for the scheduler of a community server. */
+/** An offer's estimate of the emissions that training would cause, for the scheduler of a community server. */
 
 const HOURS = 48;
 const MAX_G_PER_KWH = 5_000;

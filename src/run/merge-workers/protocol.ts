@@ -38,7 +38,7 @@ export interface Bucket {
 /** The prefix of the blobs with which workers prove that they write to the host's bucket. */
 export const probesOf = ({ run }: Pick<Bucket, 'run'>): string => `${run}/probes`;
 
-/** What a worker needs for its slices. These are lower bounds. */
+/** Lower bounds of the resources that a worker needs for its slices. */
 export interface Share {
   readonly place: number;
   readonly values: number;

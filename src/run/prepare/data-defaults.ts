@@ -1,4 +1,7 @@
-/** What a run's data decide: how its records become sequences, and the facts from which its settings are resolved. */
+/**
+ * The defaults that follow from a run's data: how its records become sequences, and the facts from which its settings
+ * are resolved.
+ */
 import type { DataFacts } from '../../config/defaults/facts.ts';
 import { isFineTune } from '../../config/defaults/fine-tune-defaults.ts';
 import { DEFAULT_EPOCHS, stepsPerEpoch } from '../../config/defaults/length-defaults.ts';

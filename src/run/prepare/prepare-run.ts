@@ -58,7 +58,7 @@ export interface PreparedRun {
   readonly answeredRecords?: DataSummary['answeredRecords'];
   /** For a new run whose settings follow from its data: a line that names them. */
   readonly chosen?: string;
-  /** What the keys of a new run's file have turned off or selected. */
+  /** Notices about features that the keys of a new run's file have turned off or selected. */
   readonly keyEffects?: readonly string[];
   /** Notices about defaults that the user may not expect. */
   readonly notices: readonly string[];

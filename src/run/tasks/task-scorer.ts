@@ -52,7 +52,7 @@ export class TaskScorer {
     }
   }
 
-  /** What was converted or left unused when the model was opened. */
+  /** Notices about parts of the model that were converted or left unused when it was opened. */
   get notices(): readonly string[] {
     return this.#opened.notices ?? [];
   }

@@ -1,4 +1,6 @@
-/** What a run reports to its trackers. It is stored as `scalars.jsonl`, from which a tracker catches up. */
+/**
+ * The values that a run reports to its trackers. They are stored as `scalars.jsonl`, from which a tracker catches up.
+ */
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { z } from 'zod';

@@ -14,7 +14,10 @@ import type { RunSource } from './run-source.ts';
 /** Estimated download per batch row before training can start. Each row comes from its own compressed chunk. */
 const ROW_BYTES = 64 * 1024;
 
-/** What an invited user sees before agreeing to train. Throws HELIO-4003 without a valid invitation to this run. */
+/**
+ * The terms that an invited user sees before agreeing to train. Throws HELIO-4003 without a valid invitation to this
+ * run.
+ */
 export async function offerOf(source: RunSource, invitation: string | undefined, nowS: number): Promise<Offer> {
   if (invitation === undefined)
     throw new HelioError(

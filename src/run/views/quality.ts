@@ -13,7 +13,7 @@ interface Validation {
   readonly sourceLosses?: SourceLosses | undefined;
 }
 
-/** What training has changed, for a live or ended run. */
+/** Compares the model before and after training, for a live or ended run. */
 export async function runQualityOf(source: RunSource): Promise<RunQuality> {
   const summary = finalSummaryOf(source);
   const { prompt } = source.job.sample;

@@ -85,7 +85,7 @@ export interface CurvePoint {
   readonly loss: number;
   /** Validation accuracy; only for classifiers. */
   readonly accuracy?: number | undefined;
-  /** Of a data mixture: the loss of each source. */
+  /** The loss of each source of a data mixture. */
   readonly sourceLosses?: Readonly<Record<string, number>>;
 }
 

@@ -76,7 +76,7 @@
           distr: log ? 3 : 1,
           range: ({ data: columns, series: [xSeries] }, min, max) => {
             if (min === null || max === null) return [0, 1];
-            // Of rows with the same x at an edge, uPlot counts only some. The final validation is often such a row.
+            // uPlot counts only some of the rows with the same x at an edge. The final validation is often such a row.
             const [low, high] = log ? [min, max] : rangeWithin(columns, [xSeries?.min ?? 0, xSeries?.max ?? -1], [min, max]);
             if (log) return [low / 1.04, high * 1.04];
             const room = (high - low || Math.abs(high) || 1) * 0.06;

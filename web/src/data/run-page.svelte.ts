@@ -8,7 +8,7 @@ import { simulated } from './simulated.svelte.ts';
 /** The polling interval for the curves of an active run. */
 const POLL_MS = 5_000;
 
-/** What the header needs to know about the run of the current page. */
+/** The properties of the current page's run that the header needs. */
 export const shownRun = $state({ hasIslandsPage: true });
 
 /**

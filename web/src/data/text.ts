@@ -42,7 +42,7 @@ export function throughputOf({ tokens, tokensPerS, timeS }: IslandView): number 
   return tokensPerS ?? (seconds === 0 || tokens === 0 ? null : tokens / seconds);
 }
 
-/** What an island in the `holding` state is waiting for, by reason. */
+/** The event that an island in the `holding` state is waiting for, by reason. */
 const WAITING_FOR: Readonly<Record<string, string>> = {
   'waits-for-merge': 'the next merge',
   'waits-for-turn': 'its turn',

@@ -2,7 +2,7 @@
   import type { CurrentRun } from '../../../src/provider-page/types.ts';
   import { duration, integer } from '../../../src/util/format.ts';
 
-  /** What the current run trains, and how far it is. */
+  /** The current run's purpose and progress. */
   const { run }: { run: CurrentRun } = $props();
   const step = $derived(Math.min(run.step, run.totalSteps));
 </script>

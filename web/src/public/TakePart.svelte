@@ -5,7 +5,7 @@
   import Icon from '../design/Icon.svelte';
   import { isOver } from '../design/states.ts';
 
-  /** What a visitor can do: download the model, and ask to join. */
+  /** A visitor's actions: download the model, and ask to join. */
   const { view }: { view: PublicRun } = $props();
   const { checkpoint, hubRepo } = $derived(view);
 </script>

@@ -1,4 +1,4 @@
-"""What differs between PyTorch's devices: selection, precision, free memory, compilers and collectives.
+"""The differences between PyTorch's devices: selection, precision, free memory, compilers and collectives.
 
 ROCm builds of PyTorch call AMD GPUs `cuda`. Only the CPU branches have run on real hardware.
 """

@@ -34,7 +34,7 @@ from heliotrope.errors import HelioError
 
 # Share of the host's memory that offloaded checkpoints may ask for. Pinned sizes round up to a power of two.
 _OFFLOAD_SHARE = 0.4
-# Of a block's float32 activations: what remains in half precision, and its gradients in transit.
+# Shares of a block's float32 activation bytes: the activations in half precision, and their gradients.
 _HALF_SHARE, _GRADIENT_SHARE = 0.56, 0.17
 # More is in transit per token and channel if a matrix is dequantized in parts, whose products are summed in
 # float32, and if tokens are copied to their experts. The latter also covers validation, which is in float32.
@@ -243,7 +243,7 @@ def _on_gpu(
 
 
 def memory_remedy(job: Mapping[str, Any]) -> str:
-    """What the host can change to save memory, without what is already in use."""
+    """Advice on saving memory, without the settings that are already in use."""
     model = job["model"]
     is_text = model["architecture"] not in ("mlp", "cnn")
     remedies = ["shorten sequenceLength"] if is_text else []

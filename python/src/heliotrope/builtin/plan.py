@@ -94,12 +94,12 @@ class Activations:
 
     # Number of blocks that can be checkpointed.
     layers: int
-    # Of one block, in float32.
+    # The bytes of one block, in float32.
     layer_bytes: int
     # A checkpointed block keeps only its input.
     input_bytes: int = 0
     other_bytes: int = 0
-    # Of one block, in half precision; 0 if that is not known to be less.
+    # The bytes of one block in half precision; 0 if they are not known to be fewer.
     half_layer_bytes: int = 0
     # Tokens in a full row.
     row_tokens: int = 1

@@ -1,4 +1,4 @@
-"""What a rank holds of each trained parameter between steps: its gradient and optimizer state."""
+"""A rank's state of each trained parameter between steps: its gradient and optimizer state."""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ class ConnectionResult:
 
     why: str
     remedy: str | None = None
-    """What the user can do about it, if known."""
+    """Advice for the user, if there is any."""
     heard_s: float | None = None
     """Time of the coordinator's last message; None if it never responded."""
     joined_s: float | None = None

@@ -43,7 +43,7 @@ class HeldRanges:
         sizes = np.array([each.elements for each in extents], np.int64)
         self._begins = np.cumsum(sizes) - sizes + [each.begin for each in extents]
         self._counts = np.array([each.end - each.begin for each in extents], np.int64)
-        # Of the whole array, and of this rank's part.
+        # The element counts of the whole array, and of this rank's part.
         self.length, self.elements = int(sizes.sum()), int(self._counts.sum())
 
     def stored(self, begin: int, end: int) -> slice:

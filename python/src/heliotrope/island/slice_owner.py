@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 _MAX_CODEC_THREADS = 8
 _MAX_CONNECTIONS = 8
 
-# What a received version becomes: the next one after a merge, the latest, or the base after a reconnect.
+# The role of a received version: the next one after a merge, the latest, or the base after a reconnect.
 Commit = Literal["merged", "overtaken", "shown", "reset"]
 
 

@@ -31,7 +31,7 @@ _MAX_SAMPLED = 4096
 @dataclass(frozen=True, slots=True)
 class _Report:
     work: Work
-    # Of the model's inputs since the last report; None if there were none.
+    # A checksum of the model's inputs since the last report; None if there were none.
     checksum: int | None
     is_later_stage: bool
 

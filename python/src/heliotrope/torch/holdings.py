@@ -1,4 +1,4 @@
-"""What a rank holds of the run's tensors. The exchange reads and writes a model only through this."""
+"""A rank's parts of the run's tensors. The exchange reads and writes a model only through this."""
 
 from __future__ import annotations
 

@@ -120,7 +120,7 @@ class _Track:
         # The state after the last step or merge, and that at the start of the current poll.
         self._state = self._polling = self._latest.cpu().numpy()
         self._merges = 0
-        # What the last merge and the last step changed.
+        # The changes made by the last merge and by the last step.
         self._jump = self._step = np.zeros_like(self._state)
         self._is_after_merge = False
         self._before_merge: deque[np.ndarray] = deque(maxlen=_MAX_STATES)

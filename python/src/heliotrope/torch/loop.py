@@ -227,7 +227,7 @@ class Loop(ABC):
         raise NotImplementedError
 
     def _holdings_of(self, assignment: Assignment) -> Holdings:
-        """What this rank holds, once `_opened` has returned. All ranks call this together.
+        """This rank's tensors, once `_opened` has returned. All ranks call this together.
 
         :raises HelioError: HELIO-4006 if the model does not match the run's manifest
         """

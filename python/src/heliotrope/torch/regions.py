@@ -44,7 +44,7 @@ def shape_of(region: Region) -> Shape:
 
 
 def intersections(shape: Shape, region: Region, start: int, stop: int) -> Iterator[Intersection]:
-    """What a region has of the values [start, stop) of a flattened tensor. None of the results is empty."""
+    """A region's parts of the values [start, stop) of a flattened tensor. None of the results is empty."""
     if isinstance(region, FlatRange):
         start, stop = max(start, region.start), min(stop, region.stop)
         if start < stop:

@@ -38,7 +38,7 @@ _SHARDS = (
 
 @dataclass(frozen=True, slots=True)
 class _Claim:
-    """What a rank holds of a tensor."""
+    """A rank's part of a tensor."""
 
     shape: Shape
     regions: tuple[Region, ...]

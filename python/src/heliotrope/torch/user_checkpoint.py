@@ -44,7 +44,7 @@ class UserCheckpointLoop(Loop):
     def __init__(self, ranks: Ranks) -> None:
         super().__init__(ranks)
         self._run: str | None = None
-        # What was loaded and is not restored yet, or was saved and is not taken yet.
+        # State that was loaded and is not restored yet, or was saved and is not taken yet.
         self._about: State = {}
         self._parts: list[Part] = []
 

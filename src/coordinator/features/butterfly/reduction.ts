@@ -196,7 +196,7 @@ export class Reduction {
       if (left.length === 0) return [...out];
       const counts = new Map<string, number>();
       for (const { by, of } of left) {
-        // Of two islands that cannot connect, prefer to exclude the one that did not respond.
+        // If two islands cannot connect, prefer to exclude the one that did not respond.
         counts.set(of, (counts.get(of) ?? 0) + 1.5);
         counts.set(by, (counts.get(by) ?? 0) + 1);
       }

@@ -14,7 +14,7 @@ import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 import type { Hello, Peer } from '../../server/peer.ts';
 
-/** What the coordinator knows about an island that joins. */
+/** An island that joins, as the coordinator sees it. */
 export interface JoiningIsland extends Pick<Hello, 'host' | 'software' | 'capabilities'> {
   readonly isVerified: boolean;
   readonly isRelayed: boolean;

@@ -103,7 +103,9 @@ const MIN_UNREPORTED_WH = 1e-6;
 const MAX_W = 20_000;
 const SLACK_S = 900;
 
-/** What an island has used beyond its reports: by its own running total if it sends one, else as CPU seconds. */
+/**
+ * The energy that an island has used beyond its reports: by its own running total if it sends one, else as CPU seconds.
+ */
 function outsideReports(
   island: Worker,
   books: EnergyTotals,

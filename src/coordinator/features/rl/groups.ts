@@ -20,7 +20,7 @@ export const forLearner = ({ id, version, quantized, prompt, completions }: Grou
   completions,
 });
 
-/** What no honest sampler could have produced, or undefined. Log-probabilities are checked by the learner. */
+/** A defect that no honest sampler could have produced, or undefined. Log-probabilities are checked by the learner. */
 export function shapeProblem(completions: readonly Completion[], expected: number, task: RlTask): string | undefined {
   const { maxTokens } = task.settings;
   if (completions.length !== expected) return `has ${completions.length} completions instead of ${expected}`;

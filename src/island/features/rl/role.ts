@@ -1,6 +1,6 @@
 import type { IslandStep } from '../../core/trainer-interface.ts';
 
-/** What an island does with the host's work, in one of the two roles. */
+/** Does the host's work on an island, in one of the two roles. */
 export interface RoleWorker<Work> {
   /** Whether the steps are inner steps, which lead to an update. */
   readonly countsTowardRound: boolean;

@@ -12,7 +12,7 @@ import { LocalTrainer } from '../../trainer/local-trainer.ts';
 import { NodeTrainerPlatform } from '../trainer/platform.ts';
 import type { RunOfferWithModel } from './read-terms.ts';
 
-/** What a federation site would upload for its first round. */
+/** The update that a federation site would upload for its first round. */
 export interface FirstRound {
   readonly steps: number;
   readonly tokens: number;

@@ -202,7 +202,10 @@ export class PrivacyLedger implements SitePrivacy {
     return this.#store.releases.filter(({ data }) => this.#ids.has(data));
   }
 
-  /** What counts against a run's budget: releases from this data, and earlier ones of this key, whatever their data. */
+  /**
+   * The releases that count against a run's budget: those from this data, and earlier ones of this key, whatever their
+   * data.
+   */
   #inRun(run: string): readonly Release[] {
     return this.#store.releases.filter(
       (each, i) =>

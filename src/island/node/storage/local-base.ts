@@ -24,7 +24,7 @@ export type LocalBase = z.output<typeof recordSchema>;
 /** The first values of each tensor tell whether a file that the host holds open is still the one at its path. */
 const SAMPLE_ELEMENTS = 256;
 
-/** What this machine knows about the bases that it has hosted. */
+/** The folder with the hashes of the bases that this machine has hosted. */
 export const baseHashesFolder = (stateFolder: string): string => path.join(stateFolder, 'base-hashes');
 
 const recordFile = (stateFolder: string, hash: string): string =>

@@ -92,7 +92,7 @@ const layoutChecksum = (format: string | undefined, tensors: ReadonlyMap<string,
 
 /** Converts the bytes of a base, in order, into writes to the quantized file. It holds at most one row. */
 export class BaseQuantizer {
-  /** Of the quantized file. */
+  /** The size of the quantized file, in bytes. */
   readonly length: number;
   readonly #format: RowFormat;
   readonly #tensors = new Map<string, TensorSource>();

@@ -92,7 +92,7 @@ export class EngineSuspension implements OwnerRules {
     return this.#isSuspended;
   }
 
-  /** What the island waits for after the rules have allowed training; undefined if it does not wait. */
+  /** The condition that the island waits for after the rules have allowed training; undefined if it does not wait. */
   get obstacle(): string | undefined {
     return this.#options.rules.rest === null ? this.#held?.next?.what : undefined;
   }

@@ -27,7 +27,7 @@ const POLL_MS = 100;
 export class SuspendableEngine implements TrainingEngine {
   readonly #options: SuspendableOptions;
   #current: TrainingEngine | StoredEngine;
-  /** What an engine holds besides its `TrainerState`. A new engine is given these again. */
+  /** An engine's tensors besides its `TrainerState`. A new engine is given these again. */
   readonly #globals = new Map<string, TensorSource>();
   #corrections: ParameterArrays | undefined;
   #seed: number | undefined;

@@ -12,7 +12,7 @@ const STACK_FRAME = /^ +at .*$/gm;
 export const diskFault = (folder: string): LeaseFault | undefined =>
   freeDiskBytes(folder) < MIN_FREE_BYTES ? { what: "The machine's disk is full.", isOfMachine: true } : undefined;
 
-/** What the tenant is told about an island that keeps crashing. */
+/** The fault that the tenant sees for an island that keeps crashing. */
 export function crashFault(exit: IslandExit | undefined): LeaseFault {
   const what =
     exit?.status == null

@@ -25,7 +25,7 @@ export type GpuPlan = z.output<typeof gpuPlanSchema>;
 /** In the order of an island's preference. */
 export const gpuPlansSchema = z.array(gpuPlanSchema).min(1).max(64);
 
-/** What the owner allows an island that plans its GPUs' memory: the RAM, and the disk space for a run. */
+/** The owner's limits for an island that plans its GPUs' memory: the RAM, and the disk space for a run. */
 export const gpuHostSchema = z.object({ memoryGB: gigabytes, diskGB: gigabytes });
 
 export interface GpuMachine {

@@ -117,7 +117,7 @@ export const MAX_RELATIVE_PRICE = 4;
 
 const gridRate = z.number().min(0).max(5_000);
 
-/** What one more kWh emits at a provider's site. Solar power that could be exported has the grid's rate too. */
+/** The marginal emissions per kWh at a provider's site. Solar power that could be exported has the grid's rate too. */
 export const emissionsSchema = z.object({
   /** `average` stands in where the site has no marginal signal. */
   signal: z.enum(['marginal', 'average']),

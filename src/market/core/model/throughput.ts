@@ -18,7 +18,7 @@ export const workloadSchema = z.object({
   /** Merges per round that block training, and the bytes uploaded for them; 0 if training overlaps them. */
   blockingMerges: z.number().min(0).max(1e6),
   blockingBytes: z.number().min(0).max(1e15),
-  /** Of one step: the tokens that are computed, prompts included, and those that are paid. */
+  /** The tokens of one step: those that are computed, prompts included, and those that are paid. */
   step: z.object({ tokens: z.number().min(1).max(1e15), paidTokens: z.number().min(1).max(1e15) }).optional(),
 });
 export type Workload = z.output<typeof workloadSchema>;

@@ -81,7 +81,7 @@ export function lifecycleStatus<State extends string, End extends string>(
 
 export interface StatusDetails {
   readonly reason: string;
-  /** What happens next; `atS` is its time, if known. */
+  /** The next event; `atS` is its time, if known. */
   readonly next: string;
   readonly atS?: number | null;
   readonly fix?: string | null;

@@ -271,7 +271,7 @@ export function squaredErrorSum(g: Builder, outputs: Value, targets: Value, weig
   return g.one('Mul', [sum, g.scalar(1 / outputs.shape[1]!)]);
 }
 
-/** Weighted count of rows whose largest logit is at the target. Of tied classes, the first is the prediction. */
+/** Weighted count of rows whose largest logit is at the target. The first of tied classes is the prediction. */
 export function correctSum(g: Builder, logits: Value, targets: Value, weights: Value): Value {
   const column = g.one('Reshape', [targets], { shape: [logits.shape[0]!, 1] });
   const classes = logits.shape[1]!;

@@ -44,7 +44,7 @@ export interface CheckedRun {
 export interface Verdict {
   /** `lost`: the answer is not what the island committed to, as after a disk fault, and so proves nothing. */
   readonly outcome: 'passed' | 'inconclusive' | 'lost' | 'false';
-  /** What was found, unless the check passed. */
+  /** The finding, unless the check passed. */
   readonly why?: string;
   /** The tokens that were recomputed. */
   readonly tokens?: number;

@@ -30,7 +30,7 @@ export interface RecomputedGradient {
   readonly lossSum: number;
 }
 
-/** What a verifier needs of a run. */
+/** The parts of a run that a verifier needs. */
 export type VerifiedRun = Pick<Assignment, 'job' | 'fragments' | 'preparation' | 'base' | 'threads'>;
 
 /** Up to this size, a base takes less memory than Python itself, and a check less time than Python's start. */

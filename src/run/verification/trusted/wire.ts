@@ -121,7 +121,7 @@ export const encodeResult = ({ gradient, lossSum }: RecomputedGradient) => ({
   lossSum: encodeArray(Float32Array.of(lossSum)),
 });
 
-/** What a verifier reports about a check that it has taken. */
+/** A verifier's report on a check that it has taken. */
 export const reportSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('working') }),
   z.object({ kind: z.literal('failed'), why: z.string() }),

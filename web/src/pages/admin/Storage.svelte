@@ -5,7 +5,7 @@
   import ErrorAlert from '../../design/ErrorAlert.svelte';
   import Bar from './Bar.svelte';
 
-  /** What fills the server's disk. It is loaded once, because the server measures every folder. */
+  /** The server's disk usage. It is loaded once, because the server measures every folder. */
   const WARNINGS = { ok: '', low: 'The disk is nearly full.', full: 'The disk is full, so no job starts.' } as const;
   const disk = new Resource<DiskReport>();
   disk.load('/v1/operator/disk');

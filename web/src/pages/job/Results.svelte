@@ -11,7 +11,7 @@
   import Scores from '../run/Scores.svelte';
   import BeforeAfter from './BeforeAfter.svelte';
 
-  /** What a started job has learned: its curve, and its scores before and after. */
+  /** The results of a started job: its curve, and its scores before and after. */
   const { job }: { job: HostedJob } = $props();
   const POINTS = 500;
   const run = new Resource<Run>();

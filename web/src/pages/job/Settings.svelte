@@ -4,7 +4,7 @@
   import ErrorAlert from '../../design/ErrorAlert.svelte';
   import { jobPath } from './text.ts';
 
-  /** What was submitted, and the ID that programs need. */
+  /** The submitted settings, and the ID that programs need. */
   const { job }: { job: HostedJob } = $props();
   const submitted = new Resource<{ readonly file: string }>();
 </script>

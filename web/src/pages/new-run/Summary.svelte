@@ -12,7 +12,7 @@
   import type { NewRunForm } from './form.svelte.ts';
   import Quote from './Quote.svelte';
 
-  /** What the run will train, its measured estimate, and the start button. */
+  /** A summary of the new run, its measured estimate, and the start button. */
   const { form }: { form: NewRunForm } = $props();
   const { preview, entries } = $derived(form);
   let estimate = $state.raw<EstimateLine & { kind: 'estimate' }>();

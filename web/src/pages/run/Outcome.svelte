@@ -5,7 +5,7 @@
   import { polled, type RunPage } from '../../data/run-page.svelte.ts';
   import BeforeAfter from '../job/BeforeAfter.svelte';
 
-  /** What a run that has ended has learned. */
+  /** The results of a run that has ended. */
   const { name, run, page }: { name: string; run: Run; page: RunPage } = $props();
   // svelte-ignore state_referenced_locally
   const quality = polled<RunQuality>(page, () => runPath(name, 'quality'));

@@ -52,7 +52,7 @@ class LocalText:
     tokens: NDArray[np.uint32]
     # Start offset of each document.
     starts: NDArray[np.int64]
-    # What was dropped, converted or guessed.
+    # Notices about data that was dropped, converted or guessed.
     notices: tuple[str, ...] = ()
 
 

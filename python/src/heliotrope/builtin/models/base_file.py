@@ -57,11 +57,11 @@ def stored_bytes(base: Path) -> int:
 
 @dataclass(frozen=True)
 class StoredForm:
-    """What a quantized base file means for the memory plan. Both are None for a file of floats."""
+    """The storage of a quantized base file, for the memory plan. Both are None for a file of floats."""
 
     # The bits per weight in which the base can be held, best first. None is the form in the file.
     formats: tuple[int | None, ...] | None = None
-    # Of a published checkpoint that is held unchanged: the mean over the weights of its layers.
+    # Mean bytes per layer weight, if a published quantized checkpoint is held unchanged.
     weight_bytes: float | None = None
 
 
@@ -119,7 +119,7 @@ class BaseFile:
         except (ValueError, AttributeError, TypeError):
             raise invalid_base("sent base weights that are not a safetensors file") from None
         self.is_published = self._settings is not None
-        # Of a file that was quantized while it was downloaded.
+        # Bits per weight, if the file was quantized while it was downloaded.
         self.bits = _BITS.get(metadata.get("quantization", ""))
         self.names: set[str] = {*self._header, *(name.removesuffix("_blocks") for name in self._header)}
 

@@ -1,4 +1,4 @@
-"""What the transformer families share: a stack of blocks, followed by an output head."""
+"""The base of all transformer families: a stack of blocks, followed by an output head."""
 
 from __future__ import annotations
 

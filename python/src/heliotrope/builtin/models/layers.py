@@ -19,7 +19,7 @@ _SPARSE_GRADIENT_ELEMENTS = 2**23
 
 @dataclass(frozen=True)
 class ParameterKind:
-    """What the optimizer needs to know about a parameter."""
+    """The role of a parameter, for the optimizer."""
 
     # embedding: token or position embeddings and the output head. matrix: hidden layers. kernel:
     # convolutions and stacked experts. vector: biases and norms.
@@ -78,7 +78,7 @@ class TokenRows(nn.Module):
         self.register_buffer("ids", torch.tensor(ids, device="cpu"), persistent=False)
 
     def forward(self, tokens: Tensor) -> Tensor:
-        """What the table's rows for `tokens` gain."""
+        """The learned change of the table's rows for `tokens`."""
         return self.scale * ((tokens[..., None] == self.ids).to(self.weight.dtype) @ self.weight)
 
     def shift(self, logits: Tensor, x: Tensor) -> Tensor:

@@ -1,4 +1,4 @@
-"""What LoRA trains besides the adapters of linear layers: token rows, and adapters of stacked experts.
+"""LoRA parameters besides the adapters of linear layers: token rows, and adapters of stacked experts.
 
 `src/ml/models/token-rows.ts` and `expert-lora.ts` define the same parameters for the host.
 """

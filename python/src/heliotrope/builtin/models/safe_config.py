@@ -69,7 +69,7 @@ def causal_types() -> Mapping[str, str]:
 
 
 def size_of(config: Any, key: str) -> int:
-    """An integer setting, or 0 if the model type lacks it. Of one that varies by layer, the default."""
+    """An integer setting, or 0 if the model type lacks it. A per-layer setting gives its default."""
     name = config.attribute_map.get(key, key)
     value = vars(config)[name] if name in vars(config) else getattr(config, name, None)
     return value if type(value) is int else 0

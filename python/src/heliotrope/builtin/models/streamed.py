@@ -21,7 +21,7 @@ from heliotrope.builtin.models.frozen import FrozenMatrix
 from heliotrope.builtin.models.nf4 import Nf4Matrix
 from heliotrope.errors import HelioError, explain_os_error
 
-# Of each tensor in a window's buffer, as GPU kernels expect.
+# Each tensor in a window's buffer has this alignment, as GPU kernels expect.
 _ALIGNMENT_BYTES = 256
 # This much of a layer goes to a GPU while the rest is still being read.
 _TRANSFER_BYTES = 2**24

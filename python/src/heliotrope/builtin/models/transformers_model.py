@@ -156,7 +156,7 @@ class TransformersModel(LanguageModel):
 
 
 class Cache:
-    """What decoding keeps of sequences of equal length: the library's cache, or else their tokens."""
+    """The decoding state of sequences of equal length: the library's cache, or else their tokens."""
 
     state: Any = None
 

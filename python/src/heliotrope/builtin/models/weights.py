@@ -71,7 +71,7 @@ class _Source:
     """A frozen matrix in the base file."""
 
     name: str
-    # Of the stored tensor.
+    # The shape of the stored tensor.
     shape: torch.Size
     # Among stacked experts.
     index: int = 0

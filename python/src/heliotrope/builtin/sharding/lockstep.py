@@ -19,7 +19,7 @@ from heliotrope.torch.ranks import Ranks
 
 
 class Intent(IntEnum):
-    """What a rank does next."""
+    """A rank's next operation."""
 
     FINISH = 0
     FORWARD = 1

@@ -8,7 +8,7 @@
   import NumberInput from '../../../design/NumberInput.svelte';
   import { askPeople, GB, nameOf, peopleText, QUOTAS } from './people.ts';
 
-  /** What the operator can do with one account, or with several at once. */
+  /** The operator's actions on one account, or on several at once. */
   const {
     people,
     changed,

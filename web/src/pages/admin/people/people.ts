@@ -18,7 +18,7 @@ export const statusOf = ({ isSuspended, access = 'none' }: TenantAccount): strin
 
 export const nameOf = ({ displayName, name }: TenantAccount): string => displayName ?? name;
 
-/** What tells a person from a namesake, followed by any further facts. */
+/** The detail that tells a person from a namesake, followed by any further facts. */
 export const aboutText = (
   { group, name, email }: Partial<Record<'group' | 'name' | 'email', string | null | undefined>>,
   ...more: readonly (string | undefined)[]

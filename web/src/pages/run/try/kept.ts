@@ -1,4 +1,4 @@
-/** What the visitor has entered and received for the run that was tried last. It outlives visits to other pages. */
+/** The visitor's inputs and results for the run that was tried last. They outlive visits to other pages. */
 let last: { readonly run: string; readonly parts: Map<string, unknown> } | undefined;
 
 /** Starts afresh for another run. `run` must also tell apart two runs that had the same name. */

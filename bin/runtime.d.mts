@@ -14,6 +14,13 @@ export function findNode(): string | undefined;
 export function findOnnxRuntime(): string | undefined;
 export function nodePackage(platform: string, arch: string): string;
 export function isOnnxFileNeeded(file: string, platform: string, arch: string): boolean;
+export function unpackNode(folder: string, platform: string, arch: string, options?: InstallOptions): Promise<void>;
+export function unpackOnnxRuntime(
+  folder: string,
+  platform: string,
+  arch: string,
+  options?: InstallOptions,
+): Promise<void>;
 export function installNode(options?: InstallOptions): Promise<void>;
 export function installOnnxRuntime(options?: InstallOptions): Promise<void>;
 export function runNpm(args: readonly string[], options: SpawnSyncOptions): SpawnSyncReturns<string | Buffer>;

@@ -41,7 +41,8 @@ export const ONNX_PLATFORMS = ['linux-x64', 'linux-arm64', 'darwin-arm64', 'win3
 
 const VERSIONS = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8')).devDependencies;
 const PLATFORM = `${process.platform}-${process.arch}`;
-const NODE_BINARY = process.platform === 'win32' ? 'bin/node.exe' : 'bin/node';
+const nodeBinary = (platform) => (platform === 'win32' ? 'bin/node.exe' : 'bin/node');
+const NODE_BINARY = nodeBinary(process.platform);
 /** Without the minor version, because service files hold this path across upgrades. */
 const NODE_FOLDER = 'node-24';
 const ONNX_FOLDER = `onnxruntime-${VERSIONS['onnxruntime-node']}`;
@@ -76,6 +77,23 @@ export function isOnnxFileNeeded(file, platform, arch) {
   return /^(package\.json|README\.md|LICENSE.*|dist\/.*\.js)$/.test(file);
 }
 
+/** Downloads a platform's Node 24 and its license into `folder`. */
+export async function unpackNode(folder, platform, arch, options = {}) {
+  const [name, binary] = [nodePackage(platform, arch), nodeBinary(platform)];
+  const isNeeded = (file) => file === binary || file === 'LICENSE';
+  // The packages of some platforms are published later than others.
+  await unpack(`${name}@${VERSIONS.node}`, folder, isNeeded, options).catch(() =>
+    unpack(`${name}@24`, folder, isNeeded, options),
+  );
+  chmodSync(path.join(folder, binary), 0o755);
+}
+
+/** Downloads the files of `onnxruntime-node` that a platform needs into `folder`. */
+export function unpackOnnxRuntime(folder, platform, arch, options = {}) {
+  const isNeeded = (file) => isOnnxFileNeeded(file, platform, arch);
+  return unpack(`onnxruntime-node@${VERSIONS['onnxruntime-node']}`, folder, isNeeded, options);
+}
+
 /**
  * Installs Node 24, unless it is present.
  *
@@ -83,17 +101,11 @@ export function isOnnxFileNeeded(file, platform, arch) {
  */
 export async function installNode(options = {}) {
   if (findNode() !== undefined) return;
-  const name = nodePackage(process.platform, process.arch);
-  const isNeeded = (file) => file === NODE_BINARY || file === 'LICENSE';
   try {
     await installInto(NODE_FOLDER, 'Node 24', async (folder) => {
-      // The packages of some platforms are published later than others.
-      await unpack(`${name}@${VERSIONS.node}`, folder, isNeeded, options).catch(() =>
-        unpack(`${name}@24`, folder, isNeeded, options),
-      );
-      const binary = path.join(folder, NODE_BINARY);
-      chmodSync(binary, 0o755);
-      if (spawnSync(binary, ['--version']).status !== 0) throw new Error(`${name} does not run on this system`);
+      await unpackNode(folder, process.platform, process.arch, options);
+      if (spawnSync(path.join(folder, NODE_BINARY), ['--version']).status !== 0)
+        throw new Error(`${nodePackage(process.platform, process.arch)} does not run on this system`);
     });
   } catch (cause) {
     throw new Error(
@@ -114,11 +126,11 @@ export async function installOnnxRuntime(options = {}) {
   const version = VERSIONS['onnxruntime-node'];
   try {
     await installInto(ONNX_FOLDER, `ONNX Runtime ${version}`, async (folder) => {
-      const install = (name, isNeeded) =>
-        unpack(`${name}@${version}`, path.join(folder, 'node_modules', name), isNeeded, options);
-      await install('onnxruntime-node', (file) => isOnnxFileNeeded(file, process.platform, process.arch));
+      const modules = path.join(folder, 'node_modules');
+      await unpackOnnxRuntime(path.join(modules, 'onnxruntime-node'), process.platform, process.arch, options);
       // With its own copy of this dependency it also loads from the cache folder.
-      await install('onnxruntime-common', (file) => /^(package\.json|dist\/cjs\/.*\.js(on)?)$/.test(file));
+      const isNeeded = (file) => /^(package\.json|dist\/cjs\/.*\.js(on)?)$/.test(file);
+      await unpack(`onnxruntime-common@${version}`, path.join(modules, 'onnxruntime-common'), isNeeded, options);
     });
   } catch (cause) {
     throw new Error(

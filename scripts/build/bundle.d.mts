@@ -1,2 +1,2 @@
 export const BUNDLED_CLI: string;
-export function bundle(options?: { readonly isPackage?: boolean }): Promise<void>;
+export function bundle(options?: { readonly isPackage?: boolean; readonly output?: string }): Promise<void>;

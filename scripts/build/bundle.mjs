@@ -139,10 +139,9 @@ async function filesOf(entries, plugins = []) {
 /**
  * Leaves an unchanged file alone, and never shows a partial one to a program that is running from `dist/`.
  *
- * @type {(name: string, text: string) => void}
+ * @type {(file: string, text: string) => void}
  */
-function update(name, text) {
-  const file = path.join(OUTPUT, name);
+function update(file, text) {
   if (existsSync(file) && readFileSync(file, 'utf8') === text) return;
   mkdirSync(path.dirname(file), { recursive: true });
   writeFileSync(`${file}.${process.pid}.tmp`, text);
@@ -150,10 +149,10 @@ function update(name, text) {
 }
 
 /**
- * @param {{ isPackage?: boolean }} options In a clone, `run-command.js` lets the tests run many commands in one
- *   process. In a package, that path is a module of the library.
+ * @param {{ isPackage?: boolean, output?: string }} options In a clone, `run-command.js` lets the tests run many
+ *   commands in one process. In a package, that path is a module of the library.
  */
-export async function bundle({ isPackage = false } = {}) {
+export async function bundle({ isPackage = false, output = OUTPUT } = {}) {
   const entries = threadsAndProcesses();
   const shared = [...(isPackage ? [] : ['cli/run-command.ts']), ...entries.filter((file) => !OWN_THREADS.test(file))];
   const bundles = await Promise.all([
@@ -168,10 +167,10 @@ export async function bundle({ isPackage = false } = {}) {
     ...bundles.flat(),
     ['cli/main.js', MAIN],
   ]);
-  for (const [name, text] of files) update(name, text);
-  for (const name of readdirSync(path.join(OUTPUT, CHUNKS)))
+  for (const [name, text] of files) update(path.join(output, name), text);
+  for (const name of readdirSync(path.join(output, CHUNKS)))
     if (name.endsWith('.js') && !files.has(`${CHUNKS}/${name}`))
-      rmSync(path.join(OUTPUT, CHUNKS, name), { force: true });
+      rmSync(path.join(output, CHUNKS, name), { force: true });
 }
 
 if (import.meta.main ?? process.argv[1] === import.meta.filename)

@@ -34,6 +34,9 @@ export function installPackage(name, purpose) {
     return;
   }
   const [program, ...words] = [...sudo, 'env', 'DEBIAN_FRONTEND=noninteractive', 'apt-get', '-qq', '--yes'];
-  for (const args of [['update'], install])
-    if (spawnSync(program, [...words, ...args], { stdio: ['ignore', 'ignore', 'inherit'] }).status !== 0) return;
+  /** @type {(args: readonly string[], errors: 'ignore' | 'inherit') => boolean} */
+  const aptGet = (args, errors) =>
+    spawnSync(program, [...words, ...args], { stdio: ['ignore', 'ignore', errors] }).status === 0;
+  // An update takes seconds, and only missing or outdated package lists need one.
+  if (!aptGet(install, 'ignore') && aptGet(['update'], 'inherit')) aptGet(install, 'inherit');
 }

@@ -6,6 +6,7 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { installWithUv } from './uv.mjs';
 
 const VERSION = '0.7.0';
 
@@ -16,9 +17,10 @@ export function installDpAccounting() {
   const python = path.join(folder, isWindows ? 'Scripts/python.exe' : 'bin/python');
   const marker = path.join(folder, 'installed');
   if (existsSync(marker)) return python;
-  execFileSync(isWindows ? 'python' : 'python3', ['-m', 'venv', '--clear', folder], { stdio: 'inherit' });
-  const install = ['-m', 'pip', 'install', '--quiet', '--no-compile', `dp-accounting==${VERSION}`];
-  execFileSync(python, install, { stdio: 'inherit' });
+  execFileSync(isWindows ? 'python' : 'python3', ['-m', 'venv', '--clear', '--without-pip', folder], {
+    stdio: 'inherit',
+  });
+  if (!installWithUv(python, [`dp-accounting==${VERSION}`])) throw new Error('dp-accounting could not be installed.');
   writeFileSync(marker, '');
   return python;
 }

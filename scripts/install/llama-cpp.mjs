@@ -1,12 +1,16 @@
 /**
- * Installs the llama.cpp binaries of node-llama-cpp into `.heliotrope/llama-cpp` (several hundred MB). Tests use them
+ * Installs the llama.cpp binaries of node-llama-cpp into `.heliotrope/llama-cpp` (about 100 MB). Tests use them
  * as an independent reader of exported GGUF files.
  */
 import { spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 
-const PACKAGE = 'node-llama-cpp@3.22.1';
+const VERSION = '3.22.1';
+const PACKAGE = `node-llama-cpp@${VERSION}`;
+/** By default, npm also installs 600 MB of binaries for GPUs, which the tests do not use. */
+const ONLY_CPU =
+  process.platform === 'linux' ? ['--omit=optional', `@node-llama-cpp/linux-${process.arch}@${VERSION}`] : [];
 const folder = path.resolve(import.meta.dirname, '../../.heliotrope/llama-cpp');
 const stamp = path.join(folder, 'installed');
 
@@ -15,7 +19,8 @@ function install() {
   mkdirSync(folder, { recursive: true });
   // The install scripts would rebuild llama.cpp; the prebuilt binaries are enough.
   const args = ['install', '--prefix', folder, '--no-save', '--ignore-scripts', '--no-audit', '--no-fund', PACKAGE];
-  if (spawnSync('npm', args, { stdio: 'inherit', shell: process.platform === 'win32' }).status !== 0) return false;
+  const options = { stdio: 'inherit', shell: process.platform === 'win32' };
+  if (spawnSync('npm', [...args, ...ONLY_CPU], options).status !== 0) return false;
   writeFileSync(stamp, PACKAGE);
   return true;
 }

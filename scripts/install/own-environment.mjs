@@ -2,6 +2,7 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { installWithUv } from './uv.mjs';
 
 /** @type {(command: string, ...args: string[]) => boolean} */
 const succeeds = (command, ...args) => spawnSync(command, args, { stdio: 'inherit' }).status === 0;
@@ -19,9 +20,9 @@ export function pythonProgram(name, packages) {
   const find = () => (existsSync(stamp) && readFileSync(stamp, 'utf8') === packages.join(' ') ? python : undefined);
 
   function install() {
-    if (!succeeds('python3', '-m', 'venv', '--clear', folder)) return `python3 could not create ${folder}.`;
-    if (!succeeds(python, '-m', 'pip', 'install', '--quiet', '--no-compile', ...packages))
-      return `pip could not install ${packages.join(', ')}.`;
+    if (!succeeds('python3', '-m', 'venv', '--clear', '--without-pip', folder))
+      return `python3 could not create ${folder}.`;
+    if (!installWithUv(python, packages)) return `${packages.join(', ')} could not be installed.`;
     writeFileSync(stamp, packages.join(' '));
     return undefined;
   }

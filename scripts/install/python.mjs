@@ -1,14 +1,14 @@
 /** The project's virtual environment, `.heliotrope/python`, with an editable install of `python/`. */
-import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { succeeds } from './conda.mjs';
 import { installPackage } from './debian.mjs';
+import { installWithUv } from './uv.mjs';
 
 const root = path.resolve(import.meta.dirname, '../..');
 const source = path.join(root, 'python');
 const folder = path.join(root, '.heliotrope/python');
-/** What pip has been asked to install, by name. */
+/** What has been installed, by name. */
 const record = path.join(folder, 'installed.json');
 const isWindows = process.platform === 'win32';
 
@@ -24,7 +24,7 @@ function createEnvironment() {
 }
 
 /**
- * Creates the environment and runs pip, unless the same versions were installed before.
+ * Creates the environment and installs the packages, unless the same versions were installed before.
  *
  * @param {readonly string[]} extras the package's extras
  * @param {readonly string[]} packages additional requirements
@@ -47,13 +47,7 @@ export function preparePython(extras, packages) {
 
   process.stdout.write(`Installing Python packages into ${folder}${extras.length > 0 ? ' (several GB)' : ''} …\n`);
   const editable = extras.length > 0 ? `${source}[${extras.join(',')}]` : source;
-  const args = ['-m', 'pip', 'install', '--quiet', '--editable', editable, ...packages];
-  if (spawnSync(PYTHON, args, { stdio: 'inherit' }).status !== 0) {
-    process.stdout.write(
-      'Python packages could not be installed. They need access to PyPI and Python 3.11 or newer.\n',
-    );
-    return undefined;
-  }
+  if (!installWithUv(PYTHON, ['--editable', editable, ...packages])) return undefined;
   writeFileSync(record, JSON.stringify({ ...installed, ...wanted }));
   return PYTHON;
 }

@@ -1,9 +1,19 @@
-/** The installers run against stand-ins for apt-get, sudo and pip that record their arguments. */
+/** The installers run against stand-ins for apt-get, sudo and uv that record their arguments. */
 import { spawnSync } from 'node:child_process';
-import { appendFileSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  appendFileSync,
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { UV_VERSION } from '../../src/accelerator/install/uv.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 let folder: string;
@@ -36,6 +46,7 @@ afterEach(() => rmSync(folder, { recursive: true }));
 
 describe.runIf(process.platform === 'linux')('a system package', () => {
   const INSTALL = "(await import('./scripts/install/debian.mjs')).installPackage('hello', 'a test');";
+  const APT_INSTALL = '-qq --yes install --no-install-recommends hello';
 
   it.each<[string, NodeJS.ProcessEnv, string?]>([
     ['CI=true', { CI: 'true' }],
@@ -43,7 +54,13 @@ describe.runIf(process.platform === 'linux')('a system package', () => {
     ['a yes on the terminal', {}, 'y\n'],
   ])('is installed after %s', (_, env, typed) => {
     execute(INSTALL, env, typed);
-    expect(calls().at(-1)).toBe('-qq --yes install --no-install-recommends hello');
+    expect(calls()).toEqual(['--version', APT_INSTALL]);
+  });
+
+  it('is installed after an update, if the package lists are missing or outdated', () => {
+    program('bin/apt-get', `echo "$*" >> calls; [ "$1" = --version ] || grep -q update calls`);
+    execute(INSTALL, { CI: 'true' });
+    expect(calls()).toEqual(['--version', APT_INSTALL, '-qq --yes update', APT_INSTALL]);
   });
 
   it.each<[string, NodeJS.ProcessEnv, string?]>([
@@ -56,24 +73,35 @@ describe.runIf(process.platform === 'linux')('a system package', () => {
   });
 });
 
-it.runIf(process.platform === 'linux')(
-  'pip runs only for new requirements, a changed project or after a failure',
-  () => {
+describe.runIf(process.platform === 'linux')('Python packages', () => {
+  beforeEach(() => {
     for (const name of ['python', 'pip']) program(`.heliotrope/python/bin/${name}`);
-    const runsPip = (extras: string[], packages: string[], env = {}): boolean => {
-      const before = calls().length;
-      execute(
-        `(await import('./scripts/install/python.mjs')).preparePython(...${JSON.stringify([extras, packages])});`,
-        env,
-      );
-      return calls().length > before;
-    };
-    expect(runsPip(['torch'], ['a==1'], { STATUS: '1' })).toBe(true);
-    expect(runsPip(['torch'], ['a==1'])).toBe(true);
-    expect(runsPip([], ['b'])).toBe(true);
-    expect(runsPip(['torch'], ['a==1', 'b'])).toBe(false);
-    expect([runsPip([], ['a==2']), runsPip([], ['a==1']), runsPip(['hf'], [])]).toEqual([true, true, true]);
+    program(`.heliotrope/uv/pytorch/uv-${UV_VERSION}/uv`);
+    symlinkSync(path.join(ROOT, 'src'), at('src'));
+  });
+
+  const runsUv = (extras: string[], packages: string[], env = {}): boolean => {
+    const before = calls().length;
+    execute(`(await import('./scripts/install/python.mjs')).preparePython(...${JSON.stringify([extras, packages])});`, {
+      NODE_COMPILE_CACHE: process.env.NODE_COMPILE_CACHE,
+      ...env,
+    });
+    return calls().length > before;
+  };
+
+  it('are installed only for new requirements, a changed project or after a failure', () => {
+    expect(runsUv(['torch'], ['a==1'], { STATUS: '1' })).toBe(true);
+    expect(runsUv(['torch'], ['a==1'])).toBe(true);
+    expect(runsUv([], ['b'])).toBe(true);
+    expect(runsUv(['torch'], ['a==1', 'b'])).toBe(false);
+    expect([runsUv([], ['a==2']), runsUv([], ['a==1']), runsUv(['hf'], [])]).toEqual([true, true, true]);
     appendFileSync(at('python/pyproject.toml'), '# changed\n');
-    expect(runsPip([], [])).toBe(true);
-  },
-);
+    expect(runsUv([], [])).toBe(true);
+  });
+
+  it('are compiled in advance only if Python may not cache bytecode', () => {
+    runsUv([], ['a']);
+    runsUv([], ['b'], { PYTHONDONTWRITEBYTECODE: '1' });
+    expect(calls().map((call) => call.includes('--compile-bytecode'))).toEqual([false, true]);
+  });
+});

@@ -16,6 +16,8 @@ export interface Request {
   /** `index` counts from 1. */
   readonly shard?: { readonly index: number; readonly count: number };
   readonly records: boolean;
+  /** For `fast`: whether to install the programs of the integration tier meanwhile. */
+  readonly prefetches: boolean;
   /** For `changed`: whether to ignore the time budget. */
   readonly runsAll: boolean;
   /** For `changed`: the revision to compare with. */
@@ -34,8 +36,9 @@ export function parseRequest(words: readonly string[]): Request {
   if (has('--help') || has('-h')) throw new Error('CONTRIBUTING.md lists the test commands and their options.');
   const [suite = 'fast', second] = SUITES.filter((name) => has(`--${name}`));
   if (second !== undefined) throw new Error(`--${suite} and --${second} are different suites. Run one at a time.`);
-  const [records, runsAll, since, shard] = [
+  const [records, prefetches, runsAll, since, shard] = [
     has('--record'),
+    has('--prefetch'),
     has('--all'),
     optionValue('--since'),
     optionValue('--shard'),
@@ -53,11 +56,15 @@ export function parseRequest(words: readonly string[]): Request {
   const vitestOptions = rest.filter((word, at) => !isFilter(word, at));
   if (records && (vitestOptions.length > 0 || suite === 'soak' || suite === 'real'))
     throw new Error('--record measures whole files of the two tiers. Give it only paths.');
+  const filters = rest.filter(isFilter);
+  if (prefetches && (suite !== 'fast' || filters.length > 0))
+    throw new Error('--prefetch is an option of `npm test` without paths. Other selections install what they need.');
   return {
     suite,
-    filters: rest.filter(isFilter),
+    filters,
     vitestOptions,
     records,
+    prefetches,
     runsAll,
     ...(since === undefined ? {} : { since }),
     ...(shard === undefined ? {} : { shard: { index, count } }),

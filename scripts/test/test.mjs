@@ -3,7 +3,7 @@
  * not a test runner (lint, types, dependency rule, schema) counts as one test. Under CI=true, a failed installation and
  * a skip that expected-skips.ts does not declare are failures too.
  *
- * Usage: node scripts/test/test.mjs [SUITE] [PATH…] [--shard INDEX/COUNT] [--record] [vitest's options]
+ * Usage: node scripts/test/test.mjs [SUITE] [PATH…] [--shard INDEX/COUNT] [--record] [--prefetch] [vitest's options]
  *
  * (no suite)     the fast tier: lint, types, the fast tests and the journeys; needs no other program
  * --integration  the slow tests, those that need other programs, and the Python package
@@ -13,69 +13,22 @@
  * --real         tests against third-party programs that take long to install
  * PATH           only the test files, of either tier, whose paths contain it
  * --record       writes the files' durations to durations.json
+ * --prefetch     installs the programs of the integration tier while the fast tier's tests run
  */
 import { existsSync } from 'node:fs';
-import { isatty } from 'node:tty';
 import { BUNDLED_CLI } from '../build/bundle.mjs';
 import { PYTHON } from '../install/python.mjs';
 import { readDurations, updated, writeDurations } from './durations.ts';
+import { ALL_PROGRAMS, INTEGRATION_PROGRAMS, installPrograms, prefetchPrograms } from './programs.ts';
 import { checkPython, shareForkServer, testPython } from './python-tests.mjs';
 import { References, repositoryFiles } from './references.ts';
 import { parseRequest, select } from './selection.ts';
-import { check, FAILED, IS_CI, run, runTests } from './steps.ts';
+import { check, FAILED, IS_CI, runTests } from './steps.ts';
 import { summarize, vitestResults } from './tally.ts';
 import { isPython, programsOf, testFiles } from './tiers.ts';
 
-/** By script in scripts/install/. */
-const PROGRAMS = {
-  chromium: 'Chromium for the browser tests',
-  postgres: 'PostgreSQL for the store tests',
-  seaweedfs: 'SeaweedFS for the S3 tests',
-  'meter-servers': 'Servers for the meter tests',
-  prometheus: 'Prometheus for the metrics test',
-  shellcheck: 'ShellCheck for the deployment tests',
-  pytorch: 'PyTorch for the engine, training loop and export tests',
-  compiler: 'A C++ compiler for the traced GPU',
-  'llama-cpp': 'llama.cpp for the export tests',
-  kubernetes: 'kustomize and schemas for the manifest tests',
-  actionlint: 'actionlint for the workflow test',
-  'dp-accounting': "Google's dp-accounting for the privacy test",
-  tensorboard: 'TensorBoard for the event file tests',
-};
-const REAL_PROGRAMS = {
-  'lm-eval': 'lm-eval for the task tests',
-  'openai-frameworks': 'LangChain and LiteLLM for the OpenAI API',
-  mlflow: 'MLflow for the tracker test',
-  ollama: 'Ollama for the Modelfile test',
-  'home-assistant': 'Home Assistant',
-  'modbus-server': 'pymodbus for the Modbus tests',
-  kernels: 'Liger Kernel and flash-linear-attention for the kernel tests',
-  torchtitan: 'torchtitan for the cluster loop tests',
-  deepspeed: 'DeepSpeed for the cluster loop tests',
-  'akash-sdk': "Akash's SDL validator",
-  'openadr-vtn': 'OpenLEADR for the OpenADR tests',
-  desktops: 'mutter and Xvfb for the idle detection tests',
-  proxies: 'nginx, Caddy and Squid for the proxy tests',
-  'namespace-tools': 'nftables and libfaketime for the community test',
-  wine: 'Wine and Node for the Windows tests',
-  'wine-python': 'Python and PyTorch for the Windows tests',
-};
-
 /** @type {import('./tally.ts').Results[]} */
 const results = [];
-
-/**
- * Outside CI, the tests that need a missing program are skipped.
- *
- * @type {(scripts: readonly string[]) => Promise<void>}
- */
-async function installPrograms(scripts) {
-  for (const [script, title] of Object.entries({ ...PROGRAMS, ...REAL_PROGRAMS })) {
-    if (!scripts.includes(script)) continue;
-    const isInstalled = await run(title, ['node', `scripts/install/${script}.mjs`], { interactive: isatty(0) });
-    if (!isInstalled && IS_CI) results.push(FAILED);
-  }
-}
 
 const BUILDS = {
   'the dashboard builds (vite)': ['node', 'scripts/build/build-web.mjs'],
@@ -162,10 +115,10 @@ async function buildAndCheck() {
   await Promise.all([work(), work()]);
 }
 
-/** @returns {string[]} scripts of scripts/install/ */
+/** @returns {readonly string[]} scripts of scripts/install/ */
 function neededPrograms() {
-  if (suite === 'real') return Object.keys({ ...PROGRAMS, ...REAL_PROGRAMS });
-  if (isWholeSuite && (suite === 'integration' || suite === 'soak')) return Object.keys(PROGRAMS);
+  if (suite === 'real') return ALL_PROGRAMS;
+  if (isWholeSuite && (suite === 'integration' || suite === 'soak')) return INTEGRATION_PROGRAMS;
   const used = [...vitestFiles, ...pytestFiles].flatMap((file) => programsOf(file, repository.references));
   return checksPython ? ['pytorch', ...used] : used;
 }
@@ -174,14 +127,18 @@ const note = selection.note === undefined ? '' : `\n${selection.note}\n`;
 process.stdout.write(note);
 if (suite === 'soak') process.env.HELIOTROPE_SOAK = '1';
 const programs = neededPrograms();
-await installPrograms(programs);
+// Python then compiles a module at its first import, instead of all at the install, or ours in every process.
+delete process.env.PYTHONDONTWRITEBYTECODE;
+const missing = await installPrograms(programs);
+// Outside CI, the tests that need a missing program are skipped.
+if (IS_CI) results.push(...missing.map(() => FAILED));
 await buildAndCheck();
 process.env.TEST_CLI = BUNDLED_CLI;
 if (programs.includes('pytorch')) shareForkServer();
 if (suite !== 'soak' && suite !== 'real') process.env.TEST_REUSE_THREADS = '1';
 if (suite === 'soak' && hasChecks) results.push(await check(CHAOS_TITLE, CHAOS));
-// Many tests wait for timers; the Python checks and tests use that time.
-await Promise.all([runVitest(), runPython()]);
+// Many tests wait for timers; the Python checks and tests, or the installers, use that time.
+await Promise.all([runVitest(), request.prefetches ? prefetchPrograms() : runPython()]);
 
 // An option such as `-t NAME` skips tests on purpose.
 const { text, isOk } = summarize(results, IS_CI && vitestOptions.length === 0);

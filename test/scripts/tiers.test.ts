@@ -103,6 +103,11 @@ describe('the command line', () => {
     expect(expected.filter((file) => integration.includes(file) && file.endsWith('.ts'))).not.toEqual([]);
   });
 
+  it('runs the whole fast tier with --prefetch', () => {
+    expect(parseRequest(['--prefetch'])).toMatchObject({ prefetches: true, vitestOptions: [] });
+    expect(selected('--prefetch')).toEqual(fast);
+  });
+
   it('leaves the journeys out of the quick suite', () => {
     expect([...selected('--quick'), ...JOURNEYS].toSorted()).toEqual(fast.toSorted());
   });
@@ -116,6 +121,8 @@ describe('the command line', () => {
     ['--changed HEAD~2', /--since/],
     ['--changed --since no-such-branch', /no revision no-such-branch/],
     ['--record -t name', /whole files/],
+    ['--prefetch --integration', /without paths/],
+    ['--prefetch test/outer', /without paths/],
     ['--quick --integration', /different suites/],
     ['python/tests/codecs -k int4', /npm run test:python/],
     ['-u no-such-file', /No test file/],

@@ -27,5 +27,7 @@ it('the CI workflow and .ci/run run both tiers, and the workflow has every shard
   expect(fast.steps.map(({ run }) => run)).toContain('npm test');
   const [, count] = slow.steps.at(-1).run.match(/--shard .*\/(\d+)$/);
   expect(slow.strategy.matrix.shard).toEqual(Array.from({ length: Number(count) }, (_, index) => index + 1));
-  expect(readFileSync(path.join(ROOT, '.ci/run'), 'utf8')).toMatch(/^npm test\nnpm run test:integration$/m);
+  expect(readFileSync(path.join(ROOT, '.ci/run'), 'utf8')).toMatch(
+    /^npm test -- --prefetch\nnpm run test:integration$/m,
+  );
 });

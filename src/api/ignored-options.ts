@@ -46,7 +46,7 @@ const GREEDY_DECODING: readonly Rule[] = [
   },
 ];
 
-const hostsOneRun = ({ argument, resume }: Call): boolean => isSet(argument ?? resume);
+const hostsOneRun = ({ argument, resume, settings }: Call): boolean => isSet(argument ?? resume ?? settings);
 const isForRent = ({ market, price, prices, notice }: Call): boolean => [market, price, prices, notice].some(isSet);
 const isLink = ({ argument }: Call): boolean => String(argument).includes('://');
 
@@ -68,7 +68,6 @@ export const OPTION_RULES: Readonly<Record<string, readonly Rule[]>> = {
     },
     { names: ['homes', 'speed', 'torch', 'yes'], when: ({ on }) => on === 'market', why: 'on rented islands' },
     overriddenBy('dryRun', ['homes', 'speed', 'torch']),
-    needs('dryRun', ['parent']),
     {
       names: ['islands'],
       when: ({ homes, on, dryRun }) => isSet(homes) && !isSet(on) && !isSet(dryRun),

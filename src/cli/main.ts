@@ -14,6 +14,10 @@ process.stdout.on('error', (error: NodeJS.ErrnoException) => {
   if (error.code !== 'EPIPE') throw error;
   process.exit(0);
 });
+// A run whose parent has died must still write its checkpoint.
+process.stderr.on('error', (error: NodeJS.ErrnoException) => {
+  if (error.code !== 'EPIPE') throw error;
+});
 process.exitCode = await runCommand(process.argv);
 // Exit explicitly: a parent's pipe or a signal handler could keep the process alive.
 process.stdout.write('', () => process.exit());

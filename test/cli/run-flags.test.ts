@@ -148,3 +148,27 @@ it('offers to resume only an unfinished run of the same command', async () => {
   writeFileSync('runs/chats/summary.json', '{"status":"finished","validationLoss":{}}');
   expect(await offered(hash)).toBeUndefined();
 });
+
+it.each([
+  [
+    'sub/run.yaml',
+    [{ model: { lora: { alpha: 1.125 } }, data: 'chats.jsonl' }, { stop: { steps: 7 } }],
+    'model: {base: a/b, lora: {rank: 4, alpha: 1.125}}, data: ./../chats.jsonl, inner: {learningRate: 0.01}, stop: {steps: 7}',
+  ],
+  [
+    undefined,
+    [{ model: 'a/b', data: 'chats.jsonl' }, { 'model.lora.rank': 2 }],
+    'model: {base: a/b, lora: {rank: 2}}, data: chats.jsonl',
+  ],
+  [
+    undefined,
+    [
+      { model: { base: 'a/b' }, data: { paths: 'a.txt', field: 'body' } },
+      { model: 'c/d', data: 'chats.jsonl' },
+    ],
+    'model: {base: c/d}, data: {paths: chats.jsonl, field: body}',
+  ],
+])('%s with the settings %j from Python keeps the keys that they omit', (file, layers, expected) => {
+  writeFileSync('settings.json', JSON.stringify(layers));
+  expect(applyRunFlags(file, { settings: 'settings.json' }, 'train').document).toEqual(parse(`{${expected}}`));
+});

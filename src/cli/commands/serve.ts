@@ -35,19 +35,24 @@ import {
   print,
   printJson,
   type Registrar,
+  reportsToParent,
   stopSignal,
   tell,
   untilAborted,
 } from '../common/context.ts';
 import { exitStatusOf } from '../common/exit-status.ts';
+import { lazyModule } from '../common/lazy-module.ts';
 import { printSummary, VERBOSE_OPTION } from '../common/print-summary.ts';
 import { RenamedOption } from '../common/renamed.ts';
 import { refuseRunAsFile } from '../common/run-lookup.ts';
+import { settingsOption } from '../common/settings-file.ts';
 import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
 import { announceMarket } from '../market/serve.ts';
 import { joinCluster, standBy } from '../serve/standby.ts';
 
-type Options = ServeOptions & { readonly verbose?: boolean };
+const { flaggedRunFile } = lazyModule(() => import('../common/run-flags.ts'));
+
+type Options = ServeOptions & { readonly verbose?: boolean; readonly settings?: string };
 
 export function registerServe({ command, finish, context }: Registrar): void {
   const serving = command(
@@ -130,8 +135,13 @@ export function registerServe({ command, finish, context }: Registrar): void {
     .option('--jsonl', 'print every event as a line of JSON on stdout')
     .addOption(exitOnStdinCloseOption())
     .addOption(new Option('--local-islands').hideHelp())
+    .addOption(settingsOption())
     .hook('preAction', (_, self) => configure(self, process.env))
-    .action(async (file: string | undefined, options: Options) => finish(await serve(file, options, context())));
+    .action(async (given: string | undefined, options: Options) => {
+      const { settings } = options;
+      const file = settings === undefined ? given : await flaggedRunFile(given, { settings }, 'serve');
+      finish(await serve(file, options, context()));
+    });
 }
 
 /** Hosts one run, printing its invitation and progress. Without a run, starts a multi-run host. */
@@ -196,6 +206,8 @@ export async function serve(file: string | undefined, options: Options, context:
     if (line.kind === 'record' && line.record.kind === 'island')
       connected[line.record.status === 'gone' ? 'delete' : 'add'](line.record.island);
     output(line);
+    if ((line.kind === 'serving' || line.kind === 'awaits-model') && reportsToParent(context.environment))
+      process.stderr.write(`${json({ hosting: line })}\n`);
   };
   let hasIslands = false;
   const onInterrupt = (): void => {
@@ -207,9 +219,10 @@ export async function serve(file: string | undefined, options: Options, context:
   // Print the run's summary at once, without waiting for federation sites to download the model.
   const onSummary = (summary: Summary): void => {
     interrupt.removeEventListener('abort', onInterrupt);
-    if (options.jsonl === true) writeLine({ kind: 'result', summary });
-    else if (context.json) printJson(summary);
-    else printSummary(summary, path.join(context.runs, summary.name), { ...context, verbose: options.verbose });
+    if (options.jsonl === true) return writeLine({ kind: 'result', summary });
+    if (context.json) printJson(summary);
+    if (!context.json || reportsToParent(context.environment))
+      printSummary(summary, path.join(context.runs, summary.name), { ...context, verbose: options.verbose });
   };
   const summary = await serveRun(source, options, context, {
     cluster: standby?.cluster,

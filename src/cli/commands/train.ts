@@ -1,7 +1,6 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { Option } from 'commander';
-import { temporaryRunFile } from '../../api/run-config.ts';
 import {
   checkLocalTraining,
   engineArgumentsFor,
@@ -36,12 +35,12 @@ import {
 import { confirmation } from '../common/confirm.ts';
 import {
   type CommandContext,
-  onParentGone,
   print,
   printJson,
   printNotice,
   type Registrar,
-  stopSignal,
+  reportsToParent,
+  stopSignalFor,
   tell,
 } from '../common/context.ts';
 import { planLines } from '../common/estimate-text.ts';
@@ -49,14 +48,7 @@ import { exitStatusOf, leftPaused } from '../common/exit-status.ts';
 import { lazyModule } from '../common/lazy-module.ts';
 import { printSummary, VERBOSE_OPTION } from '../common/print-summary.ts';
 import { recordLines } from '../common/record-text.ts';
-import {
-  applyRunFlags,
-  defaultNameOf,
-  hasRunFlags,
-  type RunFlags,
-  splitArguments,
-  withRunFlags,
-} from '../common/run-flags.ts';
+import { flaggedRunFile, hasRunFlags, type RunFlags, splitArguments, withRunFlags } from '../common/run-flags.ts';
 import { refuseRunAsFile } from '../common/run-lookup.ts';
 import { withStages } from '../live/stages.ts';
 import { TrainingDisplay } from '../live/training-display.ts';
@@ -73,7 +65,6 @@ export interface TrainOptions extends LocalTraining, RunFlags, Omit<OnMarket, 'i
   readonly verbose?: boolean;
   /** Rents the islands instead of starting them on this machine. */
   readonly on?: 'market';
-  readonly parent?: boolean;
 }
 
 const EXAMPLES = `  heliotrope train --model HuggingFaceTB/SmolLM2-135M-Instruct --data chats.jsonl
@@ -106,7 +97,7 @@ export function registerTrain({ command, finish, context }: Registrar): void {
       whole(1, 1_000),
     )
     .option('--dry-run', 'estimate memory, network traffic, time and energy instead of training')
-    .addOption(exitOnStdinCloseOption('with --dry-run: stop when stdin is closed').hideHelp())
+    .addOption(exitOnStdinCloseOption().hideHelp())
     .addOption(new Option('--on <where>', 'host the run on this machine and rent its islands').choices(['market']))
     .option('--budget <credits>', 'credits to hold in escrow; work that is not yet billed can exceed them')
     .addOption(keepOpenOption())
@@ -155,10 +146,7 @@ async function runFileOf(given: string | undefined, options: TrainOptions): Prom
       '--resume is given with settings, but a run that has begun keeps its own.',
       `Use \`heliotrope train --resume ${resume}\` alone, or remove --resume to start a new run. To train longer, raise stop.steps in the run's run.yaml.`,
     );
-  if (resume !== undefined) return given;
-  const { file, document } = applyRunFlags(given, flags, 'train');
-  if (document === undefined) return file;
-  return temporaryRunFile({ name: defaultNameOf(file), ...document }, undefined, path.dirname(path.resolve(file)));
+  return resume === undefined ? flaggedRunFile(given, flags, 'train') : given;
 }
 
 /** Trains on this machine, and prints the result. @param given the user's own run file, from which `file` was made */
@@ -174,12 +162,14 @@ async function trainHere(
   // A script may have a terminal too, and must not wait for an answer.
   const ask = json || options.yes === true || environment.CI ? undefined : confirmation(false);
   const resume = hash === undefined || ask === undefined ? undefined : await offerToResume(file!, hash, runs, ask);
+  const signal = stopSignalFor(options);
   const { summary, folder } = await (resume === undefined
-    ? trainLocally(file, options, context, stopSignal(), (made) => hash && storeCommandHash(made, hash))
-    : trainLocally(undefined, { ...options, resume }, context, stopSignal()));
+    ? trainLocally(file, options, context, signal, (made) => hash && storeCommandHash(made, hash))
+    : trainLocally(undefined, { ...options, resume }, context, signal));
   if (summary === undefined) return leftPaused(folder);
   if (json) printJson({ ...summary, folder });
-  else printSummary(summary, path.relative('', folder) || '.', { verbose: options.verbose, environment });
+  if (!json || reportsToParent(environment))
+    printSummary(summary, path.relative('', folder) || '.', { verbose: options.verbose, environment });
   if (summary.status === 'interrupted') {
     const kept = (summary.checkpointStep ?? summary.steps) > 0 ? 'Stopped with a checkpoint. ' : '';
     tell(`${kept}To resume: heliotrope train --resume ${runArgument(folder)}`);
@@ -232,9 +222,7 @@ export async function trainLocally(
 
 async function dryRun(file: string, options: TrainOptions, context: CommandContext): Promise<number> {
   const { environment } = context;
-  const parentGone = new AbortController();
-  if (options.parent === true) onParentGone(() => parentGone.abort());
-  const [signal, confirm] = [AbortSignal.any([stopSignal(), parentGone.signal]), confirmation(options.yes)];
+  const [signal, confirm] = [stopSignalFor(options), confirmation(options.yes)];
   const run = readRunFile(file);
   const islands = await localIslandsOf(run, options, environment);
   const chosen = { ...options, ...(islands === undefined ? {} : { islands }) };

@@ -36,10 +36,13 @@ export const print = (line: string): void => {
   process.stdout.write(`${coloured(withCommandPrefix(line))}\n`);
 };
 
+/** Whether a parent reads stderr as lines of JSON: another command, or the Python package. */
+export const reportsToParent = (environment: NodeJS.ProcessEnv): boolean => environment.HELIOTROPE_NOTICES === 'json';
+
 /** Prints a notice on stderr: as text, or as JSON for a parent that reads it with `launch/local/child-notices.ts`. */
 export function printNotice(given: Notice): void {
   const notice = { ...given, sentence: plain(withCommandPrefix(given.sentence)) };
-  process.stderr.write(`${process.env.HELIOTROPE_NOTICES === 'json' ? json({ notice }) : lineOf(notice)}\n`);
+  process.stderr.write(`${reportsToParent(process.env) ? json({ notice }) : lineOf(notice)}\n`);
 }
 
 /** Prints a message for the user on stderr. */
@@ -69,6 +72,13 @@ export function stopSignal(signals: readonly (typeof STOP_SIGNALS)[number][] = S
 
 export async function untilAborted(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await once(signal, 'abort');
+}
+
+/** {@link stopSignal}, which with `--exit-on-stdin-close` also aborts when stdin ends. */
+export function stopSignalFor({ parent }: { readonly parent?: boolean }): AbortSignal {
+  const parentGone = new AbortController();
+  if (parent === true) onParentGone(() => parentGone.abort());
+  return AbortSignal.any([stopSignal(), parentGone.signal]);
 }
 
 /** Calls `callback` when stdin ends, which means that the parent process has closed it or exited. */

@@ -3,7 +3,7 @@ import { shortSummary } from '../../report/short-summary.ts';
 import type { Summary } from '../../report/summary.ts';
 import { reportLines } from '../../report/summary-text.ts';
 import { orUndefined } from '../../util/attempt.ts';
-import { colorful, print, tell } from './context.ts';
+import { colorful, print, reportsToParent, tell } from './context.ts';
 
 export const VERBOSE_OPTION = ['--verbose', 'print all details of the run and its result'] as const;
 
@@ -22,11 +22,12 @@ export interface SummaryOptions {
 /** Prints the result of a run that has ended. @param folder as it is shown to the user */
 export function printSummary(summary: Summary, folder: string, options: SummaryOptions): void {
   const { verbose = false, environment, sections = [] } = options;
+  // A parent reads the result as JSON on stdout, and shows this text to its user.
+  const show = reportsToParent(environment) ? tell : print;
   // A damaged run file must not hide the result.
   const sample = orUndefined(() => storedJobOf(folder).sample);
   if (verbose) {
-    for (const line of [...reportLines(summary, folder, colorful(environment), sample), ...sections.flat()])
-      print(line);
+    for (const line of [...reportLines(summary, folder, colorful(environment), sample), ...sections.flat()]) show(line);
     return;
   }
   const columns = Math.min(MAX_COLUMNS, Math.max(MIN_COLUMNS, process.stdout.columns || DEFAULT_COLUMNS));
@@ -38,5 +39,5 @@ export function printSummary(summary: Summary, folder: string, options: SummaryO
     notes,
   });
   for (const warning of overflow) tell(`warning: ${warning}`);
-  for (const line of lines) print(line);
+  for (const line of lines) show(line);
 }

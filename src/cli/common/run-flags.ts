@@ -14,6 +14,7 @@ import { HelioError } from '../../util/errors.ts';
 import { shellWord } from '../../util/platform/shell.ts';
 import { withoutSecrets } from '../../util/secret-text.ts';
 import { collect } from './arguments.ts';
+import { LONG_FORMS, readSettings, settingsOption } from './settings-file.ts';
 import { hintAtUnknown } from './unknown-command.ts';
 
 export interface RunFlags {
@@ -22,6 +23,7 @@ export interface RunFlags {
   readonly lr?: string;
   readonly epochs?: string;
   readonly set?: readonly string[];
+  readonly settings?: string | undefined;
   /** Sets the key `name`. It is `train --name`; the `--name` of `runs submit` is not part of the run file. */
   readonly runName?: string | undefined;
 }
@@ -49,11 +51,8 @@ export const withRunFlags = (command: Command): Command =>
     .option('--data <path>', 'training data: a file, folder, pattern or URL; may be repeated', collect)
     .option('--lr <rate>', 'peak learning rate (inner.learningRate)')
     .option('--epochs <n>', "passes over the data (stop.epochs); replaces the run file's number of steps")
-    .option(
-      '--set <key=value>',
-      'any key of a run file: model.lora.rank=16; null removes it; may be repeated',
-      collect,
-    );
+    .option('--set <key=value>', 'any key of a run file: model.lora.rank=16; null removes it; may be repeated', collect)
+    .addOption(settingsOption());
 
 const ASSIGNMENT = /^([\w-]+(?:\.[^.=]+)*)=(.*)$/s;
 
@@ -91,8 +90,8 @@ export function splitArguments<Flags extends RunFlags>(
   ];
 }
 
-export const hasRunFlags = ({ model, data, lr, epochs, set, runName }: RunFlags): boolean =>
-  (model ?? data ?? lr ?? epochs ?? set ?? runName) !== undefined;
+export const hasRunFlags = ({ model, data, lr, epochs, set, settings, runName }: RunFlags): boolean =>
+  (model ?? data ?? lr ?? epochs ?? set ?? settings ?? runName) !== undefined;
 
 /**
  * @param command the words after `heliotrope`, for suggestions
@@ -104,24 +103,23 @@ export function applyRunFlags(file: string | undefined, flags: RunFlags, command
     return applyRunFlags(undefined, { ...flags, data: [file, ...(flags.data ?? [])] }, command);
   }
   if (file !== undefined && !hasRunFlags(flags)) return { file };
-  const assignments = (flags.set ?? []).map(assignmentOf);
-  if (file === undefined && flags.data === undefined && !assignments.some(({ key }) => /^data\b/.test(key)))
+  const settings = flags.settings === undefined ? undefined : readSettings(flags.settings);
+  const assignments = [...(settings?.assignments ?? []), ...(flags.set ?? []).map(assignmentOf)];
+  const model = flags.model ?? settings?.model;
+  const data = settings?.data === undefined ? flags.data : [...(flags.data ?? []), ...settings.data];
+  // The islands of a hosted run may bring all of its data.
+  if (command !== 'serve' && (file ?? data) === undefined && !assignments.some(({ key }) => /^data\b/.test(key)))
     throw new HelioError(
       'HELIO-1006',
       `${command} needs a run file or --data.`,
-      `For example: \`heliotrope ${command} --model ${shellWord(flags.model ?? CHAT_MODEL)} --data chats.jsonl\`.`,
+      `For example: \`heliotrope ${command} --model ${shellWord(model ?? CHAT_MODEL)} --data chats.jsonl\`.`,
     );
-  const named = overridesOf(flags, file === undefined ? {} : readDocument(file), assignments);
+  const all = { ...flags, ...(model !== undefined && { model }), ...(data !== undefined && { data }) };
+  const named = overridesOf(all, file === undefined ? {} : readDocument(file), assignments);
   for (const override of named) refuseReplaced(override, assignments);
   const document = withOverrides(file, [...named, ...assignments]);
-  return { file: file ?? `${runNameOf(flags.data?.[0] ?? '')}.yaml`, document };
+  return { file: file ?? `${runNameOf(data?.[0] ?? '')}.yaml`, document };
 }
-
-/** The keys that the shorthands `model: NAME` and `data: PATH` stand for. */
-const LONG_FORMS: Readonly<Record<string, readonly string[]>> = {
-  model: ['model.base'],
-  data: ['data.paths', 'data.images'],
-};
 
 /** @throws HelioError HELIO-1006 if `--set` would replace the value of a named flag, or the section that holds it */
 function refuseReplaced({ flag, key, value }: Override, assignments: readonly Override[]): void {
@@ -212,6 +210,14 @@ function overridesOf(
   }
   if (runName !== undefined) overrides.push({ flag: `--name ${runName}`, key: 'name', value: runName });
   return overrides;
+}
+
+/** The path of a run file that has the flags applied. A file that is made for this lasts until the process exits. */
+export async function flaggedRunFile(given: string | undefined, flags: RunFlags, command: string): Promise<string> {
+  const { file, document } = applyRunFlags(given, flags, command);
+  if (document === undefined) return file;
+  const { temporaryRunFile } = await import('../../api/run-config.ts');
+  return temporaryRunFile({ name: defaultNameOf(file), ...document }, undefined, path.dirname(path.resolve(file)));
 }
 
 /** The name that a run has unless its keys set one. */

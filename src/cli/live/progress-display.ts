@@ -8,8 +8,9 @@ import { describeRecord, hasScheduleAdvice } from '../../report/describe-record.
 import type { LiveRecord, ServeLine } from '../../report/records.ts';
 import { withCommandPrefix } from '../../util/command-prefix.ts';
 import { byName, bytes, duration, integer, percent, roughly } from '../../util/format.ts';
-import { plain } from '../../util/terminal-text.ts';
+import { json, plain } from '../../util/terminal-text.ts';
 import { rowsOf } from '../../util/terminal-width.ts';
+import { reportsToParent } from '../common/context.ts';
 
 /** The run's length, from the host's `serving` event. */
 type RunLength = Pick<ServeLine & { readonly kind: 'serving' }, 'steps' | 'fromStep' | 'unit' | 'sharedAmong'>;
@@ -38,6 +39,7 @@ export class ProgressDisplay {
   readonly #out: NodeJS.WriteStream;
   readonly #panel: ProgressPanel | undefined;
   readonly #live: boolean;
+  readonly #hasParent: boolean;
   readonly #colors: ReturnType<typeof pc.createColors>;
   readonly #startMs = performance.now();
   /** Islands count only the tokens that the loss covers, which leaves out prompts. */
@@ -65,6 +67,7 @@ export class ProgressDisplay {
     this.#out = out;
     const colorful = !environment.NO_COLOR && (out.isTTY === true || Boolean(environment.FORCE_COLOR));
     this.#live = out.isTTY === true && !environment.NO_COLOR && environment.TERM !== 'dumb' && !environment.CI;
+    this.#hasParent = reportsToParent(environment);
     this.#colors = pc.createColors(colorful);
     this.begin(length, verbose === true ? 'all' : 'host');
   }
@@ -81,6 +84,7 @@ export class ProgressDisplay {
   take(record: LiveRecord): void {
     this.#view = fold(this.#view, record);
     if (!this.#live) for (const news of this.#panel?.news() ?? []) this.say(news);
+    if (this.#hasParent) this.#report(record);
     const sentence = this.#sentenceOf(record);
     if (sentence !== undefined) this.say(sentence);
     else if (!this.#live) this.#printProgress(record);
@@ -138,6 +142,15 @@ export class ProgressDisplay {
       default:
         return undefined;
     }
+  }
+
+  /** Tells the parent what to draw as a progress bar. An endless run has no fraction. */
+  #report(record: LiveRecord): void {
+    if (!this.#isOpen || (record.kind !== 'phase' && performance.now() - this.#drawnAtMs < REPORT_MS)) return;
+    this.#drawnAtMs = performance.now();
+    const { totalSteps } = this.#view;
+    const fraction = isEndless(totalSteps) ? null : stepsDone(this.#view) / totalSteps;
+    this.#out.write(`${json({ progress: { fraction, text: this.#headline() } })}\n`);
   }
 
   #printProgress(record: LiveRecord): void {
@@ -251,6 +264,7 @@ export interface ProgressPanel {
 const speedText = (perS: number | null): string => (perS === null ? '–' : integer(perS));
 
 const REDRAW_MS = 200;
+const REPORT_MS = 1_000;
 /** The time between progress lines in plain output. It grows with the run, so that the log of a long one stays short. */
 const [MIN_PROGRESS_INTERVAL_S, MAX_PROGRESS_INTERVAL_S] = [30, 600];
 /** Maximum rows in the table. Thousands would not fit, and would slow the coordinator down. */

@@ -14,7 +14,7 @@ import { findingsIn } from '../../run/verification/findings-file.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
-import { type CommandContext, printJson, stopSignal, tell } from '../common/context.ts';
+import { type CommandContext, printJson, reportsToParent, stopSignalFor, tell } from '../common/context.ts';
 import { exitStatusOf } from '../common/exit-status.ts';
 import { printSummary } from '../common/print-summary.ts';
 import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
@@ -31,6 +31,7 @@ export interface OnMarket
   readonly resume?: string;
   readonly stand?: boolean;
   readonly verbose?: boolean;
+  readonly parent?: boolean;
 }
 
 const LEASE_S = 15;
@@ -65,7 +66,7 @@ export async function trainOnMarket(
   // Listen on all interfaces for remote islands, unless the market is local.
   const at = listenAddress(before !== undefined || client.isHere ? options : { host: '0.0.0.0', ...options }, before);
   const stop = new AbortController();
-  stopSignal().addEventListener('abort', () => stop.abort());
+  stopSignalFor(options).addEventListener('abort', () => stop.abort());
   const over = new AbortController();
   let display = new ProgressDisplay(process.stderr, UNKNOWN_RUN_LENGTH, context.environment, undefined, options);
   let renting: Promise<RentalSummary | undefined> = Promise.resolve(undefined);
@@ -123,7 +124,7 @@ export async function trainOnMarket(
   if (summary === undefined) return 0;
   if (context.json)
     printJson({ ...summary, rented: rented ?? null, checks: findingsIn(path.join(context.runs, summary.name)) });
-  else {
+  if (!context.json || reportsToParent(context.environment)) {
     const where = path.join(path.relative('', context.runs), summary.name);
     const checks = [...verificationLines(path.join(context.runs, summary.name))];
     const sections = [rented === undefined ? [] : rentedLines(rented), checks];

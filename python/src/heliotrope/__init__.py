@@ -1,7 +1,8 @@
-"""Run a PyTorch training loop as an island (worker) of a Heliotrope run. Start with `join`."""
+"""Heliotrope from Python. `train`, `serve` and `submit` run a run file; `join` adds your own PyTorch loop."""
 
 from __future__ import annotations
 
+from importlib import import_module as _import_module
 from typing import TYPE_CHECKING, Any
 
 from heliotrope import _compat
@@ -10,19 +11,35 @@ from heliotrope.errors import explain_import_error as _explain_import_error
 from heliotrope.version import VERSION as __version__  # noqa: N811
 
 if TYPE_CHECKING:
+    from heliotrope.program.hosting import Host, serve
+    from heliotrope.program.jobs import Job, submit
+    from heliotrope.program.result import Result
+    from heliotrope.program.training import train
     from heliotrope.torch.island import Island, join
 
-__all__ = ["HelioError", "Island", "__version__", "join"]
+__all__ = ["HelioError", "Host", "Island", "Job", "Result", "__version__", "join", "serve", "submit", "train"]
+
+_MODULE_OF = {
+    **dict.fromkeys(("Island", "join"), "torch.island"),
+    **dict.fromkeys(("Host", "serve"), "program.hosting"),
+    **dict.fromkeys(("Job", "submit"), "program.jobs"),
+    "Result": "program.result",
+    "train": "program.training",
+}
 
 _compat.install()
 
 
 def __getattr__(name: str) -> Any:
-    """Import PyTorch on first use, so that the protocol modules work without it."""
-    if name not in ("Island", "join"):
+    """Import on first use, so that only `join` needs PyTorch."""
+    if name not in _MODULE_OF:
         raise AttributeError(f"module 'heliotrope' has no attribute {name!r}")
     try:
-        from heliotrope.torch import island
+        module = _import_module(f"heliotrope.{_MODULE_OF[name]}")
     except (ImportError, OSError) as error:
         raise _explain_import_error(error) from error
-    return getattr(island, name)
+    return getattr(module, name)
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *__all__})

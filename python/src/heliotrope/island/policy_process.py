@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 from asyncio.subprocess import PIPE, Process
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -15,6 +14,7 @@ from typing import Any
 
 from heliotrope import _platform
 from heliotrope.errors import HelioError
+from heliotrope.program.command import find_program
 from heliotrope.protocol.status import Status
 
 # Timeout for reading the site file and its meters.
@@ -47,16 +47,8 @@ class PolicyProcess:
 
         Raises HelioError if the site file is invalid or the Node CLI is not installed.
         """
-        command = os.environ.get("HELIOTROPE_COMMAND", "heliotrope")
-        words = _platform.find_command(command)
-        if words is None:
-            raise HelioError(
-                "HELIO-1006",
-                f"Applying the site file {site} needs the command `{command}`, which was not found.",
-                "Install it (docs/start/install.md), or set HELIOTROPE_COMMAND.",
-            )
         process = await asyncio.create_subprocess_exec(
-            *words,
+            *find_program(f"Applying the site file {site}"),
             "rules",
             str(site),
             stdin=PIPE,

@@ -1,0 +1,1 @@
+"""Runs the `heliotrope` program from Python: the command, `train`, `serve` and `submit`."""

@@ -1,0 +1,92 @@
+"""Finds the `heliotrope` program, and is the `heliotrope` command of a wheel that includes it."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+import sys
+from importlib import metadata
+from importlib.util import find_spec
+from pathlib import Path
+
+from heliotrope import _platform
+from heliotrope.errors import HelioError
+
+_PACKAGE = Path(__file__).resolve().parents[1]
+# The program's folder and entry point: in a wheel (see hatch_build.py), and in a clone.
+_PLACES = ((_PACKAGE / "_app", "dist/cli/main.js"), (_PACKAGE.parent.parent.parent, "src/cli/main.ts"))
+_NODE = "node_modules/node/bin/node" + (".exe" if _platform.IS_WINDOWS else "")
+# As in the extras of pyproject.toml.
+_MIN_TORCH = (2, 9)
+_COMMANDS_WITH_PYTORCH = {"chat", "doctor", "eval", "join", "provide", "quickstart", "sample", "train"}
+
+
+def find_program(purpose: str) -> list[str]:
+    """The words that start the program: HELIOTROPE_COMMAND, else this package's copy, else the one on PATH.
+
+    :param purpose: the subject of the error's sentence
+    :raises HelioError: HELIO-1006 if there is none
+    """
+    named = os.environ.get("HELIOTROPE_COMMAND")
+    words = (None if named else _own_program()) or _platform.find_command(named or "heliotrope")
+    if words is None:
+        raise HelioError(
+            "HELIO-1006",
+            f"{purpose} needs the command `{named or 'heliotrope'}`, which was not found.",
+            "Install it (docs/start/install.md), or set HELIOTROPE_COMMAND.",
+        )
+    return words
+
+
+def _own_program() -> list[str] | None:
+    for folder, entry in _PLACES:
+        if (folder / entry).is_file() and (folder / _NODE).is_file():
+            return [str(folder / _NODE), "--disable-warning=ExperimentalWarning", str(folder / entry)]
+    return None
+
+
+def program_environment(command: str) -> dict[str, str]:
+    """The environment in which the program uses this Python's PyTorch, unless HELIOTROPE_PYTHON is set.
+
+    Prints what to install if `command` may need PyTorch, and this one is unusable.
+    """
+    environment = dict(os.environ)
+    # A run starts several processes, which would otherwise each compile the same files.
+    cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+    if os.path.isabs(cache):
+        environment.setdefault("NODE_COMPILE_CACHE", os.path.join(cache, "heliotrope", "node"))
+    if "HELIOTROPE_PYTHON" in environment:
+        return environment
+    try:
+        version = metadata.version("torch")
+    except metadata.PackageNotFoundError:
+        return environment
+    is_old = tuple(map(int, re.findall(r"\d+", version)[:2])) < _MIN_TORCH
+    missing = [f'"torch>={_MIN_TORCH[0]}.{_MIN_TORCH[1]}"'] if is_old else []
+    missing += [name for name in ("numpy", "safetensors") if find_spec(name) is None]
+    if not missing:
+        environment["HELIOTROPE_PYTHON"] = sys.executable
+    elif command in _COMMANDS_WITH_PYTORCH:
+        print(
+            f"warning: PyTorch {version} in {sys.prefix} is not used. "
+            f"To use this environment: pip install {' '.join(missing)}",
+            file=sys.stderr,
+        )
+    return environment
+
+
+def main() -> None:
+    """Become the program. Neither HELIOTROPE_COMMAND nor PATH applies, because they may name this command."""
+    program = _own_program()
+    if program is None:
+        sys.exit(f"error: {_PACKAGE} lacks the files of the program. Install the package again.")
+    arguments = sys.argv[1:]
+    environment = program_environment(arguments[0] if arguments else "")
+    if not _platform.IS_WINDOWS:
+        os.execve(program[0], [*program, *arguments], environment)
+    # The console sends Ctrl-C to the program too, which must be left to write its checkpoint.
+    signal.signal(signal.SIGINT, lambda *_: None)
+    _platform.handle_stop_signals(lambda *_: None)
+    sys.exit(subprocess.call([*program, *arguments], env=environment))

@@ -1,0 +1,105 @@
+"""Data in memory reach the program unchanged. The libraries that wrote them read them back."""
+
+import csv
+import json
+import os
+import sys
+from importlib import metadata
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from heliotrope import HelioError
+from heliotrope.program.arguments import call_of
+from heliotrope.program.command import program_environment
+
+RECORDS = [{"text": "Grüße\nan Emma"}, {"text": "two"}, {"text": "three"}]
+
+
+def keys_of(runs: Path, **keys: Any) -> Any:
+    return call_of(["train"], None, keys, runs).settings[0]
+
+
+def lines_in(file: str) -> list[Any]:
+    return [json.loads(line) for line in Path(file).read_bytes().splitlines()]
+
+
+def test_records_are_stored_once_and_paths_are_passed_on(tmp_path: Path) -> None:
+    sources = [{"paths": iter(RECORDS), "weight": np.float32(0.5)}, {"paths": ["a.txt", tmp_path / "b.txt"]}]
+    first, second = keys_of(tmp_path, data={"sources": sources})["data"]["sources"]
+    assert (lines_in(first["paths"]), first["weight"]) == (RECORDS, 0.5)
+    assert second == {"paths": ["a.txt", str(tmp_path / "b.txt")]}
+    assert keys_of(tmp_path, data=RECORDS)["data"] == first["paths"]
+    assert keys_of(tmp_path, data=RECORDS[1:])["data"] != first["paths"]
+
+
+def test_rows_become_a_table(tmp_path: Path) -> None:
+    rows = [{"x": 1.234, "y": "a,b"}, {"x": float("nan"), "y": "c", "z": np.int64(3)}]
+    with open(keys_of(tmp_path, data={"table": rows, "target": "y"})["data"]["table"], newline="") as file:
+        assert list(csv.reader(file)) == [["x", "y", "z"], ["1.2340", "a,b", ""], ["", "c", "3"]]
+
+
+def test_a_dataset_keeps_its_selection_splits_and_transform(tmp_path: Path) -> None:
+    datasets = pytest.importorskip("datasets")
+    from pyarrow.parquet import read_table
+
+    whole = datasets.Dataset.from_list(RECORDS)
+    splits = datasets.DatasetDict(train=whole.select([2, 0]), validation=whole.select([1]), test=whole)
+    keys = keys_of(tmp_path, data=splits)
+    assert read_table(keys["data"]).to_pylist() == [RECORDS[2], RECORDS[0]]
+    assert read_table(keys["data.validation"]).to_pylist() == [RECORDS[1]]
+    section = keys_of(tmp_path, data={"paths": splits})["data"]
+    assert section == {"paths": keys["data"], "validation": keys["data.validation"]}
+    assert (
+        keys_of(tmp_path, data={"validation": "own.txt", "paths": splits})["data"]["validation"] == "own.txt"
+    )
+    with pytest.warns(UserWarning, match="Only the train split"):
+        assert list(keys_of(tmp_path, data=datasets.DatasetDict(train=whole, test=whole))) == ["data"]
+    upper = whole.with_transform(lambda batch: {"text": [text.upper() for text in batch["text"]]})
+    assert lines_in(keys_of(tmp_path, data=upper)["data"])[1:] == [{"text": "TWO"}, {"text": "THREE"}]
+
+
+@pytest.mark.parametrize(
+    ("keys", "code", "words"),
+    [
+        ({"data": []}, "HELIO-1003", "data has no records"),
+        ({"data": [*RECORDS, "four"]}, "HELIO-1003", r"data\[3\] has the type str"),
+        ({"data": {"validation": [{"text": b"bytes"}]}}, "HELIO-1003", r"data.validation\[0\] .* type bytes"),
+        ({"inner": {"learningRate": float("nan")}}, "HELIO-1001", "inner.learningRate is nan"),
+        ({"model": object()}, "HELIO-1001", "model is of the type object"),
+    ],
+)
+def test_a_bad_value_is_named(tmp_path: Path, keys: Any, code: str, words: str) -> None:
+    with pytest.raises(HelioError, match=words) as raised:
+        keys_of(tmp_path, **keys)
+    assert raised.value.code == code
+
+
+@pytest.mark.parametrize(
+    ("torch", "named", "python", "advice"),
+    [
+        ("2.16.0+cpu", None, sys.executable, ""),
+        ("2.16.0", "", "", ""),
+        ("2.8.1", None, None, 'pip install "torch>=2.9"'),
+        (None, None, None, ""),
+    ],
+)
+def test_the_program_gets_a_usable_pytorch_of_this_environment(
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    torch: str | None,
+    named: str | None,
+    python: str | None,
+    advice: str,
+) -> None:
+    def version(name: str) -> str:
+        if torch is None:
+            raise metadata.PackageNotFoundError(name)
+        return torch
+
+    monkeypatch.setattr(metadata, "version", version)
+    monkeypatch.setattr(os, "environ", {} if named is None else {"HELIOTROPE_PYTHON": named})
+    assert program_environment("train").get("HELIOTROPE_PYTHON") == python
+    assert capsys.readouterr().err.rpartition(": ")[2].strip() == advice

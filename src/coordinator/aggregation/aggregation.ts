@@ -1,8 +1,8 @@
-import { type Agreement, agreementOf, productsOf, Sample, type SliceAgreement } from '../../outer/agreement.ts';
+import type { Agreement, SliceAgreement } from '../../outer/agreement.ts';
 import { chunkedMean } from '../../outer/chunked-mean.ts';
 import { addPayload, chunkBounds, squaresIn } from '../../outer/chunks.ts';
 import { BLOCK } from '../../outer/codecs/codec.ts';
-import { type Codec, codecFor, malformed, squaresOf } from '../../outer/codecs/index.ts';
+import { type Codec, codecFor, squaresOf } from '../../outer/codecs/index.ts';
 import { chunkReader, squaresOfCodes } from '../../outer/codecs/numbers.ts';
 import { addContribution, openContribution, packWhole } from '../../outer/encoded-fragment.ts';
 import { type Fragment, pack, unpack } from '../../outer/fragments/fragments.ts';
@@ -19,27 +19,23 @@ import type { OuterSettings } from '../../outer/settings.ts';
 import { mergeRuleOf } from '../../outer/shared-momentum.ts';
 import type { SliceLayout } from '../../outer/slices.ts';
 import type { OuterRates } from '../../outer/strategies.ts';
-import { type Exchanging, upCodecsOf } from '../../outer/up-codecs.ts';
-import { fixedPointOf } from '../../privacy/secure-sum/fixed-point.ts';
-import { maskedBytes, openSum, openWithinClip } from '../../privacy/secure-sum/masked.ts';
-import type { Mask } from '../../privacy/secure-sum/masks.ts';
-import { openWhole } from '../../privacy/secure-sum/whole-numbers.ts';
+import type { Exchanging } from '../../outer/up-codecs.ts';
+import { maskedBytes } from '../../privacy/secure-sum/masked.ts';
 import { type CodecName, codecParts, type NumberCodecName } from '../../protocol/codec-names.ts';
 import { decodeFloats, type EncodedFragment, type MaskedFragment } from '../../protocol/frame.ts';
 import { type Floats, loadFloats } from '../../util/floats.ts';
+import { acceptedCodecsOf, requireCodec } from './accepted-codecs.ts';
+import { AgreementMeter, type SampledUpdate } from './agreement-meter.ts';
 import { type ColdStorage, GlobalState } from './global-state.ts';
+import { MaskedSum, type MaskedSumInput, type PayloadBuffer } from './masked-sum.ts';
 import type { AggregationState, StatePart } from './state-pieces.ts';
+
+export type { MaskedSumInput, PayloadBuffer, UnmaskedSum } from './masked-sum.ts';
 
 export type AggregationSettings = MergeRule &
   Exchanging &
   Pick<OuterSettings, 'downCodec' | 'errorFeedback' | 'pull' | 'differentialPrivacy' | 'tailAverage'> &
   Partial<Pick<OuterSettings, 'fragments' | 'topology' | 'handOver' | 'elastic' | 'sliceElements'>>;
-
-export interface PayloadBuffer {
-  /** @returns a function that reads the payload back; valid until {@link clear} */
-  put(payload: EncodedFragment['payload']): () => EncodedFragment['payload'];
-  clear(): void;
-}
 
 /** Maximum number of islands per merge for which cosine similarity is reported. */
 const MAX_SAMPLED = 64;
@@ -48,19 +44,6 @@ const MAX_SAMPLED = 64;
 const UPDATE_SAMPLE_VALUES = 8_192;
 
 const memoryBuffer = (): PayloadBuffer => ({ put: (payload) => () => payload, clear: () => {} });
-
-/** The inputs of a secure sum: its contributors, and the masks that do not cancel. */
-export interface UnmaskedSum {
-  readonly islands: readonly string[];
-  readonly masks: readonly Mask[];
-  /** Number of participants for which the fixed-point encoding leaves headroom. */
-  readonly sites: number;
-  /** With adaptive clipping: the current clipping norm relative to the initial one. It scales the encoded values. */
-  readonly clipScale?: number | undefined;
-}
-
-/** A secure sum whose remaining masks may already be summed into one array. */
-export type MaskedSumInput = Omit<UnmaskedSum, 'masks'> & { readonly masks: readonly Mask[] | Uint32Array };
 
 /** A validated update. */
 interface PendingUpdate extends Pick<EncodedFragment, 'form' | 'codec'> {
@@ -101,34 +84,6 @@ export interface Merged {
 
 export type Weights = readonly { readonly island: string; readonly weight: number }[];
 
-/** A sample of the pseudo-gradient, and its squared norm. */
-interface DeltaSummary {
-  readonly direction: Sample;
-  readonly squares: number;
-}
-
-/** Sampled coordinates of one island's update. Not available under secure aggregation. */
-interface Sampled {
-  readonly island: string;
-  readonly squares: number;
-  readonly sample: Sample;
-}
-
-/** The codecs that a run's updates may use, the run's own first. */
-export const acceptedCodecsOf = (settings: Exchanging, fragments: readonly Fragment[]): readonly CodecName[] => [
-  settings.upCodec,
-  ...upCodecsOf(settings, fragments)
-    .slice(1)
-    .map(({ codec }) => codec),
-  ...(settings.fastLinkCodec === undefined ? [] : [settings.fastLinkCodec]),
-];
-
-/** @throws HelioError HELIO-4004 */
-export function requireCodec(accepted: readonly CodecName[], codec: CodecName): void {
-  if (!accepted.includes(codec))
-    throw malformed(`it uses the codec ${codec}, but the run accepts only ${accepted.join(', ')}`);
-}
-
 /**
  * Holds tensors and their pending, still encoded updates, and computes merges. A merge worker has one for each slice,
  * which is then its only fragment.
@@ -139,12 +94,11 @@ export class Aggregation {
   readonly #states: readonly GlobalState[];
   readonly #buffers: readonly PayloadBuffer[];
   /** Masked updates of the current secure sum, by fragment. */
-  readonly #masked: { session: string; readonly payloads: Map<string, PendingUpdate['payload']> }[];
+  readonly #masked: readonly MaskedSum[];
   readonly #pending: Map<string, PendingUpdate>[];
   /** The butterfly sum of the current merge, by fragment. */
   readonly #reduced: (Float32Array | undefined)[] = [];
-  /** A sample of the latest pseudo-gradient, by fragment. */
-  readonly #directions: Sample[] = [];
+  readonly #meters: readonly AgreementMeter[];
   readonly #accepted: readonly CodecName[];
   /** By fragment: the codecs that were used so far. */
   readonly #codecs: Map<CodecName, Codec>[];
@@ -172,8 +126,9 @@ export class Aggregation {
       return global;
     });
     this.#pending = fragments.map(() => new Map());
-    this.#masked = fragments.map(() => ({ session: '', payloads: new Map() }));
     this.#buffers = fragments.map(newBuffer);
+    this.#masked = fragments.map(({ elements }, i) => new MaskedSum(elements, this.#buffers[i]!));
+    this.#meters = fragments.map((layout) => new AgreementMeter(layout));
   }
 
   /** A codec for updates to a fragment. Default: the run's own. */
@@ -218,7 +173,7 @@ export class Aggregation {
   measure(fragment: number, encoded: EncodedFragment): { readonly squares: number; readonly sample: Float32Array } {
     const { elements, within } = this.fragments[fragment]!;
     const { form, codec, payload } = encoded;
-    const sample = this.#newSample(fragment, UPDATE_SAMPLE_VALUES);
+    const sample = this.#meters[fragment]!.newSample(UPDATE_SAMPLE_VALUES);
     // The norm of a whole fragment must equal the one that islands and relays compute.
     const squares = within !== undefined && form === 'update' ? squaresOfCodes(codec, elements, payload) : undefined;
     if (squares === undefined) {
@@ -259,11 +214,12 @@ export class Aggregation {
   #mergeUpdates(fragment: number, weights: Weights, rates?: Partial<MergeRule>): Merged {
     const waiting = this.#pending[fragment]!;
     const state = this.#states[fragment]!;
-    const samples: Sampled[] = [];
+    const meter = this.#meters[fragment]!;
+    const samples: SampledUpdate[] = [];
     const contributions = weights.map(({ island, weight }) => {
       const { form, codec, payload, squares } = waiting.get(island)!;
       const addTo: PseudoGradient['addTo'] = (sum, scale) => {
-        const sample = samples.length < MAX_SAMPLED ? this.#newSample(fragment) : undefined;
+        const sample = samples.length < MAX_SAMPLED ? meter.newSample() : undefined;
         if (sample !== undefined) samples.push({ island, squares, sample });
         addContribution(
           { form, payload: payload() },
@@ -288,9 +244,10 @@ export class Aggregation {
       .map(({ island, weight }) => ({ island, weight, ...this.#pending[fragment]!.get(island)! }));
     const isDense = present.every(({ form, codec }) => form === 'update' && codecParts(codec).kind === 'numbers');
     if (!state.isChunked || rule.averaging !== 'mean' || present.length === 0 || !isDense) return undefined;
+    const meter = this.#meters[fragment]!;
     const lengths = present.map(({ weight, squares }) => ({ weight, length: Math.sqrt(squares) }));
     const scales = scalesOf(lengths, rule.normBound);
-    const samples = present.slice(0, MAX_SAMPLED).map((update) => ({ ...update, sample: this.#newSample(fragment) }));
+    const samples = present.slice(0, MAX_SAMPLED).map((update) => ({ ...update, sample: meter.newSample() }));
     const updates = present.map(({ codec, payload }, m) => ({
       codec: codecParts(codec).numbers,
       payload: payload(),
@@ -298,7 +255,7 @@ export class Aggregation {
       sample: samples[m]?.sample,
     }));
     const mean = chunkedMean(state.layout.elements, updates);
-    const direction = this.#newSample(fragment);
+    const direction = meter.newSample();
     let squares = 0;
     const encoded = state.advance((begin, end) => {
       const delta = mean(begin, end);
@@ -309,7 +266,7 @@ export class Aggregation {
     return {
       encoded,
       delta: new Float32Array(0),
-      ...this.#agreement(fragment, { direction, squares }, samples, rates),
+      ...meter.measure({ direction, squares }, samples, { ...this.#settings, ...rates }),
     };
   }
 
@@ -322,15 +279,11 @@ export class Aggregation {
     if (only === undefined || other !== undefined) return undefined;
     const { form, payload, squares } = this.#pending[fragment]!.get(only.island)!;
     if (form !== 'parameters') return undefined;
+    const meter = this.#meters[fragment]!;
     const delta = state.copy(decodeFloats(payload()));
-    const sample = this.#newSample(fragment);
+    const sample = meter.newSample();
     sample.take(delta.subarray(0, statisticsOffset(state.layout)), 0);
-    const agreement = this.#agreement(
-      fragment,
-      this.#summary(fragment, delta),
-      [{ island: only.island, squares, sample }],
-      rates,
-    );
+    const agreement = meter.measure(meter.summarize(delta), [{ island: only.island, squares, sample }], rule);
     delta.set(state.parameters);
     return { encoded: this.whole(fragment), delta, isCopy: true, ...agreement };
   }
@@ -386,7 +339,7 @@ export class Aggregation {
   #merge(
     fragment: number,
     contributions: readonly Contribution[],
-    samples: readonly Sampled[] = [],
+    samples: readonly SampledUpdate[] = [],
     rates?: Partial<MergeRule>,
   ): Merged {
     const state = this.#states[fragment]!;
@@ -394,7 +347,8 @@ export class Aggregation {
     const average = averageUpdates(state.layout, contributions, rule, state.velocity);
     const encoded = state.advance(average, rule);
     const delta = average ?? new Float32Array(state.layout.elements);
-    return { encoded, delta, ...this.#agreement(fragment, this.#summary(fragment, delta), samples, rates) };
+    const meter = this.#meters[fragment]!;
+    return { encoded, delta, ...meter.measure(meter.summarize(delta), samples, { ...this.#settings, ...rates }) };
   }
 
   /** Tail averaging: replaces the parameters with the running average of the merged models. */
@@ -402,87 +356,27 @@ export class Aggregation {
     for (const state of this.#states) state.settle();
   }
 
-  #agreement(
-    fragment: number,
-    { direction, squares }: DeltaSummary,
-    samples: readonly Sampled[],
-    rates?: Partial<MergeRule>,
-  ): Pick<Merged, 'agreement' | 'sliceAgreement'> {
-    const before = this.#directions[fragment];
-    this.#directions[fragment] = direction;
-    const sliceAgreement = {
-      squares,
-      islands: samples.map(({ island, squares: own, sample }) => ({
-        island,
-        length: Math.sqrt(own),
-        products: productsOf(sample, direction),
-      })),
-      previous: before && productsOf(direction, before),
-    };
-    return { sliceAgreement, agreement: agreementOf([sliceAgreement], { ...this.#settings, ...rates }) };
-  }
-
-  #newSample(fragment: number, maxValues?: number): Sample {
-    const { elements, within = { begin: 0, elements } } = this.fragments[fragment]!;
-    return new Sample(within.elements, within.begin, within.begin + elements, maxValues);
-  }
-
-  #summary(fragment: number, delta: Float32Array): DeltaSummary {
-    const trained = delta.subarray(0, statisticsOffset(this.fragments[fragment]!));
-    const direction = this.#newSample(fragment);
-    direction.take(trained, 0);
-    return { direction, squares: squaresOf(trained) };
-  }
-
-  /**
-   * Stores a masked update. Updates of an earlier session are dropped, because their masks fit no other sum.
-   *
-   * @throws HelioError HELIO-4004 if its size does not match the fragment
-   */
+  /** @see MaskedSum.add */
   contributeMasked(fragment: number, session: string, island: string, payload: MaskedFragment['payload']): void {
-    const masked = this.#masked[fragment]!;
-    const bytes = maskedBytes(this.fragments[fragment]!.elements);
-    if (payload.length !== bytes) throw malformed(`it has ${payload.length} masked bytes instead of ${bytes}`);
-    if (masked.session !== session) {
-      masked.payloads.clear();
-      this.#buffers[fragment]!.clear();
-      masked.session = session;
-    }
-    masked.payloads.set(island, this.#buffers[fragment]!.put(payload));
+    this.#masked[fragment]!.add(session, island, payload);
   }
 
-  /**
-   * Unmasks a secure sum and merges its mean (for federated analytics, the sum itself) as one pseudo-gradient. The
-   * individual updates stay hidden.
-   */
-  mergeSum(fragment: number, { islands, masks, sites, clipScale = 1 }: MaskedSumInput): Merged {
-    const { payloads } = this.#masked[fragment]!;
-    const { secureAggregation, differentialPrivacy } = this.#settings;
-    const { elements } = this.fragments[fragment]!;
-    const uploaded = islands.map((island) => payloads.get(island)!);
-    const fixed = fixedPointOf({ secureAggregation: secureAggregation!, differentialPrivacy }, sites);
-    const opened = secureAggregation!.whole
-      ? { mean: openWhole(uploaded, elements, masks as readonly Mask[]) }
-      : differentialPrivacy?.adaptiveClip
-        ? openWithinClip(uploaded, elements, masks, fixed)
-        : { mean: openSum(uploaded, elements, masks, fixed) };
-    payloads.clear();
-    this.#buffers[fragment]!.clear();
-    const { mean, ...statistics } = opened;
-    if (clipScale !== 1) for (let i = 0; i < mean.length; i++) mean[i] = mean[i]! * clipScale;
+  /** Unmasks a secure sum and merges its mean as one pseudo-gradient. The individual updates stay hidden. */
+  mergeSum(fragment: number, sum: MaskedSumInput): Merged {
+    const { mean, ...statistics } = this.#masked[fragment]!.open(sum, this.#settings);
     return { ...this.#merge(fragment, [contributionOf(mean, 1)]), ...statistics };
   }
 
   /** Replays the outer step of an earlier merge from its averaged pseudo-gradient. */
   follow(fragment: number, delta: Float32Array, rates?: OuterRates): void {
-    this.#directions[fragment] = this.#summary(fragment, delta).direction;
+    this.#meters[fragment]!.follow(delta);
     const state = this.#states[fragment]!;
     state.advance(delta, mergeRuleOf({ ...this.#settings, ...rates }, state.layout.index));
   }
 
   /** Replays a merge that copied these parameters, which are overwritten. */
   followCopy(fragment: number, parameters: Float32Array): void {
-    this.#directions[fragment] = this.#summary(fragment, this.#states[fragment]!.copy(parameters)).direction;
+    this.#meters[fragment]!.follow(this.#states[fragment]!.copy(parameters));
   }
 
   /** Drops the pending updates and all state but the parameters. @param steps outer steps, by fragment */
@@ -490,9 +384,9 @@ export class Aggregation {
     for (const [fragment, state] of this.#states.entries()) {
       this.#keepOnly(fragment, []);
       this.dropChunks(fragment);
+      this.#meters[fragment]!.reset();
       state.reset(steps[fragment] ?? 0);
     }
-    this.#directions.length = 0;
   }
 
   version(fragment: number): number {

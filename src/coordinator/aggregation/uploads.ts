@@ -4,7 +4,8 @@ import { type CodecName, codecParts, type NumberCodecName } from '../../protocol
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { freeNow } from '../../util/floats.ts';
 import { Limiter } from '../../util/limiter.ts';
-import { requireCodec, type UpdateNorm } from './aggregation.ts';
+import { requireCodec } from './accepted-codecs.ts';
+import type { UpdateNorm } from './aggregation.ts';
 import type { Encoding, TakenSlice, TakeRequest } from './slice-calls.ts';
 import { eachSlice, type OwnedSlice, type SliceMap } from './slice-map.ts';
 import type { TransientBlobs } from './transient-blobs.ts';

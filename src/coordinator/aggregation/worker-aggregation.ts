@@ -6,23 +6,24 @@
  *   Uploads           pending updates                    SliceMerges   merges, and what the log keeps of them
  *   SliceState        checkpoints                        merge-replay  logged merges
  *   SliceMap          which worker owns which slice      WorkerPlace   replaces a lost worker
+ *   slice-reads       values and hashes across slices
  * SliceWorker         in a thread or process: `Aggregation` on its slices
  * ```
  */
-import { type Fragment, unpack } from '../../outer/fragments/fragments.ts';
+import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { canSlice, sliceElementsOf } from '../../outer/slices.ts';
 import type { OuterRates } from '../../outer/strategies.ts';
 import { wordsOf } from '../../privacy/secure-sum/fixed-point.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import { HelioError } from '../../util/errors.ts';
 import { FloatFile, FloatFiles, type FloatFolder } from '../../util/float-files.ts';
-import { type Floats, freeNow } from '../../util/floats.ts';
-import { type BlobStore, hashOf } from '../store/blobs.ts';
+import type { Floats } from '../../util/floats.ts';
+import type { BlobStore } from '../store/blobs.ts';
 import type { LoggedMerge } from '../store/merge-log.ts';
+import { acceptedCodecsOf } from './accepted-codecs.ts';
 import {
   Aggregation,
   type AggregationSettings,
-  acceptedCodecsOf,
   type ChunkSum,
   type UnmaskedSum,
   type UpdateNorm,
@@ -35,12 +36,13 @@ import type { MergeWorkers } from './merge-worker.ts';
 import type { Encoding } from './slice-calls.ts';
 import { eachSlice, SliceMap } from './slice-map.ts';
 import { type MergeOptions, type MergeResult, type SliceListener, SliceMerges } from './slice-merges.ts';
+import { hashParameters, readRange, readRangeInto, sampleParameters, takeParameters } from './slice-reads.ts';
 import { type NamedBlobs, SliceState } from './slice-state.ts';
 import { type AggregationState, piecesOf, type StatePart, type StatePieces } from './state-pieces.ts';
 import { TransientBlobs } from './transient-blobs.ts';
-import { inLanes, Turns } from './turns.ts';
+import { Turns } from './turns.ts';
 import { type SlicedUpload, Uploads } from './uploads.ts';
-import { LANES, WorkerPlace } from './worker-place.ts';
+import { WorkerPlace } from './worker-place.ts';
 
 export type { MergeOptions, MergeResult, SentSlice, SliceListener } from './slice-merges.ts';
 export type { SlicedUpload } from './uploads.ts';
@@ -284,7 +286,7 @@ export class WorkerAggregation {
   /** A fragment's version and hash, after all merges requested so far. */
   digest(fragment: number): Promise<Digest> {
     return this.#turns.shared(async () => {
-      const hash = this.#digests.get(fragment) ?? this.#hash(fragment);
+      const hash = this.#digests.get(fragment) ?? hashParameters(this.#map, fragment);
       this.#digests.set(fragment, hash);
       return { version: this.#versionOf(fragment), hash: await hash };
     });
@@ -297,22 +299,20 @@ export class WorkerAggregation {
 
   whole(fragment: number): Promise<EncodedFragment> {
     return this.#turns.shared(async () => {
-      const { buffer } = await this.#read('parameters', fragment, 0, this.fragments[fragment]!.elements, true);
+      const { buffer } = await readRange(
+        this.#map,
+        'parameters',
+        fragment,
+        0,
+        this.fragments[fragment]!.elements,
+        true,
+      );
       return { form: 'parameters', codec: 'f32', payload: new Uint8Array(buffer as ArrayBuffer) };
     });
   }
 
   sample(fragment: number, indices: readonly number[]): Promise<Float32Array> {
-    return this.#turns.shared(async () => {
-      const values = new Float32Array(indices.length);
-      const positions = Map.groupBy(indices.keys(), (i) => this.#map.at(fragment, indices[i]!));
-      await eachSlice([...positions.keys()], async (owner) => {
-        const own = positions.get(owner)!;
-        const sampled = await owner.place.call('sample', [owner.unit, own.map((i) => indices[i]! - owner.begin)]);
-        for (const [k, i] of own.entries()) values[i] = sampled[k]!;
-      });
-      return values;
-    });
+    return this.#turns.shared(() => sampleParameters(this.#map, fragment, indices));
   }
 
   /** A copy of a fragment's parameters, on disk if it is large. The caller releases it. */
@@ -323,9 +323,9 @@ export class WorkerAggregation {
     return this.#turns.shared(async () => {
       // An all-gather keeps views of a snapshot for each joining island, which on disk would be copies.
       if (disk === undefined || (4 * elements < disk.minBytes && !isLarge) || this.#settings.topology === 'butterfly')
-        return this.#read('parameters', fragment, 0, elements, true);
+        return readRange(this.#map, 'parameters', fragment, 0, elements, true);
       const file = FloatFile.create(disk, elements);
-      await this.#readInto(file, 'parameters', fragment, 0, true).catch((error: unknown) => {
+      await readRangeInto(this.#map, file, 'parameters', fragment, 0, true).catch((error: unknown) => {
         file.release();
         throw error;
       });
@@ -339,7 +339,7 @@ export class WorkerAggregation {
 
   /** Copies a range of one state array, such as parameters or momentum. No merge may run between related reads. */
   read(part: StatePart, fragment: number, begin: number, end: number): Promise<Float32Array> {
-    return this.#turns.shared(() => this.#read(part, fragment, begin, end, false));
+    return this.#turns.shared(() => readRange(this.#map, part, fragment, begin, end, false));
   }
 
   /**
@@ -372,18 +372,7 @@ export class WorkerAggregation {
   /** Moves the final parameters out of the workers, by name. No call may follow. */
   async takeResult(): Promise<ReadonlyMap<string, Float32Array>> {
     await this.settle();
-    const parameters = new Map<string, Float32Array>();
-    for (const [fragment, layout] of this.fragments.entries()) {
-      const slices = this.#map.of(fragment);
-      let packed: Float32Array = new Float32Array(slices.length === 1 ? 0 : layout.elements);
-      await eachSlice(slices, async ({ place, unit, begin }) => {
-        const values = await place.call('takeParameters', [unit]);
-        if (slices.length === 1) packed = values;
-        else moveInto(packed, values, begin);
-      });
-      for (const [name, data] of unpack(layout, packed)) parameters.set(name, data);
-    }
-    return parameters;
+    return takeParameters(this.#map);
   }
 
   async close(): Promise<void> {
@@ -412,49 +401,6 @@ export class WorkerAggregation {
   #versionOf(fragment: number): number {
     return this.#merges.steps[fragment]! + (this.#skipped[fragment] ?? 0);
   }
-
-  /** The content hash (`protocol/hash.ts`). Slices consist of whole pieces. */
-  async #hash(fragment: number): Promise<string> {
-    const digests: Uint8Array[] = [];
-    await eachSlice(this.#map.of(fragment), async ({ place, unit, slice }) => {
-      digests[slice] = await place.call('pieceDigests', [unit]);
-    });
-    return hashOf(Buffer.concat(digests));
-  }
-
-  async #read(
-    part: StatePart,
-    fragment: number,
-    begin: number,
-    end: number,
-    mustBeFinite: boolean,
-  ): Promise<Float32Array> {
-    const [first, second] = this.#map.ranges(fragment, begin, end);
-    if (first !== undefined && second === undefined) {
-      const { place, unit, begin: offset } = first.owner;
-      const values = await place.call('read', [unit, part, begin - offset, end - offset, mustBeFinite]);
-      return values.byteLength === values.buffer.byteLength ? values : values.slice();
-    }
-    const values = new Float32Array(end - begin);
-    await this.#readInto(values, part, fragment, begin, mustBeFinite);
-    return values;
-  }
-
-  #readInto(target: Floats, part: StatePart, fragment: number, from: number, mustBeFinite: boolean): Promise<void> {
-    return inLanes(this.#map.ranges(fragment, from, from + target.length), LANES, async ({ owner, begin, end }) => {
-      const { place, unit, begin: offset } = owner;
-      moveInto(
-        target,
-        await place.call('read', [unit, part, begin - offset, end - offset, mustBeFinite]),
-        begin - from,
-      );
-    });
-  }
-}
-
-function moveInto(target: Floats, values: Float32Array, offset: number): void {
-  target.set(values, offset);
-  if (values.byteLength === values.buffer.byteLength) freeNow(values);
 }
 
 const elementsIn = (fragments: readonly Fragment[]): number =>

@@ -22,8 +22,9 @@ import { BESIDE } from '../data/tokenizer/special-tokens.ts';
 import { namedTemplateFiles } from '../ml/models/tokenizer-files.ts';
 import { isModelCompanionFile, isModelFile } from '../run-folder/model-files.ts';
 import { HelioError } from '../util/errors.ts';
+import { fileSha256Hex } from '../util/file-hash.ts';
 import { portablePath } from '../util/platform/files.ts';
-import { type LocalFile, type RunBundle, sha256Of } from './transfers.ts';
+import type { LocalFile, RunBundle } from './transfers.ts';
 
 /** Characters that the server refuses in a file name, or reads as a glob. */
 const UNSAFE_IN_NAME = /^\.|[\p{Cc}\\:*?"<>|[\]{}]/gu;
@@ -135,7 +136,7 @@ async function placeOnServer(place: string, found: readonly string[], kind: Path
     file,
     name: nameOf(file),
     bytes: statSync(file).size,
-    sha256: await sha256Of(file),
+    sha256: await fileSha256Hex(file),
   }));
   const hash = createHash('sha256');
   for (const { name, sha256 } of hashed) hash.update(`${name}\0${sha256}`);

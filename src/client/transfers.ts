@@ -1,12 +1,12 @@
 /** Uploads and downloads that continue where an earlier attempt, or an earlier process, has stopped. */
-import { createHash } from 'node:crypto';
-import { createReadStream, existsSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, open, readFile, rename, rm, stat } from 'node:fs/promises';
 import path from 'node:path';
 import type { DownloadFormat } from '../api-schemas/inference.ts';
 import { sendInParts, type UploadProgress } from '../api-schemas/upload-parts.ts';
 import { instructionsOf, writeModelfile } from '../run-folder/modelfile-path.ts';
 import { HelioError } from '../util/errors.ts';
+import { fileSha256Hex } from '../util/file-hash.ts';
 import { type Connection, RequestError } from './connection.ts';
 import type { DownloadOptions, TransferOptions } from './types.ts';
 
@@ -28,12 +28,6 @@ export interface RunBundle {
 
 /** The host may convert a model, or read the part that the client already has, before it answers. */
 const DOWNLOAD_IDLE_MS = 3_600_000;
-
-export async function sha256Of(file: string): Promise<string> {
-  const hash = createHash('sha256');
-  for await (const chunk of createReadStream(file)) hash.update(chunk);
-  return hash.digest('hex');
-}
 
 export async function uploadFiles(
   connection: Connection,
@@ -133,7 +127,7 @@ async function fetchTo(
   const request = { method: 'GET', at, idleTimeoutMs: DOWNLOAD_IDLE_MS, signal } as const;
   const isArchive = await connection.retrying(request, async (onReceived) => {
     const { size = 0 } = existsSync(partial) ? await stat(partial) : {};
-    const query = size === 0 ? '' : `?offset=${size}&sha256=${await sha256Of(partial)}`;
+    const query = size === 0 ? '' : `?offset=${size}&sha256=${await fileSha256Hex(partial)}`;
     const response = await connection.open({ ...request, at: at + query });
     // Once data flow, silence means a dead connection.
     response.socket.setTimeout(120_000);

@@ -1,6 +1,5 @@
-import { createHash } from 'node:crypto';
 import { lookup as resolveName } from 'node:dns';
-import { closeSync, createReadStream, existsSync, openSync, rmSync, writeSync } from 'node:fs';
+import { closeSync, existsSync, openSync, rmSync, writeSync } from 'node:fs';
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http';
 import { isIP, type LookupFunction } from 'node:net';
 import path from 'node:path';
@@ -8,6 +7,7 @@ import type { BandwidthLimiter } from '../net/bandwidth-limiter.ts';
 import type { WebFile } from '../protocol/delivery.ts';
 import { backoffMs } from '../util/backoff.ts';
 import { explainSystemError, HelioError } from '../util/errors.ts';
+import { fileSha256Hex } from '../util/file-hash.ts';
 import { bytesOf, makeFolder } from '../util/files.ts';
 import { proxyFor } from '../util/http/proxy-rules.ts';
 import { sendRequest } from '../util/http/transport.ts';
@@ -76,7 +76,7 @@ export async function fetchWebFiles(files: readonly WebFile[], options: Download
   let left = options.mostBytes;
   for (const file of files) {
     const place = downloadPathOf(file, options.folder);
-    const isRight = async (part: string): Promise<boolean> => (await hashOf(part)) === file.sha256;
+    const isRight = async (part: string): Promise<boolean> => (await fileSha256Hex(part)) === file.sha256;
     if (!existsSync(place)) await fetchFile(file.url, place, isRight, { ...options, mostBytes: left });
     left -= bytesOf(place);
     places.push(place);
@@ -271,12 +271,6 @@ const refuseOwnNetwork = (url: URL, name: string, mayReach: (address: string) =>
       error === null && !addresses.every(({ address }) => mayReach(address)) ? reject(notPublic(url)) : resolve(),
     ),
   );
-
-async function hashOf(file: string): Promise<string> {
-  const hash = createHash('sha256');
-  for await (const piece of createReadStream(file)) hash.update(piece as Buffer);
-  return hash.digest('hex');
-}
 
 const notPublic = (url: URL): HelioError => failed(url.href, 'its address is not on the public internet');
 

@@ -1,5 +1,6 @@
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { storedJobOf } from '../config/run-file.ts';
 import { requireFreePort } from '../listener/port.ts';
 import type { ServeLine } from '../report/records.ts';
 import type { Summary } from '../report/summary.ts';
@@ -13,6 +14,7 @@ import { refuseIfHosted } from '../run-folder/run-lock.ts';
 import { blobStoreUrlOf } from '../run-folder/stores.ts';
 import { readStoredSummary } from '../run-folder/summary-file.ts';
 import { abbreviatedList, count, duration } from '../util/format.ts';
+import { runArgument } from '../util/run-argument.ts';
 import { RunHost, type RunHostOptions } from './host.ts';
 
 export interface HostRunOptions extends Omit<RunHostOptions, 'emit' | 'folder' | 'dataRoots' | 'isLasting'> {
@@ -67,7 +69,7 @@ async function serveFinished(folder: string, options: HostRunOptions): Promise<S
   const host = await openHost(folder, options);
   try {
     options.onSummary?.(summary);
-    await serveResult(host, path.basename(folder), [], options);
+    await serveResult(host, folder, [], options);
     await host.sendFinal(path.basename(folder));
     return summary;
   } finally {
@@ -103,8 +105,8 @@ async function hostUntilOver(options: HostRunOptions): Promise<Summary | undefin
   const { job } = 'awaits' in opened ? { job: opened.awaits } : opened.prepared;
   let host: RunHost;
   let workerPool: WorkerPool | undefined;
+  const { folder } = opened;
   try {
-    const { folder } = opened;
     const say = (sentence: string): void => options.emit({ kind: 'notice', sentence, code: 'operator-only' });
     if (workers === undefined) removeWorkersStatus(folder);
     else workerPool = new WorkerPool({ ...workers, folder, job, timeoutMs: 1000 * options.leaseS, say });
@@ -141,11 +143,11 @@ async function hostUntilOver(options: HostRunOptions): Promise<Summary | undefin
     if (summary === undefined) return undefined;
     workerPool?.close(interrupt?.aborted !== true || summary.status !== 'interrupted');
     options.onSummary?.(summary);
-    await serveResult(host, run.run, handle?.resultFetchers() ?? [], options);
+    await serveResult(host, folder, handle?.resultFetchers() ?? [], options);
     if (job.publish?.page !== undefined && summary.status === 'finished' && (options.lingerS ?? 0) === 0)
       options.emit({
         kind: 'notice',
-        sentence: `the public page closes now; to keep it open: heliotrope serve --resume ${run.run} --linger 24h`,
+        sentence: `the public page closes now; to keep it open: heliotrope serve --resume ${runArgument(folder)} --linger 24h`,
       });
     await host.sendFinal(run.run);
     return summary;
@@ -173,23 +175,23 @@ const anyAborted = ({ stop, interrupt, handOver }: HostRunOptions): Promise<unde
 /** Keeps the port open until the sites have the result and `lingerS` has passed, or until a signal is aborted. */
 async function serveResult(
   host: RunHost,
-  run: string,
+  folder: string,
   sites: ReturnType<RunHandle['resultFetchers']>,
   { stop, interrupt, handOver, emit, lingerS = 0 }: HostRunOptions,
 ): Promise<void> {
   const signal = AbortSignal.any([stop, interrupt, handOver].filter((each) => each !== undefined));
   const say = (sentence: string): void => emit({ kind: 'notice', sentence });
+  const run = runArgument(folder);
   const untilMs = performance.now() + 1000 * lingerS;
-  const missing = await host.results.waitFor(run, sites, FETCH_IDLE_MS, signal);
+  const missing = await host.results.waitFor(path.basename(folder), sites, FETCH_IDLE_MS, signal);
   if (missing.length < sites.length) say(`${count(sites.length - missing.length, 'site')} downloaded the result`);
   if (missing.length > 0)
     say(
       `the result did not reach ${abbreviatedList(missing.map(({ island }) => island))}: send it (heliotrope runs share ${run}), or serve it again (heliotrope serve --resume ${run} --linger 24h)`,
     );
   if (lingerS === 0 || signal.aborted) return;
-  say(
-    `serving the result and the run's pages for ${duration(lingerS)}; sites of a federation download it with: heliotrope site fetch LINK (Ctrl-C: exit)`,
-  );
+  const forSites = storedJobOf(folder).data.private ? '; sites download it with: heliotrope site fetch LINK' : '';
+  say(`serving the result and the run's pages for ${duration(lingerS)}${forSites} (Ctrl-C: exit)`);
   while (!signal.aborted && performance.now() < untilMs)
     await sleep(Math.min(POLL_MS, untilMs - performance.now()), undefined, { signal }).catch(() => {});
 }

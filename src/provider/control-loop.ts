@@ -128,7 +128,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
           throw error;
         });
   const file = new EnergyLogFile(folder, embodiedOf(site), options.say);
-  const books = new SiteEnergyAccounting(
+  const accounting = new SiteEnergyAccounting(
     site,
     {
       measured: (quantity) => {
@@ -189,7 +189,8 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
       const isWaiting = now?.isTraining === false && !hasStepped && (now.link === 'lost' || now.engine !== undefined);
       if (span.toMs > span.fromMs) hasStepped = false;
       latest = { site: span.site, isWaiting };
-      if (!isOver) saveEnergy(() => (isWaiting && span.decision.powerW > 0 ? books.flush() : books.add(span)));
+      if (!isOver)
+        saveEnergy(() => (isWaiting && span.decision.powerW > 0 ? accounting.flush() : accounting.add(span)));
     },
   });
   if (signals !== undefined) options.say(`listening for power limit signals at http://127.0.0.1:${signals.port}`);
@@ -236,8 +237,8 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
   const timer = setInterval(tick, TICK_MS);
   const save = (): void =>
     saveEnergy(() => {
-      file.remember(books.open);
-      saveBatteryAccount(folder, books.battery);
+      file.remember(accounting.open);
+      saveBatteryAccount(folder, accounting.battery);
       work.save();
     });
   const saveTimer = setInterval(save, SAVE_MS);
@@ -249,7 +250,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     state: () => ({
       activity: activityOf({ standing: governor.decision.standing, island: island?.(), work: 'island' }),
       powerW: flow()?.training.powerW ?? 0,
-      todayWh: totalWhOf(totals.read(Date.now(), books.open, sayOnce).today.energyWh),
+      todayWh: totalWhOf(totals.read(Date.now(), accounting.open, sayOnce).today.energyWh),
       mode: policy.mode,
     }),
   });
@@ -262,7 +263,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
   const settle = (rest: ExplainedStatus | null): void =>
     saveEnergy(() => {
       governor.tick();
-      books.flush();
+      accounting.flush();
       file.release(Date.now(), rest);
     });
   return {
@@ -278,23 +279,23 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
       begin(run, island) {
         part = { run, island };
         saveEnergy(() => {
-          books.flush();
+          accounting.flush();
           isOver = false;
           file.begin(run, island, Date.now());
         });
       },
       trained(tokens) {
         hasStepped = true;
-        books.trained(tokens);
+        accounting.trained(tokens);
       },
       get handIn() {
         return file.handIn;
       },
       get loggedWh() {
-        return file.loggedWh(books.open);
+        return file.loggedWh(accounting.open);
       },
       get unreported() {
-        const logged = file.logged(books.open);
+        const logged = file.logged(accounting.open);
         return logged && unreportedOf(current, logged, file.handIn!.totals, grid.average(Date.now()).gPerKWh);
       },
       settle,
@@ -310,8 +311,8 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
       clearInterval(watchedTimer);
       saveEnergy(() => work.save());
       saveStatus(() => statusFile.end(Date.now()));
-      saveEnergy(() => books.flush());
-      saveEnergy(() => saveBatteryAccount(folder, books.battery));
+      saveEnergy(() => accounting.flush());
+      saveEnergy(() => saveBatteryAccount(folder, accounting.battery));
       data.save();
       await stopSleep?.();
       await cap?.release();

@@ -33,7 +33,8 @@ type Step = readonly [label: string, text: string];
 
 /** Suggested commands for the saved model, the most useful first. */
 export function nextSteps(s: Summary, folder: string, sample: SampleSettings | undefined): readonly Step[] {
-  if (s.simulated !== undefined) return [];
+  // The next step after a divergence is its remedy, which the summary gives as a warning.
+  if (s.simulated !== undefined || s.diverged !== undefined) return [];
   if (s.personal !== undefined) return [['last layer', 'is untrained: each island has its own, and a complete model']];
   const run = runArgument(folder);
   const sharing: readonly Step[] = s.privateData === true ? [['to share it', `heliotrope runs share ${run}`]] : [];

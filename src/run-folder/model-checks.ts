@@ -4,17 +4,25 @@
  */
 import { existsSync, readdirSync } from 'node:fs';
 import path from 'node:path';
-import { fileSha256 } from '../util/file-hash.ts';
-import { ifDamaged } from '../util/json-file.ts';
+import { HelioError } from '../util/errors.ts';
+import { fileSha256Hex } from '../util/file-hash.ts';
+import { ifDamaged, unlessDamaged } from '../util/json-file.ts';
 import { runArgument } from '../util/run-argument.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { isModelFile } from './model-files.ts';
 import { isRunFolder } from './run-folder.ts';
 import { isHosted } from './run-lock.ts';
 import { readStoredSummary } from './summary-file.ts';
+import { refuseTruncated } from './truncated-files.ts';
 
 const weightNames = (folder: string): readonly string[] =>
   readdirSync(folder).filter((name) => isModelFile(name) && name.endsWith('.safetensors'));
+
+/** The weight files that exist, by their paths in the run folder. */
+const weightPaths = (folder: string): readonly string[] =>
+  [...weightNames(folder).toSorted(), 'adapter/adapter_model.safetensors'].filter((name) =>
+    existsSync(path.join(folder, name)),
+  );
 
 /**
  * The SHA-256 of each weight file in hexadecimal, by its path in the run folder.
@@ -25,9 +33,9 @@ export async function weightChecksums(
   known: ReadonlyMap<string, string> = new Map(),
 ): Promise<Readonly<Record<string, string>>> {
   const checksums: Record<string, string> = {};
-  for (const name of [...weightNames(folder).toSorted(), 'adapter/adapter_model.safetensors']) {
+  for (const name of weightPaths(folder)) {
     const file = path.join(folder, name);
-    if (existsSync(file)) checksums[name] = known.get(file) ?? (await fileSha256(file)).toString('hex');
+    checksums[name] = known.get(file) ?? (await fileSha256Hex(file));
   }
   return checksums;
 }
@@ -59,6 +67,23 @@ export async function modelWarnings(folder: string): Promise<readonly string[]> 
       `${path.join(folder, name)} does not match its checksum: it was damaged or replaced, and the run's figures do not describe it. ${repairText(folder, summary?.status === 'finished')}`,
     );
   return warnings.map((warning) => sanitized(warning, 2_000));
+}
+
+/**
+ * Checks the headers of a run's weight files.
+ *
+ * @throws HelioError HELIO-3001 if one is empty or truncated, with the command that writes it again
+ */
+export function refuseDamagedWeights(folder: string): void {
+  if (!isRunFolder(folder) || !existsSync(path.join(folder, 'run.id'))) return;
+  for (const name of weightPaths(folder))
+    try {
+      refuseTruncated(path.join(folder, name));
+    } catch (error) {
+      if (!(error instanceof HelioError)) throw error;
+      const isFinished = unlessDamaged(() => readStoredSummary(folder))?.status === 'finished';
+      throw new HelioError(error.code, error.what, repairText(folder, isFinished));
+    }
 }
 
 /** A shared result has no ID, and never had a summary. */

@@ -18,3 +18,6 @@ export async function fileSha256(file: string): Promise<Buffer> {
   }
   return hash.digest();
 }
+
+/** {@link fileSha256} in hexadecimal. */
+export const fileSha256Hex = async (file: string): Promise<string> => (await fileSha256(file)).toString('hex');

@@ -57,7 +57,7 @@ interface Child {
 
 /** A call starts only while fewer than this many run. So a few clients cannot take all processes with long calls. */
 const MAX_RUNNING = { short: 16, firstOfClient: 12, secondOfClient: 6 } as const;
-/** Of each length. */
+/** A client may run this many short calls, and as many long ones. */
 const MAX_RUNNING_PER_CLIENT = 2;
 const MAX_PENDING_PER_CLIENT = { short: 64, long: 8 } as const;
 /** About what starting a process takes. */

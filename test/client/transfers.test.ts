@@ -6,10 +6,11 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
 import { Connection } from '../../src/client/connection.ts';
-import { downloadModel, sha256Of, uploadFiles } from '../../src/client/transfers.ts';
+import { downloadModel, uploadFiles } from '../../src/client/transfers.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { RunHost } from '../../src/host/host.ts';
 import { uploadFolderOf } from '../../src/host/new-run/data-folders.ts';
+import { fileSha256Hex } from '../../src/util/file-hash.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { writeLanguageRuns } from '../host/inference/models.ts';
 
@@ -62,7 +63,7 @@ async function overLink(direction: 'up' | 'down', breakAt = Number.POSITIVE_INFI
 it('resumes an upload after a broken connection, and in a later process', async () => {
   const file = path.join(runs, 'local.bin');
   writeFileSync(file, randomBytes(6_000_000));
-  const files = [{ file, name: 'set/a.bin', bytes: 6_000_000, sha256: await sha256Of(file) }];
+  const files = [{ file, name: 'set/a.bin', bytes: 6_000_000, sha256: await fileSha256Hex(file) }];
   const first = await overLink('up', 1_500_000);
   const stop = new AbortController();
   const onProgress = (doneBytes: number) => void (doneBytes >= 4_000_000 && stop.abort());
@@ -72,7 +73,7 @@ it('resumes an upload after a broken connection, and in a later process', async 
   await uploadFiles(second.connection, files, {});
   // The missing bytes, and one part to learn the offset.
   expect(second.carried.up).toBeLessThan(3_100_000);
-  expect(await sha256Of(path.join(uploadFolderOf(runs), 'set/a.bin'))).toBe(files[0]!.sha256);
+  expect(await fileSha256Hex(path.join(uploadFolderOf(runs), 'set/a.bin'))).toBe(files[0]!.sha256);
 });
 
 it('resumes a download, unless the local part belongs to another model', async () => {

@@ -13,10 +13,13 @@ it('ends with a paid job that its link opens, and leaves nothing behind', { time
   const quickstart = start(['quickstart', '--community', '--steps', '40'], folder, { TMPDIR: temporary });
   let printed = '';
   quickstart.child.stdout!.on('data', (data) => (printed += data));
+  await quickstart.said('draws 200 W');
   await quickstart.said('Press Ctrl-C');
-  await expect.poll(() => printed).toContain('operator');
+  // The links are printed before the job trains, and again at the end.
+  const tenantLinks = () => [...printed.matchAll(/tenant's jobs: +(\S+)\n/g)].map((match) => match[1]!);
+  await expect.poll(tenantLinks).toHaveLength(2);
 
-  const [link] = /http\S+/.exec(printed)!;
+  const link = tenantLinks()[1]!;
   expect((await runWarm(['login', link], folder)).status).toBe(0);
   const jobs = JSON.parse((await runWarm(['runs', 'status', '--json'], folder)).stdout) as HostedJob[];
   expect(jobs).toMatchObject([{ name: 'quickstart-community', state: 'succeeded', energyQuality: 'assumed' }]);

@@ -123,7 +123,8 @@ describe('a coordinator as a service', () => {
     const lingering = await runWarm(['serve', file, '--config', 'serve.yaml', '--linger', '1s'], folder);
     expect([lingering.status, lingering.stdout + lingering.stderr]).toEqual([
       0,
-      expect.stringContaining('serving the result'),
+      // Only a federation has sites that could fetch it.
+      expect.stringMatching(/serving the result [^;\n]* \(Ctrl-C: exit\)/),
     ]);
   });
 

@@ -6,9 +6,10 @@ import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { findProxy } from '../../scripts/install/proxies.mjs';
 import { Connection } from '../../src/client/connection.ts';
-import { sha256Of, uploadFiles } from '../../src/client/transfers.ts';
+import { uploadFiles } from '../../src/client/transfers.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { RunHost } from '../../src/host/host.ts';
+import { fileSha256Hex } from '../../src/util/file-hash.ts';
 import { scratch } from '../e2e/command.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { freePort } from '../services/ports.ts';
@@ -54,7 +55,7 @@ it.skipIf(findProxy('nginx') === undefined).each([
   const onProgress = (): void => {
     closed ??= host.close();
   };
-  const uploaded = uploadFiles(connection, [{ file, name: 'a.bin', bytes: 4e6, sha256: await sha256Of(file) }], {
+  const uploaded = uploadFiles(connection, [{ file, name: 'a.bin', bytes: 4e6, sha256: await fileSha256Hex(file) }], {
     onProgress,
   });
   await expect.poll(() => notices.join(), { timeout: 100_000 }).toContain('HTTP status 502. The upload will resume.');

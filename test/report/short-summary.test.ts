@@ -35,6 +35,13 @@ it('says the result of a fine-tune on one machine, and what to do next', () => {
   ]);
 });
 
+it('does not suggest using the model of a run that diverged', () => {
+  const diverged = { what: 'training diverged at step 9', remedy: 'Lower inner.learningRate', keptStep: 4 };
+  const text = summaryOf({ status: 'failed', perplexity: null, diverged }).lines.join('\n');
+  expect(text).toContain('Lower inner.learningRate');
+  expect(text).not.toMatch(/try it|use it/);
+});
+
 const ROLLBACK = { fromStep: 9, toStep: 4, reason: 'the validation loss rose from 2.1000 to 9.4000 in one round' };
 const column = (name: string) => ({
   column: name,

@@ -2,7 +2,7 @@ import { createHash, randomBytes } from 'node:crypto';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
-import { modelWarnings, weightChecksums } from '../../src/run-folder/model-checks.ts';
+import { modelWarnings, refuseDamagedWeights, weightChecksums } from '../../src/run-folder/model-checks.ts';
 import { lockRun } from '../../src/run-folder/run-lock.ts';
 import { writeWithChecksums } from '../../src/run-folder/written-checksums.ts';
 import { writingPieces } from '../../src/util/files.ts';
@@ -71,6 +71,19 @@ it('warns of a missing summary in a run, but not in a shared result', async () =
   expect(await modelWarnings(folder)).toEqual([]);
   write('run.id', '0123456789abcdef');
   expect(await modelWarnings(folder)).toEqual([expect.stringContaining('has no summary.json')]);
+});
+
+it('the error for an empty weight file says how to write it again', () => {
+  const { folder, write } = endedRun();
+  write('run.id', '0123456789abcdef');
+  write(FILES[0]!, '');
+  expect(() => refuseDamagedWeights(folder)).toThrow(
+    expect.objectContaining({
+      code: 'HELIO-3001',
+      what: expect.stringContaining(FILES[0]!),
+      remedy: expect.stringContaining(`summary.json, and run \`heliotrope train --resume ${folder}\``),
+    }),
+  );
 });
 
 it('says that a resume trains further, and names a run outside runs/ by its path', async () => {

@@ -1,7 +1,7 @@
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { expect, it, onTestFinished } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { type Hosting, writeHosting } from '../../src/run-folder/hosting-file.ts';
 import { openingCommand, resumeCommand } from '../../src/run-folder/resume-command.ts';
 
@@ -10,6 +10,8 @@ function folderOf({ hosting, islands = false }: { hosting?: Hosting; islands?: b
   const folder = path.join(mkdtempSync(path.join(tmpdir(), 'heliotrope-resume-')), 'sun');
   onTestFinished(() => rmSync(path.dirname(folder), { recursive: true }));
   mkdirSync(folder);
+  vi.stubEnv('HELIOTROPE_RUNS', path.dirname(folder));
+  onTestFinished(() => void vi.unstubAllEnvs());
   if (islands) mkdirSync(path.join(folder, 'islands'));
   if (hosting !== undefined) writeHosting(folder, hosting);
   return folder;
@@ -22,6 +24,13 @@ it('the resume command matches how the run was started', () => {
   expect(resumeCommand(folderOf({ hosting: { stage: 'live' } }))).toBe('heliotrope serve');
   for (const stage of ['paused', 'over'] as const)
     expect(resumeCommand(folderOf({ hosting: { stage } }))).toBe('heliotrope runs resume sun');
+});
+
+it('names a run outside the runs folder by its path, since its name could select another run', () => {
+  const folder = folderOf({});
+  vi.stubEnv('HELIOTROPE_RUNS', 'runs');
+  expect(resumeCommand(folder)).toBe(`heliotrope serve --resume ${folder}`);
+  expect(openingCommand(folder)).toBe(`heliotrope serve --resume ${folder} --host 0.0.0.0`);
 });
 
 it('the command that opens a host to the network keeps a multi-run host multi-run', () => {

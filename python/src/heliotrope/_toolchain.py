@@ -13,7 +13,7 @@ from heliotrope import _platform
 
 
 def missing_for_triton() -> str | None:
-    """The package that Triton lacks, if any, looked for as in `triton/runtime/build.py`."""
+    """The packages that Triton lacks, if any, looked for as in `triton/runtime/build.py`."""
     if sys.platform != "linux":
         # Triton for Windows brings its own compiler.
         return None

@@ -33,6 +33,7 @@ import { isGenuine } from '../../protocol/receipts.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { RECEIPTS_FILE, readReceipts, receiptLine } from '../../report/receipts-file.ts';
 import { adminTokenOf } from '../../run-folder/admin-token.ts';
+import { refuseDamagedWeights } from '../../run-folder/model-checks.ts';
 import { isModelFile } from '../../run-folder/model-files.ts';
 import { createRunFolder, refuseOtherFiles } from '../../run-folder/run-folder.ts';
 import { readRunId, runIdentity } from '../../run-folder/run-identity.ts';
@@ -197,6 +198,7 @@ export async function writeRunArchive(
   const withKeys = options.withKeys === true;
   refuseIfHosted(folder);
   const job = storedJobOf(folder);
+  refuseDamagedWeights(folder);
   for (const name of readdirSync(folder))
     if (isModelFile(name) || name === 'preparation.json') refuseTruncated(path.join(folder, name));
   const out = path.resolve(options.out ?? `${job.name}.heliotrope.tar.gz`);

@@ -6,7 +6,7 @@ import { fetchResult } from '../../island/node/federation/fetch-result.ts';
 import { routesOf } from '../../island/node/transport/routes.ts';
 import { readLink, runInvitedTo } from '../../protocol/invitation.ts';
 import { resultFiles, usageOf } from '../../run/result/result-files.ts';
-import { modelWarnings } from '../../run-folder/model-checks.ts';
+import { modelWarnings, refuseDamagedWeights } from '../../run-folder/model-checks.ts';
 import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
@@ -35,6 +35,7 @@ export async function shareRun(run: string, options: ShareOptions, context: Comm
   const files = resultFiles(folder);
   // A resumed run still holds the model of its previous session.
   refuseIfHosted(folder);
+  refuseDamagedWeights(folder);
   for (const each of files) if ('file' in each) refuseTruncated(each.file);
   for (const warning of await modelWarnings(folder)) tell(warning);
   const columns = categoryColumns(folder);

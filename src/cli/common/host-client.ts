@@ -15,6 +15,7 @@ import type { ExplainedStatus } from '../../protocol/status.ts';
 import { readAdminToken } from '../../run-folder/admin-token.ts';
 import { findSecrets, missingSecrets } from '../../run-folder/run-secrets.ts';
 import { HelioError } from '../../util/errors.ts';
+import { runArgument } from '../../util/run-argument.ts';
 import type { CommandContext } from './context.ts';
 
 /** A host's address and the token for it. */
@@ -35,7 +36,7 @@ const TOKEN_LIFETIME_S = 3_600;
 export async function askCoordinator<T>(folder: string, method: Method, at: string, body?: unknown): Promise<T> {
   const served = readServed(folder);
   const token = tokenOf(folder);
-  const remedy = `Start it: \`heliotrope serve --resume ${path.basename(folder)}\`.`;
+  const remedy = `Start it: \`heliotrope serve --resume ${runArgument(folder)}\`.`;
   const own = served.name === undefined ? at : at.replace(/^\/v1/, `/v1/runs/${served.name}/coordinator`);
   return ask<T>({ ...localAddressOf(served), token, remedy }, method, own, body);
 }

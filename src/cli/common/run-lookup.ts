@@ -8,7 +8,7 @@ import { shellWord } from '../../util/platform/shell.ts';
 import { tell } from './context.ts';
 
 /** @param isRunsNamed whether the user chose the runs folder */
-function lookupNotice(runs: string, name: string, isRunsNamed: boolean): string | undefined {
+function ambiguousRunNotice(runs: string, name: string, isRunsNamed: boolean): string | undefined {
   const [stored, local] = [path.resolve(runs, name), path.resolve(name)];
   if (path.basename(local) !== name || !holdsRunOrModel(local)) return undefined;
   if (!holdsRunOrModel(stored))
@@ -37,6 +37,6 @@ export function explainRunLookup(program: Command, command: Command): void {
   const name: unknown = command.registeredArguments[0]?.name() === 'run' ? command.args[0] : command.opts().resume;
   if (typeof name !== 'string') return;
   const isRunsNamed = program.getOptionValueSource('runs') === 'cli' || process.env.HELIOTROPE_RUNS !== undefined;
-  const notice = lookupNotice(program.opts<{ runs: string }>().runs, name, isRunsNamed);
+  const notice = ambiguousRunNotice(program.opts<{ runs: string }>().runs, name, isRunsNamed);
   if (notice !== undefined) tell(notice);
 }

@@ -221,7 +221,8 @@ async function importList(file: string, options: ImportOptions, context: Command
   }
   const confirm = confirmation(options.yes, false);
   if (!context.json || (confirm !== undefined && options.yes !== true)) tell(lines.join('\n'));
-  // A script may add people. A row that changes an account, or may be a namesake's, needs a decision.
+  // Without a terminal, only plain rows are imported: a row that changes an account, or may match a namesake, needs
+  // --yes.
   const isPlain = preview.rows.every(({ action, note }) => action === 'create' || note === null);
   if (!hasErrors && !(await (confirm?.('Import this list?') ?? isPlain)))
     throw new HelioError(

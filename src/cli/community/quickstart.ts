@@ -12,6 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { stringify } from 'yaml';
 import type { HostedJob } from '../../api-schemas/community.ts';
 import type { MachineList } from '../../api-schemas/machines.ts';
+import { siteSchema } from '../../energy/site/site-schema.ts';
 import { spawnSelf } from '../../launch/local/local-run.ts';
 import { HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
@@ -79,6 +80,13 @@ export async function communityQuickstart(
     await community.untilHomesOffer();
     const { id } = await community.json<HostedJob>('tenant', ['runs', 'submit', runFile, '--budget', '5', '--yes']);
 
+    const printLinks = async (): Promise<void> => {
+      const { link } = await community.json<{ link: string }>('tenant', ['login', '--browser']);
+      print(`\nThe tenant's jobs:      ${link}\nThe operator's server:  ${operatorLink}`);
+      tell('Each link signs in one browser, which then stays signed in.');
+    };
+    if (!context.json) await printLinks();
+
     tell('\n4. The homes train the job. The server checks samples of their steps, and pays them.');
     await community.follow('tenant', ['runs', 'logs', id, '--follow']);
     if (context.json) {
@@ -86,9 +94,11 @@ export async function communityQuickstart(
       return 0;
     }
 
-    const { link } = await community.json<{ link: string }>('tenant', ['login', '--browser']);
-    print(`\nThe tenant's jobs:      ${link}\nThe operator's server:  ${operatorLink}`);
-    tell('Each link signs in one browser.');
+    const { trainW } = siteSchema.parse(HOMES[0]).machine;
+    tell(
+      `\nWithout a power meter, the job's energy assumes that each home's machine draws ${trainW} W while it trains.`,
+    );
+    await printLinks();
     tell('Press Ctrl-C to stop the server and the homes. Their files are then deleted.');
     await untilAborted(signal);
     return 0;

@@ -86,7 +86,7 @@ interface Scratch {
   readonly gain: Float64Array;
   readonly made: Float64Array;
   readonly ranked: Float64Array;
-  readonly leastPrice: Float64Array | undefined;
+  readonly minCost: Float64Array | undefined;
 }
 
 /**
@@ -107,7 +107,7 @@ export function planGreedy(islands: readonly PlanIsland[], job: PlanJob): PlanRe
 function cheapestChoice(problem: Problem): Choice {
   const wanted = problem.job.tokens;
   const values = (): Float64Array => new Float64Array(problem.islands.length);
-  const scratch: Scratch = { leastPrice: minTokensCost(problem), gain: values(), made: values(), ranked: values() };
+  const scratch: Scratch = { minCost: minTokensCost(problem), gain: values(), made: values(), ranked: values() };
   const low = problem.cheapest - 1e-12;
   const high = problem.dearest + 1e-12;
   // For very large λ the islands with the most capacity are selected, which meets the target.
@@ -165,7 +165,7 @@ function minTokensCost(problem: Problem): Float64Array | undefined {
 }
 
 function choose(problem: Problem, scratch: Scratch, lambda: number): Choice {
-  const { leastPrice: minCost } = scratch;
+  const { minCost } = scratch;
   const { islands, steps, job, capWh, pricePerToken, reachTokens } = problem;
   const able = new Int32Array(islands.length);
   const { gain, made } = scratch;

@@ -1,9 +1,10 @@
-import { createHash, randomUUID } from 'node:crypto';
+import { randomUUID } from 'node:crypto';
 import { createReadStream, createWriteStream } from 'node:fs';
 import { mkdir, readdir, rename, rm, stat, utimes } from 'node:fs/promises';
 import path from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
+import { fileSha256Hex } from '../../util/file-hash.ts';
 import type { SqlQuery } from '../failover/tables.ts';
 
 interface FileStamp {
@@ -57,9 +58,7 @@ export class FileMirror {
 
   async #store(name: string, { bytes, modifiedS }: FileStamp): Promise<void> {
     const file = path.join(this.#folder, name);
-    const hash = createHash('sha256');
-    for await (const piece of createReadStream(file)) hash.update(piece as Buffer);
-    const sha256 = hash.digest('hex');
+    const sha256 = await fileSha256Hex(file);
     await this.#blobs.putPieces(sha256, bytes, createReadStream(file));
     const sql = 'INSERT INTO helio_uploads (tenant, name, bytes, modified_s, sha256) VALUES ($1, $2, $3, $4, $5)';
     await this.#ask(sql, [this.#tenant, name, bytes, modifiedS, sha256]);

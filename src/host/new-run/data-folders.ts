@@ -1,11 +1,12 @@
-import { createHash, randomUUID } from 'node:crypto';
-import { createReadStream, createWriteStream, existsSync, realpathSync } from 'node:fs';
+import { randomUUID } from 'node:crypto';
+import { createWriteStream, existsSync, realpathSync } from 'node:fs';
 import { appendFile, lstat, mkdir, readdir, rename, rm, stat, statfs } from 'node:fs/promises';
 import path from 'node:path';
 import { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import type { UploadProgress } from '../../api-schemas/upload-parts.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
+import { fileSha256Hex } from '../../util/file-hash.ts';
 import { bytesOf, makeFolder } from '../../util/files.ts';
 import { byName, bytes, integer } from '../../util/format.ts';
 import { isDeviceName } from '../../util/platform/files.ts';
@@ -123,7 +124,8 @@ export class DataFolders {
     try {
       const stored = await lstat(file).catch(() => undefined);
       if (stored !== undefined) {
-        if (!stored.isFile() || stored.size !== length || (await sha256Of(file)) !== sha256) throw alreadyExists(name);
+        if (!stored.isFile() || stored.size !== length || (await fileSha256Hex(file)) !== sha256)
+          throw alreadyExists(name);
         return { receivedBytes: length, isComplete: true };
       }
       const isNew = !existsSync(staged);
@@ -141,7 +143,7 @@ export class DataFolders {
         receivedBytes += part.length;
       }
       if (receivedBytes < length) return { receivedBytes, isComplete: false };
-      if (receivedBytes > length || (await sha256Of(staged)) !== sha256) {
+      if (receivedBytes > length || (await fileSha256Hex(staged)) !== sha256) {
         await drop(staged);
         throw new HelioError(
           'HELIO-1003',
@@ -251,12 +253,6 @@ const alreadyExists = (name: string): HelioError =>
 
 const noSuchUpload = (name: string): HelioError =>
   new HelioError('HELIO-1005', `There is no upload ${name}.`, 'Check the name.');
-
-async function sha256Of(file: string): Promise<string> {
-  const hash = createHash('sha256');
-  for await (const chunk of createReadStream(file)) hash.update(chunk);
-  return hash.digest('hex');
-}
 
 const isPortable = (segment: string): boolean =>
   segment !== '' &&

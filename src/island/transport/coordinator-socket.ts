@@ -28,7 +28,7 @@ const ADMISSION_TIMEOUT_MS = 30_000;
 const CLOSE_TIMEOUT_MS = 1_000;
 /** Parallel slice requests per direction, unless the route asks for more streams. */
 const SLICE_CONNECTIONS = 4;
-const HEARTBEAT_TIMEOUT_MS = { least: 1_000, most: 3_600_000 };
+const HEARTBEAT_TIMEOUT_MS = { min: 1_000, max: 3_600_000 };
 
 /** Platform-neutral interface to a Node or browser WebSocket. */
 export interface Wire extends Socket {
@@ -334,8 +334,8 @@ export class CoordinatorSocket {
         this.#channel.agree(message.capabilities);
         this.#joinedMs = nowMs();
         this.#heartbeatTimeoutMs = Math.min(
-          HEARTBEAT_TIMEOUT_MS.most,
-          Math.max(HEARTBEAT_TIMEOUT_MS.least, 1000 * message.leaseS),
+          HEARTBEAT_TIMEOUT_MS.max,
+          Math.max(HEARTBEAT_TIMEOUT_MS.min, 1000 * message.leaseS),
         );
         this.#markHeard();
         return this.#startHeartbeat();

@@ -40,13 +40,13 @@ export interface ConnectionEnd {
 
 /** Backoff between rounds of attempts. It doubles up to a tenth of the outage's duration, within these bounds. */
 const FIRST_DELAY_MS = 200;
-const MAX_DELAY_MS = { least: 5_000, most: 30_000 };
+const MAX_DELAY_MS = { min: 5_000, max: 30_000 };
 /** Shorter connections count as failures, so that a coordinator that drops each one is retried with backoff. */
 const STEADY_MS = 3_000;
 const MAX_RETRY_AFTER_S = 3_600;
 const MAX_ROUTE_AFTER_S = 60;
 /** Connect timeouts. They grow each round, because the coordinator may be slow rather than down. */
-const CONNECT_MS = { least: 3_000, alone: 10_000, ofSeveral: 5_000, most: 20_000 };
+const CONNECT_MS = { min: 3_000, alone: 10_000, ofSeveral: 5_000, max: 20_000 };
 const MAX_LISTED = 8;
 
 /**
@@ -90,9 +90,9 @@ export class RouteSearch {
   /** Connect timeout for the current route, limited by the remaining reconnect time but never below a minimum. */
   connectMs(nowMs: number): number {
     const rounds = Math.floor(this.#failures / this.#routes.length);
-    const leftMs = Math.max(CONNECT_MS.least, this.#timeoutMs - (nowMs - this.#heardMs));
+    const leftMs = Math.max(CONNECT_MS.min, this.#timeoutMs - (nowMs - this.#heardMs));
     const first = this.hasOthers ? CONNECT_MS.ofSeveral : CONNECT_MS.alone;
-    return Math.min(CONNECT_MS.most, (1 + rounds) * first, leftMs);
+    return Math.min(CONNECT_MS.max, (1 + rounds) * first, leftMs);
   }
 
   /** Selects the next route after a disconnect. Returns the retry delay, or null after the reconnect timeout. */
@@ -140,7 +140,7 @@ export class RouteSearch {
   }
 
   #backOff(nowMs: number): number {
-    const longestMs = Math.min(MAX_DELAY_MS.most, Math.max(MAX_DELAY_MS.least, (nowMs - this.#heardMs) / 10));
+    const longestMs = Math.min(MAX_DELAY_MS.max, Math.max(MAX_DELAY_MS.min, (nowMs - this.#heardMs) / 10));
     return withJitter(backoffMs(this.#backoffs++, FIRST_DELAY_MS, longestMs), this.#random());
   }
 

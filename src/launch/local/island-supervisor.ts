@@ -10,10 +10,10 @@ import { HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import { LogFile } from '../../util/log-file.ts';
 import { isWarning, lineOf } from '../../util/notices.ts';
+import { runArgument } from '../../util/run-argument.ts';
 import { NOTICES_AS_JSON, readNotices } from './child-notices.ts';
 import { AWAIT_ARGUMENTS, sendArguments } from './early-start.ts';
 import { printedErrors } from './printed-errors.ts';
-
 import { selfCommand, spawnDetached, spawnSelf } from './spawn.ts';
 
 export interface IslandOptions {
@@ -52,7 +52,7 @@ const SHUTDOWN_MS = 10_000;
 
 /** The remedy is to resume: repeating the original command would start a new run. */
 export const diskFull = (what: string, folder: string): HelioError =>
-  new HelioError('HELIO-3002', what, `Free some space, then \`heliotrope train --resume ${path.basename(folder)}\`.`);
+  new HelioError('HELIO-3002', what, `Free some space, then \`heliotrope train --resume ${runArgument(folder)}\`.`);
 
 /** One role for all islands would leave the other unfilled. */
 const NO_ROLE = { HELIOTROPE_ROLE: undefined } as const;
@@ -254,7 +254,7 @@ export class IslandSupervisor {
       new HelioError(
         'HELIO-5002',
         `${name} cannot run (${how}`,
-        `Fix that, and resume: \`heliotrope train --resume ${path.basename(folder)}\`.`,
+        `Fix that, and resume: \`heliotrope train --resume ${runArgument(folder)}\`.`,
       ),
     );
   }

@@ -10,6 +10,7 @@ import { tryParseJson } from '../../util/attempt.ts';
 import { type ErrorCode, HelioError } from '../../util/errors.ts';
 import { tryOptionalOutput } from '../../util/optional-output.ts';
 import { mayBeKilled } from '../../util/platform/processes.ts';
+import { runArgument } from '../../util/run-argument.ts';
 import {
   diskFull,
   type ExpectedIslands,
@@ -183,5 +184,5 @@ const ended = (how: string, folder: string | undefined): HelioError =>
     `The coordinator ended unexpectedly (${how}).`,
     folder === undefined
       ? 'Run `heliotrope doctor`.'
-      : `Resume from its last committed state: \`heliotrope train --resume ${path.basename(folder)}\`.`,
+      : `Resume from its last committed state: \`heliotrope train --resume ${runArgument(folder)}\`.`,
   );

@@ -33,15 +33,15 @@ const MIN_STEP = 1e-30;
 /** x · W for x [rows, in]. A token table's logits are shifted by a constant per row, which softmax ignores. */
 export function int8Linear(g: Builder, x: Value, matrix: Int8Matrix): Value {
   const turned = sharedRotation(g, x);
-  const rounded = roundRows(g, turned, ACTIVATION_LEVELS);
+  const rounded = quantizeActivations(g, turned, ACTIVATION_LEVELS);
   let y = product(g, rounded, matrix.codes, matrix.scales);
   if (matrix.precise) {
     const error = g.shared(`error ${x.name}`, () => g.one('Sub', [turned, restored(g, rounded)]));
-    y = g.one('Add', [y, product(g, roundRows(g, error, ACTIVATION_LEVELS), matrix.codes, matrix.scales)]);
+    y = g.one('Add', [y, product(g, quantizeActivations(g, error, ACTIVATION_LEVELS), matrix.codes, matrix.scales)]);
   }
   return g.withGradient(y, [turned], (dy) => {
     const codes = transposed(g, matrix.codes);
-    return [product(g, roundRows(g, g.one('Mul', [dy, matrix.scales]), GRADIENT_LEVELS), codes, g.scalar(1))];
+    return [product(g, quantizeActivations(g, g.one('Mul', [dy, matrix.scales]), GRADIENT_LEVELS), codes, g.scalar(1))];
   });
 }
 
@@ -51,7 +51,7 @@ export function int8Linear(g: Builder, x: Value, matrix: Int8Matrix): Value {
  */
 export function besideInt8(g: Builder, x: Value, a: Value): Value {
   const [turned, weight] = [sharedRotation(g, x), rotated(g, a)];
-  const { codes, steps, zero } = roundRows(g, turned, ACTIVATION_LEVELS);
+  const { codes, steps, zero } = quantizeActivations(g, turned, ACTIVATION_LEVELS);
   return g.withGradient(g.one('Gemm', [turned, weight], { transB: 1 }), [turned, weight], (dy) => {
     const scaled = g.one('Mul', [dy, steps]);
     const offset = g.one('Reshape', [sumTo(g, scaled, [a.shape[0]!])], { shape: [a.shape[0]!, 1] });
@@ -146,7 +146,7 @@ interface RoundedRows {
   readonly zero: number;
 }
 
-function roundRows(g: Builder, x: Value, levels: number): RoundedRows {
+function quantizeActivations(g: Builder, x: Value, levels: number): RoundedRows {
   const rows = x.shape[0]!;
   const zero = levels + 1;
   const steps = g.shared(`steps ${x.name}`, () => {

@@ -5,7 +5,7 @@
 
 import { rotatedMean, roundChannels } from '../tensor/int8.ts';
 import { elementsOf, type ParameterArrays, type ParameterSpec } from '../tensor/parameters.ts';
-import { roundRows } from '../tensor/quantized-rows.ts';
+import { fakeQuantizeRows } from '../tensor/quantized-rows.ts';
 import {
   joinArrays,
   LazyArrays,
@@ -88,5 +88,6 @@ function roundingOf(
   const isMatrix = shape.length === 2 ? name.endsWith('.weight') : shape.length === 3 && name.includes('.experts.');
   const isLeft = unquantized?.includes(name.replace(/(?<=\.)\d+(?=\.)/g, '*')) ?? ROUTER.test(name);
   if (frozen !== true || !isMatrix || isLeft) return undefined;
-  return (values, columns) => roundRows(format === 'nf4' && role !== 'embedding' ? 'nf4' : 'int8', values, columns);
+  return (values, columns) =>
+    fakeQuantizeRows(format === 'nf4' && role !== 'embedding' ? 'nf4' : 'int8', values, columns);
 }

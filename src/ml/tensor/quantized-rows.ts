@@ -38,7 +38,7 @@ export const quantizeRows = (format: RowFormat, values: Float32Array, columns: n
   format === 'int8' ? quantizeInt8(values, columns) : quantizeNf4(padded(values, columns));
 
 /** Replaces whole rows by their dequantized values. */
-export function roundRows(format: RowFormat, values: Float32Array, columns: number): void {
+export function fakeQuantizeRows(format: RowFormat, values: Float32Array, columns: number): void {
   (format === 'nf4' ? roundNf4 : roundInt8)(values, columns);
 }
 

@@ -7,6 +7,7 @@ import { isLanguage, type LanguageConfig, type ModelConfig, withContext } from '
 import { type FolderTokenizer, loadFolderTokenizer } from '../../ml/models/tokenizer-files.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { readHosting } from '../../run-folder/hosting-file.ts';
+import { refuseDamagedWeights } from '../../run-folder/model-checks.ts';
 import { resumeCommand } from '../../run-folder/resume-command.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { isHosted } from '../../run-folder/run-lock.ts';
@@ -32,6 +33,7 @@ export function openLanguageModel(runs: string, run: string): TrainedLanguageMod
   const folder = findRun(runs, run);
   requireWeights(folder);
   requireOwnModel(folder);
+  refuseDamagedWeights(folder);
   const opened = openModel(folder);
   const { model, close } = opened;
   try {

@@ -20,7 +20,7 @@ import { basesOf, mayQuantize, readValidations, type Validation } from './valida
 export interface SavedModelChoice {
   /** The base into which the adapter is merged. */
   readonly base: BaseStorage;
-  /** Gives a summary of the islands' figures those of the saved model. */
+  /** Replaces the islands' figures in a summary with those of the saved model. */
   describe(summary: Summary): Summary;
 }
 

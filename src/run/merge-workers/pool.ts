@@ -15,6 +15,7 @@ import { freeDiskBytes } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
 import { VERSION } from '../../util/package.ts';
+import { runArgument } from '../../util/run-argument.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { WorkerConnection } from './connection.ts';
 import { workerSecretOf, writeWorkerLink } from './link.ts';
@@ -231,7 +232,7 @@ export class WorkerPool {
       throw new HelioError(
         'HELIO-5001',
         'The host was stopped while it waited for a merge worker.',
-        `Committed merges are safe. Resume with \`heliotrope serve --resume ${path.basename(this.#options.folder)}\`.`,
+        `Committed merges are safe. Resume with \`heliotrope serve --resume ${runArgument(this.#options.folder)}\`.`,
       );
     const { promise, resolve } = Promise.withResolvers<void>();
     const wake = (): void => resolve();

@@ -65,7 +65,7 @@ export class HomeYear implements HourlyHome {
 
   #simulateBaseline(): void {
     const flows = emptyFlows(START_SHARE * this.home.battery.capacityWh);
-    const books = emptyFleetTotals();
+    const totals = emptyFleetTotals();
     let stored = initialStoredCarbon(this, flows.energyWh);
     let isOn = false;
     for (let hour = 0; hour < YEAR_HOURS; hour++) {
@@ -74,7 +74,7 @@ export class HomeYear implements HourlyHome {
       this.allowedW[hour] = this.allowedAt(hour, flows.energyWh, isOn);
       isOn = this.allowedW[hour]! > 0;
       this.pass(hour, 0, flows);
-      stored = addHomeHour(books, this, hour, stored, flows, flows);
+      stored = addHomeHour(totals, this, hour, stored, flows, flows);
     }
   }
 
@@ -109,9 +109,9 @@ export class HomeYear implements HourlyHome {
   }
 
   /** Adds the hour to the ledger, with the baseline as counterfactual. @returns the battery's contents */
-  book(books: FleetTotals, hour: number, stored: StoredCarbon, flows: FlowsBuffer): StoredCarbon {
+  book(totals: FleetTotals, hour: number, stored: StoredCarbon, flows: FlowsBuffer): StoredCarbon {
     this.#idle.energyWh = this.restingAt(hour).energyWh;
     this.pass(hour, 0, this.#idle);
-    return addHomeHour(books, this, hour % YEAR_HOURS, stored, flows, this.#idle);
+    return addHomeHour(totals, this, hour % YEAR_HOURS, stored, flows, this.#idle);
   }
 }

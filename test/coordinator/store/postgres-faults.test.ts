@@ -1,4 +1,5 @@
 import { spawn } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
@@ -11,6 +12,9 @@ import type { RetryPolicy } from '../../../src/coordinator/store/retry.ts';
 import { SessionPool } from '../../../src/coordinator/store/session-pool.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { addRun, makeTables } from '../../../src/host/failover/tables.ts';
+import { storedBans } from '../../../src/run/market/bans.ts';
+import { runIdentity } from '../../../src/run-folder/run-identity.ts';
+import { scratch } from '../../run-folder/energy-records.ts';
 import { type PostgresServer, startPostgres } from '../../services/postgres.ts';
 import { cases } from '../../soak.ts';
 import { settingsFor } from '../world.ts';
@@ -46,6 +50,22 @@ describe.skipIf(findPostgres() === undefined)('a run store in a PostgreSQL', () 
       await openPostgres(url, run, { answerMs: 2_000, say: (sentence) => heard.push(sentence), ...retry }),
       run,
     );
+  it('holds the bans of a run whose coordinator has stopped', async () => {
+    const folder = scratch();
+    writeFileSync(path.join(folder, 'run.yaml'), 'name: rented\ndata: a.txt\nislands: 2\nstop: { steps: 50 }\n');
+    writeFileSync(path.join(folder, 'run.id'), '0123abcd');
+    writeFileSync(path.join(folder, 'stores.json'), JSON.stringify({ store: near() }));
+    run = runIdentity('rented', folder);
+    const store = await open(near());
+    await store.beginSession(settingsFor({}, { expectedIslands: 2 }));
+    for (const island of ['attic', 'cellar']) {
+      store.append(1, { kind: 'joined', island, key: `key-${island}`, invitation: null, holds: [] });
+      store.append(1, { kind: 'offended', island, reason: 'forged', bans: island === 'attic' });
+    }
+    await store.close();
+    expect(await storedBans(folder, expect.unreachable)).toEqual(new Map([['attic', 'forged']]));
+  });
+
   /** The stored events, as another process reads them. */
   const eventsThere = async (): Promise<readonly string[]> => {
     const store = await open(near());

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { quantizeRows, roundRows, rowSizes } from '../../../src/ml/tensor/quantized-rows.ts';
+import { fakeQuantizeRows, quantizeRows, rowSizes } from '../../../src/ml/tensor/quantized-rows.ts';
 
 /** QLoRA, arXiv 2305.14314, appendix E. */
 const LEVELS = Float32Array.of(
@@ -19,7 +19,7 @@ it.each([64, 100, 4_096])('rounds rows of %i weights to the NF4 values whose cod
     const at = Math.floor(i / columns) * 2 * rowSizes('nf4', columns).codes + (i % columns);
     return LEVELS[at % 2 === 0 ? codes[at / 2]! >> 4 : codes[(at - 1) / 2]! & 15]! * scales[Math.floor(at / 64)]!;
   });
-  roundRows('nf4', values, columns);
+  fakeQuantizeRows('nf4', values, columns);
   expect(values).toEqual(expected);
 });
 
@@ -30,6 +30,6 @@ it.each([64, 101])('rounds rows of %i weights to the int8 values whose codes an 
   values.fill(0, columns, 2 * columns).fill(1e-40, 2 * columns, 3 * columns)[3 * columns + 5] = Number.NaN;
   const { codes, scales } = quantizeRows('int8', values, columns);
   const expected = values.map((_, i) => codes[i]! * scales[Math.floor(i / columns)]!);
-  roundRows('int8', values, columns);
+  fakeQuantizeRows('int8', values, columns);
   expect([...values]).toEqual([...expected]);
 });

@@ -138,8 +138,7 @@ describe('a base', () => {
 describe('a run without a model', () => {
   it('is reported as in progress, or with the command that resumes it', () => {
     const folder = scratch();
-    const name = path.basename(folder);
-    expect(() => requireWeights(folder)).toThrow(`heliotrope serve --resume ${name}`);
+    expect(() => requireWeights(folder)).toThrow(`heliotrope serve --resume ${folder}`);
     const unlock = lockRun(folder);
     expect(() => requireWeights(folder)).toThrow(/the run is still in progress.*heliotrope status/s);
     unlock();

@@ -93,8 +93,8 @@ class InferenceEngine:
         free_bytes, last = cache(devices.free_bytes), request["storages"][-1]
         # Without a folder for the streamed layers, all stay in memory.
         self._folder = Path(request["streamFolder"]) if request.get("streamFolder") else None
-        least_bytes = streaming_for(model, _BITS.get(last), sizes[last], 0)[1] if self._folder else math.inf
-        self._device, self._storage = place_weights(allowed, preferred, free_bytes, least_bytes)
+        min_bytes = streaming_for(model, _BITS.get(last), sizes[last], 0)[1] if self._folder else math.inf
+        self._device, self._storage = place_weights(allowed, preferred, free_bytes, min_bytes)
         bits, budget_bytes = _BITS.get(self._storage), _WEIGHT_SHARE * free_bytes(self._device)
         self._holding = Holding(bits, streaming_for(model, bits, sizes[self._storage], budget_bytes)[0])
         may_round = self._device.type != "cpu" and not request["isExact"]

@@ -96,7 +96,7 @@ function checkEmissions(
   before: EnergyTotals,
   totals: EnergyTotals,
   wh: number,
-  mostChangeWh: number,
+  maxChangeWh: number,
 ): EnergyRejection | null {
   const refused = (what: string): EnergyRejection => ({
     rule: 'emissions',
@@ -117,7 +117,7 @@ function checkEmissions(
     (m.g - before.marginal.g) / MAX_G_PER_WH,
     (m.lostExportG - before.marginal.lostExportG) / MAX_G_PER_WH,
   ];
-  if (changes.some((change) => Math.abs(change) > mostChangeWh + 1e-6))
+  if (changes.some((change) => Math.abs(change) > maxChangeWh + 1e-6))
     return refused('the counterfactual or marginal change');
   if (cost.some((each) => Math.abs(each.amount) > MAX_PRICE_PER_WH * each.wh + 1e-6)) return refused('the cost');
   const { drawingS, embodiedG } = totals;

@@ -2,7 +2,7 @@ import { isOver, type RunState } from '../../core/state.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 
-/** Lets the host save restore points and to return to one. After the server has closed, nothing is done. */
+/** Lets the host save restore points and return to one. After the server has closed, nothing is done. */
 export interface RollbackControl {
   /** From now on, the run ends only after `ServerOptions.finishChecks` has resolved. */
   requireVerification(): void;

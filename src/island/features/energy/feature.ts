@@ -15,8 +15,8 @@ export class EnergyReporter {
   readonly #send: (message: IslandMessage & { readonly kind: 'energy' }) => void;
   #sent: RunEnergyLog['handIn'];
 
-  constructor(books: RunEnergyLog, send: (message: IslandMessage & { readonly kind: 'energy' }) => void) {
-    this.#log = books;
+  constructor(log: RunEnergyLog, send: (message: IslandMessage & { readonly kind: 'energy' }) => void) {
+    this.#log = log;
     this.#send = send;
   }
 

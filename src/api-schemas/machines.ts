@@ -71,9 +71,18 @@ const invitation = z.object({
   expiresAtS: amount,
 });
 export type MachineInvitationView = z.output<typeof invitation>;
-/** `link` is the value of `provide --market`, and is shown only once. */
-export const invitedMachineSchema = invitation.extend({ link: z.string() });
+export const invitedMachineSchema = invitation.extend({
+  /** For a browser, the provider's page and `provide --market`. It is shown only once. */
+  link: z.string(),
+  /** For the operator: what the owner finds at the link. Absent up to 0.5.0. */
+  notices: z.array(z.string()).optional(),
+});
 export type InvitedMachine = z.output<typeof invitedMachineSchema>;
+
+/** POST /v1/market/invitation: `code` is the link's `machine`. A revoked invitation is `unknown`. */
+export const invitationCodeSchema = z.strictObject({ code: z.string().max(200) });
+export const invitationStateSchema = z.object({ state: z.enum(['valid', 'expired', 'used', 'unknown']) });
+export type InvitationState = z.output<typeof invitationStateSchema>['state'];
 
 /** PATCH /v1/operator/enrollment */
 export const enrollmentChangeSchema = z.strictObject({ providers });

@@ -24,7 +24,7 @@ import { suggestTowns, townsAround } from '../provider/setup/towns.ts';
 import { changeMode, readSiteFile } from '../provider/site-file.ts';
 import { HelioError } from '../util/errors.ts';
 import type { ProviderHome } from './home.ts';
-import { joinRequestSchema } from './joined-work.ts';
+import { pastedRequestSchema } from './joined-work.ts';
 import { meterKinds, meterTestSchema, testMeter } from './meter-form.ts';
 import { DEFAULT_PRICE_PER_HOUR } from './overview.ts';
 import { payoutSchema, requestPayout } from './payout.ts';
@@ -48,7 +48,8 @@ export interface HomeApiOptions {
 
 const MAX_PAUSE_S = 31 * 86_400;
 const MAX_METER_TESTS = 2;
-const NEW_LINK = 'Run `heliotrope provide --page` on that machine, and open the link that it prints.';
+const NEW_LINK =
+  'For a new link, start Heliotrope again on that machine. In a downloaded copy, double-click “Open Heliotrope”.';
 
 const degrees = (max: number) => z.coerce.number().min(-max).max(max);
 
@@ -72,7 +73,7 @@ export function homeApi(options: HomeApiOptions): Api {
         remedy: error.remedy,
       });
     options.onFault(error);
-    return problem(c, 500, 'Internal error. The terminal that runs `heliotrope provide` has the details.');
+    return problem(c, 500, "Internal error. Heliotrope's log has the details.");
   });
   const guard = new Guard({ hosts: options.hosts, origins: [] }, () => performance.now());
   const access = { grants: options.grants, folder: options.home.folder, secure: false, isPublic: false };
@@ -128,7 +129,7 @@ function addLiveRoutes(app: Api, { home, networkLink, boot }: HomeApiOptions): v
     return state(c);
   });
   app.post('/v1/home/join', async (c) => {
-    home.join(await bodyOf(c, joinRequestSchema));
+    await home.acceptInvitation(await bodyOf(c, pastedRequestSchema));
     return state(c);
   });
   app.post('/v1/home/leave', (c) => {

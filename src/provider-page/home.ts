@@ -10,12 +10,20 @@ import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import type { Site } from '../energy/site/site-schema.ts';
 import { type HomeAssistantDevice, openHomeAssistantDevice } from '../provider/home-assistant-device.ts';
+import { copyMarketAccount } from '../provider/overview/market-account.ts';
 import { totalWhOf } from '../provider/overview/totals.ts';
 import { readSiteFile } from '../provider/site-file.ts';
 import { observeSite, type SiteObserver } from '../provider/site-observer.ts';
 import type { SiteStatus } from '../provider/status-file.ts';
 import { HelioError } from '../util/errors.ts';
-import { checkedRequest, JoinedWork, type JoinedWorkOptions, type JoinRequest } from './joined-work.ts';
+import { enrollHome } from './invitation.ts';
+import {
+  checkedRequest,
+  JoinedWork,
+  type JoinedWorkOptions,
+  type JoinRequest,
+  type PastedRequest,
+} from './joined-work.ts';
 import { mqttWarning, OverviewReader, runningStatus } from './overview.ts';
 import type { HomeOverview } from './types.ts';
 
@@ -75,13 +83,29 @@ export class ProviderHome {
 
   /** @throws HelioError HELIO-1006 for an invalid link, before the setup, or if an island is already running */
   join(request: JoinRequest): void {
+    this.#work.join(this.#checked(request));
+  }
+
+  /** Like {@link join}, but a market must first answer and accept the invitation. @throws HelioError if it does not */
+  async acceptInvitation(request: PastedRequest): Promise<void> {
+    const checked = this.#checked(request);
+    if (checked.kind === 'market') {
+      const { timeZone } = this.#reader!.site.location;
+      const client = await enrollHome(checked.link, this.folder);
+      // The provider copies the account too, but only after it has measured the machine.
+      await copyMarketAccount(client, checked.link, this.folder, timeZone).catch(() => {});
+    }
+    this.join(checked);
+  }
+
+  #checked(request: PastedRequest): JoinRequest {
     const checked = checkedRequest(request);
     this.#readSite();
     if (this.#reader === undefined)
       throw new HelioError('HELIO-1006', 'This home is not set up.', 'Complete the setup first.');
     if (this.#work.isActive || this.#status() !== undefined)
       throw new HelioError('HELIO-1006', 'This machine has already joined a run or market.', 'Leave that one first.');
-    this.#work.join(checked);
+    return checked;
   }
 
   leave(): void {

@@ -17,6 +17,8 @@ import { writeFileAtomic } from '../util/files.ts';
 import { ifDamaged, readRecord } from '../util/json-file.ts';
 import { lineOf } from '../util/notices.ts';
 import { sanitized } from '../util/terminal-text.ts';
+import { isRunLink, linkIn } from './invitation.ts';
+import { withoutTerminalAdvice } from './page-text.ts';
 import type { JoinedView } from './types.ts';
 
 export const joinRequestSchema = z.strictObject({
@@ -26,6 +28,10 @@ export const joinRequestSchema = z.strictObject({
   mayInstallPyTorch: z.boolean().default(false),
 });
 export type JoinRequest = z.output<typeof joinRequestSchema>;
+
+/** Without `kind`, the link decides. */
+export const pastedRequestSchema = joinRequestSchema.partial({ kind: true });
+export type PastedRequest = z.output<typeof pastedRequestSchema>;
 
 const errorSchema = z.object({
   code: z.string(),
@@ -54,16 +60,17 @@ const PATIENCE_S = 10_000_000;
 const MAX_OUTPUT_CHARS = 16_384;
 
 /** Accepts a link by itself, in a sentence, or inside the command that a host prints. @throws HelioError HELIO-1006 */
-export function checkedRequest(request: JoinRequest): JoinRequest {
-  const link = /https?:\/\/[^\s'"<>`‘’“”]*[^\s'"<>`‘’“”.,;)]/.exec(request.link)?.[0] ?? request.link.trim();
+export function checkedRequest(request: PastedRequest): JoinRequest {
+  const link = linkIn(request.link);
+  const checked = { ...request, link, kind: request.kind ?? (isRunLink(link) ? 'run' : 'market') } as const;
   try {
-    viewOf({ ...request, link });
+    viewOf(checked);
   } catch (error) {
-    if (!(error instanceof HelioError) || request.kind !== 'run') throw error;
+    if (!(error instanceof HelioError) || checked.kind !== 'run') throw error;
     // The usual remedy is about quotes in a terminal.
     throw new HelioError(error.code, error.what, 'Paste the whole link that the host of the run sent you.');
   }
-  return { ...request, link };
+  return checked;
 }
 
 function viewOf({ kind, link }: JoinRequest): Pick<JoinedView, 'kind' | 'address' | 'run'> {
@@ -186,7 +193,7 @@ export class JoinedWork {
       say(lineOf(notice));
       // The overview already has the policy's decisions, which would hide the island's progress.
       if (notice.code === 'policy-decision' || notice.code === 'site-file-changed') return;
-      const message = sanitized(notice.sentence, 500);
+      const message = sanitized(withoutTerminalAdvice(notice.sentence), 500);
       if (message !== '') this.#update({ message });
     });
     const ended = new Promise<void>((resolve) =>
@@ -210,7 +217,11 @@ export class JoinedWork {
       return;
     }
     const error = errorSchema.safeParse(result).data;
-    if (error !== undefined) this.#update({ message: sanitized(`${error.what} ${error.remedy}`, 1_000) });
+    if (error !== undefined) {
+      const what = withoutTerminalAdvice(error.what) || error.what;
+      const remedy = withoutTerminalAdvice(error.remedy) || 'Tell the person who invited you.';
+      this.#update({ message: sanitized(`${what} ${remedy}`, 1_000) });
+    }
     const { state, retryMs, crashes } = afterExit(status, result, this.#crashes);
     this.#crashes = crashes;
     if (state === 'finished') rmSync(this.#file, { force: true });

@@ -1,10 +1,8 @@
-import path from 'node:path';
 import { z } from 'zod';
-import { loadOrCreateIdentity } from '../config/identity-file.ts';
-import { MarketClient } from '../market/agents/market-client.ts';
 import { MICRO } from '../market/core/ledger/money.ts';
 import { copyMarketAccount, readMarketAccount } from '../provider/overview/market-account.ts';
 import { HelioError } from '../util/errors.ts';
+import { openHomeMarket } from './home-market.ts';
 
 export const payoutSchema = z.strictObject({
   credits: z.number().min(0.000001).max(1e9),
@@ -25,7 +23,7 @@ export async function requestPayout(
       'This home has no account on a market.',
       'Offer this machine on a market first.',
     );
-  const client = await MarketClient.open(link, await loadOrCreateIdentity(path.join(folder, '..', 'market.key')));
+  const client = await openHomeMarket(link, folder);
   await client.send({ kind: 'payout', amountMicro: Math.round(MICRO * credits), to });
   // The request has succeeded. An error now would make the owner repeat it.
   await copyMarketAccount(client, link, folder, timeZone).catch(() => {});

@@ -77,10 +77,9 @@ it.skipIf(findChromium() === undefined)(
     await press('Continue');
     await press('Save');
     await sees('Your home is set up');
-    await page.getByLabel('A market', { exact: true }).check();
-    await page.getByLabel('Market address').fill(server.url);
+    await page.getByLabel('Invitation').fill(server.url);
     await page.getByLabel('Download PyTorch').uncheck();
-    await press('Offer');
+    await press('Join');
 
     const alice = await server.invite('alice', {});
     await alice.upload('text.txt', TEXT);

@@ -31,9 +31,8 @@ it.skipIf(findChromium() === undefined)(
     await check(page, 'rules');
     await page.getByLabel('Remove quiet hours 1').click();
     await press('Save');
-    await page.getByLabel('A market').check();
-    await page.getByLabel('Market address').fill(/--market '([^']+)'/.exec(market.stderr())![1]!);
-    await press('Offer');
+    await page.getByLabel('Invitation').fill(/--market '([^']+)'/.exec(market.stderr())![1]!);
+    await press('Join');
     await sees('Waiting for a tenant');
     const offered = async () => (await mine('home')).offer?.perHourMicro;
     await expect.poll(offered, { timeout: TIMEOUT_MS, interval: 1_000 }).toBe(2_500_000);

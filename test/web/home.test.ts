@@ -107,9 +107,9 @@ it.skipIf(findChromium() === undefined)(
       /^muller-attic: No run joined\n.*grid export 2400 W · home 800 W/s,
     );
     await press('Always');
-    await page.getByLabel('Join link').fill('<b>hello</b>');
-    await press('Join run');
-    await page.getByRole('alert').getByText('<b>hello</b> is not an invitation link').waitFor();
+    await page.getByLabel('Invitation').fill('hello');
+    await press('Join');
+    await page.getByRole('alert').getByText('This is not an invitation').waitFor();
     if (SCREENSHOTS !== undefined) await check(page, 'idle');
 
     const host = start(
@@ -119,9 +119,9 @@ it.skipIf(findChromium() === undefined)(
     onTestFinished(() => void host.child.kill('SIGKILL'));
     const command = /heliotrope join 'https?:[^']+'/;
     await host.said(command);
-    await page.getByLabel('Join link').fill(command.exec(host.stderr())![0]);
+    await page.getByLabel('Invitation').fill(command.exec(host.stderr())![0]);
     await page.getByLabel('Download PyTorch').uncheck();
-    await press('Join run');
+    await press('Join');
     await sees(/^Training until about \d\d:\d\d$|^Training$/);
     await page.locator('[data-figure="Merged work today"]', { hasText: /^[1-9]/ }).waitFor();
     await page.locator('[data-figure="Energy this month"]', { hasText: /[1-9].*Wh/ }).waitFor();
@@ -150,8 +150,7 @@ it.skipIf(findChromium() === undefined)(
       .getByRole('listitem')
       .filter({ hasText: /novel.*left early.*[1-9][\d,]* steps merged/s })
       .waitFor();
-    await page.getByLabel('A market').check();
-    expect(await page.getByLabel('Market address').inputValue()).toBe('');
+    expect(await page.getByLabel('Invitation').inputValue()).toBe('');
     if (SCREENSHOTS !== undefined) await check(page, 'history');
 
     provider.child.kill('SIGINT');

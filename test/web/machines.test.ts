@@ -1,3 +1,5 @@
+import { readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
 import type { Locator, Page } from 'playwright-core';
 import { expect, it, onTestFinished } from 'vitest';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
@@ -7,6 +9,7 @@ import type { Invited } from '../../src/api-schemas/community.ts';
 import { machineCodeIn } from '../../src/market/agents/machine-link.ts';
 import { idleMachine } from '../host/community/idle-machine.ts';
 import { startCommunity, TEXT } from '../host/community/server.ts';
+import { downloadFromInvitation } from './invitation-path.ts';
 import { expectAccessible } from './page-checks.ts';
 
 const GROUP = 'Room 12/<b>Süd</b>';
@@ -77,7 +80,8 @@ it.skipIf(findChromium() === undefined)(
     await confirm(operator, 'Require approval');
     await section('Waiting for approval').getByText('unknown', { exact: true }).waitFor();
     await confirm(operator, 'Invite', (dialog) => dialog.getByLabel('Name of the machine').fill('Library'));
-    const command = await section('Invitations').locator('code').textContent();
+    const invitation = (await section('Invitations').locator('code').first().textContent())!;
+    await section('Invitations').getByText('has no download of Heliotrope yet').waitFor();
     await expectAccessibleAtBothWidths(operator);
     await confirm(section('Approved'), 'Retry');
     await section('Approved').getByText('Benched until').waitFor({ state: 'hidden' });
@@ -87,7 +91,11 @@ it.skipIf(findChromium() === undefined)(
     expect(await holders.getByRole('listitem').count()).toBe(1);
     expect(unknown.invitations).toEqual([]);
 
-    await idleMachine(server, {}, machineCodeIn(command!.split('"')[1]!));
+    const archive = path.join(server.folder, 'heliotrope-0.6.0-windows-x64.zip');
+    writeFileSync(archive, TEXT);
+    const downloaded = await downloadFromInvitation(browser, server, invitation, archive);
+    expect(readFileSync(downloaded, 'utf8')).toBe(TEXT);
+    await idleMachine(server, {}, machineCodeIn(invitation));
     await confirm(section('Waiting for approval'), 'Remove');
     await operator.getByText('1 removed machine').waitFor();
     await section('Approved').getByText('Library', { exact: true }).waitFor();

@@ -73,7 +73,7 @@ export function registerMachines(community: Command, { finish, context }: Pick<R
     });
   machines
     .command('invite <name>')
-    .description('print a link for `provide --market` that approves the machine that uses it')
+    .description("print a link for a machine's owner, which offers the download and approves the machine")
     .option('--group <name>', 'put the machine into this group; may be repeated', collect)
     .option('--uses <n>', 'machines that may use the link; several keep their own names', whole(1, 1_000), 1)
     .option('--days <n>', 'days for which the link is valid', whole(1, 365), 7)
@@ -152,7 +152,10 @@ async function invite(name: string, { group, uses, days }: InviteOptions, contex
   const invited = await ask<InvitedMachine>(context, 'POST', INVITATIONS, { name, groups: group, uses, days });
   if (!context.json)
     tell(
-      `This link approves ${count(uses, 'machine')} within ${count(days, 'day')}. The owner runs: heliotrope provide --market 'LINK'`,
+      [
+        ...(invited.notices ?? []),
+        `This link approves ${count(uses, 'machine')} within ${count(days, 'day')}. The owner opens it in a browser, or runs: heliotrope provide --market 'LINK'`,
+      ].join('\n'),
     );
   return show(context, invited, [invited.link]);
 }

@@ -8,10 +8,12 @@ import { isProxied } from '../../net/request-address.ts';
 import { isDiskFull } from '../../util/disk-space.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { ModelRunner } from '../inference/model-runner.ts';
+import { VisitorDownloads } from '../public/visitor-downloads.ts';
 import { addCommunityRoutes, PUBLIC_COMMUNITY_ROUTES } from './community-routes.ts';
 import { type Api, type ApiEnvironment, type ApiOptions, explainRemoval } from './context.ts';
 import { Guard, incomingOf, isTableUpload, SHARED_ADDRESS_RATE, socketOf } from './guard.ts';
 import { addInferenceRoutes } from './inference-routes.ts';
+import { addInvitationRoutes, PUBLIC_ARCHIVE_ROUTES } from './invitation-routes.ts';
 import { addMachineRoutes } from './machine-routes.ts';
 import { addMarketRoutes, PUBLIC_MARKET_ROUTES } from './market-handlers.ts';
 import { addNewRunRoutes } from './new-run-routes.ts';
@@ -50,7 +52,13 @@ export interface ApiAdapter {
 /** Routes that need no authentication: sign-in, health checks, the OpenAPI document and a run's offer. */
 const PUBLIC_ROUTES =
   /^(?:POST|DELETE) \/v1\/session$|^GET \/(?:healthz|readyz|v1\/openapi\.json|v1\/runs\/[^/]+\/offer)$/;
-const OPEN_ROUTES = [PUBLIC_ROUTES, PUBLIC_PAGE_ROUTES, PUBLIC_MARKET_ROUTES, PUBLIC_COMMUNITY_ROUTES];
+const OPEN_ROUTES = [
+  PUBLIC_ROUTES,
+  PUBLIC_PAGE_ROUTES,
+  PUBLIC_MARKET_ROUTES,
+  PUBLIC_COMMUNITY_ROUTES,
+  PUBLIC_ARCHIVE_ROUTES,
+];
 
 const STORAGE_FAULTS: ReadonlySet<string> = new Set(['HELIO-3003', 'HELIO-3004', 'HELIO-3007', 'HELIO-7004']);
 
@@ -113,7 +121,8 @@ export function hostApi(options: ApiOptions, adapters: readonly ApiAdapter[] = [
   for (const { paths } of adapters) app.use(paths, signedIn);
   const streams = new EventStreams(runs, options.community?.paths);
   addReadRoutes(app, options);
-  addPublicRoutes(app, options);
+  const downloads = new VisitorDownloads(options.visitors);
+  addPublicRoutes(app, options, downloads);
   addWriteRoutes(app, options, guard);
   const runner = new ModelRunner();
   addOtherRoutes(app, options, streams, runner);
@@ -127,6 +136,7 @@ export function hostApi(options: ApiOptions, adapters: readonly ApiAdapter[] = [
   if (options.community !== undefined) addSweepRoutes(app, options.community);
   if (options.community !== undefined) addOperationsRoutes(app, options.community);
   if (options.community !== undefined) addMachineRoutes(app, options.community, options);
+  if (options.community !== undefined) addInvitationRoutes(app, options.community, downloads);
   if (options.market !== undefined) addMarketRoutes(app, options.market, options);
   app.openAPIRegistry.registerComponent('securitySchemes', 'token', {
     type: 'http',

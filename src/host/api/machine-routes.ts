@@ -2,6 +2,7 @@
 import { createRoute, z } from '@hono/zod-openapi';
 import * as schemas from '../../api-schemas/machines.ts';
 import { machineInvitationLink } from '../../market/agents/machine-link.ts';
+import { isLoopback } from '../../net/address.ts';
 import type { Community } from '../community/community.ts';
 import { callerOf, created, post, remove } from './community-routes.ts';
 import type { Api, ApiOptions } from './context.ts';
@@ -66,6 +67,15 @@ const ROUTES = {
   }),
 } as const;
 
+/** What keeps an owner from opening the link in a browser. */
+function addressNotices(link: string): readonly string[] {
+  if (isLoopback(new URL(link).hostname.replace(/^\[|\]$/g, '')))
+    return ['The link works only on this machine. For others, start the server with --host 0.0.0.0 and --announce.'];
+  return link.includes('#fingerprint=')
+    ? ["The server's certificate is self-signed, so the owner's browser warns first. To avoid that, give --tls-cert."]
+    : [];
+}
+
 export function addMachineRoutes(app: Api, community: Community, { publicUrl }: ApiOptions): void {
   app.openapi(ROUTES.list, async (c) => c.json(await community.machines.list(), 200));
   app.openapi(ROUTES.change, async (c) =>
@@ -81,7 +91,11 @@ export function addMachineRoutes(app: Api, community: Community, { publicUrl }: 
   });
   app.openapi(ROUTES.invite, async (c) => {
     const { code, ...invitation } = await community.machines.invite(c.req.valid('json'));
-    return c.json({ ...invitation, link: machineInvitationLink(publicUrl!(), code) }, 201);
+    const link = machineInvitationLink(publicUrl!(), code);
+    return c.json(
+      { ...invitation, link, notices: [...(await community.archives.notices()), ...addressNotices(link)] },
+      201,
+    );
   });
   app.openapi(ROUTES.revoke, async (c) => {
     await community.machines.revokeInvitation(c.req.valid('param').id);

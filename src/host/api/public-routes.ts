@@ -1,20 +1,18 @@
 /** The routes of a run's public page. They read no credentials, so they answer everyone alike. */
 
-import type { ServerResponse } from 'node:http';
 import { RESPONSE_ALREADY_SENT } from '@hono/node-server/utils/response';
 import { createRoute, z } from '@hono/zod-openapi';
 import type { Context } from 'hono';
-import { attachmentNamed } from '../../api-schemas/download-name.ts';
 import { publicRunSchema } from '../../api-schemas/public-run.ts';
 import { json } from '../../net/openapi.ts';
 import { isProxied } from '../../net/request-address.ts';
-import { answerRange } from '../downloads/tar-archive.ts';
 import { PublicRuns, VIEW_CACHE_MS } from '../public/public-runs.ts';
 import { VisitorDownloads } from '../public/visitor-downloads.ts';
 import type { Api, ApiOptions, RequestProxy } from './context.ts';
-import { addressOf, incomingOf } from './guard.ts';
+import { incomingOf } from './guard.ts';
 import { problem } from './problem.ts';
 import { ERROR_RESPONSES } from './routes.ts';
+import { DOWNLOAD_RESPONSES, inDownloadSlot, outgoingOf, sendFile } from './visitor-responses.ts';
 
 export const PUBLIC_PAGE_ROUTES = /^(?:GET|HEAD) \/v1\/public\/[^/]+(?:\/checkpoints\/[^/]+)?$/;
 
@@ -34,19 +32,16 @@ const ROUTES = {
     summary: 'Downloads the checkpoint that the public view names, as a tar archive. It needs no token.',
     security: [],
     request: { params: run.extend({ checkpoint: z.string() }) },
-    responses: {
-      200: { description: 'The archive.' },
-      206: { description: 'The part that the Range header names.' },
-      ...ERROR_RESPONSES,
-    },
+    responses: DOWNLOAD_RESPONSES,
   }),
 } as const;
 
-const outgoingOf = (c: Context): ServerResponse => (c.env as { readonly outgoing: ServerResponse }).outgoing;
-
-export function addPublicRoutes(app: Api, options: ApiOptions): void {
+export function addPublicRoutes(
+  app: Api,
+  options: ApiOptions,
+  downloads = new VisitorDownloads(options.visitors),
+): void {
   const runs = new PublicRuns(options.runs, options.folder, options.onFault, undefined, options.say);
-  const downloads = new VisitorDownloads(options.visitors);
   const ownerOf = async (c: Context, name: string): Promise<RequestProxy | undefined> =>
     isProxied(incomingOf(c)) ? undefined : options.elsewhere?.(name);
   /** In a cluster. The error of a failed connection would name the other host's address. */
@@ -84,29 +79,20 @@ export function addPublicRoutes(app: Api, options: ApiOptions): void {
     if (opened === undefined)
       return problem(c, 404, 'This checkpoint is not offered.', { remedy: "Reload the run's public page." });
     try {
-      const { status, begin, end, headers: range } = answerRange(opened.archive, (header) => c.req.header(header));
-      const headers = {
-        ...range,
-        'content-type': 'application/x-tar',
-        'content-disposition': attachmentNamed(`${opened.name}.tar`),
-        'x-content-type-options': 'nosniff',
-      };
-      if (c.req.method === 'HEAD' || status === 416) return c.body(null, status, headers);
-      const response = outgoingOf(c);
-      await downloads.during(incomingOf(c)!, response, () =>
-        downloads.send(opened.archive.read(begin, end), response.writeHead(status, headers), opened.withdrawn),
-      );
-      return RESPONSE_ALREADY_SENT;
+      const { archive: content, withdrawn } = opened;
+      return await sendFile(c, downloads, {
+        name: `${opened.name}.tar`,
+        type: 'application/x-tar',
+        content,
+        withdrawn,
+      });
     } finally {
       opened.release();
     }
   };
   app.openapi(ROUTES.checkpoint, async (c) => {
     const { run: name, checkpoint } = c.req.valid('param');
-    const answer = await downloads.inSlot(addressOf(c), () => download(c, name, checkpoint));
-    if (answer !== undefined) return answer as never;
-    c.header('retry-after', '60');
-    return problem(c, 429, 'Too many downloads are in progress.', { remedy: 'Try again in a few minutes.' }) as never;
+    return (await inDownloadSlot(c, downloads, () => download(c, name, checkpoint))) as never;
   });
 }
 

@@ -5,7 +5,7 @@ const TENANT_ROUTES: readonly RegExp[] = [
   /^\w+ \/v1\/(?:session|session\/password|login|community|openapi\.json|drafts|previews|quotes)$/,
   /^\w+ \/v1\/(?:tenant|jobs|sweeps|files)(?:\/|$)/,
   /^\w+ \/v1\/market(?:$|\/(?!operator))/,
-  /^GET \/v1\/(?:events$|runs(?:\/|$))/,
+  /^GET \/v1\/(?:events$|(?:runs|archives)(?:\/|$))/,
   /^POST \/v1\/runs\/[^/]+\/(?:generate|predict|predict-table)$/,
 ];
 

@@ -30,6 +30,7 @@ import type { HostVerification } from '../new-run/host-verification.ts';
 import { dropHubCredentials } from '../user-input/run-file-limits.ts';
 import { Accounts } from './accounts.ts';
 import { dropLostChallenges, LostPeriods } from './after-restore.ts';
+import { Archives } from './archives.ts';
 import { Ticker } from './background.ts';
 import { type CommunityDatabase, openDatabase, setOnce } from './database.ts';
 import { Disk } from './disk.ts';
@@ -99,6 +100,7 @@ export class Community {
   readonly gridSources: GridSources;
   readonly password: OperatorPassword;
   readonly disk: Disk;
+  readonly archives: Archives;
   readonly paths: ServerPaths;
   /** The market of the current primary. Routes are added once, while a host can gain and lose the market. */
   readonly market = new Proxy({} as MarketHost, {
@@ -125,6 +127,7 @@ export class Community {
     this.info = { isFree, operator };
     this.tenants = new Tenants(database.ask);
     this.disk = new Disk({ runs, folder, store, tenants: this.tenants, say: options.say });
+    this.archives = new Archives(path.join(folder, 'archives'));
     this.names = new JobNames(store);
     const deps = { nowMs: Date.now, random: Math.random, env: process.env, say: options.say };
     this.gridSources = new GridSources(options.gridSources ?? [], deps);

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { PROVIDERS_NOTICES, RESTRICTION_HINT } from '../../api-schemas/machine-text.ts';
 import type {
+  InvitationState,
   JobMachines,
   MachineChange,
   MachineInvitationRequest,
@@ -13,8 +14,10 @@ import {
   addGroup,
   decideMachine,
   enrollmentOf,
+  invitationStateOf,
   inviteMachines,
   type MachineDecision,
+  machineInvitationIdOf,
   openRegistry,
   removeGroup,
   setProviderMode,
@@ -134,9 +137,13 @@ export class Machines {
   /** @returns the invitation with its code, which cannot be recovered later */
   async invite({ days, ...terms }: MachineInvitationRequest): Promise<MachineInvitationView & { code: string }> {
     const code = randomBytes(24).toString('base64url');
-    const invitation = { ...terms, id: randomBytes(6).toString('hex'), expiresAtS: this.#market.nowS + days * DAY_S };
+    const invitation = { ...terms, id: machineInvitationIdOf(code), expiresAtS: this.#market.nowS + days * DAY_S };
     await this.#market.administer((context) => inviteMachines(context, code, invitation));
     return { ...invitation, used: 0, code };
+  }
+
+  invitationState(code: string): Promise<InvitationState> {
+    return this.#market.look((market, nowS) => invitationStateOf(market, code, nowS));
   }
 
   /** Machines that have used the invitation stay approved. @throws HelioError HELIO-1005 */

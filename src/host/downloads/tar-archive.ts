@@ -9,7 +9,13 @@ import type { UploadFile } from '../../hub/upload.ts';
 const BLOCK_BYTES = 512;
 const PIECE_BYTES = 2 ** 16;
 
-type Part = Uint8Array | { readonly file: string; readonly length: number; readonly mtimeMs: number };
+/** One version of a file. */
+export interface FilePart {
+  readonly file: string;
+  readonly length: number;
+  readonly mtimeMs: number;
+}
+type Part = Uint8Array | FilePart;
 
 /** The same files give the same bytes: the entries have no time or owner. */
 export class TarArchive {
@@ -34,7 +40,7 @@ export class TarArchive {
       const [from, to] = [Math.max(0, begin - offset), Math.min(part.length, end - offset)];
       offset += part.length;
       if (from >= to) continue;
-      if ('file' in part) yield* readFile(part, from, to);
+      if ('file' in part) yield* readFilePart(part, from, to);
       else yield part.subarray(from, to);
     }
   }
@@ -54,7 +60,8 @@ function partOf(file: string): Part {
   return { file, length: size, mtimeMs };
 }
 
-async function* readFile(part: Exclude<Part, Uint8Array>, from: number, to: number): AsyncGenerator<Uint8Array> {
+/** The bytes [from, to). @throws if the file has changed */
+export async function* readFilePart(part: FilePart, from: number, to: number): AsyncGenerator<Uint8Array> {
   const handle = await open(part.file);
   try {
     const isSame = (await handle.stat()).mtimeMs === part.mtimeMs;

@@ -72,7 +72,10 @@ export function activityOf({ standing, island, work, barred, marketProblem }: Ac
     if (work === 'none')
       return { state: 'idle', headline: 'No run joined', detail: `Join a run or a market to start.${energy}` };
     return work === 'market'
-      ? waiting('Waiting for a tenant', `Training starts when a tenant rents this machine.${energy}`)
+      ? waiting(
+          'Waiting for a tenant',
+          `Training starts when a member of the community has a job for this machine.${energy}`,
+        )
       : waiting('Connecting to the host', `The island retries until the host responds.${energy}`);
   }
   if (!isAllowed) return { ...waiting(HEADLINES[standing?.reason ?? ''] ?? 'Waiting', why), isStopped: true };

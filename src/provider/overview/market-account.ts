@@ -61,7 +61,7 @@ function barredBy(
   const format = { timeZone, weekday: 'long', hour: '2-digit', minute: '2-digit' } as const;
   const until =
     health.untilS === null ? 'for now' : `until ${new Date(1000 * health.untilS).toLocaleString('en-GB', format)}`;
-  const text = `${sanitized(health.reason ?? '')} The server gives this machine no jobs ${until}. Check it with \`heliotrope doctor\`.`;
+  const text = `${sanitized(health.reason ?? '')} The server gives this machine no jobs ${until}. To end the wait after a repair, restart Heliotrope.`;
   return { state: 'benched', text: text.trim() };
 }
 

@@ -70,7 +70,9 @@ it('explains the wait to new and released providers, and refuses unclear names a
   const server = await start({ providers: 'approved' });
   const { operator } = server;
   const current = await idleMachine(server, {}, 'mistyped');
-  await expect.poll(() => current.said.join(), PATIENT).toMatch(new RegExp(`expired.*approves it.*${current.id}`));
+  await expect
+    .poll(() => current.said.join(), PATIENT)
+    .toMatch(new RegExp(`does not know this invitation.*approves it.*${current.id}`));
   // A released provider logs the error, and sends its offer again.
   const released = await MarketClient.open(server.url, await newIdentity());
   await expect(released.send({ kind: 'offer', offer: OFFER })).rejects.toThrow(/approves it.*ID: [0-9a-f]{12}/);

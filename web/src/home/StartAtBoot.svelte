@@ -26,8 +26,8 @@
   </label>
   <p class="muted small">
     {#if current === 'other'}A service that was installed in a terminal already does this.
-    {:else if current === 'on'}A service keeps this page and its training running. You can close the terminal.
-    {:else}Without this, training ends when you close the terminal. The change applies at once.{/if}
+    {:else if current === 'on'}Heliotrope runs in the background, also after a restart of this machine.
+    {:else}Without this, you must start Heliotrope again after each restart of this machine. The change applies at once.{/if}
   </p>
   <Refusal {problem} />
   {#each warnings as detail (detail)}<Refusal problem={{ detail }} />{/each}

@@ -2,7 +2,6 @@
   import type { HomeOverview } from '../../../src/provider-page/types.ts';
   import { emissionsText } from '../charts/curves.ts';
   import type { Problem } from '../data/api.ts';
-  import Choice from '../design/Choice.svelte';
   import Message from '../design/Message.svelte';
   import { home } from './home.svelte.ts';
   import Progress from './Progress.svelte';
@@ -13,17 +12,19 @@
   const { overview, onJoined }: { overview: HomeOverview; onJoined?: () => void } = $props();
   const { joined, current } = $derived(overview);
   const isActive = $derived(joined?.state === 'running' || joined?.state === 'leaving');
-  let kind = $state<'run' | 'market'>('run');
-  const links = $state({ run: '', market: '' });
+  let link = $state('');
+  let isJoining = $state(false);
   let mayInstallPyTorch = $state(true);
   let isConfirming = $state(false);
   let problem = $state<Problem>();
 
   async function join(event: SubmitEvent) {
     event.preventDefault();
-    problem = await home.send('join', { kind, link: links[kind], mayInstallPyTorch });
+    [isJoining, problem] = [true, undefined];
+    problem = await home.send('join', { link, mayInstallPyTorch });
+    isJoining = false;
     if (problem !== undefined) return;
-    links[kind] = '';
+    link = '';
     onJoined?.();
   }
 
@@ -37,7 +38,7 @@
   {#if isActive || (overview.isIslandRunning && joined === null)}
     {@const isMarket = joined?.kind === 'market'}
     <div class="spread">
-      <h2 id="work-title">{isMarket ? 'Market' : 'Run'}</h2>
+      <h2 id="work-title">{isMarket ? 'Community' : 'Run'}</h2>
       {#if joined?.state === 'leaving'}
         <span class="muted small">Leaving…</span>
       {:else if joined !== null}
@@ -46,9 +47,9 @@
     </div>
     {#if isConfirming}
       <div class="group">
-        <p>{isMarket ? 'The offer is withdrawn. A tenant gets one more minute of training.' : 'To rejoin, you need the join link again.'}</p>
+        <p>{isMarket ? 'This machine takes no more jobs. A running job gets one more minute of training.' : 'To rejoin, you need the invitation again.'}</p>
         <div class="actions">
-          <button type="button" class="button danger" onclick={leave}>Leave the {joined?.kind}</button>
+          <button type="button" class="button danger" onclick={leave}>Leave the {isMarket ? 'community' : 'run'}</button>
           <button type="button" class="button" onclick={() => (isConfirming = false)}>Stay</button>
         </div>
       </div>
@@ -59,7 +60,7 @@
       {#if current?.isJob}{#if current.billedMicro}<dt>Billed</dt><dd>{credits(current.billedMicro / 1e6)} credits so far</dd>{/if}
       {:else if current?.tenant}<dt>For</dt><dd>{tenantName(current.tenant)}{current.billedMicro ? `, ${credits(current.billedMicro / 1e6)} credits so far` : ''}</dd>{/if}
       {#if current?.emissions}<dt>Emissions</dt><dd>{emissionsText(current.emissions)}, for the whole job</dd>{/if}
-      {#if isMarket}<dt>Market</dt><dd>{joined?.address}</dd>{:else if (joined ?? current) !== null}<dt>Host</dt><dd>{joined?.address ?? current?.host}</dd>{/if}
+      {#if isMarket}<dt>Server</dt><dd>{joined?.address}</dd>{:else if (joined ?? current) !== null}<dt>Host</dt><dd>{joined?.address ?? current?.host}</dd>{/if}
       {#if isMarket}<dt>Price</dt><dd>{credits(overview.pricePerHour)} credits per hour</dd>{/if}
       <dt>Device</dt><dd data-figure="Device">{overview.device ?? 'chosen when training starts'}</dd>
       {#if joined?.message && !overview.activity.isStopped}<dt>Last log</dt><dd><Message text={joined.message} /></dd>{/if}
@@ -67,27 +68,22 @@
     {#if joined === null}<p class="muted small">A service or a terminal started this island. Stop it there to join something else.</p>{/if}
     <Refusal {problem} />
   {:else}
-    <div class="spread">
-      <h2 id="work-title">Join</h2>
-      <Choice label="What to join" options={[{ value: 'run', name: 'A run' }, { value: 'market', name: 'A market' }]} value={kind} choose={(value) => (kind = value)} />
-    </div>
+    <h2 id="work-title">Join a community or a run</h2>
     {#if joined?.state === 'finished'}<p class="group" role="status">The host has ended the run {joined.run ?? ''}.</p>{/if}
     <form onsubmit={join}>
       <div class="labelled">
-        <label for="join-link">{kind === 'run' ? 'Join link' : 'Market address'}</label>
+        <label for="join-link">Invitation</label>
         <div class="entry">
-          <input id="join-link" class="field" bind:value={links[kind]} required maxlength="4096" autocomplete="off" autocapitalize="off" spellcheck="false" placeholder="https://…" aria-describedby="join-hint" />
-          <button class="button primary">{kind === 'run' ? 'Join run' : 'Offer'}</button>
+          <input id="join-link" class="field" bind:value={link} required maxlength="4096" autocomplete="off" autocapitalize="off" spellcheck="false" placeholder="https://…" aria-describedby="join-hint" />
+          <button class="button primary" disabled={isJoining}>{isJoining ? 'Checking…' : 'Join'}</button>
         </div>
         <span id="join-hint" class="muted small">
-          {kind === 'run'
-            ? 'Paste the link from the person who started the run. Join only people whom you trust.'
-            : `A community’s members rent this machine for ${credits(overview.pricePerHour)} credits per hour of training, job after job. The community gives you the address of its market.`}
+          Paste the link that you received. Join only people whom you trust. In a community, you ask {credits(overview.pricePerHour)} credits per hour of training.
         </span>
       </div>
       <Refusal problem={problem ?? (joined?.state === 'failed' ? { detail: `${joined.address}: ${joined.message}` } : undefined)} />
       <label class="check small"><input type="checkbox" bind:checked={mayInstallPyTorch} />Download PyTorch, a training program, if it is faster here (up to several GB)</label>
-      <p class="muted small">No link? Heliotrope has no central pool of work. Ask your school, lab or cooperative, or try a run of your own with <code>heliotrope serve</code>.</p>
+      <p class="muted small">No invitation? Heliotrope has no central pool of work. Ask your school, lab or cooperative.</p>
     </form>
   {/if}
 </section>

@@ -11,7 +11,7 @@ export function problemOf(error: unknown): Problem {
     ...error.problem,
     title: 'Heliotrope is not responding',
     detail: 'Heliotrope is not responding.',
-    remedy: 'Check that `heliotrope provide --page` is running on that machine.',
+    remedy: 'Start it again on that machine. In a downloaded copy, double-click “Open Heliotrope”.',
   };
 }
 

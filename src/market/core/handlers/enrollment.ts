@@ -7,6 +7,7 @@ import type { CommandOf } from '../model/commands.ts';
 import {
   ENROLLMENT,
   type Enrollment,
+  INVITATION_REFUSALS,
   type MachineInvitation,
   type MachineState,
   type ProviderMode,
@@ -24,6 +25,21 @@ const MAX_GROUPS = 200;
 export const enrollmentOf = ({ enrollment }: Market): Enrollment => enrollment.get(ENROLLMENT)!;
 
 const sha256Of = (code: string): string => createHash('sha256').update(code).digest('hex');
+
+/** A machine keeps its invitation's ID, so a code can be recognized after its used-up invitation is deleted. */
+export const machineInvitationIdOf = (code: string): string => sha256Of(code).slice(0, 12);
+
+export function invitationStateOf(
+  market: Market,
+  code: string,
+  nowS: number,
+): 'valid' | keyof typeof INVITATION_REFUSALS {
+  const [invitation] = market.machineInvitations.of(sha256Of(code));
+  if (invitation !== undefined) return nowS < invitation.expiresAtS ? 'valid' : 'expired';
+  const id = machineInvitationIdOf(code);
+  for (const [, machine] of market.machines.entries()) if (machine.invitation === id) return 'used';
+  return 'unknown';
+}
 
 /** Starts the registry with the offers and leases that an earlier version has left. Does nothing if it exists. */
 export function openRegistry(context: MarketContext): void {
@@ -142,12 +158,14 @@ export function enroll(context: MarketContext, { code }: CommandOf<'enroll'>): s
   if (machine.state === 'approved' && (!isValid || machine.invitation === invitation.id)) return provider;
   if (machine.state === 'suspended')
     throw new HelioError('HELIO-7002', 'An invitation does not end a suspension.', "Ask the server's operator.");
-  if (!isValid || (machine.state === 'removed' && invitation.createdAtS < machine.sinceS))
+  if (!isValid || (machine.state === 'removed' && invitation.createdAtS < machine.sinceS)) {
+    const state = invitationStateOf(market, code, nowS);
     throw new HelioError(
       'HELIO-7002',
-      "This machine's invitation has expired, is used up or was revoked.",
+      state === 'valid' ? 'This machine was removed after the invitation was made.' : INVITATION_REFUSALS[state],
       "Ask the server's operator to approve the machine, or for a new invitation.",
     );
+  }
   const { id, name, groups, uses, used } = invitation;
   if (used + 1 === uses) market.machineInvitations.delete(id);
   else market.machineInvitations.set(id, { ...invitation, used: used + 1 });

@@ -46,6 +46,13 @@ export interface MachineInvitation {
   readonly expiresAtS: number;
 }
 
+/** Why a code approves no machine, in the words that its owner reads. */
+export const INVITATION_REFUSALS = {
+  expired: 'This invitation has expired.',
+  used: 'This invitation has already been used.',
+  unknown: 'The server does not know this invitation. The link may be incomplete, revoked or used up.',
+} as const;
+
 /** A machine's access to one run. It outlasts the leases, because an island may reconnect after its lease has ended. */
 export interface DataHolder {
   readonly id: string;

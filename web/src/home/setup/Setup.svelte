@@ -106,16 +106,16 @@
 <div class="setup">
   {#if isComplete && home.response?.overview}
     <h1 tabindex="-1" bind:this={heading}>Your home is set up</h1>
+    <div class="card"><StartAtBoot /></div>
+    <Work overview={home.response.overview} onJoined={done} />
     <Forecast overview={home.response.overview} />
     <div class="card"><GridShare share={home.response.overview.gridShare} /></div>
-    <Work overview={home.response.overview} onJoined={done} />
-    <div class="card"><StartAtBoot /></div>
     <div class="spread">
       <span class="muted small path">Saved in {loaded?.siteFile}</span>
       <button type="button" class="button" onclick={done}>Join later</button>
     </div>
   {:else if form !== undefined}
-    {#if isNew && step === 0}<p class="card">{INTRODUCTION}</p>{/if}
+    {#if isNew && step === 0}<p class="card">{INTRODUCTION} You paste it after these five steps.</p>{/if}
     <nav aria-label="Steps">
       {#each STEPS as { name }, i (name)}
         <button type="button" class:passed={isNew && i < step} aria-current={i === step ? 'step' : undefined} disabled={isNew && i > step + 1} onclick={() => go(i)}>{name}</button>

@@ -53,7 +53,7 @@
 
 <div class="admin-head">
   <h1>Machines</h1>
-  <ConfirmButton name="Invite" icon="add" question="Invite a machine" consequence="You get a command for its owner. A machine that runs it within 7 days is approved at once." act={invite}>
+  <ConfirmButton name="Invite" icon="add" question="Invite a machine" consequence="You get a link for its owner. A machine that joins with it within 7 days is approved at once." act={invite}>
     <label class="form-field admin-wide">Name of the machine or room <input class="field" required maxlength="64" bind:value={invitation.name} /></label>
     <label class="form-field">Number of machines <input class="field" type="number" required min="1" max="1000" bind:value={invitation.uses} /></label>
     <GroupChoice groups={list?.groups ?? []} bind:chosen={invitation.groups} />
@@ -86,8 +86,13 @@
               <b>{name}</b>
               <p class="small muted">{[`${used} of ${uses} used`, `valid until ${dateOf(expiresAtS)}`, ...groups].join(' · ')}</p>
               {#if invited?.id === id}
-                <p>Send this command to the owner. It is shown only now.</p>
-                <Command text={`heliotrope provide --market "${invited.link}"`} />
+                <p>Send this link to the owner, who opens it in a browser. It is shown only now.</p>
+                <Command text={invited.link} />
+                {#each invited.notices ?? [] as notice (notice)}<p class="small">{notice}</p>{/each}
+                <details class="small">
+                  <summary>For a machine without a browser</summary>
+                  <Command text={`heliotrope provide --market "${invited.link}"`} />
+                </details>
               {/if}
             </div>
             <ConfirmButton name="Revoke" icon="close" danger question="Revoke the invitation for {name}?" consequence="Machines that have used it stay approved." act={() => remove(`${INVITATIONS}/${id}`).then(refresh)} />

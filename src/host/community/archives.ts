@@ -1,0 +1,113 @@
+/**
+ * The folder in which the operator puts Heliotrope's archives, for the invitation page. It is read at each request, so
+ * a new file needs no restart. A person chooses these downloads: no island or provider ever fetches one.
+ */
+
+import { lstat, readdir, readFile } from 'node:fs/promises';
+import path from 'node:path';
+import { platformText } from '../../api-schemas/archive-text.ts';
+import type { ArchiveView } from '../../api-schemas/archives.ts';
+import { orUndefined } from '../../util/attempt.ts';
+import { fileSha256 } from '../../util/file-hash.ts';
+import { makeFolder } from '../../util/files.ts';
+import { sanitized } from '../../util/terminal-text.ts';
+import { type FilePart, readFilePart } from '../downloads/tar-archive.ts';
+
+const NAME = /^heliotrope-(\d[\w.+-]*)-(windows|macos|linux)-(x64|arm64)\.(?:zip|tar\.gz)$/;
+const NAME_FORM = 'heliotrope-VERSION-SYSTEM-ARCHITECTURE.zip or .tar.gz';
+/** Hidden files, and the release's checksums. */
+const IGNORED = /^\.|^SHA256SUMS$|\.sha256$/;
+
+export interface Archive {
+  readonly view: ArchiveView;
+  /** The bytes [begin, end). @throws if the file has changed since it was listed */
+  read(begin: number, end: number): AsyncIterable<Uint8Array>;
+}
+
+interface Listing {
+  /** The newest version for each platform. */
+  readonly offered: readonly Archive[];
+  /** For the operator: why a file is not offered. */
+  readonly problems: readonly string[];
+}
+
+export class Archives {
+  readonly folder: string;
+  /** By file name. Requests share one reading of each version of a file. */
+  readonly #hashes = new Map<string, { readonly version: string; readonly sha256: Promise<string | undefined> }>();
+
+  constructor(folder: string) {
+    this.folder = folder;
+  }
+
+  async list(): Promise<Listing> {
+    const names = (await readdir(this.folder).catch(() => [])).filter((name) => !IGNORED.test(name));
+    const offered = new Map<string, Archive>();
+    const problems: string[] = [];
+    const versionOf = (name: string): string => NAME.exec(name)?.[1] ?? '';
+    for (const name of names.sort((a, b) => versionOf(b).localeCompare(versionOf(a), 'en', { numeric: true }))) {
+      const platform = NAME.exec(name)?.slice(2).join() ?? '';
+      if (offered.has(platform)) continue;
+      const found = await this.#open(name);
+      if (typeof found === 'string') problems.push(`${sanitized(name, 100)} is not offered, because ${found}.`);
+      else offered.set(platform, found);
+    }
+    for (const name of this.#hashes.keys()) if (!names.includes(name)) this.#hashes.delete(name);
+    return { offered: [...offered.values()], problems };
+  }
+
+  /** Tells the operator what an invitation's page offers, and creates the folder for the archives. */
+  async notices(): Promise<readonly string[]> {
+    orUndefined(() => makeFolder(this.folder));
+    const { offered, problems } = await this.list();
+    const platforms = offered.map(({ view }) => `${platformText(view)} ${view.version}`).join(', ');
+    const state =
+      offered.length === 0
+        ? `The link's page has no download of Heliotrope yet. Copy the release's archives and their checksums into ${this.folder}; no restart is needed.`
+        : `The link's page offers Heliotrope for ${platforms}, from ${this.folder}.`;
+    return [state, ...problems];
+  }
+
+  /** @returns the archive, or why it is not offered */
+  async #open(name: string): Promise<Archive | string> {
+    const [, version, system, architecture] = NAME.exec(name) ?? [];
+    if (version === undefined) return `its name is not ${NAME_FORM}`;
+    const file = path.join(this.folder, name);
+    // A symbolic link could publish any file of the server.
+    const stats = await lstat(file).catch(() => undefined);
+    if (stats?.isFile() !== true) return 'it is a link or a folder';
+    if (stats.size === 0) return 'it is empty';
+    const part = { file, length: stats.size, mtimeMs: stats.mtimeMs };
+    const sha256 = await this.#hashOf(name, part, stats.ctimeMs);
+    if (sha256 === undefined) return 'the server cannot read it, or it is still being copied';
+    if ((await releasedChecksumsOf(file)).some((each) => each !== sha256))
+      return 'it does not match its checksum. Copy both again';
+    return {
+      view: { name, version, system, architecture, bytes: stats.size, sha256 } as ArchiveView,
+      read: (begin, end) => readFilePart(part, begin, end),
+    };
+  }
+
+  /** @param changedMs also changes with the file's permissions, so that a failed reading is then repeated */
+  #hashOf(name: string, part: FilePart, changedMs: number): Promise<string | undefined> {
+    const version = `${part.length} ${part.mtimeMs} ${changedMs}`;
+    if (this.#hashes.get(name)?.version !== version)
+      this.#hashes.set(name, { version, sha256: sha256Of(part).catch(() => undefined) });
+    return this.#hashes.get(name)!.sha256;
+  }
+}
+
+/** The operator may have copied these with the file. They reveal one that is damaged or still being copied. */
+async function releasedChecksumsOf(file: string): Promise<readonly string[]> {
+  const lists = [`${file}.sha256`, path.join(path.dirname(file), 'SHA256SUMS')];
+  const texts = await Promise.all(lists.map((list) => readFile(list, 'utf8').catch(() => '')));
+  return [...texts.join('\n').matchAll(/^([0-9a-f]{64}) [ *](\S+)/gm)]
+    .filter(([, , name]) => name === path.basename(file))
+    .map(([, sha256]) => sha256!);
+}
+
+/** @returns undefined if the file has changed meanwhile */
+async function sha256Of(part: FilePart): Promise<string | undefined> {
+  const hash = await fileSha256(part.file);
+  return (await lstat(part.file)).mtimeMs === part.mtimeMs ? hash.toString('hex') : undefined;
+}

@@ -61,7 +61,7 @@ describe('pip install without Node', { timeout: INSTALL_TIMEOUT_MS }, () => {
     const { cells } = JSON.parse(readFileSync(at('work/notebook.ipynb'), 'utf8'));
     const [, training, answer] = cells.flatMap(({ outputs }: { outputs?: unknown }) => JSON.stringify(outputs) ?? []);
     expect(training).toMatch(/<progress value=.*<\/progress> step \d+ of \d+/);
-    // Every answer in examples/chats.jsonl has this form.
+    // Every answer in the notebook's data has this form.
     expect(answer).toMatch(/Category: \w+/);
     const { validationLoss } = JSON.parse(readFileSync(at('work/runs/chats/summary.json'), 'utf8'));
     expect(validationLoss.after).toBeLessThan(validationLoss.before);

@@ -61,4 +61,4 @@ def _notebook_display() -> Any:
     ipython = sys.modules.get("IPython")
     if ipython is None or not hasattr(ipython.get_ipython(), "kernel"):
         return None
-    return sys.modules["IPython.display"].display({"text/plain": ""}, raw=True, display_id=True)
+    return sys.modules["IPython.display"].display(display_id=True)

@@ -22,7 +22,7 @@ class Result(os.PathLike[str]):
 
     @property
     def folder(self) -> Path:
-        """The model's folder, also after a later run of the same name has renamed it."""
+        """The model's folder, also after a later run has renamed it."""
         if self._identity is None or _identity_of(self._folder) == self._identity:
             return self._folder
         for folder in self._folder.parent.glob(f"{self._folder.name}-*"):
@@ -42,7 +42,7 @@ class Result(os.PathLike[str]):
     def export(
         self, format: Literal["transformers", "peft", "gguf", "onnx"], out: PathName | None = None
     ) -> Path:
-        """Run `heliotrope export`, and return the path that it has written."""
+        """Run `heliotrope export`, and return the written path."""
         return Path(run(["export", str(self.folder), *option_words({"format": format, "out": out})])["out"])
 
     def __fspath__(self) -> str:

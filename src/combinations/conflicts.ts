@@ -502,7 +502,7 @@ const TABLE: Readonly<Partial<Record<FeatureId, readonly Row[]>>> = {
     ),
     refuses(
       [...NO_COMMON_START, 'sampling', 'shared-momentum'],
-      'leased data ranges need each step to be in one merge of the whole model, which {setting} rules out',
+      'assigned data ranges need each step to be in one merge of the whole model, which {setting} rules out',
       USE_SHARDS,
     ),
     refuses('scaffold', '{setting} corrects for data that stay with one island', USE_SHARDS),

@@ -155,7 +155,7 @@ export const RUN_FEATURES = {
     ({ outer }) => outer.adaptiveRates === true,
   ),
   'data-ranges': choice(
-    'leased data ranges',
+    'assigned data ranges',
     'outer.dataAssignment',
     'ranges',
     ({ outer }) => outer.dataAssignment === 'ranges',

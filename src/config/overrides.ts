@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { parseDocument, stringify } from 'yaml';
 import { isTemplateText } from '../data/chat/template.ts';
+import { UnknownKeyError } from '../formats/yaml-document.ts';
 import { HelioError } from '../util/errors.ts';
 import { problemOf } from '../util/located-error.ts';
 import { portablePath } from '../util/platform/files.ts';
@@ -78,7 +79,7 @@ export function withOverrides(file: string | undefined, overrides: readonly Over
       if (override.value !== null || hasKey(documents[i], override.key)) continue;
       const probed = withOverride(documents.at(-1)!, { ...override, value: 1 }, folder);
       const unknown = errorIn(stringify(withStandardKeys(probed)));
-      if (unknown !== undefined && problemOf(unknown).startsWith('unknown key'))
+      if (unknown instanceof UnknownKeyError)
         throw new HelioError(unknown.code, `${withoutSecrets(override.flag)}: ${problemOf(unknown)}`, unknown.remedy);
     }
     return result;
@@ -106,7 +107,7 @@ function withOverride(document: Mapping, { flag, key, value }: Override, folder:
   );
   if (swept !== undefined && value !== null) refuse(`sweep.parameters also sets ${swept}`, 'Remove one of them.');
   const expanded = keyPath[0] === 'data' && keyPath.length > 1 ? withDataSection(document, folder) : document;
-  return withValue(expanded, keyPath, rebased(value, keyPath.join('.'), folder) ?? undefined, (section) =>
+  return withWrittenValue(expanded, keyPath, rebased(value, keyPath.join('.'), folder) ?? undefined, (section) =>
     refuse(`${keyLabel(section)} has no key or item ${keyPath[section.split('.').length]}`, 'Set its whole value.'),
   ) as Mapping;
 }
@@ -137,7 +138,7 @@ function rebased(value: unknown, key: string, folder: string): unknown {
  * @param keyPath in stored names, of which `depth` parts lead to `section`
  * @param refuse throws for a dotted key on the way that is neither a section nor a list with that item
  */
-export function withValue(
+export function withWrittenValue(
   section: unknown,
   keyPath: readonly string[],
   value: unknown,
@@ -151,7 +152,7 @@ export function withValue(
   const isItem = Array.isArray(written) && /^\d+$/.test(name) && Object.hasOwn(written, name);
   if (!isMapping(written) && !isItem) return refuse(at);
   const before = Object.hasOwn(written, name) ? (written as Mapping)[name] : undefined;
-  const after = withValue(before, keyPath, value, refuse, depth + 1);
+  const after = withWrittenValue(before, keyPath, value, refuse, depth + 1);
   const entries = Object.entries({ ...written, [name]: after }).filter(([, each]) => each !== undefined);
   return isItem ? entries.map(([, item]) => item) : Object.fromEntries(entries);
 }

@@ -99,6 +99,13 @@ export function storedJobOf(folder: string): Job {
   return parsedFile(file, () => readJob(file, { schema: withAnyRules }).job);
 }
 
+/** The name that a run has unless its keys set one. */
+export const defaultNameOf = (file: string): string =>
+  path
+    .basename(file)
+    .replace(/\.ya?ml$/, '')
+    .replace(/[^A-Za-z0-9._-]/g, '-');
+
 function readJob(file: string, overrides: Overrides) {
   const source = readSource(file, {
     code: 'HELIO-1001',
@@ -127,10 +134,7 @@ export function resolveRunFile(
   folder: string,
   { place = (named) => resolveModelName(named, folder), islands, schema, expand }: Overrides = {},
 ): Job {
-  const name = path
-    .basename(file)
-    .replace(/\.ya?ml$/, '')
-    .replace(/[^A-Za-z0-9._-]/g, '-');
+  const name = defaultNameOf(file);
   let document: unknown;
   const record = (parsed: unknown): unknown => {
     document = expand?.(parsed) ?? parsed;

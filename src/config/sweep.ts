@@ -11,7 +11,7 @@ import { aliasesOf } from '../util/aliases.ts';
 import { HelioError } from '../util/errors.ts';
 import { problemOf } from '../util/located-error.ts';
 import { keyLabel, storedKeyPath, withStandardKeys } from './key-names.ts';
-import { withValue } from './overrides.ts';
+import { withWrittenValue } from './overrides.ts';
 import { parseRunFile } from './run-file.ts';
 import { GENERATED_HEADER } from './source-file.ts';
 
@@ -68,7 +68,7 @@ export function readSweep(
   const trials = combinationsOf(sweep.parameters).map((values, index): TrialFile => {
     const document = Object.entries(values).reduce(
       (changed, [key, value]) =>
-        withValue(changed, storedKeyPath(key), value, (section) =>
+        withWrittenValue(changed, storedKeyPath(key), value, (section) =>
           refuse(
             `${keyLabel(storedKeyPath(key).join('.'))} cannot be swept, because ${keyLabel(section)} is not written as a section`,
             `Write ${keyLabel(section)} with its keys, or sweep its whole value.`,

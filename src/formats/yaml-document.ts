@@ -44,6 +44,8 @@ export interface YamlKind<S extends z.ZodType> {
 /** A key that takes one number or boolean has a list. */
 export class ListForScalarError extends LocatedError {}
 
+export class UnknownKeyError extends LocatedError {}
+
 /** Maximum nesting depth, because parsing and validation recurse once per level. */
 const MAX_DEPTH = 100;
 
@@ -140,12 +142,13 @@ function parseExactly<S extends z.ZodType>(
       ? unknownKeyRemedy(String(key.at(-1)), issue.path, known, explainUnknown?.(key, key.reduce(within, written)))
       : `See ${key[0] === undefined ? 'the list of keys' : `"${String(key[0])}"`} in ${published}.${example === undefined ? '' : ` Example: ${example}`}`;
   const wantsScalar = issue.code === 'invalid_type' && ['number', 'int', 'boolean'].includes(issue.expected);
+  const isListForScalar = wantsScalar && Array.isArray(key.reduce(within, written));
   const others = otherUnknown.map((each) => each.key.join('.')).join(', ');
   return refuse(
     node?.offset ?? 0,
     describeFault(fault, node?.value),
     `${spellingRemedy(fault, node?.value) ?? mappingRemedy(fault, node?.value) ?? remedy}${others && ` Other unknown keys include ${others}.`}`,
-    wantsScalar && Array.isArray(key.reduce(within, written)) ? ListForScalarError : LocatedError,
+    issue.code === 'unrecognized_keys' ? UnknownKeyError : isListForScalar ? ListForScalarError : LocatedError,
   );
 }
 

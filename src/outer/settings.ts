@@ -63,7 +63,7 @@ export interface OuterSettings {
   readonly adaptiveOverlap?: boolean | undefined;
   /** Pass a run of one island to the next with its optimizer state (`protocol/hand-over.ts`). */
   readonly handOver?: boolean | undefined;
-  /** Whether islands lease ranges of one data order (`protocol/ranges.ts`). Undefined: only with `handOver`. */
+  /** Whether islands are assigned ranges of one data order (`protocol/ranges.ts`). Undefined: only with `handOver`. */
   readonly dataAssignment?: 'ranges' | 'shards' | undefined;
   /**
    * Snapshot a fragment exactly at its scheduled step and apply the result τ steps later (Streaming DiLoCo, arXiv

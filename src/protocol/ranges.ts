@@ -8,11 +8,11 @@ import { z } from 'zod';
 export type BatchRange = readonly [first: number, count: number];
 export type Ranges = readonly BatchRange[];
 
-export const MAX_LEASED_RANGES = 1_024;
+export const MAX_ASSIGNED_RANGES = 1_024;
 
 export const rangesSchema = z
   .array(z.tuple([z.int().min(0), z.int().min(1)]).readonly())
-  .max(MAX_LEASED_RANGES)
+  .max(MAX_ASSIGNED_RANGES)
   .readonly();
 
 export const countBatches = (ranges: Ranges): number => ranges.reduce((sum, [, count]) => sum + count, 0);

@@ -29,7 +29,7 @@ export const OLDEST_PROTOCOL = 7;
  * - preview: `admitted` describes a run that has a base model, so that the island can check it before the download.
  * - published-base (island): reads a base in the four or eight bits in which it was published (`model.published`).
  * - hand-over: the island passes its optimizer state to the next island, and loads that of the last (`hand-over.ts`).
- * - ranges (island): trains on the batches that the coordinator leases to it (`ranges.ts`).
+ * - ranges (island): trains on the batches that the coordinator assigns to it (`ranges.ts`).
  * - slices: exchanges large fragments slice by slice over HTTP (`slices.ts`).
  * - transformers, nf4, dpo and the other names in `run-file/requirements.ts` (island): has that feature.
  */

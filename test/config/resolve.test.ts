@@ -164,7 +164,7 @@ describe('a key that differs from its default', () => {
     [{ momentum: 0.5 }, {}, ['elastic'], 'outer.momentum 0.5 turns off elastic merging, because'],
     [{ innerSteps: 2 }, {}, ['schedule'], 'outer.innerSteps 2 turns off the measured schedule, because'],
     [{ innerSteps: 50 }, {}, ['schedule', 'elastic'], 'the measured schedule and elastic merging,'],
-    [{ innerSteps: 2 }, { stop: { steps: 90 } }, Object.keys(ALL), 'elastic merging and leased data ranges,'],
+    [{ innerSteps: 2 }, { stop: { steps: 90 } }, Object.keys(ALL), 'elastic merging and assigned data ranges,'],
     [{ fragments: 2 }, {}, Object.keys(ALL), 'outer.fragments 2 turns off'],
     [{ upCodec: 'sign' }, {}, ['elastic'], 'outer.upCodec sign turns off elastic merging,'],
   ])('turns off what conflicts with %j %j, and says so', (outer, more, off, notice) => {

@@ -307,7 +307,7 @@ describe('bad input fails with one clear message and leaves no partial output', 
       expect([outcome.status, outcome.stderr]).toEqual([
         1,
         expect.stringMatching(
-          /error HELIO-3002 .*No space left.*\n +Free some space, then `heliotrope train --resume filled`\.\n$/,
+          /error HELIO-3002 .*No space left.*\n +Free some space, then `heliotrope train --resume \S+\/runs\/filled`\.\n$/,
         ),
       ]);
       const merged = lines();

@@ -5,10 +5,16 @@ import { compareOutputs } from '../../src/model-metrics/comparison.ts';
 import { type ClassificationMetrics, metricsOf, metricsOfTotals } from '../../src/model-metrics/metrics.ts';
 import { confusionMatrix } from '../../src/model-metrics/text.ts';
 import { addTotals, type Outputs, reportOf, type Totals } from '../../src/model-metrics/totals.ts';
+import { lossOf } from '../../src/run/checkpoints/held-out-metrics.ts';
 import reference from '../fixtures/metrics-reference.json' with { type: 'json' };
 import { outputsOf, patients } from './outputs.ts';
 
 /** Expected values come from scikit-learn (test/fixtures/make_metrics_reference.py). */
+
+it("the host's validation predicts the first of tied classes, as NumPy's argmax does", () => {
+  const [predicted, actual] = [new Float64Array(8).fill(0.5), Float64Array.of(0, 1, 1, 1)];
+  expect(lossOf({ task: 'classification', width: 2, predicted, actual })).toEqual({ loss: Math.LN2, accuracy: 0.25 });
+});
 
 const near = (value: number | null): unknown => (value === null ? null : expect.closeTo(value, 10));
 const EXAMPLES = reference.bounds.at(-1)!;

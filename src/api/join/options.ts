@@ -64,8 +64,8 @@ export function islandNameOf(options: JoinOptions): string {
 }
 
 /**
- * The profile that the owner consents to publish: from the options, else from the site file. @throws HelioError
- * HELIO-1006
+ * The profile that the owner consents to publish: from the options, else from the site file.
+ * @throws HelioError HELIO-1006
  */
 export function publicProfileOf(options: JoinOptions, ofSite: PublicProfile | undefined): PublicProfile | undefined {
   const { publicName: name = ofSite?.name, publicRegion: region = ofSite?.region } = options;

@@ -143,7 +143,7 @@ export function roundFeatures(
     decide(
       'dataAssignment',
       'ranges',
-      'leased data ranges',
+      'assigned data ranges',
       'each record is trained once per epoch, whichever islands take part',
       off,
     );

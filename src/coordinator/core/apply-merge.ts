@@ -17,7 +17,7 @@ import { isProven } from './suspension.ts';
 import { countByIsland } from './trained-work.ts';
 import type { Transition } from './transition.ts';
 import { mergeInputs } from './weights.ts';
-import { renewLeases } from './work-leases.ts';
+import { assignNextRound } from './work-leases.ts';
 
 const voteOf = (island: Island, index: number, length: number, steps: number): NormSample => ({
   island: island.name,
@@ -131,7 +131,7 @@ export function applyMerge(tx: Transition, decision: MergeDecision, asked: reado
   if (!isMomentum(outer, index)) noteMerge(tx, contributions, earlier);
   const rates = ratesOf(tx.settings, contributions, tx.state.schedule?.plan?.rounds);
   if (tx.state.work !== undefined) {
-    renewLeases(tx, stateBefore, contributions, receivers);
+    assignNextRound(tx, stateBefore, contributions, receivers);
     tx.update({ work: { ...tx.state.work, overlapScale: rates && overlapScaleOf({ ...outer, ...rates }) } });
   }
   tx.effect({

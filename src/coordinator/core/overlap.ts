@@ -69,15 +69,15 @@ export function overlapOf(
     transferMs(upBytes, link.inBitsPerS) +
     transferMs(mergeBytesOf(outer, fragments), link.outBitsPerS);
   const { runStep, nextStep } = state.fragments[0]!;
-  const lease = leaseOf(state, name);
-  if (state.work !== undefined && lease === undefined) return {};
-  const roundSteps = lease?.steps ?? nextStep - runStep;
+  const assigned = leaseOf(state, name);
+  if (state.work !== undefined && assigned === undefined) return {};
+  const roundSteps = assigned?.steps ?? nextStep - runStep;
   const stepMs = (1_000 * tokensPerStep) / tokensPerS;
   const rounds = linkMs / (roundSteps * stepMs);
   const minLinkMs = Math.max(MIN_LINK_MS, MAX_BLOCKED_STEPS * stepMs);
   if (linkMs < minLinkMs || rounds < MAX_BLOCKED_SHARE || rounds > MAX_LINK_ROUNDS) return {};
   const needed = Math.ceil((SAFETY_FACTOR * linkMs) / stepMs) + BOUNDARY_STEPS;
-  const overlapSteps = Math.min(needed, roundSteps, lease?.maxOverlapSteps ?? steps - nextStep);
+  const overlapSteps = Math.min(needed, roundSteps, assigned?.maxOverlapSteps ?? steps - nextStep);
   return overlapSteps > 0 ? { overlapSteps } : {};
 }
 

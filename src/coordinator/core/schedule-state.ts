@@ -96,7 +96,7 @@ export interface ScheduleRecord {
   readonly roundS: number;
   readonly exchangeS: number;
   readonly isOverlapped: boolean;
-  /** Set if islands lease ranges of one data order, so that their speeds do not weight the data. */
+  /** Set if islands follow ranges of one data order, so that their speeds do not weight the data. A stored key. */
   readonly leasesData?: boolean;
   /** Set if this island would reach the same loss at least as soon alone. */
   readonly soonerAlone?: string;

@@ -50,7 +50,7 @@ function search(byShard: PersistentMap<number>, { of, fewest, from }: NextShard)
 
 const holders = (byShard: PersistentMap<number>, shard: number): number => entryOf(byShard, String(shard)) ?? 0;
 
-/** The part of the training data that an island may read. One that follows leases reads from all of them. */
+/** The part of the training data that an island may read. One that follows ranges reads from all of them. */
 export const shardOf = (
   { shard, follows }: { readonly shard: number; readonly follows?: string },
   shards: number,

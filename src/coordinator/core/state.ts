@@ -21,7 +21,7 @@ import type { NextShard } from './shards.ts';
 import type { SiteQuality } from './site-quality.ts';
 import type { SiteTotals } from './site-totals.ts';
 import type { MixtureSettings, SourceLosses } from './source-losses.ts';
-import type { DataOrder, LeaseSupport, MergedWork, WorkSettings, WorkState } from './work-state.ts';
+import type { DataOrder, MergedWork, RangeSupport, WorkSettings, WorkState } from './work-state.ts';
 
 /** A run's settings and state, as plain JSON. Checkpoints store it, so field names and values must not change. */
 
@@ -94,7 +94,7 @@ export interface RunSettings {
   readonly limitsIslands?: true;
   /** Set if the run passes from island to island (`features/hand-over/`). */
   readonly handsOver?: true;
-  /** Set if islands lease ranges of one data order (`work-leases.ts`), instead of reading fixed shards. */
+  /** Set if islands are assigned ranges of one data order (`work-leases.ts`), instead of reading fixed shards. */
   readonly work?: WorkSettings | undefined;
   /** Absent in simulations, and in logs from earlier versions. */
   readonly dataOrder?: DataOrder;
@@ -254,9 +254,9 @@ export interface Island {
   /** Set while the island has announced a pause: why, and when it is expected back. */
   readonly rest?: Absence;
   readonly shard: number;
-  /** Set if the island trains on leased batches of all data, and not on its shard. */
-  readonly follows?: LeaseSupport;
-  /** The island's local progress belongs to a lease that it no longer has. It downloads the model when it reconnects. */
+  /** Set if the island trains on assigned batches of all data, and not on its shard. */
+  readonly follows?: RangeSupport;
+  /** The island's local progress belongs to ranges that it no longer has. It downloads the model when it reconnects. */
   readonly mustReload?: true;
   /** Set in reinforcement learning. A rollout island receives merges, but takes no part in them. */
   readonly role?: Role;

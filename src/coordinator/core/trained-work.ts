@@ -34,8 +34,8 @@ export function trainedWorkOf(state: RunState): TrainedWork {
   }));
   const trained = { steps, tokens: Math.round(mergedTokens), islands };
   if (work === undefined) return trained;
-  const leased = [...valuesOf(work.leases), ...valuesOf(work.late)].flatMap(({ ranges }) => ranges);
-  const completeSteps = [...work.free, ...leased].reduce(
+  const assigned = [...valuesOf(work.leases), ...valuesOf(work.late)].flatMap(({ ranges }) => ranges);
+  const completeSteps = [...work.free, ...assigned].reduce(
     (min, [first]) => Math.min(min, first),
     work.skippedSteps ? 0 : (work.substituted?.first ?? work.next),
   );

@@ -12,7 +12,7 @@ import { isAwaited } from './schedule.ts';
 import type { Island, Pulling } from './state.ts';
 import { strike, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
-import { leaseOfUpdate } from './work-ledger.ts';
+import { workOfUpdate } from './work-ledger.ts';
 import type { MergedWork } from './work-state.ts';
 
 /** Handles an update that the server has received: bounds its claimed counts, and adds it to the pending merge. */
@@ -62,15 +62,15 @@ export function handleUpdate(tx: Transition, event: Event & { readonly kind: 'co
   notePunctualUpdate(tx, event.fragment, island, steps);
 }
 
-/** A lease bounds a claim in place of the elapsed time: batches that were trained but not counted would be repeated. */
+/** The assigned work bounds a claim in place of the elapsed time: batches that were not counted would be repeated. */
 function countedWork(tx: Transition, { name, paces, follows }: Island, index: number, claim: Claim): MergedWork {
   const { settings, state, nowMs } = tx;
   const timed = boundedClaim(settings, state.fragments[index]!, paces[index]!, claim, nowMs);
   if (state.work === undefined) return timed;
-  const lease = leaseOfUpdate(state, name);
-  if (lease === undefined) return { steps: 0, tokens: 0 };
-  // Other islands train past their lease while a merge keeps them waiting.
-  return cappedClaim(settings, claim, Math.max(countBatches(lease.ranges), follows === 'ranges' ? 0 : timed.steps));
+  const assigned = workOfUpdate(state, name);
+  if (assigned === undefined) return { steps: 0, tokens: 0 };
+  // Other islands train past their ranges while a merge keeps them waiting.
+  return cappedClaim(settings, claim, Math.max(countBatches(assigned.ranges), follows === 'ranges' ? 0 : timed.steps));
 }
 
 /**

@@ -12,7 +12,7 @@ export function withMergeWeights(tx: Transition, arrived: PersistentMap<ArrivedU
   const counts = outer.weightByExamples
     ? boundedExamples(updates.map(([island]) => islandOf(tx.state.islands, island)?.examples))
     : undefined;
-  // Leased batches without a loss target must be merged too, or they would be leased again forever.
+  // Assigned batches without a loss target must be merged too, or they would be assigned again forever.
   const tokensOf = ({ steps, tokens }: ArrivedUpdate): number =>
     tx.state.work !== undefined && steps > 0 ? Math.max(1, tokens) : tokens;
   return updates.map(([island, { behind, isOffered: _, cosines: _cosines, ...contribution }], i) => ({

@@ -1,4 +1,4 @@
-import { countBatches, joinRanges, MAX_LEASED_RANGES, type Ranges, sliceRanges } from '../../protocol/ranges.ts';
+import { countBatches, joinRanges, MAX_ASSIGNED_RANGES, type Ranges, sliceRanges } from '../../protocol/ranges.ts';
 import { lateOf } from './late-updates.ts';
 import { emptyMap, entriesOf, entryOf, has, mapFrom, withEntries, withEntry, withoutEntry } from './persistent-map.ts';
 import { trainingNames } from './roster.ts';
@@ -12,16 +12,16 @@ import {
   isFromEarlierRound,
   leaseOf,
   takeBatches,
-  unleasedSteps,
+  unassignedSteps,
   withFreed,
   withSubstituted,
 } from './work-ledger.ts';
-import type { WorkLease } from './work-state.ts';
+import type { AssignedWork } from './work-state.ts';
 
 /**
- * Leases the batches of the run's one data order to islands. A lease lasts one round: the merge completes the batches
- * of each update, and frees all others. An island that has contributed first gets the rest of its last lease again,
- * which it has prefetched, or has trained on during the merge. `features/work/` leases between merges.
+ * Assigns the batches of the run's one data order to islands, for one round at a time: the merge completes the batches
+ * of each update, and frees all others. An island that has contributed first gets the rest of its last ranges again,
+ * which it has prefetched, or has trained on during the merge. `features/work/` assigns between merges.
  */
 
 /** Batches of the next round that an island learns in advance, so that it does not wait for data after a merge. */
@@ -30,17 +30,17 @@ const LOOK_AHEAD_STEPS = 32;
 interface Request {
   readonly island: Island;
   readonly steps: number;
-  /** The batches with which the lease should begin. They are neither free nor leased. */
+  /** The batches with which the ranges should begin. They are neither free nor assigned. */
   readonly kept: Ranges;
 }
 
 /**
- * Ends the leases of a merged round, and leases the next.
+ * Completes the work of a merged round, and assigns the next.
  *
  * @param before the state before the merge
  * @param receivers the islands that get the merged model
  */
-export function renewLeases(
+export function assignNextRound(
   tx: Transition,
   before: RunState,
   updates: readonly MergedUpdate[],
@@ -50,25 +50,26 @@ export function renewLeases(
   const isReceiver = new Set(receivers);
   const { version } = before.fragments[0]!;
   const pending = lateOf(tx.state.fragments[0]!);
-  const late: [string, WorkLease][] = [];
+  const late: [string, AssignedWork][] = [];
   const kept = new Map<string, Ranges>();
   const freed: Ranges[] = [];
   let { doneSteps, substituted } = before.work!;
   const held = [...entriesOf(before.work!.leases), ...entriesOf(before.work!.late)];
-  for (const [i, [name, lease]] of held.entries()) {
+  for (const [i, [name, assigned]] of held.entries()) {
     const isCurrent = i < before.work!.leases.size;
     const update = isCurrent !== isFromEarlierRound(before, name) ? updateOf.get(name) : undefined;
     const askedAt = entryOf(pending, name)?.version;
     if (update === undefined && askedAt !== undefined && (askedAt === version) === isCurrent) {
-      late.push([name, lease]);
+      late.push([name, assigned]);
       continue;
     }
-    const merged = update === undefined ? 0 : completedSteps(lease, update);
+    const merged = update === undefined ? 0 : completedSteps(assigned, update);
     doneSteps += merged;
-    if (lease.follows === undefined) substituted = withSubstituted(substituted, sliceRanges(lease.ranges, 0, merged));
-    const keeps = merged > 0 && isCurrent && isReceiver.has(name) ? maxKeptSteps(tx.islandOf(name), lease) : 0;
-    if (isCurrent) kept.set(name, sliceRanges(lease.ranges, merged, merged + keeps));
-    freed.push(sliceRanges(lease.ranges, merged + keeps));
+    if (assigned.follows === undefined)
+      substituted = withSubstituted(substituted, sliceRanges(assigned.ranges, 0, merged));
+    const keeps = merged > 0 && isCurrent && isReceiver.has(name) ? maxKeptSteps(tx.islandOf(name), assigned) : 0;
+    if (isCurrent) kept.set(name, sliceRanges(assigned.ranges, merged, merged + keeps));
+    freed.push(sliceRanges(assigned.ranges, merged + keeps));
   }
   const roundMs = tx.trainedMs - before.mergedAtMs;
   const work = withFreed({ ...before.work!, doneSteps, substituted }, freed.flat());
@@ -81,16 +82,16 @@ export function renewLeases(
 }
 
 /** An island that has stopped keeps only what it may have trained on during the merge. */
-const maxKeptSteps = ({ status, follows }: Island, { ranges, maxOverlapSteps }: WorkLease): number =>
+const maxKeptSteps = ({ status, follows }: Island, { ranges, maxOverlapSteps }: AssignedWork): number =>
   status === 'training' && follows === 'ranges' ? countBatches(ranges) : maxOverlapSteps;
 
-/** An island that follows ranges can get its lease when it starts. Any other needs one with each version of the model. */
+/** An island that follows ranges can get its work when it starts. Any other needs it with each version of the model. */
 function requestOf({ settings, state }: Transition, island: Island, kept: Ranges): Request {
-  const needsLease = island.status === 'training' || island.follows !== 'ranges';
-  return { island, kept, steps: needsLease ? scheduledSteps(settings, state, 0, island.name) : countBatches(kept) };
+  const needsWork = island.status === 'training' || island.follows !== 'ranges';
+  return { island, kept, steps: needsWork ? scheduledSteps(settings, state, 0, island.name) : countBatches(kept) };
 }
 
-/** Gives islands without a lease one for the round in progress, as far as work is left. */
+/** Gives idle islands work for the round in progress, as far as any is left. */
 export function grantLeases(tx: Transition, names: readonly string[]): void {
   grant(
     tx,
@@ -98,8 +99,8 @@ export function grantLeases(tx: Transition, names: readonly string[]): void {
   );
 }
 
-/** Queues a training island for a lease, unless it has one. */
-export function awaitLease(tx: Transition, name: string): void {
+/** Queues a training island for work, unless it has some. */
+export function awaitWork(tx: Transition, name: string): void {
   const { work } = tx.state;
   if (work === undefined || has(work.leases, name) || has(work.waiting, name)) return;
   tx.update({ work: { ...work, waiting: withEntry(work.waiting, name, true as const) } });
@@ -107,20 +108,20 @@ export function awaitLease(tx: Transition, name: string): void {
 
 /** No work is left for this island, so the merge does not wait for it. */
 export function leaveIdle(tx: Transition, name: string): void {
-  awaitLease(tx, name);
+  awaitWork(tx, name);
   const { expected, due } = tx.islandOf(name);
   if (expected[0] === true || due[0] !== null) tx.island(name, { expected: [false], due: [null] });
 }
 
 export function revokeLease(tx: Transition, name: string, kind: 'leases' | 'late' = 'leases'): void {
   const work = tx.state.work!;
-  const lease = entryOf(work[kind], name);
-  if (lease !== undefined)
-    tx.update({ work: { ...withFreed(work, lease.ranges), [kind]: withoutEntry(work[kind], name) } });
+  const assigned = entryOf(work[kind], name);
+  if (assigned !== undefined)
+    tx.update({ work: { ...withFreed(work, assigned.ranges), [kind]: withoutEntry(work[kind], name) } });
 }
 
 function grant(tx: Transition, requests: readonly Request[]): void {
-  let left = requests.reduce((sum, { kept }) => sum + countBatches(kept), unleasedSteps(tx.settings, tx.state.work!));
+  let left = requests.reduce((sum, { kept }) => sum + countBatches(kept), unassignedSteps(tx.settings, tx.state.work!));
   const groups = Map.groupBy(requests, (request) => priorityOf(tx.state, request));
   const rounds = PRIORITIES.flatMap((priority) => {
     const fitted = fitInto(left, groups.get(priority) ?? []);
@@ -140,13 +141,13 @@ function grant(tx: Transition, requests: readonly Request[]): void {
   ]);
   const advance = expectedAdvance(tx, rounds);
   let { waiting } = work;
-  const granted: [string, WorkLease][] = [];
+  const granted: [string, AssignedWork][] = [];
   const unused: Ranges[] = [];
   for (const [i, { island, steps: asked, kept }] of rounds.entries()) {
     if (asked === 0) continue;
     const { name, follows } = island;
     const all = joinRanges([...sliceRanges(kept, 0, lengths[i]), ...taken[i]!, ...taken[rounds.length + i]!]);
-    const ranges = all.slice(0, follows === 'offset' ? 1 : MAX_LEASED_RANGES);
+    const ranges = all.slice(0, follows === 'offset' ? 1 : MAX_ASSIGNED_RANGES);
     unused.push(all.slice(ranges.length));
     const steps = Math.min(asked, countBatches(ranges));
     const maxOverlapSteps = Math.min(countBatches(ranges) - steps, overlapSteps(tx, island, steps));
@@ -182,7 +183,7 @@ function fitInto(max: number, requests: readonly Request[]): readonly Request[] 
   return requests.map((request) => ({ ...request, steps: shareOf.get(request) ?? 0 }));
 }
 
-/** The batches that an island leases beyond its round. */
+/** The batches that an island gets beyond its round. */
 function extraSteps(tx: Transition, { island, steps }: Request): number {
   const { settings, state } = tx;
   if (island.status !== 'training') return 0;
@@ -196,7 +197,7 @@ function extraSteps(tx: Transition, { island, steps }: Request): number {
 
 /** The most steps with which an island may overlap the merge (`overlap.ts`). */
 function overlapSteps({ settings, state }: Transition, { follows }: Island, steps: number): number {
-  // Such an island could not skip the batches that others have leased in the meantime.
+  // Such an island could not skip the batches that others have assigned in the meantime.
   if (follows === 'offset' && countTraining(state) > 1) return 0;
   const plan = currentPlan(settings, state);
   if (plan !== undefined) return plannedOverlapSteps(plan, steps);

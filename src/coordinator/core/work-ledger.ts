@@ -1,9 +1,9 @@
 import { type BatchRange, countBatches, joinRanges, type Ranges } from '../../protocol/ranges.ts';
 import { emptyMap, entryOf, valuesOf } from './persistent-map.ts';
 import type { MergedUpdate, RunSettings, RunState } from './state.ts';
-import type { WorkLease, WorkState } from './work-state.ts';
+import type { AssignedWork, WorkState } from './work-state.ts';
 
-/** Accounts for the batches of a run: free, leased or merged. `work-leases.ts` decides which island gets how many. */
+/** Accounts for the batches of a run: free, assigned or merged. `work-leases.ts` decides which island gets how many. */
 
 /** The ledger of a run that has merged the first `doneSteps` batches. */
 export const newWork = (doneSteps = 0): WorkState => ({
@@ -15,7 +15,7 @@ export const newWork = (doneSteps = 0): WorkState => ({
   doneSteps,
 });
 
-export const leaseOf = ({ work }: Pick<RunState, 'work'>, island: string): WorkLease | undefined =>
+export const leaseOf = ({ work }: Pick<RunState, 'work'>, island: string): AssignedWork | undefined =>
   work && entryOf(work.leases, island);
 
 /** Whether an island's pending update was requested before the last merge. */
@@ -24,33 +24,33 @@ export function isFromEarlierRound({ fragments }: RunState, island: string): boo
   return late !== undefined && (entryOf(late, island)?.version ?? version) < version;
 }
 
-/** The lease on which an island has trained its pending update. */
-export const leaseOfUpdate = (state: RunState, island: string): WorkLease | undefined =>
+/** The assigned work on which an island has trained its pending update. */
+export const workOfUpdate = (state: RunState, island: string): AssignedWork | undefined =>
   entryOf(state.work![isFromEarlierRound(state, island) ? 'late' : 'leases'], island);
 
-/** How many of a lease's first batches the merge of this update completes. */
-export const completedSteps = (lease: WorkLease | undefined, { steps, weight }: MergedUpdate): number =>
-  lease !== undefined && weight > 0 ? Math.min(steps, countBatches(lease.ranges)) : 0;
+/** How many of the first assigned batches the merge of this update completes. */
+export const completedSteps = (assigned: AssignedWork | undefined, { steps, weight }: MergedUpdate): number =>
+  assigned !== undefined && weight > 0 ? Math.min(steps, countBatches(assigned.ranges)) : 0;
 
 export const doneStepsAfter = (state: RunState, updates: readonly MergedUpdate[]): number =>
   updates.reduce(
-    (sum, update) => sum + completedSteps(leaseOfUpdate(state, update.island), update),
+    (sum, update) => sum + completedSteps(workOfUpdate(state, update.island), update),
     state.work!.doneSteps,
   );
 
 /** The batches that the run still needs and no island holds. */
-export const unleasedSteps = ({ work: settings }: RunSettings, { next, free, skippedSteps = 0 }: WorkState): number =>
+export const unassignedSteps = ({ work: settings }: RunSettings, { next, free, skippedSteps = 0 }: WorkState): number =>
   Math.max(0, (settings?.totalSteps ?? Number.POSITIVE_INFINITY) + skippedSteps - next + countBatches(free));
 
 export const withFreed = (work: WorkState, ranges: Ranges): WorkState =>
   ranges.length === 0 ? work : { ...work, free: joinRanges([...work.free, ...ranges].sort(([a], [b]) => a - b)) };
 
 export function withoutLeases(work: WorkState): WorkState {
-  const leased = [...valuesOf(work.leases), ...valuesOf(work.late)].flatMap(({ ranges }) => ranges);
-  return { ...withFreed(work, leased), leases: emptyMap, late: emptyMap };
+  const assigned = [...valuesOf(work.leases), ...valuesOf(work.late)].flatMap(({ ranges }) => ranges);
+  return { ...withFreed(work, assigned), leases: emptyMap, late: emptyMap };
 }
 
-/** Takes the earliest unleased batches for each count in turn, so that an epoch ends as soon as it can. */
+/** Takes the earliest unassigned batches for each count in turn, so that an epoch ends as soon as it can. */
 export function takeBatches(
   work: WorkState,
   counts: readonly number[],

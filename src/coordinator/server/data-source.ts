@@ -11,7 +11,7 @@ export interface DataSource {
 export interface BlockSource {
   readonly rowsPerBlock: number;
   /**
-   * @param reached the step of this part's order up to which the run has trained or leased
+   * @param reached the step of this part's order up to which the run has trained or assigned
    * @returns the gzipped block, or why the island must ask again
    * @throws HelioError if it cannot be made
    */

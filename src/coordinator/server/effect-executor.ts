@@ -184,7 +184,7 @@ export class EffectExecutor {
     const { effect, state, seq } = decision;
     switch (effect.kind) {
       case 'send':
-        if (effect.message.kind === 'lease') return this.#sendLease(effect.island, effect.message, decision);
+        if (effect.message.kind === 'lease') return this.#sendWork(effect.island, effect.message, decision);
         if (effect.message.kind === 'pull') return this.#sendPull(effect.island, effect.message, decision);
         return this.#peerOf(effect.island, decision)?.channel.send(effect.message);
       case 'send-state':
@@ -394,18 +394,18 @@ export class EffectExecutor {
     peer?.channel.send(firstFeatureResult(this.#context.features(), (feature) => feature.pull?.(pull, peer)) ?? pull);
   }
 
-  /** Verification learns a lease before the island does. Behind a relay, islands do not overlap merges. */
-  #sendLease(
+  /** Verification learns of assigned work before the island does. Behind a relay, islands do not overlap merges. */
+  #sendWork(
     island: string,
-    lease: CoordinatorMessage & { readonly kind: 'lease' },
+    message: CoordinatorMessage & { readonly kind: 'lease' },
     decision: Decision,
   ): Promise<void> | void {
     const peer = this.#peerOf(island, decision);
     if (peer === undefined) return;
-    const { overlapSteps: _, ...blocking } = lease;
-    const send = (): void => peer.channel.send(peer.relay === undefined ? lease : blocking);
+    const { overlapSteps: _, ...blocking } = message;
+    const send = (): void => peer.channel.send(peer.relay === undefined ? message : blocking);
     // The event may also have decided a merge, whose weights are not there yet.
-    const isCurrent = lease.version === decision.state.fragments[0]!.version;
+    const isCurrent = message.version === decision.state.fragments[0]!.version;
     return (isCurrent ? this.#onPlace(peer, decision.state, 0, island) : undefined)?.then(send) ?? send();
   }
 

@@ -93,7 +93,7 @@ export interface SubmittedWork {
   /** The island's self-reported device. */
   readonly device: string | undefined;
   readonly shard: { readonly index: number; readonly count: number };
-  /** True if the island follows no leases, and so reads its shard in its own order even where the run assigns work. */
+  /** True if the island follows no ranges, and so reads its shard in its own order even where the run assigns work. */
   readonly readsFixedShard?: boolean;
   /** The global parameters that the round started from, with their version and run step. */
   readonly parameters: Promise<EncodedFragment>;

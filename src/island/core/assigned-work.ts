@@ -4,10 +4,10 @@ import type { FragmentCursor, IslandState } from './state.ts';
 
 /**
  * The island's side of assigned work (`protocol/ranges.ts`). Invariant: the steps of a round are the first batches of
- * its assignment, in order. The coordinator therefore knows the records of an update from its number of steps.
+ * its ranges, in order. The coordinator therefore knows the records of an update from its number of steps.
  */
 
-/** An assignment, and the steps that the island has taken on it. */
+/** A round's ranges, and the steps that the island has taken on them. */
 export interface RangePosition extends RoundRanges {
   readonly steps: number;
 }
@@ -20,7 +20,7 @@ export const withRanges = (
 export const rangePositionOf = ({ clocks: [clock] }: Pick<IslandState, 'clocks'>): RangePosition | undefined =>
   clock?.lease && { ...clock.lease, steps: clock.steps };
 
-/** Whether the island has taken all steps that its assignment allows. Further batches are only for prefetching. */
+/** Whether the island has taken all steps that its ranges allow. Further batches are only for prefetching. */
 export const hasUsedUpRanges = ({ lease, steps, stepsUntilDue, overlap }: FragmentClock): boolean =>
   lease !== undefined && steps >= Math.min(countBatches(lease.ranges), stepsUntilDue + (overlap?.steps ?? 0));
 
@@ -31,7 +31,7 @@ export const continuesRanges = ({ lease, steps }: FragmentClock, count: number, 
     areSameBatches(sliceRanges(lease?.ranges ?? [], steps - count, steps), sliceRanges(next, 0, count)));
 
 /**
- * The assignment of a checkpoint's steps, which the coordinator then confirms or replaces. Version 0.4.0 saved none,
+ * The ranges of a checkpoint's steps, which the coordinator then confirms or replaces. Version 0.4.0 saved none,
  * and a lone island read the batch of its place.
  */
 export const restoredRanges = ({ lease, steps }: FragmentClock, place: number): RoundRanges =>

@@ -5,7 +5,7 @@ import type { Ranges } from '../../protocol/ranges.ts';
 
 /** One way to download an island's batches. */
 export interface BatchFeed {
-  /** Steps that are assumed to follow a step outside any assignment. */
+  /** Steps that are assumed to follow a step outside the assigned ranges. */
   readonly stepsAhead: number;
   /** Starts to download the beginning of `ranges`, as far as the buffer allows. */
   prefetch(ranges: Ranges): void;
@@ -18,7 +18,7 @@ export interface ReadAhead {
   expect(ranges: Ranges): void;
 }
 
-/** Prefetches along the island's assignment or, without one, the steps after the current one. */
+/** Prefetches along the island's ranges or, without any, the steps after the current one. */
 export function readAhead(feed: BatchFeed, microBatches: number): ReadAhead {
   let expected: Ranges = [];
   return {
@@ -42,9 +42,9 @@ function startingAt(ranges: Ranges, step: number): Ranges | undefined {
 }
 
 /**
- * Reads rows from the first assignment on. Rows are downloaded again in each epoch, but pieces are cached. An island
- * that can keep all pieces therefore changes to them once it has been assigned as many steps as an epoch has, if its
- * share of the rest of the run is at least as many again.
+ * Reads rows from the first assigned range on. Rows are downloaded again in each epoch, but pieces are cached. An
+ * island that can keep all pieces therefore changes to them once it has been assigned as many steps as an epoch has, if
+ * its share of the rest of the run is at least as many again.
  */
 export function rowsOrPieces(
   rows: ReadAhead,

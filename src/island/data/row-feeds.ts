@@ -18,7 +18,7 @@ import { RowBuffer, type RowSource } from './row-buffer.ts';
 
 /** Batches from rows that the host has put in order, so that a batch is consecutive rows. Nothing is written to disk. */
 
-/** Without an assignment, this many blocks are prefetched beyond those of the next batch. */
+/** Without assigned ranges, this many blocks are prefetched beyond those of the next batch. */
 const PREFETCH_BLOCKS = 2;
 const MAX_ATTEMPTS = 3;
 

@@ -230,15 +230,15 @@ function warningsOf(prepared: BuiltinRun, tokens: number, memoryBytes: number, c
   const { job, model, targets, heldOutTokens } = prepared;
   const { steps, minutes, tokens: maxTokens } = job.stop;
   const epochs = tokens / targets.perEpoch;
-  const notices = noticesOf(prepared, null);
-  const isNoticed = (subject: string): boolean => notices.some((notice) => notice.includes(subject));
+  // `lengthNotices` covers the runs whose settings follow from their data.
+  const hasWarmupNotice = prepared.chosen !== undefined && job.inner.warmUpSteps > steps;
   const when = (condition: boolean, sentence: string): readonly string[] => (condition ? [sentence] : []);
   return [
     ...when(
       isEndless(steps) && minutes === undefined && maxTokens === undefined,
       'This run has no stop condition: these figures cover its first hour.',
     ),
-    ...notices,
+    ...noticesOf(prepared, null),
     ...when(
       job.outer.secureAggregation !== undefined,
       'The estimate leaves out the time for masks and the traffic of their key shares, which one island cannot measure.',
@@ -248,7 +248,7 @@ function warningsOf(prepared: BuiltinRun, tokens: number, memoryBytes: number, c
     ...when(job.islands > cores, `${job.islands} islands share ${cores} cores: they take turns.`),
     ...when(
       // Table models are regularized for many passes, which is their default.
-      epochs > 4 && !isFineTune(job) && !('table' in job.data) && !isNoticed('passes over the data'),
+      epochs > 4 && !isFineTune(job) && !('table' in job.data),
       `The run makes ${epochs.toFixed(1)} passes over the data: expect overfitting.`,
     ),
     ...when(
@@ -261,7 +261,7 @@ function warningsOf(prepared: BuiltinRun, tokens: number, memoryBytes: number, c
       `${integer(heldOutTokens)} tokens are held out, fewer than evaluation.tokens ${integer(job.evaluation.tokens)}: all of them are used.`,
     ),
     ...when(
-      job.inner.warmUpSteps >= steps && !isNoticed('inner.warmupSteps'),
+      job.inner.warmUpSteps >= steps && !hasWarmupNotice,
       `inner.warmupSteps ${job.inner.warmUpSteps} is at least stop.steps ${steps}: the learning rate never reaches its peak.`,
     ),
   ];

@@ -218,7 +218,7 @@ export class IslandSupervisor {
       this.#running.delete(name);
       if (!this.#restarting || code === 0) return;
       const how = signal === null ? `exit status ${code}` : `signal ${signal}`;
-      const giveUp = (why: string): void => this.#giveUp(name, `${why}: ${stderrTail.trim()}`, folder);
+      const giveUp = (why: string): void => this.#giveUp(`${name} cannot run (${why}): ${stderrTail.trim()}`, folder);
       const restart = (): void =>
         void setTimeout(() => this.#restarting && this.#launch(name, serving, threads, extraArguments), RESTART_MS);
       const errors = printedErrors(stderrTail);
@@ -229,13 +229,12 @@ export class IslandSupervisor {
         // A Python island does not rejoin by itself, and the run may roll back.
         if (extraArguments === undefined && ++this.#restarts <= MAX_RESTARTS) return restart();
         // The coordinator ends a run whose islands have all diverged, and saves its best model.
-        if (this.#running.size === 0) setTimeout(() => this.#restarting && giveUp(`${how})`), SHUTDOWN_MS).unref();
+        if (this.#running.size === 0) setTimeout(() => this.#restarting && giveUp(how), SHUTDOWN_MS).unref();
         return;
       }
-      if (errors.some(({ code }) => !TRANSIENT_CODES.includes(code))) return giveUp(`${how})`);
-      if (this.#repeated(name, stderrTail.trim()) >= MAX_SAME_ERRORS)
-        return giveUp(`${how}, ${MAX_SAME_ERRORS} times)`);
-      if (++this.#restarts > MAX_RESTARTS) return giveUp(`${how}) after ${MAX_RESTARTS} restarts`);
+      if (errors.some(({ code }) => !TRANSIENT_CODES.includes(code))) return giveUp(how);
+      if (this.#repeated(name, stderrTail.trim()) >= MAX_SAME_ERRORS) return giveUp(`${how}, ${MAX_SAME_ERRORS} times`);
+      if (++this.#restarts > MAX_RESTARTS) return giveUp(`${how}, after ${MAX_RESTARTS} restarts`);
       this.#notice(`${subject} crashed (${how}); restarting it while the run continues`);
       restart();
     });
@@ -249,13 +248,9 @@ export class IslandSupervisor {
     return times;
   }
 
-  #giveUp(name: string, how: string, folder: string): void {
+  #giveUp(what: string, folder: string): void {
     this.#fatalError.resolve(
-      new HelioError(
-        'HELIO-5002',
-        `${name} cannot run (${how}`,
-        `Fix that, and resume: \`heliotrope train --resume ${runArgument(folder)}\`.`,
-      ),
+      new HelioError('HELIO-5002', what, `Fix that, and resume: \`heliotrope train --resume ${runArgument(folder)}\`.`),
     );
   }
 }

@@ -42,7 +42,7 @@ export const sendsMetrics = (job: Pick<Job, 'data' | 'inner' | 'outer'>): boolea
 export const handsOver = ({ outer, islands }: Pick<Job, 'outer' | 'islands'>): boolean =>
   islands === 1 && outer.handOver === true;
 
-/** Whether islands lease ranges of one data order (`protocol/ranges.ts`), instead of reading fixed shards. */
+/** Whether islands are assigned ranges of one data order (`protocol/ranges.ts`), instead of reading fixed shards. */
 export const assignsWork = (job: Pick<Job, 'outer' | 'islands'>): boolean =>
   job.outer.dataAssignment === 'ranges' || handsOver(job);
 

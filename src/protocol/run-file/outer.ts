@@ -91,7 +91,7 @@ export const outerFields = {
     .enum(['ranges', 'shards'])
     .optional()
     .describe(
-      "ranges: islands lease ranges of one order of the data, and each record is merged once per epoch. shards: each island reads a fixed shard, which is not trained on while that island is absent. Default: ranges for the host's data in synchronous rounds, except with schedule: fixed, and for stop.steps without the measured schedule.",
+      "ranges: islands are assigned ranges of one order of the data, and each record is merged once per epoch. shards: each island reads a fixed shard, which is not trained on while that island is absent. Default: ranges for the host's data in synchronous rounds, except with schedule: fixed, and for stop.steps without the measured schedule.",
     ),
   innerSteps: count(100_000).describe('Inner steps (H) between two merges of a fragment.'),
   innerStepsGrowth: z

@@ -30,18 +30,21 @@ export interface HeldOutLoss {
   readonly accuracy?: number | undefined;
 }
 
-/** The validation loss of the same examples: cross-entropy, or the mean squared error of standardized targets. */
+/** The validation loss of the same examples. */
 export async function heldOutLoss(request: MetricsRequest): Promise<HeldOutLoss | undefined> {
   const outputs = await heldOutOutputs(request);
-  if (outputs === undefined) return undefined;
-  const { task, width, predicted, actual } = outputs;
+  return outputs && lossOf(outputs);
+}
+
+/** Cross-entropy, or the mean squared error. As on an island, the first of tied classes is the prediction. */
+export function lossOf({ task, width, predicted, actual }: Outputs): HeldOutLoss {
   const meanOf = (term: (target: number, i: number) => number): number =>
     actual.reduce((sum, target, i) => sum + term(target, i), 0) / actual.length;
   if (task === 'regression') return { loss: meanOf((target, i) => (predicted[i]! - target) ** 2) };
   const rowOf = (i: number): Float64Array => predicted.subarray(i * width, (i + 1) * width);
   return {
     loss: meanOf((label, i) => -Math.log(Math.max(Number.MIN_VALUE, rowOf(i)[label]!))),
-    accuracy: meanOf((label, i) => Number(rowOf(i).every((other) => other <= rowOf(i)[label]!))),
+    accuracy: meanOf((label, i) => Number(rowOf(i).indexOf(Math.max(...rowOf(i))) === label)),
   };
 }
 

@@ -17,8 +17,8 @@ export function sharedJob(job: Job): Job {
   // Islands get the template with the tokenizer's files, and released islands reject the key.
   const { chatTemplate: _chatTemplate, ...tokenizer } = job.tokenizer;
   // Islands must not learn what the tenant is willing to pay. Only the host uses tasks and trackers, and publishes.
-  const { market: _, tasks: ____, reportTo: _reportTo, publish: _publish, draft: _draft, ...shared } = job;
-  const { prompt: __, chat: ___, ...sample } = job.sample;
+  const { market: _market, tasks: _tasks, reportTo: _reportTo, publish: _publish, draft: _draft, ...shared } = job;
+  const { prompt: _prompt, chat: _chat, ...sample } = job.sample;
   // Released islands reject these keys too.
   const { divergence: _divergence, totalSteps: _totalSteps, ...stop } = job.stop;
   const { keepBest: _keepBest, ...checkpoints } = job.checkpoints;

@@ -108,7 +108,7 @@ class BuiltinTrainer:
         self.learner.schedule_lead = 0.0
 
     def follow_ranges(self, assigned: RoundRanges, steps: int, place: int) -> None:
-        """Continue at step `place`, after the first `steps` batches of an assignment."""
+        """Continue at step `place`, after the first `steps` batches of the assigned ranges."""
         self.steps, self._assigned, self._assigned_steps = place, assigned, steps
         if self._data is not None:
             self._data.expect(slice_ranges(assigned.ranges, steps))

@@ -12,7 +12,7 @@ from heliotrope.protocol.ranges import count_batches, join_ranges, slice_ranges
 
 
 def ranges_in(message: Message) -> RoundRanges | None:
-    """The assignment of a `place` or `lease` message."""
+    """The ranges of a `place` or `lease` message."""
     if "ranges" not in message:
         return None
     return RoundRanges(join_ranges(message["ranges"]), message.get("scheduleStride", 1.0))
@@ -35,7 +35,7 @@ def continues_ranges(clock: Clock, count: int, following: RoundRanges | None) ->
 
 
 def restored_ranges(clock: Clock, run_step: int) -> RoundRanges:
-    """The assignment of a checkpoint's steps, which the coordinator then confirms or replaces.
+    """The ranges of a checkpoint's steps, which the coordinator then confirms or replaces.
 
     Version 0.4.0 saved none, and a lone island read on from the run's step.
     """

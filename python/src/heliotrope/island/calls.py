@@ -154,7 +154,7 @@ class Trainer(Protocol):
         """
 
     def follow_ranges(self, assigned: RoundRanges, steps: int, place: int) -> None:
-        """Continue at step `place`, after the first `steps` batches of an assignment."""
+        """Continue at step `place`, after the first `steps` batches of the assigned ranges."""
 
     def save(self, checkpoint: str | None, clocks: tuple[Clock, ...], exchange: tuple[Floats, ...]) -> None:
         """Checkpoint the trainer's state, the fragment clocks and the codec state.

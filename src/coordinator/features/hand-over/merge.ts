@@ -6,7 +6,7 @@ import { keysOf } from '../../core/persistent-map.ts';
 import { canUpload, islandOf, trainingNames } from '../../core/roster.ts';
 import { type Island, STANDBY } from '../../core/state.ts';
 import { type MergeHooks, NEVER_MS, type Transition } from '../../core/transition.ts';
-import { awaitLease } from '../../core/work-leases.ts';
+import { awaitWork } from '../../core/work-leases.ts';
 
 /**
  * Decides which islands train a run that hands over (`outer.handOver`). The others are on standby: they have the model
@@ -165,7 +165,7 @@ function leaveStandby(tx: Transition, name: string, reason: string): void {
     due: [null],
   });
   tx.update({ aloneSinceMs: null });
-  awaitLease(tx, name);
+  awaitWork(tx, name);
   wakeEvaluation(tx);
   tx.record({ kind: 'island', island: name, status: 'training', reason });
 }

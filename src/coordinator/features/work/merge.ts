@@ -8,35 +8,35 @@ import { currentPlan } from '../../core/round-state.ts';
 import { fragmentCursorOf } from '../../core/schedule.ts';
 import { runStepOf } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
-import { awaitLease, grantLeases, leaveIdle, revokeLease } from '../../core/work-leases.ts';
-import { leaseOf, newWork, unleasedSteps, withoutLeases } from '../../core/work-ledger.ts';
+import { awaitWork, grantLeases, leaveIdle, revokeLease } from '../../core/work-leases.ts';
+import { leaseOf, newWork, unassignedSteps, withoutLeases } from '../../core/work-ledger.ts';
 import { changedKeyOf, type WorkState } from '../../core/work-state.ts';
 
 /**
- * Leases work between merges: to islands that start in the middle of a round, and to idle ones when the islands that
- * hold the remaining work have stopped. The leases of a new round are in `core/work-leases.ts`.
+ * Assigns work between merges: to islands that start in the middle of a round, and to idle ones when the islands that
+ * hold the remaining work have stopped. The work of a new round is assigned in `core/work-leases.ts`.
  */
 export const workHooks: MergeHooks = {
   holdsBack(tx, name) {
     const { work, phase, restore } = tx.state;
     if (work === undefined) return false;
-    awaitLease(tx, name);
-    // The island may hold a lease that was revoked, or that a crash kept out of the log. An empty lease would discard
+    awaitWork(tx, name);
+    // The island may hold work that was revoked, or that a crash kept out of the log. Empty ranges would discard
     // the steps that it has restored from a checkpoint, so a resumed run waits until it has one to give.
-    if (has(work.leases, name) || phase !== 'gathering' || restore === null) sendLease(tx, name);
+    if (has(work.leases, name) || phase !== 'gathering' || restore === null) sendWork(tx, name);
     return false;
   },
 
-  takeDue: (tx, _, name) => lacksLease(tx, name),
+  takeDue: (tx, _, name) => lacksWork(tx, name),
 
-  planPull: (tx, _, plan) => ({ ...plan, islands: plan.islands.filter(({ name }) => !lacksLease(tx, name)) }),
+  planPull: (tx, _, plan) => ({ ...plan, islands: plan.islands.filter(({ name }) => !lacksWork(tx, name)) }),
 
   afterAdvance(tx) {
     const { work, phase, fragments, stopRequested } = tx.state;
     if (work === undefined || work.waiting.size === 0 || (phase !== 'training' && phase !== 'paused')) return;
     if (stopRequested || 'arrived' in fragments[0]!.stage) return;
     reclaimWork(tx);
-    if (unleasedSteps(tx.settings, tx.state.work!) > 0) serveWaiting(tx);
+    if (unassignedSteps(tx.settings, tx.state.work!) > 0) serveWaiting(tx);
     else if (tx.state.work!.idle === undefined) {
       for (const name of waitingIslands(tx)) leaveIdle(tx, name);
       change(tx, { idle: { sinceMs: tx.nowMs, timeouts: 0 } });
@@ -44,7 +44,7 @@ export const workHooks: MergeHooks = {
   },
 };
 
-const lacksLease = ({ state }: Transition, name: string): boolean =>
+const lacksWork = ({ state }: Transition, name: string): boolean =>
   state.work !== undefined && leaseOf(state, name) === undefined;
 
 const change = (tx: Transition, changed: Partial<WorkState>): void =>
@@ -65,16 +65,16 @@ function serveWaiting(tx: Transition): void {
   grantLeases(tx, names);
   for (const name of names) {
     const { follows, paces } = tx.islandOf(name);
-    if (lacksLease(tx, name)) leaveIdle(tx, name);
+    if (lacksWork(tx, name)) leaveIdle(tx, name);
     else if (follows !== 'ranges') reload(tx, name);
     else {
       if (paces[0]!.workSinceMs !== null) tx.island(name, { paces: [startingAt(paces[0]!, tx.nowMs)] });
-      sendLease(tx, name);
+      sendWork(tx, name);
     }
   }
 }
 
-function sendLease(tx: Transition, name: string): void {
+function sendWork(tx: Transition, name: string): void {
   const { settings, state } = tx;
   const { version, stepsUntilDue, ranges, scheduleStride } = fragmentCursorOf(settings, state, 0, name);
   if (ranges === undefined) return;
@@ -82,7 +82,7 @@ function sendLease(tx: Transition, name: string): void {
   tx.send(name, { kind: 'lease', version, stepsUntilDue, ranges, ...terms });
 }
 
-/** Makes an island reconnect and download the model, which ends its upload and tells it its lease. */
+/** Makes an island reconnect and download the model, which ends its upload and tells it its ranges. */
 function reload(tx: Transition, name: string): void {
   tx.island(name, { mustReload: true });
   if (!isConnected(tx.islandOf(name))) return;
@@ -90,14 +90,15 @@ function reload(tx: Transition, name: string): void {
   tx.effect({ kind: 'disconnect', island: name });
 }
 
-/** Revokes the leases that keep idle islands from finishing the run. A hand-over also keeps the order of the data. */
+/** Revokes the work that keeps idle islands from finishing the run. A hand-over also keeps the order of the data. */
 function reclaimWork(tx: Transition): void {
   const { settings, state } = tx;
   const work = state.work!;
-  const isAllLeased = unleasedSteps(settings, work) === 0;
-  if ((!isAllLeased && settings.handsOver !== true) || hasArrivedLate(state.fragments[0]!)) return;
+  const isAllAssigned = unassignedSteps(settings, work) === 0;
+  if ((!isAllAssigned && settings.handsOver !== true) || hasArrivedLate(state.fragments[0]!)) return;
   const { idle } = work;
-  const isTimedOut = isAllLeased && idle !== undefined && tx.nowMs - idle.sinceMs >= timeoutMs(tx) * 2 ** idle.timeouts;
+  const isTimedOut =
+    isAllAssigned && idle !== undefined && tx.nowMs - idle.sinceMs >= timeoutMs(tx) * 2 ** idle.timeouts;
   const { size: training } = state.islands.training;
   if (!isTimedOut && work.waiting.size < training) return;
   if (waitingIslands(tx).length < Math.max(1, isTimedOut ? 1 : training)) return;
@@ -131,14 +132,14 @@ function revoke(tx: Transition, name: string): void {
     tx.island(name, { overdue: true });
     leaveIdle(tx, name);
   } else tx.island(name, { due: [null] });
-  // An update that is still on its way would be taken for the work of the island's next lease.
+  // An update that is still on its way would be taken for the work of the island's next round.
   if (island.missed > 0 || has(lateOf(tx.state.fragments[0]!), name)) {
     forgetLate(tx, name);
     reload(tx, name);
-  } else if (canUpload(island)) sendLease(tx, name);
+  } else if (canUpload(island)) sendWork(tx, name);
 }
 
-/** After a coordinator restart. Leases stay, so that islands keep the steps of their round. */
+/** After a coordinator restart. Assigned work stays, so that islands keep the steps of their round. */
 export function resumeWork(tx: Transition): void {
   const { settings, state } = tx;
   if (settings.dataOrder !== undefined && state.dataOrder !== 'changed') {

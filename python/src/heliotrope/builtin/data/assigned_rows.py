@@ -1,4 +1,4 @@
-"""Downloads only the rows of an island's assignment, ahead of time.
+"""Downloads only the rows of an island's assigned ranges, ahead of time.
 
 Mirrors `row-buffer.ts`, `row-feeds.ts` and `read-ahead.ts` in `src/island/data/`.
 """

@@ -64,7 +64,7 @@ class InMemory:
 
 
 class AssignedBatches(Protocol):
-    """Batches that are downloaded along an assignment."""
+    """Batches that are downloaded along the assigned ranges."""
 
     def read(self, upcoming: Ranges) -> Batch | None:
         """The first of these batches, while the others are prefetched. None if pieces are the better way."""
@@ -97,7 +97,7 @@ class Batches:
         self._next_prefetch = 0
 
     def first_of(self, upcoming: Ranges) -> Batch:
-        """The next batch of an assignment."""
+        """The next batch of the assigned ranges."""
         return (self._assigned.read(upcoming) if self._assigned else None) or self[upcoming[0][0]]
 
     def __getitem__(self, number: int) -> Batch:

@@ -1,5 +1,5 @@
-/** The npm packages in the self-contained program, and their licenses. This file must run on Node 20. */
-import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
+/** The npm packages that are shipped with the program, and their licenses. This file must run on Node 20. */
+import { cpSync, existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { ROOT } from '../../bin/runtime.mjs';
 
@@ -11,8 +11,13 @@ const LOCKED = readJson('package-lock.json').packages;
 /** Development dependencies whose code or data end up in the pages. */
 export const PAGE_PACKAGES = ['d3-geo', 'onnxruntime-web', 'svelte', 'topojson-client', 'uplot', 'uqr', 'world-atlas'];
 const LICENSE_FILE = /^(licen[cs]e|copying|notice|copyrightnotice|thirdpartynotices)/i;
-/** Windows' Explorer unpacks a few hundred files a second, and none whose path exceeds 260 characters. */
-const UNUSED_FILE = /\.([cm]?ts|map|md)$|\/(tests?|docs|dist-types)$|\/@(aws-sdk|smithy)\/[^/]+\/dist-es$/;
+/** Files and folders that neither Node nor a user's type check reads. */
+const UNUSED_FILE =
+  /\.(map|md)$|(?<!\.d)\.[cm]?ts$|\/(tests?|docs)$|\/@(aws-sdk|smithy)\/[^/]+\/dist-(es|types)$|\/(@huggingface\/(hub|tasks)|zod)\/src$/;
+const DECLARATION_FILE = /\.d\.[cm]?ts$/;
+
+/** @type {(name: string) => boolean} */
+const isUnused = (name) => UNUSED_FILE.test(name) && !LICENSE_FILE.test(path.posix.basename(name));
 
 /**
  * The installed folders of some packages and of all that they depend on, as the lock file names them.
@@ -37,7 +42,8 @@ export function withDependencies(names) {
 }
 
 /**
- * Copies the packages that the bundles load at run time: each dependency whose name is a string in their code.
+ * Copies the packages that the bundles load at run time: each dependency whose name is a string in their code. Windows'
+ * Explorer unpacks only a few hundred files a second, so unused files are left out.
  *
  * @param {string} program a folder whose `dist/` has the bundles
  */
@@ -54,10 +60,26 @@ export function copyLoadedPackages(program) {
     const source = path.join(ROOT, folder);
     const filter = (file) => {
       const name = path.posix.join(folder, path.relative(source, file).replaceAll(path.sep, '/'));
-      return LICENSE_FILE.test(path.basename(file)) || !(UNUSED_FILE.test(name) || name.endsWith('/node_modules'));
+      return !isUnused(name) && !DECLARATION_FILE.test(name) && !name.endsWith('/node_modules');
     };
     cpSync(source, path.join(program, folder), { recursive: true, dereference: true, filter });
   }
+}
+
+/**
+ * Deletes the unused files of the dependencies. npm matches each bundled file against its ignore rules once for every
+ * package that depends on it, and then compresses and unpacks it.
+ */
+export function pruneDependencies() {
+  /** @type {(folder: string) => void} */
+  const prune = (folder) => {
+    for (const entry of readdirSync(path.join(ROOT, folder), { withFileTypes: true })) {
+      const name = `${folder}/${entry.name}`;
+      if (isUnused(name)) rmSync(path.join(ROOT, name), { recursive: true });
+      else if (entry.isDirectory() && entry.name !== 'node_modules') prune(name);
+    }
+  };
+  for (const folder of withDependencies(DEPENDENCIES)) prune(folder);
 }
 
 /** ONNX Runtime's packages have no license file. Its terms are the MIT license, with this notice. */

@@ -1,6 +1,6 @@
 /** Generates the files and commands of a user service for systemd, launchd or Windows Task Scheduler. */
 import { homedir, userInfo } from 'node:os';
-import type { Service, ServiceDefinition, ServiceInput } from './service/definition.ts';
+import type { Service, ServiceInput, SupervisedCommand } from './service/definition.ts';
 import { launchdService } from './service/launchd.ts';
 import { systemdService } from './service/systemd.ts';
 import { scheduledTask } from './service/task-scheduler.ts';
@@ -12,24 +12,31 @@ const STOP_TIMEOUT_S = 30;
 
 /** @returns undefined on an unsupported platform */
 export function serviceFor(input: ServiceInput): Service | undefined {
-  switch (input.platform) {
+  return serviceRunning(commandOf(input), input);
+}
+
+/** The service that runs a given command. @returns undefined on an unsupported platform */
+export function serviceRunning(
+  command: SupervisedCommand,
+  { platform, home = homedir(), user = currentUser() }: Pick<ServiceInput, 'platform' | 'home' | 'user'>,
+): Service | undefined {
+  const definition = { ...command, home, user };
+  switch (platform) {
     case 'linux':
-      return systemdService(definitionOf(input));
+      return systemdService(definition);
     case 'darwin':
-      return launchdService(definitionOf(input));
+      return launchdService(definition);
     case 'win32':
-      return scheduledTask(definitionOf(input));
+      return scheduledTask(definition);
     default:
       return undefined;
   }
 }
 
-function definitionOf(input: ServiceInput): ServiceDefinition {
+function commandOf(input: ServiceInput): SupervisedCommand {
   const { program, name, siteFile, folder, link, offers, joinArguments = [], noticeS = 0 } = input;
   return {
     folder,
-    home: input.home ?? homedir(),
-    user: input.user ?? currentUser(),
     command: [...program, ...(offers ?? ['join', '--name', name, '--site', siteFile, ...joinArguments])],
     environment: { ...input.environment, [offers === undefined ? 'HELIOTROPE_INVITATION' : 'HELIOTROPE_MARKET']: link },
     stopTimeoutS: Math.ceil(noticeS) + STOP_TIMEOUT_S,

@@ -15,6 +15,13 @@ it.skipIf(actionlint === undefined)('the CI workflow passes actionlint, and a mi
   expect(lint(workflow.replace('github.ref', 'github.reff')).status).toBe(1);
 });
 
+it.skipIf(actionlint === undefined)('the release workflow passes actionlint', () => {
+  expect(lint(readFileSync(path.join(ROOT, '.github/workflows/release.yml'), 'utf8'))).toMatchObject({
+    status: 0,
+    stdout: '',
+  });
+});
+
 it('the CI workflow runs scripts of package.json', () => {
   const { scripts } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8'));
   const named = [...workflow.matchAll(/"(test[^"]*)"/g)].map(([, name]) => name);

@@ -79,6 +79,9 @@ export const SERVICE_DESCRIPTION = 'Heliotrope: this machine trains when its hom
 export const FINAL_STATUSES: readonly number[] = [2, 4];
 export const RESTART_S = 30;
 
+/** What a supervisor runs, and the folder of its files. */
+export type SupervisedCommand = Omit<ServiceDefinition, 'home' | 'user'>;
+
 /** Files of the supervisor (`supervisor.ts`) in the site folder. */
 export const SUPERVISOR_FILES = {
   command: 'service-command.json',
@@ -88,7 +91,7 @@ export const SUPERVISOR_FILES = {
 
 /** The file that tells the supervisor what to run. */
 export const commandFile = (
-  { folder, command, environment, stopTimeoutS }: ServiceDefinition,
+  { folder, command, environment, stopTimeoutS }: SupervisedCommand,
   paths: typeof path.posix,
 ): ServiceFile => ({
   file: paths.join(folder, SUPERVISOR_FILES.command),
@@ -99,7 +102,7 @@ export const commandFile = (
 const SUPERVISOR = new URL(`./supervisor-process${path.extname(import.meta.url)}`, import.meta.url);
 
 /** The supervisor's command line. It runs on the same Node as the island. */
-export const supervisorCommand = ({ command, folder }: ServiceDefinition): ServiceCommand => [
+export const supervisorCommand = ({ command, folder }: SupervisedCommand): ServiceCommand => [
   command[0]!,
   '--disable-warning=ExperimentalWarning',
   fileURLToPath(SUPERVISOR),

@@ -80,7 +80,7 @@ export async function supervise(folder: string, options: SupervisorOptions): Pro
 }
 
 /** @returns undefined if the file is damaged, or was just deleted */
-const readCommand = (file: string) => unlessDamaged(() => readRecord(file, commandSchema));
+export const readCommand = (file: string) => unlessDamaged(() => readRecord(file, commandSchema));
 
 /** Asks the supervisors of a site to exit, and blocks until the island has stopped or its timeout has passed. */
 export function stopSupervisors(folder: string): void {

@@ -17,6 +17,13 @@ const quoteArgument = (word: string): string =>
 const quoteValue = (value: string): string =>
   value.includes("'") ? `"${value.replace(/["\\`$]/g, '\\$&')}"` : `'${value}'`;
 
+/** A unit with another program: as many words at the start of its command are replaced as `program` has. */
+export const withProgram = (unit: string, program: readonly string[]): string =>
+  unit.replace(
+    new RegExp(String.raw`(?<=^ExecStart=)(?:"(?:[^"\\]|\\.)*" ){${program.length}}`, 'm'),
+    () => `${program.map(quoteArgument).join(' ')} `,
+  );
+
 export function systemdService({ folder, home, user, command, environment, stopTimeoutS }: ServiceDefinition): Service {
   const environmentFile = path.posix.join(folder, 'service.env');
   const variables = Object.entries(environment).map(([name, value]) => `${name}=${quoteValue(value)}\n`);

@@ -13,6 +13,9 @@ import { stopSupervisors } from '../service/supervisor.ts';
 import { type Service, type ServiceInput, serviceFor } from '../service.ts';
 import { lockSite } from '../site-lock.ts';
 
+/** How a service starts this installation's CLI. */
+export const PROGRAM: ServiceCommand = [process.execPath, '--disable-warning=ExperimentalWarning', ENTRY];
+
 export function serviceOf(
   name: string,
   file: string,
@@ -23,7 +26,7 @@ export function serviceOf(
 ): Service {
   const service = serviceFor({
     platform: process.platform,
-    program: [process.execPath, '--disable-warning=ExperimentalWarning', ENTRY],
+    program: PROGRAM,
     name,
     siteFile: file,
     folder,
@@ -59,7 +62,7 @@ export const installedService = (folder: string): Installed | undefined =>
 
 const COMMAND_TIMEOUT_MS = 30_000;
 /** systemctl waits for the island to stop. The unit's own timeout, which includes a lease's notice, ends that wait. */
-const STOP_TIMEOUT_MS = 3_600_000;
+export const STOP_TIMEOUT_MS = 3_600_000;
 
 /** @returns why the command failed; undefined if it succeeded */
 function failureOf([program, ...args]: ServiceCommand, timeout = COMMAND_TIMEOUT_MS): string | undefined {
@@ -71,7 +74,7 @@ function failureOf([program, ...args]: ServiceCommand, timeout = COMMAND_TIMEOUT
 const succeeds = (command: ServiceCommand): boolean => failureOf(command) === undefined;
 
 /** Runs a command and reports a failure. Returns whether it succeeded. */
-function runOrWarn(command: ServiceCommand, warn: (warning: string) => void, timeoutMs?: number): boolean {
+export function runOrWarn(command: ServiceCommand, warn: (warning: string) => void, timeoutMs?: number): boolean {
   const failure = failureOf(command, timeoutMs);
   if (failure !== undefined) warn(`This command failed: ${shellCommand(command)} (${failure}). Run it manually.`);
   return failure === undefined;

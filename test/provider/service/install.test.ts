@@ -3,7 +3,14 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { tmpdir, userInfo } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { installService, removeService, serviceOf } from '../../../src/provider/setup/install-service.ts';
+import { serviceFor } from '../../../src/provider/service.ts';
+import {
+  installedService,
+  installService,
+  removeService,
+  serviceOf,
+} from '../../../src/provider/setup/install-service.ts';
+import { resumeService, suspendService } from '../../../src/provider/setup/suspend-service.ts';
 
 const { platform } = process;
 const { username } = userInfo();
@@ -83,4 +90,35 @@ it('macOS: loads the agent, prints the command for the daemon, and changes the l
   removeService(folder, warn);
   expect(warnings.slice(1)).toEqual([expect.stringContaining("sudo sh -c 'launchctl bootout system/")]);
   expect(existsSync(path.join(root, 'Library/LaunchAgents/org.heliotrope.home.plist'))).toBe(false);
+});
+
+it.each([
+  ['linux', /systemctl --user stop .*daemon-reload\nsystemctl --user start /s],
+  ['darwin', /launchctl unload .*launchctl load /s],
+] as const)('%s: a suspended service resumes with this program, and keeps everything else', (system, calls) => {
+  Object.defineProperty(process, 'platform', { value: system });
+  stub({ systemctl: '', launchctl: '', test: '', sh: '' });
+  const offers = ['provide', '--page', '--standby', '--lan'];
+  const settings = { environment: { HF_TOKEN: 'secret' }, noticeS: 60 };
+  const program = ['/old "folder" 100%/node', '--disable-warning=ExperimentalWarning', '/old "folder" 100%/main.js'];
+  const input = {
+    platform: system,
+    program,
+    name: 'home',
+    siteFile: 'site.yaml',
+    folder,
+    link: '',
+    offers,
+    ...settings,
+  };
+  installService(serviceFor(input)!, folder, warn, { isPage: true });
+  takeCalls();
+  suspendService(folder, warn);
+  // An upgrade that was interrupted is repeated.
+  suspendService(folder, warn);
+  expect([resumeService(folder, warn), resumeService(folder, warn), warnings]).toEqual([true, false, []]);
+  expect(takeCalls()).toMatch(calls);
+  const { files } = serviceOf('home', 'site.yaml', folder, '', offers, settings);
+  for (const { file, content } of files) expect(readFileSync(file, 'utf8')).toBe(content);
+  expect(installedService(folder)?.isPage).toBe(true);
 });

@@ -1,0 +1,4 @@
+export function launchersFor(
+  system: string,
+  version: string,
+): { readonly program: string; readonly files: Readonly<Record<string, string>> };

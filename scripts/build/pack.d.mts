@@ -1,0 +1,5 @@
+export function pack(
+  folder: string,
+  archive: string,
+  options: { readonly executables: readonly string[]; readonly level: number },
+): void;

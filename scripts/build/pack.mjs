@@ -1,0 +1,54 @@
+/** Packs a folder as a zip or tar.gz file, with the same file modes on every system that builds it. */
+import { closeSync, openSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { crc32, deflateRawSync } from 'node:zlib';
+import { Zip } from 'fflate';
+import { create } from 'tar';
+
+const UNIX = 3;
+const DEFLATE = 8;
+const REGULAR_FILE = 0o100000;
+
+/** The paths of all files in a folder, sorted, with forward slashes. @type {(folder: string) => string[]} */
+export const filesIn = (folder) =>
+  readdirSync(folder, { recursive: true, withFileTypes: true })
+    .filter((entry) => entry.isFile())
+    .map((entry) => path.relative(folder, path.join(entry.parentPath, entry.name)).replaceAll(path.sep, '/'))
+    .sort();
+
+/**
+ * @param {string} folder its name becomes the archive's top folder
+ * @param {string} archive
+ * @param {{ executables: readonly string[], level: number }} options paths in `folder`; zlib's compression level
+ */
+export function pack(folder, archive, { executables, level }) {
+  const [cwd, top] = [path.dirname(folder), path.basename(folder)];
+  const files = filesIn(folder).map((file) => `${top}/${file}`);
+  /** @type {(file: string) => number} */
+  const modeOf = (file) => REGULAR_FILE | (executables.includes(file.slice(top.length + 1)) ? 0o755 : 0o644);
+  if (archive.endsWith('.tar.gz')) {
+    const onWriteEntry = (/** @type {import('tar').WriteEntry} */ entry) => {
+      entry.stat.mode = modeOf(entry.path);
+    };
+    create({ file: archive, cwd, gzip: { level }, portable: true, sync: true, strict: true, onWriteEntry }, files);
+    return;
+  }
+  const output = openSync(archive, 'w');
+  try {
+    const zip = new Zip((error, chunk) => {
+      if (error) throw error;
+      writeFileSync(output, chunk);
+    });
+    for (const filename of files) {
+      const content = readFileSync(path.join(cwd, filename));
+      const attrs = modeOf(filename) << 16;
+      const entry = { filename, size: content.length, crc: crc32(content), compression: DEFLATE, os: UNIX, attrs };
+      zip.add(entry);
+      // zlib is several times faster than the library's own compression.
+      entry.ondata(null, deflateRawSync(content, { level }), true);
+    }
+    zip.end();
+  } finally {
+    closeSync(output);
+  }
+}

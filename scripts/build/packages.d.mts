@@ -1,0 +1,2 @@
+export const PAGE_PACKAGES: readonly string[];
+export function thirdPartyLicenses(): string;

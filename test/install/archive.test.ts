@@ -1,0 +1,132 @@
+/** The archives' launchers and upgrades, around a small stand-in for the program. test/real/archive.test.ts has the real one. */
+import { execFileSync } from 'node:child_process';
+import {
+  existsSync,
+  globSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { unzipSync } from 'fflate';
+import { list } from 'tar';
+import { afterEach, beforeEach, expect, it } from 'vitest';
+import { launchersFor } from '../../scripts/build/launchers.mjs';
+import { pack } from '../../scripts/build/pack.mjs';
+import { PAGE_PACKAGES, thirdPartyLicenses } from '../../scripts/build/packages.mjs';
+import { copyIn, nodeIn, updateCopy } from '../../src/cli/archive/installed-copy.ts';
+
+const ROOT = path.resolve(import.meta.dirname, '../..');
+const textOf = (...parts: string[]): string => readFileSync(path.join(...parts), 'utf8');
+let root: string;
+
+beforeEach(() => {
+  root = mkdtempSync(path.join(tmpdir(), 'Zoë & $太陽 (1) '));
+});
+afterEach(() => rmSync(root, { recursive: true }));
+
+function write(file: string, text: string): void {
+  mkdirSync(path.dirname(file), { recursive: true });
+  writeFileSync(file, text, { mode: 0o755 });
+}
+
+/** Its Node prints its arguments. */
+function program(folder: string, version = '1.0.0', build = 'a'): string {
+  write(path.join(folder, 'package.json'), JSON.stringify({ version, build }));
+  write(nodeIn(folder), '#!/bin/sh\nprintf "%s\\n" "$@"\n');
+  return folder;
+}
+
+it.each([
+  ['linux', 'Open Heliotrope'],
+  ['macos', 'Open Heliotrope.app/Contents/MacOS/launcher'],
+])('the scripts for %s find the program with an empty PATH, also through a link', (system, opener) => {
+  const launchers = launchersFor(system, '1.0.0');
+  for (const [name, text] of Object.entries(launchers.files)) write(path.join(root, 'unpacked', name), text);
+  const folder = program(path.join(root, 'unpacked', launchers.program));
+  const argumentsOf = (file: string, ...args: string[]): string[] =>
+    execFileSync(path.join(root, file), args, { env: { PATH: '', HOME: root }, encoding: 'utf8' })
+      .trim()
+      .split('\n');
+  const [, launcher, action] = argumentsOf(`unpacked/${opener}`);
+  const source = path.relative(folder, launcher!).replace(/^dist(.*)js$/, 'src$1ts');
+  expect([existsSync(path.join(ROOT, source)), action]).toEqual([true, 'open']);
+  symlinkSync('unpacked/heliotrope', path.join(root, 'link'));
+  expect(argumentsOf('link', 'train', 'a b.yaml')).toEqual([
+    path.join(folder, 'bin/heliotrope.mjs'),
+    'train',
+    'a b.yaml',
+  ]);
+});
+
+it('a later version or another build replaces the installed copy, and an earlier version does not', async () => {
+  const state = path.join(root, 'state');
+  write(path.join(state, 'market.key'), 'key');
+  const open = async (version: string, build: string): Promise<string> => {
+    const source = program(path.join(root, version + build), version, build);
+    write(path.join(source, `only-in-${version}${build}`), '');
+    await updateCopy(source, state, () => {});
+    return globSync('only-in-*', { cwd: copyIn(state) }).join();
+  };
+  expect(await open('0.9.0', 'a')).toBe('only-in-0.9.0a');
+  expect(await open('0.10.0', 'a')).toBe('only-in-0.10.0a');
+  expect(await open('0.10.0', 'b')).toBe('only-in-0.10.0b');
+  expect(await open('0.9.1', 'c')).toBe('only-in-0.10.0b');
+  // A virus scanner has removed it.
+  rmSync(nodeIn(copyIn(state)));
+  await open('0.10.0', 'b');
+  expect(existsSync(nodeIn(copyIn(state)))).toBe(true);
+  expect([readdirSync(state).sort(), textOf(state, 'market.key')]).toEqual([['market.key', 'program'], 'key']);
+});
+
+it('a failed copy leaves the installed one as it was', async () => {
+  const state = path.join(root, 'state');
+  await updateCopy(program(path.join(root, 'first')), state, () => {});
+  const second = program(path.join(root, 'second'), '2.0.0');
+  execFileSync('mkfifo', [path.join(second, 'cannot-be-copied')]);
+  await expect(updateCopy(second, state, () => {})).rejects.toThrow(/copy Heliotrope/);
+  expect([readdirSync(state), textOf(copyIn(state), 'package.json')]).toEqual([
+    ['program'],
+    expect.stringContaining('1.0.0'),
+  ]);
+});
+
+it('only the named files of an archive are executable', () => {
+  for (const name of ['Open it', 'data/text']) write(path.join(root, 'top', name), name);
+  const [zip, tarball] = [path.join(root, 'a.zip'), path.join(root, 'a.tar.gz')];
+  for (const file of [zip, tarball]) pack(path.join(root, 'top'), file, { executables: ['Open it'], level: 6 });
+  const modes: [string, number][] = [];
+  list({ file: tarball, sync: true, onReadEntry: ({ path, mode }) => void modes.push([path, mode! & 0o777]) });
+  expect(modes).toEqual([
+    ['top/Open it', 0o755],
+    ['top/data/text', 0o644],
+  ]);
+  const bytes = readFileSync(zip);
+  expect(Buffer.from(unzipSync(bytes)['top/data/text']!).toString()).toBe('data/text');
+  // APPNOTE.TXT 4.3.12: a central header has its system at byte 5 (3 is Unix), and that system's mode at byte 40.
+  const headers = [bytes.indexOf('PK\x01\x02'), bytes.lastIndexOf('PK\x01\x02')];
+  expect(headers.map((at) => [bytes[at + 5], bytes.readUInt16LE(at + 40)])).toEqual([
+    [3, 0o100755],
+    [3, 0o100644],
+  ]);
+});
+
+it('the licenses cover every dependency, and every package that the pages import', () => {
+  const { dependencies, devDependencies } = JSON.parse(textOf(ROOT, 'package.json'));
+  const pages = globSync(['web/src/**/*.{ts,svelte}', 'src/island/browser/**/*.ts'], { cwd: ROOT });
+  const code = pages.map((file) => textOf(ROOT, file)).join('\n');
+  const imported = Object.keys(devDependencies).filter((name) =>
+    new RegExp(`(from |import\\(?\\s*)'${name}['/]`).test(code),
+  );
+  expect(imported).toContain('svelte');
+  expect(PAGE_PACKAGES).toEqual(expect.arrayContaining(imported));
+  const licenses = thirdPartyLicenses();
+  for (const name of [...Object.keys(dependencies), ...imported])
+    expect(licenses, name).toContain(`\n${name} ${dependencies[name] ?? devDependencies[name]} (`);
+  expect(licenses).toContain(textOf(ROOT, 'node_modules/svelte/LICENSE.md').trim());
+});

@@ -6,7 +6,7 @@ import { ROOT, runNpm } from '../../bin/runtime.mjs';
 /** Large development dependencies that neither the builds nor the program use. */
 const TEST_TOOLS = [
   ...['@20minutes/s3rver', '@biomejs/biome', '@huggingface/gguf', '@swc/core', 'ajv', 'assemblyscript', 'axe-core'],
-  ...['dependency-cruiser', 'fast-check', 'modbus-serial', 'openai', 'playwright-core', 'vitest'],
+  ...['dependency-cruiser', 'fast-check', 'hyparquet-writer', 'modbus-serial', 'openai', 'playwright-core', 'vitest'],
 ];
 
 /**

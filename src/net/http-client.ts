@@ -4,9 +4,10 @@ import { isIPv6 } from 'node:net';
 import type { TLSSocket } from 'node:tls';
 import { tryParseJson } from '../util/attempt.ts';
 import { ERROR_CODES, type ErrorCode, HelioError } from '../util/errors.ts';
-import { ProxyError } from '../util/http/proxy-rules.ts';
+import { ProxyError, proxyFor } from '../util/http/proxy-rules.ts';
 import { openRequest, readText, sendRequest, type TransportOptions } from '../util/http/transport.ts';
 import { localNetworkRemedy } from '../util/platform/local-network.ts';
+import type { YoungConnections } from './young-connections.ts';
 
 /** A JSON client for a Heliotrope host's API. The host's errors are rethrown with their codes. */
 
@@ -27,6 +28,8 @@ export interface JsonRequest {
   readonly withinMs?: number;
   /** Uses a new connection instead of a pooled one. */
   readonly alone?: boolean;
+  /** With `alone`: reuses a connection of these, unless a proxy is in between. */
+  readonly young?: YoungConnections | undefined;
   /** The advice to show if the host does not answer. */
   readonly remedy: string;
 }
@@ -163,7 +166,7 @@ const unreachable = (host: string, port: number, error: NodeJS.ErrnoException, r
 /** @throws HelioError HELIO-4002 if the host does not answer, also behind a proxy, or the error that the host returns */
 export async function requestJson<T>(
   address: Address,
-  { method, at, body, authorization, withinMs = ANSWER_MS, alone = false, remedy }: JsonRequest,
+  { method, at, body, authorization, withinMs = ANSWER_MS, alone = false, young, remedy }: JsonRequest,
 ): Promise<T> {
   const { host, port } = address;
   const payload = body === undefined ? undefined : JSON.stringify(body);
@@ -173,11 +176,17 @@ export async function requestJson<T>(
       ? {}
       : { 'content-type': 'application/json', 'content-length': Buffer.byteLength(payload) }),
   };
-  const options = { path: at, method, headers, timeout: withinMs, ...(alone ? { agent: false } : {}) };
   const fail = (error: Error): never => {
+    young?.reset();
     throw unreachable(host, port, error, remedy);
   };
-  const response = await sendToHost(address, options, payload).catch(fail);
+  const send = async (): Promise<IncomingMessage> => {
+    const origin = urlOf(host, port, address.secure);
+    const isDirect = young !== undefined && proxyFor(origin) === undefined;
+    const agent = isDirect && young.agentFor(origin, Buffer.byteLength(payload ?? ''));
+    return sendToHost(address, { path: at, method, headers, timeout: withinMs, ...(alone && { agent }) }, payload);
+  };
+  const response = await send().catch(fail);
   const text = (await readText(response, MAX_ANSWER_BYTES).catch(fail)) ?? fail(new Error('the response is too large'));
   const status = response.statusCode ?? 0;
   const isHtml = response.headers['content-type']?.startsWith('text/html') === true;

@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { setTimeout as wait } from 'node:timers/promises';
 import { isLoopback } from '../../net/address.ts';
 import { type Address, addressOfUrl, type JsonRequest, requestJson, UnreachableError } from '../../net/http-client.ts';
+import { YoungConnections } from '../../net/young-connections.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import { duration } from '../../util/format.ts';
@@ -36,6 +37,8 @@ const LONG_POLL_TIMEOUT_MS = 20_000;
 export class MarketClient {
   readonly identity: Identity;
   readonly #address: Address;
+  /** Undefined on this machine, where a connection costs no round trip and the server's jobs share one address. */
+  readonly #young: YoungConnections | undefined;
   #about: MarketSummary;
   #skewS = 0;
   readonly #warn: ((sentence: string) => void) | undefined;
@@ -46,6 +49,7 @@ export class MarketClient {
     this.identity = identity;
     this.#about = about;
     this.#address = address;
+    this.#young = this.isHere ? undefined : new YoungConnections();
     this.#adopt(about);
   }
 
@@ -216,9 +220,11 @@ export class MarketClient {
     });
   }
 
-  /** Uses a new connection per request, because hosts limit the age and traffic of unauthenticated connections. */
-  #ask<T>(question: Omit<JsonRequest, 'remedy' | 'alone'>): Promise<T> {
-    return requestJson<T>(this.#address, { ...question, alone: true, remedy: REMEDY }).catch(nameTheMarket);
+  /** Uses no lasting pool of connections, because hosts limit the age and traffic of unauthenticated connections. */
+  #ask<T>(question: Omit<JsonRequest, 'remedy' | 'alone' | 'young'>): Promise<T> {
+    return requestJson<T>(this.#address, { ...question, alone: true, young: this.#young, remedy: REMEDY }).catch(
+      nameTheMarket,
+    );
   }
 
   /** An older market would ignore these requirements and rent out any machine. */

@@ -23,3 +23,23 @@ it.each([
   while (statuses.length < 3) statuses.push((await requests.get('/v1/data/training', {})).status);
   expect(statuses).toEqual(expected);
 });
+
+it('gives up a request on a dead connection when told to, and sends the next one on a new connection', async () => {
+  const sockets: object[] = [];
+  const server = createServer(({ socket }, response) => {
+    // The first connection answers once, and is then dead.
+    if (!sockets.includes(socket) || socket !== sockets[0]) response.end();
+    sockets.push(socket);
+  }).listen(0, '127.0.0.1');
+  onTestFinished(() => server.close().closeAllConnections());
+  await once(server, 'listening');
+  const url = `ws://127.0.0.1:${(server.address() as AddressInfo).port}/`;
+  const requests = new DataRequests([{ url, fingerprint: undefined, localAddress: undefined }]);
+  onTestFinished(() => requests.close());
+  await (await requests.get('/', {})).arrayBuffer();
+  const stuck = requests.get('/', {});
+  await expect.poll(() => sockets.length).toBe(2);
+  requests.close();
+  await expect(stuck).rejects.toThrow('socket hang up');
+  expect((await requests.get('/', {})).status).toBe(200);
+});

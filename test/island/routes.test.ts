@@ -70,11 +70,13 @@ const passing = (port: () => number, flows: () => boolean = () => true): Promise
 async function island(routes: readonly Route[], invitation: string | null, timeoutS = 20) {
   const sentences: string[] = [];
   const heard: string[] = [];
-  const connection = new ReconnectingConnection({
+  const silences: Route[] = [];
+  const connection: ReconnectingConnection = new ReconnectingConnection({
     openWire: openWebSocket,
     routes,
     patienceS: timeoutS,
     log: (sentence) => sentences.push(sentence),
+    onSilent: () => silences.push(connection.route),
   });
   ends.push(() => connection.close());
   const identity = await newIdentity();
@@ -95,7 +97,7 @@ async function island(routes: readonly Route[], invitation: string | null, timeo
   );
   const hears = (kind: string, times = 1): Promise<void> =>
     expect.poll(() => heard.filter((each) => each === kind).length, { timeout: 40_000 }).toBeGreaterThanOrEqual(times);
-  return { connection, sentences, heard, hears, ended };
+  return { connection, sentences, silences, heard, hears, ended };
 }
 
 describe('an island fails over to another route', () => {
@@ -133,6 +135,7 @@ describe('an island fails over to another route', () => {
     expect(attic.sentences[0]).toMatch(/connection lost \(silent for \d s\); reconnecting to the coordinator/);
     const reasons = records.flatMap((r) => (r.kind === 'island' && r.status === 'gone' ? [r.reason] : []));
     expect(reasons).toEqual(['the island reconnected']);
+    expect(attic.silences).toEqual([at(portOf(uplink))]);
   });
 
   it('past a DNS failure, a refused connection and an invalid URL', async () => {

@@ -306,6 +306,7 @@ export async function runIsland(options: NodeIslandOptions): Promise<Ending> {
     openWire,
     up: link?.up,
     sink,
+    onSilent: () => void engine.call('dropDataConnections', []).catch(() => {}),
     onWelcome(message) {
       options.onWelcome?.(message);
       isVerified = message.checked === true;

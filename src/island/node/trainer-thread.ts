@@ -73,6 +73,7 @@ answerAsTrainer(
   port,
   Object.assign(chosen, {
     useDelivery: (delivery: Delivery) => platform.useDelivery(delivery),
+    dropDataConnections: () => platform.dropDataConnections(),
     useGpuMemory: (bytes: number) => platform.useGpuMemory(bytes),
     useEngine: (engine: EngineChoice) => platform.useEngine(engine),
     useSuspension(flag: YieldFlag) {

@@ -131,5 +131,12 @@ export function answerAsTrainer(port: ThreadPort, trainer: IslandTrainer): void 
     const restored = method === 'restore' ? (result as Awaited<ReturnType<IslandTrainer['restore']>>) : null;
     return restored === null ? [] : buffersOf(restored.exchange);
   };
-  answerCalls(port, trainer, handOver, ['readCaptured', 'stage', 'saved', 'stepInputs', 'freeSteps']);
+  answerCalls(port, trainer, handOver, [
+    'readCaptured',
+    'stage',
+    'saved',
+    'stepInputs',
+    'freeSteps',
+    'dropDataConnections',
+  ]);
 }

@@ -40,6 +40,8 @@ export interface ReconnectingConnectionOptions {
   /** Upload bandwidth limiter, if there is a cap. */
   readonly up?: SendScheduler | undefined;
   readonly isFinal?: ConnectionOptions['isFinal'];
+  /** Called when a connection has timed out. Other connections on its route are probably dead too. */
+  readonly onSilent?: (() => void) | undefined;
   /** Called periodically with the bytes sent and received since the last call. */
   readonly onBytes?: ((bytes: number) => void) | undefined;
 }
@@ -150,6 +152,7 @@ export class ReconnectingConnection implements CoordinatorConnection {
       await this.#sleep?.promise;
       const { ended, fault } = await this.#connect().catch(failedToOpen);
       if (this.#isClosed) return;
+      if (ended.silent) this.#options.onSilent?.();
       if (fault !== undefined) this.#countFault(fault);
       else if (ended.joinedMs !== null) this.#faults = 0;
       if (this.#sleep !== undefined) continue;

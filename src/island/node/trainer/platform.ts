@@ -96,6 +96,11 @@ export class NodeTrainerPlatform implements TrainerPlatform, RolloutPlatform {
     this.#delivery = delivery;
   }
 
+  /** Call when the route has gone silent, as after a change of address. A request on it would wait for its timeout. */
+  dropDataConnections(): void {
+    this.#requests?.close();
+  }
+
   /** Call before preparing on WebGPU, which does not report its memory. */
   useGpuMemory(bytes: number): void {
     this.#gpuMemoryBytes = bytes;

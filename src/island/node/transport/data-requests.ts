@@ -52,6 +52,7 @@ export class DataRequests {
     }
   }
 
+  /** Closes all connections, which fails the requests in progress. Later requests open new ones. */
   close(): void {
     for (const agent of this.#agents.values()) agent.destroy();
   }

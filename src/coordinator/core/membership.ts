@@ -9,7 +9,7 @@ import type { Event } from './events.ts';
 import { forgetLate } from './late-updates.ts';
 import { emptyMap, entryOf, has, withEntry } from './persistent-map.ts';
 import { beginProbation } from './probation.ts';
-import { allIslands, islandOf, mapIslands } from './roster.ts';
+import { allIslands, countOf, islandOf, mapIslands } from './roster.ts';
 import { isFreshEnough } from './schedule.ts';
 import { abandonedShard, freeShard, MAX_SCANNED_ISLANDS } from './shards.ts';
 import type { Island, KnownRelay, LocalFragmentState, RunState } from './state.ts';
@@ -20,6 +20,10 @@ import { leaseOf } from './work-ledger.ts';
 
 /** Maximum islands per run, including those that left, unless the run expects more. */
 const MAX_ISLANDS = 32_000;
+
+/** How many more names a run can take. A name stays taken after its island has left. */
+export const freeNames = ({ islands }: Pick<RunState, 'islands'>, maxIslands = MAX_ISLANDS): number =>
+  maxIslands - islands.all.size;
 
 export const isConnected = ({ status, rest }: Island): boolean =>
   status !== 'gone' && (status !== 'away' || rest?.connected === true);
@@ -79,7 +83,7 @@ export function joinRejection(
       'Ask the host for a new invitation, and join with a different --name.',
     );
   }
-  if (named === undefined && islands.all.size >= maxIslands)
+  if (named === undefined && freeNames(state, maxIslands) <= 0)
     return refused(
       `The run has reached its limit of ${maxIslands} islands.`,
       'Rejoin under the name of an island that has left.',
@@ -87,6 +91,13 @@ export function joinRejection(
   if (invitation === null) return null;
   if (Object.hasOwn(revoked, invitation.id))
     return refused('The host has revoked this invitation.', 'Ask the host for a new one.');
+  // The islands that have left take at most half of the names that other invitations have not taken.
+  const minLeft = countOf(islands.byInvitation, invitation.id) - islands.training.size - islands.away.size;
+  if (named === undefined && minLeft >= freeNames(state, maxIslands))
+    return refused(
+      'Too many islands have joined with this invitation and left again.',
+      'Rejoin with the --name and --state of an earlier island, or ask the host for a new invitation.',
+    );
   if (usesTaken(state, invitation) < invitation.uses) return null;
   return refused(
     `The invitation is used up: its limit was ${invitation.uses}.`,

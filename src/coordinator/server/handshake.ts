@@ -16,6 +16,7 @@ import { requireCapabilities } from './capabilities.ts';
 import { requireEncoding } from './encoding-readers.ts';
 import { JOIN_REQUEST_MS, type JoinRequest, JoinRequests } from './join-requests.ts';
 import { leaseSupportOf } from './lease-support.ts';
+import { NewNames } from './new-names.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello, Peer, Resume } from './peer.ts';
 import { requireRunData } from './run-data.ts';
@@ -61,6 +62,7 @@ export class Handshake {
   /** Admitted islands that have not sent `resume`. Until then, no event is logged and no invitation use counted. */
   readonly #resuming = new Map<Peer, NodeJS.Timeout>();
   readonly #baseOffers: BaseOffers;
+  readonly #newNames = new NewNames();
 
   constructor(options: ServerOptions, context: HandshakeContext) {
     this.#options = options;
@@ -90,6 +92,7 @@ export class Handshake {
         if (peer.socket.readyState !== peer.socket.OPEN) return;
         if (admitted.kind === 'admitted') {
           this.#requireFreeUse(hello, admitted.invitation);
+          if (!this.#isKnown(hello)) this.#newNames.requireRoom(peer.address, this.#context.state());
           return this.#admit(peer, hello, admitted.invitation);
         }
         this.#askHost(peer, hello);
@@ -141,6 +144,7 @@ export class Handshake {
     peer.beginnings = beginnings;
     const { key, invitation, evaluates, masking, role } = peer;
     const known = islandOf(this.#context.state().islands, island);
+    if (known === undefined) this.#newNames.add(peer.address, island);
     const method = checkMethodOf(this.#options.checks, peer, known?.invitation ?? invitation?.id ?? null);
     const follows = this.#options.settings.work && leaseSupportOf(peer.capabilities, method);
     const joined = (held: readonly LocalFragmentState[]): void =>

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { Event } from '../../../src/coordinator/core/events.ts';
+import { joinRejection } from '../../../src/coordinator/core/membership.ts';
 import { entriesOf } from '../../../src/coordinator/core/persistent-map.ts';
 import { initialState } from '../../../src/coordinator/core/phases.ts';
 import { allIslands, islandOf } from '../../../src/coordinator/core/roster.ts';
@@ -52,6 +53,19 @@ describe('a single-use invitation', () => {
     expect(islandOf(state.islands, 'a')).toMatchObject({ key: 'new A', invitation: 'i' });
     expect(islandOf(state.islands, 'b')).toMatchObject({ key: '', invitation: null });
   });
+});
+
+it('the islands that have left under one invitation leave half of the names to other invitations', () => {
+  const names = [...'abcde'];
+  const joins = names.map((name) => joined(name, name, 'public', 1_000));
+  const leaves = names.map((island): Event => ({ kind: 'left', island, reason: 'closed', because: 'connection-lost' }));
+  const { state } = stateAfter(...joins, ...leaves);
+  const answerTo = (island: string, id: string, maxIslands: number) =>
+    joinRejection(state, { island, key: island, invitation: { id, uses: 1_000 } }, maxIslands)?.what;
+  expect(answerTo('f', 'public', 10)).toMatch(/^Too many islands have joined with this invitation/);
+  expect([answerTo('f', 'public', 11), answerTo('f', 'other', 10), answerTo('a', 'public', 10)]).toEqual(
+    Array(3).fill(undefined),
+  );
 });
 
 it('forgetting keys also forgets invitation counts and revocations', () => {

@@ -1,8 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { afterEach, describe, expect, it, vi } from 'vitest';
+import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { WorkerAggregation } from '../../../src/coordinator/aggregation/worker-aggregation.ts';
 import { islandOf } from '../../../src/coordinator/core/roster.ts';
 import { JoinRequests } from '../../../src/coordinator/server/join-requests.ts';
+import { NewNames } from '../../../src/coordinator/server/new-names.ts';
 import type { Hello, Peer } from '../../../src/coordinator/server/peer.ts';
 import { type Identity, newIdentity } from '../../../src/protocol/identity.ts';
 import { ADMIN, FRAGMENT, FRESH, type Hosted, hosted, Puppet } from '../hosted.ts';
@@ -36,6 +37,28 @@ const letIn = async (name: string, invitation: string | null, identity?: Promise
   await Promise.race([island.hears('admitted'), island.hears('refused')]);
   return island;
 };
+
+it('an address whose islands keep leaving gets no further names, while its islands and other addresses still join', async () => {
+  run = await hosted();
+  const invitation = await run.invite({ uses: 1_000_000 });
+  const first = puppet('first');
+  await first.hello(invitation);
+  await first.hears('welcome');
+  // Of the 32,000 names, eight remain.
+  const requireRoom = NewNames.prototype.requireRoom;
+  const spy = vi.spyOn(NewNames.prototype, 'requireRoom').mockImplementation(function (this: NewNames, address, now) {
+    requireRoom.call(this, address, { islands: { ...now.islands, all: { ...now.islands.all, size: 31_992 } } });
+  });
+  onTestFinished(() => spy.mockRestore());
+  const answerTo = async (...args: Parameters<typeof letIn>) => (await letIn(...args)).told.at(-1)!;
+  expect((await answerTo('beside-first', invitation)).kind).toBe('admitted');
+  first.close();
+  await expect.poll(() => islandOf(run.server.state.islands, 'first')?.status).toBe('gone');
+  expect(await answerTo('second', invitation)).toMatchObject({ what: expect.stringContaining('no further names') });
+  expect((await answerTo('first', null, first.identity)).kind).toBe('admitted');
+  const names = spy.mock.contexts[0] as NewNames;
+  expect(() => names.requireRoom('192.0.2.1', run.server.state)).not.toThrow();
+});
 
 describe('an admitted island that has not sent resume', () => {
   it('cannot join if its invitation is revoked meanwhile', async () => {

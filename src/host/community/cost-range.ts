@@ -7,7 +7,7 @@
  * - **The factor.** With leases of similar models it is log-normal around the machine's record, with the scatter of the
  *   fleet's leases. Without them it lies between a machine that beats its speed test and the limit of its bid.
  * - **The machines.** The forecast holds unless this job or one ahead of it loses a machine, which is as likely as in
- *   the recent leases. The job then goes where the server's recent work went.
+ *   the recent leases. The job then goes where the server's recent work went, and to as many machines as planned.
  */
 
 import { normalCdf } from '../../energy/grid/noise.ts';
@@ -61,15 +61,14 @@ export function costEstimateOf(
     (recent.filter(({ wasCut }) => wasCut).length + PRIOR_CUTS.share * PRIOR_CUTS.leases) /
     (recent.length + PRIOR_CUTS.leases);
   const planned = recent.length === 0 ? 1 : (1 - cutShare) ** (1 + jobsAhead);
-  const [tokens, recentS] = [sumOf(shares, (each) => each.tokens), sumOf(recent, ({ trainedS }) => trainedS)];
   const variance = pooledVariance(fits);
+  // In equal time, a slow machine takes fewer jobs than a fast one.
+  const capacityOf = (fit: OfferFit): number => fit.tokensPerS * sumOf(recentOf(fit), ({ trainedS }) => trainedS);
   const outcomes = [
     ...outcomesOf(shares, planned, variance, isModelled),
-    ...fits.flatMap((fit) => {
-      const probability = ((1 - planned) * sumOf(recentOf(fit), ({ trainedS }) => trainedS)) / recentS;
-      const share = { fit, tokens, costMicro: tokens * fit.microPerToken };
-      return probability > 0 ? outcomesOf([share], probability, variance, isModelled) : [];
-    }),
+    ...otherPlacements(shares, fits, capacityOf).flatMap(({ share, probability }) =>
+      outcomesOf([share], (1 - planned) * probability, variance, isModelled),
+    ),
   ];
   const medianMicro = Math.round(quantileOf(outcomes, 0.5)) || Math.min(1, costMicro);
   return {
@@ -77,6 +76,26 @@ export function costEstimateOf(
     lowMicro: Math.min(medianMicro, Math.floor(quantileOf(outcomes, TAIL.probability))),
     highMicro: Math.max(medianMicro, Math.ceil(quantileOf(outcomes, 1 - TAIL.probability))),
   };
+}
+
+/**
+ * The job's cost if the forecast fails, with one case for each machine that has worked lately. A job on k machines pays
+ * the mean of their prices, which scatters √k times less than the price of one.
+ */
+function otherPlacements(
+  planned: readonly WorkShare[],
+  fits: readonly OfferFit[],
+  capacityOf: (fit: OfferFit) => number,
+): readonly { readonly share: WorkShare; readonly probability: number }[] {
+  const [tokens, capacity] = [sumOf(planned, (each) => each.tokens), sumOf(fits, capacityOf)];
+  const machines = tokens === 0 ? 1 : tokens ** 2 / sumOf(planned, (each) => each.tokens ** 2);
+  const meanPrice = sumOf(fits, (fit) => capacityOf(fit) * fit.microPerToken) / capacity;
+  return fits
+    .filter((fit) => capacityOf(fit) > 0)
+    .map((fit) => {
+      const price = Math.max(0, meanPrice + (fit.microPerToken - meanPrice) / Math.sqrt(machines));
+      return { share: { fit, tokens, costMicro: tokens * price }, probability: capacityOf(fit) / capacity };
+    });
 }
 
 /** The variance of one lease's log cost around its machine's mean. One machine has too few leases to tell. */

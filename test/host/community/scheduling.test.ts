@@ -421,6 +421,22 @@ describe('a quote', () => {
     expect(behind!.highMicro).toBeGreaterThan(18_000);
   });
 
+  it('has a narrower range for a job that averages the prices of several machines', () => {
+    const priced = (times: number) => ({ perHourMicro: times * OFFER.perHourMicro });
+    const server = serverWith({ P: priced(1), Q: priced(1), R: priced(3), S: priced(3) }, {}, {}, {}, {});
+    server.run(600);
+    const [single, spread] = [1, 4].map((islands) => {
+      const { forecast, likelyFits: fits } = server.quote({ seconds: 2_400, wants: { islands } });
+      return costEstimateOf(forecast!, { fits, jobsAhead: 6 }, BEGIN_S);
+    });
+    // 2,400 s cost 24,000 on a cheap machine, and 72,000 on an expensive one.
+    expect(single!.lowMicro).toBeLessThan(24_000);
+    expect(single!.highMicro).toBeGreaterThan(72_000);
+    expect(spread!.lowMicro).toBeGreaterThan(30_000);
+    expect(spread!.highMicro).toBeLessThan(69_000);
+    expect(spread!.medianMicro / 48_000).toBeCloseTo(1, 1);
+  });
+
   it('promises nothing without offers or beyond 90 days', () => {
     expect(serverWith({}).quote().forecast).toBeUndefined();
     expect(serverWith({ P: {} }).quote({ seconds: 91 * DAY_S }).forecast).toBeUndefined();

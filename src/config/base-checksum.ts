@@ -7,13 +7,14 @@ import { isDownloadedModel, publishedHashes, publishedHashesSavedMs } from '../h
 import { baseHashesFolder } from '../island/node/storage/local-base.ts';
 import { fingerprintOf } from '../island/node/storage/verified-bases.ts';
 import { ADAPTER_CONFIG, ADAPTER_WEIGHTS } from '../ml/models/adapter-config.ts';
-import { configReader } from '../ml/models/config-reader.ts';
+import { readConfig } from '../ml/models/config-file.ts';
 import { isAdapterFolder } from '../ml/models/model-folder.ts';
-import { readText, weightFiles } from '../ml/models/shards.ts';
+import { weightFiles } from '../ml/models/shards.ts';
 import { orUndefined } from '../util/attempt.ts';
 import { explainSystemError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { readRebuildable } from '../util/json-file.ts';
+import { parsedFile } from '../util/parsed-files.ts';
 import { stateFolder } from '../util/state-folder.ts';
 
 const CHUNK_BYTES = 2 ** 22;
@@ -32,7 +33,7 @@ export function modelChecksum(chain: readonly string[]): string {
   for (const folder of chain) {
     const isAdapter = isAdapterFolder(folder);
     const file = path.join(folder, isAdapter ? ADAPTER_CONFIG : 'config.json');
-    const settings = Object.entries(configReader(readText(file), file).json).filter(([key]) => !PROVENANCE.has(key));
+    const settings = Object.entries(readConfig(file).json).filter(([key]) => !PROVENANCE.has(key));
     hash.update(JSON.stringify(settings.toSorted(([a], [b]) => (a < b ? -1 : 1))));
     for (const weights of isAdapter ? [path.join(folder, ADAPTER_WEIGHTS)] : weightFiles(folder))
       hash.update(weightsChecksum(weights));
@@ -41,7 +42,8 @@ export function modelChecksum(chain: readonly string[]): string {
 }
 
 /** The SHA-256 of one file of weights. @throws HelioError if it cannot be read */
-export const weightsChecksum = (file: string): string => listedChecksum(file) ?? cachedChecksum(file);
+export const weightsChecksum = (file: string): string =>
+  parsedFile(file, () => listedChecksum(file) ?? cachedChecksum(file), 'checksum');
 
 /** The Hub's hash of a downloaded file that has not been written to since. */
 function listedChecksum(file: string): string | undefined {

@@ -3,11 +3,11 @@ import path from 'node:path';
 import { fetchHubModel, hubModelOf, isDownloadedModel, nameOfModel, placeOfModel } from '../hub/model.ts';
 import { ADAPTER_CONFIG, ADAPTER_WEIGHTS, readAdapterConfig } from '../ml/models/adapter-config.ts';
 import { applyAdapter } from '../ml/models/apply-adapter.ts';
-import { configReader, unusableModel } from '../ml/models/config-reader.ts';
+import { readConfig } from '../ml/models/config-file.ts';
+import { unusableModel } from '../ml/models/config-reader.ts';
 import { type OpenedModel, openWeights } from '../ml/models/hugging-face.ts';
 import { isLanguage, type ModelConfig, readModelConfig } from '../ml/models/model.ts';
 import { isAdapterFolder } from '../ml/models/model-folder.ts';
-import { readText } from '../ml/models/shards.ts';
 import { withVocabulary } from '../ml/models/vocabulary.ts';
 import { openSafetensors } from '../ml/tensor/safetensors-file.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
@@ -219,7 +219,7 @@ export function readFolderConfig(folder: string): ModelConfig {
   const chain = modelChain(folder);
   const file = path.join(chain.at(-1)!, 'config.json');
   try {
-    return readModelConfig(configReader(readText(file), file));
+    return readModelConfig(readConfig(file));
   } catch (error) {
     throw asBaseOf(chain.at(-2), error);
   }

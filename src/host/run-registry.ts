@@ -24,6 +24,7 @@ import { lockFolder } from '../run-folder/run-lock.ts';
 import { removeRunFolder } from '../run-folder/run-secrets.ts';
 import { HelioError } from '../util/errors.ts';
 import { ifDamaged } from '../util/json-file.ts';
+import { holdParsedFiles } from '../util/parsed-files.ts';
 import { cancelledError } from '../util/process-pool.ts';
 import { SettingError } from '../util/setting-error.ts';
 import { tenantOfRun } from './auth/visitor.ts';
@@ -176,15 +177,26 @@ export class RunRegistry implements Runs {
     place?: 'local' | 'market',
     dataRoots = this.#options.dataRoots,
   ): ReturnType<Runs['submit']> {
-    const { runs, isLasting } = this.#options;
-    if (!isLasting)
+    if (!this.#options.isLasting)
       throw new HelioError(
         'HELIO-1006',
         'This host serves a single run and does not accept submissions.',
         'Start a host that does: `heliotrope serve`, without a run file.',
       );
     const reader = new Reader();
-    const read = await reader.call('submitted', [submission, dataRoots]);
+    const { job, config } = await reader.call('submitted', [submission, dataRoots]);
+    const release = holdParsedFiles(config);
+    return this.#startSubmitted(submission, job, reader, check, place).finally(release);
+  }
+
+  async #startSubmitted(
+    submission: Submission,
+    read: Job,
+    reader: Reader,
+    check: ((job: Job) => Promise<Job> | Promise<void>) | undefined,
+    place: 'local' | 'market' | undefined,
+  ): ReturnType<Runs['submit']> {
+    const { runs } = this.#options;
     const throwAtLine = async (error: unknown): Promise<never> => {
       if (error instanceof SettingError) await reader.call('locate', [error.toJSON(), error.keys, submission]);
       throw error;
@@ -433,7 +445,7 @@ export class RunRegistry implements Runs {
     const hosted = this.#runs.get(run);
     if (hosted !== undefined && request.method === 'POST') return hosted.describe(request);
     const stage = hosted?.stage;
-    if (stage?.kind === 'awaiting') return stage.model.take(request).then(() => undefined);
+    if (stage?.kind === 'awaiting') return stage.model.take(request, preparerIn(hosted!.reader)).then(() => undefined);
     throw stage === undefined
       ? new Refused(404, 'HELIO-1005', `There is no run ${run} here.`, 'Ask its host for a new invitation.')
       : new Refused(

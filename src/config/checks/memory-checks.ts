@@ -1,4 +1,3 @@
-import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { placeOfModel } from '../../hub/model.ts';
 import {
@@ -9,6 +8,7 @@ import {
   type ParameterCounts,
 } from '../../island/core/memory-need.ts';
 import { requireMemory } from '../../ml/engine/machine-memory.ts';
+import { readConfig } from '../../ml/models/config-file.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 
 /** Rejects a run that does not fit in this machine's memory. `folder` is the base of the job's relative paths. */
@@ -21,12 +21,12 @@ export function countsOf(job: Job, folder: string): ParameterCounts | undefined 
   if (base === undefined || config !== undefined) return minParameterCounts(job);
   let read: Job['model']['config'];
   try {
-    read = JSON.parse(readFileSync(path.join(placeOfModel(base, folder), 'config.json'), 'utf8'));
+    read = readConfig(path.join(placeOfModel(base, folder), 'config.json')).json as Job['model']['config'];
   } catch {
     // An unreadable config.json is reported later, when the base model is loaded.
     return undefined;
   }
-  return minParameterCounts({ ...job, model: { ...job.model, config: read ?? undefined } });
+  return minParameterCounts({ ...job, model: { ...job.model, config: read } });
 }
 
 /** @param trained the exact count, once the data have been read @throws HelioError HELIO-2003 */

@@ -18,13 +18,7 @@ import { ThreadClient } from '../../util/threads.ts';
 import { ConfigMismatchCheck } from './config-mismatch.ts';
 import { DiskSpaceMonitor } from './disk-space.ts';
 import { HOST_TIMEOUT_MS } from './failure-detector.ts';
-import {
-  maxReplicaBytes,
-  type RestoredFiles,
-  renewFolder,
-  requireParsableRunFile,
-  restoreFolder,
-} from './folder-copy.ts';
+import { maxReplicaBytes, type RestoredFiles, readTakenRunFile, renewFolder, restoreFolder } from './folder-copy.ts';
 import { OwnedRun } from './owned-run.ts';
 import type { ClusterSnapshot } from './presence.ts';
 import { Statements } from './sql-connection.ts';
@@ -268,7 +262,7 @@ export class Cluster {
     try {
       const files = await filesOf(this.ask, run.copy);
       const restored = await restoreFolder(folder, run, files, this.#blobsOf(run.copy));
-      requireParsableRunFile(path.join(folder, 'run.yaml'));
+      await readTakenRunFile(folder);
       return this.#own(taken, restored);
     } catch (error) {
       await releaseRun(this.ask, taken);

@@ -13,7 +13,7 @@ import path from 'node:path';
 import { z } from 'zod';
 import { isArchivedFile } from '../../artifacts/archive/archive-file.ts';
 import { movePaths } from '../../config/job-paths.ts';
-import { readRunFile, writeRunFile } from '../../config/run-file.ts';
+import { readRunFile, storedJobOf, writeRunFile } from '../../config/run-file.ts';
 import { type BlobStore, hashOf } from '../../coordinator/store/blobs.ts';
 import { isCheckFile, REPLICA_MARK } from '../../run/verification/steps/check-files.ts';
 import { readHosting, writeHosting } from '../../run-folder/hosting-file.ts';
@@ -24,7 +24,10 @@ import { findSecrets, isRunSecret, secretFile, separateSecrets } from '../../run
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
+import { adoptParsedFiles } from '../../util/parsed-files.ts';
 import { renamePath } from '../../util/platform/files.ts';
+import { Reader } from '../new-run/reader.ts';
+import { readStoredRunFile } from '../new-run/run-preparer.ts';
 import type { SharedRun } from './tables.ts';
 
 /**
@@ -119,7 +122,7 @@ export class FolderCopy {
     const known = before?.inode === now.inode && isLog(file) ? piecesOf(before.content) : [];
     const content =
       file === 'run.yaml'
-        ? textOf(new TextEncoder().encode(portableRunFile(folder)))
+        ? textOf(new TextEncoder().encode(await portableRunFile(folder)))
         : await this.#store(place, isRunSecret(file), known);
     if (!(await this.#target.write(file, JSON.stringify(content)))) return;
     this.#copied.set(file, { ...now, content });
@@ -184,9 +187,9 @@ const checkFilesIn = (folder: string, suffix: string): readonly string[] =>
     .filter((file) => isCheckFile(file) && file.endsWith(suffix));
 
 /** The run file with absolute paths, which stay valid wherever the folder is restored. */
-function portableRunFile(folder: string): string {
-  const { job } = readRunFile(path.join(folder, 'run.yaml'));
-  return writeRunFile(movePaths(job, (file) => path.resolve(folder, file)));
+async function portableRunFile(folder: string): Promise<string> {
+  await readStoredRunFile(new Reader(), folder);
+  return writeRunFile(movePaths(storedJobOf(folder), (file) => path.resolve(folder, file)));
 }
 
 /**
@@ -288,17 +291,28 @@ async function writeFiles(
   return restored;
 }
 
-/** @throws HelioError HELIO-3007 if the run file does not parse: the previous owner, which accepted it, was newer */
+/**
+ * Has a reader parse the run file of a run that this host takes over.
+ * @throws HelioError HELIO-3007 if it is invalid: the previous owner, which accepted it, was newer
+ */
+export const readTakenRunFile = (folder: string): Promise<void> =>
+  new Reader().call('takenJob', [folder]).then(adoptParsedFiles, refuseNewerRunFile);
+
+/** @deprecated Use {@link readTakenRunFile}. */
 export function requireParsableRunFile(runFile: string): void {
   try {
     readRunFile(runFile);
   } catch (error) {
-    // Other errors are reported when the run resumes.
-    if (!(error instanceof HelioError && error.code === 'HELIO-1001')) return;
-    throw new HelioError(
-      'HELIO-3007',
-      `Another version of Heliotrope started this run: ${error.what}`,
-      'Update this host. Until then, only a newer host can resume the run.',
-    );
+    refuseNewerRunFile(error);
   }
+}
+
+function refuseNewerRunFile(error: unknown): void {
+  // Other errors are reported when the run resumes.
+  if (!(error instanceof HelioError && error.code === 'HELIO-1001')) return;
+  throw new HelioError(
+    'HELIO-3007',
+    `Another version of Heliotrope started this run: ${error.what}`,
+    'Update this host. Until then, only a newer host can resume the run.',
+  );
 }

@@ -1,10 +1,12 @@
 /** The calls of `reader.ts`. A process is reused for other users, so each call closes what it opens. */
 
 import path from 'node:path';
+import { weightsChecksum } from '../../config/base-checksum.ts';
+import { countsOf } from '../../config/checks/memory-checks.ts';
 import { atSettingLine } from '../../config/checks/setting-lines.ts';
 import { movePaths, moveTokenizerPaths } from '../../config/job-paths.ts';
 import { openBase } from '../../config/model-chain.ts';
-import { parseRunFile, storedJobOf, writeRunFile } from '../../config/run-file.ts';
+import { parseRunFile, readRunFile, storedJobOf, writeRunFile } from '../../config/run-file.ts';
 import { type Submission, submittedJob } from '../../config/submitted-run.ts';
 import { factsOf } from '../../data/lazy-tokenizer.ts';
 import { tokenizerOf } from '../../data-loading/preparation.ts';
@@ -16,6 +18,9 @@ import type { RunDescription } from '../../run/checkpoints/run-description.ts';
 import { IN_THIS_PROCESS } from '../../run/lifecycle/preparer.ts';
 import { hostedWorkloadOf } from '../../run/market/workload.ts';
 import { matchModel } from '../../run/model-upload/model-description.ts';
+import { companionFilesOf } from '../../run/prepare/external/described-model.ts';
+import { openWeightFiles, weightFilesAt } from '../../run/prepare/external/open-model.ts';
+import { type InitialModel, openExternalRun } from '../../run/prepare/external/prepare-external.ts';
 import { keyWarnings } from '../../run/prepare/key-warnings.ts';
 import { type ErrorJson, HelioError } from '../../util/errors.ts';
 import { type ParsedFile, recordParsedFiles } from '../../util/parsed-files.ts';
@@ -55,6 +60,11 @@ const calls = {
   sweep: readTenantSweep,
   keyWarnings,
   storedJob: parsedRunFile,
+  /** Like `storedJob`, but also refuses rules that this host does not know. */
+  takenJob(folder: string): readonly ParsedFile[] {
+    readRunFile(path.join(folder, 'run.yaml'));
+    return parsedRunFile(folder);
+  },
   /** Throws an error about settings again, with their line in the run file. */
   locate({ code, what, remedy }: ErrorJson, keys: readonly string[], { name, file }: Submission): never {
     throw atSettingLine(new SettingError(keys, what, remedy, code), `${name}.yaml`, file);
@@ -95,29 +105,42 @@ const calls = {
     requireBuiltin(job);
     return writeRunFile(job);
   },
-  async submitted(submission: Submission, roots: readonly string[]): Promise<Job> {
+  async submitted(submission: Submission, roots: readonly string[]) {
     const job = await submittedJob(submission, roots);
     requireSmallJob(job);
-    return job;
+    // For the host's checks of its memory.
+    return { job, config: recordParsedFiles(() => countsOf(job, '/')) };
   },
   resumedJob: async (folder: string) => ({ job: await IN_THIS_PROCESS.readJob(folder), stored: parsedRunFile(folder) }),
   async prepare(job: Job, dataFolder: string, isResumed: boolean) {
     const { tokenizer, base: _, close, ...prepared } = await IN_THIS_PROCESS.prepare(job, dataFolder, isResumed);
     close?.();
     const hasBase = prepared.job.model.base !== undefined;
-    const headers = hasBase ? recordParsedFiles(() => openBase(prepared.job, dataFolder).close()) : [];
-    return { ...prepared, tokenizer: tokenizer && factsOf(tokenizer), headers };
+    const parsed = hasBase ? recordParsedFiles(() => openBase(prepared.job, dataFolder).close()) : [];
+    return { ...prepared, tokenizer: tokenizer && factsOf(tokenizer), parsed };
   },
+  prepareExternal: (job: Job, dataFolder: string, initial: InitialModel, isResumed: boolean) =>
+    recordParsedFiles(() => {
+      openExternalRun(job, dataFolder, initial, isResumed).close?.();
+      // A session records these checksums.
+      if (job.model.weights !== undefined) for (const file of weightFilesAt(initial.place)) weightsChecksum(file);
+    }),
   async savePreparation(folder: string, run: RunDescription): Promise<readonly ParsedFile[]> {
     const tokenizer = run.preparation.kind === 'text' ? tokenizerOf(run.preparation) : undefined;
     await IN_THIS_PROCESS.save(folder, { ...run, tokenizer, base: undefined });
     return parsedRunFile(folder);
   },
   workload: (folder: string) => hostedWorkloadOf(storedJobOf(folder), folder),
-  matchModel: async (upload: string, place: string | undefined) => ({
-    model: await matchModel(upload, place),
-    headers: recordParsedFiles(() => openSafetensors(upload).close()),
-  }),
+  async matchModel(upload: string, place: string | undefined) {
+    const model = await matchModel(upload, place);
+    const parsed = recordParsedFiles(() => {
+      openSafetensors(upload).close();
+      const weights = place === undefined ? undefined : openWeightFiles(place);
+      weights?.close();
+      companionFilesOf(model, weights);
+    });
+    return { model, parsed };
+  },
 };
 export type ReaderCalls = typeof calls;
 

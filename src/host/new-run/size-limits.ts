@@ -1,19 +1,24 @@
 /**
- * A host's main thread holds a run's settings and its base model's list of tensors, which a reader has parsed. So the
- * reader checks their sizes first.
+ * A host's main thread holds a run's settings, and its base model's configuration and list of tensors, which a reader has
+ * parsed. So the reader checks their sizes first.
  */
 import { closeSync, openSync, readdirSync, readSync } from 'node:fs';
 import path from 'node:path';
 import { modelChain } from '../../config/model-chain.ts';
 import { writeRunFile } from '../../config/run-file.ts';
 import { placeOfModel } from '../../hub/model.ts';
+import { ADAPTER_CONFIG } from '../../ml/models/adapter-config.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
+import { bytesOf } from '../../util/files.ts';
 import { bytes } from '../../util/format.ts';
 
 /** About 100,000 tensors. A dense 70 B model has 700. */
 const MAX_HEADER_BYTES = 2 ** 24;
+
+/** A published model's has a few kilobytes, or a few hundred with a list of quantized modules. */
+const MAX_CONFIG_BYTES = 2 ** 20;
 
 /** Aliases, indentation and absolute paths can make the stored file far larger than the submitted one. */
 const MAX_RUN_FILE_CHARS = 2 ** 20;
@@ -42,7 +47,17 @@ export function requireSmallJob(job: Job): void {
     );
   const { base } = job.model;
   if (base === undefined) return;
-  const files = modelChain(placeOfModel(base, '/')).flatMap((folder) =>
+  const chain = modelChain(placeOfModel(base, '/'));
+  for (const name of ['config.json', ADAPTER_CONFIG]) {
+    const size = Math.max(...chain.map((folder) => bytesOf(path.join(folder, name))));
+    if (size > MAX_CONFIG_BYTES)
+      throw new HelioError(
+        'HELIO-3001',
+        `The ${name} of ${base} has ${bytes(size)}, and a host reads at most ${bytes(MAX_CONFIG_BYTES)}.`,
+        'Remove the keys that the model does not use.',
+      );
+  }
+  const files = chain.flatMap((folder) =>
     (orUndefined(() => readdirSync(folder)) ?? [])
       .filter((name) => name.endsWith('.safetensors'))
       .map((name) => path.join(folder, name)),

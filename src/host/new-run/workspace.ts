@@ -26,6 +26,7 @@ import { type HostVerification, withHostVerification } from './host-verification
 import { requireBuiltin } from './preview.ts';
 import { Reader } from './reader.ts';
 import type { ReaderCalls } from './reader-process.ts';
+import { readStoredRunFile } from './run-preparer.ts';
 import type { Account, DataList, Draft, EstimateLine, Preview } from './schema.ts';
 
 /** A trial run of a model that is too large for this machine could otherwise run for hours. */
@@ -108,15 +109,21 @@ export class Workspace {
     return runCommandProcess(['train', file, '--dry-run'], say, signal);
   }
 
-  removeUpload(name: string): Promise<void> {
-    return this.data.remove(name, (file) => listRuns(this.#runs).find((run) => this.#needs(run, file)));
+  async removeUpload(name: string): Promise<void> {
+    for (const run of this.#unfinishedRuns()) await readStoredRunFile(this.reader, path.join(this.#runs, run));
+    // A run may have started meanwhile.
+    await this.data.remove(name, (file) => this.#unfinishedRuns().find((run) => this.#needs(run, file)));
   }
 
-  /** Whether an unfinished run reads `file`, a file inside it, or a folder that contains it. */
+  /** A run whose stage is unknown may still need its files. */
+  #unfinishedRuns(): readonly string[] {
+    const stageOf = (run: string) => unlessDamaged(() => readHosting(path.join(this.#runs, run))?.stage ?? 'over');
+    return listRuns(this.#runs).filter((run) => stageOf(run) !== 'over');
+  }
+
+  /** Whether a run reads `file`, a file inside it, or a folder that contains it. */
   #needs(run: string, file: string): boolean {
     const folder = path.join(this.#runs, run);
-    // A run whose stage is unknown may still need its files.
-    if (unlessDamaged(() => readHosting(folder)?.stage ?? 'over') === 'over') return false;
     const isWithin = (inner: string, outer: string): boolean => `${inner}${path.sep}`.startsWith(outer + path.sep);
     let isNeeded = false;
     movePaths(storedJobOf(folder), (named) => {

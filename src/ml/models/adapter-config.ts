@@ -1,9 +1,10 @@
 import path from 'node:path';
 import { runInNewContext } from 'node:vm';
 import type { HelioError } from '../../util/errors.ts';
-import { configReader, unusableModel } from './config-reader.ts';
+import { parsedFile } from '../../util/parsed-files.ts';
+import { readConfig } from './config-file.ts';
+import { unusableModel } from './config-reader.ts';
 import { MAX_MODEL_VOCABULARY } from './decoder.ts';
-import { readText } from './shards.ts';
 
 /** Reads the `adapter_config.json` of PEFT. Targets are not read, because the tensors show them. */
 
@@ -58,7 +59,7 @@ export const unusableAdapter = (file: string, detail: string): HelioError =>
 /** @throws HelioError HELIO-3001 unless it is a LoRA adapter of a causal language model that can be merged */
 export function readAdapterConfig(folder: string): AdapterConfig {
   const file = path.join(folder, ADAPTER_CONFIG);
-  const config = configReader(readText(file), file);
+  const config = readConfig(file);
   const { json } = config;
   if ((json.task_type ?? 'CAUSAL_LM') !== 'CAUSAL_LM')
     throw unusableModel(
@@ -116,8 +117,7 @@ const areTokenIds = (ids: unknown): ids is readonly number[] =>
 /** Finds the first pattern that matches the end of a module's name, from a dot on. */
 function patternFinder(patterns: readonly string[], file: string): (module: string) => string | undefined {
   let remainingMs = PATTERN_TIMEOUT_MS;
-  return (module) => {
-    if (patterns.length === 0) return undefined;
+  const match = (module: string): string | undefined => {
     const find = () => patterns.find((pattern) => new RegExp(`(^|\\.)(${pattern})$`).test(module));
     const startMs = performance.now();
     try {
@@ -128,4 +128,5 @@ function patternFinder(patterns: readonly string[], file: string): (module: stri
       remainingMs -= performance.now() - startMs;
     }
   };
+  return (module) => (patterns.length === 0 ? undefined : parsedFile(file, () => match(module), `alpha of ${module}`));
 }

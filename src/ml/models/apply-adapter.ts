@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
+import { parsedFile } from '../../util/parsed-files.ts';
 import type { ParameterSpec } from '../tensor/parameters.ts';
 import { openSafetensors } from '../tensor/safetensors-file.ts';
 import { readRow, withRows } from '../tensor/table-rows.ts';
@@ -96,7 +97,8 @@ export function applyAdapter(folder: string, base: OpenedModel, baseName: string
       for (const id of ids) tokenIds.add(id);
     }
     const [table, head] = [sources.get(embedding.name)!, sources.get(HEAD)!];
-    const tied = wasTied && ((config.keepsTied && !patches.has(HEAD)) || haveEqualValues(table, head));
+    const areEqual = () => parsedFile(path.join(folder, ADAPTER_WEIGHTS), () => haveEqualValues(table, head), 'tied');
+    const tied = wasTied && ((config.keepsTied && !patches.has(HEAD)) || areEqual());
     if (wasTied && !tied && tokenIds.size > 0) changes.set(HEAD, 'replaced');
     if (tied) sources.delete(HEAD);
     else if (head.shape[0] !== table.shape[0])

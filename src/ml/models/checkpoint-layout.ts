@@ -1,10 +1,11 @@
+import { parsedFile } from '../../util/parsed-files.ts';
 import { elementsOf, type ParameterArrays } from '../tensor/parameters.ts';
 import { FLOAT_TYPES } from '../tensor/safetensors.ts';
 import { inStoredPrecision, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
 import { concatenated, haveEqualValues, sliceOf } from '../tensor/tensor-views.ts';
-import { type ConfigReader, objectReader, unusableModel, withTaggedFloats } from './config-reader.ts';
+import { readConfigKeepingFloats } from './config-file.ts';
+import { type ConfigReader, objectReader, unusableModel } from './config-reader.ts';
 import { markConcatenated } from './published.ts';
-import { readText } from './shards.ts';
 import { patternOf, type StoredParts, storedPartsOf } from './stored-names.ts';
 import { blockOf, compactShapes, describeTensors } from './tensor-shapes.ts';
 import { isWrapper, type JsonObject, UNSAFE_KEY } from './text-config.ts';
@@ -67,7 +68,7 @@ export function readTextModel(
 ): TextModel {
   const parts = partsOf(stored, described, folder);
   const [embedding, head] = [embeddingOf(modelTypeOf(described)), HEAD].map((name) => parts.get(name)!.names[0]!);
-  const tied = described.tied && !hasOwnHead(stored.get(head!), stored.get(embedding!)!);
+  const tied = described.tied && !hasOwnHead(stored.get(head!), stored.get(embedding!)!, config.file);
   const wanted = [...parts].filter(([name]) => !(tied && name === HEAD));
   const sources = new Map(wanted.map(([name, each]) => [name, sourceAt(each, name, stored, folder)]));
   const places = new Map([...parts].map(([name, each]) => [name, placeOf(each, stored)]));
@@ -79,12 +80,18 @@ export function readTextModel(
   if (others.size > 0)
     notices.push(`The text model does not use ${describeTensors([...others.keys()])}. Exports keep them unchanged.`);
   const model = { ...described, ...readTransformersConfig(text, shapes) };
-  return { model, sources, layout: { config: parseKeepingFloats(readText(config.file)), places, others }, notices };
+  return { model, sources, layout: { config: readConfigKeepingFloats(config.file), places, others }, notices };
 }
 
-/** Even if config.json says tied, `transformers` uses a stored head that differs from the embedding. */
-export const hasOwnHead = (head: TensorSource | undefined, embedding: TensorSource): boolean =>
-  head !== undefined && (head.stored !== undefined || !haveEqualValues(head, embedding));
+/**
+ * Even if config.json says tied, `transformers` uses a stored head that differs from the embedding.
+ * @param configFile identifies the model to a host, whose reader has compared the gigabytes
+ */
+export function hasOwnHead(head: TensorSource | undefined, embedding: TensorSource, configFile?: string): boolean {
+  if (head === undefined || head.stored !== undefined) return head !== undefined;
+  const differs = (): boolean => !haveEqualValues(head, embedding);
+  return configFile === undefined ? differs() : parsedFile(configFile, differs, 'own head');
+}
 
 /** The stored tensors of each parameter. The head is always listed, because an adapter may untie it. */
 function partsOf(stored: Tensors, described: TransformersConfig, folder: string): ReadonlyMap<string, StoredParts> {
@@ -174,14 +181,6 @@ export function storedTensors(
     });
   });
   return new Map([...own, ...others].map(([name, source]) => [name, inStoredPrecision(source)]));
-}
-
-/** Keeps `30.0` as written. JavaScript would save it as `30`, and `transformers` rejects an integer in a float field. */
-function parseKeepingFloats(text: string): JsonObject {
-  const { rawJSON } = JSON as unknown as { rawJSON(source: string): object };
-  return JSON.parse(withTaggedFloats(text), (_, value: unknown, context?: { readonly source: string }) =>
-    Number.isInteger(value) && /[.e]/i.test(context!.source) ? rawJSON(context!.source) : value,
-  );
 }
 
 /** The text of config.json for {@link storedTensors}. @param dtype the type of the loaded model */

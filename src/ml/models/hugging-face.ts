@@ -6,7 +6,8 @@ import { FLOAT_TYPES, type Safetensors } from '../tensor/safetensors.ts';
 import { openSafetensors } from '../tensor/safetensors-file.ts';
 import { inStoredPrecision, LazyArrays, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
 import { hasOwnHead, readTextModel, storedConfig, storedTensors } from './checkpoint-layout.ts';
-import { type ConfigReader, configReader, unusableModel } from './config-reader.ts';
+import { readConfig } from './config-file.ts';
+import { type ConfigReader, unusableModel } from './config-reader.ts';
 import { dequantizationNotices, dequantized } from './dequantize.ts';
 import {
   huggingFaceConfigOf,
@@ -21,7 +22,7 @@ import {
 } from './model.ts';
 import { requireModelFolder } from './model-folder.ts';
 import { OpenedArrays, type Origin, originOf } from './origin.ts';
-import { readText, SHARD_BYTES, weightFiles, writingShards } from './shards.ts';
+import { SHARD_BYTES, weightFiles, writingShards } from './shards.ts';
 import { HEAD } from './transformers.ts';
 
 export interface SavedModel {
@@ -130,7 +131,7 @@ export function loadWeights(folder: string): SavedModel {
 export function openWeights(folder: string): OpenedModel {
   requireModelFolder(folder);
   const configFile = path.join(folder, 'config.json');
-  const config = configReader(readText(configFile), configFile);
+  const config = readConfig(configFile);
   const model = readModelConfig(config);
   const opened: Safetensors[] = [];
   const close = (): void => {
@@ -147,7 +148,7 @@ export function openWeights(folder: string): OpenedModel {
     }
     const sources = collect(folder, parametersOf(model), stored);
     const [embedding] = sources.values();
-    if (!isLanguage(model) || sources.has(HEAD) || !hasOwnHead(stored.get(HEAD), embedding!))
+    if (!isLanguage(model) || sources.has(HEAD) || !hasOwnHead(stored.get(HEAD), embedding!, configFile))
       return { model, parameters: new LazyArrays(sources), notices: ignored, close };
     const untied = { ...model, tied: false };
     const parameters = new LazyArrays(collect(folder, parametersOf(untied), stored));

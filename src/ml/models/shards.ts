@@ -12,7 +12,7 @@ import { unusableModel } from './config-reader.ts';
 
 /** Hugging Face weight files: `model.safetensors`, or `model-00001-of-0000N.safetensors` shards with an index. */
 
-/** Far above those of published models. A host parses the configuration of a user's model on its main thread. */
+/** Far above those of published models. */
 const MAX_CONFIG_BYTES = 2 ** 23;
 const MAX_INDEX_BYTES = 2 ** 25;
 

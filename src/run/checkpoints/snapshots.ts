@@ -14,6 +14,7 @@ import { inBackgroundProcess } from '../../util/background-process.ts';
 import { requireDiskSpace } from '../../util/disk-space.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
+import { hasForeignTokenizer } from '../prepare/foreign-tokenizer.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { type CardFacts, checkpointCard } from './checkpoint-card.ts';
 import { weightBlobs } from './run-checkpoint.ts';
@@ -62,7 +63,7 @@ interface Snapshot {
 
 export class Snapshots {
   readonly #options: SnapshotsOptions;
-  readonly #isInline: boolean;
+  readonly #isSmall: boolean;
   readonly #closed = new AbortController();
   readonly #snapshots = new Map<string, Snapshot>();
   /** One snapshot is written or deleted at a time, which bounds the memory and the disk space. */
@@ -71,7 +72,7 @@ export class Snapshots {
   constructor(options: SnapshotsOptions) {
     const { folder, prepared, maxInlineParameters = MAX_INLINE_PARAMETERS } = options;
     this.#options = options;
-    this.#isInline = prepared.parameterCount <= maxInlineParameters;
+    this.#isSmall = prepared.parameterCount <= maxInlineParameters;
     // Left by a process that was killed.
     for (const name of readdirSync(folder))
       if (name.startsWith(PREFIX) && !inUse.has(path.join(folder, name)))
@@ -94,7 +95,7 @@ export class Snapshots {
         if (isReleased) return;
         isReleased = true;
         if (--snapshot.readers > 0) return;
-        if (this.#isInline || this.#closed.signal.aborted) this.#drop(id, snapshot);
+        if (this.#isSmall || this.#closed.signal.aborted) this.#drop(id, snapshot);
         else snapshot.expiry = setTimeout(() => this.#drop(id, snapshot), LINGER_MS).unref();
       },
     };
@@ -150,7 +151,8 @@ export class Snapshots {
     try {
       await mkdir(out);
       const named = weightBlobs(blobs);
-      if (this.#isInline) await writeCheckpointModel(out, prepared, this.#options.blobs, named);
+      const isInline = this.#isSmall && !hasForeignTokenizer(prepared);
+      if (isInline) await writeCheckpointModel(out, prepared, this.#options.blobs, named);
       else await this.#writeInProcess(out, named);
       const card = facts && checkpointCard(out, prepared.job, { ...facts, parameters: prepared.parameterCount });
       if (card !== undefined) writeFileAtomic(path.join(out, 'README.md'), card);

@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { readRunFile, storeJob } from '../../config/run-file.ts';
+import { storedJobOf, storeJob } from '../../config/run-file.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
 import { totalStepsOf } from '../../protocol/run-file/job.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
@@ -11,10 +11,9 @@ import { HelioError } from '../../util/errors.ts';
  * @throws HelioError HELIO-1006 if steps do not limit the run, or if its sites agreed to its length
  */
 export function addSteps(folder: string, steps: number): void {
-  const file = path.join(folder, 'run.yaml');
   const unlock = lockFolder(folder);
   try {
-    const { job } = readRunFile(file);
+    const job = storedJobOf(folder);
     const isFederated = job.data.private || runKindOf(job).name === 'analytics';
     if (isFederated || isEndless(job.stop.steps))
       throw new HelioError(

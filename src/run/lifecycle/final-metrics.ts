@@ -13,7 +13,10 @@ import type { KeptModel } from '../checkpoints/best-model.ts';
 import { type HeldOutLoss, heldOutLoss, heldOutMetrics, type MetricsRequest } from '../checkpoints/held-out-metrics.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 
-/** Larger data are read in a thread, so that the host's other runs continue. Smaller ones take less than its start. */
+/**
+ * Larger data are read in a thread, so that the host's other runs continue. Smaller ones take less than its start,
+ * unless they are compressed, as a user's may be.
+ */
 const MAX_INLINE_BYTES = 2 ** 18;
 
 /**
@@ -77,7 +80,7 @@ const MEASURES = { heldOutLoss, heldOutMetrics };
 async function measure<Name extends keyof typeof MEASURES>(
   name: Name,
   { parameters: all, ...rest }: ModelRequest,
-  { job, dataFolder }: PreparedRun,
+  { job, dataFolder, isSubmitted }: PreparedRun,
 ): Promise<Awaited<ReturnType<(typeof MEASURES)[Name]>>> {
   type Result = Awaited<ReturnType<(typeof MEASURES)[Name]>>;
   const parameters = new Map(parametersOf(rest.model).map((each) => [each.name, all.get(each.name)!]));
@@ -88,7 +91,7 @@ async function measure<Name extends keyof typeof MEASURES>(
     validationFiles: validationFiles(job, dataFolder),
   };
   const sizes = [...request.files, ...request.validationFiles].map((file) => statSync(file));
-  if (sizes.every((file) => file.isFile() && file.size <= MAX_INLINE_BYTES))
+  if (isSubmitted !== true && sizes.every((file) => file.isFile() && file.size <= MAX_INLINE_BYTES))
     return (await MEASURES[name](request)) as Result;
   const thread = new ThreadClient(new URL('../checkpoints/metrics-thread', import.meta.url), 'metrics');
   try {

@@ -5,7 +5,7 @@ import { checkRl } from '../../config/checks/rl-checks.ts';
 import { withSettingLine } from '../../config/checks/setting-lines.ts';
 import { movePaths, storedTokenizer } from '../../config/job-paths.ts';
 import { storeJob } from '../../config/run-file.ts';
-import { fetchHubModel, placeOfModel } from '../../hub/model.ts';
+import { fetchHubModel } from '../../hub/model.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { withCheckedReward } from '../../rl/task.ts';
@@ -20,12 +20,7 @@ import { spillBytes } from '../../util/float-files.ts';
 import { portablePath } from '../../util/platform/files.ts';
 import { requireSpaceForModel } from '../checkpoints/save-model.ts';
 import { withOpenEncoding } from '../data/table-encoding.ts';
-import {
-  checkExternal,
-  initialModelOf,
-  prepareExternal,
-  reopenDescribed,
-} from '../prepare/external/prepare-external.ts';
+import { checkExternal, initialModelOf } from '../prepare/external/prepare-external.ts';
 import { prepareQuestion } from '../prepare/prepare-question.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { checkHubLogin } from '../publish/hub-pusher.ts';
@@ -152,20 +147,20 @@ async function prepare(job: Job, dataFolder: string, preparer: Preparer): Promis
       return closingOnError(prepared, () => withCheckedReward(prepared));
     }
     case 'external':
-      return prepareFromWeights(job, dataFolder);
+      return prepareFromWeights(job, dataFolder, preparer);
     case 'analytics':
       return prepareQuestion(kind.job, dataFolder);
   }
 }
 
 /** Prepares an external run from `model.weights`. @returns undefined if the run file names none */
-async function prepareFromWeights(job: Job, dataFolder: string): Promise<PreparedRun | undefined> {
+async function prepareFromWeights(job: Job, dataFolder: string, preparer: Preparer): Promise<PreparedRun | undefined> {
   checkRl(job);
   checkExternal(job);
   const { weights } = job.model;
   if (weights === undefined) return undefined;
   await fetchHubModel(weights, { isExternal: true });
-  return prepareExternal(job, dataFolder, { place: placeOfModel(weights, dataFolder), origin: 'state' });
+  return preparer.prepareExternal(job, dataFolder, initialModelOf(job, dataFolder)!, false);
 }
 
 async function reopen(
@@ -180,7 +175,11 @@ async function reopen(
   try {
     refuseLostRunId(folder);
     // Other readers of a run folder do not open the data, so epochs that the user has added are stored as steps.
-    if (job.stop.epochs !== undefined && 'prepared' in opened) storeJob(folder, opened.prepared.job);
+    if (job.stop.epochs !== undefined && 'prepared' in opened) {
+      storeJob(folder, opened.prepared.job);
+      // A host would otherwise parse the new file itself.
+      await preparer.readJob(folder);
+    }
     const secretsNotice = separateSecretsOnResume(folder);
     return 'prepared' in opened ? { ...opened, awaitedIslands, secretsNotice } : opened;
   } catch (error) {
@@ -201,7 +200,7 @@ async function reopenJob(job: Job, folder: string, preparer: Preparer): Promise<
       });
     }
     case 'external':
-      return reopenExternal(job, folder);
+      return reopenExternal(job, folder, preparer);
     case 'analytics':
       return lockResumed(prepareQuestion(kind.job, folder), folder);
   }
@@ -212,7 +211,7 @@ function lockResumed(prepared: PreparedRun, folder: string): OpenedRun {
 }
 
 /** An uploaded model is renamed into place, so it is either complete or still missing. */
-function reopenExternal(job: Job, folder: string): OpenedRun | AwaitedRun {
+async function reopenExternal(job: Job, folder: string, preparer: Preparer): Promise<OpenedRun | AwaitedRun> {
   const unlock = lockRun(folder);
   const opened = { folder, keptAs: undefined, unlock };
   try {
@@ -220,7 +219,7 @@ function reopenExternal(job: Job, folder: string): OpenedRun | AwaitedRun {
     if (initial === undefined) return { awaits: job, ...opened };
     // A process that was killed right after the upload may not have initialized the store.
     const isResumed = job.model.weights !== undefined || hasCosts(folder);
-    return { prepared: reopenDescribed(job, folder) ?? prepareExternal(job, folder, initial), ...opened, isResumed };
+    return { prepared: await preparer.prepareExternal(job, folder, initial, true), ...opened, isResumed };
   } catch (error) {
     unlock();
     throw error;

@@ -6,14 +6,17 @@ import type { Job } from '../../protocol/run-file/run-file.ts';
 import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { savePreparation } from '../checkpoints/save-model.ts';
+import { type InitialModel, openExternalRun } from '../prepare/external/prepare-external.ts';
 import { type BuiltinRun, folderPreparation, type PreparedRun, prepareRun } from '../prepare/prepare-run.ts';
 
-/** The steps of opening a run that read its data, or use its tokenizer and chat template. */
+/** The steps of opening a run that read its data or weights, or use its tokenizer and chat template. */
 export interface Preparer {
   /** Reads the run file of a run that resumes. */
   readJob(folder: string): Promise<Job>;
   /** @param dataFolder base of the job's relative paths; for a resumed run, its folder */
   prepare(job: Job, dataFolder: string, isResumed: boolean): Promise<BuiltinRun>;
+  /** Like `prepare`, for a model that the islands' own code defines. */
+  prepareExternal(job: Job, dataFolder: string, initial: InitialModel, isResumed: boolean): Promise<PreparedRun>;
   /** Stores a new run's tokenizer or other preprocessing. */
   save(folder: string, prepared: PreparedRun): Promise<void>;
 }
@@ -23,6 +26,7 @@ export const IN_THIS_PROCESS: Preparer = {
   readJob: async (folder) => readRunFile(path.join(folder, 'run.yaml')).job,
   prepare: async (job, dataFolder, isResumed) =>
     prepareRun(job, dataFolder, isResumed ? storedPreparation(dataFolder, 'paths' in job.data) : undefined),
+  prepareExternal: async (...args) => openExternalRun(...args),
   save: async (folder, prepared) => savePreparation(folder, prepared),
 };
 

@@ -1,14 +1,10 @@
-import { availableParallelism } from 'node:os';
-import { isDeferred } from '../../data-loading/preparation.ts';
 import { mayUsePyTorch, pyTorchFor, requireEngineFor, withFullContext } from '../../engine-choice/open-inference.ts';
 import { quantizationOf } from '../../island/core/layout.ts';
 import { spareMemoryBytes } from '../../ml/engine/machine-memory.ts';
 import { onnxRuntimeError } from '../../ml/engine/native-library.ts';
-import { promptAndText, weightBytes } from '../../ml/inference/generate.ts';
-import { withDequantizedBase } from '../../ml/models/dequantized-base.ts';
+import { weightBytes } from '../../ml/inference/generate.ts';
 import { isLanguage, type LanguageConfig, loraOf, parametersOf } from '../../ml/models/model.ts';
 import type { BaseStorage } from '../../ml/models/quantization.ts';
-import { PyTorchInference } from '../../ml/pytorch/pytorch-inference.ts';
 import { type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
 import type { Summary } from '../../report/summary.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -16,10 +12,11 @@ import { bytes } from '../../util/format.ts';
 import type { Say } from '../../util/notices.ts';
 import { ThreadClient } from '../../util/threads.ts';
 import { ORIGINAL_BASE } from '../checkpoints/save-model.ts';
+import { hasForeignTokenizer } from '../prepare/foreign-tokenizer.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
-import { embeddedSamples, type SampleSettings, type Samples } from './embedded-samples.ts';
-import { sampleWithEnding } from './sample-ending.ts';
+import type { Samples } from './embedded-samples.ts';
+import { type EngineSampleSettings, engineSamples } from './engine-samples.ts';
 import type { SampleRequest, TrainedModel } from './sample-thread.ts';
 
 /** Share of the spare memory that the weights may take. The rest is for loading them, and for activations. */
@@ -60,44 +57,29 @@ export async function sampleBoth(
   if (onnxRuntimeError() !== undefined) return null;
   const model = withFullContext(prepared.model, job.context);
   const options = { ...job.sample, prompt: job.sample.prompt ?? '', seed: job.seed, threads: 1 };
-  const before = initialParameters(prepared);
-  const choice = await pyTorchFor(model, {});
-  if (choice === undefined) {
-    // The samples only illustrate the run, so the host holds a large model in int8 even if all its weights were trained.
-    const quantization = quantizationOf(job, prepared.parameterCount);
-    // Linux kills a process that takes too much memory, and the run would end without its summary.
-    const [neededBytes, spareBytes] = [weightBytes(model, quantization) / WEIGHTS_SHARE, spareMemoryBytes()];
-    if (neededBytes > spareBytes)
-      throw new HelioError(
-        'HELIO-2003',
-        `Sampling needs about ${bytes(neededBytes)} of memory, and this host has ${bytes(spareBytes)} to spare.`,
-        `Run \`heliotrope sample ${job.name}\` on a machine with more memory.`,
-      );
-    const settings = { model, options, quantization, records };
-    return saved !== undefined && (prepared.parameterCount >= MIN_THREAD_PARAMETERS || hasForeignTokenizer(prepared))
-      ? sampleInThread(prepared, after, saved, mergedInto, settings)
-      : embeddedSamples(tokenizer, before, async () => ({ parameters: after, mergedInto: await mergedInto }), settings);
-  }
-  let engine: PyTorchInference | undefined;
-  const load = async (parameters: ParameterArrays): Promise<PyTorchInference> => {
-    const settings = { model, parameters, threads: availableParallelism(), isExact: false };
-    engine = await PyTorchInference.create(choice, settings, engine);
-    return engine;
-  };
-  try {
-    const initial = await promptAndText(await load(before), tokenizer, options);
-    const trained = await load(withDequantizedBase(model, after, await mergedInto));
-    const { text, ending } = await sampleWithEnding(trained, tokenizer, options, records);
-    return { before: initial, after: text, ...(ending && { ending }) };
-  } finally {
-    await engine?.release();
-  }
+  const pyTorch = await pyTorchFor(model, {});
+  // The samples only illustrate the run, so the host holds a large model in int8 even if all its weights were trained.
+  const quantization = quantizationOf(job, prepared.parameterCount);
+  if (pyTorch === undefined) requireSpareMemory(weightBytes(model, quantization) / WEIGHTS_SHARE, job.name);
+  const settings = { model, options, quantization, records, pyTorch };
+  // PyTorch has a process of its own.
+  const isLarge = pyTorch === undefined && prepared.parameterCount >= MIN_THREAD_PARAMETERS;
+  if (saved !== undefined && (isLarge || hasForeignTokenizer(prepared)))
+    return sampleInThread(prepared, after, saved, mergedInto, settings);
+  const trained = async () => ({ parameters: after, mergedInto: await mergedInto });
+  return engineSamples(tokenizer, initialParameters(prepared), trained, settings);
 }
 
-/** A submitted tokenizer or chat template may take any time, however small its model is. */
-const hasForeignTokenizer = ({ job, preparation }: PreparedRun): boolean =>
-  isDeferred(preparation) &&
-  (job.model.base !== undefined || 'path' in job.tokenizer || job.tokenizer.chatTemplate !== undefined);
+/** Linux kills a process that takes too much memory, and the run would end without its summary. */
+function requireSpareMemory(neededBytes: number, run: string): void {
+  const spareBytes = spareMemoryBytes();
+  if (neededBytes > spareBytes)
+    throw new HelioError(
+      'HELIO-2003',
+      `Sampling needs about ${bytes(neededBytes)} of memory, and this host has ${bytes(spareBytes)} to spare.`,
+      `Run \`heliotrope sample ${run}\` on a machine with more memory.`,
+    );
+}
 
 /** Whether the samples are generated in a thread, and compete with saving for neither memory nor a GPU. */
 const mayOverlap = (model: LanguageConfig, { job, parameterCount }: PreparedRun): boolean =>
@@ -111,7 +93,7 @@ export async function sampleInThread(
   after: ParameterArrays,
   saved: string | Promise<string>,
   mergedInto: BaseStorage | Promise<BaseStorage>,
-  settings: SampleSettings,
+  settings: EngineSampleSettings,
 ): Promise<Samples> {
   if (preparation.kind !== 'text') throw new TypeError('only a language model generates text');
   const adapters = () => new Map(trainable(parametersOf(settings.model)).map(({ name }) => [name, after.get(name)!]));

@@ -1,4 +1,4 @@
-/** Generates a finished run's text samples, so that loading a large model does not block the host's other runs. */
+/** Generates a finished run's text samples, so that a large model or a slow template does not block the host's other runs. */
 import { openBase, openModel } from '../../config/model-chain.ts';
 import { tokenizerOf } from '../../data-loading/preparation.ts';
 import type { OpenedModel } from '../../ml/models/hugging-face.ts';
@@ -9,9 +9,10 @@ import { answerCalls } from '../../util/remote-calls.ts';
 import { callerPort } from '../../util/threads.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
-import { embeddedSamples, type SampleSettings, type Samples } from './embedded-samples.ts';
+import type { Samples } from './embedded-samples.ts';
+import { type EngineSampleSettings, engineSamples } from './engine-samples.ts';
 
-export interface SampleRequest extends SampleSettings, Pick<PreparedRun, 'job' | 'dataFolder'> {
+export interface SampleRequest extends EngineSampleSettings, Pick<PreparedRun, 'job' | 'dataFolder'> {
   readonly preparation: Parameters<typeof tokenizerOf>[0];
 }
 
@@ -36,7 +37,7 @@ async function sample(request: SampleRequest): Promise<Samples> {
       saved = openModel(weights);
       return { parameters: saved.parameters, mergedInto };
     };
-    return await embeddedSamples(tokenizerOf(preparation), initial, trained, request);
+    return await engineSamples(tokenizerOf(preparation), initial, trained, request);
   } finally {
     for (const opened of [base, saved]) opened?.close();
   }

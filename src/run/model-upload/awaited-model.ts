@@ -11,7 +11,8 @@ import { runKeyOf } from '../../run-folder/run-key.ts';
 import { HelioError } from '../../util/errors.ts';
 import { renamePath } from '../../util/platform/files.ts';
 import type { AwaitedRun } from '../lifecycle/open-run.ts';
-import { matchedModelIn, prepareExternal, uploadedModelIn } from '../prepare/external/prepare-external.ts';
+import { IN_THIS_PROCESS, type Preparer } from '../lifecycle/preparer.ts';
+import { matchedModelIn, uploadedModelIn } from '../prepare/external/prepare-external.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import {
   type DescriptionAnswer,
@@ -89,15 +90,15 @@ export class AwaitedModel {
   }
 
   /** Accepts weights without a model description. @throws Refused if rejected; the run keeps waiting */
-  take(request: IncomingMessage): Promise<void> {
-    const { folder, awaits } = this.#opened;
+  take(request: IncomingMessage, preparer: Preparer = IN_THIS_PROCESS): Promise<void> {
+    const { folder } = this.#opened;
     return this.#receive(request, async () => {
       const part = partIn(folder);
       try {
         const announced = await declaredUploadOf(request, folder);
         this.#port.listener.expectBody(request.socket);
         await receiveModel(request, announced, part);
-        const prepared = prepareUploaded(awaits, folder, part);
+        const prepared = await prepareUploaded(this.#opened, part, preparer);
         // Delete any stale model description, left by a host that was killed before it had accepted the upload.
         rmSync(matchedModelIn(folder), { force: true });
         renamePath(part, uploadedModelIn(folder));
@@ -165,9 +166,13 @@ export const uploadInProgressError = (): Refused =>
   );
 
 /** Validates an uploaded model before the run adopts it. */
-function prepareUploaded(job: AwaitedRun['awaits'], folder: string, place: string): PreparedRun {
+async function prepareUploaded(
+  { awaits, folder }: AwaitedRun,
+  place: string,
+  preparer: Preparer,
+): Promise<PreparedRun> {
   try {
-    return prepareExternal(job, folder, { place, origin: 'parameters' });
+    return await preparer.prepareExternal(awaits, folder, { place, origin: 'parameters' }, false);
   } catch (error) {
     if (!(error instanceof HelioError)) throw error;
     throw new Refused(422, error.code, error.what.replaceAll(place, 'The model'), error.remedy);

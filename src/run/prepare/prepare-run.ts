@@ -44,6 +44,8 @@ export interface PreparedRun {
   /** The base model's weights, if there is one. Its files stay open until `close`. */
   readonly base: LazyArrays | undefined;
   readonly close?: (() => void) | undefined;
+  /** Set on a host that serves others, whose main thread must not read the run's data. */
+  readonly isSubmitted?: true;
   /** Companion files of an external model, which are copied to the result. */
   readonly beside?: ReadonlyMap<string, Uint8Array>;
   readonly fragments: readonly Fragment[];

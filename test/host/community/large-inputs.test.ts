@@ -1,22 +1,36 @@
 /** A community server reads what users send in other processes, and shows them none of its paths. */
-import { mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { appendFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { Session } from 'node:inspector/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { afterAll, beforeAll, expect, it, vi } from 'vitest';
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
 import { Reader } from '../../../src/host/new-run/reader.ts';
 import type { DataList, Draft, Preview } from '../../../src/host/new-run/schema.ts';
+import { writeSafetensors } from '../../../src/ml/tensor/safetensors-file.ts';
+import { inMemory } from '../../../src/ml/tensor/tensor-source.ts';
 import { rowOf, workbookOf } from '../../formats/workbook-writer.ts';
+import { IS_SOAK } from '../../soak.ts';
 import { CONVERSATIONS, writeTinyBase } from '../new-run/fixtures.ts';
-import { type Caller, type CommunityServer, runFile, startCommunity } from './server.ts';
+import { type Caller, type CommunityServer, runFile, startCommunity, startProvider } from './server.ts';
 
 const shared = mkdtempSync(path.join(tmpdir(), 'large-inputs-'));
 const KEYS = `{${Array.from({ length: 3_000 }, (_, i) => `"w${i}":${i}`).join(',')}}`;
 let server: CommunityServer;
 let alice: Caller;
 
+/** Its `alpha_pattern` is a regular expression of the user's. */
+function writeAdapter(folder: string, base: string): void {
+  mkdirSync(folder);
+  const config = { peft_type: 'LORA', base_model_name_or_path: base, r: 1, alpha_pattern: { 'q_.*': 2 } };
+  writeFileSync(path.join(folder, 'adapter_config.json'), JSON.stringify(config));
+  const factor = (name: string, shape: number[]) =>
+    [`base_model.model.model.layers.0.self_attn.q_proj.${name}.weight`, inMemory(shape, new Float32Array(32))] as const;
+  const factors = new Map([factor('lora_A', [1, 32]), factor('lora_B', [32, 1])]);
+  writeSafetensors(path.join(folder, 'adapter_model.safetensors'), factors);
+}
+
 beforeAll(async () => {
-  writeTinyBase(path.join(shared, 'tiny'));
+  writeAdapter(path.join(shared, 'adapter'), writeTinyBase(path.join(shared, 'tiny')));
   writeFileSync(path.join(shared, 'chats.jsonl'), CONVERSATIONS);
   server = await startCommunity({}, { dataRoots: [shared] });
   alice = await server.invite('alice');
@@ -28,17 +42,21 @@ afterAll(async () => {
   rmSync(shared, { recursive: true });
 });
 
-/** The functions, as `FILE#NAME`, in which V8's profiler finds this thread during `work`. */
+/** The functions, as `FILE#NAME`, that this thread calls during `work`. */
 async function filesRunDuring(work: () => Promise<void>): Promise<readonly string[]> {
   const session = new Session();
   session.connect();
   try {
     await session.post('Profiler.enable');
-    await session.post('Profiler.start');
+    await session.post('Profiler.startPreciseCoverage', { callCount: true });
+    await session.post('Profiler.takePreciseCoverage');
     await work();
-    const { profile } = await session.post('Profiler.stop');
-    return [...new Set(profile.nodes.map(({ callFrame }) => `${callFrame.url}#${callFrame.functionName}`))];
+    const { result } = await session.post('Profiler.takePreciseCoverage');
+    return result.flatMap(({ url, functions }) =>
+      functions.filter(({ ranges }) => ranges[0]!.count > 0).map(({ functionName }) => `${url}#${functionName}`),
+    );
   } finally {
+    await session.post('Profiler.stopPreciseCoverage');
     session.disconnect();
   }
 }
@@ -63,23 +81,67 @@ it('parses no run file, class list or workbook on its main thread', async () => 
   expect(files.filter((file) => /\/yaml\/dist\/|read-excel-file|class-list|import-plan/.test(file))).toEqual([]);
 });
 
-it('neither reads the data nor parses the stored run file, weights or tokenizer of a run that starts or resumes there', async () => {
-  const file = JSON.stringify({ name: 'tuned', model: 'tiny', data: 'chats.jsonl', islands: 1, stop: { steps: 2 } });
-  const files = await filesRunDuring(async () => {
-    await server.operator.ask('POST', '/v1/runs', { name: 'tuned', file });
-    for (const kind of ['pause', 'resume']) await server.operator.ask('POST', '/v1/runs/tuned/commands', { kind });
-  });
-  expect(server.host.hosted('tuned')!.stage.kind).toBe('live');
-  expect(readFileSync(path.join(server.runs, 'tuned/chat_template.jinja'), 'utf8')).toContain('<|im_start|>');
-  // The host writes the run file with the same library.
-  expect(files.filter((each) => /yaml\/dist\/(parse|compose)\/|#parseHeader$/.test(each))).toEqual([]);
-  expect(files.filter((each) => /prepare-run|prepare-text|\/jinja\/|data\/tokenizer\.ts/.test(each))).toEqual([]);
-  await server.operator.ask('POST', '/v1/runs/tuned/commands', { kind: 'pause' });
-});
+/** The host writes run files with the same YAML library. */
+const PARSERS =
+  /yaml\/dist\/(parse|compose)\/|#(parseHeader|configReader|withTaggedFloats|haveEqualValues|cachedChecksum|filesBeside)$|adapter-config\.ts#match$|prepare-run|prepare-text|\/jinja\/|data\/tokenizer\.ts/;
+const parsersIn = (functions: readonly string[]) => functions.filter((each) => PARSERS.test(each));
+
+it.each([
+  ['a model', { model: 'tiny', data: 'chats.jsonl' }],
+  ['an adapter', { model: 'adapter', data: 'chats.jsonl' }],
+  ['external weights', { model: { architecture: 'external', weights: 'tiny' } }],
+])(
+  'parses no data, stored run file, configuration or weights of a run on %s that starts or resumes',
+  async (of, run) => {
+    const name = of.replace(' ', '-');
+    const file = JSON.stringify({ name, ...run, islands: 1, stop: { steps: 2 } });
+    const command = (kind: string) => server.operator.ask('POST', `/v1/runs/${name}/commands`, { kind });
+    const functions = await filesRunDuring(async () => {
+      await server.operator.ask('POST', '/v1/runs', { name, file });
+      for (const kind of ['pause', 'resume']) await command(kind);
+    });
+    expect(server.host.hosted(name)!.stage.kind).toBe('live');
+    if ('data' in run)
+      expect(readFileSync(path.join(server.runs, name, 'chat_template.jinja'), 'utf8')).toContain('<|im_start|>');
+    expect(functions.some((each) => each.endsWith('#openSafetensors'))).toBe(true);
+    expect(parsersIn(functions)).toEqual([]);
+    await command('pause');
+  },
+);
+
+it.runIf(IS_SOAK)(
+  "[soak] parses nothing of a tenant's job, from its quote to a download after a restart",
+  async () => {
+    const own = await startCommunity({}, { dataRoots: [shared] });
+    const provider = await startProvider(own.url, path.join(own.folder, 'home'));
+    onTestFinished(() => provider.stop().finally(own.close));
+    const bob = await own.invite('bob');
+    await bob.upload('own.jsonl', CONVERSATIONS);
+    const model = { base: 'adapter', lora: { rank: 1 } };
+    const file = JSON.stringify({ model, data: 'own.jsonl', islands: 1, stop: { steps: 2 }, sample: { tokens: 1 } });
+    const functions = await filesRunDuring(async () => {
+      await bob.ask('POST', '/v1/quotes', { file });
+      const { id } = await bob.submit({ file });
+      expect(await bob.until(id)).toMatchObject({ state: 'succeeded' });
+      // A new process has adopted no run file.
+      await own.restart(() => appendFileSync(path.join(own.runs, id, 'run.yaml'), '\n'));
+      await bob.ask('POST', `/v1/jobs/${id}/extend`, { steps: 1 });
+      expect(await bob.until(id)).toMatchObject({ state: 'succeeded', step: 3 });
+      for (const at of ['', '/inference', '/checkpoints', '/checkpoints/final/hf', '/checkpoints/final/peft']) {
+        const response = await bob.fetch('GET', `/v1/runs/${id}${at}`);
+        await response.arrayBuffer();
+        expect.soft(response.status, at).toBe(200);
+      }
+    });
+    expect(parsersIn(functions)).toEqual([]);
+  },
+  600_000,
+);
 
 it('refuses what its main thread would have to parse, if it is oversized', async () => {
-  const [config, header] = ['config', 'header'].map((name) => writeTinyBase(path.join(shared, name)));
+  const [config, header, wordy] = ['config', 'header', 'wordy'].map((name) => writeTinyBase(path.join(shared, name)));
   truncateSync(path.join(config!, 'config.json'), 2 ** 24);
+  appendFileSync(path.join(wordy!, 'config.json'), ' '.repeat(2 ** 20));
   const weights = readFileSync(path.join(header!, 'model.safetensors'));
   const end = 8 + weights.readUInt32LE();
   const padded = Buffer.concat([weights.subarray(0, end), Buffer.alloc(2 ** 24, ' '), weights.subarray(end)]);
@@ -87,6 +149,7 @@ it('refuses what its main thread would have to parse, if it is oversized', async
   writeFileSync(path.join(header!, 'model.safetensors'), padded);
   const quote = (model: string) => alice.ask('POST', '/v1/quotes', { file: `model: ${model}\ndata: own.jsonl` });
   await expect(quote('config')).rejects.toThrow(/^400 .*more than 8 MiB/);
+  await expect(quote('wordy')).rejects.toThrow(/^400 .*config.json of wordy has/);
   await expect(quote('header')).rejects.toThrow(/^400 .*safetensors headers of header have/);
 
   const schema = `{ enum: [&long ${'a'.repeat(50_000)}${', *long'.repeat(30)}] }`;

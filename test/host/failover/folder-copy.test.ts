@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
-import { FolderCopy, requireParsableRunFile, restoreFolder } from '../../../src/host/failover/folder-copy.ts';
+import { FolderCopy, readTakenRunFile, restoreFolder } from '../../../src/host/failover/folder-copy.ts';
 import { type Challenge, CheckFiles } from '../../../src/run/verification/steps/check-files.ts';
 import { writeHosting } from '../../../src/run-folder/hosting-file.ts';
 import { secretFile, secretsInFolder, separateSecrets } from '../../../src/run-folder/run-secrets.ts';
@@ -113,12 +113,11 @@ describe('the replica of a run folder', () => {
     expect(readFileSync(path.join(folder, 'metrics.jsonl'), 'utf8').slice(-5)).toBe('newer');
   });
 
-  it('is recognized as from a newer version by its run file', () => {
+  it('is recognized as from a newer version by its run file', async () => {
     const { folder } = begun();
-    const file = path.join(folder, 'run.yaml');
-    requireParsableRunFile(file);
-    appendFileSync(file, 'inner: { ofNextYear: 1 }\n');
-    expect(() => requireParsableRunFile(file)).toThrow(
+    await readTakenRunFile(folder);
+    appendFileSync(path.join(folder, 'run.yaml'), 'inner: { ofNextYear: 1 }\n');
+    await expect(readTakenRunFile(folder)).rejects.toThrow(
       /Another version of Heliotrope started this run: .*unknown key inner.ofNextYear/,
     );
   });

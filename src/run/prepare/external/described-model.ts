@@ -1,3 +1,4 @@
+import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import type { Safetensors } from '../../../ml/tensor/safetensors.ts';
 import { lazySources, type TensorSource } from '../../../ml/tensor/tensor-source.ts';
@@ -8,6 +9,7 @@ import {
   modelDescriptionSchema,
 } from '../../../protocol/model-description.ts';
 import { HelioError } from '../../../util/errors.ts';
+import { parsedFile } from '../../../util/parsed-files.ts';
 import { layoutOf } from './exchanged-tensors.ts';
 import { jsonObjectOf, type MatchedModel, type MatchedTensor } from './match-weights.ts';
 import type { OpenedExternal, Weights } from './open-model.ts';
@@ -65,7 +67,7 @@ export function openDescribed(
     ...(statistic && { statistic }),
   }));
   const kept = new Map((parts.get(undefined) ?? []).map((tensor) => [tensor.name, initial(tensor)]));
-  const { beside, notices } = filesOf(model, weights);
+  const { beside, notices } = companionFilesOf(model, weights);
   return {
     tensors: layouts.filter(({ statistic }) => statistic === undefined),
     statistics: layouts.filter(({ statistic }) => statistic !== undefined),
@@ -107,7 +109,10 @@ const BOOKKEEPING = new Set([
 ]);
 
 /** The companion files of `model.weights`, or the island's if those are missing or describe a different model. */
-function filesOf(model: MatchedModel, weights: Weights | undefined): Pick<OpenedExternal, 'beside' | 'notices'> {
+export function companionFilesOf(
+  model: MatchedModel,
+  weights: Weights | undefined,
+): Pick<OpenedExternal, 'beside' | 'notices'> {
   const given = Object.entries(model.files).map(([name, text]) => [name, Buffer.from(text)] as const);
   const beside = new Map<string, Uint8Array>([...given, ...(weights?.beside ?? [])]);
   const replace = (name: keyof MatchedModel['files']): unknown => beside.set(name, Buffer.from(model.files[name]!));
@@ -117,15 +122,22 @@ function filesOf(model: MatchedModel, weights: Weights | undefined): Pick<Opened
     replace('adapter_config.json');
     return { beside, notices: [] };
   }
-  const own = model.files['config.json'];
-  if (own === undefined) return { beside, notices: [] };
-  const [here, there] = [own, Buffer.from(beside.get('config.json')!).toString()].map(jsonObjectOf);
-  const differing = Object.keys(here!).filter(
-    (key) => Object.hasOwn(there!, key) && !BOOKKEEPING.has(key) && !isDeepStrictEqual(here![key], there![key]),
-  );
-  // A key missing from the file takes the library's default, which may differ from the island's value.
-  const isExtended = Object.keys(here!).some((key) => !Object.hasOwn(there!, key) && !BOOKKEEPING.has(key));
+  const [own, stored] = [model.files['config.json'], weights?.beside.get('config.json')];
+  if (own === undefined || stored === undefined) return { beside, notices: [] };
+  const compare = () => compareConfigs(own, Buffer.from(stored).toString());
+  const { differing, isExtended } =
+    weights?.place === undefined ? compare() : parsedFile(path.join(weights.place, 'config.json'), compare, own);
   if (differing.length > 0 || isExtended) replace('config.json');
   const what = `The result has the islands' config.json, which differs from that of model.weights in ${differing.join(', ')}.`;
   return { beside, notices: differing.length > 0 ? [what] : [] };
+}
+
+function compareConfigs(ofIsland: string, ofWeights: string) {
+  const [here, there] = [jsonObjectOf(ofIsland), jsonObjectOf(ofWeights)];
+  const keys = Object.keys(here).filter((key) => !BOOKKEEPING.has(key));
+  return {
+    differing: keys.filter((key) => Object.hasOwn(there, key) && !isDeepStrictEqual(here[key], there[key])),
+    // A key missing from the file takes the library's default, which may differ from the island's value.
+    isExtended: keys.some((key) => !Object.hasOwn(there, key)),
+  };
 }

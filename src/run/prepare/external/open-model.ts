@@ -8,6 +8,7 @@ import { openSafetensors } from '../../../ml/tensor/safetensors-file.ts';
 import type { TensorSource } from '../../../ml/tensor/tensor-source.ts';
 import { isModelCompanionFile } from '../../../run-folder/model-files.ts';
 import { HelioError } from '../../../util/errors.ts';
+import { parsedFile } from '../../../util/parsed-files.ts';
 import { type Exchanged, exchangedTensors, type Origin } from './exchanged-tensors.ts';
 
 /** An external (PyTorch) model on disk. Tensors are read lazily. */
@@ -20,6 +21,8 @@ export interface OpenedExternal extends Exchanged {
 }
 
 export interface Weights {
+  /** The file or folder. */
+  readonly place?: string;
   readonly files: readonly Safetensors[];
   readonly tensors: ReadonlyMap<string, TensorSource>;
   readonly beside: OpenedExternal['beside'];
@@ -47,7 +50,8 @@ export function openWeightFiles(place: string): Weights {
   try {
     for (const file of inFolder ? filesIn(place) : [place]) files.push(openSafetensors(file));
     const tensors = new Map(files.flatMap((file) => [...file.tensors]));
-    return { files, tensors, beside: inFolder ? filesBeside(place) : new Map(), close };
+    const beside = inFolder ? parsedFile(place, () => filesBeside(place)) : new Map();
+    return { place, files, tensors, beside, close };
   } catch (error) {
     close();
     throw error;

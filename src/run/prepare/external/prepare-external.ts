@@ -15,6 +15,7 @@ import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { weightingNotices } from '../../../report/weighting-text.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { readRecord, withFields } from '../../../util/json-file.ts';
+import { parsedFile } from '../../../util/parsed-files.ts';
 import type { PreparedRun } from '../prepare-run.ts';
 import { openDescribed } from './described-model.ts';
 import type { Origin } from './exchanged-tensors.ts';
@@ -95,11 +96,16 @@ export function reopenDescribed(job: Job, folder: string, dataFolder: string = f
   const [given, matched] = [uploadedModelIn(folder), matchedModelIn(folder)];
   if (!existsSync(given) || !existsSync(matched)) return undefined;
   checkExternal(job);
-  const model = readRecord(matched, withFields<MatchedModel>(z.object({ saved: z.array(z.object({})) })))!;
+  const schema = withFields<MatchedModel>(z.object({ saved: z.array(z.object({})) }));
+  const model = parsedFile(matched, () => readRecord(matched, schema)!);
   const { weights } = job.model;
   const opened = weights === undefined ? undefined : openWeightFiles(placeOfModel(weights, dataFolder));
   return prepareDescribed(job, dataFolder, model, openSafetensors(given), opened);
 }
+
+/** Prepares a run from its initial weights or, if it resumes, from an island's description of them. */
+export const openExternalRun = (job: Job, folder: string, initial: InitialModel, isResumed: boolean): ExternalRun =>
+  (isResumed ? reopenDescribed(job, folder) : undefined) ?? prepareExternal(job, folder, initial);
 
 function prepareOpened(
   job: Job,

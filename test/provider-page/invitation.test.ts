@@ -57,7 +57,7 @@ it('uses an invitation only when a home joins, and explains each refusal', async
   expect(machines).toMatchObject([{ name: 'PC', state: 'approved' }]);
 
   expect(await join('b', link)).toBe(
-    'This invitation has already been used. Ask the person who invited you for a new invitation.',
+    'This invitation has already been used or revoked. Ask the person who invited you for a new invitation.',
   );
   expect(await join('b', wrong)).toMatch(/^The server does not know this invitation/);
   expect(await join('b', late.slice(0, -1))).toMatch(/^This invitation is incomplete/);

@@ -303,6 +303,13 @@ it('pauses and changes the mode without a run, and survives an invalid edit', as
   });
 });
 
+it('stores no invitation that its server has not accepted', async () => {
+  const { ask, home, folder, port } = await opened(SITE);
+  const refusal = await ask('/home/join', { link: `http://127.0.0.1:${port}/#machine=${'A'.repeat(32)}` });
+  expect(await refusal.text()).toMatch(/is not an invitation of a community/);
+  expect([(await home()).overview!.joined, existsSync(path.join(folder, 'joined.json'))]).toEqual([null, false]);
+});
+
 it('cannot join before the setup', async () => {
   const { ask, folder } = await opened();
   expect(await (await ask('/home/join', { kind: 'market', link: 'http://127.0.0.1:1' })).text()).toMatch(/not set up/);

@@ -88,12 +88,14 @@ export class Archives {
     };
   }
 
-  /** @param changedMs also changes with the file's permissions, so that a failed reading is then repeated */
-  #hashOf(name: string, part: FilePart, changedMs: number): Promise<string | undefined> {
+  /** @param changedMs reveals a replacement that has the same length and modification time */
+  async #hashOf(name: string, part: FilePart, changedMs: number): Promise<string | undefined> {
     const version = `${part.length} ${part.mtimeMs} ${changedMs}`;
     if (this.#hashes.get(name)?.version !== version)
       this.#hashes.set(name, { version, sha256: sha256Of(part).catch(() => undefined) });
-    return this.#hashes.get(name)!.sha256;
+    const sha256 = await this.#hashes.get(name)!.sha256;
+    if (sha256 === undefined) this.#hashes.delete(name);
+    return sha256;
   }
 }
 

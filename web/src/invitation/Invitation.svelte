@@ -66,6 +66,8 @@
           <Download archive={own} isPrimary chosen={() => (chosen = own.system)} />
         {:else if platform === undefined}
           <p>Heliotrope runs on Windows, macOS and Linux. Open this link on the computer that will train.</p>
+        {:else if platform.system === 'macos' && platform.architecture === 'x64'}
+          <p>This Mac has an Intel processor, and the download needs Apple silicon. Open this link on another computer.</p>
         {:else}
           <p>
             This server has no download for {platformText(platform)}. Ask the person who invited you to add it, and reload this page afterwards. If you already have Heliotrope, start it and continue with step 3.
@@ -80,7 +82,7 @@
       </li>
       <li>
         <h2>Unpack it and start it</h2>
-        <p>{system === undefined ? '' : FIRST_START[system].start} The setup page opens in your browser. You need no administrator rights.</p>
+        <p>{system === undefined ? '' : FIRST_START[system].start} The setup page opens in your browser.</p>
         {#if system !== undefined}<p class="warning">{FIRST_START[system].warning}</p>{/if}
       </li>
       <li>

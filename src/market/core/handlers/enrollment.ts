@@ -162,7 +162,9 @@ export function enroll(context: MarketContext, { code }: CommandOf<'enroll'>): s
     const state = invitationStateOf(market, code, nowS);
     throw new HelioError(
       'HELIO-7002',
-      state === 'valid' ? 'This machine was removed after the invitation was made.' : INVITATION_REFUSALS[state],
+      state === 'valid'
+        ? 'The removal of this machine has revoked its earlier invitations.'
+        : INVITATION_REFUSALS[state],
       "Ask the server's operator to approve the machine, or for a new invitation.",
     );
   }

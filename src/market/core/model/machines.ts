@@ -49,7 +49,7 @@ export interface MachineInvitation {
 /** Why a code approves no machine, in the words that its owner reads. */
 export const INVITATION_REFUSALS = {
   expired: 'This invitation has expired.',
-  used: 'This invitation has already been used.',
+  used: 'This invitation has already been used or revoked.',
   unknown: 'The server does not know this invitation. The link may be incomplete, revoked or used up.',
 } as const;
 

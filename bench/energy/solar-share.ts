@@ -3,30 +3,31 @@
  *
  * The grid share is the import that training adds to the home's, divided by the training energy. It includes solar
  * energy that training takes from the battery's charge, which the household then imports after sunset.
- *
- * Data: the CityLearn Challenge 2022 (github.com/intelligent-environments-lab/CityLearn, MIT), hourly load and solar
- * power of homes in Fontana, California.
  */
 import { balanceInto, emptyFlows, emptyStep, type FlowsBuffer, importWh } from '../../src/energy/home/index.ts';
 import { decide, newMemory, type SiteNow } from '../../src/energy/policy/index.ts';
 import { HOUR_MS } from '../../src/energy/series.ts';
+import { GridEstimate, type Range } from '../../src/energy/site/grid-estimate.ts';
 import { homeOf, reservePercentOf } from '../../src/energy/site/home.ts';
 import { minTrainPowerW, parseSite } from '../../src/energy/site/site-file.ts';
 import type { Site } from '../../src/energy/site/site-schema.ts';
-import { assumedWeather, modelledPvW, plantOf } from '../../src/energy/site/solar.ts';
+import { assumedCloudFactor, assumedWeather, modelledPvW, plantOf } from '../../src/energy/site/solar.ts';
 import { MeterSet } from '../../src/meters/index.ts';
 import { MeasuredSite } from '../../src/provider/inputs/measured-site.ts';
-import { assumedCloudFactor } from '../../src/provider/setup/simulate-site.ts';
 import { DEFAULT_RESERVE_PERCENT, siteText } from '../../src/provider/setup/site-text.ts';
-import { type CityHome, readCity, SETTINGS, type Setting } from '../../test/energy/home/citylearn.ts';
+import { count } from '../../src/util/format.ts';
+import { type CityHome, SETTINGS, type Setting } from '../../test/energy/home/citylearn.ts';
 import type { Figure } from '../common/figures.ts';
 import type { Section } from '../common/sections.ts';
+import { californiaOf, type Region, sydneyOf } from './solar-homes.ts';
 
-/** The first row is the last hour of July in Pacific Standard Time. */
-const START_MS = Date.UTC(2016, 7, 1, 7);
 const STEPS_PER_HOUR = 12;
 const STEP_MS = HOUR_MS / STEPS_PER_HOUR;
 const STEPS = 8_760 * STEPS_PER_HOUR;
+const DAY_STEPS = 24 * STEPS_PER_HOUR;
+/** The provider's page shows the grid share of the last four weeks. */
+const PERIOD_STEPS = 28 * DAY_STEPS;
+const PERIODS = Math.floor(STEPS / PERIOD_STEPS);
 const TRAIN_W = 450;
 const SEASONS = ['winter', 'spring', 'summer', 'autumn'] as const;
 const MAX_RISE_POINTS = 5;
@@ -39,21 +40,22 @@ export const solarShare: Section = {
       console.error('solar-share: requires --data FOLDER containing citylearn2022/; skipped.');
       return [];
     }
-    const homes = readCity(data).homes.slice(0, short ? 2 : undefined);
-    return SETTINGS.slice(0, short ? 1 : undefined).flatMap((setting) => figuresOf(homes, setting));
+    const california = californiaOf(data);
+    if (short) return figuresOf({ ...california, homes: california.homes.slice(0, 2) }, SETTINGS[0]!);
+    return [california, sydneyOf(data) ?? []]
+      .flat()
+      .flatMap((region) => SETTINGS.flatMap((setting) => figuresOf(region, setting)));
   },
 };
 
-/** The site file that the setup writes: a south roof, a 400 W household and 70 % of a clear sky. */
-function siteOf(roofW: number, batteryWh: number): Site {
+/** The site file that the setup writes: a roof that faces the equator, a 400 W household and 70 % of a clear sky. */
+function siteOf({ location }: Region, roofW: number, batteryWh: number): Site {
   const text = siteText({
     name: 'home',
-    latitudeDeg: 34.09,
-    longitudeDeg: -117.44,
-    timeZone: 'America/Los_Angeles',
+    ...location,
     roofW,
     tiltDeg: 30,
-    facingDeg: [180],
+    facingDeg: [location.latitudeDeg < 0 ? 0 : 180],
     batteryWh,
     reservePercent: DEFAULT_RESERVE_PERCENT,
     quiet: [],
@@ -67,17 +69,23 @@ function siteOf(roofW: number, batteryWh: number): Site {
 /** The training power in a step, W. Steps are asked for in order. */
 type Controller = (step: number, readings: () => SiteNow) => number;
 
-function policyOf({ policy, location: { timeZone } }: Site): Controller {
-  let memory = newMemory(START_MS);
+function policyOf({ policy, location: { timeZone } }: Site, startMs: number): Controller {
+  let memory = newMemory(startMs);
   return (step, readings) => {
-    const decision = decide(readings(), {}, { policy, timeZone }, memory, START_MS + step * STEP_MS);
+    const decision = decide(readings(), {}, { policy, timeZone }, memory, startMs + step * STEP_MS);
     ({ memory } = decision);
     return decision.powerW;
   };
 }
 
+interface Schedule {
+  readonly control: Controller;
+  /** The grid energy that the provider's page estimates for each four weeks. */
+  readonly shownWh: readonly Range[];
+}
+
 /** A provider without a meter. Its whole year is decided from the site file, before any measured series is read. */
-function unmetered(site: Site): Controller {
+function unmetered(site: Site, startMs: number): Schedule {
   const plant = plantOf(site)!;
   const weatherAt = assumedWeather(site, assumedCloudFactor(site));
   const view = new MeasuredSite(site, new MeterSet([]), {
@@ -90,18 +98,29 @@ function unmetered(site: Site): Controller {
     override: () => null,
     dataThisMonthBytes: () => 0,
   });
-  const policy = policyOf(site);
+  const policy = policyOf(site, startMs);
   const powersW = new Float64Array(STEPS);
   for (let step = 0; step < STEPS; step++) {
     const drawsW = Math.max(site.machine.idleW, powersW[step - 1] ?? 0);
-    powersW[step] = policy(step, () => view.now(START_MS + step * STEP_MS, drawsW));
+    powersW[step] = policy(step, () => view.now(startMs + step * STEP_MS, drawsW));
   }
-  return (step) => powersW[step]!;
+  const estimate = new GridEstimate(site);
+  const shownWh = Array.from({ length: PERIODS }, (_, period) =>
+    estimate.gridWh(
+      Array.from({ length: PERIOD_STEPS }, (_, i) => period * PERIOD_STEPS + i).map((step) => ({
+        fromMs: startMs + step * STEP_MS,
+        wh: powersW[step]! / STEPS_PER_HOUR,
+      })),
+    ),
+  );
+  return { control: (step) => powersW[step]!, shownWh };
 }
 
 interface Totals {
   trainedWh: number;
   extraImportWh: number;
+  /** The part of it that follows a day on which the battery does not fill, even without training. */
+  unfilledImportWh: number;
   /** Import at the moment of training, as the energy log attributes it. */
   directWh: number;
   /** Export of the home without training, up to the machine's power, while it reaches the machine's minimum. */
@@ -109,8 +128,22 @@ interface Totals {
   usedWh: number;
 }
 
-/** Adds a year of one home, beside the same home without training, to the totals of each season. */
-function addYear(seasons: readonly Totals[], site: Site, real: CityHome, panels: number, control: Controller): void {
+interface Year {
+  readonly seasons: readonly Totals[];
+  readonly periods: readonly Totals[];
+}
+
+const newTotals = (): Totals => ({
+  trainedWh: 0,
+  extraImportWh: 0,
+  unfilledImportWh: 0,
+  directWh: 0,
+  usableWh: 0,
+  usedWh: 0,
+});
+
+/** A year of one home, beside the same home without training. */
+function yearOf(region: Region, site: Site, real: CityHome, panels: number, control: Controller): Year {
   const home = homeOf(site);
   const { capacityWh } = home.battery;
   const machine = { idleW: site.machine.idleW, leastW: minTrainPowerW(site.machine), mostW: TRAIN_W };
@@ -141,99 +174,170 @@ function addYear(seasons: readonly Totals[], site: Site, real: CityHome, panels:
       override: null,
     };
   };
-  for (let hour = 0; hour < STEPS / STEPS_PER_HOUR; hour++) {
-    const month = new Date(START_MS + (hour - 8) * HOUR_MS).getUTCMonth();
-    const totals = seasons[Math.floor(((month + 1) % 12) / 3)]!;
-    step.pvW = real.pvW[hour]! * panels;
-    step.loadW = real.loadW[hour]!;
-    for (let i = 0; i < STEPS_PER_HOUR; i++) {
-      powerW = control(hour * STEPS_PER_HOUR + i, readings);
-      advance(actual, powerW);
-      advance(idle, 0);
-      totals.trainedWh += powerW * step.hours;
-      totals.extraImportWh += importWh(actual) - importWh(idle);
-      totals.directWh += actual.gridToComputeWh;
-      if (idle.pvToGridWh < machine.leastW * step.hours) continue;
-      totals.usableWh += Math.min(idle.pvToGridWh, TRAIN_W * step.hours);
-      totals.usedWh += Math.min(idle.pvToGridWh, powerW * step.hours);
+  const [seasons, periods] = [SEASONS.map(newTotals), Array.from({ length: PERIODS }, newTotals)];
+  const { latitudeDeg, longitudeDeg } = region.location;
+  // A day runs from 06:00, so that it includes the night in which its battery lacks charge.
+  const solarMs = (i: number): number => region.startMs + i * STEP_MS + (longitudeDeg / 15) * HOUR_MS;
+  const dayOf = (i: number): number => Math.floor((solarMs(i) - 6 * HOUR_MS) / (24 * HOUR_MS));
+  let [day, hasFilled] = [newTotals(), false];
+  for (let i = 0; i < STEPS; i++) {
+    const row = Math.floor((i * region.rowsPerHour) / STEPS_PER_HOUR);
+    step.pvW = real.pvW[row]! * panels;
+    step.loadW = real.loadW[row]!;
+    powerW = control(i, readings);
+    advance(actual, powerW);
+    advance(idle, 0);
+    hasFilled ||= idle.energyWh > capacityWh - 1;
+    day.trainedWh += powerW * step.hours;
+    day.extraImportWh += importWh(actual) - importWh(idle);
+    day.directWh += actual.gridToComputeWh;
+    if (idle.pvToGridWh >= machine.leastW * step.hours) {
+      day.usableWh += Math.min(idle.pvToGridWh, TRAIN_W * step.hours);
+      day.usedWh += Math.min(idle.pvToGridWh, powerW * step.hours);
     }
+    if (dayOf(i + 1) === dayOf(i) && i + 1 < STEPS) continue;
+    day.unfilledImportWh = hasFilled ? 0 : day.extraImportWh;
+    const noon = Math.max(0, i - 18 * STEPS_PER_HOUR);
+    const month = new Date(solarMs(noon)).getUTCMonth() + (latitudeDeg < 0 ? 6 : 0);
+    for (const totals of [seasons[Math.floor(((month + 1) % 12) / 3)], periods[Math.floor(noon / PERIOD_STEPS)]])
+      for (const key of Object.keys(day) as (keyof Totals)[]) if (totals !== undefined) totals[key] += day[key];
+    [day, hasFilled] = [newTotals(), false];
   }
+  return { seasons, periods };
 }
 
-function figuresOf(homes: readonly CityHome[], { id, words, panels, home }: Setting): readonly Figure[] {
+function figuresOf(region: Region, { id, words, panels, home }: Setting): readonly Figure[] {
+  const { homes } = region;
   const { capacityWh } = home.battery;
-  const schedules = new Map<string, Controller>();
-  const scheduleOf = (site: Site): Controller => {
+  const schedules = new Map<string, Schedule>();
+  const siteFor = (real: CityHome, batteryWh: number): Site => siteOf(region, real.peakW * panels, batteryWh);
+  const scheduleOf = (site: Site): Schedule => {
     const key = JSON.stringify(site);
-    if (!schedules.has(key)) schedules.set(key, unmetered(site));
+    if (!schedules.has(key)) schedules.set(key, unmetered(site, region.startMs));
     return schedules.get(key)!;
   };
   /** @param knownWh the battery in the policy's site file */
-  const yearOf = (controllerOf: (site: Site) => Controller, batteryWh: number, knownWh = batteryWh): Totals[] => {
-    const seasons = SEASONS.map(() => ({ trainedWh: 0, extraImportWh: 0, directWh: 0, usableWh: 0, usedWh: 0 }));
-    for (const real of homes) {
-      const roofW = real.peakW * panels;
-      addYear(seasons, siteOf(roofW, batteryWh), real, panels, controllerOf(siteOf(roofW, knownWh)));
-    }
-    return seasons;
-  };
-  const where = `${homes.length} homes, ${words}, a ${TRAIN_W} W machine`;
-  const compared = (meter: string, controllerOf: (site: Site) => Controller): readonly Figure[] => {
-    const [without, withBattery] = [yearOf(controllerOf, 0), yearOf(controllerOf, capacityWh)];
-    const prefix = `energy.solar-share.${id}.${meter}`;
-    return [
-      ...yearFigures(`${prefix}.no-battery`, without, where),
-      ...yearFigures(`${prefix}.battery`, withBattery, where),
-      ...SEASONS.map((season, i): Figure => {
-        const [before, after] = [gridPercent([without[i]!]), gridPercent([withBattery[i]!])];
-        return {
-          id: `${prefix}.battery-rise.${season}`,
-          value: after - before,
-          unit: 'points',
-          target: `at most ${MAX_RISE_POINTS} points`,
-          met: after - before <= MAX_RISE_POINTS,
-          note: `grid share of ${after.toFixed(1)} % with a battery, and ${before.toFixed(1)} % without`,
-        };
-      }),
-    ];
-  };
-  const ignored = yearOf(scheduleOf, capacityWh, 0);
+  const yearsOf = (controllerOf: (site: Site) => Controller, batteryWh: number, knownWh = batteryWh): Year[] =>
+    homes.map((real) => yearOf(region, siteFor(real, batteryWh), real, panels, controllerOf(siteFor(real, knownWh))));
+  const where = `${count(homes.length, 'home')}, ${words}, a ${TRAIN_W} W machine`;
+  const compared = (prefix: string, without: readonly Year[], withBattery: readonly Year[]): readonly Figure[] => [
+    ...yearFigures(`${prefix}.no-battery`, without, where),
+    ...yearFigures(`${prefix}.battery`, withBattery, where),
+    ...SEASONS.map((_, season) => riseFigure(prefix, season, without, withBattery)),
+  ];
+  const prefix = `${region.id}.${id}`;
+  const metered = (site: Site): Controller => policyOf(site, region.startMs);
+  const scheduled = (site: Site): Controller => scheduleOf(site).control;
+  const [without, withBattery] = [yearsOf(scheduled, 0), yearsOf(scheduled, capacityWh)];
+  const shown = (batteryWh: number) => homes.map((real) => scheduleOf(siteFor(real, batteryWh)).shownWh);
+  // The policy's margins were searched on the first, third, fifth … home of California.
+  const heldOut = <T>(all: readonly T[]): readonly T[] => all.filter((_, i) => i % 2 === 1);
+  const unfilled = sumOf(seasonsOf(withBattery), 'unfilledImportWh') / sumOf(seasonsOf(withBattery), 'extraImportWh');
   return [
-    ...compared('metered', policyOf),
-    ...compared('unmetered', scheduleOf),
+    ...compared(`${prefix}.metered`, yearsOf(metered, 0), yearsOf(metered, capacityWh)),
+    ...compared(`${prefix}.unmetered`, without, withBattery),
+    ...estimateFigures(`${prefix}.unmetered.no-battery`, without, shown(0)),
+    ...estimateFigures(`${prefix}.unmetered.battery`, withBattery, shown(capacityWh)),
+    figure(
+      `${prefix}.unmetered.battery.unfilled`,
+      100 * unfilled,
+      'of the added import follows days without a full battery',
+    ),
     ...yearFigures(
-      `energy.solar-share.${id}.unmetered.battery-ignored`,
-      ignored,
+      `${prefix}.unmetered.battery-ignored`,
+      yearsOf(scheduled, capacityWh, 0),
       'baseline: no estimate of the charge',
     ),
+    ...(homes.length < 2
+      ? []
+      : [
+          ...SEASONS.map((_, season) =>
+            riseFigure(`${prefix}.held-out`, season, heldOut(without), heldOut(withBattery)),
+          ),
+          ...yearFigures(`${prefix}.held-out.battery`, heldOut(withBattery), 'unmetered, every second home'),
+          ...estimateFigures(`${prefix}.held-out.no-battery`, heldOut(without), heldOut(shown(0))),
+          ...estimateFigures(`${prefix}.held-out.battery`, heldOut(withBattery), heldOut(shown(capacityWh))),
+        ]),
   ];
 }
 
-const sumOf = (seasons: readonly Totals[], key: keyof Totals): number =>
-  seasons.reduce((sum, totals) => sum + totals[key], 0);
+const seasonsOf = (years: readonly Year[]): readonly Totals[] => years.flatMap(({ seasons }) => seasons);
 
-const gridPercent = (seasons: readonly Totals[]): number =>
-  (100 * sumOf(seasons, 'extraImportWh')) / sumOf(seasons, 'trainedWh');
+const sumOf = (totals: readonly Totals[], key: keyof Totals): number =>
+  totals.reduce((sum, each) => sum + each[key], 0);
 
-function yearFigures(prefix: string, seasons: readonly Totals[], where: string): readonly Figure[] {
-  const kWh = (key: keyof Totals): string => `${(sumOf(seasons, key) / 1000).toFixed(0)} kWh`;
-  const usedPercent = (100 * sumOf(seasons, 'usedWh')) / sumOf(seasons, 'usableWh');
+const gridPercent = (totals: readonly Totals[]): number =>
+  (100 * sumOf(totals, 'extraImportWh')) / sumOf(totals, 'trainedWh');
+
+const usedPercent = (totals: readonly Totals[]): number => (100 * sumOf(totals, 'usedWh')) / sumOf(totals, 'usableWh');
+
+const kWh = (totals: readonly Totals[], key: keyof Totals): string => `${(sumOf(totals, key) / 1000).toFixed(0)} kWh`;
+
+const figure = (id: string, value: number, note: string): Figure => ({
+  id,
+  value,
+  unit: '%',
+  target: null,
+  met: null,
+  note,
+});
+
+function riseFigure(prefix: string, season: number, without: readonly Year[], withBattery: readonly Year[]): Figure {
+  const [plain, stored] = [without, withBattery].map((years) => years.map(({ seasons }) => seasons[season]!));
+  const [before, after] = [gridPercent(plain!), gridPercent(stored!)];
+  return {
+    id: `${prefix}.battery-rise.${SEASONS[season]}`,
+    value: after - before,
+    unit: 'points',
+    target: `at most ${MAX_RISE_POINTS} points`,
+    met: after - before <= MAX_RISE_POINTS,
+    note: `grid share of ${after.toFixed(1)} % of ${kWh(stored!, 'trainedWh')} with a battery (${usedPercent(stored!).toFixed(0)} % of the export used), and ${before.toFixed(1)} % without`,
+  };
+}
+
+function yearFigures(prefix: string, years: readonly Year[], where: string): readonly Figure[] {
+  const totals = seasonsOf(years);
   return [
-    {
-      id: `${prefix}.grid`,
-      value: gridPercent(seasons),
-      unit: '%',
-      target: null,
-      met: null,
-      note: `${kWh('extraImportWh')} of ${kWh('trainedWh')}; ${kWh('directWh')} imported while training; ${where}`,
-    },
+    figure(
+      `${prefix}.grid`,
+      gridPercent(totals),
+      `${kWh(totals, 'extraImportWh')} of ${kWh(totals, 'trainedWh')}; ${kWh(totals, 'directWh')} imported while training; ${where}`,
+    ),
     {
       id: `${prefix}.export-used`,
-      value: usedPercent,
+      value: usedPercent(totals),
       unit: '%',
       target: `at least ${MIN_USED_PERCENT} %`,
-      met: usedPercent >= MIN_USED_PERCENT,
-      note: `of the ${kWh('usableWh')} of export that the machine could have used`,
+      met: usedPercent(totals) >= MIN_USED_PERCENT,
+      note: `of the ${kWh(totals, 'usableWh')} of export that the machine could have used`,
     },
+  ];
+}
+
+/** Compares the share that the provider's page shows for each four weeks with the simulated one. */
+function estimateFigures(
+  prefix: string,
+  years: readonly Year[],
+  shownWh: readonly (readonly Range[])[],
+): readonly Figure[] {
+  const periods = years
+    .flatMap((year, home) => year.periods.map((actual, i) => ({ actual, shown: shownWh[home]![i]! })))
+    .filter(({ actual }) => actual.trainedWh > 0);
+  const totals = periods.map(({ actual }) => actual);
+  const percentAt = (key: keyof Range): number =>
+    (100 * periods.reduce((sum, { shown }) => sum + shown[key], 0)) / sumOf(totals, 'trainedWh');
+  const above = periods.filter(({ actual, shown }) => actual.extraImportWh > shown.high).length;
+  const below = periods.filter(({ actual, shown }) => actual.extraImportWh < shown.low).length;
+  return [
+    figure(
+      `${prefix}.shown`,
+      percentAt('mid'),
+      `range ${percentAt('low').toFixed(0)} to ${percentAt('high').toFixed(0)} %; simulated ${gridPercent(totals).toFixed(1)} %`,
+    ),
+    figure(
+      `${prefix}.within-range`,
+      100 * (1 - (above + below) / periods.length),
+      `of ${periods.length} four-week periods; ${above} above the range, ${below} below`,
+    ),
   ];
 }

@@ -2,6 +2,7 @@
 
 import path from 'node:path';
 import { clockTime } from '../energy/policy/local-time.ts';
+import { GridEstimate } from '../energy/site/grid-estimate.ts';
 import type { Site } from '../energy/site/site-schema.ts';
 import { readSourceFailures } from '../energy/sources/source-failures.ts';
 import { pricesSchema } from '../market/core/matching/pricing.ts';
@@ -9,12 +10,11 @@ import type { ExplainedStatus } from '../protocol/status.ts';
 import { readOverride } from '../provider/inputs/manual-override.ts';
 import { activityOf } from '../provider/overview/activity.ts';
 import { localDate } from '../provider/overview/daily-counts.ts';
-import { gridShareOf } from '../provider/overview/grid-share.ts';
 import { marketProblemOf, type PowerFlow } from '../provider/overview/live.ts';
 import { readMarketAccount } from '../provider/overview/market-account.ts';
 import { TotalsReader } from '../provider/overview/totals.ts';
 import { readRunHistory, runNameOf } from '../provider/run-state/run-history.ts';
-import { type DayForecast, expectedEndMs, followsEstimate, forecastToday } from '../provider/setup/day-forecast.ts';
+import { type DayForecast, expectedEndMs, forecastToday } from '../provider/setup/day-forecast.ts';
 import { hasMeter } from '../provider/setup/simulate-site.ts';
 import { modeObstacles } from '../provider/site-file.ts';
 import { readSleepProblem } from '../provider/sleep/watch-sleep.ts';
@@ -46,12 +46,14 @@ export class OverviewReader {
   readonly #folder: string;
   readonly #totals: TotalsReader;
   readonly #obstacles: HomeOverview['modeObstacles'];
-  #forecast: { readonly date: string; readonly day: DayForecast | null } | undefined;
+  readonly #gridEstimate: GridEstimate | undefined;
+  #forecast: { readonly date: string; readonly isMetered: boolean; readonly day: DayForecast | null } | undefined;
 
   constructor(site: Site, folder: string) {
     this.site = site;
     this.#folder = folder;
     this.#totals = new TotalsReader(folder, site.location.timeZone);
+    this.#gridEstimate = site.solar && new GridEstimate(site);
     const obstacles = modeObstacles(site);
     // A site file may name this mode without a meter, but it then trains as mode sun does.
     const unmetered = hasMeter(site) ? null : 'no meter reports the charge of the battery.';
@@ -62,9 +64,16 @@ export class OverviewReader {
     const { site } = this;
     const { timeZone } = site.location;
     const date = localDate(nowMs, timeZone);
-    if (this.#forecast?.date !== date) this.#forecast = { date, day: forecastToday(site, nowMs) };
-    const forecast = this.#forecast.day;
     const now = status ?? observed;
+    const flow = now?.flow ?? null;
+    // A plug on the machine or an inverter alone does not show the household's load. At night, a meter may sleep.
+    const isMetered =
+      flow?.solar?.powerW && hasMeter(site)
+        ? flow.grid?.isMeasured !== false || flow.home?.isMeasured === true
+        : (this.#forecast?.isMetered ?? hasMeter(site));
+    if (this.#forecast?.date !== date || this.#forecast.isMetered !== isMetered)
+      this.#forecast = { date, isMetered, day: forecastToday(site, nowMs, isMetered) };
+    const forecast = this.#forecast.day;
     const sought = joined?.state !== 'running' ? 'none' : joined.kind === 'market' ? 'market' : 'connecting';
     const activity = activityOf({
       standing: now?.standing,
@@ -77,7 +86,6 @@ export class OverviewReader {
     const endMs = isByPolicy && forecast !== null ? expectedEndMs(forecast, nowMs) : undefined;
     const until =
       endMs === undefined ? '' : ` until about ${clockTime(Math.round(endMs / 600_000) * 600_000, timeZone)}`;
-    const flow = now?.flow ?? null;
     const engine = status?.island?.engine;
     const override = readOverride(this.#folder);
     const damage: string[] = [];
@@ -113,9 +121,10 @@ export class OverviewReader {
       pricePerHour: site.market?.pricePerHour ?? DEFAULT_PRICE_PER_HOUR,
       forecast,
       gridShare: {
-        expected: forecast === null ? undefined : gridShareOf(forecast.energyWh),
-        past: gridShareOf(...days.map(({ energyWh }) => energyWh)),
-        isEstimated: followsEstimate(site),
+        expected: forecast?.gridShare,
+        past: this.#totals.gridShareSince(days[0]!.date, this.#gridEstimate),
+        today: this.#totals.gridShareSince(date, this.#gridEstimate),
+        month: this.#totals.gridShareSince(`${date.slice(0, 7)}-01`, this.#gridEstimate),
       },
       warnings: [
         ...warnings,

@@ -146,14 +146,15 @@ describe('a battery without a meter', () => {
   const opened = () =>
     new MeasuredSite(site, new MeterSet([]), { ...NO_INPUTS, pvW: (atMs) => modelledPvW(plant, weatherAt, atMs) });
 
-  it('is full when the forecast starts training, also after a restart, a sleep or a clock correction', () => {
+  it('is at 80 % when the forecast starts training, also after a restart, a sleep or a clock correction', () => {
     const midnightMs = Date.parse('2026-06-10T00:00Z');
     const { fromMs } = simulateSite(site, midnightMs, midnightMs + 86_400_000).spans[0]!;
     const view = opened();
     const percentAt = (minutes: number, of = view) => of.now(fromMs + 60_000 * minutes, 0).estimatedBattery!.percent;
-    for (const minutes of [-600, -15]) expect(percentAt(minutes)).toBeLessThan(99);
-    expect([percentAt(5), percentAt(5, opened())]).toEqual([100, 100]);
-    expect(percentAt(-15)).toBeLessThan(99);
+    for (const minutes of [-600, -15]) expect(percentAt(minutes)).toBeLessThan(80);
+    // Charging at about 2 kW adds 2 % in five minutes.
+    for (const percent of [percentAt(5), percentAt(5, opened())]) expect(Math.abs(percent - 82)).toBeLessThan(2);
+    expect(percentAt(-15)).toBeLessThan(80);
   });
 
   it('charges with the solar power that an inverter reports', async () => {

@@ -2,6 +2,7 @@ import { appendFileSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
+import { overviewLines } from '../../src/cli/provide/overview-text.ts';
 import type { SiteNow } from '../../src/energy/policy/index.ts';
 import { parseSite } from '../../src/energy/site/site-file.ts';
 import { explainedStatus } from '../../src/protocol/status.ts';
@@ -14,6 +15,7 @@ import { TotalsReader, totalWhOf } from '../../src/provider/overview/totals.ts';
 import { expectedEndMs, forecastToday } from '../../src/provider/setup/day-forecast.ts';
 import { hardwareWith } from '../../src/provider/setup/hardware.ts';
 import { suggestTowns, townsAround } from '../../src/provider/setup/towns.ts';
+import { OverviewReader } from '../../src/provider-page/overview.ts';
 
 const ZONE = 'Pacific/Auckland';
 const SITE = `location: { latitudeDeg: -36.85, longitudeDeg: 174.76, timeZone: ${ZONE} }\npolicy: { mode: always }\n`;
@@ -132,9 +134,36 @@ battery: { capacityWh: 10000, chargeW: 5000, dischargeW: 5000 }\n`;
 });
 
 it('counts energy of unknown source toward the grid share, and has no share without training', () => {
-  const past = gridShareOf({ pv: 500, battery: 100, grid: 100 }, { pv: 150, battery: 0, grid: 0, unallocated: 150 });
-  expect(gridShareText({ expected: gridShareOf({ pv: 0, battery: 0, grid: 0 }), past, isEstimated: false })).toBe(
+  const past = gridShareOf([
+    { pv: 500, battery: 100, grid: 100 },
+    { pv: 150, battery: 0, grid: 0, unallocated: 150 },
+  ]);
+  expect(gridShareText({ expected: gridShareOf([{ pv: 0, battery: 0, grid: 0 }]), past })).toBe(
     'no training expected today, 25 % in the last four weeks',
+  );
+});
+
+it('includes the error of the forecast in the grid share of a home without a meter', async () => {
+  const folder = scratch();
+  // Noon in Auckland.
+  vi.useFakeTimers({ now: Date.parse('2026-06-10T00:00Z') });
+  onTestFinished(() => void vi.useRealTimers());
+  const site = parseSite(`${SITE}solar: { arrays: [{ peakW: 4000, tiltDeg: 30, azimuthDeg: 0 }] }`, 'site.yaml');
+  const opened = await openSite({ site, folder, say() {} });
+  opened.onSession(() => ({ link: 'joined', isTraining: true }));
+  vi.advanceTimersByTime(120_000);
+  await opened.close();
+  const overview = new OverviewReader(site, folder).read({ status: undefined }, Date.now());
+  expect(overview.today.energyWh).toMatchObject({ pv: expect.closeTo(6.6, 0), grid: 0 });
+  const { past, today, month } = overview.gridShare;
+  expect(past).toEqual({
+    low: expect.any(Number),
+    mid: expect.toSatisfy((share) => share > 0.1),
+    high: expect.any(Number),
+  });
+  expect([today, month]).toEqual([past, past]);
+  expect(overviewLines(overview).join('\n')).toMatch(
+    /about \d+ % \(\d+ to \d+ %\) expected today, about \d+ % \(\d+ to \d+ %\) in the last four weeks\nNote: +Without a meter/,
   );
 });
 

@@ -1,7 +1,7 @@
 /** The provider's page as text, for `heliotrope status`. */
 import { watts } from '../../energy/policy/rules.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
-import { gridShareText, UNMETERED_WARNING } from '../../provider/overview/grid-share.ts';
+import { ESTIMATE_NOTE, gridShareText, isEstimate } from '../../provider/overview/grid-share.ts';
 import type { PowerFlow } from '../../provider/overview/live.ts';
 import { type PeriodTotals, totalWhOf } from '../../provider/overview/totals.ts';
 import type { HomeOverview } from '../../provider-page/types.ts';
@@ -41,7 +41,7 @@ export function overviewLines({
     row('Today', totalsText(today)),
     row('This month', totalsText(month)),
     ...(gridShare ? [row('Grid share', gridShareText(gridShare))] : []),
-    ...(gridShare?.isEstimated ? [row('Note', UNMETERED_WARNING)] : []),
+    ...(isEstimate(gridShare?.expected) || isEstimate(gridShare?.past) ? [row('Note', ESTIMATE_NOTE)] : []),
     ...(emissions?.gCO2e ? [row('Emissions', `${emissionsText(emissions)} this month`)] : []),
     ...(account?.unverifiedMicro
       ? [row('Pending', `${formatCredits(account.unverifiedMicro)} credits wait for verification`)]

@@ -2,17 +2,17 @@
 import { watts } from '../../energy/policy/rules.ts';
 import { minTrainPowerW } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
-import { gridShareOf, UNMETERED_WARNING } from '../../provider/overview/grid-share.ts';
+import { ESTIMATE_NOTE, isEstimate, type Share, shareText } from '../../provider/overview/grid-share.ts';
 import {
-  followsEstimate,
+  expectedGridShare,
   isMeteredOnly,
   METERED_ONLY,
   startOfDay,
   usesSun,
   whyNot,
 } from '../../provider/setup/day-forecast.ts';
-import { assumedCloudFactor, type SiteSimulation, simulateSite } from '../../provider/setup/simulate-site.ts';
-import { count, percent, watthours } from '../../util/format.ts';
+import { assumedCloudFactor, hasMeter, type SiteSimulation, simulateSite } from '../../provider/setup/simulate-site.ts';
+import { count, watthours } from '../../util/format.ts';
 import { dayChart } from './chart.ts';
 import type { Readings } from './check-meters.ts';
 
@@ -31,12 +31,16 @@ export function previewOf(site: Site, readings: Readings, nowMs: number, colorfu
   const midnight = startOfDay(nowMs, timeZone);
   const today = simulateSite(site, midnight, midnight + DAY_MS);
   const tomorrow = simulateSite(site, midnight + DAY_MS, midnight + 2 * DAY_MS);
-  const json = {
-    last24Hours: summaryOf(last, site),
-    today: summaryOf(today, site),
-    tomorrow: summaryOf(tomorrow, site),
-  };
   const gridW = readings['grid-power'];
+  // A plug on the machine or an inverter alone does not show the household's load. At night, a meter may sleep.
+  const isPartial =
+    Object.keys(readings).length > 0 && readings['pv-power'] !== 0 && (gridW ?? readings['load-power']) === undefined;
+  const shareOf = (...days: SiteSimulation[]): Share => expectedGridShare(site, days, hasMeter(site) && !isPartial);
+  const json = {
+    last24Hours: summaryOf(last, site, shareOf(last)),
+    today: summaryOf(today, site, shareOf(today)),
+    tomorrow: summaryOf(tomorrow, site, shareOf(tomorrow)),
+  };
   const now =
     gridW === undefined || !usesSun(site)
       ? []
@@ -51,29 +55,30 @@ export function previewOf(site: Site, readings: Readings, nowMs: number, colorfu
     lines: [
       ...now,
       '',
-      `The last 24 hours, simulated: ${sentenceOf(last, site)}.`,
+      `The last 24 hours, simulated: ${sentenceOf(last, site, json.last24Hours.gridShare)}.`,
       '',
       ...dayChart('today', today.slots, timeZone, nowMs, colorful),
       '',
       ...dayChart('tomorrow', tomorrow.slots, timeZone, nowMs, colorful),
       '',
-      ...gridShareLines(site, gridShareOf(today.computeWh, tomorrow.computeWh)),
+      ...gridShareLines(shareOf(today, tomorrow)),
       `Assumed: an average household, ${clouds}, and an otherwise idle machine.`,
       ...(site.policy.mode === 'waste' && site.grid.tariff !== undefined ? ['Negative prices are not simulated.'] : []),
     ],
   };
 }
 
-function gridShareLines(site: Site, share: number | null): readonly string[] {
+function gridShareLines(share: Share): readonly string[] {
   if (share === null) return [];
-  const expected = `Expected from the grid, today and tomorrow: ${percent(share)} of the training energy.`;
-  return followsEstimate(site) ? [expected, UNMETERED_WARNING] : [expected];
+  const expected = `Expected from the grid, today and tomorrow: ${shareText(share)} of the training energy.`;
+  return isEstimate(share) ? [expected, ESTIMATE_NOTE] : [expected];
 }
 
-const summaryOf = (rehearsal: SiteSimulation, site: Site) => ({
+const summaryOf = (rehearsal: SiteSimulation, site: Site, gridShare: Share) => ({
   trainedHours: rehearsal.trainedHours,
   starts: rehearsal.starts,
   computeWh: rehearsal.computeWh,
+  gridShare,
   whyNot: rehearsal.trainedHours === 0 ? whyNot(rehearsal, site) : null,
   hours: rehearsal.slots.map(({ fromMs, pvW, trains }) => ({
     at: new Date(fromMs).toISOString(),
@@ -82,7 +87,7 @@ const summaryOf = (rehearsal: SiteSimulation, site: Site) => ({
   })),
 });
 
-function sentenceOf(rehearsal: SiteSimulation, site: Site): string {
+function sentenceOf(rehearsal: SiteSimulation, site: Site, gridShare: Share): string {
   const { trainedHours, starts, computeWh } = rehearsal;
   if (trainedHours === 0) return `it would not have trained. Reason: ${whyNot(rehearsal, site)}`;
   const sources = [
@@ -90,6 +95,8 @@ function sentenceOf(rehearsal: SiteSimulation, site: Site): string {
     [computeWh.battery, 'battery power'],
     [computeWh.grid, 'grid power'],
   ] as const;
-  const used = sources.filter(([wh]) => wh > 0).map(([wh, source]) => `${watthours(wh)} of ${source}`);
+  const used = isEstimate(gridShare)
+    ? [watthours(computeWh.pv + computeWh.battery + computeWh.grid), `${shareText(gridShare)} of it from the grid`]
+    : sources.filter(([wh]) => wh > 0).map(([wh, source]) => `${watthours(wh)} of ${source}`);
   return `${trainedHours.toFixed(1)} h of training with ${used.join(', ')}, ${count(starts, 'start')}`;
 }

@@ -36,6 +36,13 @@ const YEAR_HOURS = 8766;
 const WARMEST_DAY = 205;
 const WARMEST_HOUR = 14.5;
 
+/** The clear-sky index at a quantile of cloud cover (0 is clear), in a climate whose index has the given mean. */
+export function cloudFactorAt(mean: number, quantile: number): number {
+  if (mean <= DARKEST) return mean;
+  // For uniform u, u^p has mean 1/(p+1). Choose p to match the climate's mean.
+  return 1 - (1 - DARKEST) * quantile ** ((1 - DARKEST) / (1 - mean) - 1);
+}
+
 export interface SkyOptions {
   readonly climate: Climate;
   readonly seed: number;
@@ -63,14 +70,12 @@ export function syntheticSky(place: Place, { climate, seed }: SkyOptions, fromMs
   const warmth = noise(own, 2, 0.985, firstHour, hours);
   const gusts = noise(own, 3, 0.9, firstHour, hours);
 
-  // For uniform u, u^p has mean 1/(p+1). Choose p to match the climate's mean.
-  const power = (1 - DARKEST) / (1 - figures.cloudFactor) - 1;
   const latitude = Math.abs(place.latitudeDeg);
   const meanC = 27.5 - 0.0085 * latitude * latitude + figures.warmerC - 0.0065 * place.altitudeM;
   const seasonC = 0.2 * latitude * figures.seasons * (place.latitudeDeg < 0 ? -1 : 1);
   for (let i = 0; i < hours; i++) {
     const middle = firstHour + i + 0.5;
-    const factor = 1 - (1 - DARKEST) * normalCdf(clouds[i]!) ** power;
+    const factor = cloudFactorAt(figures.cloudFactor, normalCdf(clouds[i]!));
     const season = Math.cos((2 * Math.PI * (middle - WARMEST_DAY * DAY_HOURS)) / YEAR_HOURS);
     const day = Math.cos((2 * Math.PI * (middle + place.longitudeDeg / 15 - WARMEST_HOUR)) / DAY_HOURS);
     clouds[i] = factor;

@@ -15,7 +15,15 @@ import {
   watts,
 } from './rules.ts';
 import type { PolicyMemory, SiteForecast, SiteNow, Vehicle } from './site-now.ts';
-import { chargePercent, homeSurplusW, nextSurplusMs, priorityChargingW, surplusW, takenFirst } from './surplus.ts';
+import {
+  chargePercent,
+  homeSurplusW,
+  isLeftToBattery,
+  nextSurplusMs,
+  priorityChargingW,
+  surplusW,
+  takenFirst,
+} from './surplus.ts';
 import { decideByCurtailment } from './waste.ts';
 
 export interface Decision {
@@ -235,6 +243,9 @@ function batteryClause({ site, policy }: Situation): string {
   const { batteryPercent, reservePercent } = site;
   if (policy.mode === 'sun-and-battery' && batteryPercent !== undefined)
     return `, battery at ${batteryPercent.toFixed(0)} % of ${Math.max(policy.batteryStartPercent, reservePercent).toFixed(0)} %`;
+  const { pvW = 0, loadW = 0 } = site.power;
+  if (isLeftToBattery(site, policy) && pvW > loadW)
+    return ', because the battery has no meter and may need the rest of today’s sun';
   if (priorityChargingW(site, policy) === 0) return '';
   const percent = chargePercent(site);
   const known = batteryPercent === undefined ? 'estimated at' : 'at';

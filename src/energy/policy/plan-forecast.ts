@@ -6,7 +6,7 @@ import { HOUR_MS, meanOver, type Series } from '../series.ts';
 import { isWithin, localTime } from './local-time.ts';
 import type { Policy } from './policy-schema.ts';
 import type { SiteForecast, SiteNow } from './site-now.ts';
-import { chargePercent } from './surplus.ts';
+import { chargePercent, isSpareAt } from './surplus.ts';
 import { curtailmentAhead } from './waste-forecast.ts';
 
 /** Maximum intensity that an island may report, g/kWh. Leaves room for battery losses on top of the dirtiest grid. */
@@ -111,12 +111,13 @@ export function shareOf(
     storedWh !== undefined && policy.batteryFirst && (policy.mode === 'always' || site.estimatedBattery !== undefined)
       ? chargingW(home!, storedWh, midPvW, loadW)
       : [];
+  const isSpare = hours.map((atMs) => isSpareAt(site, policy, atMs + HOUR_MS / 2));
   const sun = (pvW: Series | undefined): readonly number[] => {
     const surplusW =
       policy.mode === 'waste'
         ? curtailmentAhead(site, { pvW, loadW: forecast.loadW }, startMs, HOURS)
         : hours.map((atMs, hour) => orElse(over(pvW, atMs), 0) - loadW[hour]! - (toBatteryW[hour] ?? 0));
-    return surplusW.map((watts, hour) => (isOpen[hour] ? Math.min(mostW, Math.max(0, watts)) : 0));
+    return surplusW.map((watts, hour) => (isOpen[hour] && isSpare[hour] ? Math.min(mostW, Math.max(0, watts)) : 0));
   };
   const mid = sun(forecast.pvW?.mid);
   const intensity = hours.map((atMs) => over(forecast.intensityGPerKWh, atMs));

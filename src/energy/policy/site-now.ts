@@ -61,6 +61,15 @@ export interface EstimatedBattery {
   readonly percent: number;
   /** Positive for discharge. */
   readonly powerW: number;
+  /** Outside these periods, the battery may need all of the surplus. Undefined if the charge rests on a measurement. */
+  readonly spare?: readonly Period[] | undefined;
+  /** Whether the present is outside them. */
+  readonly mayNeedSun?: boolean | undefined;
+}
+
+export interface Period {
+  readonly fromMs: number;
+  readonly untilMs: number;
 }
 
 /** An electric vehicle or other evcc load that has priority over training. */

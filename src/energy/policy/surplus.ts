@@ -11,6 +11,11 @@ import type { SiteForecast, SiteNow, Vehicle } from './site-now.ts';
 
 /** State of charge at which the battery counts as full. */
 export const FULL_PERCENT = 95;
+/**
+ * Estimated charge from which training may use solar power that is planned as spare. The battery still fills on such a
+ * day, and energy that is taken at noon is more often replaced than energy that is taken later.
+ */
+export const SPARE_FROM_PERCENT = 80;
 /** A battery's controller holds the grid within about this distance of 0 W. */
 const METER_NOISE_W = 50;
 /** Export that training leaves beside an unmetered battery, so that the grid meter keeps showing the surplus. */
@@ -43,6 +48,7 @@ export function homeSurplusW(site: SiteNow, policy: Policy): number | undefined 
   const { pvW, gridW, batteryW, loadW, computeW, curtailedW = 0 } = site.power;
   if (gridW === undefined) {
     if (pvW === undefined || loadW === undefined) return undefined;
+    if (isLeftToBattery(site, policy)) return Math.min(0, pvW - loadW);
     // Without a grid meter, derive the surplus from PV power and household load.
     return pvW - loadW - priorityChargingW(site, policy) + curtailedW;
   }
@@ -52,6 +58,14 @@ export function homeSurplusW(site: SiteNow, policy: Policy): number | undefined 
   return computeW - gridW - (batteryW ?? 0) - priorityChargingW(site, policy) + curtailedW;
 }
 
+/** Whether a battery that no meter reports gets all of the surplus, because its estimate may be too high. */
+export const isLeftToBattery = ({ estimatedBattery }: SiteNow, { batteryFirst }: Policy): boolean =>
+  batteryFirst && estimatedBattery?.mayNeedSun === true;
+
+/** The opposite of {@link isLeftToBattery}, at a time in the forecast. */
+export const isSpareAt = ({ estimatedBattery }: SiteNow, { batteryFirst }: Policy, atMs: number): boolean =>
+  !batteryFirst || (estimatedBattery?.spare?.some(({ fromMs, untilMs }) => fromMs <= atMs && atMs < untilMs) ?? true);
+
 /** The state of charge, %: measured, or else estimated. */
 export const chargePercent = ({ batteryPercent, estimatedBattery }: SiteNow): number | undefined =>
   batteryPercent ?? estimatedBattery?.percent;
@@ -59,6 +73,8 @@ export const chargePercent = ({ batteryPercent, estimatedBattery }: SiteNow): nu
 /** Whether the battery gets surplus solar power before training does, at a state of charge of `percent`. */
 function isBatteryFirst(site: SiteNow, { batteryFirst }: Policy, percent: number | undefined): boolean {
   if (percent === undefined) return batteryFirst;
+  if (batteryFirst && site.estimatedBattery?.spare !== undefined)
+    return percent < Math.max(SPARE_FROM_PERCENT, site.reservePercent);
   // A real battery charges slowly near its end, and may never report 100 %. An estimated one fills completely.
   const isFull = site.batteryPercent !== undefined && percent >= FULL_PERCENT;
   return !isFull && (batteryFirst || percent < site.reservePercent);
@@ -100,7 +116,7 @@ export function nextSurplusMs(
       if (flows.energyWh < capacityWh - ROUNDING_WH) spareW -= chargingW;
       else if (chargingW > spareW / 2) spareW = 0;
     }
-    run = spareW >= neededW ? run + 1 : 0;
+    run = spareW >= neededW && isSpareAt(site, policy, startMs + i * stepMs) ? run + 1 : 0;
     if (run === minSteps) return Math.max(nowMs, startMs + (i - minSteps + 1) * stepMs);
   }
   return null;

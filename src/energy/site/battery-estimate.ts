@@ -5,6 +5,7 @@ import type { EstimatedBattery } from '../policy/site-now.ts';
 import { HOUR_MS } from '../series.ts';
 import { homeOf, modelledLoadW } from './home.ts';
 import type { Site } from './site-schema.ts';
+import { SpareSun } from './spare-sun.ts';
 
 /** The estimate starts this long ago with a half-full battery, so that the initial charge matters little. */
 const WARM_UP_MS = 48 * HOUR_MS;
@@ -16,6 +17,7 @@ export interface HomePowers {
   readonly loadW: number;
   /** 0 while the machine does not train. */
   readonly computeW: number;
+  readonly isPvMeasured?: boolean;
 }
 
 /** Stores nothing on disk: after a restart or a sleep, the models replay the time that was missed. */
@@ -23,14 +25,16 @@ export class BatteryEstimate {
   readonly #site: Site;
   readonly #home: Home;
   readonly #pvW: (atMs: number) => number | undefined;
+  readonly #spare: SpareSun;
   #energyWh = 0;
   #untilMs = Number.NEGATIVE_INFINITY;
 
-  /** @param pvW modelled solar power at a past time. Where it is unknown, the battery gets no charge. */
+  /** @param pvW modelled solar power at any time. Where it is unknown, the battery gets no charge. */
   constructor(site: Site, pvW: (atMs: number) => number | undefined) {
     this.#site = site;
     this.#home = homeOf(site);
     this.#pvW = pvW;
+    this.#spare = new SpareSun(site, pvW);
   }
 
   /** @param measuredPercent the state of charge, if a meter reports it but not the battery's power */
@@ -51,9 +55,13 @@ export class BatteryEstimate {
         : Math.min(1, Math.max(0, measuredPercent / 100)) * capacityWh;
     this.#untilMs = nowMs;
     const next = this.#flows(powers, 1_000);
+    const spare =
+      measuredPercent === undefined && powers.isPvMeasured !== true ? this.#spare.periods(nowMs) : undefined;
     return {
       percent: (100 * this.#energyWh) / capacityWh,
       powerW: 3_600 * (next.batteryToLoadWh + next.batteryToComputeWh - next.pvToBatteryWh),
+      spare,
+      mayNeedSun: spare !== undefined && nowMs >= spare[0]!.untilMs,
     };
   }
 

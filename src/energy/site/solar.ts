@@ -6,6 +6,7 @@ import {
   type SolarPlant,
   type SolarSystem,
   solarPlant,
+  sunPosition,
   type Weather,
 } from '../sun/index.ts';
 import type { Site } from './site-schema.ts';
@@ -42,6 +43,27 @@ export type WeatherAt = (atMs: number) => Weather | undefined;
 const AIR_C = 15;
 const WIND_M_PER_S = 2;
 
+/** The fraction of clear-sky irradiance: from the site file, or 0.7 if the file names a weather service. */
+export const assumedCloudFactor = ({ weather }: Site): number =>
+  weather.kind === 'clear-sky' ? weather.cloudFactor : 0.7;
+
+const DAY_MS = 24 * HOUR_MS;
+
+/** The last mean solar midnight, to the hour. */
+export function solarDayStartMs({ location }: Site, atMs: number): number {
+  const offsetMs = Math.round(location.longitudeDeg / 15) * HOUR_MS;
+  return Math.floor((atMs + offsetMs) / DAY_MS) * DAY_MS - offsetMs;
+}
+
+/**
+ * A pessimistic share of the solar power that a constant cloud factor predicts: the sine of the sun's elevation at noon.
+ * One factor for the whole year errs most in winter, when a low sun meets more cloud, haze and shade.
+ */
+export function dullShareOf({ location }: Site, dayStartMs: number): number {
+  const { apparentZenithDeg } = sunPosition(location, dayStartMs + DAY_MS / 2);
+  return Math.max(0, Math.cos((apparentZenithDeg * Math.PI) / 180));
+}
+
 /** Clear-sky weather scaled by a constant cloud factor. */
 export function assumedWeather({ location }: Site, cloudFactor: number): WeatherAt {
   return (atMs) => clearSkyWeather(location, atMs, AIR_C, WIND_M_PER_S, cloudFactor);
@@ -59,7 +81,7 @@ export function modelledPvW(plant: SolarPlant, weatherAt: WeatherAt, atMs: numbe
 }
 
 /** Assumed relative error of a day-ahead solar forecast. */
-const DAY_AHEAD_ERROR = 0.25;
+export const DAY_AHEAD_ERROR = 0.25;
 /** The z-score of the 90th percentile. */
 const NORMAL_90 = 1.2816;
 

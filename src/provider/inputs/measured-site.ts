@@ -84,7 +84,11 @@ export class MeasuredSite implements SiteView {
       totalW !== undefined ? Math.max(0, totalW - ownW) : hasGridMeter ? undefined : modelledLoadW(this.#site, nowMs);
     const estimatedBattery =
       gridW === undefined && batteryW === undefined && pvW !== undefined && loadW !== undefined
-        ? this.#battery?.at(nowMs, { pvW, loadW, computeW: computeW > machine.idleW ? ownW : 0 }, batteryPercent)
+        ? this.#battery?.at(
+            nowMs,
+            { pvW, loadW, computeW: computeW > machine.idleW ? ownW : 0, isPvMeasured: has('pv-power') },
+            batteryPercent,
+          )
         : undefined;
     return {
       power: {

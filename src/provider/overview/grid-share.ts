@@ -1,4 +1,5 @@
 /** The share of training energy that comes from the grid. The provider's page and the terminal use the same words. */
+import type { Range } from '../../energy/site/grid-estimate.ts';
 import { percent } from '../../util/format.ts';
 
 interface EnergyBySource {
@@ -8,29 +9,50 @@ interface EnergyBySource {
   readonly unallocated?: number;
 }
 
-/** Shares are from 0 to 1, and null without training. */
+/** From 0 to 1. It is a range if no meter shows the source of the energy, and null without training. */
+export type Share = number | Range | null;
+
 export interface GridShare {
   /** In today's forecast; undefined if the home has none. */
-  readonly expected?: number | null | undefined;
+  readonly expected?: Share | undefined;
   /** In the last four weeks. */
-  readonly past: number | null;
-  /** Whether the home follows an estimate of its solar surplus, because it has no meter. */
-  readonly isEstimated: boolean;
+  readonly past: Share;
+  /** So far today, and in this month. */
+  readonly today: Share;
+  readonly month: Share;
 }
 
-/** Energy of unknown source counts as grid energy. @returns null if no energy was used */
-export function gridShareOf(...periods: readonly EnergyBySource[]): number | null {
-  const gridWh = periods.reduce((sum, { grid, unallocated = 0 }) => sum + grid + unallocated, 0);
-  const totalWh = periods.reduce((sum, { pv, battery }) => sum + pv + battery, gridWh);
-  return totalWh > 0 ? gridWh / totalWh : null;
+/**
+ * Energy of unknown source counts as grid energy.
+ *
+ * @param known training whose sources are known
+ * @param estimated other training: its energy, and the estimate of its grid energy
+ */
+export function gridShareOf(
+  known: readonly EnergyBySource[],
+  estimated?: { readonly wh: number; readonly gridWh: Range },
+): Share {
+  const gridWh = known.reduce((sum, { grid, unallocated = 0 }) => sum + grid + unallocated, 0);
+  const totalWh = known.reduce((sum, { pv, battery }) => sum + pv + battery, gridWh + (estimated?.wh ?? 0));
+  if (!(totalWh > 0)) return null;
+  if (estimated === undefined || estimated.wh === 0) return gridWh / totalWh;
+  const shareAt = (key: keyof Range): number => Math.min(1, (gridWh + estimated.gridWh[key]) / totalWh);
+  return { low: shareAt('low'), mid: shareAt('mid'), high: shareAt('high') };
 }
 
-export function gridShareText({ expected, past }: GridShare): string {
-  const before = `${past === null ? 'no training' : percent(past)} in the last four weeks`;
-  if (expected === undefined) return before;
-  return `${expected === null ? 'no training' : percent(expected)} expected today, ${before}`;
+export function shareText(share: Share): string {
+  if (share === null) return 'no training';
+  if (typeof share === 'number') return percent(share);
+  const [low, mid, high] = [share.low, share.mid, share.high].map((value) => Math.round(100 * value));
+  return `about ${mid} %${low === high ? '' : ` (${low} to ${high} %)`}`;
 }
 
-/** The range is that of the yearly grid shares in `npm run bench energy -- --only solar-share`. */
-export const UNMETERED_WARNING =
-  'Without a meter, clouds and appliances go unnoticed, so expect more: about 20 to 50 % in our simulation of 15 real homes.';
+export function gridShareText({ expected, past }: Pick<GridShare, 'expected' | 'past'>): string {
+  const before = `${shareText(past)} in the last four weeks`;
+  return expected === undefined ? before : `${shareText(expected)} expected today, ${before}`;
+}
+
+export const isEstimate = (share: Share | undefined): boolean => typeof share === 'object' && share !== null;
+
+export const ESTIMATE_NOTE =
+  'Without a meter, clouds and appliances go unnoticed. The range spans sunny and dull weather, and small and large households. A meter keeps training on solar power.';

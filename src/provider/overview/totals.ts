@@ -2,6 +2,7 @@
 import path from 'node:path';
 import { type Emissions, emissionsOf, marginalTotalG } from '../../energy/accounting/emissions.ts';
 import { type EnergyInterval, readInterval, totalsOfRecord } from '../../energy/accounting/index.ts';
+import type { GridEstimate } from '../../energy/site/grid-estimate.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
@@ -11,6 +12,7 @@ import { type ParsedLog, parseLog, reportDamage } from '../../util/json-lines.ts
 import type { Say } from '../../util/notices.ts';
 import { readOpenRecord } from '../energy-log/log-file.ts';
 import { localDate, readEarnings, readMergedWork } from './daily-counts.ts';
+import { gridShareOf, type Share } from './grid-share.ts';
 import { readSleep, type SleepTotals } from './sleep-log.ts';
 
 export interface PeriodTotals {
@@ -45,6 +47,8 @@ interface Entry
   readonly cost: EnergyInterval['cost'];
   readonly date: string;
   readonly isMeasured: boolean;
+  /** Whether the sources of the energy come from the forecast, and not from meters. */
+  readonly isSplitModelled: boolean;
 }
 
 interface MonthLog extends ParsedLog<Entry> {
@@ -117,6 +121,19 @@ export class TotalsReader {
     });
   }
 
+  /** The grid share on the local dates from `firstDate`, as of the last {@link read}. */
+  gridShareSince(firstDate: string, estimate: GridEstimate | undefined): Share {
+    const { known = [], modelled = [] } = Object.groupBy(
+      this.#entries.filter(({ date }) => date >= firstDate),
+      ({ isSplitModelled }) => (isSplitModelled && estimate !== undefined ? 'modelled' : 'known'),
+    );
+    const training = modelled.map(({ startMs, computeWh }) => ({ fromMs: startMs, wh: totalWhOf(computeWh) }));
+    return gridShareOf(
+      known.map(({ computeWh }) => computeWh),
+      estimate && { wh: sum(training.map(({ wh }) => wh)), gridWh: estimate.gridWh(training) },
+    );
+  }
+
   #readLog(month: string, say: Say | undefined): MonthLog {
     const file = path.join(this.#folder, 'energy', `${month}.jsonl`);
     const log = ifDamaged(
@@ -143,7 +160,7 @@ export class TotalsReader {
   }
 
   #entryOf(record: EnergyInterval): Entry {
-    const { startMs, computeWh, cost, energyOrigin } = record;
+    const { startMs, computeWh, cost, energyOrigin, splitOrigin } = record;
     const { attributionalG, atMarginal } = totalsOfRecord(record);
     const date = localDate(startMs, this.#timeZone);
     return {
@@ -154,6 +171,7 @@ export class TotalsReader {
       attributionalG,
       ...(atMarginal && { atMarginal }),
       isMeasured: energyOrigin.quality === 'measured',
+      isSplitModelled: splitOrigin.quality !== 'measured' && computeWh.unallocated === 0,
     };
   }
 }

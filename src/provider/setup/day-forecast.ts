@@ -1,8 +1,10 @@
 /** When a site is expected to train today, from a simulation of its energy policy. */
 import { clockTime } from '../../energy/policy/local-time.ts';
 import { watts } from '../../energy/policy/rules.ts';
+import { GridEstimate } from '../../energy/site/grid-estimate.ts';
 import { minTrainPowerW } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
+import { gridShareOf, type Share } from '../overview/grid-share.ts';
 import {
   assumedCloudFactor,
   hasMeter,
@@ -18,14 +20,18 @@ export interface DayForecast {
   readonly spans: SiteSimulation['spans'];
   readonly trainedHours: number;
   readonly energyWh: SiteSimulation['computeWh'];
+  readonly gridShare: Share;
   /** Why the machine is not expected to train; null if it is. */
   readonly whyNot: string | null;
   /** The assumed fraction of clear-sky irradiance. */
   readonly cloudFactor: number;
 }
 
-/** @returns null if the meters alone decide, because the site file describes no panels */
-export function forecastToday(site: Site, nowMs: number): DayForecast | null {
+/**
+ * @param isMetered whether a meter shows the home's surplus
+ * @returns null if the meters alone decide, because the site file describes no panels
+ */
+export function forecastToday(site: Site, nowMs: number, isMetered: boolean = hasMeter(site)): DayForecast | null {
   if (isMeteredOnly(site)) return null;
   const midnightMs = startOfDay(nowMs, site.location.timeZone);
   const day = simulateSite(site, midnightMs, midnightMs + 48 * SLOT_MS);
@@ -34,9 +40,18 @@ export function forecastToday(site: Site, nowMs: number): DayForecast | null {
     spans: day.spans,
     trainedHours: day.trainedHours,
     energyWh: day.computeWh,
+    gridShare: expectedGridShare(site, [day], isMetered),
     whyNot: day.trainedHours === 0 ? whyNot(day, site) : null,
     cloudFactor: assumedCloudFactor(site),
   };
+}
+
+/** A metered home follows its real surplus. The share of any other home with panels includes the forecast's error. */
+export function expectedGridShare(site: Site, days: readonly SiteSimulation[], isMetered: boolean): Share {
+  if (isMetered || site.solar === undefined) return gridShareOf(days.map(({ computeWh }) => computeWh));
+  const training = days.flatMap(({ slots }) => slots.map(({ fromMs, computeWh }) => ({ fromMs, wh: computeWh })));
+  const wh = training.reduce((sum, part) => sum + part.wh, 0);
+  return gridShareOf([], { wh, gridWh: new GridEstimate(site).gridWh(training) });
 }
 
 /** When the training that is forecast for this moment ends; undefined if there is none, or it lasts past midnight. */
@@ -48,7 +63,6 @@ export function expectedEndMs({ slots }: DayForecast, nowMs: number): number | u
 }
 
 export const usesSun = ({ policy: { mode } }: Site): boolean => mode === 'sun' || mode === 'sun-and-battery';
-export const followsEstimate = (site: Site): boolean => usesSun(site) && !hasMeter(site);
 export const isMeteredOnly = (site: Site): boolean => site.solar === undefined && usesSun(site);
 export const METERED_ONLY =
   'the meters decide when it trains, and a simulation needs the size of the panels (--pv-peak)';
@@ -61,7 +75,8 @@ export function whyNot({ best }: SiteSimulation, site: Site): string {
   if (standing.reason !== 'no-sun') return (standing.next?.what ?? standing.reason).replace(/\.$/, '');
   if (pvW < 1) return 'the panels produce nothing at this location and time of year';
   const neededW = minTrainPowerW(site.machine);
-  const battery = site.battery !== undefined && pvW - loadW >= neededW ? ', the rest charges the battery' : '';
+  const rest = hasMeter(site) ? ', the rest charges the battery' : ', the battery has no meter and may need the rest';
+  const battery = site.battery !== undefined && pvW - loadW >= neededW ? rest : '';
   return `at best (${clockTime(atMs, site.location.timeZone)}) the panels produce ${watts(pvW)}, the household uses ${watts(loadW)}${battery}, and training needs ${watts(neededW)} of surplus`;
 }
 

@@ -1,7 +1,7 @@
 import { decide, newMemory, type SiteNow } from '../../energy/policy/index.ts';
 import { BatteryEstimate } from '../../energy/site/battery-estimate.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
-import { assumedWeather, modelledPvW, plantOf, type WeatherAt } from '../../energy/site/solar.ts';
+import { assumedCloudFactor, assumedWeather, modelledPvW, plantOf, type WeatherAt } from '../../energy/site/solar.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { type HomeSpan, SimulatedHome } from '../../simulate/homes/home.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
@@ -36,9 +36,7 @@ export interface SiteSimulation {
     | undefined;
 }
 
-/** The fraction of clear-sky irradiance: from the site file, or 0.7 if the file names a weather service. */
-export const assumedCloudFactor = ({ weather }: Site): number =>
-  weather.kind === 'clear-sky' ? weather.cloudFactor : 0.7;
+export { assumedCloudFactor };
 
 /** Grid carbon intensity in g/kWh: from the site file, or the world average if the file names a service. */
 export const assumedIntensity = ({ grid: { intensity } }: Site): number =>
@@ -50,7 +48,9 @@ export const hasMeter = ({ meters, evcc }: Site): boolean => meters.length > 0 |
 /** What the policy knows without a meter: estimates of solar power, household load and the battery. */
 function unmetered(site: Site, weatherAt: WeatherAt): (actual: SiteNow, nowMs: number) => SiteNow {
   const plant = plantOf(site);
-  const battery = new BatteryEstimate(site, (atMs) => plant && modelledPvW(plant, weatherAt, atMs));
+  // The simulation has no weather service, so its margin is that of a constant cloud factor.
+  const weather = { kind: 'clear-sky', cloudFactor: assumedCloudFactor(site) } as const;
+  const battery = new BatteryEstimate({ ...site, weather }, (atMs) => plant && modelledPvW(plant, weatherAt, atMs));
   return ({ power: { pvW = 0, loadW = 0, computeW }, ...now }, nowMs) => ({
     ...now,
     power: { pvW, loadW, computeW },
@@ -82,14 +82,16 @@ export function simulateSite(site: Site, fromMs: number, toMs: number): SiteSimu
   }[] = [];
   const computeWh = { pv: 0, battery: 0, grid: 0 };
   let seen: HomeSpan | undefined;
-  const home = new SimulatedHome(site, startMs, around, (span) => {
+  const estimate = site.battery === undefined || hasMeter(site) ? undefined : unmetered(site, around.weatherAt);
+  // Training on spare solar power starts before the battery is full, and then slows its charging.
+  const wired = estimate === undefined ? site : { ...site, policy: { ...site.policy, batteryFirst: false } };
+  const home = new SimulatedHome(wired, startMs, around, (span) => {
     seen = span;
     if (span.fromMs < fromMs) return;
     computeWh.pv += span.flows.pvToComputeWh;
     computeWh.battery += span.flows.batteryToComputeWh;
     computeWh.grid += span.flows.gridToComputeWh;
   });
-  const estimate = site.battery === undefined || hasMeter(site) ? undefined : unmetered(site, around.weatherAt);
   let memory = newMemory(startMs);
   let powerW = 0;
   let starts = 0;

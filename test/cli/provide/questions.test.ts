@@ -80,7 +80,7 @@ it('keeps the reserve for a battery that is known only from a meter', async () =
 
 it.each<[Flags, RegExp]>([
   [{ roof: '300 W' }, /the panels produce \d+ W, the household uses \d+ W, and training needs 120 W/],
-  [{ roof: '2 kW', battery: '30 kWh', mode: 'sun' }, /the rest charges the battery/],
+  [{ roof: '2 kW', battery: '30 kWh', mode: 'sun' }, /the battery has no meter and may need the rest/],
   [{ quiet: '06:00-20:00' }, /Quiet hours until 20:00/],
   [{ mode: 'off' }, /mode is "off"/],
   [{ lat: '78' }, /the panels produce nothing/],
@@ -93,21 +93,25 @@ it.each<[Flags, RegExp]>([
 });
 
 it('waits for the battery of a home in Munich that has no meter', async () => {
-  const previewWith = async (battery: string) => {
+  const previewWith = async (battery: string, month: number) => {
     const answers = await askAll({ town: 'Munich', roof: '8.4kW', battery, mode: 'sun' }, undefined);
-    return previewOf(parseSite(siteText(answers), 'site.yaml'), {}, Date.UTC(2027, 0, 2, 22), false);
+    return previewOf(parseSite(siteText(answers), 'site.yaml'), {}, Date.UTC(2027, month, 2, 20), false);
   };
-  const [plain, stored] = [await previewWith('none'), await previewWith('10kWh')];
-  // The 8 kWh above the reserve are charged first, from the solar power beyond a household of about 400 W.
+  expect((await previewWith('none', 0)).json.today.trainedHours).toBeGreaterThan(4);
+  expect((await previewWith('10kWh', 0)).json.today.whyNot).toMatch(/the battery has no meter and may need the rest/);
+  const [plain, stored] = [await previewWith('none', 2), await previewWith('10kWh', 2)];
+  // The night takes about 400 W for 14 hours. All but the last 2 kWh of that are charged first.
   const { hours } = stored.json.today;
   const charging = hours.slice(0, hours.findIndex(({ trains }) => trains > 0) + 1);
-  expect(charging.reduce((wh, { pvW }) => wh + Math.max(0, pvW - 400) / 2, 0)).toBeGreaterThan(8_000);
+  expect(charging.reduce((wh, { pvW }) => wh + Math.max(0, pvW - 400) / 2, 0)).toBeGreaterThan(5_600 - 2_000);
   const gridPercent = ({ json }: typeof plain): number => {
     const { pv, battery, grid } = json.today.computeWh;
     return (100 * grid) / (pv + battery + grid);
   };
   expect(gridPercent(stored) - gridPercent(plain)).toBeLessThan(5);
-  expect(stored.lines.join('\n')).toMatch(/Expected from the grid, today and tomorrow: \d\.\d %.*\nWithout a meter/);
+  expect(stored.lines.join('\n')).toMatch(
+    /about \d+ % \(\d+ to \d+ %\) of it from the grid.*today and tomorrow: about \d+ % \(\d+ to \d+ %\).*\nWithout a meter/s,
+  );
 });
 
 describe('the grid signal', () => {

@@ -1,6 +1,7 @@
 <script lang="ts">
+  import { shareText } from '../../../src/provider/overview/grid-share.ts';
   import type { HomeOverview } from '../../../src/provider-page/types.ts';
-  import { percent, watthours } from '../../../src/util/format.ts';
+  import { watthours } from '../../../src/util/format.ts';
   import { hours, power } from './units.ts';
 
   /** Today's simulated solar power, with the half hours in which the machine would train. */
@@ -39,7 +40,7 @@
     <p>
       {#if forecast.whyNot === null}
         <strong>{hours(forecast.trainedHours)} of training</strong> within {times}, using
-        {watthours(forecast.energyWh.pv + forecast.energyWh.battery + forecast.energyWh.grid)}, {percent(overview.gridShare.expected ?? 0)} of it from the grid.
+        {watthours(forecast.energyWh.pv + forecast.energyWh.battery + forecast.energyWh.grid)}, {shareText(forecast.gridShare ?? 0)} of it from the grid.
       {:else}
         <strong>No training expected:</strong> {forecast.whyNot}.
       {/if}

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { type GridShare, gridShareText, UNMETERED_WARNING } from '../../../src/provider/overview/grid-share.ts';
+  import { ESTIMATE_NOTE, type GridShare, gridShareText, isEstimate } from '../../../src/provider/overview/grid-share.ts';
 
   /** The expected and the past share of training energy from the grid. */
   const { share }: { share: GridShare } = $props();
@@ -7,5 +7,5 @@
 
 <div>
   <p data-figure="Grid share">From the grid: {gridShareText(share)}.</p>
-  {#if share.isEstimated}<p class="muted small">{UNMETERED_WARNING}</p>{/if}
+  {#if isEstimate(share.expected) || isEstimate(share.past)}<p class="muted small">{ESTIMATE_NOTE}</p>{/if}
 </div>

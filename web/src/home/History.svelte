@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { isEstimate, shareText } from '../../../src/provider/overview/grid-share.ts';
   import type { DayTotals } from '../../../src/provider/overview/totals.ts';
   import type { HomeOverview } from '../../../src/provider-page/types.ts';
   import { count, watthours } from '../../../src/util/format.ts';
@@ -44,6 +45,7 @@
         <span><i style:background={color}></i>{name}</span>
       {/each}
       <span>Up to {watthours(maxWh)} a day</span>
+      {#if isEstimate(overview.gridShare.past)}<span>Sources as forecast. With its error, {shareText(overview.gridShare.past)} came from the grid.</span>{/if}
     </p>
   {/if}
   {#if history.length === 0}
@@ -52,7 +54,7 @@
     <ul>
       {#each showsAll ? history : history.slice(0, FIRST_RUNS) as run (run.run)}
         <li>
-          <div class="spread"><strong>{run.name}</strong><span class="muted small">{dayOf(run.lastMs, timeZone)} · {run.ending === null ? 'interrupted' : ENDINGS[run.ending]}</span></div>
+          <div class="spread"><strong>{run.name}</strong><span class="muted small">{dayOf(run.lastMs, timeZone)} · {run.ending === null ? 'interrupted' : run.isJob && run.ending === 'left' ? 'ended' : ENDINGS[run.ending]}</span></div>
           <span class="muted small">
             {run.purpose} for {run.tenant === null || run.isJob ? run.host : tenantName(run.tenant)} · {count(run.steps, 'step')} merged{run.billedMicro === null ? '' : ` · ${credits(run.billedMicro / 1e6)} credits billed`}
             {#if run.emissions}· <span data-figure="Job emissions">{emissionsText(run.emissions)}</span> for the whole job{/if}

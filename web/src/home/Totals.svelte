@@ -1,8 +1,8 @@
 <script lang="ts">
   import type { HomeOverview } from '../../../src/provider-page/types.ts';
-  import { gridShareOf } from '../../../src/provider/overview/grid-share.ts';
+  import { shareText } from '../../../src/provider/overview/grid-share.ts';
   import type { PeriodTotals } from '../../../src/provider/overview/totals.ts';
-  import { count, percent, watthours } from '../../../src/util/format.ts';
+  import { count, watthours } from '../../../src/util/format.ts';
   import { gramsCO2e } from '../charts/curves.ts';
   import { credits } from './units.ts';
 
@@ -12,8 +12,8 @@
   const totalWh = ({ energyWh: wh }: PeriodTotals): number => wh.pv + wh.battery + wh.grid + wh.unallocated;
 
   function energy(period: PeriodTotals): readonly [string, string] {
-    const share = gridShareOf(period.energyWh);
-    return [`${period.isMeasured ? '' : '≈ '}${watthours(totalWh(period))}`, share === null ? '' : `${overview.gridShare.isEstimated ? '≈ ' : ''}${percent(share)} from the grid`];
+    const share = overview.gridShare[period === today ? 'today' : 'month'];
+    return [`${period.isMeasured ? '' : '≈ '}${watthours(totalWh(period))}`, share === null ? '' : `${shareText(share)} from the grid`];
   }
   const cost = ({ gridCost }: PeriodTotals): string =>
     Object.entries(gridCost).map(([currency, amount]) => `${amount.toFixed(2)} ${currency}`).join(' + ') || '0';

@@ -63,6 +63,33 @@ def test_a_refused_pin_leaves_no_error_for_the_next_kernel(monkeypatch):
     assert errors == []
 
 
+def test_the_thread_that_waits_for_a_copy_selects_its_gpu_first(monkeypatch):
+    current, calls = threading.local(), []
+    event = SimpleNamespace(synchronize=lambda: calls.append(("waits on", vars(current).get("device"))))
+    stream = SimpleNamespace(wait_stream=id, record_event=lambda: event)
+    runtime = SimpleNamespace(cudaHostRegister=lambda *_: 0, cudaHostUnregister=id)
+
+    class OnSecondGpu(torch.Tensor):
+        is_cuda, device = True, "cuda:1"
+
+        def record_stream(self, _):
+            pass
+
+    monkeypatch.setattr(torch.cuda, "cudart", lambda: runtime)
+    monkeypatch.setattr(torch.cuda, "Stream", lambda _: stream)
+    monkeypatch.setattr(torch.cuda, "current_stream", lambda _: stream)
+    monkeypatch.setattr(torch.cuda, "stream", lambda _: contextlib.nullcontext())
+    monkeypatch.setattr(torch.cuda, "set_device", lambda device: setattr(current, "device", device))
+    copies, into = (
+        BackgroundCopies(lambda fragment: calls.append(("done", fragment))),
+        np.zeros(4, np.float32),
+    )
+    assert copies.begin(3, [torch.eye(2).as_subclass(OnSecondGpu)], into)
+    copies.close()
+    assert calls == [("waits on", "cuda:1"), ("done", 3)]
+    assert into.tolist() == [1, 0, 0, 1]
+
+
 def test_sharded_gpus_pad_records_instead_of_adding_passes():
     weights = (np.arange(2048) < np.array([[2048], [1500], [900], [300]])).astype(np.float32)
     batch = Batch(weights, weights, weights)

@@ -237,7 +237,7 @@ export type JobExtension = z.output<typeof jobExtensionSchema>;
 
 /** A job is `stopped` by its budget, deadline or sweep, or as `incomplete`. It keeps the model trained so far. */
 export const FINAL_JOB_STATES = ['succeeded', 'stopped', 'cancelled', 'failed'] as const;
-export const JOB_STATES = ['validating', 'queued', 'running', 'waiting', 'ending', ...FINAL_JOB_STATES] as const;
+const JOB_STATES = ['validating', 'queued', 'running', 'waiting', 'ending', ...FINAL_JOB_STATES] as const;
 
 export const jobSchema = z.object({
   /** Also the name of the job's run, once `startedAtS` is set. */

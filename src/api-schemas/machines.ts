@@ -38,7 +38,7 @@ export const machineSchema = z.object({
   reliability: known,
   /** A benched machine gets no jobs until `untilS`. */
   health: z.object({ state: z.enum(['healthy', 'failing', 'benched']), reason: z.string().nullable(), untilS: known }),
-  /** What it trains now. `job` and `tenant` are null for a run outside the job queue. */
+  /** The machine's current work. `job` and `tenant` are null for a run outside the job queue. */
   work: z.array(z.object({ job: z.string().nullable(), name: z.string(), tenant: z.string().nullable() })),
 });
 export type MachineView = z.output<typeof machineSchema>;

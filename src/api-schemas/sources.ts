@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { amount, count, known } from './fields.ts';
 
 /** The usage of one source of a data mixture. Tokens and epochs rest on its size as measured at the start. */
-export const sourceUsageSchema = z.object({
+const sourceUsageSchema = z.object({
   name: z.string(),
   tokens: count,
   /** This source's share of the tokens of all sources. */

@@ -5,7 +5,7 @@ import { amount, count, known } from './fields.ts';
 
 /** Hyperparameter sweeps on a community server. A sweep is submitted with the request of a job. */
 
-export const sweepTrialSchema = jobSchema.extend({
+const sweepTrialSchema = jobSchema.extend({
   /** The swept keys with this trial's values. */
   values: z.record(z.string(), z.unknown()),
 });

@@ -10,7 +10,7 @@ import { ProxyError } from '../util/http/proxy-rules.ts';
 import { readText } from '../util/http/transport.ts';
 
 /** Long enough for a restart or a failover of the server. */
-export const DEFAULT_RETRY_S = 120;
+const DEFAULT_RETRY_S = 120;
 const IDLE_TIMEOUT_MS = 90_000;
 const MAX_RESPONSE_BYTES = 64 * 2 ** 20;
 /** Network errors that occur before any byte of the request is sent. */

@@ -227,7 +227,7 @@ export const ISLAND_TYPES = {
   relay: { name: 'relay', when: '`heliotrope relay`, and the islands that join through it' },
 } as const satisfies Readonly<Record<string, Circumstance>>;
 
-export const CIRCUMSTANCES = {
+const CIRCUMSTANCES = {
   'hub-data': { name: 'Hub data set', when: '`data` names `hf://datasets/…`' },
   streaming: { name: 'streamed data', when: 'Automatic for a large Hub data set without `maxGB`' },
   market: { name: 'rented islands', when: '`train --on market`, `market order`, or the market in the dashboard' },

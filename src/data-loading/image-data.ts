@@ -24,7 +24,7 @@ export interface ImagePreparation {
   readonly listing?: ImageListing | undefined;
   /** The hash of the IDX files or the images that the run began with. Absent in runs of earlier versions. */
   readonly trainingSha256?: string;
-  /** Likewise of `data.validation`. */
+  /** The hash of `data.validation`. */
   readonly validationSha256?: string;
   readonly split?: SplitRule;
 }

@@ -27,7 +27,7 @@ export type Preparation =
       readonly epoch?: EpochSize;
       /** The hash of the local files of `data.validation`, which must not change during the run. */
       readonly validationSha256?: string;
-      /** Likewise of the local training files. Absent with private data, and in runs of earlier versions. */
+      /** The hash of the local training files. Absent with private data, and in runs of earlier versions. */
       readonly trainingSha256?: string;
       /** The sources of a mixture, in the order of `data.sources`. The other members then describe no data. */
       readonly sources?: readonly PreparedSource[];

@@ -5,7 +5,7 @@
 import type { SecureAggregation } from './settings.ts';
 
 /** A site counts as at most this many times the median site. */
-export const MAX_EXAMPLES_RATIO = 1_000;
+const MAX_EXAMPLES_RATIO = 1_000;
 /** Default maximum ratio of two weights in a secure sum. A far heavier update would show through the mean. */
 export const MAX_WEIGHT_RATIO = 8;
 

@@ -7,7 +7,7 @@ const hash = z.string().regex(HASH_PATTERN);
 const size = z.int().min(0);
 
 /** Each range costs a request, and the Hub allows an anonymous client 3,000 in five minutes. */
-export const MAX_HUB_RANGES = 1_500;
+const MAX_HUB_RANGES = 1_500;
 
 /** The transfer's bytes are the length of `header` in eight bytes, `header`, and then the ranges in order. */
 const hubSourceSchema = z.object({

@@ -5,7 +5,7 @@ import { z } from 'zod';
 /** A site with fewer held-out examples reports nothing: its totals would describe single examples. */
 export const MIN_REPORTED_EXAMPLES = 10;
 /** These limits keep a report well within the size limit of a message. */
-export const MAX_REPORTED_OUTPUTS = 1_024;
+const MAX_REPORTED_OUTPUTS = 1_024;
 export const MAX_REPORTED_CELLS = 16_384;
 
 const label = z.int().min(0).max(MAX_REPORTED_OUTPUTS);

@@ -12,7 +12,7 @@ import { base64url, fromBase64 } from './identity.ts';
  */
 
 /** Weights that the host sees of every step, and gradient elements that it compares in a check. */
-export const WEIGHT_SAMPLES = 128;
+const WEIGHT_SAMPLES = 128;
 export const GRADIENT_SAMPLES = 4_096;
 
 /** One random index from each of `count` equal ranges, ascending; all indices if there are no more than that. */

@@ -62,7 +62,7 @@ export interface SetupResponse {
   readonly defaultMachine: MachineForm;
 }
 
-export const machineFormOf = ({ machine, policy }: Pick<Site, 'machine' | 'policy'>): MachineForm => ({
+const machineFormOf = ({ machine, policy }: Pick<Site, 'machine' | 'policy'>): MachineForm => ({
   device: machine.device,
   threads: machine.threads ?? null,
   diskGB: machine.diskGB,

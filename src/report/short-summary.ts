@@ -30,7 +30,7 @@ import type { Summary } from './summary.ts';
 import { energyLine, nextSteps, reportIn, type SampleSettings, trainingBytesOf } from './summary-parts.ts';
 import { scoreText } from './task-text.ts';
 
-export const MAX_SUMMARY_ROWS = 12;
+const MAX_SUMMARY_ROWS = 12;
 /** Left to the caller's line that says how to resume. */
 const RESUME_ROWS = 2;
 const LABEL_COLUMNS = 17;

@@ -8,7 +8,7 @@ import { integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { collect, exitOnStdinCloseOption, whole, withAddress } from '../common/arguments.ts';
 import { type CommandContext, onParentGone, type Registrar, stopSignal } from '../common/context.ts';
-import { ask, show } from '../community/ask.ts';
+import { ask, printResult } from '../community/ask.ts';
 import { registerBackup } from '../community/backup.ts';
 import { proposeProviders, registerMachines } from '../community/machines.ts';
 import { addOperatorCommands } from '../community/operator.ts';
@@ -67,7 +67,7 @@ export function registerCommunity({ command, finish, context }: Registrar): void
     .description("stop a tenant's job; its model so far is kept")
     .action(async (id: string) => {
       const job = await ask<HostedJob>(context(), 'POST', `/v1/jobs/${encodeURIComponent(id)}/cancel`, {});
-      finish(show(context(), job, [describeJob(job)]));
+      finish(printResult(context(), job, [describeJob(job)]));
     });
 }
 
@@ -110,7 +110,7 @@ async function listJobs(context: CommandContext): Promise<number> {
     jobs.push(...page.jobs);
     hasMore = page.hasMore;
   }
-  return show(context, jobs, jobs.length === 0 ? ['No jobs.'] : jobs.map(describeJob));
+  return printResult(context, jobs, jobs.length === 0 ? ['No jobs.'] : jobs.map(describeJob));
 }
 
 const describeJob = ({ id, tenant, tenantName = tenant, state, step, steps, name }: HostedJob): string =>

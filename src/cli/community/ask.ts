@@ -18,7 +18,7 @@ export async function ask<T>(
   return askHost<T>(undefined, context, method, at, body);
 }
 
-export function show({ json }: CommandContext, value: object, lines: readonly string[]): number {
+export function printResult({ json }: CommandContext, value: object, lines: readonly string[]): number {
   if (json) printJson(value);
   else for (const line of lines) print(line);
   return 0;

@@ -11,7 +11,7 @@ import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type CommandContext, type Registrar, stopSignal } from '../common/context.ts';
-import { ask, show } from './ask.ts';
+import { ask, printResult } from './ask.ts';
 
 interface RestoreOptions extends Partial<ClusterStores> {
   readonly replace?: boolean;
@@ -53,7 +53,7 @@ async function backUp(folder: string, options: Partial<ClusterStores>, context: 
   const manifest = await (stores === undefined
     ? backUpHost(context.runs, folder, () => snapshotOf(context), signal)
     : backUpCluster(stores, folder, signal));
-  return show(context, summaryOf(folder, manifest), [
+  return printResult(context, summaryOf(folder, manifest), [
     `Backed up ${describe(manifest)} to ${folder}.`,
     "Keep it secret: it has the tenants' data and the server's keys.",
   ]);
@@ -78,7 +78,7 @@ async function restore(folder: string, options: RestoreOptions, context: Command
       ? await restoreHost(folder, path.resolve(context.runs), options.replace === true, signal)
       : { manifest: await restoreCluster(folder, stores, signal), replaced: null, access: ALL_REVOKED };
   // `revived` is a released field.
-  return show(context, { ...summaryOf(folder, manifest), replaced, access, revived: [] }, [
+  return printResult(context, { ...summaryOf(folder, manifest), replaced, access, revived: [] }, [
     `Restored ${describe(manifest)}.`,
     ...(replaced === null ? [] : [`The earlier contents are in ${replaced}. Delete them when the server works.`]),
     stores === undefined

@@ -10,7 +10,7 @@ import { sanitized } from '../../util/terminal-text.ts';
 import { collect, whole } from '../common/arguments.ts';
 import { confirmation } from '../common/confirm.ts';
 import { type CommandContext, type Registrar, tell } from '../common/context.ts';
-import { ask, show } from './ask.ts';
+import { ask, printResult } from './ask.ts';
 
 interface MachineOptions {
   readonly name?: string;
@@ -61,7 +61,7 @@ export function registerMachines(community: Command, { finish, context }: Pick<R
         ...(retry && { isBenched: false }),
       };
       const machine = await ask<MachineView>(context(), 'PATCH', `${MACHINES}/${encodeURIComponent(named)}`, body);
-      finish(show(context(), machine, [describeMachine(machine)]));
+      finish(printResult(context(), machine, [describeMachine(machine)]));
       if (state === 'suspended') await warnIfOpen(context());
     };
   machines
@@ -69,7 +69,7 @@ export function registerMachines(community: Command, { finish, context }: Pick<R
     .description('list the machines and the open invitations')
     .action(async () => {
       const list = await ask<MachineList>(context(), 'GET', MACHINES);
-      finish(show(context(), list, describeList(list)));
+      finish(printResult(context(), list, describeList(list)));
     });
   machines
     .command('invite <name>')
@@ -83,7 +83,7 @@ export function registerMachines(community: Command, { finish, context }: Pick<R
     .description('revoke an invitation; machines that have used it stay approved')
     .action(async (id: string) => {
       await ask(context(), 'DELETE', `${INVITATIONS}/${encodeURIComponent(id)}`, {});
-      finish(show(context(), { id, revoked: true }, [`The invitation ${id} is revoked.`]));
+      finish(printResult(context(), { id, revoked: true }, [`The invitation ${id} is revoked.`]));
     });
   withDetails(machines.command('approve <machine>'))
     .description('let the machine with this ID or name train jobs; also ends a suspension')
@@ -102,7 +102,9 @@ export function registerMachines(community: Command, { finish, context }: Pick<R
     .description("end a machine's work and access at once, and take it out of its groups")
     .action(async (machine: string) => {
       await ask(context(), 'DELETE', `${MACHINES}/${encodeURIComponent(machine)}`, {});
-      finish(show(context(), { machine, removed: true }, [`${machine} is removed. Its owner keeps its credits.`]));
+      finish(
+        printResult(context(), { machine, removed: true }, [`${machine} is removed. Its owner keeps its credits.`]),
+      );
       await warnIfOpen(context());
     });
   registerGroups(community, { finish, context });
@@ -114,7 +116,7 @@ export function registerMachines(community: Command, { finish, context }: Pick<R
       const { providers, isChosen } = await (mode === undefined
         ? ask<MachineList>(context(), 'GET', MACHINES)
         : ask<MachineList>(context(), 'PATCH', '/v1/operator/enrollment', { providers: mode }));
-      finish(show(context(), { providers, isChosen }, [PROVIDERS_TEXT[providers]]));
+      finish(printResult(context(), { providers, isChosen }, [PROVIDERS_TEXT[providers]]));
     });
 }
 
@@ -134,7 +136,11 @@ function registerGroups(community: Command, { finish, context }: Pick<Registrar,
       sanitized(`${each.name}: ${each.machines.join(', ') || 'no approved machines'}`, 10_000),
     );
     finish(
-      show(context(), members, lines.length > 0 ? lines : ['No groups. Add one: heliotrope community groups add NAME']),
+      printResult(
+        context(),
+        members,
+        lines.length > 0 ? lines : ['No groups. Add one: heliotrope community groups add NAME'],
+      ),
     );
   };
   groups.command('list', { isDefault: true }).description('list the groups with their approved machines').action(list);
@@ -157,7 +163,7 @@ async function invite(name: string, { group, uses, days }: InviteOptions, contex
         `This link approves ${count(uses, 'machine')} within ${count(days, 'day')}. The owner opens it in a browser, or runs: heliotrope provide --market 'LINK'`,
       ].join('\n'),
     );
-  return show(context, invited, [invited.link]);
+  return printResult(context, invited, [invited.link]);
 }
 
 async function warnIfOpen(context: CommandContext): Promise<void> {

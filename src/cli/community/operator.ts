@@ -7,7 +7,7 @@ import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import type { Registrar } from '../common/context.ts';
-import { ask, show } from './ask.ts';
+import { ask, printResult } from './ask.ts';
 
 export function addOperatorCommands(
   community: Command,
@@ -18,21 +18,21 @@ export function addOperatorCommands(
     .description("show what needs the operator's attention")
     .action(async () => {
       const attention = await ask<Attention>(context(), 'GET', '/v1/operator/attention');
-      finish(show(context(), attention, describeAttention(attention)));
+      finish(printResult(context(), attention, describeAttention(attention)));
     });
   community
     .command('queue')
     .description('list the unfinished jobs with their machines, or why they wait')
     .action(async () => {
       const jobs = await ask<QueueEntry[]>(context(), 'GET', '/v1/operator/queue');
-      finish(show(context(), jobs, jobs.length === 0 ? ['The queue is empty.'] : jobs.flatMap(describeEntry)));
+      finish(printResult(context(), jobs, jobs.length === 0 ? ['The queue is empty.'] : jobs.flatMap(describeEntry)));
     });
   community
     .command('disk')
     .description('show the free disk space, and who uses the rest')
     .action(async () => {
       const disk = await ask<DiskReport>(context(), 'GET', '/v1/operator/disk');
-      finish(show(context(), disk, describeDisk(disk)));
+      finish(printResult(context(), disk, describeDisk(disk)));
     });
   community
     .command('password')
@@ -43,7 +43,7 @@ export function addOperatorCommands(
         ? ask(context(), 'DELETE', '/v1/password', {})
         : ask(context(), 'POST', '/v1/password', { password: await readPassword() }));
       finish(
-        show(context(), { isSet: !remove }, [
+        printResult(context(), { isSet: !remove }, [
           remove ? 'The password is removed.' : 'The password is set. Sign in at /admin.',
         ]),
       );

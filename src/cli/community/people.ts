@@ -18,7 +18,7 @@ import { sanitized } from '../../util/terminal-text.ts';
 import { credits, whole } from '../common/arguments.ts';
 import { confirmation } from '../common/confirm.ts';
 import { type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';
-import { ask, show } from './ask.ts';
+import { ask, printResult } from './ask.ts';
 
 interface AccountOptions {
   readonly credits?: string;
@@ -101,14 +101,14 @@ export function addPeopleCommands(
     .description("change a tenant's name, credits, quotas or access")
     .action(async (name: string, options: AccountOptions) => {
       const tenant = await ask<TenantAccount>(context(), 'PATCH', pathOf(name), changeOf(options));
-      finish(show(context(), tenant, [describeTenant(tenant)]));
+      finish(printResult(context(), tenant, [describeTenant(tenant)]));
     });
   withChanges(community.command('set-group <group>'))
     .description('change the credits, quotas or access of each tenant of a group')
     .action(async (group: string, options: AccountOptions) => {
       const change = { names: await membersOf(group, context()), ...changeOf(options) };
       const tenants = await ask<TenantAccount[]>(context(), 'PATCH', '/v1/operator/people', change);
-      finish(show(context(), tenants, tenants.map(describeTenant)));
+      finish(printResult(context(), tenants, tenants.map(describeTenant)));
     });
   community
     .command('tenants')
@@ -116,21 +116,23 @@ export function addPeopleCommands(
     .action(async () => {
       const tenants = await ask<TenantAccount[]>(context(), 'GET', '/v1/tenants');
       const none = ['No tenants yet. Invite one: heliotrope community invite NAME'];
-      finish(show(context(), tenants, tenants.length === 0 ? none : tenants.map(describeTenant)));
+      finish(printResult(context(), tenants, tenants.length === 0 ? none : tenants.map(describeTenant)));
     });
   community
     .command('credits <name>')
     .description("list the changes of a tenant's balance, newest first")
     .action(async (name: string) => {
       const entries = await ask<CreditEntry[]>(context(), 'GET', `${pathOf(name)}/credits`);
-      finish(show(context(), entries, entries.length === 0 ? ['No credits yet.'] : entries.map(describeEntry)));
+      finish(printResult(context(), entries, entries.length === 0 ? ['No credits yet.'] : entries.map(describeEntry)));
     });
   community
     .command('sign-out <name>')
     .description("revoke all of a tenant's sessions, tokens and unused links")
     .action(async (name: string) => {
       await ask(context(), 'DELETE', `${pathOf(name)}/tokens`, {});
-      finish(show(context(), { name, isSignedOut: true }, [`${name} is signed out, and needs a new invitation.`]));
+      finish(
+        printResult(context(), { name, isSignedOut: true }, [`${name} is signed out, and needs a new invitation.`]),
+      );
     });
   community
     .command('remove <name>')
@@ -184,7 +186,7 @@ async function invite(name: string, options: AccountOptions, context: CommandCon
   });
   if (!context.json)
     tell(`${describeTenant(invited.tenant)}\nSend this link to ${name}. It works once, within 7 days:`);
-  return show(context, invited, [invited.link]);
+  return printResult(context, invited, [invited.link]);
 }
 
 async function membersOf(group: string, context: CommandContext): Promise<readonly string[]> {
@@ -216,7 +218,7 @@ async function importList(file: string, options: ImportOptions, context: Command
   );
   const hasErrors = preview.rows.some(({ action }) => action === 'error');
   if (options.dryRun === true) {
-    show(context, preview, lines);
+    printResult(context, preview, lines);
     return hasErrors ? 1 : 0;
   }
   const confirm = confirmation(options.yes, false);
@@ -247,7 +249,7 @@ async function remove(name: string, isConfirmed: boolean, context: CommandContex
   if ((await confirmation(isConfirmed, false)?.(`Delete ${name} with all its jobs, models and files?`)) !== true)
     throw new HelioError('HELIO-1006', `${name} was not deleted.`, 'To confirm, add --yes.');
   await ask(context, 'DELETE', pathOf(name), {});
-  return show(context, { name, removed: true }, [`${name} is deleted.`]);
+  return printResult(context, { name, removed: true }, [`${name} is deleted.`]);
 }
 
 function describeTenant(tenant: TenantAccount): string {

@@ -198,7 +198,7 @@ export class ProgressDisplay {
     return loss === null ? undefined : `training loss ${lossText(loss).trim()}`;
   }
 
-  /** What replaces the table on one machine. */
+  /** The row that replaces the table on one machine. */
   #ownRow(): readonly string[] {
     const [name = ''] = entriesOf(this.#view.islands, 1)[0] ?? [];
     const [loss, perS] = [this.#ownLoss(), islandThroughput(this.#view, name)];

@@ -1,6 +1,6 @@
 /** Reads a fragment's arrays from the workers that own its slices. The caller keeps merges from running meanwhile. */
 import { unpack } from '../../outer/fragments/fragments.ts';
-import { type Floats, freeNow } from '../../util/floats.ts';
+import { type Floats, freeIfUnshared } from '../../util/floats.ts';
 import { hashOf } from '../store/blobs.ts';
 import { eachSlice, type SliceMap } from './slice-map.ts';
 import type { StatePart } from './state-pieces.ts';
@@ -84,5 +84,5 @@ export async function takeParameters(map: SliceMap): Promise<ReadonlyMap<string,
 
 function moveInto(target: Floats, values: Float32Array, offset: number): void {
   target.set(values, offset);
-  if (values.byteLength === values.buffer.byteLength) freeNow(values);
+  freeIfUnshared(values);
 }

@@ -1,6 +1,6 @@
 /** Moves the state of the merge workers to and from checkpoints. */
 
-import { freeNow } from '../../util/floats.ts';
+import { freeIfUnshared, freeNow } from '../../util/floats.ts';
 import type { WorkerSetup } from './slice-calls.ts';
 import { eachSlice, type OwnedSlice, type SliceMap } from './slice-map.ts';
 import { STATE_PARTS, StateLoader, type StatePart, type StatePieces } from './state-pieces.ts';
@@ -127,7 +127,7 @@ export class SliceState {
         placing.at(-1)!.catch(() => {});
         if (placing.length >= LANES) await placing.shift();
       }
-      if (ranges.length > 1 && data.byteLength === data.buffer.byteLength) freeNow(data);
+      if (ranges.length > 1) freeIfUnshared(data);
     }
     await allEnded(placing);
     loader.requireAll();

@@ -2,7 +2,7 @@ import { malformed } from '../../outer/codecs/codec.ts';
 import { cutNumbers, encodedBytes } from '../../outer/codecs/numbers.ts';
 import { type CodecName, codecParts, type NumberCodecName } from '../../protocol/codec-names.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
-import { freeNow } from '../../util/floats.ts';
+import { freeIfUnshared } from '../../util/floats.ts';
 import { Limiter } from '../../util/limiter.ts';
 import { requireCodec } from './accepted-codecs.ts';
 import type { UpdateNorm } from './aggregation.ts';
@@ -139,7 +139,7 @@ export class Uploads {
         await eachSlice(slices, (owner) =>
           this.#take(upload, owner, () => cutNumbers(numbers, elements, payload, owner.begin, owner.end)),
         );
-        if (payload.length === payload.buffer.byteLength) freeNow(payload);
+        freeIfUnshared(payload);
       }
     } catch (error) {
       if (this.#open.delete(upload)) this.#free(upload);

@@ -14,7 +14,7 @@ import {
   STANDBY,
 } from '../core/state.ts';
 import { suspensionOf } from '../core/suspension.ts';
-import { leaseOf } from '../core/work-ledger.ts';
+import { assignedWorkOf } from '../core/work-ledger.ts';
 import { hasUsualLink } from '../features/butterfly/merge.ts';
 import { CATCHING_UP } from '../features/slow-links/backpressure.ts';
 
@@ -89,7 +89,7 @@ function trainingStatus(settings: RunSettings, state: RunState, island: Island):
       'Other islands train this round. This one waits to be selected for a later round.',
     );
   if (island.downlink?.holds) return CATCHING_UP;
-  if (state.work !== undefined && leaseOf(state, island.name) === undefined)
+  if (state.work !== undefined && assignedWorkOf(state, island.name) === undefined)
     return explainedStatus(
       'holding',
       'waits-for-turn',

@@ -1,5 +1,6 @@
 import { overlapScaleOf } from '../../outer/overlap-scale.ts';
 import { isMomentum } from '../../outer/shared-momentum.ts';
+import { assignNextRound } from './assign-work.ts';
 import { noteMerge } from './blame.ts';
 import { fastestSpeed, medianPace } from './claims.ts';
 import { lateOf, settleLate } from './late-updates.ts';
@@ -17,7 +18,6 @@ import { isProven } from './suspension.ts';
 import { countByIsland } from './trained-work.ts';
 import type { Transition } from './transition.ts';
 import { mergeInputs } from './weights.ts';
-import { assignNextRound } from './work-leases.ts';
 
 const voteOf = (island: Island, index: number, length: number, steps: number): NormSample => ({
   island: island.name,

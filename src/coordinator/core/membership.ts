@@ -2,6 +2,7 @@ import { sendsWhole } from '../../outer/settings.ts';
 import type { Progress } from '../../protocol/messages.ts';
 import type { Reason } from '../../protocol/status.ts';
 import { disconnectWhileAway } from './absence.ts';
+import { assignWork, revokeWork } from './assign-work.ts';
 import { startingAt, UNKNOWN_PACE } from './claims.ts';
 import type { Conduct } from './conduct-state.ts';
 import { releaseEvaluation } from './evaluation.ts';
@@ -15,8 +16,7 @@ import { abandonedShard, freeShard, MAX_SCANNED_ISLANDS } from './shards.ts';
 import type { Island, KnownRelay, LocalFragmentState, RunState } from './state.ts';
 import { barringSuspension, changeConduct, changeWatch, conductOf, usesTaken, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
-import { grantLeases, revokeLease } from './work-leases.ts';
-import { leaseOf } from './work-ledger.ts';
+import { assignedWorkOf } from './work-ledger.ts';
 
 /** Maximum islands per run, including those that left, unless the run expects more. */
 const MAX_ISLANDS = 32_000;
@@ -150,10 +150,10 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
   const sums = Math.max(0, ...before.map((each) => each.sums ?? 0));
   const follows = tx.state.work && event.follows;
   if (tx.state.work !== undefined && known?.follows !== follows && !hasPendingUpdate(tx.state, name))
-    revokeLease(tx, name);
-  // Only an island that follows ranges can be told another lease without the model.
-  const needsLease = tx.state.work !== undefined && follows !== 'ranges' && leaseOf(tx.state, name) === undefined;
-  const mayResume = !needsLease && known?.mustReload !== true;
+    revokeWork(tx, name);
+  // Only an island that follows ranges can be given other work without the model.
+  const needsWork = tx.state.work !== undefined && follows !== 'ranges' && assignedWorkOf(tx.state, name) === undefined;
+  const mayResume = !needsWork && known?.mustReload !== true;
   const kept = fragments.map((_, index) => mayResume && canResume(tx, index, holds[index], merged[index]!));
   const island: Island = {
     name,
@@ -198,7 +198,7 @@ export function admit(tx: Transition, event: Event & { readonly kind: 'joined' }
   };
   tx.put(island);
   if (holds.length === 0 && watchOf(tx).loneIsland === name) changeWatch(tx, { loneIsland: undefined });
-  if (needsLease) grantLeases(tx, [name]);
+  if (needsWork) assignWork(tx, [name]);
   // A request that was sent on the replaced connection may be lost.
   if (known !== undefined) releaseEvaluation(tx, name);
   const reason = known === undefined ? 'new' : holds.length > 0 ? 'connected again' : 'back';

@@ -6,7 +6,7 @@ import { islandOf } from './roster.ts';
 import { currentPlan, plannedOverlapSteps } from './round-state.ts';
 import { claimedSpeedOf, stepsUntilDue } from './schedule.ts';
 import type { RunSettings, RunState } from './state.ts';
-import { leaseOf } from './work-ledger.ts';
+import { assignedWorkOf } from './work-ledger.ts';
 
 /**
  * Decides whether an island trains on during a merge (`outer.adaptiveOverlap`). Such steps start from stale parameters,
@@ -45,7 +45,7 @@ export function plannedOverlapOf(
   if (plan === undefined) return undefined;
   if (islandOf(state.islands, name)!.earlyShare !== undefined) return {};
   const overlapSteps =
-    leaseOf(state, name)?.maxOverlapSteps ?? plannedOverlapSteps(plan, stepsUntilDue(settings, state, 0, name));
+    assignedWorkOf(state, name)?.maxOverlapSteps ?? plannedOverlapSteps(plan, stepsUntilDue(settings, state, 0, name));
   return overlapSteps > 0 ? { overlapSteps } : {};
 }
 
@@ -69,7 +69,7 @@ export function overlapOf(
     transferMs(upBytes, link.inBitsPerS) +
     transferMs(mergeBytesOf(outer, fragments), link.outBitsPerS);
   const { runStep, nextStep } = state.fragments[0]!;
-  const assigned = leaseOf(state, name);
+  const assigned = assignedWorkOf(state, name);
   if (state.work !== undefined && assigned === undefined) return {};
   const roundSteps = assigned?.steps ?? nextStep - runStep;
   const stepMs = (1_000 * tokensPerStep) / tokensPerS;

@@ -10,7 +10,7 @@ import type { RoundPlan } from './schedule-state.ts';
 import { sharedRoundSteps, sharesSteps } from './shared-steps.ts';
 import type { FragmentState, Island, Pulling, RunSettings, RunState } from './state.ts';
 import type { Transition } from './transition.ts';
-import { leaseOf } from './work-ledger.ts';
+import { assignedWorkOf } from './work-ledger.ts';
 
 /** The merge schedule: when each fragment is due, and whether an island's update is still accepted. */
 
@@ -112,7 +112,9 @@ function plannedSteps(plan: RoundPlan, { schedule }: RunState, island: string): 
 
 /** Inner steps until an island that receives a fragment now must report it due; 0 if the run has no work for it. */
 export const stepsUntilDue = (settings: RunSettings, state: RunState, fragment: number, island: string): number =>
-  state.work === undefined ? scheduledSteps(settings, state, fragment, island) : (leaseOf(state, island)?.steps ?? 0);
+  state.work === undefined
+    ? scheduledSteps(settings, state, fragment, island)
+    : (assignedWorkOf(state, island)?.steps ?? 0);
 
 /**
  * The inner steps that the schedule gives an island in this round; 0 if the fragment is finished. With
@@ -196,7 +198,7 @@ function dataCursorOf({ expectedIslands }: RunSettings, state: RunState, island:
   const leadOf = (dataLead: number): DataCursor => (dataLead === 0 ? {} : { dataLead });
   if (work === undefined) return leadOf(dataLeadOf(state, island));
   const { follows } = islandOf(state.islands, island)!;
-  const { ranges = [], scheduleStride = 1 } = leaseOf(state, island) ?? {};
+  const { ranges = [], scheduleStride = 1 } = assignedWorkOf(state, island) ?? {};
   const { overlapScale } = work;
   if (follows === 'ranges')
     return { ranges, ...(scheduleStride !== 1 && { scheduleStride }), ...(overlapScale && { overlapScale }) };

@@ -94,7 +94,7 @@ export interface RunSettings {
   readonly limitsIslands?: true;
   /** Set if the run passes from island to island (`features/hand-over/`). */
   readonly handsOver?: true;
-  /** Set if islands are assigned ranges of one data order (`work-leases.ts`), instead of reading fixed shards. */
+  /** Set if islands are assigned ranges of one data order (`assign-work.ts`), instead of reading fixed shards. */
   readonly work?: WorkSettings | undefined;
   /** Absent in simulations, and in logs from earlier versions. */
   readonly dataOrder?: DataOrder;

@@ -3,7 +3,7 @@ import { emptyMap, entryOf, valuesOf } from './persistent-map.ts';
 import type { MergedUpdate, RunSettings, RunState } from './state.ts';
 import type { AssignedWork, WorkState } from './work-state.ts';
 
-/** Accounts for the batches of a run: free, assigned or merged. `work-leases.ts` decides which island gets how many. */
+/** Accounts for the batches of a run: free, assigned or merged. `assign-work.ts` decides which island gets how many. */
 
 /** The ledger of a run that has merged the first `doneSteps` batches. */
 export const newWork = (doneSteps = 0): WorkState => ({
@@ -15,7 +15,7 @@ export const newWork = (doneSteps = 0): WorkState => ({
   doneSteps,
 });
 
-export const leaseOf = ({ work }: Pick<RunState, 'work'>, island: string): AssignedWork | undefined =>
+export const assignedWorkOf = ({ work }: Pick<RunState, 'work'>, island: string): AssignedWork | undefined =>
   work && entryOf(work.leases, island);
 
 /** Whether an island's pending update was requested before the last merge. */

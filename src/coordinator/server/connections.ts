@@ -101,7 +101,7 @@ export class RunConnections {
       try {
         if (isBinary) this.#receiveFrame(peer, data);
         else this.#receiveMessage(peer, readMessage(peer, data, nowMs()));
-        if (peer.stage !== 'stranger') clearTimeout(timer);
+        if (peer.stage !== 'unauthenticated') clearTimeout(timer);
       } catch (error) {
         this.refuse(peer, error);
       }
@@ -234,6 +234,6 @@ export function readMessage(peer: Peer, data: Buffer, nowMs: number): IslandMess
   if (!isMember && data.length > MAX_HELLO_BYTES)
     throw new HelioError('HELIO-4004', `The first message is too large: ${data.length} bytes.`, 'Send hello first.');
   const text = data.toString();
-  if (peer.stage === 'stranger') requireVersion(text);
+  if (peer.stage === 'unauthenticated') requireVersion(text);
   return peer.channel.message(text);
 }

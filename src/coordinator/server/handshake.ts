@@ -15,10 +15,10 @@ import { hashOf } from '../store/blobs.ts';
 import { requireCapabilities } from './capabilities.ts';
 import { requireEncoding } from './encoding-readers.ts';
 import { JOIN_REQUEST_MS, type JoinRequest, JoinRequests } from './join-requests.ts';
-import { leaseSupportOf } from './lease-support.ts';
 import { NewNames } from './new-names.ts';
 import type { ServerOptions } from './options.ts';
 import type { Hello, Peer, Resume } from './peer.ts';
+import { rangeSupportOf } from './range-support.ts';
 import { requireRunData } from './run-data.ts';
 import { BaseOffers } from './served-base.ts';
 import { requireSplitRule } from './split-readers.ts';
@@ -77,7 +77,7 @@ export class Handshake {
 
   /** @throws HelioError HELIO-4004 for a second hello, HELIO-4006 without a common protocol version */
   greet(peer: Peer, hello: Hello): void {
-    if (peer.stage !== 'stranger')
+    if (peer.stage !== 'unauthenticated')
       throw new HelioError('HELIO-4004', 'The island sent hello twice.', 'Open one connection per island.');
     if (!this.#isKnown(hello) && !this.#context.mayAsk(peer))
       throw new RefusedForNow(
@@ -146,7 +146,7 @@ export class Handshake {
     const known = islandOf(this.#context.state().islands, island);
     if (known === undefined) this.#newNames.add(peer.address, island);
     const method = checkMethodOf(this.#options.checks, peer, known?.invitation ?? invitation?.id ?? null);
-    const follows = this.#options.settings.work && leaseSupportOf(peer.capabilities, method);
+    const follows = this.#options.settings.work && rangeSupportOf(peer.capabilities, method);
     const joined = (held: readonly LocalFragmentState[]): void =>
       this.#context.take({
         kind: 'joined',

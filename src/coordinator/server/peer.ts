@@ -15,10 +15,10 @@ export type Hello = IslandMessage & { readonly kind: 'hello' };
 export type Resume = IslandMessage & { readonly kind: 'resume' };
 
 /**
- * stranger: no hello yet · checking: the hello is being verified · asking: awaits the host's approval · admitted: must
- * send `resume` · joined: takes part in the run · refused: further input is ignored.
+ * unauthenticated: no hello yet · checking: the hello is being verified · asking: awaits the host's approval ·
+ * admitted: must send `resume` · joined: takes part in the run · refused: further input is ignored.
  */
-export type Stage = 'stranger' | 'checking' | 'asking' | 'admitted' | 'joined' | 'refused';
+export type Stage = 'unauthenticated' | 'checking' | 'asking' | 'admitted' | 'joined' | 'refused';
 
 /** An island's self-reported hardware; not verified. */
 export interface Machine {
@@ -118,7 +118,7 @@ export function newPeer(
     channel: new Channel(overWebSocket(socket), islandMessageSchema, reception, up),
     begun: new Map(),
     taking: new Set(),
-    stage: 'stranger',
+    stage: 'unauthenticated',
     isFetching: false,
     exchanged: { sentBytes: 0, receivedBytes: 0 },
     beginnings: [],

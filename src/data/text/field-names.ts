@@ -5,7 +5,7 @@ import { RecordFields } from '../record-fields.ts';
 export const TEXT = ['text'];
 export const MESSAGES = ['messages', 'conversations', 'conversation', 'contents'];
 export const SYSTEM_PROMPTS = ['system', 'system_prompt'];
-export const CONTEXTS = ['input', 'context'];
+const CONTEXTS = ['input', 'context'];
 export const CHOSEN = ['chosen', 'chosen_response', 'preferred_output'];
 export const REJECTED = ['rejected', 'rejected_response', 'non_preferred_output'];
 export const VERDICTS = ['label', 'kto_tag'];
@@ -40,7 +40,7 @@ export const REFERENCES = ['answer', 'solution', ...GROUND_TRUTHS, ...WRITTEN_AN
 /** Whether a run began before version 4 of the text reader. Undefined means the newest version. */
 export const isBeforeV4 = (version: number | undefined): boolean => version !== undefined && version < 4;
 
-/** Likewise for version 5. */
+/** Whether a run began before version 5 of the text reader. */
 export const isBeforeV5 = (version: number | undefined): boolean => version !== undefined && version < 5;
 
 export const namesOf = (version: number | undefined): typeof NAMES => (isBeforeV4(version) ? NAMES_V3 : NAMES);

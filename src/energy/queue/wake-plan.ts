@@ -10,7 +10,7 @@ import { gramsOf, resumeWhOf, TokenPrices } from './token-prices.ts';
 import { TUNING } from './tuning.ts';
 
 /** Wake-ups fall on quarter hours, so that a job can move between two machines that sleep. */
-export const WAKE_SLOT_S = 900;
+const WAKE_SLOT_S = 900;
 
 export interface WakeRequest {
   /** The machines that are awake and free. */

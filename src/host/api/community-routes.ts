@@ -109,7 +109,7 @@ const ROUTES = {
   }),
 } as const;
 
-export function requireOperator(c: Context<ApiEnvironment>): void {
+function requireOperator(c: Context<ApiEnvironment>): void {
   const { role, run } = c.get('visitor');
   if (role !== 'operator' || run !== null)
     throw new HelioError('HELIO-1007', 'Only the operator of this server can do this.', "Use an operator's token.");

@@ -67,7 +67,7 @@ const ROUTES = {
   }),
 } as const;
 
-/** What keeps an owner from opening the link in a browser. */
+/** Notices about problems that keep an owner from opening the link in a browser. */
 function addressNotices(link: string): readonly string[] {
   if (isLoopback(new URL(link).hostname.replace(/^\[|\]$/g, '')))
     return ['The link works only on this machine. For others, start the server with --host 0.0.0.0 and --announce.'];

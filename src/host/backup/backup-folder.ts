@@ -100,7 +100,7 @@ async function claim(folder: string): Promise<void> {
   await mkdir(path.join(folder, FILES), { mode: 0o700 });
 }
 
-export function requireNotInterrupted(signal: AbortSignal): void {
+function requireNotInterrupted(signal: AbortSignal): void {
   if (signal.aborted) throw new HelioError('HELIO-3004', 'The command was interrupted.', 'Run it again.');
 }
 

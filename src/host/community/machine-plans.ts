@@ -29,7 +29,7 @@ export interface PlanRequest extends Pick<WakeRequest, 'decisions'> {
 const MIN_SPEED = 0.75;
 
 /** The share of its speed, in steps of 5 %, with which a job on one island still has its margin and reserve. */
-export function neededSpeedOf(job: QueuedJob, islands: readonly Fit[], nowS: number): number {
+function neededSpeedOf(job: QueuedJob, islands: readonly Fit[], nowS: number): number {
   const { margin, reserveS } = TUNING;
   const leftS = openSeconds(job.fits, nowS, job.deadlineS!) - reserveS;
   if (islands.length > 1 || leftS <= 0) return 1;

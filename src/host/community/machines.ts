@@ -75,7 +75,7 @@ async function copyRevocations({ store }: Services, market: MarketHost): Promise
 /** The run of this name, if it is live on this host. */
 export type LiveRunOf = (name: string) => RunSource['live'];
 
-/** What the operator does with machines, and what tenants learn about them. The registry is in the market. */
+/** The operator's actions on machines, and the tenants' view of them. The registry is in the market. */
 export class Machines {
   readonly #services: Services;
   readonly #market: MarketHost;

@@ -41,7 +41,7 @@ export interface Snapshot {
   }[];
 }
 
-export const SNAPSHOT_INDEX = 'index.json';
+const SNAPSHOT_INDEX = 'index.json';
 export const snapshotsFolder = (runs: string): string => path.join(runs, '.snapshots');
 /** The command that copies a snapshot touches its folder more often than this. */
 export const ABANDONED_MS = 600_000;

@@ -2,8 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { type Writing, writeFileAtomic, writeNow } from '../../util/files.ts';
 import { countParameters, elementsOf, type ParameterArrays, type ParameterSpec } from '../tensor/parameters.ts';
-import { FLOAT_TYPES, type Safetensors } from '../tensor/safetensors.ts';
-import { openSafetensors } from '../tensor/safetensors-file.ts';
+import { FLOAT_TYPES } from '../tensor/safetensors.ts';
 import { inStoredPrecision, LazyArrays, sourceOf, type TensorSource } from '../tensor/tensor-source.ts';
 import { hasOwnHead, readTextModel, storedConfig, storedTensors } from './checkpoint-layout.ts';
 import { readConfig } from './config-file.ts';
@@ -22,7 +21,7 @@ import {
 } from './model.ts';
 import { requireModelFolder } from './model-folder.ts';
 import { OpenedArrays, type Origin, originOf } from './origin.ts';
-import { SHARD_BYTES, weightFiles, writingShards } from './shards.ts';
+import { openAsOne, SHARD_BYTES, weightFiles, writingShards } from './shards.ts';
 import { HEAD } from './transformers.ts';
 
 export interface SavedModel {
@@ -133,13 +132,9 @@ export function openWeights(folder: string): OpenedModel {
   const configFile = path.join(folder, 'config.json');
   const config = readConfig(configFile);
   const model = readModelConfig(config);
-  const opened: Safetensors[] = [];
-  const close = (): void => {
-    for (const file of opened) file.close();
-  };
+  const { tensors, close } = openAsOne(weightFiles(folder));
   try {
-    for (const file of weightFiles(folder)) opened.push(openSafetensors(file));
-    const stored = dequantized(new Map(opened.flatMap((file) => [...file.tensors])), config, folder);
+    const stored = dequantized(tensors, config, folder);
     const ignored = [...ignoredSettings(folder, config, model), ...dequantizationNotices(config)];
     if (needsPyTorch(model)) {
       const { model: text, sources, layout, notices } = readTextModel(folder, config, model, stored);

@@ -125,13 +125,15 @@ export const filesBehind = (file: string): readonly string[] =>
   path.basename(file) === INDEX ? weightFiles(path.dirname(file)) : [file];
 
 /** Opens a safetensors file, or all shards of an index as one. */
-export function openShards(file: string): Safetensors {
+export const openShards = (file: string): Safetensors => openAsOne(filesBehind(file));
+
+export function openAsOne(files: readonly string[]): Safetensors {
   const shards: Safetensors[] = [];
   const close = (): void => {
     for (const shard of shards) shard.close();
   };
   try {
-    for (const each of filesBehind(file)) shards.push(openSafetensors(each));
+    for (const file of files) shards.push(openSafetensors(file));
   } catch (error) {
     close();
     throw error;

@@ -5,6 +5,7 @@ import { totalStepsOf } from '../../protocol/run-file/job.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { lockFolder } from '../../run-folder/run-lock.ts';
 import { HelioError } from '../../util/errors.ts';
+import { runArgument } from '../../util/run-argument.ts';
 
 /**
  * Raises `stop.steps` in the run file of a run that is not hosted, so that it trains longer once it is resumed.
@@ -19,7 +20,7 @@ export function addSteps(folder: string, steps: number): void {
       throw new HelioError(
         'HELIO-1006',
         `Cannot add steps to ${path.basename(folder)}: ${isFederated ? 'its sites have reviewed its run file' : 'it has no step limit'}.`,
-        `Edit \`stop\` in the run's run.yaml, then run \`heliotrope serve --resume ${path.basename(folder)}\`.`,
+        `Edit \`stop\` in the run's run.yaml, then run \`heliotrope serve --resume ${runArgument(folder)}\`.`,
       );
     const total = job.stop.totalSteps !== undefined && { totalSteps: totalStepsOf(job) + steps * job.islands };
     storeJob(folder, { ...job, stop: { ...job.stop, ...total, steps: job.stop.steps + steps } });

@@ -13,7 +13,7 @@ const RETRY_MS = 15_000;
 const MAX_TOWN_DEG = 0.5;
 
 /** The server learns the site's zone, or else a nearby town or a position to half a degree, never the home's own. */
-export function sharedPlaceOf({ grid, location }: Site): GridRatesQuery & { readonly label: string } {
+function sharedPlaceOf({ grid, location }: Site): GridRatesQuery & { readonly label: string } {
   if (grid.zone !== undefined) return { zone: grid.zone, label: `the zone ${grid.zone}` };
   const { label, latitudeDeg, longitudeDeg } = townsAround(location, 0, 0).nearest;
   if (Math.hypot(latitudeDeg - location.latitudeDeg, longitudeDeg - location.longitudeDeg) <= MAX_TOWN_DEG)

@@ -10,6 +10,7 @@ import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf } from '../../run-folder/run-key.ts';
 import { HelioError } from '../../util/errors.ts';
 import { renamePath } from '../../util/platform/files.ts';
+import { runArgument } from '../../util/run-argument.ts';
 import type { AwaitedRun } from '../lifecycle/open-run.ts';
 import { IN_THIS_PROCESS, type Preparer } from '../lifecycle/preparer.ts';
 import { matchedModelIn, uploadedModelIn } from '../prepare/external/prepare-external.ts';
@@ -150,7 +151,7 @@ export class AwaitedModel {
     const timeout = new HelioError(
       'HELIO-5001',
       `No island uploaded the model of ${name} within ${this.#timeoutMs / 1000} s.`,
-      `Wait again with \`heliotrope serve --resume ${path.basename(this.#opened.folder)}\`, or set model.weights in the run file.`,
+      `Wait again with \`heliotrope serve --resume ${runArgument(this.#opened.folder)}\`, or set model.weights in the run file.`,
     );
     this.#timer = setTimeout(() => this.#given.reject(timeout), this.#timeoutMs).unref();
   }

@@ -9,7 +9,7 @@ import type { RunRecord } from '../../coordinator/core/events.ts';
 import { has } from '../../coordinator/core/persistent-map.ts';
 import { countTraining } from '../../coordinator/core/schedule.ts';
 import { type RunState, runStepOf } from '../../coordinator/core/state.ts';
-import { leaseOf } from '../../coordinator/core/work-ledger.ts';
+import { assignedWorkOf } from '../../coordinator/core/work-ledger.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Summary } from '../../report/summary.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
@@ -119,7 +119,7 @@ const probeOf = (state: () => RunState, totals: () => Totals): RunProbe => ({
   soleRoundEnd(island) {
     const now = state();
     const isAlone = countTraining(now) === 1 && has(now.islands.training, island);
-    if (!isAlone || (leaseOf(now, island)?.scheduleStride ?? 1) !== 1) return undefined;
+    if (!isAlone || (assignedWorkOf(now, island)?.scheduleStride ?? 1) !== 1) return undefined;
     return Math.min(...now.fragments.flatMap(({ isMomentum, nextStep }) => (isMomentum ? [] : nextStep)));
   },
   totals() {

@@ -1,3 +1,4 @@
+import { awaitWork } from '../../core/assign-work.ts';
 import { startingAt } from '../../core/claims.ts';
 import { releaseEvaluation, wakeEvaluation } from '../../core/evaluation.ts';
 import type { Event } from '../../core/events.ts';
@@ -6,7 +7,6 @@ import { keysOf } from '../../core/persistent-map.ts';
 import { canUpload, islandOf, trainingNames } from '../../core/roster.ts';
 import { type Island, STANDBY } from '../../core/state.ts';
 import { type MergeHooks, NEVER_MS, type Transition } from '../../core/transition.ts';
-import { awaitWork } from '../../core/work-leases.ts';
 
 /**
  * Decides which islands train a run that hands over (`outer.handOver`). The others are on standby: they have the model

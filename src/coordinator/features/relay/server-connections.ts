@@ -119,7 +119,7 @@ export class Relays {
 
   /** @throws HelioError HELIO-4003 if the run cannot use relays, 4004 for a second greeting, 4006 for version skew */
   greet(peer: Peer, greeting: Greeting): void {
-    if (peer.stage !== 'stranger')
+    if (peer.stage !== 'unauthenticated')
       throw new HelioError('HELIO-4004', 'A relay sent its greeting twice.', 'Open one connection per relay.');
     peer.stage = 'checking';
     agreedVersion(OWN_VERSIONS, greeting, 'relay');
@@ -263,7 +263,7 @@ export class Relays {
   /** Marks a connection as opened by a relay for one of its islands. @throws HelioError HELIO-4013 for a wrong token */
   through(peer: Peer, token: string): void {
     const link = [...this.#links.values()].find((each) => each.token === token);
-    if (link === undefined || peer.stage !== 'stranger')
+    if (link === undefined || peer.stage !== 'unauthenticated')
       throw new HelioError(
         'HELIO-4013',
         'This connection does not belong to a relay of this run.',

@@ -1,3 +1,4 @@
+import { assignWork, awaitWork, leaveIdle, revokeWork } from '../../core/assign-work.ts';
 import { startingAt } from '../../core/claims.ts';
 import { forgetLate, hasArrivedLate, lateOf } from '../../core/late-updates.ts';
 import { isConnected, leave } from '../../core/membership.ts';
@@ -8,13 +9,12 @@ import { currentPlan } from '../../core/round-state.ts';
 import { fragmentCursorOf } from '../../core/schedule.ts';
 import { runStepOf } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
-import { awaitWork, grantLeases, leaveIdle, revokeLease } from '../../core/work-leases.ts';
-import { leaseOf, newWork, unassignedSteps, withoutLeases } from '../../core/work-ledger.ts';
+import { assignedWorkOf, newWork, unassignedSteps, withoutLeases } from '../../core/work-ledger.ts';
 import { changedKeyOf, type WorkState } from '../../core/work-state.ts';
 
 /**
  * Assigns work between merges: to islands that start in the middle of a round, and to idle ones when the islands that
- * hold the remaining work have stopped. The work of a new round is assigned in `core/work-leases.ts`.
+ * hold the remaining work have stopped. The work of a new round is assigned in `core/assign-work.ts`.
  */
 export const workHooks: MergeHooks = {
   holdsBack(tx, name) {
@@ -45,7 +45,7 @@ export const workHooks: MergeHooks = {
 };
 
 const lacksWork = ({ state }: Transition, name: string): boolean =>
-  state.work !== undefined && leaseOf(state, name) === undefined;
+  state.work !== undefined && assignedWorkOf(state, name) === undefined;
 
 const change = (tx: Transition, changed: Partial<WorkState>): void =>
   tx.update({ work: { ...tx.state.work!, ...changed } });
@@ -62,7 +62,7 @@ function serveWaiting(tx: Transition): void {
   const { version } = tx.state.fragments[0]!;
   const names = waitingIslands(tx).filter((name) => tx.islandOf(name).sent[0] === version);
   if (names.length === 0) return;
-  grantLeases(tx, names);
+  assignWork(tx, names);
   for (const name of names) {
     const { follows, paces } = tx.islandOf(name);
     if (lacksWork(tx, name)) leaveIdle(tx, name);
@@ -126,8 +126,8 @@ function timeoutMs({ settings, state }: Transition): number {
 
 function revoke(tx: Transition, name: string): void {
   const island = tx.islandOf(name);
-  revokeLease(tx, name);
-  revokeLease(tx, name, 'late');
+  revokeWork(tx, name);
+  revokeWork(tx, name, 'late');
   if (island.status === 'training') {
     tx.island(name, { overdue: true });
     leaveIdle(tx, name);

@@ -111,7 +111,7 @@ export const windowSchema = z
   .refine(({ fromS, untilS }) => fromS < untilS, 'untilS must be after fromS.');
 export type Window = z.output<typeof windowSchema>;
 
-export const SIGNAL_KINDS = ['marginal', 'average', 'price', 'none'] as const;
+const SIGNAL_KINDS = ['marginal', 'average', 'price', 'none'] as const;
 export type SignalKind = (typeof SIGNAL_KINDS)[number];
 export const MAX_RELATIVE_PRICE = 4;
 

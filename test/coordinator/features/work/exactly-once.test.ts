@@ -3,7 +3,7 @@ import { trainingProgressOf } from '../../../../src/coordinator/core/rollback.ts
 import { returnedFromSpike } from '../../../../src/coordinator/core/spike-recovery.ts';
 import type { RunSettings } from '../../../../src/coordinator/core/state.ts';
 import { trainedWorkOf } from '../../../../src/coordinator/core/trained-work.ts';
-import { leaseOf } from '../../../../src/coordinator/core/work-ledger.ts';
+import { assignedWorkOf } from '../../../../src/coordinator/core/work-ledger.ts';
 import { documentBatchesOf } from '../../../../src/data/batches.ts';
 import { streamOf } from '../../../../src/data/token-stream.ts';
 import { seededRandom } from '../../../../src/util/random.ts';
@@ -44,7 +44,7 @@ function runOf(seed: number, { outer, settings: more, ...options }: Scenario) {
     ...{ settings, random, islands: 2 + random.integer(5), chances: FAULTS },
     stepMs: (island) => stepMs[Number(island.at(-1))]!,
     followsOf: () => 'ranges',
-    overlapOf: (island) => ({ overlapSteps: leaseOf(world.state, island)?.maxOverlapSteps ?? 0 }),
+    overlapOf: (island) => ({ overlapSteps: assignedWorkOf(world.state, island)?.maxOverlapSteps ?? 0 }),
     ...options,
   });
   return { world, random, counter: new BatchCounter(world) };

@@ -8,9 +8,9 @@ import type { Island, MergedUpdate, RunState } from './state.ts';
 import { divideSteps } from './step-shares.ts';
 import type { Transition } from './transition.ts';
 import {
+  assignedWorkOf,
   completedSteps,
   isFromEarlierRound,
-  leaseOf,
   takeBatches,
   unassignedSteps,
   withFreed,
@@ -78,7 +78,8 @@ export function assignNextRound(
     tx,
     receivers.map((name) => requestOf(tx, tx.islandOf(name), kept.get(name) ?? [])),
   );
-  for (const name of trainingNames(tx.state.islands)) if (leaseOf(tx.state, name) === undefined) leaveIdle(tx, name);
+  for (const name of trainingNames(tx.state.islands))
+    if (assignedWorkOf(tx.state, name) === undefined) leaveIdle(tx, name);
 }
 
 /** An island that has stopped keeps only what it may have trained on during the merge. */
@@ -92,7 +93,7 @@ function requestOf({ settings, state }: Transition, island: Island, kept: Ranges
 }
 
 /** Gives idle islands work for the round in progress, as far as any is left. */
-export function grantLeases(tx: Transition, names: readonly string[]): void {
+export function assignWork(tx: Transition, names: readonly string[]): void {
   grant(
     tx,
     names.map((name) => requestOf(tx, tx.islandOf(name), [])),
@@ -113,7 +114,7 @@ export function leaveIdle(tx: Transition, name: string): void {
   if (expected[0] === true || due[0] !== null) tx.island(name, { expected: [false], due: [null] });
 }
 
-export function revokeLease(tx: Transition, name: string, kind: 'leases' | 'late' = 'leases'): void {
+export function revokeWork(tx: Transition, name: string, kind: 'leases' | 'late' = 'leases'): void {
   const work = tx.state.work!;
   const assigned = entryOf(work[kind], name);
   if (assigned !== undefined)

@@ -9,7 +9,7 @@ import type { CheckMethod } from './work-checks.ts';
  * Islands that hand over, as those of version 0.4.0 do, read the host's data from any offset. A round that the host
  * recomputes must also be one range, on the run's own learning rate schedule.
  */
-export function leaseSupportOf(capabilities: readonly string[], method: CheckMethod): RangeSupport | undefined {
+export function rangeSupportOf(capabilities: readonly string[], method: CheckMethod): RangeSupport | undefined {
   if (capabilities.includes('ranges')) return method === 'rounds' ? 'offset' : 'ranges';
   return capabilities.includes('hand-over') ? 'offset' : undefined;
 }

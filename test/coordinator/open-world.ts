@@ -1,7 +1,8 @@
 import { isRefuted } from '../../src/coordinator/core/confirmation.ts';
 import { Directions } from '../../src/coordinator/core/directions.ts';
+import type { ValidatedModel } from '../../src/coordinator/core/divergence-state.ts';
 import type { Effect, Event, RunRecord } from '../../src/coordinator/core/events.ts';
-import { endsDamaged } from '../../src/coordinator/core/final-model.ts';
+import { endsDamaged, mayBeResult } from '../../src/coordinator/core/final-model.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
 import type { TrainingProgress } from '../../src/coordinator/core/rollback.ts';
 import { islandOf } from '../../src/coordinator/core/roster.ts';
@@ -133,9 +134,16 @@ export class OpenWorld {
   /** The true and the reported loss of the model that the host would save. */
   get result(): { readonly trueLoss: number; readonly loss: number | null } {
     const { divergence, lastLoss } = this.state;
-    const best = endsDamaged(this.state) ? divergence!.best! : undefined;
+    const saved = [divergence?.best ?? [], divergence?.confirmed ?? []]
+      .flat()
+      .filter(({ merges }) => this.#saved.has(merges));
+    const truthOf = ({ merges }: ValidatedModel): number => lossAt(this.#saved.get(merges)!.weights, COMMON_OPTIMUM);
+    // The host can repeat a validation on its own data.
+    const counts = (model: ValidatedModel): boolean =>
+      mayBeResult(this, model) || (this.settings.work !== undefined && truthOf(model) < 1.05 * model.loss);
+    const best = endsDamaged(this.state) ? saved.find(counts) : undefined;
     if (best === undefined || best.loss >= lastLoss!) return { trueLoss: this.trueLoss, loss: lastLoss };
-    return { trueLoss: lossAt(this.#saved.get(best.merges)!.weights, COMMON_OPTIMUM), loss: best.loss };
+    return { trueLoss: truthOf(best), loss: best.loss };
   }
 
   /** Every island that was ever suspended. */
@@ -217,10 +225,11 @@ export class OpenWorld {
     const optimum =
       fault.shift === undefined ? process.optimum : process.optimum.map((value, i) => value + (-1) ** i * fault.shift!);
     const { gradient = 1, floor = 1 } = volunteer.site ?? {};
+    const { jitter = 0 } = fault;
     const weights = process.weights.slice();
     for (process.credit += volunteer.stepsPerS; process.credit >= 1 && process.steps < wanted; process.credit--) {
       for (let i = 0; i < SIZE; i++) {
-        const noise = (NOISE * Math.sqrt(CURVATURE[i]!) + (fault.jitter ?? 0)) * (2 * this.#random.uniform() - 1);
+        const noise = (NOISE * Math.sqrt(CURVATURE[i]!) + jitter) * (2 * this.#random.uniform() - 1);
         weights[i] = weights[i]! - RATE * gradient * (CURVATURE[i]! * (weights[i]! - optimum[i]!) + noise);
       }
       process.steps++;

@@ -65,6 +65,10 @@ export function noteMerge(tx: Transition, updates: readonly MergedUpdate[], earl
     return [island, { first: before?.first ?? merges, last: merges, isDominant, wasAlone }];
   });
   changeWatch(tx, { unvalidated: withEntries(known, entries) });
+  // When the island is alone again, it has another's updates to validate.
+  const { loneIsland } = watchOf(tx);
+  if (loneIsland !== undefined && merged.some(({ island }) => island !== loneIsland))
+    changeWatch(tx, { loneIsland: undefined });
 }
 
 /** Makes an island a suspect although its merges have passed validations. */
@@ -77,61 +81,47 @@ export function reopenMerges(tx: Transition, island: string): void {
 export const suspectsAt = (tx: Transition, merges: number): readonly string[] =>
   entriesOf(unvalidatedOf(tx)).flatMap(([island, { first }]) => (first <= merges ? [island] : []));
 
-/** Whether an island is suspended or banned for its updates. */
-function isConvicted(tx: Transition, name: string): boolean {
-  const cause = suspensionOf(tx.state, name)?.cause;
-  // Without a validated model from before them, nothing shows that the updates of a false witness were harmless.
-  const isHarmless = cause === 'validation' && watchOf(tx).best !== undefined;
-  return (cause !== undefined && !isHarmless) || has(tx.state.banned, tx.islandOf(name).key);
-}
+/** Whether an island is suspended or banned. Its unvalidated updates then count as harmful, whatever the reason. */
+const isConvicted = (tx: Transition, name: string): boolean =>
+  suspensionOf(tx.state, name) !== undefined || has(tx.state.banned, tx.islandOf(name).key);
 
-/** The suspect whose update dwarfed the others. Or the only unproven one, if it has trained where nobody could validate. */
+/** The suspect whose update dwarfed the others. Or the only unproven one, if it has trained alone. */
 function likelyCulprit(tx: Transition, suspects: readonly string[]): string | undefined {
   const dominant = suspects.filter((name) => entryOf(unvalidatedOf(tx), name)?.isDominant === true);
   if (dominant.length === 1) return dominant[0];
   const [unproven, other] = suspects.filter((name) => !isProven(tx, name));
   if (unproven === undefined || other !== undefined || suspects.length === 1) return undefined;
-  const wasBlind = !tx.islandOf(unproven).evaluates && entryOf(unvalidatedOf(tx), unproven)?.wasAlone === true;
-  return wasBlind ? unproven : undefined;
+  return entryOf(unvalidatedOf(tx), unproven)?.wasAlone === true ? unproven : undefined;
 }
 
-const hasProven = (tx: Transition): boolean =>
+export const hasProven = (tx: Transition): boolean =>
   allIslands(tx.state.islands).some((island) => conductOf(island).isProven === true);
 
-/** Whether a rise of the loss would have an obvious cause that a rollback undoes, so that the run need not wait for it to pass. */
-export const hasPrimeSuspect = (tx: Transition, suspects: readonly string[]): boolean =>
+/**
+ * Whether a rise of the loss would have an obvious cause that a rollback undoes, so that the run need not wait for it to
+ * pass.
+ * @param isRuined the loss is far above the initial one, which no warm-up explains
+ */
+export const hasPrimeSuspect = (tx: Transition, suspects: readonly string[], isRuined: boolean): boolean =>
   blamesIslands(tx) &&
   tx.settings.divergence?.maxRollbacks !== undefined &&
   (suspects.some((name) => isConvicted(tx, name)) ||
     likelyCulprit(tx, suspects) !== undefined ||
-    (suspects.length === 1 && !isProven(tx, suspects[0]!) && hasProven(tx)));
+    (loneNewcomers(tx).some((name) => suspects.includes(name)) && (isRuined || hasProven(tx))));
 
 /** Whether all updates since the last good validation come from islands that are now suspended for them. */
 export function holdsOnlyFaultyUpdates(tx: Transition): boolean {
   const unvalidated = unvalidatedOf(tx);
   if (unvalidated.size === 0 || unvalidated.size > (tx.state.suspended?.size ?? 0)) return false;
-  return keysOf(unvalidated).every((name) => suspensionOf(tx.state, name) !== undefined && isConvicted(tx, name));
+  return keysOf(unvalidated).every((name) => suspensionOf(tx.state, name) !== undefined);
 }
 
-/** A run waits this long for an island that can validate its last merges. It covers a night. */
-const MAX_VALIDATION_WAIT_MS = 24 * 3_600_000;
+/** The unproven islands that have trained alone since the last good validation. */
+export const loneNewcomers = (tx: Transition): readonly string[] =>
+  entriesOf(unvalidatedOf(tx)).flatMap(([name, { wasAlone }]) => (wasAlone && !isProven(tx, name) ? [name] : []));
 
-/** Whether an island validates, and no other has contradicted its results. */
-export const canValidate = (island: Island): boolean => island.evaluates && conductOf(island).results !== 'doubted';
-
-/** Whether a complete run must not finish yet, because its last validation was false, or a newcomer could make none. */
-export function awaitsValidation(tx: Transition): boolean {
-  const { merges, lastLossMerges, mergedAtMs } = tx.state;
-  const { unconfirmed, reference } = watchOf(tx);
-  if (reference === undefined || lastLossMerges === merges) return false;
-  const witness = unconfirmed?.merges === merges ? unconfirmed.witness : undefined;
-  // Asking that island again would give the same result.
-  if (witness !== undefined && canValidate(tx.islandOf(witness))) return false;
-  if (tx.trainedMs - mergedAtMs >= MAX_VALIDATION_WAIT_MS) return false;
-  const suspects = suspectsAt(tx, merges);
-  const isBlind = (name: string): boolean => !isProven(tx, name) && !canValidate(tx.islandOf(name));
-  return (witness !== undefined || suspects.some(isBlind)) && hasProven(tx);
-}
+export const hasLoneSuspect = (tx: Transition): boolean =>
+  entriesOf(unvalidatedOf(tx)).some(([, { wasAlone }]) => wasAlone === true);
 
 /** Clears the islands whose updates are in a model with a good loss. With `isBest`, they have proven themselves. */
 export function acquit(tx: Transition, merges: number, isBest: boolean): readonly string[] {

@@ -26,6 +26,8 @@ export interface Conduct {
   readonly strikes?: number;
   /** How its process's validation results compare with other islands'; absent before the first. */
   readonly results?: 'plausible' | 'confirmed' | 'doubted' | undefined;
+  /** The merge count at which another island last reproduced its result. That confirms its results up to then. */
+  readonly confirmedMerges?: number;
   /** The lowest result of the validations that it took part in. */
   readonly minLoss?: number;
 }

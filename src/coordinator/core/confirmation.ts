@@ -1,7 +1,9 @@
-import { reopenMerges } from './blame.ts';
+import { reopenMerges, suspectsAt } from './blame.ts';
 import type { Measurement, ValidatedModel } from './divergence-state.ts';
 import { acceptedAnswer, MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation, EvaluationPart, PartAnswer } from './evaluation-state.ts';
+import { isRestored } from './rollback.ts';
+import { islandOf } from './roster.ts';
 import { combineSources } from './source-losses.ts';
 import type { RunSettings, RunState } from './state.ts';
 import {
@@ -21,7 +23,11 @@ import type { Transition } from './transition.ts';
 /**
  * Decides whether a validation of an open run counts. It does if two islands agree. An island that validates alone must
  * agree with the result before it: closely if the model is the same, and otherwise as far as the training loss allows.
- * Such results are provisional. If they are refuted later, the best model is again the one from before them.
+ *
+ * Such a result is unconfirmed until another island reproduces one of that island's. Its weights are saved as a point to
+ * return to, but they are not the run's result (`final-model.ts`), and the result meets no stop rule of a public run. If
+ * the model may have been damaged since, the run returns to those weights, and blames nobody on another island's word
+ * before that island has measured them.
  */
 
 /** Two results differ beyond this factor, which allows for other parts, precisions and quantizations. */
@@ -86,13 +92,12 @@ export function confirmValidation(tx: Transition, given: Evaluation): Confirmati
   if (witnesses.length === 0) return { evaluation };
   const witness = witnesses.length === 1 ? witnesses[0] : undefined;
   const bases = evaluation.parts.flatMap(scoredAnswers).map(({ base }) => JSON.stringify(base ?? null));
-  const isRestored = tx.state.rollbacks?.at(-1)?.merges === evaluation.merges;
   const result: Measurement = {
     merges: evaluation.merges,
     loss: finite ?? MAX_LOSS,
     witness,
     // After a rollback, an island's last training loss is that of a discarded model.
-    trainingLoss: isRestored ? undefined : trainingLossOf(tx.islandOf(witnesses[0]!)),
+    trainingLoss: isRestored(tx.state, evaluation.merges) ? undefined : trainingLossOf(tx.islandOf(witnesses[0]!)),
     base: [...new Set(bases)].join(),
   };
   const { witness: last } = watchOf(tx).reference ?? {};
@@ -107,21 +112,31 @@ export function confirmValidation(tx: Transition, given: Evaluation): Confirmati
     changeWatch(tx, { diverged: { runStep: evaluation.runStep, loss: null }, isFatal: true, onset: { suspects } });
     return { objection: `the model holds updates of ${suspects[0]} that no validation has checked` };
   }
-  const isIndependent = ({ witness: other, isRepeated }: Measurement): boolean =>
-    isRepeated === true ||
-    other === undefined ||
-    witness === undefined ||
-    !mayBeRenamed(tx.islandOf(witness), tx.islandOf(other));
-  const isRepeated = [reference, seconded(tx, result, unconfirmed)].some(
-    (each) => each?.merges === result.merges && isIndependent(each),
+  const others = [reference, seconded(tx, result, unconfirmed)].filter(
+    (each): each is Measurement => each !== undefined && isIndependent(tx, result, each),
   );
-  const isConfirmed = witness === undefined || isRepeated || resultsOf(tx, witness) === 'confirmed';
-  for (const island of witnesses) changeConduct(tx, island, { results: isConfirmed ? 'confirmed' : 'plausible' });
+  const isRepeated = others.some(({ merges }) => merges === result.merges);
+  const isChecked = witness === undefined || isRepeated || resultsOf(tx, witness) === 'confirmed';
+  for (const island of witnesses) changeConduct(tx, island, { results: isChecked ? 'confirmed' : 'plausible' });
+  // An island that takes over measures nearly the model that the other has measured last.
+  const reproduced = others.filter(
+    ({ merges, loss }) =>
+      (merges === result.merges || evaluation.isExtra) && ratioOf(loss, result.loss) <= SAME_MODEL_FACTOR,
+  );
+  if (witness === undefined || reproduced.length > 0)
+    for (const island of [...witnesses, ...reproduced.flatMap((each) => each.witness ?? [])])
+      changeConduct(tx, island, { confirmedMerges: result.merges });
   changeWatch(tx, { reference: { ...result, ...(isRepeated && { isRepeated }) }, unconfirmed: undefined });
   if (finite !== undefined && (witness === undefined || isRepeated))
     changeWatch(tx, { lastConfirmed: { runStep: evaluation.runStep, loss: finite } });
   return { evaluation, witness };
 }
+
+const isIndependent = (tx: Transition, { witness }: Measurement, earlier: Measurement): boolean =>
+  earlier.isRepeated === true ||
+  earlier.witness === undefined ||
+  witness === undefined ||
+  !mayBeRenamed(tx.islandOf(witness), tx.islandOf(earlier.witness));
 
 /**
  * Whether another island refutes the one that has trained so far. Its validations were false, or its updates have
@@ -201,8 +216,8 @@ function suspendForResult(tx: Transition, island: string, loss: number, other: n
   suspend(tx, island, 'validation', reason);
 }
 
-/** Forgets the models that only this island has measured. */
-function withdrawResults(tx: Transition, island: string): void {
+/** Forgets the models that only this island has measured. @param keepsFirst nothing contradicts the initial loss */
+export function withdrawResults(tx: Transition, island: string, keepsFirst = false): void {
   const { first, best, confirmed, reference, refuted = [] } = watchOf(tx);
   const kept = <T extends Pick<ValidatedModel, 'witness'>>(model: T | undefined): T | undefined =>
     model?.witness === island ? undefined : model;
@@ -210,12 +225,12 @@ function withdrawResults(tx: Transition, island: string): void {
   const since = kept(best) ?? kept(confirmed);
   const steps = { fromStep: since === undefined ? 0 : since.runStep + 1, toStep: tx.state.fragments[0]!.runStep };
   changeWatch(tx, {
-    ...{ first: kept(first), best: since, confirmed: kept(confirmed), reference: kept(reference) },
+    ...{ first: keepsFirst ? first : kept(first), best: since, confirmed: kept(confirmed), reference: kept(reference) },
     refuted: [...refuted, { island, merges: tx.state.merges, ...steps }].slice(-MAX_REFUTED),
   });
   tx.update({ lowest: undefined });
   if (reference?.witness === island) tx.update({ lastLoss: null, lastAccuracy: null });
-  if (first?.witness === island) tx.update({ firstLoss: null, firstAccuracy: null });
+  if (!keepsFirst && first?.witness === island) tx.update({ firstLoss: null, firstAccuracy: null });
   changeConduct(tx, island, { isProven: false });
   reopenMerges(tx, island);
 }
@@ -231,10 +246,11 @@ function objectionTo(tx: Transition, result: Measurement, isTakeover: boolean): 
     contradict(tx, reference.witness, reference.loss, loss, witness === undefined);
     return undefined;
   }
-  if (witness === undefined) return undefined;
+  if (reference !== undefined && exposes(tx, result, reference)) withdrawResults(tx, reference.witness!, true);
+  if (witness === undefined || watchOf(tx).reference !== reference) return undefined;
   if (reference !== undefined && overturns(tx, result, reference)) {
-    withdrawResults(tx, reference.witness!);
-    changeConduct(tx, reference.witness!, { results: 'doubted' });
+    // The result of an earlier model may be true as well, because the loss can fall fast.
+    if (contradicts) contradict(tx, reference.witness!, reference.loss, loss, false);
     return undefined;
   }
   const object = (why: string): string => {
@@ -264,6 +280,21 @@ function objectionTo(tx: Transition, result: Measurement, isTakeover: boolean): 
   // Its first result had no training loss to be compared with.
   if (best?.runStep === 0 || reference?.trainingLoss === undefined) withdrawResults(tx, witness);
   return object(`is too far below its training loss (${lossText(trainingLoss)})`);
+}
+
+/**
+ * Whether a result shows an unconfirmed one to be too low, rather than the model to be damaged: only that one's island
+ * has trained since, its training loss sides with the new result, and so does the best model from before.
+ */
+function exposes(tx: Transition, { witness, loss, merges }: Measurement, reference: Measurement): boolean {
+  if (isConfirmed(tx, reference) || witness === reference.witness || loss <= AGREEMENT_FACTOR * reference.loss)
+    return false;
+  const { first, confirmed = first } = watchOf(tx);
+  return (
+    suspectsAt(tx, merges).every((name) => name === reference.witness) &&
+    isNearer(loss, reference.loss, reference.trainingLoss) &&
+    loss <= AGREEMENT_FACTOR * (confirmed?.loss ?? 0)
+  );
 }
 
 /** The result that did not count, if another island that is not suspended has measured it, and `result` agrees with it. */
@@ -335,6 +366,19 @@ export function isUnconfirmed(settings: RunSettings, state: RunState, model?: Pi
     model ?? state.divergence?.reference ?? {};
   return witness !== undefined && isRepeated !== true && blamesIslands({ settings, state });
 }
+
+/** Whether a second island has measured a model, or has since reproduced a result of the only one that did. */
+export function isConfirmed(
+  run: Pick<Transition, 'settings' | 'state'>,
+  { witness, merges }: Pick<Measurement, 'witness' | 'merges'>,
+): boolean {
+  if (witness === undefined || !blamesIslands(run)) return true;
+  return merges <= (islandOf(run.state.islands, witness)?.conduct?.confirmedMerges ?? -1);
+}
+
+/** Whether the last validation counts for the stop rules. One volunteer's word must not end a public run. */
+export const mayStopRun = (tx: Transition): boolean =>
+  tx.settings.open?.expectsOthers !== true || isConfirmed(tx, watchOf(tx).reference ?? { merges: 0 });
 
 /** Whether a saved model's loss was measured by an island whose results have been withdrawn since. */
 export const isRefuted = (model: ValidatedModel, refuted: ValidatedModel['refuted'] = []): boolean =>

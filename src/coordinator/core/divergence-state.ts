@@ -95,7 +95,7 @@ export interface Divergence {
 }
 
 export interface DivergenceWatch {
-  /** The first validated model, and the best so far. */
+  /** The first validated model, and the one that a rollback returns to: the best so far, which may be unconfirmed. */
   readonly first?: ValidatedModel | undefined;
   readonly best?: ValidatedModel | undefined;
   /** The islands' median training loss at the previous validation. */

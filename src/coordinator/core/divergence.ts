@@ -9,18 +9,18 @@ import {
   pursueInquiry,
   suspectsAt,
 } from './blame.ts';
-import { evaluatorsOf } from './confirmation.ts';
+import { evaluatorsOf, isConfirmed } from './confirmation.ts';
 import type { Divergence, Onset, ValidatedModel } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
 import { judgeFinalModel } from './final-model.ts';
 import { has } from './persistent-map.ts';
 import { trainingProgressOf } from './rollback.ts';
-import { allIslands } from './roster.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
+import { comparesSites, isComparable, minWitnesses, noteSiteLosses, showsRuin } from './site-losses.ts';
 import { evaluatorLosses } from './source-losses.ts';
 import { type RunSettings, type RunState, runStepOf } from './state.ts';
-import { blamesIslands, changeWatch as change, isProven, watchOf } from './suspension.ts';
+import { blamesIslands, changeWatch as change, isProven, suspensionOf, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
 
 /**
@@ -57,17 +57,6 @@ const lowerMedian = (values: readonly number[]): number | undefined =>
   values.toSorted((a, b) => a - b)[(values.length - 1) >> 1];
 const upperMedian = (values: readonly number[]): number | undefined =>
   values.toSorted((a, b) => a - b)[values.length >> 1];
-
-/** The number of islands that must agree on a verdict. */
-function minWitnesses({ settings, state }: Transition): number {
-  if (settings.open === undefined) return countTraining(state) > 1 ? 2 : 1;
-  if (settings.evaluation.own !== true) return 1;
-  // Each site measures its own data, so the loss of a few sites cannot be compared with that of all.
-  const sites = allIslands(state.islands).filter(
-    ({ name, measured }) => measured !== undefined && !(state.suspended && has(state.suspended, name)),
-  );
-  return Math.max(countTraining(state) > 1 ? 2 : 1, (sites.length >> 1) + 1);
-}
 
 export const ranksModels = ({ divergence, keepsBest }: RunSettings): boolean =>
   divergence !== undefined || keepsBest === true;
@@ -121,25 +110,33 @@ export function judgeValidation(
   if (!ranksModels(tx.settings) || tx.state.checkpoint?.thenStop === true) return;
   if (isRecovering(tx.settings, tx.state)) return;
   const votes = votesOf(tx, evaluation);
-  if (votes.length < minWitnesses(tx)) return;
   const { merges, runStep, label } = evaluation;
-  const { best: bestBefore, refuted } = watchOf(tx);
-  const minLoss = bestBefore?.minLoss ?? bestBefore?.loss;
-  const prefersLater = result !== null && blamesIslands(tx) && tx.settings.keepsBest !== true;
-  const origin = {
-    ...(witness && { witness }),
-    ...(refuted && { refuted }),
-    ...(prefersLater && { minLoss: Math.min(result.loss, minLoss ?? result.loss) }),
-  };
-  if (result !== null) rank(tx, { merges, runStep, ...result, medianLoss: upperMedian(votes)!, ...origin });
-  if (tx.settings.divergence === undefined) return;
   const loss = result === null ? MAX_LOSS : lowerMedian(votes)!;
+  const evaluators = evaluatorsOf(evaluation);
+  const isRuined = loss > NOISY_FACTOR * Math.max(HIGH_MARGIN, watchOf(tx).first?.medianLoss ?? loss);
+  const rises = noteSiteLosses(tx, evaluation);
+  if (comparesSites(tx)) {
+    if (evaluators.length === 1) witness = evaluators[0];
+    if (evaluators.some((name) => isProven(tx, name))) change(tx, { reference: { merges, loss } });
+  }
+  if (votes.length < minWitnesses(tx)) {
+    if (result !== null && rises.length > 0)
+      judgeFinalModel(tx, { merges, isFinal: label === 'after' }, loss, evaluators, rises);
+    if (isRuined && showsRuin(tx, rises))
+      declareDivergence(tx, runStep, result?.loss ?? null, { suspects: suspectsAt(tx, merges) });
+    return;
+  }
+  const mayBeHigh = isComparable(tx, rises, loss, votes.length);
+  const { best: bestBefore } = watchOf(tx);
+  if (result !== null)
+    rank(tx, { merges, runStep, ...result, medianLoss: upperMedian(votes)!, ...(witness && { witness }) });
+  if (tx.settings.divergence === undefined) return;
   const trainingLoss = lowerMedian(
     trainingIslands(tx.state).flatMap(({ progress }) => (progress === null ? [] : (reportedLoss(progress) ?? []))),
   );
   const { best, onset = { suspects: suspectsAt(tx, merges), witness } } = watchOf(tx);
-  const isUrgent = hasPrimeSuspect(tx, onset.suspects);
-  const isBad = isHigh(tx, loss, result?.accuracy ?? null, trainingLoss, isUrgent);
+  const isUrgent = hasPrimeSuspect(tx, onset.suspects, isRuined);
+  const isBad = mayBeHigh && isHigh(tx, loss, result?.accuracy ?? null, trainingLoss, isUrgent);
   const isOpen = tx.settings.open !== undefined;
   const lowest = best?.medianLoss ?? loss;
   change(tx, {
@@ -154,11 +151,12 @@ export function judgeValidation(
   }
   change(tx, { high: undefined, failedIslands: undefined, diverged: undefined });
   if (!isOpen || result === null) return;
-  const evaluators = evaluatorsOf(evaluation);
-  judgeFinalModel(tx, { merges, isFinal: label === 'after' }, result.loss, evaluators);
+  judgeFinalModel(tx, { merges, isFinal: label === 'after' }, result.loss, evaluators, rises);
+  // A site cannot prove itself on its own data.
+  const minLoss = comparesSites(tx) && witness !== undefined ? 0 : (bestBefore?.minLoss ?? bestBefore?.loss ?? 0);
   // A loss that is neither good nor high clears nobody.
   if (loss > (1 + CLOSE_SHARE) * lowest) endBenching(tx, runStep);
-  else pursueInquiry(tx, runStep, acquit(tx, merges, result.loss < (1 - MIN_GAIN_SHARE) * (minLoss ?? 0)), evaluators);
+  else pursueInquiry(tx, runStep, acquit(tx, merges, result.loss < (1 - MIN_GAIN_SHARE) * minLoss), evaluators);
   for (const island of watchOf(tx).unexplained ?? []) blameFailure(tx, island);
   change(tx, { unexplained: undefined });
 }
@@ -185,7 +183,22 @@ export const isBetter = (model: ValidatedModel, than: ValidatedModel): boolean =
     ? model.loss < Math.max(than.loss, (1 + PLATEAU_SHARE) * (model.minLoss ?? 0))
     : model.medianLoss < than.medianLoss;
 
-function rank(tx: Transition, model: ValidatedModel): void {
+/** The lowest loss that a new model must come near. Against an island that is proven or not alone, only a confirmed one. */
+function minLossFor(tx: Transition, { loss, witness }: ValidatedModel): number {
+  const { best, confirmed } = watchOf(tx);
+  const isSenior = witness === undefined || (witness !== best?.witness && isProven(tx, witness));
+  const lowest = best !== undefined && isSenior && !isConfirmed(tx, best) ? confirmed : best;
+  return Math.min(loss, lowest?.minLoss ?? lowest?.loss ?? loss);
+}
+
+function rank(tx: Transition, validated: ValidatedModel): void {
+  const { refuted } = watchOf(tx);
+  const prefersLater = blamesIslands(tx) && tx.settings.keepsBest !== true;
+  const model = {
+    ...validated,
+    ...(refuted && { refuted }),
+    ...(prefersLater && { minLoss: minLossFor(tx, validated) }),
+  };
   const { first = model, best = model, savedMerges } = watchOf(tx);
   change(tx, { first, best: isBetter(model, best) ? model : best });
   if (
@@ -221,7 +234,8 @@ function isHigh(
   const suspects = blamesIslands(tx) ? suspectsAt(tx, tx.state.merges) : [];
   // A new site moves the optimum of a federation, which raises the loss of the others.
   const hasNewSite = tx.settings.evaluation.own === true && suspects.some((name) => !isProven(tx, name));
-  if (hasNewSite && loss <= NOISY_FACTOR * initial) return false;
+  if (hasNewSite && !suspects.some((name) => suspensionOf(tx.state, name)) && loss <= NOISY_FACTOR * initial)
+    return false;
   const hasLocalData = suspects.some((name) => tx.islandOf(name).follows === undefined);
   // On leased batches, a low training loss shows overfitting, also if a newcomer takes over just as it begins.
   const mayOverfit = !hasLocalData && trainingLoss !== undefined;

@@ -1,13 +1,14 @@
 import type { BaseStorage } from '../../protocol/base-storage.ts';
-import { canValidate } from './blame.ts';
-import { confirmValidation, withSecondOpinions } from './confirmation.ts';
+import { confirmValidation, mayStopRun, withSecondOpinions } from './confirmation.ts';
 import { hasOverflowed, judgeValidation, ranksModels, saveCandidate } from './divergence.ts';
 import { acceptedAnswer, initialEvaluators, isPlausible, MAX_LOSS, outliers } from './evaluation-answers.ts';
 import type { Evaluation, EvaluationPart, EvaluationRequest, TimedOutRequest } from './evaluation-state.ts';
 import { recordDuration, recordLateDuration, requestExtender, requestOf } from './evaluation-timeouts.ts';
 import type { Event } from './events.ts';
+import { canValidate } from './final-model.ts';
 import { isUntried } from './newcomers.ts';
 import { advanceProbation, mustWait } from './probation.ts';
+import { isRestored } from './rollback.ts';
 import { validationPanel } from './sampling.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
 import { type MeasuredSite, withSiteResult } from './site-quality.ts';
@@ -65,10 +66,9 @@ export function beginEvaluation(tx: Transition, label: Evaluation['label'], isEx
  * island had measured, so that nobody is blamed for its faults.
  */
 export function validateOnTakeover(tx: Transition): void {
-  const { evaluation, islands, merges, stopRequested } = tx.state;
+  const { evaluation, islands, stopRequested } = tx.state;
   const { loneIsland, reference, unvalidated } = watchOf(tx);
-  const isRestored = tx.state.rollbacks?.at(-1)?.merges === merges;
-  const isUnchecked = isRestored && reference?.witness !== undefined && loneIsland === undefined;
+  const isUnchecked = isRestored(tx.state) && reference?.witness !== undefined && loneIsland === undefined;
   const isDue = islands.training.size === 1 || (isUnchecked && islands.training.size > 1);
   if (!isDue || evaluation !== null || stopRequested || !blamesIslands(tx)) return;
   if (tx.settings.divergence === undefined || tx.settings.evaluation.own === true) return;
@@ -76,7 +76,7 @@ export function validateOnTakeover(tx: Transition): void {
   if (island!.name === loneIsland || !island!.evaluates) return;
   changeWatch(tx, { loneIsland: island!.name });
   const isKnown = conductOf(island!).results !== undefined && (reference?.witness ?? island!.name) === island!.name;
-  if (!isKnown || isRestored || (unvalidated?.size ?? 0) > 0) beginEvaluation(tx, 'during', true);
+  if (!isKnown || isRestored(tx.state) || (unvalidated?.size ?? 0) > 0) beginEvaluation(tx, 'during', true);
 }
 
 /** Minimum time without any answer after which an evaluation is abandoned, in heartbeat timeouts. */
@@ -364,7 +364,7 @@ function conclude(tx: Transition): void {
     lastLossMerges: merges,
     ...(sourceLosses && { lastSourceLosses: sourceLosses }),
     // The extra validation of an interrupted run does not count for early stopping: a resumed run ends at the same merge.
-    ...(tx.state.checkpoint?.thenStop === true || evaluation.isExtra
+    ...(tx.state.checkpoint?.thenStop === true || evaluation.isExtra || !mayStopRun(tx)
       ? {}
       : { lowest: lowestAfter(tx.state.lowest, robustLoss) }),
     ...(label === 'before' && sourceLosses && { firstSourceLosses: sourceLosses }),

@@ -1,6 +1,9 @@
-import { suspectsAt } from './blame.ts';
-import type { RunState } from './state.ts';
-import { blamesIslands, changeConduct, changeWatch, conductOf, suspensionOf, watchOf } from './suspension.ts';
+import { hasProven, loneNewcomers, suspectsAt } from './blame.ts';
+import { isConfirmed } from './confirmation.ts';
+import type { ValidatedModel } from './divergence-state.ts';
+import { trainingIslands } from './schedule.ts';
+import type { Island, RunState } from './state.ts';
+import { blamesIslands, changeConduct, changeWatch, conductOf, isProven, suspensionOf, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
 
 /**
@@ -14,15 +17,54 @@ const MAX_RISE_SHARES = { doubtful: 0.01, sound: 0.02 };
 /** With a doubtful island among the suspects, overfitting needs a training loss this far below the lowest loss. */
 const OVERFIT_FACTOR = 1.25;
 
-/** Call it for each validation that counts and is no spike, before its suspects are cleared. */
+/** A run waits this long for an island that can validate its last merges. It covers a night. */
+const MAX_VALIDATION_WAIT_MS = 24 * 3_600_000;
+
+/** Whether an island validates, and no other has contradicted its results. */
+export const canValidate = (island: Island): boolean => island.evaluates && conductOf(island).results !== 'doubted';
+
+/** Whether a complete run must not finish yet, because its last validation was false, or a newcomer could make none. */
+export function awaitsValidation(tx: Transition): boolean {
+  const { merges, mergedAtMs } = tx.state;
+  const { unconfirmed, reference } = watchOf(tx);
+  if (reference === undefined || reference.merges === merges || !hasProven(tx)) return false;
+  if (tx.trainedMs - mergedAtMs >= MAX_VALIDATION_WAIT_MS) return false;
+  // One site's data do not show what it has done to the model.
+  if (tx.settings.evaluation.own === true)
+    return tx.settings.outer.sampling === undefined && loneNewcomers(tx).length > 0;
+  const witness = unconfirmed?.merges === merges ? unconfirmed.witness : undefined;
+  // Asking an island that nobody has contradicted would give the same result.
+  if (witness !== undefined) return !canValidate(tx.islandOf(witness));
+  return suspectsAt(tx, merges).some((name) => !isProven(tx, name) && !canValidate(tx.islandOf(name)));
+}
+
+/** Whether an island is there for the validation that the run awaits. */
+export const hasWitness = (tx: Transition): boolean =>
+  trainingIslands(tx.state).some(
+    (island) => canValidate(island) && (tx.settings.evaluation.own !== true || isProvenSite(tx, island)),
+  );
+
+const isProvenSite = (tx: Transition, { name, measured }: Island): boolean =>
+  measured !== undefined && isProven(tx, name);
+
+/**
+ * Call it for each validation that counts and is no spike, before its suspects are cleared.
+ * @param rises of a federation's sites (`site-losses.ts`)
+ */
 export function judgeFinalModel(
   tx: Transition,
   { merges, isFinal }: { readonly merges: number; readonly isFinal: boolean },
   loss: number,
   evaluators: readonly string[],
+  rises: readonly number[],
 ): void {
-  // The loss of a federation depends on which sites answer.
-  if (tx.settings.evaluation.own === true) return;
+  if (tx.settings.evaluation.own === true) {
+    // A new site may raise the loss of all others, but not by training alone and leaving.
+    const hasLeft = loneNewcomers(tx).some((name) => !evaluators.includes(name));
+    const haveRisen = rises.length > 0 && rises.every((rise) => rise > 1 + MAX_RISE_SHARES.sound);
+    if (isFinal) changeWatch(tx, { damagedMerges: hasLeft && haveRisen ? merges : undefined });
+    return;
+  }
   const earlier = evaluators.map((name) => conductOf(tx.islandOf(name)).minLoss);
   for (const [i, name] of evaluators.entries())
     if (loss < (earlier[i] ?? Number.POSITIVE_INFINITY)) changeConduct(tx, name, { minLoss: loss });
@@ -37,8 +79,8 @@ export function judgeFinalModel(
 }
 
 function isDoubtful(tx: Transition, name: string): boolean {
-  const { isProven, strikes = 0 } = conductOf(tx.islandOf(name));
-  return isProven !== true || strikes > 0 || suspensionOf(tx.state, name) !== undefined;
+  const { strikes = 0 } = conductOf(tx.islandOf(name));
+  return !isProven(tx, name) || strikes > 0 || suspensionOf(tx.state, name) !== undefined;
 }
 
 function isOverfit(tx: Transition, doubtful: readonly string[], lowest: number): boolean {
@@ -51,3 +93,12 @@ function isOverfit(tx: Transition, doubtful: readonly string[], lowest: number):
 
 /** Whether the run's best saved model replaces its last one as the result. */
 export const endsDamaged = ({ divergence, merges }: RunState): boolean => divergence?.damagedMerges === merges;
+
+/**
+ * Whether a saved model may replace the last one as the result. An unconfirmed one is not the best model. The run
+ * returns to it only to undo damage that the same island has measured since.
+ */
+export function mayBeResult(run: Pick<Transition, 'settings' | 'state'>, model: ValidatedModel): boolean {
+  const { state } = run;
+  return isConfirmed(run, model) || (endsDamaged(state) && state.divergence!.reference?.witness === model.witness);
+}

@@ -1,7 +1,6 @@
 import { countFragments, isMomentum } from '../../outer/shared-momentum.ts';
 import { restoredReason } from '../../protocol/released-sentences.ts';
 import { joinOpenPulls, waitsWithoutIslands } from './absence.ts';
-import { awaitsValidation, canValidate } from './blame.ts';
 import { beginCheckpoint, waitsForIslands } from './checkpoint.ts';
 import { startingAt, UNKNOWN_PACE } from './claims.ts';
 import { describeDivergence, undoFaultyUpdates } from './divergence.ts';
@@ -12,6 +11,7 @@ import {
   validateOnTakeover,
   wakeEvaluation,
 } from './evaluation.ts';
+import { awaitsValidation, canValidate, hasWitness } from './final-model.ts';
 import { isResumedAfterStop, isStillWaiting } from './gathering.ts';
 import { isCheckpointDue, isValidationDue, noteBeginning, noteCheckpointTime } from './intervals.ts';
 import { connectedIslands, dismissSuspended } from './membership.ts';
@@ -19,6 +19,7 @@ import { advanceFragments } from './merging.ts';
 import { markNewcomer } from './newcomers.ts';
 import { emptyMap, has, keysOf } from './persistent-map.ts';
 import { pullFor } from './pull.ts';
+import { isRestored } from './rollback.ts';
 import { emptyRoster, islandOf } from './roster.ts';
 import { isPicked, pickRound, waitForTurn } from './sampling.ts';
 import { countTraining, firstDue, trainingIslands } from './schedule.ts';
@@ -33,7 +34,7 @@ import {
   waitsForValidation,
   whyComplete,
 } from './stop-rules.ts';
-import { isHalted } from './suspension.ts';
+import { blamesIslands, isHalted } from './suspension.ts';
 import { NEVER_MS, type Transition } from './transition.ts';
 import { reportExamples } from './weights.ts';
 import { newWork } from './work-ledger.ts';
@@ -176,7 +177,7 @@ export function advance(tx: Transition): void {
       if (isUnsettled(tx)) settle(tx);
       else if (tx.state.evaluation !== null || isStopping(tx)) break;
       else if (!awaitsValidation(tx)) conclude(tx);
-      else if (trainingIslands(tx.state).some(canValidate)) beginEvaluation(tx, 'after');
+      else if (hasWitness(tx)) beginEvaluation(tx, 'after');
       break;
     default:
       break;
@@ -218,7 +219,9 @@ function gather(tx: Transition): void {
   if (isLacking && isStillWaiting(tx.settings, tx.state, waited)) return;
   if (ready === 0 && waitsWithoutIslands(tx.settings, tx.state, tx.nowMs)) return;
   if (ready === 0) return fail(tx, `no island joined within ${tx.settings.gatherMs / 1000} s`);
-  if (tx.state.firstLoss !== null || tx.state.merges > 0 || !hasValidation(tx)) return begin(tx);
+  // A rollback to the initial model may have discarded a false result for it.
+  const isInitial = tx.state.merges === 0 || (isRestored(tx.state) && blamesIslands(tx) && runStepOf(tx.state) === 0);
+  if (tx.state.firstLoss !== null || !isInitial || !hasValidation(tx)) return begin(tx);
   // Without the initial loss, a public run could not tell that its first volunteer ruins the model.
   const { refusesLocalData = false, hasOwnValidation = false } = tx.settings.open ?? {};
   if (refusesLocalData && !hasOwnValidation && !trainingIslands(tx.state).some(canValidate)) return;
@@ -227,8 +230,8 @@ function gather(tx: Transition): void {
 }
 
 /** Nobody is about to reconnect, so the first island to come can train at once. */
-const isLeftEmptyByRollback = ({ rollbacks, merges, returning, suspended }: RunState): boolean =>
-  rollbacks?.at(-1)?.merges === merges && returning.length === 0 && (suspended?.size ?? 0) > 0;
+const isLeftEmptyByRollback = (state: RunState): boolean =>
+  isRestored(state) && state.returning.length === 0 && (state.suspended?.size ?? 0) > 0;
 
 function begin(tx: Transition): void {
   const islands = countTraining(tx.state);

@@ -98,6 +98,10 @@ function scheduleAt(saved: MeasuredSchedule | undefined, now: MeasuredSchedule):
   return { ...now, plan, validation, checkpoint, islands: mapFrom(islands) };
 }
 
+/** Whether the model of this merge count is the one that the last rollback has restored. */
+export const isRestored = (state: RunState, merges = state.merges): boolean =>
+  state.rollbacks?.at(-1)?.merges === merges;
+
 /** Whether a rollback has discarded the model that the run had after this many merges. */
 export const isDiscarded = ({ rollbacks = [] }: RunState, merges: number): boolean =>
   rollbacks.some((rollback) => rollback.keptMerges < merges && merges < rollback.merges);

@@ -27,7 +27,7 @@ import { discardRound } from './updates.ts';
  * Islands that train on leased batches sample one distribution with one optimizer, so their updates must be alike.
  * Islands with data of their own need not be: at the optimum of a federation, an unusual site has the largest norm and
  * loss, and opposes all others. Such an update is left out only if it dwarfs the largest that the others ever sent, or
- * if the validation loss shows harm. An island that trains alone is left to validation, unless it plainly learns nothing.
+ * if a validation loss shows harm. An island that trains alone is left to validation, unless it plainly learns nothing.
  */
 
 /** Norm limits: of the others' latest norms on leased data, and of their largest norms without and with harm. */
@@ -45,6 +45,8 @@ const LONE_LOSS_FACTORS = { leased: 3, other: 30 };
 const HIGHER_LOSS_FACTOR = 1.25;
 /** An island has not learned its own data if its loss is above this share of the initial model's. */
 const UNTRAINED_SHARE = 0.9;
+/** Training harms the model if its loss is this multiple of the loss before. */
+const SELF_HARM_FACTOR = 3;
 /** On leased data: the smallest distances from the range of the others' recent losses. A wide range raises them. */
 const HIGH_LOSS_FACTOR = 2;
 const LOW_LOSS_FACTOR = 4;
@@ -107,9 +109,13 @@ export function screenUpdates(tx: Transition, index: number, stage: Pulling): Pu
   return { ...stage, asked, arrived };
 }
 
-/** A proven island is not at fault on a model that another may have damaged while its validations did not count. */
-const isExcused = (tx: Transition, island: string): boolean =>
-  isProven(tx, island) && (watchOf(tx).unconfirmed?.witness ?? island) !== island;
+/** An island is not at fault on a model that another may have damaged, while no validation counted or could be made. */
+function isExcused(tx: Transition, island: string): boolean {
+  const { unconfirmed, loneIsland } = watchOf(tx);
+  if (isProven(tx, island) && (unconfirmed?.witness ?? island) !== island) return true;
+  const isAlone = tx.state.islands.training.size === 1;
+  return isAlone && loneIsland !== island && suspectsAt(tx, tx.state.merges).some((other) => other !== island);
+}
 
 const isLeased = (tx: Transition, island: string): boolean => tx.islandOf(island).follows !== undefined;
 
@@ -171,26 +177,26 @@ function faultOf(
 function ownDataFault(tx: Transition, update: Peer, others: readonly Peer[]): string | undefined {
   const ratio = normRatio(update, others, 'peak');
   if (ratio > OWN_NORM_FACTOR && isOutvoted(update, others)) return largeNorm(ratio);
-  if (!showsHarm(tx, update.island) || !hasHigherLoss(update, others)) return idleFault(tx, update, others, IDLE_SHARE);
-  if (ratio > HARMFUL_NORM_FACTOR) return `${largeNorm(ratio)}, and the validation loss has risen`;
+  const harm = hasHigherLoss(update, others) ? harmOf(tx, update, others) : undefined;
+  if (harm === undefined) return idleFault(tx, update, others, IDLE_SHARE);
+  if (ratio > HARMFUL_NORM_FACTOR) return `${largeNorm(ratio)}, and ${harm}`;
   const { firstLoss } = tx.state;
-  const isUntrained = firstLoss !== null && update.loss! > UNTRAINED_SHARE * firstLoss;
   const isNew = !isProven(tx, update.island) && others.some(({ island }) => isProven(tx, island));
-  if (!isUntrained || !isNew) return undefined;
-  return `its training loss of ${lossText(update.loss!)} is no better than the initial model's, and the validation loss has risen`;
+  if (firstLoss === null || update.loss! <= (isNew ? UNTRAINED_SHARE : SELF_HARM_FACTOR) * firstLoss) return undefined;
+  return `its training loss of ${lossText(update.loss!)} is no better than the initial model's, and ${harm}`;
 }
 
 function loneFault(tx: Transition, update: Peer, others: readonly Peer[]): string | undefined {
   const { island, loss = 0 } = update;
-  const { firstLoss, merges } = tx.state;
-  const factor = LONE_LOSS_FACTORS[isLeased(tx, island) && !isProven(tx, island) ? 'leased' : 'other'];
-  // The initial loss may be false, or on another scale than a training loss.
-  const usual = upperMedian(recentLosses(tx).map((each) => each.loss));
-  const isFar = firstLoss !== null && usual > 0 && loss > factor * Math.max(firstLoss, usual);
+  const { firstLoss } = tx.state;
+  const isNew = isLeased(tx, island) && !isProven(tx, island) && firstLoss !== null;
+  // The initial loss may be unknown, false, or on another scale than a training loss.
+  const recent = recentLosses(tx).map((each) => each.loss);
+  const usual = Math.max(firstLoss ?? Math.max(...recent), upperMedian(recent));
+  const isFar = recent.length > 0 && loss > LONE_LOSS_FACTORS[isNew ? 'leased' : 'other'] * usual;
   // A fault that islands share is left to validation, which can end the run.
-  if (!isFar || suspectsAt(tx, merges).some((other) => other !== island) || isSharedFault(tx, [island], 'updates'))
-    return idleFault(tx, update, others, IDLE_SHARE);
-  return `its training loss of ${lossText(loss)} is far above the initial model's of ${lossText(firstLoss)}`;
+  if (!isFar || isSharedFault(tx, [island], 'updates')) return idleFault(tx, update, others, IDLE_SHARE);
+  return `its training loss of ${lossText(loss)} is far above the run's usual or initial loss of ${lossText(usual)}`;
 }
 
 function idleFault(
@@ -224,12 +230,21 @@ const hasHigherLoss = ({ loss }: Peer, others: readonly Peer[]): boolean => {
 };
 
 /**
- * The model recovers while an island is left out, so its strikes stand in for the harm. Sites that validate on their own
- * data all lose a little to an unusual one, which is no harm.
+ * Evidence that an island's training does harm, as a clause. The model recovers while an island is left out, so its
+ * strikes stand in for a rise. Sites that validate on their own data all lose a little to an unusual one, which is no
+ * harm. But however unusual a healthy site is, its training does not make the model far worse on its own data.
  */
-const showsHarm = (tx: Transition, island: string): boolean =>
-  tx.settings.evaluation.own !== true &&
-  (watchOf(tx).isWorse === true || (conductOf(tx.islandOf(island)).strikes ?? 0) > 0);
+function harmOf(tx: Transition, { island, loss = 0 }: Peer, others: readonly Peer[]): string | undefined {
+  const site = tx.islandOf(island);
+  if (tx.settings.evaluation.own !== true)
+    return watchOf(tx).isWorse === true || (conductOf(site).strikes ?? 0) > 0
+      ? 'the validation loss has risen'
+      : undefined;
+  const own = site.measured?.last.loss ?? Number.POSITIVE_INFINITY;
+  // The model may have been damaged since, which the other sites' losses would show.
+  const usual = Math.max(own, upperMedian(others.flatMap((other) => other.loss ?? [])));
+  return loss > SELF_HARM_FACTOR * usual ? `its own validation loss was only ${lossText(own)}` : undefined;
+}
 
 const largeNorm = (ratio: number): string =>
   `its norm is ${Number(ratio.toPrecision(2))} times that of the other islands`;

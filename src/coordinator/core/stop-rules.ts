@@ -1,6 +1,7 @@
 import type { OuterSettings } from '../../outer/settings.ts';
 import { epsilonOf } from '../../privacy/differential/accountant.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';
+import { mayStopRun } from './confirmation.ts';
 import { beginEvaluation } from './evaluation.ts';
 import { countTraining } from './schedule.ts';
 import type { PendingCheckpoint, RunState } from './state.ts';
@@ -22,6 +23,7 @@ export function whyComplete(tx: Transition): string | null {
     (loss !== undefined &&
       state.lastLoss !== null &&
       state.lastLossMerges > 0 &&
+      mayStopRun(tx) &&
       Math.max(state.lastLoss, state.lastRobustLoss ?? 0) <= loss) ||
     (minutes !== undefined && state.merges > 0 && state.mergedAtMs >= minutes * 60_000);
   return isMet ? 'the last merge is done' : null;

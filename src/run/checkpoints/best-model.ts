@@ -9,6 +9,7 @@ import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { Pins, RunStore, Snapshot } from '../../coordinator/store/run-store.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
 import type { FloatFolder } from '../../util/float-files.ts';
+import type { Measured } from '../evaluation/host-validation.ts';
 import { initialParameters } from '../prepare/parameters.ts';
 import type { PreparedRun } from '../prepare/prepare-run.ts';
 import { folderForCopy } from './model-state.ts';
@@ -19,7 +20,11 @@ export interface KeptModel {
   readonly parameters: ParameterArrays;
   /** Set if they are those of an earlier validation, because the run diverged, ends damaged or keeps its best model. */
   readonly validated?: Pick<ValidatedModel, 'runStep' | 'loss' | 'accuracy' | 'sourceLosses' | 'witness'> | undefined;
+  /** The host's own result for them, if it had to confirm an island's. */
+  readonly measured?: Pick<Measured, 'loss' | 'accuracy' | 'sourceLosses'>;
 }
+
+export type ConfirmModel = (kept: KeptModel & { readonly validated: ValidatedModel }) => Promise<KeptModel | undefined>;
 
 /** A likelihood ratio of about 150, which is very strong evidence (Kass and Raftery, Bayes Factors, 1995). */
 const MIN_EVIDENCE_NATS = 5;
@@ -82,14 +87,25 @@ export class BestModel {
   /**
    * The weights that replace the run's last ones as its result, if any. With `checkpoints.keepBest`, only trained
    * models compete: the user already has the initial one.
+   *
+   * @param confirm returns the model if its loss can be relied on. Otherwise the best one from before it is tried.
    */
-  async result(prepared: PreparedRun, state: RunState): Promise<KeptModel | undefined> {
+  async result(
+    prepared: PreparedRun,
+    state: RunState,
+    confirm: ConfirmModel = async (kept) => kept,
+  ): Promise<KeptModel | undefined> {
     if (state.divergence?.diverged !== undefined) return this.read(prepared, state);
-    const prefersBest = prepared.job.checkpoints.keepBest ?? endsDamaged(state);
-    const best = prefersBest ? await soundBest(this.#store, state) : undefined;
-    if (best === undefined || !beatsLastModel(best.model.loss, state, 'paths' in prepared.job.data)) return undefined;
-    const parameters = await readWeights(this.#blobs, best.blobs, prepared, folderForCopy(this.#aggregation));
-    return { parameters, validated: best.model };
+    if (!(prepared.job.checkpoints.keepBest ?? endsDamaged(state))) return undefined;
+    for (const pin of ['best', 'confirmed'] as const) {
+      const saved = await this.#store.pinned(pin);
+      if (saved === undefined || !isSound(state, saved.model)) continue;
+      if (!beatsLastModel(saved.model.loss, state, 'paths' in prepared.job.data)) return undefined;
+      const parameters = await readWeights(this.#blobs, saved.blobs, prepared, folderForCopy(this.#aggregation));
+      const kept = await confirm({ parameters, validated: saved.model });
+      if (kept !== undefined) return kept;
+    }
+    return undefined;
   }
 
   async #delete(unreferenced: readonly string[]): Promise<void> {
@@ -107,9 +123,12 @@ async function firstPinned(
   return confirmed !== undefined && counts(confirmed.model) ? confirmed : undefined;
 }
 
+const isSound = (state: RunState, model: ValidatedModel): boolean =>
+  !isRefuted(model, state.divergence?.refuted) && !isDiscarded(state, model.merges);
+
 /** The best saved model whose validation other islands have not refuted. */
 export const soundBest = (store: Pick<RunStore, 'pinned'>, state: RunState): Promise<Pins['best'] | undefined> =>
-  firstPinned(store, (model) => !isRefuted(model, state.divergence?.refuted) && !isDiscarded(state, model.merges));
+  firstPinned(store, (model) => isSound(state, model));
 
 /** The best saved model, or without `blobs` the initial one, if none is better. */
 export async function findBestModel(

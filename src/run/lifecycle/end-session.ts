@@ -18,6 +18,7 @@ import type { OfferedCheckpoints } from '../publish/offered-checkpoints.ts';
 import { writeRecipients } from '../result/result-downloads.ts';
 import type { Verification } from '../verification/start-verification.ts';
 import { conclude } from './conclude.ts';
+import { confirmingModel, measureCandidate } from './confirmed-loss.ts';
 import type { CostCounter } from './costs.ts';
 import type { Journal } from './journal.ts';
 import type { OpenedRun } from './open-run.ts';
@@ -60,7 +61,12 @@ export async function runUntilEnded(
   const { opened, server, store, costs, journal, aggregation, shards, checks, hide } = parts;
   let isOver = false;
   const concluded = async (ending: Ending): Promise<Summary> => {
-    const kept = await parts.bestModel.result(opened.prepared, server.state);
+    const confirm = confirmingModel(
+      server,
+      (best) => measureCandidate(opened, best, parts.say, skipScoring),
+      parts.say,
+    );
+    const kept = await parts.bestModel.result(opened.prepared, server.state, confirm);
     await store.flush();
     const summary = await conclude(
       opened,

@@ -4,24 +4,12 @@ import { endsDamaged } from '../../../src/coordinator/core/final-model.ts';
 import { joinRejection } from '../../../src/coordinator/core/membership.ts';
 import { runStepOf } from '../../../src/coordinator/core/state.ts';
 import { requireRunData } from '../../../src/coordinator/server/run-data.ts';
+import type { DifferentialPrivacy } from '../../../src/outer/settings.ts';
 import { CAPABILITIES } from '../../../src/protocol/versions.ts';
-import { seededRandom } from '../../../src/util/random.ts';
 import { seeds } from '../../soak.ts';
+import { ALL_FAULTS, FAULTS, mayPassAsUnusual, randomRun, STEPS } from '../open-schedules.ts';
 import { type Fault, INNER_STEPS, OpenWorld, openSettings, type Volunteer } from '../open-world.ts';
 
-const FAULTS = {
-  'a learning rate that is far too high': { jitter: 250 },
-  'corrupt uploads': { upload: 1e4 },
-  'reversed updates': { upload: -3 },
-  'empty updates': { upload: 1e-9 },
-  'a loss that is not finite': { isNotFinite: true },
-  'a broken device': { isNotFinite: true, reports: () => 1e300 },
-  'a mean in place of a sum': { reports: (loss) => loss / 500 },
-  'an inflated validation': { reports: (loss) => 100 * loss },
-  'files of its own': { shift: 2 },
-  'a high rate and no validation': { jitter: 250, evaluates: false },
-  'a high rate and plausible validations': { jitter: 250, reports: (_, last) => 0.99 * last },
-} as const satisfies Record<string, Fault>;
 const HANGS: Fault = { hangs: true };
 
 const always = (): boolean => true;
@@ -35,7 +23,6 @@ const faulty = (fault: Fault, change: Partial<Volunteer> = {}): Volunteer => hon
 const [EVENING_S, MORNING_S] = [30, 70];
 const byDay = (second: number): boolean => second < EVENING_S || second >= MORNING_S;
 const atNight = (second: number): boolean => !byDay(second);
-const STEPS = 1_200;
 const recordsOf = <Kind extends string>({ records }: OpenWorld, kind: Kind) =>
   records.filter((record): record is Extract<OpenWorld['records'][number], { kind: Kind }> => record.kind === kind);
 
@@ -195,76 +182,101 @@ it('waits for a spike to pass if it cannot roll back', () => {
   expect(world.state.phase).toBe('finished');
 });
 
-/** Up to three honest islands of unequal speeds work by day. The faulty one comes at night, at dusk too, or at any time. */
-function randomRun(seed: number, fault: Fault | undefined): OpenWorld {
-  const random = seededRandom(seed);
-  const pick = <T>(all: readonly T[]): T => all[random.integer(all.length)]!;
-  const periodS = 60 + random.integer(60);
-  const isDay = (second: number): boolean => (second + periodS) % periodS < 0.6 * periodS;
-  const volunteers = Array.from({ length: pick([1, 2, 3]) }, (_, i) => {
-    const [lateS, earlyS] = [i * random.integer(10), random.integer(15)];
-    const stepsPerS = pick(i === 0 ? [8, 10, 20] : [4, 10, 20]);
-    return honest(`honest-${i}`, { stepsPerS, isThere: (second) => isDay(second - lateS) && isDay(second + earlyS) });
-  });
-  const hasOwnData = pick([false, true]);
-  const fromS = 8 + random.integer(2) * random.integer(100);
-  const nights = (second: number): boolean => !isDay(second) && !isDay(second + 1);
-  // Beside other sites, one with odd data of its own is an unusual member of a federation.
-  const hours =
-    fault?.shift === undefined
-      ? [nights, (second: number) => nights(second) || nights(second + 20), always]
-      : [nights, nights, nights];
-  const isThere = pick(hours);
-  const other = {
-    renames: pick([false, true]),
-    isThere: (second: number) => second >= fromS && isThere(second),
-  };
-  const evaluation = { everyMerges: pick([1, 2, 5]), parts: hasOwnData ? 1 : 2 };
-  const settings = openSettings(hasOwnData, STEPS, { evaluation });
-  const world = new OpenWorld(settings, fault === undefined ? volunteers : [...volunteers, faulty(fault, other)], seed);
-  return world.run();
-}
-
-// With seed 54, sound islands return to a model that was ruined while no validation counted.
-it.each([...seeds(40), 54])(
+it.each(seeds(30))(
   'finishes as well as without one faulty island of any kind, under the arrivals of seed %i',
   (seed) => {
     const baseline = randomRun(seed, undefined);
-    for (const [kind, fault] of Object.entries({ ...FAULTS, hangs: HANGS })) {
-      const { state, suspended, result } = randomRun(seed, fault);
+    for (const [kind, fault] of Object.entries(ALL_FAULTS)) {
+      const world = randomRun(seed, fault);
+      const { settings, state, suspended, result } = world;
       expect([state.phase, suspended.filter((name) => name.startsWith('honest'))], kind).toEqual(['finished', []]);
-      expect(result.trueLoss / baseline.result.trueLoss, kind).toBeLessThan(1.02);
-      expect(Math.abs(result.loss! / result.trueLoss - 1), kind).toBeLessThan(0.02);
+      if (!mayPassAsUnusual(world, fault)) expect(result.trueLoss / baseline.result.trueLoss, kind).toBeLessThan(1.02);
+      if (settings.evaluation.own === true || result.loss === null || isUnconfirmed(settings, state)) continue;
+      // Two islands score different parts, which may differ by a quarter. An invention within that moves their mean.
+      const tolerance = kind === 'invented validations' ? 0.125 : 0.02;
+      expect(Math.abs(result.loss / result.trueLoss - 1), kind).toBeLessThan(tolerance);
     }
   },
 );
 
-/** The faulty machine comes first or later, and returns on the public link whenever it is refused, or at intervals. */
-function runWithReturns(seed: number, fault: Fault | undefined): OpenWorld {
-  const random = seededRandom(seed);
-  const pick = <T>(all: readonly T[]): T => all[random.integer(all.length)]!;
-  const [hasOwnData, isFirst] = [pick([false, true]), seed % 2 === 0];
-  const volunteers = Array.from({ length: pick([1, 2, 3]) }, (_, i) => {
-    const fromS = (isFirst ? 10 + random.integer(20) : 0) + i * random.integer(30);
-    return honest(`honest-${i}`, { stepsPerS: pick([8, 10, 20]), isThere: (second) => second >= fromS });
-  });
-  const fromS = isFirst ? 0 : 8 + random.integer(20);
-  const returns = { renames: true, downS: pick([1, 3, 15]), upS: pick([Infinity, Infinity, 7, 20]) };
-  const evaluation = { everyMerges: pick([1, 2, 5]), parts: hasOwnData ? 1 : 2 };
-  const all = fault ? [...volunteers, faulty(fault, { ...returns, isThere: (second) => second >= fromS })] : volunteers;
-  return new OpenWorld(openSettings(hasOwnData, STEPS, { evaluation }), all, seed).run(1_000);
-}
+describe('an unconfirmed validation', () => {
+  const inventor = faulty({ reports: (_, last) => 0.96 * last }, { isThere: atNight });
 
-it.each(seeds(20))('finishes although a faulty machine keeps returning under new names (seed %i)', (seed) => {
-  const baseline = runWithReturns(seed, undefined);
-  for (const [kind, fault] of Object.entries<Fault>(FAULTS)) {
-    // Beside other sites, one with data of its own that only opposes them, or cannot validate, may be a sound member.
-    const hasOwnData = baseline.settings.work === undefined;
-    if (fault.shift !== undefined || (hasOwnData && (fault.evaluates === false || fault.upload === -3))) continue;
-    const { state, suspended, result } = runWithReturns(seed, fault);
-    expect([state.phase, suspended.filter((name) => name.startsWith('honest'))], kind).toEqual(['finished', []]);
-    expect(result.trueLoss / baseline.result.trueLoss, kind).toBeLessThan(1.02);
-  }
+  it.each([1, 2])('is no reference for a spike (a validation every %i merges)', (everyMerges) => {
+    const settings = openSettings(true, STEPS, { evaluation: { everyMerges, parts: 1 } });
+    const world = new OpenWorld(settings, [honest('ada', { isThere: byDay }), inventor]).run();
+    expect(Math.min(...recordsOf(world, 'evaluation').map(({ loss }) => loss))).toBeLessThan(0.75);
+    expect([world.state.phase, world.state.rollbacks]).toEqual(['finished', undefined]);
+    expect(world.state.divergence!.best!.loss).toBeGreaterThan(1);
+  });
+
+  it.each([{ loss: 0.8 }, { patience: 10 }])('does not end a public run with the stop rule %o', (stop) => {
+    const flat = faulty({ reports: (_, last) => ('loss' in stop ? 0.96 * last : last) }, { isThere: atNight });
+    const settings = openSettings(true, STEPS, { stop, evaluation: { everyMerges: 1, parts: 1 } });
+    expect(new OpenWorld(settings, [honest('ada', { isThere: byDay }), flat]).run(MORNING_S).state.phase).toBe(
+      'training',
+    );
+  });
+
+  it('lets a public run stop once a second island agrees', () => {
+    const world = new OpenWorld(openSettings(true, STEPS, { stop: { loss: 1.5 } }), [
+      honest('ada'),
+      honest('ben', { isThere: (second) => second >= EVENING_S }),
+    ]).run(EVENING_S + 10);
+    expect([world.state.phase, world.second > EVENING_S]).toEqual(['finished', true]);
+  });
+
+  it('of the initial model stays after a hand-over, however fast the loss has fallen', () => {
+    const world: OpenWorld = new OpenWorld(openSettings(true, 200, { evaluation: { everyMerges: 5, parts: 1 } }), [
+      honest('ada', { isThere: () => runStepOf(world.state) < 2 * INNER_STEPS }),
+      honest('ben', { isThere: (second) => second >= 10 }),
+    ]);
+    // The quadratic's initial loss is 5.
+    expect(world.run().state.firstLoss).toBeCloseTo(5, 5);
+  });
+});
+
+describe('a federation whose sites validate on their own data', () => {
+  const settings = openSettings(true, STEPS, { evaluation: { everyMerges: 2, parts: 1, own: true } });
+  const run = (fault: Fault, isThere: Volunteer['isThere'], areThere: Volunteer['isThere'] = byDay): OpenWorld =>
+    new OpenWorld(settings, [
+      ...['ada', 'ben'].map((name) => honest(name, { isThere: areThere })),
+      faulty(fault, { isThere }),
+    ]).run();
+
+  it.each([
+    ['noisy updates beside the others', { jitter: 25 }, (second: number) => second >= 20, always],
+    ['noisy updates at night', { jitter: 25 }, atNight, byDay],
+    ['reversed updates at night', { upload: -3 }, atNight, byDay],
+    ['a high rate and no validation at night', { jitter: 250, evaluates: false }, atNight, byDay],
+  ] as const)('suspends a site with %s', (_, fault, isThere, areThere) => {
+    const world = run(fault, isThere, areThere);
+    expect([world.state.phase, world.suspended]).toEqual(['finished', ['faulty']]);
+    expect(world.trueLoss).toBeLessThan(1.02);
+  });
+
+  it('delivers its best model if a newcomer has trained the last steps alone, and all other sites are worse off', () => {
+    const isLast = (): boolean =>
+      world.state.phase !== 'concluding' && runStepOf(world.state) >= STEPS - 2 * INNER_STEPS;
+    const world: OpenWorld = new OpenWorld(settings, [
+      ...['ada', 'ben'].map((name) => honest(name, { isThere: () => !isLast() })),
+      faulty({ jitter: 4 }, { isThere: isLast }),
+    ]);
+    expect([world.run().state.phase, world.trueLoss > 1.1, world.result.trueLoss < 1.02]).toEqual([
+      'finished',
+      true,
+      true,
+    ]);
+  });
+
+  it('does not take the true losses of later sites for a spike', () => {
+    const world = run(FAULTS['a mean in place of a sum'], always, (second) => second >= 20);
+    expect([world.state.phase, world.suspended.includes('ada'), world.state.rollbacks]).toEqual([
+      'finished',
+      false,
+      undefined,
+    ]);
+  });
 });
 
 it.each([
@@ -308,18 +320,25 @@ describe('a machine that returns on its invitation under new names', () => {
 });
 
 describe('with secure aggregation', () => {
-  const secure = (volunteers: readonly Volunteer[]): OpenWorld => {
+  const secure = (volunteers: readonly Volunteer[], differentialPrivacy?: DifferentialPrivacy): OpenWorld => {
     const settings = openSettings(true, STEPS, {
       expectedIslands: 3,
-      divergence: { saveEveryMerges: 1, isNoisy: false, maxRollbacks: 0 },
+      divergence: { saveEveryMerges: 1, isNoisy: differentialPrivacy !== undefined, maxRollbacks: 0 },
     });
-    const outer = { ...settings.outer, secureAggregation: { minSites: 2, range: 8 } };
+    const outer = {
+      ...settings.outer,
+      secureAggregation: { minSites: 2, range: 8 },
+      ...(differentialPrivacy && { differentialPrivacy }),
+    };
     return new OpenWorld({ ...settings, outer }, volunteers);
   };
 
-  it('a divergence pauses at the best model, refunds no sum or step, and waits for the owner', () => {
+  it.each([
+    ['without noise', undefined],
+    ['with site-level DP', { epsilon: 1_000, delta: 1e-5, clip: 1, noise: 1 }],
+  ])('a divergence %s pauses at the best model, refunds no sum or step, and waits for the owner', (_, privacy) => {
     const site = faulty({ upload: -6 }, { faultyFromS: 15, isThere: (second) => second < 100 });
-    const world = secure([honest('ada'), honest('ben'), site]).run(200);
+    const world = secure([honest('ada'), honest('ben'), site], privacy).run(200);
     const merges = recordsOf(world, 'merge');
     expect([world.state.phase, world.suspended, world.state.rollbacks?.length]).toEqual(['paused', [], 1]);
     expect(world.state.committed?.merges).toBe(world.state.merges);

@@ -1,7 +1,11 @@
 import { expect, it } from 'vitest';
 import { headlineOf } from '../../../src/report/model-quality.ts';
 import type { Summary } from '../../../src/report/summary.ts';
-import { type MeasureSavedModel, withConfirmedLoss } from '../../../src/run/lifecycle/confirmed-loss.ts';
+import {
+  confirmingModel,
+  type MeasureSavedModel,
+  withConfirmedLoss,
+} from '../../../src/run/lifecycle/confirmed-loss.ts';
 import { OpenWorld, openSettings } from '../../coordinator/open-world.ts';
 
 const alone = new OpenWorld(openSettings(true, 200), [
@@ -42,4 +46,17 @@ it('keeps a loss that the host has measured, or that of an earlier model with tw
   expect(await withConfirmedLoss(measured, alone, last, cannot)).toBe(measured);
   const earlier = { ...last, validated: { runStep: 80, loss: 1, accuracy: null } };
   expect(await withConfirmedLoss(claimed, alone, earlier, cannot)).toBe(claimed);
+});
+
+it("delivers a lone island's best model only if the host confirms its loss", async () => {
+  const { best, confirmed } = alone.state.divergence!;
+  const said: string[] = [];
+  const confirm = (validated: typeof best, measure: MeasureSavedModel) =>
+    confirmingModel(alone, measure, (sentence) => said.push(sentence))({ ...last, validated: validated! });
+  expect(await confirm(confirmed, cannot)).toBeDefined();
+  expect(await confirm(best, async () => ({ loss: best!.loss }))).toMatchObject({ measured: { loss: best!.loss } });
+  expect([await confirm(best, async () => ({ loss: 2 })), await confirm(best, cannot)]).toEqual([undefined, undefined]);
+  expect(said).toEqual([expect.stringMatching(/and the host 2\.0000$/), expect.stringMatching(/lacks the memory$/)]);
+  const lowest = { ...claimed, lowestLoss: { loss: best!.loss, step: best!.runStep } };
+  expect((await withConfirmedLoss(lowest, alone, last, cannot)).lowestLoss).toBeNull();
 });

@@ -28,7 +28,7 @@ export interface JsonRequest {
   readonly withinMs?: number;
   /** Uses a new connection instead of a pooled one. */
   readonly alone?: boolean;
-  /** With `alone`: reuses a connection of these, unless a proxy is in between. */
+  /** Reuses a connection of these instead, unless a proxy is in between. */
   readonly young?: YoungConnections | undefined;
   /** The advice to show if the host does not answer. */
   readonly remedy: string;
@@ -132,18 +132,19 @@ export function networkRemedy(error: NodeJS.ErrnoException): string | undefined 
 const urlOf = (host: string, port: number, secure: boolean): URL =>
   new URL(`${secure ? 'https' : 'http'}://${isIPv6(host) ? `[${host}]` : host}:${port}`);
 
+/** A certificate is pinned, so neither its issuer nor its host name is checked. */
+const trustIn = (certificate: string | undefined) =>
+  certificate === undefined
+    ? {}
+    : { ca: certificate, allowPartialTrustChain: true, checkServerIdentity: () => undefined };
+
 /** Sends a request to a host. @returns the response, whose body is unread */
 export async function sendToHost(
   { host, port, secure, certificate }: Address,
   options: TransportOptions,
   body?: string | Uint8Array,
 ): Promise<IncomingMessage> {
-  // The certificate is pinned, so neither its issuer nor its host name is checked.
-  const trust =
-    certificate === undefined
-      ? {}
-      : { ca: certificate, allowPartialTrustChain: true, checkServerIdentity: () => undefined };
-  return sendRequest(urlOf(host, port, secure), { ...options, ...trust }, body);
+  return sendRequest(urlOf(host, port, secure), { ...options, ...trustIn(certificate) }, body);
 }
 
 /** Nothing answers at an address. The client assumes a coordinator there, and a caller may know better. */
@@ -182,9 +183,12 @@ export async function requestJson<T>(
   };
   const send = async (): Promise<IncomingMessage> => {
     const origin = urlOf(host, port, address.secure);
-    const isDirect = young !== undefined && proxyFor(origin) === undefined;
-    const agent = isDirect && young.agentFor(origin, Buffer.byteLength(payload ?? ''));
-    return sendToHost(address, { path: at, method, headers, timeout: withinMs, ...(alone && { agent }) }, payload);
+    const options = { path: at, method, headers, timeout: withinMs };
+    if (young === undefined || proxyFor(origin) !== undefined)
+      return sendToHost(address, { ...options, ...(alone && { agent: false }) }, payload);
+    // Node reuses no connection for a request that has its own check of the certificate.
+    const agent = young.agentFor(origin, trustIn(address.certificate), Buffer.byteLength(payload ?? ''));
+    return sendRequest(origin, { ...options, agent }, payload);
   };
   const response = await send().catch(fail);
   const text = (await readText(response, MAX_ANSWER_BYTES).catch(fail)) ?? fail(new Error('the response is too large'));

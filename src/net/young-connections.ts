@@ -1,4 +1,5 @@
 import type { Agent } from 'node:http';
+import type { AgentOptions } from 'node:https';
 import { createAgent } from '../util/http/transport.ts';
 
 /**
@@ -16,8 +17,8 @@ const HEADER_BYTES = 1_024;
 export class YoungConnections {
   #current: { readonly agent: Agent; readonly openedMs: number; bytes: number } | undefined;
 
-  /** The agent for the next request, which has a body of `bodyBytes`. All requests go to the same origin. */
-  agentFor(origin: URL, bodyBytes: number): Agent {
+  /** The agent for the next request, which has a body of `bodyBytes`. All requests have the same origin and trust. */
+  agentFor(origin: URL, trust: AgentOptions, bodyBytes: number): Agent {
     const bytes = bodyBytes + HEADER_BYTES;
     const known = this.#current;
     // The wall clock also counts the time asleep.
@@ -25,7 +26,7 @@ export class YoungConnections {
       known.bytes += bytes;
       return known.agent;
     }
-    const agent = createAgent(origin, { keepAlive: true });
+    const agent = createAgent(origin, { ...trust, keepAlive: true });
     setTimeout(() => retire(agent), MAX_AGE_MS).unref();
     this.#current = { agent, openedMs: Date.now(), bytes };
     return agent;

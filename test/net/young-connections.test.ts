@@ -1,27 +1,32 @@
 import { once } from 'node:events';
-import { createServer } from 'node:http';
+import { createServer } from 'node:https';
 import type { AddressInfo, Socket } from 'node:net';
+import { generate } from 'selfsigned';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { requestJson } from '../../src/net/http-client.ts';
 import { connectionLimits } from '../../src/net/limits.ts';
 import { YoungConnections } from '../../src/net/young-connections.ts';
 
-/** A server, and a client whose clock stands still until the test moves it. */
-async function client() {
+const [own, other] = await Promise.all(
+  [0, 1].map(() => generate([{ name: 'commonName', value: 'host' }], { keyType: 'ec' })),
+);
+
+/** A server with a self-signed certificate, and a client whose clock stands still until the test moves it. */
+async function client(pinned = own!.cert) {
   vi.useFakeTimers({ toFake: ['Date'] });
   const sockets: Socket[] = [];
-  const server = createServer((request, response) =>
+  const server = createServer({ cert: own!.cert, key: own!.private }, (request, response) =>
     request.resume().on('end', () => (request.url === '/reset' ? request.socket.destroy() : response.end('{}'))),
   );
-  server.on('connection', (socket) => sockets.push(socket)).listen(0, '127.0.0.1');
+  server.on('secureConnection', (socket) => sockets.push(socket)).listen(0, '127.0.0.1');
   onTestFinished(() => {
     vi.useRealTimers();
     server.close().closeAllConnections();
   });
   await once(server, 'listening');
-  const address = { host: '127.0.0.1', port: (server.address() as AddressInfo).port, secure: false };
+  const address = { host: '127.0.0.1', port: (server.address() as AddressInfo).port, secure: true };
   const common = { method: 'POST', alone: true, young: new YoungConnections(), remedy: '' } as const;
-  const ask = (body = '', at = '/') => requestJson({ ...address, certificate: undefined }, { ...common, at, body });
+  const ask = (body = '', at = '/') => requestJson({ ...address, certificate: pinned }, { ...common, at, body });
   return { sockets, ask };
 }
 
@@ -46,4 +51,8 @@ it('uses no earlier connection after a failure', async () => {
   await expect(ask('', '/reset')).rejects.toMatchObject({ code: 'HELIO-4002' });
   await ask();
   expect(sockets).toHaveLength(3);
+});
+
+it('refuses a server without the pinned certificate', async () => {
+  await expect((await client(other!.cert)).ask()).rejects.toThrow(/self-signed certificate/);
 });

@@ -1,20 +1,27 @@
 import { execFileSync } from 'node:child_process';
-import { readFileSync, rmSync } from 'node:fs';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { resolveRunFile } from '../../src/config/run-file.ts';
+import { requirePyTorch } from '../../src/engine-choice/local-devices.ts';
 import { withFullContext } from '../../src/engine-choice/open-inference.ts';
 import { Grants } from '../../src/host/auth/grants.ts';
 import { RunHost } from '../../src/host/host.ts';
 import { generateText } from '../../src/ml/inference/generate.ts';
 import { loadAdapter } from '../../src/ml/models/adapter.ts';
+import type { LanguageConfig } from '../../src/ml/models/model.ts';
 import { type InferencePlacement, PyTorchInference } from '../../src/ml/pytorch/pytorch-inference.ts';
 import { joinArrays } from '../../src/ml/tensor/tensor-source.ts';
 import { readLink } from '../../src/protocol/invitation.ts';
 import { loadLanguageModel } from '../../src/run/checkpoints/trained-model.ts';
 import { textOfFiles } from '../../src/run/evaluation/evaluation-text.ts';
+import { sampleInThread } from '../../src/run/lifecycle/sample-both.ts';
+import { initialParameters } from '../../src/run/prepare/parameters.ts';
+import { prepareRun } from '../../src/run/prepare/prepare-run.ts';
 import { run, scratch, start } from '../e2e/command.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { eventsIn, textOf } from '../host/inference/models.ts';
+import { CONVERSATIONS, writeTinyBase } from '../host/new-run/fixtures.ts';
 import { PYTHON } from '../pytorch/python.ts';
 
 /** Expected values come from transformers and PEFT, one record at a time: see inference_reference.py. */
@@ -161,3 +168,31 @@ describe.skipIf(PYTHON === undefined)('inference agrees with transformers', { ti
     expect(stderr).toMatch(/runs only in PyTorch.*heliotrope pytorch install/s);
   });
 });
+
+it.skipIf(PYTHON === undefined)(
+  "a host's thread samples the same texts on PyTorch as on the embedded engine",
+  async () => {
+    const folder = scratch();
+    onTestFinished(() => rmSync(folder, { recursive: true }));
+    vi.stubEnv('HELIOTROPE_PYTHON', PYTHON);
+    writeFileSync(path.join(folder, 'chats.jsonl'), CONVERSATIONS);
+    const file = { model: { base: writeTinyBase(path.join(folder, 'tiny')), lora: { rank: 2 } }, data: 'chats.jsonl' };
+    const prepared = await prepareRun(resolveRunFile(JSON.stringify(file), 'run.yaml', folder), folder);
+    onTestFinished(() => prepared.close?.());
+    const after = new Map(
+      [...initialParameters(prepared)].map(([name, values]) => [
+        name,
+        name.includes('lora_B') ? values.map((_, i) => 30 * Math.sin(i)) : values,
+      ]),
+    );
+    const options = { prompt: 'Is 3 even?', chat: true, tokens: 4, temperature: 0, seed: 1, threads: 1 };
+    const settings = { model: prepared.model as LanguageConfig, options, quantization: 'none', records: [] } as const;
+    const expected = await sampleInThread(prepared, after, folder, { format: 'none' }, settings);
+    expect(expected.after).not.toBe(expected.before);
+    const pyTorch = await requirePyTorch('the test needs it', { say() {} }, { device: 'cpu' });
+    expect(await sampleInThread(prepared, after, folder, { format: 'none' }, { ...settings, pyTorch })).toEqual(
+      expected,
+    );
+  },
+  300_000,
+);

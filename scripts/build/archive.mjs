@@ -17,10 +17,14 @@ import { launchersFor } from './launchers.mjs';
 import { filesIn, pack } from './pack.mjs';
 import { addRuntimes, THIS_PLATFORM, writeCommonFiles } from './program.mjs';
 
-/** Node's name of each platform, by the name in an archive's file name. @type {ReadonlyMap<string, string>} */
+/**
+ * Node's name of each platform, by the name in an archive's file name. Windows on arm64 emulates x64, and has no Node 24
+ * on npm.
+ *
+ * @type {ReadonlyMap<string, string>}
+ */
 const PLATFORMS = new Map([
   ['windows-x64', 'win32-x64'],
-  ['windows-arm64', 'win32-arm64'],
   ['macos-arm64', 'darwin-arm64'],
   ['linux-x64', 'linux-x64'],
   ['linux-arm64', 'linux-arm64'],
@@ -34,11 +38,11 @@ const sha256 = (file) => createHash('sha256').update(readFileSync(file)).digest(
  * ONNX Runtime needs Microsoft's Visual C++ runtime, whose installer needs an administrator. Windows prefers the
  * libraries beside it, also to outdated ones of the system. They come from conda-forge, because npm lacks them.
  *
- * @type {(program: string, arch: string, scratch: string) => void}
+ * @type {(program: string, scratch: string) => void}
  */
-function addVisualCpp(program, arch, scratch) {
-  const prefix = path.join(scratch, `visual-cpp-${arch}`);
-  const source = ['--channel', 'conda-forge', '--platform', arch === 'x64' ? 'win-64' : 'win-arm64', '--no-deps'];
+function addVisualCpp(program, scratch) {
+  const prefix = path.join(scratch, 'visual-cpp');
+  const source = ['--channel', 'conda-forge', '--platform', 'win-64', '--no-deps'];
   const args = ['create', '--yes', '--quiet', '--prefix', prefix, ...source, VISUAL_CPP];
   const { status, error } = spawnSync('micromamba', args, { stdio: ['ignore', 2, 2] });
   if (error?.code === 'ENOENT') {
@@ -49,7 +53,7 @@ function addVisualCpp(program, arch, scratch) {
   if (status !== 0) throw new Error(`micromamba could not download ${VISUAL_CPP}; see above.`);
   const onnx = path.join(program, 'node_modules/onnxruntime-node');
   for (const name of readdirSync(prefix).filter((each) => /^(msvcp|vcruntime)140.*\.dll$/.test(each)))
-    cpSync(path.join(prefix, name), path.join(onnx, 'bin/napi-v6/win32', arch, name));
+    cpSync(path.join(prefix, name), path.join(onnx, 'bin/napi-v6/win32/x64', name));
   const record = readdirSync(path.join(prefix, 'conda-meta')).find((name) => name.endsWith('.json'));
   const { extracted_package_dir: unpacked } = JSON.parse(readFileSync(path.join(prefix, 'conda-meta', record), 'utf8'));
   cpSync(path.join(unpacked, 'info/licenses/LICENSE.TXT'), path.join(onnx, 'LICENSE-VISUAL-CPP.txt'));
@@ -66,7 +70,7 @@ function recordBuild(program) {
 
 /** @type {(platform: string, common: string, target: string, level: number) => Promise<string>} */
 async function buildArchive(platform, common, target, level) {
-  const [system, arch] = platform.split('-');
+  const [system] = platform.split('-');
   const { version } = JSON.parse(readFileSync(path.join(common, 'package.json'), 'utf8'));
   const scratch = path.dirname(common);
   const folder = path.join(scratch, `heliotrope-${version}-${platform}`);
@@ -74,7 +78,7 @@ async function buildArchive(platform, common, target, level) {
   const program = path.join(folder, launchers.program);
   cpSync(common, program, { recursive: true });
   await addRuntimes(program, PLATFORMS.get(platform));
-  if (system === 'windows') addVisualCpp(program, arch, scratch);
+  if (system === 'windows') addVisualCpp(program, scratch);
   recordBuild(program);
   const executables = [`${launchers.program}/node_modules/node/bin/node`];
   for (const [name, text] of Object.entries(launchers.files)) {

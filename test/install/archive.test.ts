@@ -88,7 +88,7 @@ it('a failed copy leaves the installed one as it was', async () => {
   const state = path.join(root, 'state');
   await updateCopy(program(path.join(root, 'first')), state, () => {});
   const second = program(path.join(root, 'second'), '2.0.0');
-  execFileSync('mkfifo', [path.join(second, 'cannot-be-copied')]);
+  symlinkSync('missing', path.join(second, 'cannot-be-copied'));
   await expect(updateCopy(second, state, () => {})).rejects.toThrow(/copy Heliotrope/);
   expect([readdirSync(state), textOf(copyIn(state), 'package.json')]).toEqual([
     ['program'],

@@ -184,7 +184,7 @@ describe.skipIf(findChromium() === undefined)('an archive', { timeout: TIMEOUT_M
       const registered = () => readdirSync(tasks).filter((name) => name.startsWith('heliotrope-'));
       expect(registered()).toHaveLength(2);
       expect(await start(second, 'Uninstall Heliotrope.cmd')).toContain('The only key to your earnings is kept');
-      expect([registered(), readdirSync(state).sort()]).toEqual([[], ['market.key', 'receipts']]);
+      expect([registered(), readdirSync(state).sort()]).toEqual([[], ['last-market.json', 'market.key', 'receipts']]);
     },
   );
 });

@@ -6,7 +6,7 @@
  */
 import { spawnSync } from 'node:child_process';
 import { constants, existsSync } from 'node:fs';
-import { cp, rm } from 'node:fs/promises';
+import { copyFile, mkdir, readdir, rm } from 'node:fs/promises';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
@@ -71,6 +71,17 @@ export async function stopPrograms(state: string, say: (sentence: string) => voi
   if (process.platform === 'linux' && (await askPage(site)) !== undefined) stopUnit(() => {});
 }
 
+/** `fs.cp` copies one file at a time with several calls each, and a virus scanner delays every call. */
+async function copyFolder(source: string, target: string): Promise<void> {
+  await mkdir(target);
+  const copies = (await readdir(source, { withFileTypes: true })).map((entry) => {
+    const [from, to] = [path.join(source, entry.name), path.join(target, entry.name)];
+    return entry.isDirectory() ? copyFolder(from, to) : copyFile(from, to, constants.COPYFILE_FICLONE);
+  });
+  // After a failure the target is deleted, so nothing may still write to it.
+  for (const result of await Promise.allSettled(copies)) if (result.status === 'rejected') throw result.reason;
+}
+
 async function renameWhenFree(from: string, to: string): Promise<void> {
   for (let attempt = 1; ; attempt++) {
     try {
@@ -94,7 +105,7 @@ export async function updateCopy(source: string, state: string, say: (sentence: 
   try {
     say(`Copying Heliotrope to ${copy} …`);
     for (const folder of [next, previous]) await rm(folder, REMOVE_FOLDER);
-    await cp(source, next, { recursive: true, mode: constants.COPYFILE_FICLONE });
+    await copyFolder(source, next);
     // The owner has approved this app. macOS would ask again for each library in it, where no dialog can appear.
     if (process.platform === 'darwin') spawnSync('/usr/bin/xattr', ['-dr', 'com.apple.quarantine', next]);
     if (existsSync(copy)) say('Stopping the previous version. A tenant gets up to a minute of notice …');

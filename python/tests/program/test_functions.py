@@ -17,10 +17,10 @@ import pytest
 import heliotrope
 from heliotrope.program.progress import Progress
 from tests.hosts import HANG_TIMEOUT_S, HELIOTROPE, NOVEL, ROOT, TEXT_RUN, needs_host
-from tests.soak import IS_SOAK
+from tests.soak import IS_SOAK, in_soak
 
 pytestmark = needs_host
-in_soak = pytest.mark.usefixtures("soak")
+soak_only = pytest.mark.usefixtures("soak")
 
 PARAGRAPHS = [{"text": text} for text in NOVEL.read_text("utf-8")[:60_000].split("\n\n") if text.strip()]
 SMALL_RUN = {**TEXT_RUN, "data": PARAGRAPHS, "tokenizer": {"vocabularySize": 300}, "stop": {"steps": 20}}
@@ -57,7 +57,10 @@ def until(condition: Callable[[], object]) -> None:
         time.sleep(0.1)
 
 
-def test_an_interrupt_stops_training_and_the_run_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("resumes", [False, *in_soak([True])])
+def test_an_interrupt_stops_training_with_a_checkpoint(
+    monkeypatch: pytest.MonkeyPatch, resumes: bool
+) -> None:
     fractions = []
 
     def interrupt_once(_: Progress, fraction: float, text: str) -> None:
@@ -74,7 +77,11 @@ def test_an_interrupt_stops_training_and_the_run_resumes(monkeypatch: pytest.Mon
     assert other_processes() == []
 
     stopped = json.loads((folder / "summary.json").read_text())
-    steps = stopped.get("checkpointStep", stopped["steps"]) + 20
+    kept_steps = stopped.get("checkpointStep", stopped["steps"])
+    assert (stopped["status"], kept_steps > 0) == ("interrupted", True)
+    if not resumes:
+        return
+    steps = kept_steps + 20
     (folder / "run.yaml").write_text(
         (folder / "run.yaml").read_text().replace("steps: 1000000", f"steps: {steps}")
     )
@@ -95,7 +102,7 @@ def test_a_host_is_found_again_and_its_errors_are_exceptions() -> None:
     assert other_processes() == []
 
 
-@in_soak
+@soak_only
 def test_a_result_keeps_its_model_when_the_call_is_repeated(capsys: pytest.CaptureFixture[str]) -> None:
     from transformers import AutoModelForCausalLM, AutoTokenizer
 
@@ -112,7 +119,7 @@ def test_a_result_keeps_its_model_when_the_call_is_repeated(capsys: pytest.Captu
     assert (first.folder / "model.safetensors").read_bytes() == weights
 
 
-@in_soak
+@soak_only
 def test_a_table_trains_from_rows_and_from_a_dataset() -> None:
     from datasets import Dataset
 
@@ -124,7 +131,7 @@ def test_a_table_trains_from_rows_and_from_a_dataset() -> None:
         )
 
 
-@in_soak
+@soak_only
 def test_a_killed_python_leaves_a_checkpoint_and_no_process() -> None:
     settings = {**TEXT_RUN, "data": str(NOVEL), "stop": {"steps": 1_000_000}}
     script = f"import heliotrope; heliotrope.train({settings!r})"
@@ -149,7 +156,7 @@ def link_from(*arguments: str) -> str:
     return re.search(r"https?://[^\s']+", subprocess.check_output([*HELIOTROPE, *arguments], text=True))[0]
 
 
-@in_soak
+@soak_only
 def test_a_stopped_host_resumes_and_returns_its_model() -> None:
     heliotrope.serve(SMALL_RUN, port=0, options={"no_lan": True}).stop()
     with (
@@ -160,7 +167,7 @@ def test_a_stopped_host_resumes_and_returns_its_model() -> None:
     assert (result.summary["steps"], (result.folder / "model.safetensors").exists()) == (20, True)
 
 
-@in_soak
+@soak_only
 def test_a_job_on_a_community_server_is_downloaded(tmp_path: Path) -> None:
     from transformers import AutoModelForCausalLM
 
@@ -171,11 +178,17 @@ def test_a_job_on_a_community_server_is_downloaded(tmp_path: Path) -> None:
         tenant = link_from("community", "invite", "alice", "--credits", "10", *on_server)
         subprocess.check_call([*HELIOTROPE, "login", tenant])
         offer = ("--market", machine, "--price", "1", "--threads", "1", "--engine", "embedded")
-        with started("provide", *offer, HELIOTROPE_HOME=str(tmp_path / "home")):
+        location = {"latitudeDeg": 48, "longitudeDeg": 7.85, "timeZone": "Europe/Berlin"}
+        Path("home/site").mkdir(parents=True)
+        Path("home/site/site.yaml").write_text(
+            json.dumps({"location": location, "policy": {"mode": "always"}})
+        )
+        with started("provide", *offer, HELIOTROPE_HOME=str(tmp_path / "home")) as provider:
             with pytest.raises(heliotrope.HelioError, match="you have 10") as raised:
                 heliotrope.submit(SMALL_RUN, budget=11)
             assert raised.value.code == "HELIO-7003"
             job = heliotrope.submit(SMALL_RUN, budget=5)
+            assert provider.poll() is None
             result = job.wait()
         assert result.summary["state"] == "succeeded"
         assert AutoModelForCausalLM.from_pretrained(result).config.hidden_size == TEXT_RUN["model"]["width"]
@@ -187,7 +200,7 @@ def test_a_job_on_a_community_server_is_downloaded(tmp_path: Path) -> None:
         assert cancelled.status()["state"] == "cancelled"
 
 
-@in_soak
+@soak_only
 def test_a_run_on_a_host_of_many_runs_is_awaited() -> None:
     with started("serve", "--port", "0", "--data-root", str(NOVEL.parent)) as server:
         server.stdout.readline()

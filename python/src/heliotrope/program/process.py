@@ -54,6 +54,8 @@ class Process:
         """:param settings: run-file keys, of which later ones replace earlier ones"""
         command = [*find_program("This function"), *arguments, "--json"]
         environment = {**program_environment(arguments[0]), "HELIOTROPE_NOTICES": "json"}
+        # A Jupyter kernel sets this, and notices cannot carry colors.
+        environment.pop("FORCE_COLOR", None)
         self.progress = progress or Progress()
         # The `serving` or `awaits-model` line of `serve`.
         self.hosting: Mapping[str, Any] | None = None

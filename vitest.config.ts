@@ -2,8 +2,8 @@ import { devNull } from 'node:os';
 import path from 'node:path';
 import { defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
-import { readDurations } from './scripts/test/durations.ts';
-import { COLLECTS_GARBAGE, END_TO_END, ISOLATED, REAL, UNIT } from './scripts/test/test-files.ts';
+import { readDurations, startOrder } from './scripts/test/durations.ts';
+import { COLLECTS_GARBAGE, END_TO_END, ISOLATED, MOSTLY_WAITING, REAL, UNIT } from './scripts/test/test-files.ts';
 import { REUSE_FLAGS } from './test/reuse-flags.ts';
 
 // Tests that use ONNX Runtime without our engine collect no telemetry either.
@@ -26,16 +26,20 @@ Object.assign(process.env, {
   AWS_EC2_METADATA_DISABLED: 'true',
 });
 
-/**
- * Slow files start first, so that no run ends with one long file on one core. A project's files stay
- * together, because a worker is reused only if the next file in the queue is of the same project.
- */
+/** Twice the cores of a small machine: many tests wait for timers or for other processes. */
+const WORKERS = 4;
+
+/** A project's files stay together, because a worker is reused only if the next file in the queue is of the same project. */
 class SlowFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
     const durations = readDurations();
-    const secondsOf = ({ moduleId }: TestSpecification): number =>
-      durations.get(path.relative(this.ctx.config.root, moduleId)) ?? 0;
-    return files.toSorted((a, b) => a.project.name.localeCompare(b.project.name) || secondsOf(b) - secondsOf(a));
+    const pathOf = ({ moduleId }: TestSpecification): string => path.relative(this.ctx.config.root, moduleId);
+    return [...Map.groupBy(files, ({ project }) => project.name)]
+      .toSorted(([a], [b]) => a.localeCompare(b))
+      .flatMap(([, own]) => {
+        const order = startOrder(own.map(pathOf), MOSTLY_WAITING, WORKERS, durations);
+        return own.toSorted((a, b) => order.indexOf(pathOf(a)) - order.indexOf(pathOf(b)));
+      });
   }
 }
 
@@ -48,8 +52,7 @@ export default defineConfig({
     execArgv: ['--disable-warning=ExperimentalWarning'],
     // Node runs the TypeScript itself, as it does for users, and keeps the compiled code between workers.
     experimental: { viteModuleRunner: false, nodeLoader: false },
-    // Twice the cores of a small machine: many tests wait for timers or for other processes.
-    maxWorkers: 4,
+    maxWorkers: WORKERS,
     sequence: { sequencer: SlowFirst },
     // These timeouts only end a test that hangs. They leave room for a slow, busy machine.
     testTimeout: 600_000,

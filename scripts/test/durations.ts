@@ -44,6 +44,25 @@ export function updated(recorded: Durations, measured: Durations, files: readonl
 export const totalSeconds = (files: readonly string[], durations: Durations): number =>
   files.reduce((sum, file) => sum + (durations.get(file) ?? 0), 0);
 
+/**
+ * The order in which `workers` take files from a queue. Slow files start first, so that no run ends with one long file
+ * on one core. Those that mostly wait are spaced to occupy one worker at a time: side by side, they leave the cores idle.
+ */
+export function startOrder(
+  files: readonly string[],
+  waiting: readonly string[],
+  workers: number,
+  durations: Durations,
+): string[] {
+  const secondsOf = (file: string): number => durations.get(file) ?? 0;
+  const starts = (areWaiting: boolean, lanes: number): { file: string; atS: number }[] =>
+    files
+      .filter((file) => waiting.includes(file) === areWaiting)
+      .toSorted((a, b) => secondsOf(b) - secondsOf(a))
+      .map((file, at, all) => ({ file, atS: totalSeconds(all.slice(0, at), durations) / lanes }));
+  return [...starts(true, 1), ...starts(false, workers - 1)].toSorted((a, b) => a.atS - b.atS).map(({ file }) => file);
+}
+
 /** Splits files into `count` groups of similar duration: the longest file first, into the group with the least work. */
 export function shards(files: readonly string[], count: number, durations: Durations): string[][] {
   const groups = Array.from({ length: count }, () => ({ files: [] as string[], seconds: 0 }));

@@ -1,4 +1,4 @@
-/** Which test files share a worker. */
+/** Which test files share a worker, and which should not run side by side. */
 
 /**
  * Tests that get a worker of their own: they leave islands to the worker's exit, register plug-ins or signal handlers,
@@ -17,6 +17,16 @@ export const UNIT: readonly string[] = [
   'test/{accelerator,coordinator,data,energy,island,meters,ml,outer,plan,privacy,protocol,provider,simulate}/**/*.test.ts',
   'test/{config,formats,market,report}/*.test.ts',
   'test/{host/failover,host/live,run/lifecycle,run/views}/*.test.ts',
+];
+
+/** Unit tests that wait for real timeouts, and use less than a third of a core meanwhile. */
+export const MOSTLY_WAITING: readonly string[] = [
+  'test/coordinator/core/heartbeats.test.ts',
+  'test/coordinator/core/pull-timeout.test.ts',
+  'test/coordinator/store/blob-faults.test.ts',
+  'test/coordinator/store/postgres-faults.test.ts',
+  'test/island/routes.test.ts',
+  'test/meters/transports.test.ts',
 ];
 
 /** Collects garbage all the time, which would take too long with the heap of a shared worker. */

@@ -1,9 +1,10 @@
 import { globSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { readDurations, shards, totalSeconds, updated } from '../../scripts/test/durations.ts';
+import { readDurations, shards, startOrder, totalSeconds, updated } from '../../scripts/test/durations.ts';
 import { References, ROOT, repositoryFiles } from '../../scripts/test/references.ts';
 import { parseRequest, select } from '../../scripts/test/selection.ts';
+import { MOSTLY_WAITING } from '../../scripts/test/test-files.ts';
 import { JOURNEYS, MAX_FAST_SECONDS, programsOf, testFiles, tierOf } from '../../scripts/test/tiers.ts';
 
 const files = repositoryFiles();
@@ -91,6 +92,21 @@ describe('recording durations', () => {
     const durations = new Map(Object.entries({ a: 2, b: 7, c: 3, d: 2 }));
     expect(shards([...durations.keys()], 2, durations)).toEqual([['b'], ['c', 'a', 'd']]);
     expect(shards(['x', 'y', 'z'], 2, durations)).toEqual([['x', 'z'], ['y']]);
+  });
+});
+
+describe('the order of starting', () => {
+  it('begins with slow files, and starts a file that waits when the previous one has ended', () => {
+    const durations = new Map(Object.entries({ a: 4, b: 5, c: 6, d: 7, waits: 8, sleeps: 9 }));
+    // Two workers start d and c at once, b after 6 s and a after 7 s. The third is free after 9 s.
+    const order = startOrder(['new', ...durations.keys()], ['waits', 'sleeps'], 3, durations);
+    expect(order.filter((file) => file.length === 1)).toEqual(['d', 'c', 'b', 'a']);
+    expect(order.indexOf('waits')).toBeGreaterThan(order.indexOf('b'));
+    expect([order[0], order.at(-1), order.length]).toEqual(['sleeps', 'new', 7]);
+  });
+
+  it('knows only files that exist', () => {
+    expect(MOSTLY_WAITING.filter((file) => !files.includes(file))).toEqual([]);
   });
 });
 

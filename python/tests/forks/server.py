@@ -48,6 +48,8 @@ LIBRARIES = (
     "transformers.models.auto.modeling_auto",
     "transformers.models.auto.tokenization_auto",
     "peft",
+    # It imports Inductor, which takes seconds. PEFT imports it too, for the first adapter.
+    "bitsandbytes.functional",
 )
 OWN_MODULES = ("builtin.run", "engine.generation", "engine.operations", "island.session", "torch.island")
 MAX_FILES = 200

@@ -73,7 +73,7 @@ export async function stopPrograms(state: string, say: (sentence: string) => voi
 
 /** `fs.cp` copies one file at a time with several calls each, and a virus scanner delays every call. */
 async function copyFolder(source: string, target: string): Promise<void> {
-  await mkdir(target);
+  await mkdir(target, { recursive: true });
   const copies = (await readdir(source, { withFileTypes: true })).map((entry) => {
     const [from, to] = [path.join(source, entry.name), path.join(target, entry.name)];
     return entry.isDirectory() ? copyFolder(from, to) : copyFile(from, to, constants.COPYFILE_FICLONE);

@@ -70,5 +70,8 @@ export function mayPassAsUnusual({ settings, records }: OpenWorld, fault: Fault)
   if (settings.work !== undefined) return false;
   const isFirst = records.find((record) => record.kind === 'island')?.island === 'faulty';
   const hidesHarm = settings.evaluation.own === true && fault.jitter !== undefined && fault.reports !== undefined;
+  const hasReturned = records.some((record) => record.kind === 'island' && record.island.startsWith('faulty-'));
+  // Opposing updates show only once the loss has risen, and each new name gets that far again.
+  if (hasReturned && (fault.upload ?? 1) < 0) return true;
   return hidesHarm || fault.shift !== undefined || (isFirst && fault.evaluates === false);
 }

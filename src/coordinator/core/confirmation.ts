@@ -5,7 +5,7 @@ import type { Evaluation, EvaluationPart, PartAnswer } from './evaluation-state.
 import { isRestored } from './rollback.ts';
 import { islandOf } from './roster.ts';
 import { combineSources } from './source-losses.ts';
-import type { RunSettings, RunState } from './state.ts';
+import { type RunSettings, type RunState, runStepOf } from './state.ts';
 import {
   blamesIslands,
   changeConduct,
@@ -198,7 +198,8 @@ const isNearer = (loss: number, than: number, trainingLoss: number | undefined):
 /** Whether an island's own training loss sides with another island's result, `other`, against its own. */
 function isFalse(tx: Transition, island: string, loss: number, other: number): boolean {
   const trainingLoss = trainingLossOf(tx.islandOf(island));
-  if (trainingLoss === undefined || 2 * trainingLoss < other) return false;
+  // Back at the initial model, a training loss is that of a discarded one.
+  if (trainingLoss === undefined || 2 * trainingLoss < other || runStepOf(tx.state) === 0) return false;
   return FALSE_FACTOR * loss < Math.min(other, trainingLoss) || loss > FALSE_FACTOR * Math.max(other, trainingLoss);
 }
 

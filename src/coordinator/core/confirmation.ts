@@ -293,7 +293,8 @@ function exposes(tx: Transition, { witness, loss, merges }: Measurement, referen
   const { first, confirmed = first } = watchOf(tx);
   return (
     suspectsAt(tx, merges).every((name) => name === reference.witness) &&
-    isNearer(loss, reference.loss, reference.trainingLoss) &&
+    reference.trainingLoss !== undefined &&
+    ratioOf(loss, reference.trainingLoss) < ratioOf(reference.loss, reference.trainingLoss) &&
     loss <= AGREEMENT_FACTOR * (confirmed?.loss ?? 0)
   );
 }

@@ -118,7 +118,7 @@ describe.skipIf(findChromium() === undefined)('an archive', { timeout: TIMEOUT_M
     const program = path.join(unpack(archiveOf('linux-x64.tar.gz'), path.join(root, 'packages')), 'program');
     const { dependencies } = JSON.parse(textOf(ROOT, 'package.json'));
     const names = Object.keys(dependencies).filter((name) => existsSync(path.join(program, 'node_modules', name)));
-    expect(names).toEqual(expect.arrayContaining(['@aws-sdk/credential-provider-node', 'mqtt', 'pg', 'highs']));
+    expect(names).toEqual(expect.arrayContaining(['@aws-sdk/credential-provider-node', '@jsquash/png', 'mqtt', 'pg']));
     // These two export only subpaths.
     const imported = names.map((name) =>
       name === 'read-excel-file' ? `${name}/node` : name.startsWith('@jsquash/') ? `${name}/decode.js` : name,

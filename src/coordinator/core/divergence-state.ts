@@ -10,7 +10,7 @@ export interface ValidatedModel {
   readonly runStep: number;
   readonly loss: number;
   readonly accuracy: number | null;
-  /** Of a data mixture: by source. */
+  /** The loss of each source of a data mixture. */
   readonly sourceLosses?: Readonly<Record<string, number>>;
   /** The upper median of the evaluators' losses, which one island cannot lower. */
   readonly medianLoss: number;

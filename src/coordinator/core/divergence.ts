@@ -237,7 +237,7 @@ function isHigh(
   if (hasNewSite && !suspects.some((name) => suspensionOf(tx.state, name)) && loss <= NOISY_FACTOR * initial)
     return false;
   const hasLocalData = suspects.some((name) => tx.islandOf(name).follows === undefined);
-  // On leased batches, a low training loss shows overfitting, also if a newcomer takes over just as it begins.
+  // On assigned batches, a low training loss shows overfitting, also if a newcomer takes over just as it begins.
   const mayOverfit = !hasLocalData && trainingLoss !== undefined;
   if (isUrgent && !isModerate && !mayOverfit && tx.settings.divergence?.isNoisy !== true) return true;
   const isNoisy = tx.settings.divergence?.isNoisy === true || trainingLoss === undefined;

@@ -80,9 +80,9 @@ export function validateOnTakeover(tx: Transition): void {
 }
 
 /** Minimum time without any answer after which an evaluation is abandoned, in heartbeat timeouts. */
-const MIN_LEASES = 8;
+const MIN_HEARTBEAT_TIMEOUTS = 8;
 const deadlineOf = ({ nowMs, settings }: Transition): number =>
-  nowMs + Math.max(settings.gatherMs, MIN_LEASES * settings.leaseMs);
+  nowMs + Math.max(settings.gatherMs, MIN_HEARTBEAT_TIMEOUTS * settings.leaseMs);
 
 const NO_EVALUATOR =
   "no connected island can evaluate the model: all joined with --no-evaluate, have no validation data, or the run's data are private and stay on the host's disk";

@@ -2,7 +2,7 @@ import { NO_HAND_OVERS } from './hand-over-state.ts';
 import { entriesOf, entryOf, mapFrom } from './persistent-map.ts';
 import type { MeasuredSchedule } from './schedule-state.ts';
 import { type RunSettings, type RunState, runStepOf } from './state.ts';
-import { withoutLeases } from './work-ledger.ts';
+import { withoutAssignedWork } from './work-ledger.ts';
 
 /**
  * Returns a run's training progress to a restore point. Everything that accounts for the past stays: islands and their
@@ -70,7 +70,7 @@ export function returnedTo(
       maxIslands: state.handOver.maxIslands,
       relieved: state.handOver.relieved,
     },
-    work: point.work && withoutLeases(point.work),
+    work: point.work && withoutAssignedWork(point.work),
     evaluation: null,
     checkpoint: null,
     committed: null,

@@ -24,30 +24,33 @@ import { discardRound } from './updates.ts';
 /**
  * Leaves out the updates of a merge that are far from the other islands' in norm, direction or training loss.
  *
- * Islands that train on leased batches sample one distribution with one optimizer, so their updates must be alike.
+ * Islands that train on assigned batches sample one distribution with one optimizer, so their updates must be alike.
  * Islands with data of their own need not be: at the optimum of a federation, an unusual site has the largest norm and
  * loss, and opposes all others. Such an update is left out only if it dwarfs the largest that the others ever sent, or
  * if a validation loss shows harm. An island that trains alone is left to validation, unless it plainly learns nothing.
  */
 
-/** Norm limits: of the others' latest norms on leased data, and of their largest norms without and with harm. */
-const LEASED_NORM_FACTOR = 10;
+/** Norm limits: of the others' latest norms on assigned data, and of their largest norms without and with harm. */
+const RANGES_NORM_FACTOR = 10;
 const OWN_NORM_FACTOR = 30;
 const HARMFUL_NORM_FACTOR = 5;
-/** An update below this share of a proven island's norm only dilutes the merge: on leased data, and otherwise. */
-const LEASED_IDLE_SHARE = 0.01;
+/** An update below this share of a proven island's norm only dilutes the merge: on assigned data, and otherwise. */
+const RANGES_IDLE_SHARE = 0.01;
 const IDLE_SHARE = 1e-5;
 /** From this share of the run's steps on, a learning rate that decays to zero explains any small norm. */
 const DECAYED_SHARE = 0.99;
-/** Limits of a lone island's training loss, relative to the initial model's: of a newcomer on leased data, and otherwise. */
-const LONE_LOSS_FACTORS = { leased: 3, other: 30 };
+/**
+ * Limits of a lone island's training loss, relative to the initial model's: of a newcomer on assigned data, and
+ * otherwise.
+ */
+const LONE_LOSS_FACTORS = { assigned: 3, other: 30 };
 /** A training loss above this multiple of the others' supports other evidence. */
 const HIGHER_LOSS_FACTOR = 1.25;
 /** An island has not learned its own data if its loss is above this share of the initial model's. */
 const UNTRAINED_SHARE = 0.9;
 /** Training harms the model if its loss is this multiple of the loss before. */
 const SELF_HARM_FACTOR = 3;
-/** On leased data: the smallest distances from the range of the others' recent losses. A wide range raises them. */
+/** On assigned data: the smallest distances from the range of the others' recent losses. A wide range raises them. */
 const HIGH_LOSS_FACTOR = 2;
 const LOW_LOSS_FACTOR = 4;
 const MIN_LOSSES = 6;
@@ -117,7 +120,7 @@ function isExcused(tx: Transition, island: string): boolean {
   return isAlone && loneIsland !== island && suspectsAt(tx, tx.state.merges).some((other) => other !== island);
 }
 
-const isLeased = (tx: Transition, island: string): boolean => tx.islandOf(island).follows !== undefined;
+const followsRanges = (tx: Transition, island: string): boolean => tx.islandOf(island).follows !== undefined;
 
 /** The updates of this merge that can be judged, and the islands to compare them with. */
 function peersOf(
@@ -164,13 +167,13 @@ function faultOf(
   others: readonly Peer[],
   arrived: PersistentMap<ArrivedUpdate>,
 ): string | undefined {
-  const alike = isLeased(tx, update.island) ? others.filter(({ island }) => isLeased(tx, island)) : [];
+  const alike = followsRanges(tx, update.island) ? others.filter(({ island }) => followsRanges(tx, island)) : [];
   if (!alike.some(({ isPresent }) => isPresent)) return ownDataFault(tx, update, others);
   const ratio = normRatio(update, alike, 'length');
-  if (ratio > LEASED_NORM_FACTOR && isOutvoted(update, alike)) return largeNorm(ratio);
+  if (ratio > RANGES_NORM_FACTOR && isOutvoted(update, alike)) return largeNorm(ratio);
   const present = alike.filter(({ isPresent }) => isPresent);
   return (
-    idleFault(tx, update, present, LEASED_IDLE_SHARE) ?? lossFault(tx, update) ?? directionFault(update, alike, arrived)
+    idleFault(tx, update, present, RANGES_IDLE_SHARE) ?? lossFault(tx, update) ?? directionFault(update, alike, arrived)
   );
 }
 
@@ -189,11 +192,11 @@ function ownDataFault(tx: Transition, update: Peer, others: readonly Peer[]): st
 function loneFault(tx: Transition, update: Peer, others: readonly Peer[]): string | undefined {
   const { island, loss = 0 } = update;
   const { firstLoss } = tx.state;
-  const isNew = isLeased(tx, island) && !isProven(tx, island) && firstLoss !== null;
+  const isNew = followsRanges(tx, island) && !isProven(tx, island) && firstLoss !== null;
   // The initial loss may be unknown, false, or on another scale than a training loss.
   const recent = recentLosses(tx).map((each) => each.loss);
   const usual = Math.max(firstLoss ?? Math.max(...recent), upperMedian(recent));
-  const isFar = recent.length > 0 && loss > LONE_LOSS_FACTORS[isNew ? 'leased' : 'other'] * usual;
+  const isFar = recent.length > 0 && loss > LONE_LOSS_FACTORS[isNew ? 'assigned' : 'other'] * usual;
   // A fault that islands share is left to validation, which can end the run.
   if (!isFar || isSharedFault(tx, [island], 'updates')) return idleFault(tx, update, others, IDLE_SHARE);
   return `its training loss of ${lossText(loss)} is far above the run's usual or initial loss of ${lossText(usual)}`;
@@ -256,7 +259,7 @@ const recentLosses = (tx: Transition): NonNullable<DivergenceWatch['losses']> =>
 
 /** A loss is that of one batch, so the limits follow the range of the others' recent ones. */
 function lossFault(tx: Transition, { island, loss }: Peer): string | undefined {
-  const recent = recentLosses(tx).filter((each) => each.island !== island && isLeased(tx, each.island));
+  const recent = recentLosses(tx).filter((each) => each.island !== island && followsRanges(tx, each.island));
   if (loss === undefined || recent.length < MIN_LOSSES) return undefined;
   // A newcomer may have damaged the model, which the next validation shows.
   if (isProven(tx, island) && suspectsAt(tx, tx.state.merges).some((other) => !isProven(tx, other))) return undefined;

@@ -7,7 +7,7 @@ import { trainingIslands } from './schedule.ts';
 import type { RunSettings, RunState } from './state.ts';
 import { changeWatch, hidesUpdates, isProven } from './suspension.ts';
 import type { Transition } from './transition.ts';
-import { withoutLeases } from './work-ledger.ts';
+import { withoutAssignedWork } from './work-ledger.ts';
 import type { WorkState } from './work-state.ts';
 
 /**
@@ -119,7 +119,7 @@ const withStepsOf = (state: RunState, returned: RunState): RunState => ({
   mergedByIsland: state.mergedByIsland,
   ...(state.mergedSteps !== undefined && { mergedSteps: state.mergedSteps }),
   ...(state.schedule && { schedule: state.schedule }),
-  work: state.work && withoutLeases(state.work),
+  work: state.work && withoutAssignedWork(state.work),
 });
 
 /** The inquiry outlives the rollback, and the next validation is compared with the loss that the restored model had. */
@@ -146,5 +146,5 @@ function watchAfter(
 /** Keeps the position in the data order, and counts the batches that were merged after `point` as skipped. */
 function skippingSince(point: WorkState, now: WorkState): WorkState {
   const skippedSteps = (now.skippedSteps ?? 0) + now.doneSteps - point.doneSteps;
-  return { ...withoutLeases(now), doneSteps: point.doneSteps, substituted: point.substituted, skippedSteps };
+  return { ...withoutAssignedWork(now), doneSteps: point.doneSteps, substituted: point.substituted, skippedSteps };
 }

@@ -45,7 +45,7 @@ export const unassignedSteps = ({ work: settings }: RunSettings, { next, free, s
 export const withFreed = (work: WorkState, ranges: Ranges): WorkState =>
   ranges.length === 0 ? work : { ...work, free: joinRanges([...work.free, ...ranges].sort(([a], [b]) => a - b)) };
 
-export function withoutLeases(work: WorkState): WorkState {
+export function withoutAssignedWork(work: WorkState): WorkState {
   const assigned = [...valuesOf(work.leases), ...valuesOf(work.late)].flatMap(({ ranges }) => ranges);
   return { ...withFreed(work, assigned), leases: emptyMap, late: emptyMap };
 }

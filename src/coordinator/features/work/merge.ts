@@ -9,7 +9,7 @@ import { currentPlan } from '../../core/round-state.ts';
 import { fragmentCursorOf } from '../../core/schedule.ts';
 import { runStepOf } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
-import { assignedWorkOf, newWork, unassignedSteps, withoutLeases } from '../../core/work-ledger.ts';
+import { assignedWorkOf, newWork, unassignedSteps, withoutAssignedWork } from '../../core/work-ledger.ts';
 import { changedKeyOf, type WorkState } from '../../core/work-state.ts';
 
 /**
@@ -149,7 +149,7 @@ export function resumeWork(tx: Transition): void {
   if (settings.work === undefined) return state.work && tx.update({ work: undefined });
   const work = state.work ?? inheritedWork(tx);
   // Late updates were held only in memory.
-  const { free } = withoutLeases({ ...work, leases: emptyMap });
+  const { free } = withoutAssignedWork({ ...work, leases: emptyMap });
   tx.update({ work: { ...work, free, late: emptyMap, waiting: emptyMap, idle: undefined } });
   // The user has shortened the run to less than it has merged. No further merge would take it to its last step.
   if (work.doneSteps >= (settings.work.totalSteps ?? Number.POSITIVE_INFINITY) && runStepOf(state) < settings.steps)

@@ -4,6 +4,7 @@ import { stringify } from 'yaml';
 import { DOWNLOAD_FORMATS } from '../../api-schemas/inference.ts';
 import type { RunLine } from '../../api-schemas/runs.ts';
 import { type Login, notLoggedIn } from '../../client/login.ts';
+import { defaultNameOf } from '../../config/run-file.ts';
 import { readSource } from '../../config/source-file.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -21,7 +22,7 @@ import {
 import { askHost } from '../common/host-client.ts';
 import { lazyModule } from '../common/lazy-module.ts';
 import { oldCommandName } from '../common/renamed.ts';
-import { applyRunFlags, defaultNameOf, type RunFlags, splitArguments, withRunFlags } from '../common/run-flags.ts';
+import { applyRunFlags, type RunFlags, splitArguments, withRunFlags } from '../common/run-flags.ts';
 import { hintAtUnknown } from '../common/unknown-command.ts';
 import type { JobCommands, JobOptions } from '../tenant/jobs.ts';
 import { type Target, targetOf } from '../tenant/target.ts';

@@ -7,7 +7,7 @@ import { CHAT_MODEL } from '../../config/draft/run-file-text.ts';
 import { runNameOf } from '../../config/draft/run-name.ts';
 import { storedKeyPath } from '../../config/key-names.ts';
 import { type Override, parseValue, readDocument, withOverrides } from '../../config/overrides.ts';
-import { DATA_FILE } from '../../config/run-file.ts';
+import { DATA_FILE, defaultNameOf } from '../../config/run-file.ts';
 import { foreignKeyAdvice } from '../../config/training-arguments.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -219,10 +219,3 @@ export async function flaggedRunFile(given: string | undefined, flags: RunFlags,
   const { temporaryRunFile } = await import('../../api/run-config.ts');
   return temporaryRunFile({ name: defaultNameOf(file), ...document }, undefined, path.dirname(path.resolve(file)));
 }
-
-/** The name that a run has unless its keys set one. */
-export const defaultNameOf = (file: string): string =>
-  path
-    .basename(file)
-    .replace(/\.ya?ml$/, '')
-    .replace(/[^A-Za-z0-9._-]/g, '-');

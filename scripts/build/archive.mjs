@@ -59,10 +59,21 @@ function addVisualCpp(program, scratch) {
   cpSync(path.join(unpacked, 'info/licenses/LICENSE.TXT'), path.join(onnx, 'LICENSE-VISUAL-CPP.txt'));
 }
 
-/** Records a hash of all files, by which a launcher tells two builds of one version apart. @type {(program: string) => void} */
+/**
+ * Records a hash of all files, by which a launcher tells two builds of one version apart, and their sizes, by which it
+ * recognizes an incomplete folder (src/cli/archive/installed-copy.ts).
+ *
+ * @type {(program: string) => void}
+ */
 function recordBuild(program) {
   const hash = createHash('sha256');
-  for (const file of filesIn(program)) hash.update(`${file}\0`).update(readFileSync(path.join(program, file)));
+  const sizes = {};
+  for (const file of filesIn(program)) {
+    const content = readFileSync(path.join(program, file));
+    hash.update(`${file}\0`).update(content);
+    if (file !== 'package.json') sizes[file] = content.length;
+  }
+  writeFileSync(path.join(program, 'file-sizes.json'), JSON.stringify(sizes));
   const file = path.join(program, 'package.json');
   const manifest = { ...JSON.parse(readFileSync(file, 'utf8')), build: hash.digest('hex') };
   writeFileSync(file, `${JSON.stringify(manifest, null, 2)}\n`);

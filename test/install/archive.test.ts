@@ -8,6 +8,7 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
+  statSync,
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
@@ -19,7 +20,8 @@ import { afterEach, beforeEach, expect, it } from 'vitest';
 import { launchersFor } from '../../scripts/build/launchers.mjs';
 import { pack } from '../../scripts/build/pack.mjs';
 import { PAGE_PACKAGES, thirdPartyLicenses } from '../../scripts/build/packages.mjs';
-import { copyIn, nodeIn, updateCopy } from '../../src/cli/archive/installed-copy.ts';
+import { copyIn, nodeIn, updateCopy, withLauncherLock } from '../../src/cli/archive/installed-copy.ts';
+import { removeFiles } from '../../src/cli/archive/uninstall.ts';
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
 const textOf = (...parts: string[]): string => readFileSync(path.join(...parts), 'utf8');
@@ -39,6 +41,9 @@ function write(file: string, text: string): void {
 function program(folder: string, version = '1.0.0', build = 'a'): string {
   write(path.join(folder, 'package.json'), JSON.stringify({ version, build }));
   write(nodeIn(folder), '#!/bin/sh\nprintf "%s\\n" "$@"\n');
+  write(path.join(folder, 'dist/main.js'), 'code');
+  const sizes = { [path.relative(folder, nodeIn(folder))]: statSync(nodeIn(folder)).size, 'dist/main.js': 4 };
+  write(path.join(folder, 'file-sizes.json'), JSON.stringify(sizes));
   return folder;
 }
 
@@ -94,6 +99,46 @@ it('a failed copy leaves the installed one as it was', async () => {
     ['program'],
     expect.stringContaining('1.0.0'),
   ]);
+});
+
+it('a half-unpacked folder is not installed, and only its own version or a later one repairs a copy', async () => {
+  const state = path.join(root, 'state');
+  const open = (source: string) => updateCopy(source, state, () => {});
+  const [first, second] = [program(path.join(root, 'first')), path.join(root, 'second')];
+  await open(first);
+  for (const file of ['dist/main.js', 'file-sizes.json', 'package.json']) {
+    write(path.join(program(second, '2.0.0'), file), '{');
+    await expect(open(second)).rejects.toThrow(`incomplete: ${path.join(second, file)}`);
+    expect([readdirSync(state), textOf(copyIn(state), 'package.json')]).toEqual([
+      ['program'],
+      textOf(first, 'package.json'),
+    ]);
+  }
+  await open(program(second, '2.0.0'));
+  rmSync(path.join(copyIn(state), 'dist/main.js'));
+  await expect(open(first)).rejects.toThrow('too old to repair it');
+  await open(second);
+  expect(textOf(copyIn(state), 'dist/main.js')).toBe('code');
+});
+
+it("keeps the owner's files in a folder that HELIOTROPE_HOME names", async () => {
+  const [source, disk] = [program(path.join(root, 'unpacked')), path.join(root, 'disk')];
+  const own = ['datasets/thesis.csv', 'program/main.c'];
+  for (const file of own) write(path.join(disk, file), 'own');
+  await expect(updateCopy(source, disk, () => {})).rejects.toThrow("files that are not Heliotrope's");
+  expect(await removeFiles(disk, { HELIOTROPE_HOME: disk })).toEqual([path.join(disk, 'datasets'), copyIn(disk)]);
+  expect(own.map((file) => textOf(disk, file))).toEqual(['own', 'own']);
+
+  const usual = path.join(root, 'heliotrope');
+  for (const file of ['datasets/cached.jsonl', 'market.key']) write(path.join(usual, file), '');
+  await updateCopy(source, usual, () => {});
+  expect([await removeFiles(usual, { XDG_STATE_HOME: root }), readdirSync(usual)]).toEqual([[], ['market.key']]);
+});
+
+it('names a state folder in which it cannot write', async () => {
+  // Permissions would not stop root.
+  mkdirSync(path.join(root, 'program.lock.sqlite'));
+  await expect(withLauncherLock(root, async () => {})).rejects.toThrow(`cannot write to ${root}`);
 });
 
 it('only the named files of an archive are executable', () => {

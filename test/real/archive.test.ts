@@ -184,7 +184,9 @@ describe.skipIf(findChromium() === undefined)('an archive', { timeout: TIMEOUT_M
       const registered = () => readdirSync(tasks).filter((name) => name.startsWith('heliotrope-'));
       expect(registered()).toHaveLength(2);
       expect(await start(second, 'Uninstall Heliotrope.cmd')).toContain('The only key to your earnings is kept');
-      expect([registered(), readdirSync(state).sort()]).toEqual([[], ['last-market.json', 'market.key', 'receipts']]);
+      // Downloads stay in a folder that HELIOTROPE_HOME names.
+      const left = readdirSync(state).filter((name) => !['bases', 'pytorch', 'unpacked'].includes(name));
+      expect([registered(), left.sort()]).toEqual([[], ['last-market.json', 'market.key', 'receipts']]);
     },
   );
 });

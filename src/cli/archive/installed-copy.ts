@@ -5,7 +5,7 @@
  * an administrator has set up survives an upgrade.
  */
 import { spawnSync } from 'node:child_process';
-import { constants, existsSync } from 'node:fs';
+import { constants, existsSync, readdirSync, statSync } from 'node:fs';
 import { copyFile, mkdir, readdir, rm } from 'node:fs/promises';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -13,6 +13,7 @@ import { z } from 'zod';
 import { stopSupervisors } from '../../provider/service/supervisor.ts';
 import { stopUnit, suspendService } from '../../provider/setup/suspend-service.ts';
 import { askPage } from '../../provider-page/page-address.ts';
+import { orUndefined } from '../../util/attempt.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { isLocked, lockFile } from '../../util/file-lock.ts';
 import { makeFolder } from '../../util/files.ts';
@@ -40,7 +41,14 @@ export async function withLauncherLock<T>(state: string, action: () => Promise<T
     try {
       unlock = lockFile(launcherLockIn(state));
     } catch (error) {
-      if (!isLocked(error)) throw error;
+      if (!isLocked(error))
+        throw error instanceof HelioError
+          ? error
+          : new HelioError(
+              'HELIO-1005',
+              `Heliotrope cannot write to ${state} (${(error as Error).message}).`,
+              'Check that your account may change this folder and its files, and that the disk is not full.',
+            );
       if (performance.now() > deadlineMs)
         throw new HelioError('HELIO-1005', 'Heliotrope is still being opened or uninstalled.', 'Try again later.');
       await sleep(100);
@@ -53,12 +61,51 @@ export async function withLauncherLock<T>(state: string, action: () => Promise<T
 const manifestSchema = z.object({ version: z.string(), build: z.string().optional() });
 const manifestOf = (program: string) => readRebuildable(path.join(program, 'package.json'), manifestSchema);
 
+/** The size of each file in bytes, by its path (scripts/build/archive.mjs). */
+const SIZES = 'file-sizes.json';
+
+/** The first file that is missing or cut short, as after an interrupted unpacking or a virus scanner's quarantine. */
+function damagedFileIn(program: string): string | undefined {
+  const sizes = readRebuildable(path.join(program, SIZES), z.record(z.string(), z.number()));
+  if (sizes === undefined) return SIZES;
+  return Object.keys(sizes).find((file) => orUndefined(() => statSync(path.join(program, file)).size) !== sizes[file]);
+}
+
+/** Whether a folder holds something other than a copy. HELIOTROPE_HOME may name a folder with the owner's files. */
+export const isForeign = (copy: string): boolean =>
+  existsSync(copy) &&
+  orUndefined(() => readdirSync(copy).length) !== 0 &&
+  manifestOf(copy)?.build === undefined &&
+  ![path.join(copy, SIZES), nodeIn(copy)].some(existsSync);
+
+const incomplete = (source: string, file: string): HelioError =>
+  new HelioError(
+    'HELIO-1005',
+    `The unpacked folder is incomplete: ${path.join(source, file)} is missing or damaged.`,
+    'Unpack the download again, and wait until that has finished. If that does not help, download it again.',
+  );
+
 /** An older archive never replaces a newer copy, whose stored data it might not read. */
 function isReplacedBy(copy: string, source: string): boolean {
-  const [installed, offered] = [manifestOf(copy), manifestOf(source)!];
-  if (installed === undefined || !existsSync(nodeIn(copy))) return true;
+  const [installed, offered] = [manifestOf(copy), manifestOf(source)];
+  if (offered === undefined) throw incomplete(source, 'package.json');
+  if (isForeign(copy))
+    throw new HelioError(
+      'HELIO-1005',
+      `${copy} holds files that are not Heliotrope's.`,
+      'Move that folder, or set HELIOTROPE_HOME to another one.',
+    );
+  if (installed === undefined) return true;
   const order = offered.version.localeCompare(installed.version, 'en', { numeric: true });
-  return order > 0 || (order === 0 && offered.build !== installed.build);
+  if (order > 0 || (order === 0 && offered.build !== installed.build)) return true;
+  const damaged = damagedFileIn(copy);
+  if (damaged !== undefined && order < 0)
+    throw new HelioError(
+      'HELIO-1005',
+      `${path.join(copy, damaged)} is missing or damaged, and this download is too old to repair it.`,
+      `Open Heliotrope ${installed.version} or later. This is ${offered.version}.`,
+    );
+  return damaged !== undefined;
 }
 
 /** Stops the page and the service. Their islands leave gracefully, and rejoin at the next start. */
@@ -96,7 +143,7 @@ async function renameWhenFree(from: string, to: string): Promise<void> {
  * Copies the program in `source` to the state folder, unless the same build or a later version is there. Settings, keys
  * and earnings are outside the copy. A service is left suspended, for the copy to resume.
  *
- * @throws HelioError if the disk is full, or the old copy is in use
+ * @throws HelioError if `source` is incomplete, the disk is full, or the old copy is in use
  */
 export async function updateCopy(source: string, state: string, say: (sentence: string) => void): Promise<void> {
   const copy = copyIn(state);
@@ -106,6 +153,8 @@ export async function updateCopy(source: string, state: string, say: (sentence: 
     say(`Copying Heliotrope to ${copy} …`);
     for (const folder of [next, previous]) await rm(folder, REMOVE_FOLDER);
     await copyFolder(source, next);
+    const damaged = damagedFileIn(next);
+    if (damaged !== undefined) throw incomplete(source, damaged);
     // The owner has approved this app. macOS would ask again for each library in it, where no dialog can appear.
     if (process.platform === 'darwin') spawnSync('/usr/bin/xattr', ['-dr', 'com.apple.quarantine', next]);
     if (existsSync(copy)) say('Stopping the previous version. A tenant gets up to a minute of notice …');

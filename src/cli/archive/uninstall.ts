@@ -5,11 +5,12 @@ import { rm } from 'node:fs/promises';
 import path from 'node:path';
 import { CACHE_FOLDER } from '../../../bin/runtime.mjs';
 import { PROGRAM } from '../../provider/setup/install-service.ts';
+import { orUndefined } from '../../util/attempt.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { REMOVE_FOLDER } from '../../util/platform/files.ts';
 import { stateFolder } from '../../util/state-folder.ts';
 import { tell } from '../common/context.ts';
-import { backgroundIn, copyIn, launcherLockIn, stopPrograms, withLauncherLock } from './installed-copy.ts';
+import { backgroundIn, copyIn, isForeign, launcherLockIn, stopPrograms, withLauncherLock } from './installed-copy.ts';
 
 /** Folders of the state folder whose contents can be downloaded again. */
 const DOWNLOADS = ['bases', 'models', 'datasets', 'downloads', 'unpacked', 'pytorch'];
@@ -32,6 +33,24 @@ async function remove(file: string): Promise<void> {
   });
 }
 
+/**
+ * Deletes the downloads and the program. In a state folder that the owner has chosen, a folder such as `datasets` may be
+ * the owner's, so only empty ones are deleted.
+ *
+ * @returns the folders that are kept
+ */
+export async function removeFiles(state: string, environment: NodeJS.ProcessEnv): Promise<readonly string[]> {
+  const isChosen = state !== path.resolve(stateFolder({ ...environment, HELIOTROPE_HOME: '' }));
+  const downloads = DOWNLOADS.map((name) => path.join(state, name));
+  const copies = ['.new', '.old', ''].map((suffix) => copyIn(state) + suffix);
+  const kept = isChosen ? [...downloads.filter(holdsFiles), ...[copyIn(state)].filter(isForeign)] : [];
+  for (const folder of [...downloads, backgroundIn(state), ...copies]) if (!kept.includes(folder)) await remove(folder);
+  return kept;
+}
+
+const holdsFiles = (folder: string): boolean =>
+  existsSync(folder) && orUndefined(() => readdirSync(folder).length) !== 0;
+
 /** @returns the message for the owner */
 export async function uninstall(environment: NodeJS.ProcessEnv): Promise<string> {
   const state = path.resolve(stateFolder(environment));
@@ -40,10 +59,10 @@ export async function uninstall(environment: NodeJS.ProcessEnv): Promise<string>
     await stopPrograms(state, tell);
     // Both refuse while an island that was started in a terminal is running.
     const said = [heliotrope(['pytorch', 'remove'], environment), heliotrope(['provide', '--uninstall'], environment)];
-    for (const name of DOWNLOADS) await remove(path.join(state, name));
     await remove(path.join(CACHE_FOLDER, 'node'));
-    await remove(backgroundIn(state));
-    for (const suffix of ['.new', '.old', '']) await remove(copyIn(state) + suffix);
+    const folders = await removeFiles(state, environment);
+    if (folders.length > 0)
+      said.push(`These folders in HELIOTROPE_HOME may hold your own files, and are kept: ${folders.join(', ')}`);
     return said;
   });
   await remove(launcherLockIn(state));

@@ -8,8 +8,8 @@ import { HelioError } from '../util/errors.ts';
 import { openHomeMarket } from './home-market.ts';
 
 /** These links end in a secret of fixed length, so they can be found in a text from which all spaces are removed. */
-const MACHINE_LINK = /https?:\/\/[^/#]+\/?#(?:fingerprint=[0-9a-f]{64}&)?machine=[\w-]{32}/i;
-const RUN_LINK = /https?:\/\/[^/#]+\/join(?:\/[\w.-]+)?#[\w.%=&-]*?invitation=[\w-]+\.[\w-]{86}/i;
+const MACHINE_LINK = /https?:\/\/[^/#]+\/?#(?:fingerprint=[0-9a-f]{64}&)?machine=[\w-]{32}/gi;
+const RUN_LINK = /https?:\/\/[^/#]+\/join(?:\/[\w.-]+)?#[\w.%=&-]*?invitation=[\w-]+\.[\w-]{86}/gi;
 const ANY_LINK = /https?:\/\/[^\s'"<>`‘’“”„«»]*[^\s'"<>`‘’“”„«».,;)]/i;
 const COMPLETE_LINK = /^[^#]*(?:#(?:fingerprint=[0-9a-f]{64})?(?:&?machine=[\w-]{32})?)?$/i;
 
@@ -18,13 +18,20 @@ const ASK_AGAIN = 'Ask the person who invited you for a new invitation.';
 
 /**
  * Finds the link in a sentence or a command, also after a mail program has wrapped or escaped it.
- * @throws HelioError HELIO-1006 if there is none
+ * @throws HelioError HELIO-1006 if there is none, or there are different ones
  */
 export function linkIn(text: string): string {
   const compact = text.replace(/[\s\p{Cf}\\>]/gu, '').replaceAll('&amp;', '&');
   const unescaped = compact.replace(/%[0-9a-f]{2}/gi, (code) => orUndefined(() => decodeURIComponent(code)) ?? code);
-  const invitation = MACHINE_LINK.exec(unescaped)?.[0] ?? RUN_LINK.exec(compact)?.[0];
-  const link = invitation ?? ANY_LINK.exec(text)?.[0] ?? '';
+  const invitations = [...(unescaped.match(MACHINE_LINK) ?? []), ...(compact.match(RUN_LINK) ?? [])];
+  // The first may be an old one that was still in the field, or that of another computer, which it would use up.
+  if (new Set(invitations.map((each) => each.slice(each.lastIndexOf('=')))).size > 1)
+    throw new HelioError(
+      'HELIO-1006',
+      'This text contains more than one invitation.',
+      'Empty the field, and paste only the link for this computer.',
+    );
+  const link = invitations[0] ?? ANY_LINK.exec(text)?.[0] ?? '';
   if (!URL.canParse(link))
     throw new HelioError('HELIO-1006', 'This is not an invitation, which starts with https://.', PASTE_AGAIN);
   // A server's address is enough to offer a machine, so the code of a person's sign-in link is dropped.

@@ -21,6 +21,8 @@ it.each<[string, (link: string) => string]>([
   ['a command', (link) => `heliotrope provide --market "${link}" --price 1`],
   ['a message with another link', (link) => `See https://example.org/about, then open ${link} today.`],
   ['a wrapped and quoted mail', (link) => `> ${link.replace(/.{40}/g, '$&\r\n> ')}\r\n> Thanks`],
+  ['a text that was pasted twice', (link) => link + link],
+  ['a text that begins with a part of it', (link) => link.slice(0, 60) + link],
   ['HTML with a zero-width space', (link) => link.replace('&', '\u200b&amp;')],
 ])('finds an invitation and its kind in %s', (_, around) => {
   for (const [kind, link] of Object.entries(LINKS)) expect(read(around(link))).toMatchObject({ kind, link });
@@ -30,6 +32,11 @@ it("finds an invitation in a mail filter's redirect, and keeps only the address 
   expect(read(`https://filter.example/?url=${encodeURIComponent(LINKS.market)}&data=1`).link).toBe(LINKS.market);
   expect(read(ADDRESS.replace('#', '#open=secret&')).link).toBe(ADDRESS);
   expect(() => read('Ab_-'.repeat(8))).toThrow('This is not an invitation');
+});
+
+it('does not choose between different invitations', () => {
+  for (const other of [`${ADDRESS}&machine=${'c'.repeat(32)}`, LINKS.run])
+    expect(() => read(`${LINKS.market}\n${other}`)).toThrow('more than one invitation');
 });
 
 it('uses an invitation only when a home joins, and explains each refusal', async () => {

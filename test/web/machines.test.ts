@@ -1,5 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { zipSync } from 'fflate';
 import type { Locator, Page } from 'playwright-core';
 import { expect, it, onTestFinished } from 'vitest';
 import { buildWeb } from '../../scripts/build/build-web.mjs';
@@ -92,9 +93,9 @@ it.skipIf(findChromium() === undefined)(
     expect(unknown.invitations).toEqual([]);
 
     const archive = path.join(server.folder, 'heliotrope-0.6.0-windows-x64.zip');
-    writeFileSync(archive, TEXT);
+    writeFileSync(archive, zipSync({ 'README.txt': Buffer.from(TEXT) }));
     const downloaded = await downloadFromInvitation(browser, server, invitation, archive);
-    expect(readFileSync(downloaded, 'utf8')).toBe(TEXT);
+    expect(readFileSync(downloaded)).toEqual(readFileSync(archive));
     await idleMachine(server, {}, machineCodeIn(invitation));
     await confirm(section('Waiting for approval'), 'Remove');
     await operator.getByText('1 removed machine').waitFor();

@@ -5,6 +5,9 @@
 
 import { lstat, readdir, readFile } from 'node:fs/promises';
 import path from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import { finished, pipeline } from 'node:stream/promises';
+import { createGunzip } from 'node:zlib';
 import { platformText } from '../../api-schemas/archive-text.ts';
 import type { ArchiveView } from '../../api-schemas/archives.ts';
 import { orUndefined } from '../../util/attempt.ts';
@@ -31,10 +34,15 @@ interface Listing {
   readonly problems: readonly string[];
 }
 
+interface Reading {
+  readonly sha256: string;
+  readonly isComplete: boolean;
+}
+
 export class Archives {
   readonly folder: string;
   /** By file name. Requests share one reading of each version of a file. */
-  readonly #hashes = new Map<string, { readonly version: string; readonly sha256: Promise<string | undefined> }>();
+  readonly #readings = new Map<string, { readonly version: string; readonly reading: Promise<Reading | undefined> }>();
 
   constructor(folder: string) {
     this.folder = folder;
@@ -52,7 +60,7 @@ export class Archives {
       if (typeof found === 'string') problems.push(`${sanitized(name, 100)} is not offered, because ${found}.`);
       else offered.set(platform, found);
     }
-    for (const name of this.#hashes.keys()) if (!names.includes(name)) this.#hashes.delete(name);
+    for (const name of this.#readings.keys()) if (!names.includes(name)) this.#readings.delete(name);
     return { offered: [...offered.values()], problems };
   }
 
@@ -78,10 +86,12 @@ export class Archives {
     if (stats?.isFile() !== true) return 'it is a link or a folder';
     if (stats.size === 0) return 'it is empty';
     const part = { file, length: stats.size, mtimeMs: stats.mtimeMs };
-    const sha256 = await this.#hashOf(name, part, stats.ctimeMs);
-    if (sha256 === undefined) return 'the server cannot read it, or it is still being copied';
-    if ((await releasedChecksumsOf(file)).some((each) => each !== sha256))
-      return 'it does not match its checksum. Copy both again';
+    const reading = await this.#readingOf(name, part, stats.ctimeMs);
+    if (reading === undefined) return 'the server cannot read it, or it is still being copied';
+    const { sha256, isComplete } = reading;
+    const checksums = await releasedChecksumsOf(file);
+    if (checksums.some((each) => each !== sha256)) return 'it does not match its checksum. Copy both again';
+    if (checksums.length === 0 && !isComplete) return 'it is not a complete archive. Copy it again, with its checksum';
     return {
       view: { name, version, system, architecture, bytes: stats.size, sha256 } as ArchiveView,
       read: (begin, end) => readFilePart(part, begin, end),
@@ -89,13 +99,13 @@ export class Archives {
   }
 
   /** @param changedMs reveals a replacement that has the same length and modification time */
-  async #hashOf(name: string, part: FilePart, changedMs: number): Promise<string | undefined> {
+  async #readingOf(name: string, part: FilePart, changedMs: number): Promise<Reading | undefined> {
     const version = `${part.length} ${part.mtimeMs} ${changedMs}`;
-    if (this.#hashes.get(name)?.version !== version)
-      this.#hashes.set(name, { version, sha256: sha256Of(part).catch(() => undefined) });
-    const sha256 = await this.#hashes.get(name)!.sha256;
-    if (sha256 === undefined) this.#hashes.delete(name);
-    return sha256;
+    if (this.#readings.get(name)?.version !== version)
+      this.#readings.set(name, { version, reading: readArchive(part).catch(() => undefined) });
+    const reading = await this.#readings.get(name)!.reading;
+    if (reading === undefined) this.#readings.delete(name);
+    return reading;
   }
 }
 
@@ -109,7 +119,24 @@ async function releasedChecksumsOf(file: string): Promise<readonly string[]> {
 }
 
 /** @returns undefined if the file has changed meanwhile */
-async function sha256Of(part: FilePart): Promise<string | undefined> {
-  const hash = await fileSha256(part.file);
-  return (await lstat(part.file)).mtimeMs === part.mtimeMs ? hash.toString('hex') : undefined;
+async function readArchive(part: FilePart): Promise<Reading | undefined> {
+  const sha256 = (await fileSha256(part.file)).toString('hex');
+  const isComplete = await (part.file.endsWith('.zip') ? isCompleteZip(part) : isCompleteGzip(part));
+  return (await lstat(part.file)).mtimeMs === part.mtimeMs ? { sha256, isComplete } : undefined;
+}
+
+/** A zip file ends with a record of 22 bytes, and a comment whose length that record gives (APPNOTE.TXT 4.3.16). */
+async function isCompleteZip(part: FilePart): Promise<boolean> {
+  const tail = await buffer(readFilePart(part, Math.max(0, part.length - 22 - 0xffff), part.length));
+  const at = tail.lastIndexOf('PK\x05\x06');
+  return at >= 0 && at + 22 <= tail.length && at + 22 + tail.readUInt16LE(at + 20) === tail.length;
+}
+
+/** Only decompression finds the end of a gzip stream. zlib does that outside the main thread. */
+function isCompleteGzip(part: FilePart): Promise<boolean> {
+  const gunzip = createGunzip({ chunkSize: 2 ** 20 }).resume();
+  return Promise.all([pipeline(readFilePart(part, 0, part.length), gunzip), finished(gunzip)]).then(
+    () => true,
+    () => false,
+  );
 }

@@ -1,5 +1,8 @@
+import { createHash } from 'node:crypto';
 import { rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { gzipSync } from 'node:zlib';
+import { zipSync } from 'fflate';
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest';
 import type { ArchiveView } from '../../../src/api-schemas/archives.ts';
 import type { InvitedMachine } from '../../../src/api-schemas/machines.ts';
@@ -12,7 +15,12 @@ const WINDOWS = 'heliotrope-0.10.0-windows-x64.zip';
 
 let server: CommunityServer;
 const folder = (): string => path.join(server.runs, '.community/archives');
-const put = (name: string, text = 'abc'): void => writeFileSync(path.join(folder(), name), text);
+const put = (name: string, content: string | Uint8Array = 'abc'): void =>
+  writeFileSync(path.join(folder(), name), content);
+function putWithChecksum(name: string, text = 'abc'): void {
+  put(name, text);
+  put(`${name}.sha256`, `${createHash('sha256').update(text).digest('hex')}  ${name}\n`);
+}
 const ask = (at: string, init?: RequestInit): Promise<Response> => fetch(`${server.url}/v1/archives${at}`, init);
 const listed = async () => (await (await ask('')).json()) as ArchiveView[];
 const notices = async (): Promise<string> =>
@@ -31,9 +39,9 @@ beforeEach(async () => {
 });
 
 it("offers each platform's newest archive without a restart, also to a browser in which a tenant is signed in", async () => {
-  put('heliotrope-0.9.0-windows-x64.zip', 'old');
-  put(WINDOWS);
-  put('heliotrope-0.9.0-macos-arm64.tar.gz');
+  putWithChecksum('heliotrope-0.9.0-windows-x64.zip', 'old');
+  putWithChecksum(WINDOWS);
+  putWithChecksum('heliotrope-0.9.0-macos-arm64.tar.gz');
   expect(await listed()).toMatchObject([
     { name: WINDOWS, version: '0.10.0', system: 'windows', architecture: 'x64', bytes: 3, sha256: ABC },
     { system: 'macos', architecture: 'arm64' },
@@ -44,7 +52,7 @@ it("offers each platform's newest archive without a restart, also to a browser i
 });
 
 it('resumes a download, unless the file was replaced', async () => {
-  put(WINDOWS);
+  putWithChecksum(WINDOWS);
   const { headers: head } = await ask(`/${WINDOWS}`, { method: 'HEAD' });
   expect([head.get('content-length'), head.get('content-disposition')]).toEqual([
     '3',
@@ -56,7 +64,7 @@ it('resumes a download, unless the file was replaced', async () => {
   };
   expect(await resume('bytes=1-')).toEqual([206, 'bc']);
   expect(await resume('bytes=3-')).toEqual([416, '']);
-  put(WINDOWS, 'newer');
+  putWithChecksum(WINDOWS, 'newer');
   expect(await resume('bytes=1-')).toEqual([200, 'newer']);
 });
 
@@ -77,8 +85,23 @@ it('sends no other file and no damaged archive, and tells the operator why', asy
   expect(await listed()).toEqual([]);
 });
 
+it.each([
+  [WINDOWS, zipSync({ program: new Uint8Array(100) })],
+  ['heliotrope-0.10.0-linux-x64.tar.gz', gzipSync(new Uint8Array(2 ** 22))],
+])('offers %s without a checksum only when all of it is copied', async (name, whole) => {
+  const half = whole.subarray(0, whole.length >> 1);
+  // Some programs set the file's length before they copy.
+  for (const part of [half, whole.subarray(0, -1), Buffer.concat([half], whole.length), '<html>Not found</html>']) {
+    put(name, part);
+    expect(await listed()).toEqual([]);
+  }
+  expect(await notices()).toContain(`${name} is not offered, because it is not a complete archive`);
+  put(name, whole);
+  expect(await listed()).toMatchObject([{ name }]);
+});
+
 it('keeps answering while two stalled downloads take the slots of their address', async () => {
-  put(WINDOWS, 'x'.repeat(24 * 2 ** 20));
+  putWithChecksum(WINDOWS, 'x'.repeat(24 * 2 ** 20));
   const stalled = [await ask(`/${WINDOWS}`), await ask(`/${WINDOWS}`)];
   expect((await ask(`/${WINDOWS}`, { method: 'HEAD' })).status).toBe(429);
   expect(await listed()).toHaveLength(1);

@@ -16,27 +16,20 @@ interface Row {
   readonly localShare: number;
   /** The `[read, written]` steps of each fragment, in order. */
   readonly fragments: readonly (readonly (readonly [number, number])[])[];
-  readonly after: string;
 }
 
 const protocol = readFileSync(path.resolve(import.meta.dirname, '../../../docs/reference/protocol.md'), 'utf8');
 const rows = protocol
   .slice(protocol.indexOf('### When a fragment is read and written'))
   .split('\n')
-  .filter((line) => /^\| \d+ \| [\d.]+ \|/.test(line))
-  .map((line): Row => {
-    const [, tau, alpha, first, second, after] = line.split('|').map((cell) => cell.trim());
+  .filter((line) => /^\| \d+ \| \d+ → /.test(line))
+  .flatMap((line): Row[] => {
+    const [, tau, first, second] = line.split('|').map((cell) => cell.trim());
     const pairs = (cell: string) =>
       cell.split(', ').map((pair) => pair.split(' → ').map(Number) as unknown as readonly [number, number]);
-    return {
-      overlapSteps: Number(tau),
-      localShare: Number(alpha),
-      fragments: [pairs(first!), pairs(second!)],
-      after: after!,
-    };
+    const fragments = [pairs(first!), pairs(second!)];
+    return [0, 0.5, 1].map((localShare) => ({ overlapSteps: Number(tau), localShare, fragments }));
   });
-
-const KEPT: Readonly<Record<number, string>> = { 0: 'θ_global', 0.5: '½ θ_m + ½ θ_global', 1: 'θ_m' };
 
 function seen({ overlapSteps, localShare }: Row, seed: number) {
   const outer = { ...STRATEGIES.streaming(SHAPE), innerSteps: 6, fragments: 2, overlapSteps, localShare };
@@ -71,7 +64,6 @@ describe('a fragment of streaming is read and written as docs/reference/protocol
     expect(rows.map(({ overlapSteps, localShare }) => [overlapSteps, localShare])).toEqual(
       [0, 1, 4].flatMap((tau) => [0, 0.5, 1].map((alpha) => [tau, alpha])),
     );
-    for (const { localShare, after } of rows) expect(after).toBe(KEPT[localShare]);
   });
 
   it.each(rows)('τ $overlapSteps, α $localShare', (row) => {

@@ -21,7 +21,7 @@ import { assignedWorkOf } from './work-ledger.ts';
 /** Maximum islands per run, including those that left, unless the run expects more. */
 const MAX_ISLANDS = 32_000;
 
-/** How many more names a run can take. A name stays taken after its island has left. */
+/** How many more names a run can take. A departed island keeps its name, because blame and totals refer to it. */
 export const freeNames = ({ islands }: Pick<RunState, 'islands'>, maxIslands = MAX_ISLANDS): number =>
   maxIslands - islands.all.size;
 

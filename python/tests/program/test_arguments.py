@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 
 from heliotrope import HelioError
-from heliotrope.program.arguments import call_of
+from heliotrope.program.arguments import call_of, option_words
 from heliotrope.program.command import program_environment
 
 RECORDS = [{"text": "Grüße\nan Emma"}, {"text": "two"}, {"text": "three"}]
@@ -59,6 +59,39 @@ def test_a_dataset_keeps_its_selection_splits_and_transform(tmp_path: Path) -> N
         assert list(keys_of(tmp_path, data=datasets.DatasetDict(train=whole, test=whole))) == ["data"]
     upper = whole.with_transform(lambda batch: {"text": [text.upper() for text in batch["text"]]})
     assert lines_in(keys_of(tmp_path, data=upper)["data"])[1:] == [{"text": "TWO"}, {"text": "THREE"}]
+
+
+def test_class_labels_keep_their_names(tmp_path: Path) -> None:
+    datasets = pytest.importorskip("datasets")
+    from pyarrow.parquet import read_table
+
+    features = datasets.Features(y=datasets.ClassLabel(names=["klein", "groß"]), x=datasets.Value("int64"))
+    whole = datasets.Dataset.from_dict({"y": [0, 1, -1], "x": [5, 6, 7]}, features)
+    named = [{"y": "klein", "x": 5}, {"y": "groß", "x": 6}, {"y": None, "x": 7}]
+    for dataset in (whole.select([2, 1, 0]), whole.select([2, 1, 0]).with_format("numpy")):
+        table = read_table(keys_of(tmp_path, data=dataset)["data"])
+        assert (table.column_names, table.to_pylist()) == (["y", "x"], named[::-1])
+    only_labels = whole.with_format(columns=["y"])
+    assert read_table(keys_of(tmp_path, data=only_labels)["data"]).to_pydict() == {
+        "y": ["klein", "groß", None]
+    }
+    with pytest.warns(UserWarning, match="data is a stream"):
+        assert lines_in(keys_of(tmp_path, data=whole.to_iterable_dataset())["data"]) == named
+
+
+def test_no_column_is_dropped_silently(tmp_path: Path) -> None:
+    datasets = pytest.importorskip("datasets")
+    import pandas as pd
+
+    features = datasets.Features(text=datasets.Value("string"), photos=[datasets.Image()])
+    with pytest.raises(HelioError, match="column photos of data holds images"):
+        keys_of(tmp_path, data=datasets.Dataset.from_dict({"text": ["a"], "photos": [[]]}, features))
+    with pytest.raises(HelioError, match="data has several columns named x"):
+        keys_of(tmp_path, data=pd.DataFrame([[1, 2]], columns=["x", "x"]))
+
+
+def test_an_option_may_name_the_home_folder() -> None:
+    assert option_words({"out": "~/model", "name": "~root"}) == [f"--out={Path.home()}/model", "--name=~root"]
 
 
 @pytest.mark.parametrize(

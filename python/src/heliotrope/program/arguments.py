@@ -23,6 +23,7 @@ Options = Mapping[str, OptionValue | Sequence[OptionValue]]
 
 # With these, a command would not print the result that the functions return.
 _UNSUPPORTED_OPTIONS = ("dry-run", "follow", "help", "jsonl", "log")
+_HOME_PREFIXES = ("~/", f"~{os.sep}")
 
 
 @dataclass(frozen=True)
@@ -73,7 +74,9 @@ def option_words(options: Options) -> list[str]:
             if value is True:
                 words.append(f"--{flag}")
             elif value is not None and value is not False:
-                words.append(f"--{flag}={os.fspath(value) if isinstance(value, os.PathLike) else value}")
+                text = os.fspath(value) if isinstance(value, os.PathLike) else str(value)
+                # No shell expands the home folder.
+                words.append(f"--{flag}={os.path.expanduser(text) if text[:2] in _HOME_PREFIXES else text}")
     return words
 
 

@@ -59,9 +59,11 @@ def splits_of(splits: Mapping[str, Any], key: str) -> tuple[Any, Any]:
 def store(records: Any, key: str, runs: Path, *, is_table: bool) -> Path:
     """Write the records below the runs folder, where a resumed run finds them. Equal data are kept once.
 
-    :raises HelioError: HELIO-1003 if they are empty or are not records
+    :raises HelioError: HELIO-1003 if they are empty, are not records, or hold images or sound
     """
     folder = runs / ".datasets"
+    if _is_from(records, "datasets"):
+        records = _prepared(records, key)
     # Arrow pads nested objects with nulls, which the Parquet reader drops. `to_parquet` skips a transform.
     is_arrow = (
         _is_from(records, "datasets") and getattr(records, "format", {"type": "custom"})["type"] != "custom"
@@ -92,6 +94,56 @@ def _is_from(value: object, package: str) -> bool:
     return any(kind.__module__.partition(".")[0] == package for kind in type(value).__mro__)
 
 
+def _prepared(dataset: Any, key: str) -> Any:
+    """Gives each ClassLabel its name, because the program would read its index as a quantity."""
+    if not hasattr(dataset, "features"):
+        return dataset
+    is_stream = not hasattr(dataset, "__len__")
+    if is_stream:
+        warnings.warn(
+            f"{key} is a stream, and all of it is copied to the disk before training. "
+            "To use only a part, pass dataset.take(COUNT).",
+            stacklevel=1,
+        )
+    elif dataset.format["type"] == "custom":
+        # The features describe a transform's input.
+        return dataset
+    elif not dataset.format["output_all_columns"]:
+        dataset = dataset.select_columns(dataset.format["columns"])
+    features = dataset.features or {}
+    for column, feature in features.items():
+        if _is_media(feature):
+            raise HelioError(
+                "HELIO-1003",
+                f"The column {column} of {key} holds images, sound or video, which would not be used.",
+                f"Pass dataset.remove_columns({column!r}). For images, name a folder in data.images.",
+            )
+    names = {column: each.names for column, each in features.items() if type(each).__name__ == "ClassLabel"}
+
+    def name_of(column: str, index: int | None) -> str | None:
+        # Unlabeled records have the index -1.
+        return None if index is None or index < 0 else names[column][index]
+
+    if is_stream:
+        return ({**row, **{column: name_of(column, row[column]) for column in names}} for row in dataset)
+    for column in names:
+        indices = dataset.with_format("arrow", [column])[:][column].to_pylist()
+        # Adding comes first, because a data set without columns has no rows.
+        added = f"{column} (name)"
+        named = dataset.add_column(added, [name_of(column, each) for each in indices])
+        named = named.remove_columns(column).rename_column(added, column)
+        dataset = named.select_columns(dataset.column_names)
+    return dataset
+
+
+def _is_media(feature: Any) -> bool:
+    if isinstance(feature, dict | list):
+        return any(map(_is_media, feature.values() if isinstance(feature, dict) else feature))
+    if hasattr(feature, "feature"):
+        return _is_media(feature.feature)
+    return type(feature).__name__ in ("Image", "Audio", "Video")
+
+
 def _no_records(key: str) -> HelioError:
     return HelioError(
         "HELIO-1003", f"{key} has no records.", "Pass at least one. An iterator can be read once."
@@ -101,13 +153,16 @@ def _no_records(key: str) -> HelioError:
 def _write_parquet(dataset: Any, file: Path, key: str) -> None:
     if len(dataset) == 0:
         raise _no_records(key)
-    if not dataset.format["output_all_columns"]:
-        dataset = dataset.select_columns(dataset.format["columns"])
     dataset.to_parquet(str(file))
 
 
 def _checked(records: Any, key: str) -> Iterator[Mapping[str, Any]]:
     if _is_from(records, "pandas") and hasattr(records, "columns"):
+        if not records.columns.is_unique:
+            repeated = records.columns[records.columns.duplicated()][0]
+            raise HelioError(
+                "HELIO-1003", f"{key} has several columns named {repeated}.", "Rename or drop them."
+            )
         records = records.astype(object).where(records.notna(), None).to_dict("records")
     index = -1
     for index, record in enumerate(records):

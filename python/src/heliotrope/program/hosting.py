@@ -88,8 +88,8 @@ def serve(
 
 
 def _text_of(settings: Settings | None) -> bytes | None:
-    is_file = isinstance(settings, str | os.PathLike) and os.path.isfile(settings)
-    return Path(str(settings)).read_bytes() if is_file else None
+    file = os.path.expanduser(settings) if isinstance(settings, str | os.PathLike) else ""
+    return Path(file).read_bytes() if os.path.isfile(file) else None
 
 
 def _start(call: Call) -> Host:

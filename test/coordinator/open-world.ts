@@ -1,8 +1,8 @@
-import { isRefuted } from '../../src/coordinator/core/confirmation.ts';
+import { isConfirmed, isRefuted } from '../../src/coordinator/core/confirmation.ts';
 import { Directions } from '../../src/coordinator/core/directions.ts';
 import type { ValidatedModel } from '../../src/coordinator/core/divergence-state.ts';
 import type { Effect, Event, RunRecord } from '../../src/coordinator/core/events.ts';
-import { endsDamaged, mayBeResult } from '../../src/coordinator/core/final-model.ts';
+import { endsDamaged, isLastResort } from '../../src/coordinator/core/final-model.ts';
 import { initialState } from '../../src/coordinator/core/phases.ts';
 import type { TrainingProgress } from '../../src/coordinator/core/rollback.ts';
 import { islandOf } from '../../src/coordinator/core/roster.ts';
@@ -140,7 +140,8 @@ export class OpenWorld {
     const truthOf = ({ merges }: ValidatedModel): number => lossAt(this.#saved.get(merges)!.weights, COMMON_OPTIMUM);
     // The host can repeat a validation on its own data.
     const counts = (model: ValidatedModel): boolean =>
-      mayBeResult(this, model) || (this.settings.work !== undefined && truthOf(model) < 1.05 * model.loss);
+      isConfirmed(this, model) ||
+      (this.settings.work === undefined ? isLastResort(this, model) : truthOf(model) < 1.05 * model.loss);
     const best = endsDamaged(this.state) ? saved.find(counts) : undefined;
     if (best === undefined || best.loss >= lastLoss!) return { trueLoss: this.trueLoss, loss: lastLoss };
     return { trueLoss: truthOf(best), loss: best.loss };

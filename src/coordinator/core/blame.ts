@@ -98,6 +98,17 @@ export const hasProven = (tx: Transition): boolean =>
   allIslands(tx.state.islands).some((island) => conductOf(island).isProven === true);
 
 /**
+ * Whether an island may train on files of its own, so that its low training loss is no sign of overfitting. Where the
+ * run assigns no batches, only another island's progress can show that the run's data would do better.
+ */
+export function mayHaveLocalData(tx: Transition, name: string): boolean {
+  if (tx.state.work !== undefined) return tx.islandOf(name).follows === undefined;
+  const { refusesLocalData, hasOwnValidation } = tx.settings.open ?? {};
+  // The user's own loop reads what it likes.
+  return (refusesLocalData !== true || hasOwnValidation === true) && hasProven(tx);
+}
+
+/**
  * Whether a rise of the loss would have an obvious cause that a rollback undoes, so that the run need not wait for it to
  * pass.
  * @param isRuined the loss is far above the initial one, which no warm-up explains

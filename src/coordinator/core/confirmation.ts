@@ -25,9 +25,9 @@ import type { Transition } from './transition.ts';
  * agree with the result before it: closely if the model is the same, and otherwise as far as the training loss allows.
  *
  * Such a result is unconfirmed until another island reproduces one of that island's. Its weights are saved as a point to
- * return to, but they are not the run's result (`final-model.ts`), and the result meets no stop rule of a public run. If
- * the model may have been damaged since, the run returns to those weights, and blames nobody on another island's word
- * before that island has measured them.
+ * return to, or one bad night would erase a lone sound island's day. They are not the run's result (`confirmed-loss.ts`),
+ * and the result meets no stop rule of a public run. If the model may have been damaged since, the run returns to those
+ * weights, and blames nobody on another island's word before that island has measured them.
  */
 
 /** Two results differ beyond this factor, which allows for other parts, precisions and quantizations. */
@@ -45,6 +45,8 @@ const IMPLAUSIBLE_FACTOR = 50;
 const MIN_TRAINING_LOSS = 0.1;
 /** On the host's validation data, two islands that agree refute a third at this factor. */
 const OUTVOTED_FACTOR = 2;
+/** In a public run, an island's parts are measured again if they move the result by this factor. */
+const DECISIVE_FACTOR = 1.02;
 const MAX_REFUTED = 8;
 
 const lossOf = ({ lossSum, tokens }: PartAnswer): number => lossSum / tokens;
@@ -74,8 +76,26 @@ export function withSecondOpinions(
   const isAlone = evaluatorsOf({ parts }).length === 1;
   // With more islands, `evaluation-answers.ts` rechecks outliers.
   const differ = islands === 2 && others.some((other) => ratioOf(lossOf(other), lossOf(first!)) > AGREEMENT_FACTOR);
-  if (!isAlone && !differ) return parts;
-  return parts.map((part, index) => (differ || index === 0 ? { ...part, wanted: Math.max(part.wanted, 2) } : part));
+  // After a merge, nobody can be asked, and the whole validation would be lost.
+  const decisive = isAlone || !checksClosely(tx) || tx.state.evaluation!.isPast ? [] : decisiveIslands(parts);
+  const isDoubted = ({ answers }: EvaluationPart, index: number): boolean =>
+    differ || (isAlone && index === 0) || answers.some(({ island }) => decisive.includes(island));
+  return parts.map((part, index) => (isDoubted(part, index) ? { ...part, wanted: Math.max(part.wanted, 2) } : part));
+}
+
+/** Whether unknown volunteers score the same data. */
+const checksClosely = ({ settings: { open } }: Transition): boolean =>
+  open?.expectsOthers === true && !open.hasOwnValidation;
+
+/** The islands without whose answers the mean loss would differ noticeably. */
+function decisiveIslands(parts: readonly EvaluationPart[]): readonly string[] {
+  const answers = parts.flatMap(scoredAnswers);
+  const meanWithout = (name?: string): number => {
+    const kept = answers.filter(({ island }) => island !== name);
+    return kept.reduce((sum, each) => sum + each.lossSum, 0) / kept.reduce((sum, each) => sum + each.tokens, 0);
+  };
+  const mean = meanWithout();
+  return evaluatorsOf({ parts }).filter((island) => ratioOf(mean, meanWithout(island)) > DECISIVE_FACTOR);
 }
 
 export type Confirmation =
@@ -158,12 +178,17 @@ function settleDisputes(
   evaluation: Evaluation,
 ): { readonly evaluation: Evaluation; readonly dissenters: ReadonlySet<string> } {
   const dissenters = new Set<string>();
+  let unheard: string | undefined;
   const parts = evaluation.parts.map((part) => {
     const answers = scoredAnswers(part);
     if (answers.length < 2) return part;
     const accepted = acceptedAnswer({ ...part, answers });
     const apart = answers.filter((answer) => ratioOf(lossOf(answer), lossOf(accepted)) > AGREEMENT_FACTOR);
-    if (apart.length === 0) return part;
+    if (apart.length === 0) {
+      if (checksClosely(tx) && answers.length === 2)
+        unheard ??= answers.find((each) => undercuts(each, accepted))?.island;
+      return part;
+    }
     if (answers.length > 2) {
       const hasMajority = answers.length - apart.length >= 2;
       for (const { island } of apart) dissenters.add(island);
@@ -185,11 +210,16 @@ function settleDisputes(
     contradict(tx, dropped.island, lossOf(dropped), lossOf(kept), false);
     return { ...part, answers: [kept] };
   });
+  // The higher of two answers counts. If the lower one does not reproduce it, its island is no second witness.
+  if (unheard !== undefined && dissenters.size === 0) dissenters.add(unheard);
   const loss = combineSources(tx.settings.mixture, parts)?.loss;
   if (loss === undefined) return { evaluation, dissenters };
   for (const island of evaluation.overflowed ?? []) contradict(tx, island, MAX_LOSS, loss, false);
   return { evaluation: { ...evaluation, parts, overflowed: [] }, dissenters };
 }
+
+const undercuts = (answer: PartAnswer, other: PartAnswer): boolean =>
+  JSON.stringify(answer.base) === JSON.stringify(other.base) && SAME_MODEL_FACTOR * lossOf(answer) < lossOf(other);
 
 /** Whether a loss is clearly nearer to a training loss than another is. */
 const isNearer = (loss: number, than: number, trainingLoss: number | undefined): boolean =>

@@ -6,6 +6,7 @@ import {
   endBenching,
   hasPrimeSuspect,
   holdsOnlyFaultyUpdates,
+  mayHaveLocalData,
   pursueInquiry,
   suspectsAt,
 } from './blame.ts';
@@ -236,13 +237,13 @@ function isHigh(
   const hasNewSite = tx.settings.evaluation.own === true && suspects.some((name) => !isProven(tx, name));
   if (hasNewSite && !suspects.some((name) => suspensionOf(tx.state, name)) && loss <= NOISY_FACTOR * initial)
     return false;
-  const hasLocalData = suspects.some((name) => tx.islandOf(name).follows === undefined);
-  // On assigned batches, a low training loss shows overfitting, also if a newcomer takes over just as it begins.
+  const hasLocalData = suspects.some((name) => mayHaveLocalData(tx, name));
+  // On the run's data, a low training loss shows overfitting, also if a newcomer takes over just as it begins.
   const mayOverfit = !hasLocalData && trainingLoss !== undefined;
   if (isUrgent && !isModerate && !mayOverfit && tx.settings.divergence?.isNoisy !== true) return true;
   const isNoisy = tx.settings.divergence?.isNoisy === true || trainingLoss === undefined;
   if (isNoisy && loss <= NOISY_FACTOR * initial) return false;
-  // A low training loss is no sign of overfitting on files of an island's own, or if it has never improved the model.
+  // A low training loss is no sign of overfitting on files of an island's own.
   if (!mayOverfit && suspects.length === 1 && !isProven(tx, suspects[0]!)) return true;
   if (tx.state.work !== undefined && hasLocalData) return true;
   if (runStepOf(tx.state) <= (tx.settings.divergence?.firstEpochSteps ?? -1)) return true;

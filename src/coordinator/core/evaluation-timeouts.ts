@@ -17,6 +17,9 @@ const FIRST_HEARTBEAT_TIMEOUTS = 4;
 /** An island may take twice as long as last time, up to this many heartbeat timeouts, because it controls that time. */
 const MAX_HEARTBEAT_TIMEOUTS = 20;
 
+/** An open run's start waits this long for an island's first part, once another island has answered. */
+const MAX_START_DELAY_MS = 30_000;
+
 /** A new request, with the earliest time at which it can time out. @param nth see {@link EvaluationRequest.nth} */
 export function requestOf({ nowMs, settings, state }: Transition, island: string, nth: number): EvaluationRequest {
   const usualMs = state.evaluateMs ?? Number.POSITIVE_INFINITY;
@@ -35,7 +38,8 @@ export function requestExtender(
   const { leaseMs } = tx.settings;
   let isHopeless: boolean | undefined;
   return (request, part) => {
-    const limitMs = request.sinceMs + request.nth * allowedMs(tx, tx.islandOf(request.island), part);
+    const island = tx.islandOf(request.island);
+    const limitMs = request.sinceMs + Math.min(request.nth * allowedMs(tx, island, part), maxStartDelayMs(tx, island));
     // Check again after one heartbeat timeout, because an answer from another island changes the limit.
     if (tx.nowMs < limitMs) return { ...request, untilMs: Math.min(limitMs, tx.nowMs + leaseMs) };
     isHopeless ??= isEveryoneBusy(tx, evaluators());
@@ -53,6 +57,14 @@ function allowedMs(
   const firstMs = lapses === 0 ? FIRST_HEARTBEAT_TIMEOUTS * leaseMs * 2 ** passed.length : 0;
   const ownMs = Math.min(MAX_HEARTBEAT_TIMEOUTS * leaseMs, partMs === undefined ? firstMs : 2 * partMs);
   return Math.max(ownMs, WAIT_FACTOR * (state.fastestPartMs ?? 0));
+}
+
+function maxStartDelayMs({ settings, state }: Transition, { partMs }: Island): number {
+  const { label, parts } = state.evaluation!;
+  const delaysStart = settings.open !== undefined && label === 'before' && partMs === undefined && hasResult(parts);
+  // No island can replace a site with private data.
+  if (!delaysStart || settings.evaluation.own === true) return Number.POSITIVE_INFINITY;
+  return Math.max(MAX_START_DELAY_MS, WAIT_FACTOR * (state.fastestPartMs ?? 0));
 }
 
 /** Whether all islands are still at their first part. A reassigned part would then only queue behind another. */

@@ -6,7 +6,7 @@ import type { Evaluation, EvaluationPart, EvaluationRequest, TimedOutRequest } f
 import { recordDuration, recordLateDuration, requestExtender, requestOf } from './evaluation-timeouts.ts';
 import type { Event } from './events.ts';
 import { canValidate } from './final-model.ts';
-import { isUntried } from './newcomers.ts';
+import { isUntried, markNewcomer } from './newcomers.ts';
 import { advanceProbation, mustWait } from './probation.ts';
 import { isRestored } from './rollback.ts';
 import { validationPanel } from './sampling.ts';
@@ -115,7 +115,10 @@ export function advanceEvaluation(tx: Transition): void {
     if (tx.settings.divergence === undefined) tx.update({ lastLoss: null, lastAccuracy: null });
     return judgeValidation(tx, before, null, confirmation.witness);
   }
-  if (tx.nowMs >= before.untilMs) return giveUp(tx, before, 'no island answered in time');
+  if (tx.nowMs >= before.untilMs) {
+    if (!awaitsInitialLoss(tx, before)) return giveUp(tx, before, 'no island answered in time');
+    tx.update({ evaluation: { ...before, untilMs: deadlineOf(tx) } });
+  }
   expireRequests(tx);
   // While every part of the validation set is assigned, skip listing the evaluators, which is O(islands).
   if (isUnderWay(tx.state.evaluation!)) return scheduleCheck(tx);
@@ -133,6 +136,10 @@ export function advanceEvaluation(tx: Transition): void {
   // No other island is available to cross-check the validation result.
   conclude(tx);
 }
+
+/** A public run needs its initial loss, and gains nothing by starting with islands that still validate or hang. */
+const awaitsInitialLoss = ({ settings }: Transition, { label, parts }: Evaluation): boolean =>
+  label === 'before' && settings.open?.expectsOthers === true && parts.some(({ asked }) => asked.length > 0);
 
 /**
  * Handles a merge during an evaluation. Requests already sent still evaluate the previous model, as messages keep their
@@ -171,6 +178,39 @@ const isUnderWay = ({ parts }: Evaluation): boolean => parts.some(isOpen) && !pa
 export function wakeEvaluation(tx: Transition): void {
   const { evaluation } = tx.state;
   if (evaluation !== null && evaluation.nextLookMs > 0) tx.update({ evaluation: { ...evaluation, nextLookMs: 0 } });
+}
+
+/**
+ * Gives an island that becomes ready during an open run's initial validation the parts of those that have not answered
+ * yet, which may hang. The first answer counts.
+ */
+export function backUpEvaluators(tx: Transition, island: string): void {
+  const { evaluation } = tx.state;
+  if (evaluation?.label !== 'before' || tx.settings.open === undefined || !tx.islandOf(island).evaluates) return;
+  // With private data, each part is one site's.
+  if (tx.settings.evaluation.own === true && evaluation.parts.length > 1) return;
+  const answered = answerersOf(evaluation);
+  const mine: number[] = [];
+  const parts = evaluation.parts.map((part, index) => {
+    const isStuck = !isLacking(part) && isOpen(part) && part.asked.some((each) => !answered.has(each.island));
+    if (!isStuck || islandsOf(part).includes(island)) return part;
+    mine.push(index);
+    return { ...part, asked: [...part.asked, requestOf(tx, island, mine.length)] };
+  });
+  if (mine.length === 0) return;
+  setParts(tx, parts);
+  sendLatest(tx, island);
+  tx.send(island, { kind: 'evaluate', evaluation: evaluation.id, parts: mine, of: parts.length });
+}
+
+const answerersOf = ({ parts, overflowed = [] }: Evaluation): ReadonlySet<string> =>
+  new Set([...overflowed, ...parts.flatMap(({ answers }) => answers.map(({ island }) => island))]);
+
+/** The first rounds do not wait for an island that has left the initial validation unanswered. */
+function markSilent(tx: Transition, evaluation: Evaluation): void {
+  if (evaluation.label !== 'before') return;
+  const answered = answerersOf(evaluation);
+  for (const name of new Set(evaluation.parts.flatMap(islandsOf))) if (!answered.has(name)) markNewcomer(tx, name);
 }
 
 function scheduleCheck(tx: Transition): void {
@@ -317,7 +357,8 @@ export function answerEvaluation(tx: Transition, event: Event & { readonly kind:
   const answer = { island, lossSum, tokens, correct, ...(metrics && { metrics }), ...(base && { base }) };
   if (isPlausible(answer)) {
     if (request !== undefined) recordDuration(tx, request, answer);
-    const changed = { ...part, asked, answers: [...part.answers, answer] };
+    const answered = { ...part, asked, answers: [...part.answers, answer] };
+    const changed = evaluation.label === 'before' && tx.settings.open ? withoutOvertaken(answered, request) : answered;
     const parts = evaluation.parts.with(event.part, changed);
     tx.update({ evaluation: { ...evaluation, parts, untilMs: deadlineOf(tx) } });
   } else {
@@ -330,6 +371,13 @@ export function answerEvaluation(tx: Transition, event: Event & { readonly kind:
     }
   }
   wakeEvaluation(tx);
+}
+
+/** Requests that a later one has overtaken must not hold up a second opinion. Their answers still count. */
+function withoutOvertaken(part: EvaluationPart, answered: EvaluationRequest | undefined): EvaluationPart {
+  const overtaken = part.asked.filter(({ sinceMs }) => answered !== undefined && sinceMs < answered.sinceMs);
+  const asked = part.asked.filter((request) => !overtaken.includes(request));
+  return { ...part, asked, passed: [...part.passed, ...overtaken.map(({ island }) => island)] };
 }
 
 /** The token count of each part in the previous evaluation. */
@@ -345,6 +393,7 @@ function conclude(tx: Transition): void {
       tx.update({ lastLoss: null, lastAccuracy: null });
     return giveUp(tx, given, confirmation.objection);
   }
+  markSilent(tx, given);
   const { evaluation, witness } = confirmation;
   const { parts: all, label, runStep, merges } = evaluation;
   // With private data, a part has no result if the island that holds the data has left.
@@ -404,7 +453,9 @@ const lowestAfter = (lowest: RunState['lowest'], loss: number): NonNullable<RunS
     ? { loss, validations: 0 }
     : { ...lowest, validations: lowest.validations + 1 };
 
-function giveUp(tx: Transition, { label, runStep }: Evaluation, reason: string): void {
+function giveUp(tx: Transition, evaluation: Evaluation, reason: string): void {
+  const { label, runStep } = evaluation;
+  markSilent(tx, evaluation);
   tx.update({ evaluation: null });
   tx.record({ kind: 'evaluation-given-up', label, runStep, reason });
 }

@@ -1,5 +1,4 @@
-import { hasProven, loneNewcomers, suspectsAt } from './blame.ts';
-import { isConfirmed } from './confirmation.ts';
+import { hasProven, loneNewcomers, mayHaveLocalData, suspectsAt } from './blame.ts';
 import type { ValidatedModel } from './divergence-state.ts';
 import { trainingIslands } from './schedule.ts';
 import type { Island, RunState } from './state.ts';
@@ -84,8 +83,7 @@ function isDoubtful(tx: Transition, name: string): boolean {
 }
 
 function isOverfit(tx: Transition, doubtful: readonly string[], lowest: number): boolean {
-  // A low training loss on files of an island's own says nothing about the run's data.
-  if (doubtful.some((name) => tx.islandOf(name).follows === undefined)) return false;
+  if (doubtful.some((name) => mayHaveLocalData(tx, name))) return false;
   const { trainingLoss } = watchOf(tx);
   if (trainingLoss === undefined) return doubtful.length === 0;
   return trainingLoss * (doubtful.length > 0 ? OVERFIT_FACTOR : 1) < lowest;
@@ -95,10 +93,15 @@ function isOverfit(tx: Transition, doubtful: readonly string[], lowest: number):
 export const endsDamaged = ({ divergence, merges }: RunState): boolean => divergence?.damagedMerges === merges;
 
 /**
- * Whether a saved model may replace the last one as the result. An unconfirmed one is not the best model. The run
- * returns to it only to undo damage that the same island has measured since.
+ * Whether an unconfirmed model that the host cannot measure may replace the last one, without a reported loss. It undoes
+ * damage that the same island has measured since, so neither model has a second witness. In a private run, it also
+ * undoes a divergence.
  */
-export function mayBeResult(run: Pick<Transition, 'settings' | 'state'>, model: ValidatedModel): boolean {
-  const { state } = run;
-  return isConfirmed(run, model) || (endsDamaged(state) && state.divergence!.reference?.witness === model.witness);
+export function isLastResort(
+  { settings, state }: Pick<Transition, 'settings' | 'state'>,
+  model: ValidatedModel,
+): boolean {
+  const { diverged, reference } = state.divergence ?? {};
+  if (diverged !== undefined) return settings.open?.expectsOthers !== true;
+  return endsDamaged(state) && reference?.witness === model.witness;
 }

@@ -23,8 +23,8 @@ export const isUntried = (island: Island): boolean =>
   isNewcomer(island) && (island.answerMs === null || island.missed > 0);
 
 /**
- * Call it when an island becomes ready during training, or has missed a pull. One that misses two in a row must prove
- * itself again. A sample or a secure sum needs each island that it names.
+ * Call it when an island becomes ready during training, or has missed the initial validation or a pull. One that misses
+ * two in a row must prove itself again. A sample or a secure sum needs each island that it names.
  */
 export function markNewcomer(tx: Transition, name: string): void {
   const { open, outer } = tx.settings;

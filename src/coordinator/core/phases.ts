@@ -6,6 +6,7 @@ import { startingAt, UNKNOWN_PACE } from './claims.ts';
 import { describeDivergence, undoFaultyUpdates } from './divergence.ts';
 import {
   advanceEvaluation,
+  backUpEvaluators,
   beginEvaluation,
   overtakeEvaluation,
   validateOnTakeover,
@@ -123,6 +124,7 @@ export function islandReady(tx: Transition, name: string, claimed: string | null
   const reason = restored === null ? (midway ? entered : 'ready') : restoredReason(restored);
   if (tx.features.some((feature) => feature.holdsBack?.(tx, name))) return;
   tx.record({ kind: 'island', island: name, status: 'training', reason });
+  backUpEvaluators(tx, name);
   if (tx.state.phase !== 'training' && tx.state.phase !== 'paused') return;
   if (isHalted(tx) || !isPicked(tx, 0, name)) return waitForTurn(tx, 0, name);
   tx.send(name, { kind: 'start' });

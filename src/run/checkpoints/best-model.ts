@@ -95,17 +95,25 @@ export class BestModel {
     state: RunState,
     confirm: ConfirmModel = async (kept) => kept,
   ): Promise<KeptModel | undefined> {
-    if (state.divergence?.diverged !== undefined) return this.read(prepared, state);
-    if (!(prepared.job.checkpoints.keepBest ?? endsDamaged(state))) return undefined;
+    const { diverged, first } = state.divergence ?? {};
+    if (diverged === undefined && !(prepared.job.checkpoints.keepBest ?? endsDamaged(state))) return undefined;
     for (const pin of ['best', 'confirmed'] as const) {
       const saved = await this.#store.pinned(pin);
       if (saved === undefined || !isSound(state, saved.model)) continue;
-      if (!beatsLastModel(saved.model.loss, state, 'paths' in prepared.job.data)) return undefined;
+      const { loss } = saved.model;
+      const isText = 'paths' in prepared.job.data;
+      if (!(diverged === undefined ? beatsLastModel(loss, state, isText) : beatsInitialModel(loss, state))) break;
       const parameters = await readWeights(this.#blobs, saved.blobs, prepared, folderForCopy(this.#aggregation));
       const kept = await confirm({ parameters, validated: saved.model });
       if (kept !== undefined) return kept;
     }
-    return undefined;
+    if (diverged === undefined) return undefined;
+    const initial = initialResultOf(state);
+    const witness = first?.runStep === 0 ? first.witness : undefined;
+    return {
+      parameters: initialParameters(prepared),
+      validated: initial && { ...initial, ...(witness && { witness }) },
+    };
   }
 
   async #delete(unreferenced: readonly string[]): Promise<void> {
@@ -135,12 +143,16 @@ export async function findBestModel(
   store: Pick<RunStore, 'pinned'>,
   state: RunState,
 ): Promise<Pick<KeptModel, 'validated'> & { readonly blobs?: Snapshot['blobs'] }> {
-  const { firstLoss, firstAccuracy } = state;
   const best = await soundBest(store, state);
-  if (best !== undefined && (firstLoss === null || best.model.loss < firstLoss))
+  if (best !== undefined && beatsInitialModel(best.model.loss, state))
     return { blobs: best.blobs, validated: best.model };
-  return { validated: firstLoss === null ? undefined : { runStep: 0, loss: firstLoss, accuracy: firstAccuracy } };
+  return { validated: initialResultOf(state) };
 }
+
+const beatsInitialModel = (loss: number, { firstLoss }: RunState): boolean => firstLoss === null || loss < firstLoss;
+
+const initialResultOf = ({ firstLoss, firstAccuracy }: RunState): KeptModel['validated'] =>
+  firstLoss === null ? undefined : { runStep: 0, loss: firstLoss, accuracy: firstAccuracy };
 
 /**
  * The weights of {@link findBestModel}.

@@ -1,7 +1,7 @@
 /** An open run delivers a best model, and reports a final loss, only if a second island or the host confirms it. */
 
 import { isConfirmed, isUnconfirmed } from '../../coordinator/core/confirmation.ts';
-import { mayBeResult } from '../../coordinator/core/final-model.ts';
+import { isLastResort } from '../../coordinator/core/final-model.ts';
 import type { RunServer } from '../../coordinator/run-server.ts';
 import { isLanguage } from '../../ml/models/model.ts';
 import type { Summary } from '../../report/summary.ts';
@@ -55,7 +55,7 @@ export async function measureCandidate(
   return measureSavedModel(run, { parameters }, say, signal);
 }
 
-/** Accepts a best model that rests on one island's word only if the host measures the same. */
+/** Accepts a best model that rests on one island's word only if the host measures the same, or as a last resort. */
 export const confirmingModel =
   (
     run: Pick<RunServer, 'settings' | 'state'>,
@@ -63,7 +63,7 @@ export const confirmingModel =
     say: (sentence: string) => void,
   ): ConfirmModel =>
   async (kept) => {
-    if (mayBeResult(run, kept.validated)) return kept;
+    if (isConfirmed(run, kept.validated)) return kept;
     const { loss, runStep } = kept.validated;
     const rejected = `the model of step ${runStep} is not the result: one island measured a loss of ${loss.toFixed(4)}`;
     try {
@@ -71,6 +71,7 @@ export const confirmingModel =
       if (measured.loss <= MAX_CONFIRMING_FACTOR * loss) return { ...kept, measured };
       say(`${rejected}, and the host ${measured.loss.toFixed(4)}`);
     } catch (error) {
+      if (isLastResort(run, kept.validated)) return kept;
       say(`${rejected}, and the host did not measure: ${clauseOf(error)}`);
     }
     return undefined;
@@ -88,7 +89,8 @@ export async function withConfirmedLoss(
 ): Promise<Summary> {
   const { before, after, onIslands = { before, after } } = given.validationLoss;
   const { best } = state.divergence ?? {};
-  const isLowestConfirmed = best === undefined || kept.measured !== undefined || isConfirmed({ settings, state }, best);
+  const isMeasured = kept.measured !== undefined && kept.validated?.runStep === best?.runStep;
+  const isLowestConfirmed = best === undefined || isMeasured || isConfirmed({ settings, state }, best);
   const summary = isLowestConfirmed || given.lowestLoss == null ? given : { ...given, lowestLoss: null };
   if (after === null || after !== onIslands.after || !isUnconfirmed(settings, state, kept.validated)) return summary;
   const replaced = (validated: KeptModel['validated'], notice: string): Summary => {

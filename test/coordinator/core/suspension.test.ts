@@ -192,12 +192,49 @@ it.each(seeds(30))(
       expect([state.phase, suspended.filter((name) => name.startsWith('honest'))], kind).toEqual(['finished', []]);
       if (!mayPassAsUnusual(world, fault)) expect(result.trueLoss / baseline.result.trueLoss, kind).toBeLessThan(1.02);
       if (settings.evaluation.own === true || result.loss === null || isUnconfirmed(settings, state)) continue;
-      // Two islands score different parts, which may differ by a quarter. An invention within that moves their mean.
-      const tolerance = kind === 'invented validations' ? 0.125 : 0.02;
-      expect(Math.abs(result.loss / result.trueLoss - 1), kind).toBeLessThan(tolerance);
+      expect(Math.abs(result.loss / result.trueLoss - 1), kind).toBeLessThan(0.02);
     }
   },
 );
+
+describe.each([
+  ['leased data', openSettings(false, STEPS)],
+  ["the user's own loop", openSettings(true, STEPS)],
+  ['a federation', openSettings(true, STEPS, { evaluation: { everyMerges: 2, parts: 1, own: true } })],
+])('a hung first island on %s', (_, settings) => {
+  // Other validations are given up after four minutes.
+  it.each([10, 300])('does not delay an island that comes after %i s', (fromS) => {
+    const ada = honest('ada', { isThere: (second) => second >= fromS });
+    const [hung, sound] = [[faulty(HANGS), ada], [ada]].map((all) => new OpenWorld(settings, all).run(fromS + 20));
+    const thirdMergeS = (world: OpenWorld) => recordsOf(world, 'merge')[2]?.second;
+    expect(thirdMergeS(hung!)).toBeLessThanOrEqual(thirdMergeS(sound!)! + 5);
+  });
+});
+
+it('starts after one timeout if one of the islands that it has gathered hangs', () => {
+  const settings = openSettings(false, STEPS, { expectedIslands: 2, evaluation: { everyMerges: 2, parts: 8 } });
+  const world = new OpenWorld(settings, [faulty(HANGS), honest('ada')]).run(45);
+  expect([world.state.merges > 0, world.state.firstLoss]).toEqual([true, expect.closeTo(5, 5)]);
+});
+
+it.each([
+  ['assigned batches', openSettings(false, STEPS)],
+  ['a fixed shard', { ...openSettings(true, STEPS), open: openSettings(false, STEPS).open }],
+  ['its own loop', openSettings(true, STEPS)],
+])('does not suspend a lone volunteer that overfits from the start, on %s', (_, settings) => {
+  // As measured on a text of 6 kB: the validation loss never falls below the initial one, and the training loss does.
+  const reports = (): number => 5 * Math.min(2.2, 1 + runStepOf(world.state) / 300);
+  const site = { spread: 0, floor: 0.5, gradient: 1 };
+  const world: OpenWorld = new OpenWorld(settings, [honest('ada', { site, fault: { reports } })]);
+  expect([world.run(300).state.phase, world.suspended, world.state.rollbacks]).toEqual(['finished', [], undefined]);
+});
+
+it.each([0.9, 1.1])('reports no loss as confirmed that an island beside a sound one has moved by %f', (factor) => {
+  const volunteers = [honest('ada'), faulty({ reports: (loss) => factor * loss })];
+  const { settings, state, result } = new OpenWorld(openSettings(false, STEPS), volunteers).run();
+  expect([state.phase, isUnconfirmed(settings, state)]).toEqual(['finished', true]);
+  if (factor < 1) expect(result.loss).toBeCloseTo(result.trueLoss, 6);
+});
 
 describe('an unconfirmed validation', () => {
   const inventor = faulty({ reports: (_, last) => 0.96 * last }, { isThere: atNight });

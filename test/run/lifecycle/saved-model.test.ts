@@ -1,12 +1,17 @@
-import { expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
+import type { RunState } from '../../../src/coordinator/core/state.ts';
+import type { Pins } from '../../../src/coordinator/store/run-store.ts';
 import { headlineOf } from '../../../src/report/model-quality.ts';
 import type { Summary } from '../../../src/report/summary.ts';
+import { BestModel } from '../../../src/run/checkpoints/best-model.ts';
+import { type Checkpointed, saveParameters } from '../../../src/run/checkpoints/run-checkpoint.ts';
 import {
   confirmingModel,
   type MeasureSavedModel,
   withConfirmedLoss,
 } from '../../../src/run/lifecycle/confirmed-loss.ts';
 import { OpenWorld, openSettings } from '../../coordinator/open-world.ts';
+import { preparedIn } from '../checkpoints/stored-checkpoint.ts';
 
 const alone = new OpenWorld(openSettings(true, 200), [
   { name: 'ada', stepsPerS: 10, isThere: () => true },
@@ -59,4 +64,41 @@ it("delivers a lone island's best model only if the host confirms its loss", asy
   expect(said).toEqual([expect.stringMatching(/and the host 2\.0000$/), expect.stringMatching(/lacks the memory$/)]);
   const lowest = { ...claimed, lowestLoss: { loss: best!.loss, step: best!.runStep } };
   expect((await withConfirmedLoss(lowest, alone, last, cannot)).lowestLoss).toBeNull();
+});
+
+describe.each([
+  ['a divergence', { diverged: { runStep: 200, loss: 9 } }],
+  ['damage that the same island has measured', { damagedMerges: alone.state.merges }],
+])('after %s', (_, ending) => {
+  const state: RunState = { ...alone.state, lastLoss: 9, divergence: { ...alone.state.divergence, ...ending } };
+  const { best, confirmed } = state.divergence!;
+  const resultWith = async (measure: MeasureSavedModel, expectsOthers = true) => {
+    const { prepared, blobs } = await preparedIn();
+    const { fragments } = prepared;
+    const weights: Checkpointed = {
+      fragments,
+      steps: async () => fragments.map(() => 0),
+      elements: async (_, fragment) => fragments[fragment]!.tensors.reduce((sum, each) => sum + each.elements, 0),
+      read: async (_part, _fragment, begin, end) => new Float32Array(end - begin),
+    };
+    const saved = await saveParameters(blobs, weights);
+    const pinned = async <Name extends keyof Pins>(name: Name) =>
+      ({ model: name === 'best' ? best : confirmed, blobs: saved }) as Pins[Name];
+    const run = { state, settings: { ...alone.settings, open: { ...alone.settings.open!, expectsOthers } } };
+    const confirm = confirmingModel(run, measure, () => {});
+    return (await new BestModel({ pinned, pin: async () => [] }, blobs, weights).result(prepared, state, confirm))!;
+  };
+
+  it("a public run has the host measure a lone island's model", async () => {
+    expect((await resultWith(async () => ({ loss: best!.loss }))).validated).toBe(best);
+    expect((await resultWith(async () => ({ loss: 2 }))).validated).toBe(confirmed);
+    // The last model of a damaged run has no second witness either.
+    expect((await resultWith(cannot)).validated).toBe('diverged' in ending ? confirmed : best);
+  });
+
+  it('a private run whose host cannot measure delivers it without a loss', async () => {
+    const kept = await resultWith(cannot, false);
+    const summary = await withConfirmedLoss(summaryOf({ before: 5, after: best!.loss }), alone, kept, cannot);
+    expect([kept.validated, summary.validationLoss.after, summary.isLossUnconfirmed]).toEqual([best, null, true]);
+  });
 });

@@ -128,6 +128,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
           throw error;
         });
   const file = new EnergyLogFile(folder, embodiedOf(site), options.say);
+  const totals = new TotalsReader(folder, site.location.timeZone);
   const accounting = new SiteEnergyAccounting(
     site,
     {
@@ -139,6 +140,7 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
       marginal: grid.marginal,
       tariff: grid.tariff,
       sun: () => grid.weather().origin,
+      unmeteredTraining: (atMs) => totals.unmeteredTraining(atMs),
     },
     (record) => file.keep(record),
     readBatteryAccount(folder, options.say),
@@ -243,7 +245,6 @@ export async function openSite(options: OpenSiteOptions): Promise<OpenSite> {
     });
   const saveTimer = setInterval(save, SAVE_MS);
   const watchedTimer = setInterval(() => isWatched(folder, Date.now()) && save(), WATCHED_SAVE_MS);
-  const totals = new TotalsReader(folder, site.location.timeZone);
   device = await openHomeAssistantDevice({
     ...options,
     siteFile: options.siteFile,

@@ -3,6 +3,7 @@ import { type EnergyInterval, reportOf, totalOf } from '../../src/energy/account
 import { intervalSchema } from '../../src/energy/accounting/interval.ts';
 import type { Origin } from '../../src/energy/figure.ts';
 import type { Decision, SiteNow } from '../../src/energy/policy/index.ts';
+import { GridEstimate, type Training } from '../../src/energy/site/grid-estimate.ts';
 import { siteSchema } from '../../src/energy/site/site-schema.ts';
 import { SiteEnergyAccounting } from '../../src/provider/energy-log/accounting.ts';
 
@@ -14,13 +15,22 @@ const SITE = siteSchema.parse({
   grid: { zone: 'DE', intensity: { kind: 'constant', gPerKWh: 400 } },
 });
 const METER: Origin = { quality: 'measured', method: 'a meter' };
+const NOON_MS = Date.parse('2026-03-10T11:00Z');
 const SKY: Origin = { quality: 'modelled', method: 'PVWatts v5' };
 
 /** Simulates `minutes` in six ticks each, with the given power readings and training state. */
 function keep(
   minutes: number,
   powersAt: (minute: number) => Partial<SiteNow['power']> & { readonly computeW: number },
-  { metered = true, trains = (_: number): boolean => true, sleepAt = -1, unmetered = '', tickMs = 10_000 } = {},
+  {
+    metered = true,
+    trains = (_: number): boolean => true,
+    sleepAt = -1,
+    unmetered = '',
+    tickMs = 10_000,
+    startMs = 0,
+    earlier = [] as readonly Training[],
+  } = {},
 ): readonly EnergyInterval[] {
   const records: EnergyInterval[] = [];
   const books = new SiteEnergyAccounting(
@@ -35,14 +45,15 @@ function keep(
         origin: { quality: 'assumed', method: 'site.yaml' },
       }),
       marginal: () => undefined,
-      tariff: () => undefined,
+      tariff: () => ({ perKWh: 0.3, currency: 'EUR' }),
       sun: () => SKY,
+      unmeteredTraining: () => earlier,
     },
     (record) => records.push(record),
   );
   for (let i = 0; i < minutes * 6; i++) {
     const minute = Math.floor(i / 6);
-    const fromMs = i * tickMs + (sleepAt >= 0 && minute >= sleepAt ? 3 * 3_600_000 : 0);
+    const fromMs = startMs + i * tickMs + (sleepAt >= 0 && minute >= sleepAt ? 3 * 3_600_000 : 0);
     const site = { power: powersAt(minute), isGridConnected: true, batteryPercent: 50 } as unknown as SiteNow;
     const decision = { powerW: trains(minute) ? 300 : 0 } as Decision;
     if (minute === sleepAt && i % 6 === 0) books.add({ fromMs: i * 10_000, toMs: fromMs, site, decision });
@@ -78,12 +89,36 @@ it('grid and battery meters still split the energy while the inverter is asleep'
 });
 
 it('uses modelled solar output and rated machine power without meters', () => {
-  const [record] = keep(15, () => ({ pvW: 1000, loadW: 300, computeW: 400 }), { metered: false });
-  expect(record!.computeWh.pv).toBeCloseTo(100);
+  const [record] = keep(15, () => ({ pvW: 1000, loadW: 300, computeW: 400 }), { metered: false, startMs: NOON_MS });
+  expect(totalOf(record!.computeWh)).toBeCloseTo(100);
   expect(record).toMatchObject({
     energyOrigin: { quality: 'assumed', method: expect.stringContaining('site.yaml') },
     splitOrigin: { quality: 'assumed', method: expect.stringContaining('PVWatts v5') },
   });
+});
+
+it("logs the day's central estimate once without meters, also across a restart and the battery's evening", () => {
+  const [startMs, hourMs] = [NOON_MS, 3_600_000];
+  const sunny = () => ({ pvW: 3000, loadW: 300, computeW: 400 });
+  const first = keep(60, sunny, { metered: false, startMs });
+  const earlier = first.map((record) => ({ fromMs: record.startMs, wh: totalOf(record.computeWh) }));
+  // After the second hour, the household uses more than the battery can deliver.
+  const second = keep(180, (minute) => (minute < 60 ? sunny() : { pvW: 0, loadW: 6000, computeW: 0 }), {
+    metered: false,
+    startMs: startMs + hourMs,
+    earlier,
+    trains: (minute) => minute < 60,
+  });
+  const { mid } = new GridEstimate(SITE).gridWh(
+    [0, 1, 2, 3].map((i) => ({ fromMs: startMs + (i * hourMs) / 2, wh: 200 })),
+  );
+  const sum = (of: (record: EnergyInterval) => number): number =>
+    [...first, ...second].reduce((total, record) => total + of(record), 0);
+  expect(mid).toBeGreaterThan(100);
+  expect(sum(({ computeWh }) => computeWh.grid)).toBeCloseTo(mid);
+  expect(sum(({ counterfactual }) => counterfactual.extraImportWh)).toBeCloseTo(mid);
+  expect(sum(({ attributionalG }) => totalOf(attributionalG))).toBeCloseTo(0.4 * mid + 0.041 * (800 - mid));
+  expect(sum(({ cost }) => cost!.amount)).toBeCloseTo(0.0003 * mid, 6);
 });
 
 it('counts energy of unknown origin as unallocated, with grid emissions', () => {
@@ -112,7 +147,11 @@ it('counts no energy while the machine slept, and records the gap', () => {
 });
 
 it('counts intervals of one millisecond, which a mode change can cause', () => {
-  const [record] = keep(1, () => ({ pvW: 2000, loadW: 400, computeW: 600 }), { metered: false, tickMs: 1 });
+  const [record] = keep(1, () => ({ pvW: 2000, loadW: 400, computeW: 600 }), {
+    metered: false,
+    tickMs: 1,
+    startMs: NOON_MS,
+  });
   // 600 W for 6 ms.
-  expect(record!.computeWh.pv).toBeCloseTo(0.001, 9);
+  expect(totalOf(record!.computeWh)).toBeCloseTo(0.001, 9);
 });

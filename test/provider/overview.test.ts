@@ -1,12 +1,15 @@
-import { appendFileSync, mkdtempSync, rmSync } from 'node:fs';
+import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { overviewLines } from '../../src/cli/provide/overview-text.ts';
+import { intervalLine, readInterval } from '../../src/energy/accounting/index.ts';
 import type { SiteNow } from '../../src/energy/policy/index.ts';
+import { homeOf } from '../../src/energy/site/home.ts';
 import { parseSite } from '../../src/energy/site/site-file.ts';
 import { explainedStatus } from '../../src/protocol/status.ts';
 import { openSite } from '../../src/provider/control-loop.ts';
+import { withGridWh } from '../../src/provider/energy-log/forecast-error.ts';
 import { activityOf } from '../../src/provider/overview/activity.ts';
 import { MergedWork, writeEarnings } from '../../src/provider/overview/daily-counts.ts';
 import { gridShareOf, gridShareText } from '../../src/provider/overview/grid-share.ts';
@@ -94,7 +97,7 @@ it('does not say "training" while the island waits for its host', () => {
 });
 
 it.each([
-  [undefined, 'Waiting for a tenant'],
+  [undefined, 'Waiting for a job'],
   [{ what: 'No answer.', isUnreachable: true }, 'Connecting to the market'],
   [{ what: 'Refused.', isUnreachable: false }, 'Requests to the market fail'],
 ])('shows the market problem %o as "%s"', (problem, headline) => {
@@ -143,28 +146,48 @@ it('counts energy of unknown source toward the grid share, and has no share with
   );
 });
 
-it('includes the error of the forecast in the grid share of a home without a meter', async () => {
+it('includes the error of the forecast in the grid share and emissions of a home without a meter', async () => {
   const folder = scratch();
   // Noon in Auckland.
   vi.useFakeTimers({ now: Date.parse('2026-06-10T00:00Z') });
   onTestFinished(() => void vi.useRealTimers());
   const site = parseSite(`${SITE}solar: { arrays: [{ peakW: 4000, tiltDeg: 30, azimuthDeg: 0 }] }`, 'site.yaml');
-  const opened = await openSite({ site, folder, say() {} });
-  opened.onSession(() => ({ link: 'joined', isTraining: true }));
-  vi.advanceTimersByTime(120_000);
-  await opened.close();
-  const overview = new OverviewReader(site, folder).read({ status: undefined }, Date.now());
-  expect(overview.today.energyWh).toMatchObject({ pv: expect.closeTo(6.6, 0), grid: 0 });
+  for (let process = 0; process < 2; process++) {
+    const opened = await openSite({ site, folder, say() {} });
+    opened.onSession(() => ({ link: 'joined', isTraining: true }));
+    vi.advanceTimersByTime(60_000);
+    await opened.close();
+  }
+  const read = () => new OverviewReader(site, folder).read({ status: undefined }, Date.now());
+  const overview = read();
+  const { pv, grid } = overview.today.energyWh;
+  expect(pv + grid).toBeCloseTo(6.6, 0);
+  // Rooftop panels emit 41 g/kWh (IPCC AR5), and the world's grid 475 (IEA).
+  expect(overview.today.emissions.gCO2e).toBeCloseTo(0.041 * pv + 0.475 * grid, 6);
+  expect(grid / (pv + grid)).toBeGreaterThan(0.1);
   const { past, today, month } = overview.gridShare;
   expect(past).toEqual({
     low: expect.any(Number),
-    mid: expect.toSatisfy((share) => share > 0.1),
+    mid: expect.closeTo(grid / (pv + grid), 9),
     high: expect.any(Number),
   });
   expect([today, month]).toEqual([past, past]);
   expect(overviewLines(overview).join('\n')).toMatch(
-    /about \d+ % \(\d+ to \d+ %\) expected today, about \d+ % \(\d+ to \d+ %\) in the last four weeks\nNote: +Without a meter/,
+    /about \d+ % \(\d+ to \d+ %\) expected today, about \d+ % \(\d+ to \d+ %\) in the last four weeks\nNote: +Without a meter.*\nEmissions: +about /,
   );
+
+  // A log of version 0.5.0 has the forecast's own split. It keeps its figures, and only the share is estimated.
+  const file = path.join(folder, 'energy/2026-06.jsonl');
+  const asForecast = (line: string): string => {
+    const record = readInterval(line, file);
+    const splitOrigin = { quality: 'assumed', method: 'PVWatts v5, household on average' } as const;
+    return intervalLine({ ...withGridWh(record, 0, homeOf(site)), splitOrigin });
+  };
+  writeFileSync(file, readFileSync(file, 'utf8').trimEnd().split('\n').map(asForecast).join(''));
+  const earlier = read();
+  expect(earlier.today.energyWh.grid).toBe(0);
+  expect(earlier.gridShare.past).toMatchObject({ mid: expect.closeTo(grid / (pv + grid), 9) });
+  expect(overviewLines(earlier).join('\n')).toMatch(/\nEmissions: +at least /);
 });
 
 it('shows an estimated battery as estimated, and no import while it supplies the home', () => {

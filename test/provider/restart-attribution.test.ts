@@ -19,18 +19,21 @@ const SOLAR = {
   solar: { arrays: [{ peakW: 8_000, tiltDeg: 30, azimuthDeg: 180 }] },
 };
 const FACTORS = { wattsPerCore: 10, intensityGPerKWh: 475 };
+const START_MS = Date.UTC(2027, 0, 1);
 const ORIGIN = { quality: 'modelled', method: 'a test' } as const;
 
 interface Day {
   readonly minutes: number;
   readonly pvW: (minute: number) => number;
   readonly restartAt?: number;
+  /** Without meters for the panels and the household, the log follows an estimate instead of these powers. */
+  readonly isForecast?: boolean;
   readonly marginal?: (minute: number) => number | undefined;
   readonly batteryPercent?: (minute: number) => number;
 }
 
 /** The machine draws 300 W and the household 200 W. */
-function logged(site: Site, { minutes, pvW, restartAt, marginal, batteryPercent }: Day): EnergyTotals {
+function logged(site: Site, { minutes, pvW, restartAt, marginal, batteryPercent, isForecast }: Day): EnergyTotals {
   const folder = mkdtempSync(path.join(tmpdir(), 'attribution-'));
   onTestFinished(() => rmSync(folder, { recursive: true }));
   let totals = NO_TOTALS;
@@ -38,10 +41,10 @@ function logged(site: Site, { minutes, pvW, restartAt, marginal, batteryPercent 
     new SiteEnergyAccounting(
       site,
       {
-        measured: () => undefined,
+        measured: (quantity) => (!isForecast && ['pv-power', 'load-power'].includes(quantity) ? ORIGIN : undefined),
         average: () => ({ kind: 'average', scope: 'unstated', gPerKWh: 400, zone: 'DE', origin: ORIGIN }),
         marginal(atMs) {
-          const gPerKWh = marginal?.(atMs / 60_000);
+          const gPerKWh = marginal?.((atMs - START_MS) / 60_000);
           return gPerKWh === undefined ? undefined : { kind: 'marginal', gPerKWh, zone: 'DE', origin: ORIGIN };
         },
         tariff: () => undefined,
@@ -62,8 +65,8 @@ function logged(site: Site, { minutes, pvW, restartAt, marginal, batteryPercent 
     const power = { pvW: pvW(minute), loadW: 200, computeW: 300 };
     const now = { power, isGridConnected: true, batteryPercent: batteryPercent?.(minute) } as SiteNow;
     books.add({
-      fromMs: minute * 60_000,
-      toMs: (minute + 1) * 60_000,
+      fromMs: START_MS + minute * 60_000,
+      toMs: START_MS + (minute + 1) * 60_000,
       site: now,
       decision: { powerW: 300 } as Decision,
     });
@@ -101,15 +104,25 @@ it.each([
 });
 
 it('a lost report leaves the sources and the emissions of a home without meters as they are', () => {
-  const site = siteSchema.parse({ ...SOLAR, policy: { mode: 'always' } });
-  const totals = logged(site, { minutes: 120, pvW: (minute) => (minute < 60 ? 3_000 : 0) });
+  // The log starts at noon of a summer's day there.
+  const location = { latitudeDeg: -10, longitudeDeg: 175, timeZone: 'Pacific/Fiji' };
+  const solar = { arrays: [{ peakW: 2_500, tiltDeg: 0, azimuthDeg: 0 }] };
+  const site = siteSchema.parse({ location, solar, policy: { mode: 'always' } });
+  const totals = logged(site, { minutes: 120, pvW: () => 1_500, isForecast: true });
+  const { grid } = totals.computeWh;
+  expect(grid).toSatisfy((wh: number) => wh > 60 && wh < 540);
   for (const island of [reported(totals), neverReported(site, totals)]) {
     const { computeWh, attributionalG } = runEnergy(
       { islands: [island], coordinatorCpuS: 0, networkBytes: 0 },
       FACTORS,
     );
-    expect(computeWh).toEqual({ pv: expect.closeTo(300), battery: 0, grid: expect.closeTo(300), unallocated: 0 });
-    expect(attributionalG).toBeCloseTo(0.3 * 41 + 0.3 * 400);
+    expect(computeWh).toEqual({
+      pv: expect.closeTo(600 - grid),
+      battery: 0,
+      grid: expect.closeTo(grid),
+      unallocated: expect.closeTo(0),
+    });
+    expect(attributionalG).toBeCloseTo((600 - grid) * 0.041 + grid * 0.4);
   }
 });
 

@@ -1,7 +1,7 @@
 /** The provider's page as text, for `heliotrope status`. */
 import { watts } from '../../energy/policy/rules.ts';
 import { formatCredits } from '../../market/core/ledger/money.ts';
-import { ESTIMATE_NOTE, gridShareText, isEstimate } from '../../provider/overview/grid-share.ts';
+import { ESTIMATE_NOTE, gridShareText, isEstimate, qualified } from '../../provider/overview/grid-share.ts';
 import type { PowerFlow } from '../../provider/overview/live.ts';
 import { type PeriodTotals, totalWhOf } from '../../provider/overview/totals.ts';
 import type { HomeOverview } from '../../provider-page/types.ts';
@@ -42,7 +42,9 @@ export function overviewLines({
     row('This month', totalsText(month)),
     ...(gridShare ? [row('Grid share', gridShareText(gridShare))] : []),
     ...(isEstimate(gridShare?.expected) || isEstimate(gridShare?.past) ? [row('Note', ESTIMATE_NOTE)] : []),
-    ...(emissions?.gCO2e ? [row('Emissions', `${emissionsText(emissions)} this month`)] : []),
+    ...(emissions?.gCO2e
+      ? [row('Emissions', `${qualified(emissionsText(emissions), month.certainty)} this month`)]
+      : []),
     ...(account?.unverifiedMicro
       ? [row('Pending', `${formatCredits(account.unverifiedMicro)} credits wait for verification`)]
       : []),
@@ -73,10 +75,12 @@ function flowText({ solar, battery, grid, home, training, batteryPercent, isChar
   ].join(' · ');
 }
 
-const totalsText = ({ energyWh, isMeasured, gridCost, updates, earnedMicro }: PeriodTotals): string =>
+const totalsText = ({ energyWh, isMeasured, gridCost, certainty, updates, earnedMicro }: PeriodTotals): string =>
   [
     `${isMeasured ? '' : 'about '}${watthours(totalWhOf(energyWh))}`,
-    ...Object.entries(gridCost).map(([currency, amount]) => `${amount.toFixed(2)} ${currency} of grid power`),
+    ...Object.entries(gridCost).map(([currency, amount]) =>
+      qualified(`${amount.toFixed(2)} ${currency} of grid power`, certainty),
+    ),
     `${count(updates, 'update')} merged`,
     ...(earnedMicro === null ? [] : [`${formatCredits(earnedMicro)} credits earned`]),
   ].join(' · ');

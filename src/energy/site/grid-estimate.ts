@@ -89,6 +89,48 @@ export class GridEstimate {
   }
 }
 
+/**
+ * Divides the central estimate among parts of training that arrive in order. Each part gets what it adds to its day's
+ * estimate, so the parts of a day add up to the `mid` of {@link GridEstimate.gridWh}.
+ */
+export class RunningGridEstimate {
+  readonly #site: Site;
+  readonly #estimate: GridEstimate;
+  readonly #earlier: (atMs: number) => readonly Training[];
+  #day: { readonly startMs: number; readonly parts: readonly Training[]; readonly gridWh: number } | undefined;
+
+  /** @param earlier the training that other processes did around a time; called once a day */
+  constructor(site: Site, earlier: (atMs: number) => readonly Training[] = () => []) {
+    this.#site = site;
+    this.#estimate = new GridEstimate(site);
+    this.#earlier = earlier;
+  }
+
+  /** The grid energy of the next part, Wh, without counting that part. */
+  peek(part: Training): number {
+    if (part.wh === 0) return 0;
+    const { parts, gridWh } = this.#dayBefore(part);
+    return Math.min(part.wh, Math.max(0, this.#estimate.gridWh([...parts, part]).mid - gridWh));
+  }
+
+  /** Counts the next part, and returns its grid energy, Wh. */
+  add(part: Training): number {
+    if (part.wh === 0) return 0;
+    const [day, addedWh] = [this.#dayBefore(part), this.peek(part)];
+    this.#day = { ...day, parts: [...day.parts, part], gridWh: day.gridWh + addedWh };
+    return addedWh;
+  }
+
+  #dayBefore({ fromMs }: Training) {
+    const startMs = solarDayStartMs(this.#site, fromMs);
+    if (this.#day?.startMs !== startMs) {
+      const parts = this.#earlier(fromMs).filter((part) => part.fromMs >= startMs && part.fromMs < fromMs);
+      this.#day = { startMs, parts, gridWh: this.#estimate.gridWh(parts).mid };
+    }
+    return this.#day;
+  }
+}
+
 /** The day repeats three times: to reach its usual charge, to train, and to use or replace what the battery then lacks. */
 function addedImportWh(
   home: Home,

@@ -15,16 +15,19 @@ import {
   type RecordMetadata,
   sourcesOf,
   type Tariff,
+  totalOf,
   withMeter,
 } from '../../energy/accounting/index.ts';
 import type { Origin } from '../../energy/figure.ts';
 import { emptyFlows, type Home } from '../../energy/home/index.ts';
 import type { SiteNow } from '../../energy/policy/index.ts';
+import { RunningGridEstimate, type Training } from '../../energy/site/grid-estimate.ts';
 import { homeOf } from '../../energy/site/home.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import type { GovernedSpan } from '../../island/features/energy/governor.ts';
 import type { Quantity } from '../../meters/index.ts';
 import type { SavedBattery } from './battery-account.ts';
+import { estimatedSplit, hasEstimatedSplit, withGridWh } from './forecast-error.ts';
 
 export interface AccountingInputs {
   /** The provenance of a fresh meter reading; undefined if the quantity is not measured. */
@@ -34,6 +37,8 @@ export interface AccountingInputs {
   tariff(atMs: number): Tariff | undefined;
   /** The provenance of the solar estimate that is used when no meter measures solar power. */
   sun(): Origin;
+  /** The logged training around a time whose sources no meter showed. A restart continues its day's estimate. */
+  unmeteredTraining?(atMs: number): readonly Training[];
 }
 
 /** A longer interval means that the machine slept or the clock jumped, so it is not counted. */
@@ -48,6 +53,7 @@ export class SiteEnergyAccounting {
   readonly #home: Home;
   readonly #emit: (record: EnergyInterval) => void;
   readonly #saved: SavedBattery | undefined;
+  readonly #estimate: RunningGridEstimate;
   #untilMs = 0;
   #account: HomeAccount | undefined;
   #recorder: IntervalRecorder | undefined;
@@ -61,7 +67,8 @@ export class SiteEnergyAccounting {
     this.#site = site;
     this.#inputs = inputs;
     this.#home = homeOf(site);
-    this.#emit = emit;
+    this.#estimate = new RunningGridEstimate(site, (atMs) => inputs.unmeteredTraining?.(atMs) ?? []);
+    this.#emit = (record) => emit(this.#estimated(record, 'add'));
   }
 
   trained(tokens: number): void {
@@ -96,7 +103,8 @@ export class SiteEnergyAccounting {
   }
 
   get open(): EnergyInterval | undefined {
-    return this.#recorder?.open;
+    const record = this.#recorder?.open;
+    return record && this.#estimated(record, 'peek');
   }
 
   /** For the next process; undefined for a home without a battery. */
@@ -109,6 +117,12 @@ export class SiteEnergyAccounting {
   /** Completes the record in progress. */
   flush(): void {
     this.#recorder?.flush();
+  }
+
+  #estimated(record: EnergyInterval, how: 'add' | 'peek'): EnergyInterval {
+    if (!hasEstimatedSplit(record)) return record;
+    const gridWh = this.#estimate[how]({ fromMs: record.startMs, wh: totalOf(record.computeWh) });
+    return withGridWh(record, gridWh, this.#home);
   }
 
   /** Resynchronizes the battery's charge with its meter every 15 minutes. */
@@ -153,16 +167,22 @@ export class SiteEnergyAccounting {
     const measured = this.#measured(site, hours);
     if (measured !== undefined)
       return { flows: flowsOf(this.#home, account, { step, measured }), splitOrigin: BY_METERS, isKnown: true };
-    if (pvW !== undefined && loadW !== undefined)
-      return {
-        flows: flowsOf(this.#home, account, { step }),
-        splitOrigin: {
-          quality: 'assumed',
-          method: `${(this.#inputs.measured('pv-power') ?? this.#inputs.sun()).method}, household on average`,
-        },
-        isKnown: true,
-      };
+    if (pvW !== undefined && loadW !== undefined) {
+      const sun = this.#inputs.measured('pv-power') ?? this.#inputs.sun();
+      const splitOrigin: Origin = this.#restsOnForecast(site)
+        ? estimatedSplit(sun)
+        : { quality: 'assumed', method: `${sun.method}, household on average` };
+      return { flows: flowsOf(this.#home, account, { step }), splitOrigin, isKnown: true };
+    }
     return { flows: unknownFlows(computeW * hours), splitOrigin: UNKNOWN, isKnown: false };
+  }
+
+  /** Whether an error of the forecast can change how much of the energy comes from the grid. */
+  #restsOnForecast({ power, isGridConnected }: SiteNow): boolean {
+    const has = (quantity: Quantity): boolean => this.#inputs.measured(quantity) !== undefined;
+    const { solar, battery } = this.#site;
+    if (solar === undefined || !isGridConnected || (power.pvW === 0 && battery === undefined)) return false;
+    return !has('grid-power') && !(has('pv-power') && has('load-power'));
   }
 
   /** Measured energy flows, only if all of the home's are metered. A subset cannot attribute energy to sources. */

@@ -54,5 +54,12 @@ export function gridShareText({ expected, past }: Pick<GridShare, 'expected' | '
 
 export const isEstimate = (share: Share | undefined): boolean => typeof share === 'object' && share !== null;
 
+/** A `lower-bound` includes records that were logged without the forecast's error. */
+export type Certainty = 'estimate' | 'lower-bound';
+
+/** Qualifies a figure that follows from the grid energy, such as its cost. */
+export const qualified = (figure: string, certainty: Certainty | undefined): string =>
+  certainty === undefined ? figure : `${certainty === 'estimate' ? 'about' : 'at least'} ${figure}`;
+
 export const ESTIMATE_NOTE =
   'Without a meter, clouds and appliances go unnoticed. The range spans sunny and dull weather, and small and large households. A meter keeps training on solar power.';

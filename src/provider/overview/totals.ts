@@ -2,7 +2,7 @@
 import path from 'node:path';
 import { type Emissions, emissionsOf, marginalTotalG } from '../../energy/accounting/emissions.ts';
 import { type EnergyInterval, readInterval, totalsOfRecord } from '../../energy/accounting/index.ts';
-import type { GridEstimate } from '../../energy/site/grid-estimate.ts';
+import type { GridEstimate, Training } from '../../energy/site/grid-estimate.ts';
 import type { EnergyTotals } from '../../protocol/energy.ts';
 import { orUndefined } from '../../util/attempt.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
@@ -10,9 +10,10 @@ import { bytesOf } from '../../util/files.ts';
 import { ifDamaged, readStoredText } from '../../util/json-file.ts';
 import { type ParsedLog, parseLog, reportDamage } from '../../util/json-lines.ts';
 import type { Say } from '../../util/notices.ts';
+import { hasEstimatedSplit } from '../energy-log/forecast-error.ts';
 import { readOpenRecord } from '../energy-log/log-file.ts';
 import { localDate, readEarnings, readMergedWork } from './daily-counts.ts';
-import { gridShareOf, type Share } from './grid-share.ts';
+import { type Certainty, gridShareOf, type Share } from './grid-share.ts';
 import { readSleep, type SleepTotals } from './sleep-log.ts';
 
 export interface PeriodTotals {
@@ -20,6 +21,8 @@ export interface PeriodTotals {
   readonly energyWh: EnergyInterval['computeWh'];
   /** Whether a meter measured all of the machine's energy. Otherwise it comes from the machine's rated power. */
   readonly isMeasured: boolean;
+  /** How well the grid energy is known, and with it the cost and emissions. Absent if no estimate is involved. */
+  readonly certainty?: Certainty;
   /** The cost of the grid energy, by currency. Empty without a tariff. */
   readonly gridCost: Readonly<Record<string, number>>;
   /** The emissions of this machine's training. */
@@ -49,6 +52,8 @@ interface Entry
   readonly isMeasured: boolean;
   /** Whether the sources of the energy come from the forecast, and not from meters. */
   readonly isSplitModelled: boolean;
+  /** Whether such a split includes the forecast's error. */
+  readonly isSplitEstimated: boolean;
 }
 
 interface MonthLog extends ParsedLog<Entry> {
@@ -85,13 +90,7 @@ export class TotalsReader {
     const open = inProgress ?? readOpenRecord(this.#folder, say)?.record;
     const today = localDate(nowMs, this.#timeZone);
     const month = today.slice(0, 7);
-    // The log's files are named by UTC month, so a local month reaches into the files before and after it.
-    const firstMs = Date.parse(`${month}-01`);
-    const months = [firstMs - DAY_MS, firstMs, firstMs + 32 * DAY_MS].map((ms) =>
-      new Date(ms).toISOString().slice(0, 7),
-    );
-    this.#logs = new Map(months.map((each) => [each, this.#readLog(each, say)]));
-    const entries = [...this.#logs.values()].flatMap((log) => log.records);
+    const entries = this.#entriesAround(month, say);
     if (open !== undefined && !entries.some(({ startMs }) => startMs === open.startMs))
       entries.push(this.#entryOf(open));
     this.#entries = entries;
@@ -99,9 +98,11 @@ export class TotalsReader {
     const totalsOf = (prefix: string): PeriodTotals => {
       const within = <T>(days: Readonly<Record<string, T>>): readonly T[] =>
         Object.entries(days).flatMap(([date, value]) => (date.startsWith(prefix) ? [value] : []));
+      const inPeriod = entries.filter(({ date }) => date.startsWith(prefix));
       return {
-        ...energyOf(entries.filter(({ date }) => date.startsWith(prefix))),
-        emissions: emissionsIn(entries.filter(({ date }) => date.startsWith(prefix))),
+        ...energyOf(inPeriod),
+        ...certaintyOf(inPeriod),
+        emissions: emissionsIn(inPeriod),
         updates: sum(within(work).map(({ updates }) => updates)),
         steps: sum(within(work).map(({ steps }) => steps)),
         earnedMicro: earnings === undefined ? null : sum(within(earnings)),
@@ -127,11 +128,31 @@ export class TotalsReader {
       this.#entries.filter(({ date }) => date >= firstDate),
       ({ isSplitModelled }) => (isSplitModelled && estimate !== undefined ? 'modelled' : 'known'),
     );
-    const training = modelled.map(({ startMs, computeWh }) => ({ fromMs: startMs, wh: totalWhOf(computeWh) }));
-    return gridShareOf(
-      known.map(({ computeWh }) => computeWh),
-      estimate && { wh: sum(training.map(({ wh }) => wh)), gridWh: estimate.gridWh(training) },
+    const knownWh = known.map(({ computeWh }) => computeWh);
+    if (estimate === undefined) return gridShareOf(knownWh);
+    const training = modelled.map(trainingOf);
+    const replayed = estimate.gridWh(training);
+    // Estimated records hold the central value, which the cost and emissions follow. The replay only adds its range.
+    const mid = modelled.some(isLowerBound) ? replayed.mid : sum(modelled.map(({ computeWh }) => computeWh.grid));
+    const gridWh = { low: Math.min(replayed.low, mid), mid, high: Math.max(replayed.high, mid) };
+    return gridShareOf(knownWh, { wh: sum(training.map(({ wh }) => wh)), gridWh });
+  }
+
+  /** The completed records of this month and the last whose sources no meter showed. */
+  unmeteredTraining(nowMs: number): readonly Training[] {
+    return this.#entriesAround(localDate(nowMs, this.#timeZone).slice(0, 7), undefined)
+      .filter(({ isSplitModelled }) => isSplitModelled)
+      .map(trainingOf);
+  }
+
+  /** The log's files are named by UTC month, so a local month reaches into the files before and after it. */
+  #entriesAround(month: string, say: Say | undefined): Entry[] {
+    const firstMs = Date.parse(`${month}-01`);
+    const months = [firstMs - DAY_MS, firstMs, firstMs + 32 * DAY_MS].map((ms) =>
+      new Date(ms).toISOString().slice(0, 7),
     );
+    this.#logs = new Map(months.map((each) => [each, this.#readLog(each, say)]));
+    return [...this.#logs.values()].flatMap((log) => log.records);
   }
 
   #readLog(month: string, say: Say | undefined): MonthLog {
@@ -172,6 +193,7 @@ export class TotalsReader {
       ...(atMarginal && { atMarginal }),
       isMeasured: energyOrigin.quality === 'measured',
       isSplitModelled: splitOrigin.quality !== 'measured' && computeWh.unallocated === 0,
+      isSplitEstimated: hasEstimatedSplit(record),
     };
   }
 }
@@ -186,6 +208,18 @@ function isRewritten(line: string, next: string): boolean {
 const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
 
 export const totalWhOf = (energyWh: PeriodTotals['energyWh']): number => sum(Object.values(energyWh));
+
+const trainingOf = ({ startMs, computeWh }: Entry): Training => ({ fromMs: startMs, wh: totalWhOf(computeWh) });
+
+/** Whether a record credits the panels or the battery with all that the forecast expected of them. */
+const isLowerBound = ({ isSplitModelled, isSplitEstimated, computeWh }: Entry): boolean =>
+  isSplitModelled && !isSplitEstimated && computeWh.pv + computeWh.battery > 0;
+
+function certaintyOf(entries: readonly Entry[]): Pick<PeriodTotals, 'certainty'> {
+  if (entries.some(isLowerBound)) return { certainty: 'lower-bound' };
+  const isEstimated = entries.some(({ isSplitEstimated, computeWh }) => isSplitEstimated && totalWhOf(computeWh) > 0);
+  return isEstimated ? { certainty: 'estimate' } : {};
+}
 
 function emissionsIn(entries: readonly Entry[]): Emissions {
   const wh = sum(entries.map(({ computeWh }) => totalWhOf(computeWh)));

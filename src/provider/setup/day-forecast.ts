@@ -1,7 +1,7 @@
 /** When a site is expected to train today, from a simulation of its energy policy. */
 import { clockTime } from '../../energy/policy/local-time.ts';
 import { watts } from '../../energy/policy/rules.ts';
-import { GridEstimate } from '../../energy/site/grid-estimate.ts';
+import { GridEstimate, RunningGridEstimate } from '../../energy/site/grid-estimate.ts';
 import { minTrainPowerW } from '../../energy/site/site-file.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import { gridShareOf, type Share } from '../overview/grid-share.ts';
@@ -52,6 +52,16 @@ export function expectedGridShare(site: Site, days: readonly SiteSimulation[], i
   const training = days.flatMap(({ slots }) => slots.map(({ fromMs, computeWh }) => ({ fromMs, wh: computeWh })));
   const wh = training.reduce((sum, part) => sum + part.wh, 0);
   return gridShareOf([], { wh, gridWh: new GridEstimate(site).gridWh(training) });
+}
+
+/** The slots of a simulation, with the solar energy that {@link expectedGridShare} leaves in a home without a meter. */
+export function expectedSlots(site: Site, { slots }: SiteSimulation): readonly Slot[] {
+  if (hasMeter(site) || site.solar === undefined) return slots;
+  const estimate = new RunningGridEstimate(site);
+  return slots.map((slot) => ({
+    ...slot,
+    sunWh: slot.computeWh - estimate.add({ fromMs: slot.fromMs, wh: slot.computeWh }),
+  }));
 }
 
 /** When the training that is forecast for this moment ends; undefined if there is none, or it lasts past midnight. */

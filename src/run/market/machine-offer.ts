@@ -10,6 +10,7 @@ import type { OfferTerms, Window } from '../../market/core/model/terms.ts';
 import { flopPerTokenOf } from '../../market/core/model/throughput.ts';
 import { physicalMemoryBytes } from '../../ml/engine/machine-memory.ts';
 import { DATA_CACHE_SHARE } from '../../provider/run-state/provider-run.ts';
+import { expectedSlots } from '../../provider/setup/day-forecast.ts';
 import {
   assumedIntensity,
   type SiteSimulation,
@@ -45,7 +46,8 @@ export interface Machine {
 export function offerOf(site: Site, machine: Machine, nowMs: number): OfferTerms | undefined {
   // Steps on the clock's grid find the same edges at every refresh.
   const fromMs = nowMs - (nowMs % STEP_MS);
-  const ahead = simulateSite(site, fromMs, fromMs + AHEAD_MS);
+  const simulated = simulateSite(site, fromMs, fromMs + AHEAD_MS);
+  const ahead = { ...simulated, slots: expectedSlots(site, simulated) };
   const { prices, accelerator, tokensPerS, speeds, region, uplinkMbitPerS, attributes } = machine;
   const { gPerKWh, perHourMicro } = termsOf(site, prices, ahead.slots);
   const isAlways = site.policy.mode === 'always' && ahead.slots.every(({ trains }) => trains > MIN_TRAINING_SHARE);

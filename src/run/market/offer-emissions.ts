@@ -6,7 +6,8 @@ import { assumedWeather } from '../../energy/site/solar.ts';
 import type { IntensityFigures } from '../../energy/sources/index.ts';
 import { MAX_RELATIVE_PRICE, type OfferEmissions } from '../../market/core/model/terms.ts';
 import { type GridNow, watchGrid } from '../../provider/inputs/grid-data.ts';
-import { assumedCloudFactor, assumedIntensity, simulateSite } from '../../provider/setup/simulate-site.ts';
+import { expectedSlots } from '../../provider/setup/day-forecast.ts';
+import { assumedCloudFactor, assumedIntensity, hasMeter, simulateSite } from '../../provider/setup/simulate-site.ts';
 import { SimulatedHome } from '../../simulate/homes/home.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type AskForRates, ServerRatesClient } from './server-rates-client.ts';
@@ -121,20 +122,25 @@ function relativePrices(prices: readonly number[]): (number | null)[] {
   );
 }
 
-const sunSharesOf = (site: Site, fromMs: number): SunShares => ({
-  curtailedShare: curtailedShares(site, fromMs),
-  solarShare: solarShares(site, fromMs),
-});
+function sunSharesOf(site: Site, fromMs: number): SunShares {
+  const solar = solarShares(site, fromMs);
+  // Curtailed power is solar power, so the forecast's error limits it too.
+  const limited = (share: number, hour: number): number => (hasMeter(site) ? share : Math.min(share, solar[hour] ?? 1));
+  return { curtailedShare: curtailedShares(site, fromMs).map(limited), solarShare: solar.map((share) => share ?? 0) };
+}
 
-/** From a simulation with an average household, so the offer does not reveal when people are at home. */
-function solarShares(site: Site, fromMs: number): number[] {
+/**
+ * From a simulation with an average household, so the offer does not reveal when people are at home. An hour without
+ * training has no share.
+ */
+function solarShares(site: Site, fromMs: number): (number | undefined)[] {
   if (site.solar === undefined) return [];
-  const { slots } = simulateSite(site, fromMs, fromMs + HOURS * HOUR_MS);
+  const slots = expectedSlots(site, simulateSite(site, fromMs, fromMs + HOURS * HOUR_MS));
   const byHour = Map.groupBy(slots, (slot) => Math.floor((slot.fromMs - fromMs) / HOUR_MS));
   return Array.from({ length: HOURS }, (_, hour) => {
     const sum = (key: 'sunWh' | 'computeWh'): number =>
       (byHour.get(hour) ?? []).reduce((wh, slot) => wh + slot[key], 0);
-    return hundredths(sum('sunWh') / sum('computeWh') || 0, 1);
+    return sum('computeWh') === 0 ? undefined : hundredths(sum('sunWh') / sum('computeWh'), 1);
   });
 }
 

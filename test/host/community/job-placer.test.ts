@@ -222,8 +222,12 @@ describe("an offer's emissions", () => {
       null,
       [],
     ]);
-    const { curtailedShare } = emissionsOf(siteWith(', exportLimitW: 0'), rates, midnightMs);
+    const limited = siteWith(', exportLimitW: 0');
+    const { curtailedShare } = emissionsOf({ ...limited, meters: [{ template: 'evcc' }] }, rates, midnightMs);
     expect([curtailedShare[0], curtailedShare[12]]).toEqual([0, 1]);
+    const unmetered = emissionsOf(limited, rates, midnightMs);
+    expect(unmetered.curtailedShare[12]).toBeLessThan(1);
+    expect(unmetered.curtailedShare[12]).toBe(unmetered.solarShare![12]);
   });
 
   it('are labelled as average without a marginal signal', () => {

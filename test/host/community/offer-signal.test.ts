@@ -9,7 +9,10 @@ import { JobPlacer } from '../../../src/host/community/job-placer.ts';
 import { type JobRecord, NO_PROGRESS } from '../../../src/host/community/job-record.ts';
 import { waitingBasisOf } from '../../../src/host/community/offer-signal.ts';
 import { DEFAULT_QUOTAS, type Tenant } from '../../../src/host/community/tenants.ts';
+import { pricesSchema } from '../../../src/market/core/matching/pricing.ts';
 import { offerSchema } from '../../../src/market/core/model/terms.ts';
+import { forecastToday } from '../../../src/provider/setup/day-forecast.ts';
+import { offerOf } from '../../../src/run/market/machine-offer.ts';
 import { emissionsOf } from '../../../src/run/market/offer-emissions.ts';
 import { BEGIN_S, keyOf, OFFER, WANTS, World } from '../../market/world.ts';
 
@@ -30,8 +33,13 @@ const series = (night: number, day: number, quality: 'modelled' | 'assumed' = 'm
     { quality, method: 'a test' },
   );
 
-function scheduled(figures: IntensityFigures, price?: ReturnType<typeof series>, solar?: typeof SOLAR) {
-  const site = siteSchema.parse({ location: LOCATION, solar, policy: { mode: 'always' } });
+function scheduled(
+  figures: IntensityFigures,
+  price?: ReturnType<typeof series>,
+  solar?: typeof SOLAR,
+  meters = [{ template: 'evcc' }],
+) {
+  const site = siteSchema.parse({ location: LOCATION, solar, meters, policy: { mode: 'always' } });
   const offer = offerSchema.parse({
     ...OFFER,
     islands: 1,
@@ -96,6 +104,25 @@ it.each([
     ...{ waitsFor, waits: true },
     ...{ method: 'location-based', gPerKWh: 41, atOnceGPerKWh },
   });
+});
+
+it("waits for the sun of a home without a meter, and quotes the forecast's error", () => {
+  expect(scheduled(CONSTANT, undefined, SOLAR, [])).toMatchObject({
+    ...{ waitsFor: 'solar', waits: true },
+    gPerKWh: expect.toSatisfy((rate) => rate > 50 && rate < 300),
+  });
+});
+
+it("offers the intensity that follows from the grid share on an unmetered home's page", () => {
+  const location = { latitudeDeg: 48, longitudeDeg: 0, timeZone: 'UTC' };
+  const site = siteSchema.parse({ location, solar: SOLAR, policy: { mode: 'sun' } });
+  const midnightMs = Date.UTC(2027, 2, 20);
+  const { mid } = forecastToday(site, midnightMs)!.gridShare as { readonly mid: number };
+  const machine = { tokensPerS: 1, accelerator: null, region: null, uplinkMbitPerS: null, attributes: {} };
+  const { windows } = offerOf(site, { ...machine, prices: pricesSchema.parse({}) }, midnightMs)!;
+  expect(mid).toBeGreaterThan(0.1);
+  // A window leaves out the half hours at its edges with little training.
+  expect(Math.abs(windows[0]!.gPerKWh - (41 * (1 - mid) + 475 * mid))).toBeLessThan(10);
 });
 
 it.each([

@@ -1,6 +1,6 @@
 <script lang="ts">
   import type { HomeOverview } from '../../../src/provider-page/types.ts';
-  import { shareText } from '../../../src/provider/overview/grid-share.ts';
+  import { qualified, shareText } from '../../../src/provider/overview/grid-share.ts';
   import type { PeriodTotals } from '../../../src/provider/overview/totals.ts';
   import { count, watthours } from '../../../src/util/format.ts';
   import { gramsCO2e } from '../charts/curves.ts';
@@ -22,10 +22,10 @@
 
   const rows = $derived<readonly (readonly [string, (period: PeriodTotals) => readonly [string, string]])[]>([
     ['Energy', energy],
-    ['Emissions', ({ emissions }) => [gramsCO2e(emissions.gCO2e), emissions.gCO2e === 0 ? '' : `${emissions.method}, this machine`]],
+    ['Emissions', ({ emissions, certainty }) => [qualified(gramsCO2e(emissions.gCO2e), certainty), emissions.gCO2e === 0 ? '' : `${emissions.method}, this machine`]],
     ['Merged work', ({ updates, steps }) => [count(updates, 'update'), steps === 0 ? '' : count(steps, 'step')]],
     ['Earnings', ({ earnedMicro }) => (earnedMicro === null ? ['–', 'no market'] : [credits(earnedMicro / 1e6), 'credits paid'])],
-    ...(Object.keys(month.gridCost).length === 0 ? [] : [['Grid cost', (period: PeriodTotals) => [cost(period), ''] as const] as const]),
+    ...(Object.keys(month.gridCost).length === 0 ? [] : [['Grid cost', (period: PeriodTotals) => [qualified(cost(period), period.certainty), ''] as const] as const]),
     ...(month.sleep.hours === 0 ? [] : [['Asleep', asleep] as const]),
     ...(feedIn === null ? [] : [['Feed-in forgone', forgone] as const]),
   ]);

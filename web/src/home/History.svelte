@@ -45,7 +45,7 @@
         <span><i style:background={color}></i>{name}</span>
       {/each}
       <span>Up to {watthours(maxWh)} a day</span>
-      {#if isEstimate(overview.gridShare.past)}<span>Sources are estimated: {shareText(overview.gridShare.past)} came from the grid{overview.month.certainty === 'lower-bound' ? ', more than the bars show' : ''}.</span>{/if}
+      {#if isEstimate(overview.gridShare.past)}<span>Sources are estimated: {shareText(overview.gridShare.past)} came from the grid.{overview.month.certainty === 'lower-bound' ? ' Some bars omit the forecast’s error.' : ''}</span>{/if}
     </p>
   {/if}
   {#if history.length === 0}

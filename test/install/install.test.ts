@@ -36,7 +36,8 @@ const NPM_INSTALL = ['npm', 'install', '--prefer-offline', '--no-audit'];
 beforeAll(async () => {
   const repository = path.join(folder, 'repository');
   if (!IS_SOAK) return unpackInto(prefix, repository, env);
-  await output([...NPM_INSTALL, '--global', '--prefix', prefix, commitSources(repository)], folder, env);
+  const spec = `heliotrope@${commitSources(repository)}`;
+  await output([...NPM_INSTALL, '--global', '--prefix', prefix, spec], folder, env);
   rmSync(repository, { recursive: true });
 }, INSTALL_TIMEOUT_MS);
 afterAll(() => rmSync(folder, { recursive: true, force: true }), INSTALL_TIMEOUT_MS);

@@ -44,6 +44,25 @@ export function isWebCurrent() {
   return existsSync(built) && statSync(built).mtimeMs >= Math.max(...SOURCES.map(changedMs));
 }
 
+/**
+ * A Vite plugin that lets several builds share the compiled Svelte components. Svelte's plugin has no cache of its own,
+ * and compiling is most of a build's time.
+ */
+function compileOnce() {
+  const results = new Map();
+  return {
+    name: 'compile-once',
+    configResolved({ plugins }) {
+      const { transform } = plugins.find(({ name }) => name === 'vite-plugin-svelte:compile');
+      const compile = transform.handler;
+      transform.handler = function (code, id, ...rest) {
+        if (!results.has(id)) results.set(id, compile.call(this, code, id, ...rest));
+        return results.get(id);
+      };
+    },
+  };
+}
+
 /** @throws Error when the sources do not build */
 export async function buildWeb({ force = false } = {}) {
   if (!force && isWebCurrent()) return;
@@ -51,9 +70,10 @@ export async function buildWeb({ force = false } = {}) {
   if (existsSync(building) && Date.now() - statSync(building).mtimeMs < BUILD_TIMEOUT_MS) return finished(building);
   mkdirSync(building, { recursive: true });
   try {
-    const { build } = await import('vite');
+    const vite = await import('vite');
+    const shared = { configFile: path.join(root, 'web/vite.config.ts'), plugins: [compileOnce()] };
+    const build = (options) => vite.build({ ...shared, ...options });
     await build({
-      configFile: path.join(root, 'web/vite.config.ts'),
       logLevel: force ? 'info' : 'error',
       build: { outDir: building, emptyOutDir: true },
     });
@@ -70,7 +90,6 @@ export async function buildWeb({ force = false } = {}) {
 async function buildReport(build, folder) {
   const outDir = `${folder}/report`;
   await build({
-    configFile: path.join(root, 'web/vite.config.ts'),
     logLevel: 'error',
     build: {
       outDir,

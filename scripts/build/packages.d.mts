@@ -1,2 +1,3 @@
 export const PAGE_PACKAGES: readonly string[];
+export function copyLoadedPackages(program: string): void;
 export function thirdPartyLicenses(): string;

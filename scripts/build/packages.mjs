@@ -14,10 +14,17 @@ const LICENSE_FILE = /^(licen[cs]e|copying|notice|copyrightnotice|thirdpartynoti
 /** Files and folders that neither Node nor a user's type check reads. */
 const UNUSED_FILE =
   /\.(map|md)$|(?<!\.d)\.[cm]?ts$|\/(tests?|docs)$|\/@(aws-sdk|smithy)\/[^/]+\/dist-(es|types)$|\/(@huggingface\/(hub|tasks)|zod)\/src$/;
+/** Builds for browsers and bundlers, and types that no direct dependency's declarations import. */
+const UNUSED_BUILDS = [
+  /\/@peculiar\/[^/]+\/build\/(es2015|types)$|\/tsyringe\/dist\/(esm5|esm2015|typings)$/,
+  /\/@babel\/runtime\/helpers\/esm$|\/mqtt\/dist$|\/csv-parse\/dist\/(iife|umd)$|\/@huggingface\/hub\/dist\/browser$/,
+];
 const DECLARATION_FILE = /\.d\.[cm]?ts$/;
 
 /** @type {(name: string) => boolean} */
-const isUnused = (name) => UNUSED_FILE.test(name) && !LICENSE_FILE.test(path.posix.basename(name));
+const isUnused = (name) =>
+  [UNUSED_FILE, ...UNUSED_BUILDS].some((pattern) => pattern.test(name)) &&
+  !LICENSE_FILE.test(path.posix.basename(name));
 
 /**
  * The installed folders of some packages and of all that they depend on, as the lock file names them.

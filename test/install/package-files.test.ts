@@ -6,6 +6,7 @@ import path from 'node:path';
 import { Command } from 'commander';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { isOnnxFileNeeded, nodePackage, ONNX_PLATFORMS } from '../../bin/runtime.mjs';
+import { copyLoadedPackages } from '../../scripts/build/packages.mjs';
 import { useIncludedExamples } from '../../src/cli/load-program.ts';
 import { filesIn, ROOT } from './installed-copy.ts';
 
@@ -19,7 +20,7 @@ const texts = execFileSync('git', ['ls-files', '-z'], { cwd: ROOT, encoding: 'ut
 describe('messages and docs', () => {
   const INSTALLER = String.raw`\b(?:(?:pip3?|pipx|uv|npm|pnpm|yarn|bun|conda|brew) (?:\w+ )?(?:install|i|add|exec|dlx)|npx|bunx|uvx|pipx run)`;
   const BARE_NAME = new RegExp(
-    String.raw`${INSTALLER}(?: +-[\w=-]+)* +["'\\]*heliotrope(?:-island)?(?![\w/-]|\.\w)|(?<![\w/])heliotrope\[(?:torch|hf|lightning)`,
+    String.raw`${INSTALLER}(?: +-[\w=-]+)* +["'\\]*heliotrope(?:-island)?(?![\w/-]|\.\w|@git\+)|(?<![\w/])heliotrope\[(?:torch|hf|lightning)`,
   );
 
   it.each([
@@ -28,6 +29,7 @@ describe('messages and docs', () => {
     ['npx -y heliotrope@latest join', true],
     ['uv tool install heliotrope-island', true],
     ['npm install --global heliotrope-0.1.0.tgz', false],
+    ['npm install --global "heliotrope@git+file://$PWD"', false],
     ['pip install "$(heliotrope path python)[torch]"', false],
   ])('detects an install by bare name: %s is %s', (line, isBare) => {
     expect(BARE_NAME.test(line)).toBe(isBare);
@@ -85,6 +87,23 @@ it('all dependencies are bundled, which a global install from a git URL relies o
   const names = Object.keys(dependencies);
   expect(bundleDependencies === true ? names : bundleDependencies).toEqual(expect.arrayContaining(names));
 });
+
+it('the dependencies load without their builds for browsers and bundlers', () => {
+  const program = mkdtempSync(path.join(tmpdir(), 'heliotrope-packages-'));
+  onTestFinished(() => rmSync(program, { recursive: true }));
+  const script = `
+    import '@huggingface/hub';
+    import 'csv-parse/sync';
+    import 'mqtt';
+    import { generate } from 'selfsigned';
+    console.log((await generate([{ name: 'commonName', value: 'a' }], { keyType: 'ec' })).cert);`;
+  mkdirSync(path.join(program, 'dist'));
+  writeFileSync(path.join(program, 'dist/main.js'), script);
+  copyLoadedPackages(program);
+  expect(existsSync(path.join(program, 'node_modules/mqtt/dist'))).toBe(false);
+  const args = ['--input-type=module', '--eval', script];
+  expect(execFileSync(process.execPath, args, { cwd: program, encoding: 'utf8' })).toContain('BEGIN CERTIFICATE');
+}, 60_000);
 
 it("a clone never runs onnxruntime-node's install script, which downloads CUDA libraries", () => {
   const read = (file: string) => JSON.parse(readFileSync(path.join(ROOT, file), 'utf8'));

@@ -35,6 +35,7 @@ export function linkIn(text: string): string {
   if (!URL.canParse(link))
     throw new HelioError('HELIO-1006', 'This is not an invitation, which starts with https://.', PASTE_AGAIN);
   // A server's address is enough to offer a machine, so the code of a person's sign-in link is dropped.
+  // A tenant's link must not approve a machine, which could then read other tenants' data.
   return link.replace(/#open=[^&]*&/, '#').replace(/\/?#open=.*/, '');
 }
 

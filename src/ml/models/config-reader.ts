@@ -40,6 +40,13 @@ export class UnsupportedSetting extends HelioError {
 }
 
 const MAX_SIZE = 2 ** 31;
+/** Writing a configuration, or sending it to another process, recurses once per level. */
+const MAX_DEPTH = 100;
+
+const isDeeperThan = (value: unknown, levels: number): boolean =>
+  typeof value === 'object' &&
+  value !== null &&
+  (levels === 0 || Object.values(value).some((inner) => isDeeperThan(inner, levels - 1)));
 
 /** Python writes `Infinity`, as in Mamba-2's `time_step_limit`. This gives it the JSON form of `transformers` 5. */
 export const withTaggedFloats = (json: string): string =>
@@ -55,6 +62,7 @@ export function configReader(json: string, file: string): ConfigReader {
   } catch {
     throw unusableModel(file, 'it is not JSON', 'Correct the file, restore it from a backup, or download it again.');
   }
+  if (isDeeperThan(config, MAX_DEPTH)) throw unusableModel(file, `it is nested more than ${MAX_DEPTH} levels deep`);
   return objectReader(config, file);
 }
 
@@ -76,7 +84,10 @@ export function objectReader(config: Readonly<Record<string, unknown>>, file: st
   const size = (key: string, max = MAX_SIZE): number => {
     const found = value(key);
     if (!isSize(found) || found > max)
-      throw wrong(key, max === MAX_SIZE ? 'a whole number of at least 1' : `a whole number from 1 to ${max}`);
+      throw wrong(
+        key,
+        max === MAX_SIZE && !isSize(found) ? 'a whole number of at least 1' : `a whole number from 1 to ${max}`,
+      );
     return found;
   };
   return {

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
-import { objectReader } from '../../../src/ml/models/config-reader.ts';
+import { configReader, objectReader } from '../../../src/ml/models/config-reader.ts';
 import { readModelConfig } from '../../../src/ml/models/model.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { folderOf } from './bases.ts';
@@ -93,4 +93,10 @@ describe('rotary positions', () => {
     const beside = { ...config, rope_parameters: null, rope_theta: 100, rope_scaling: rope };
     expect(read({ ...beside, original_max_position_embeddings: 4 }).ropeScaling).toMatchObject({ originalContext: 4 });
   });
+});
+
+it('explains a configuration that is nested too deeply, or has too large a size', () => {
+  const nested = `{"notes": ${'['.repeat(20_000)}${']'.repeat(20_000)}}`;
+  expect(() => configReader(nested, 'config.json')).toThrow('nested more than 100 levels deep');
+  expect(() => configReader('{"size": 1e12}', 'config.json').size('size')).toThrow('from 1 to 2147483648');
 });

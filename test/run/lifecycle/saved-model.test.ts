@@ -1,4 +1,5 @@
-import { describe, expect, it } from 'vitest';
+import { rmSync } from 'node:fs';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import type { RunState } from '../../../src/coordinator/core/state.ts';
 import type { Pins } from '../../../src/coordinator/store/run-store.ts';
 import { headlineOf } from '../../../src/report/model-quality.ts';
@@ -8,9 +9,14 @@ import { type Checkpointed, saveParameters } from '../../../src/run/checkpoints/
 import {
   confirmingModel,
   type MeasureSavedModel,
+  measureCandidate,
   withConfirmedLoss,
 } from '../../../src/run/lifecycle/confirmed-loss.ts';
+import { openRun, releaseRun } from '../../../src/run/lifecycle/open-run.ts';
+import { initialParameters } from '../../../src/run/prepare/parameters.ts';
 import { OpenWorld, openSettings } from '../../coordinator/open-world.ts';
+import { scratch } from '../../e2e/command.ts';
+import { lightRun } from '../../e2e/light-run.ts';
 import { preparedIn } from '../checkpoints/stored-checkpoint.ts';
 
 const alone = new OpenWorld(openSettings(true, 200), [
@@ -102,3 +108,17 @@ describe.each([
     expect([kept.validated, summary.validationLoss.after, summary.isLossUnconfirmed]).toEqual([best, null, true]);
   });
 });
+
+it('measures a candidate on the host: weights of zero predict every token equally', async () => {
+  const runs = scratch();
+  onTestFinished(() => rmSync(runs, { recursive: true, force: true }));
+  const run = await openRun({ kind: 'file', file: lightRun(runs, 'zero'), runs });
+  onTestFinished(() => releaseRun(run));
+  if (run.prepared === undefined) throw new Error('the run has no model');
+  const zeros = [...initialParameters(run.prepared)].map(
+    ([name, { length }]) => [name, new Float32Array(length)] as const,
+  );
+  const { loss } = await measureCandidate(run, { parameters: new Map(zeros) }, () => {});
+  // The vocabulary has 300 tokens.
+  expect(loss).toBeCloseTo(Math.log(300), 4);
+}, 60_000);

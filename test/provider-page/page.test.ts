@@ -9,6 +9,7 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
 import { MarketClient } from '../../src/market/agents/market-client.ts';
 import { MarketHost, marketFolder } from '../../src/market/server/market-host.ts';
+import { explainedStatus } from '../../src/protocol/status.ts';
 import { activityOf } from '../../src/provider/overview/activity.ts';
 import { copyMarketAccount, readMarketAccount } from '../../src/provider/overview/market-account.ts';
 import { saveRunRecord } from '../../src/provider/run-state/run-history.ts';
@@ -253,6 +254,20 @@ it('names a job if its tenant allows it, and says why the machine is benched', a
   expect(activityOf({ standing: undefined, island: undefined, work: 'market', barred })).toMatchObject({
     headline: 'Jobs keep failing on this machine',
     detail: expect.stringMatching(/^The disk is full\. .* until Thursday.* 02:00\./),
+  });
+});
+
+it.each([
+  ['away', 'no-sun', 'Waiting for solar surplus'],
+  ['away', 'quiet-hours', 'Waiting for quiet hours to end'],
+  ['away', 'starts-soon', 'Waiting for a job'],
+  ['training', 'at-work', 'Waiting for a job'],
+] as const)('an offered machine whose rules say %s, %s is "%s"', (state, reason, headline) => {
+  const standing = explainedStatus(state, reason, 'The rule.');
+  expect(activityOf({ standing, island: undefined, work: 'market' })).toEqual({
+    state: 'waiting',
+    headline,
+    detail: expect.stringContaining('a job'),
   });
 });
 

@@ -33,7 +33,7 @@ it.skipIf(findChromium() === undefined)(
     await press('Save');
     await page.getByLabel('Invitation').fill(/--market '([^']+)'/.exec(market.stderr())![1]!);
     await press('Join');
-    await sees('Waiting for a tenant');
+    await sees('Waiting for a job');
     const offered = async () => (await mine('home')).offer?.perHourMicro;
     await expect.poll(offered, { timeout: TIMEOUT_MS, interval: 1_000 }).toBe(2_500_000);
 

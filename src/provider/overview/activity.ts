@@ -71,12 +71,18 @@ export function activityOf({ standing, island, work, barred, marketProblem }: Ac
       standing === undefined ? '' : mayTrain ? ' Your energy rules allow training now.' : ` Energy rules: ${why}`;
     if (work === 'none')
       return { state: 'idle', headline: 'No run joined', detail: `Join a run or a market to start.${energy}` };
-    return work === 'market'
+    if (work === 'connecting')
+      return waiting('Connecting to the host', `The island retries until the host responds.${energy}`);
+    // A job would not start while the owner's rules block training, so the headline names the rule.
+    return standing === undefined || mayTrain
       ? waiting(
-          'Waiting for a tenant',
+          'Waiting for a job',
           `Training starts when a member of the community has a job for this machine.${energy}`,
         )
-      : waiting('Connecting to the host', `The island retries until the host responds.${energy}`);
+      : waiting(
+          HEADLINES[standing.reason] ?? 'Waiting',
+          `${why} Training also needs a job from a member of the community.`.trimStart(),
+        );
   }
   if (!isAllowed) return { ...waiting(HEADLINES[standing?.reason ?? ''] ?? 'Waiting', why), isStopped: true };
   if (island?.obstacle !== undefined) return waiting('Preparing to train', island.obstacle);

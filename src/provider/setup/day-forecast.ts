@@ -87,7 +87,8 @@ export function whyNot({ best }: SiteSimulation, site: Site): string {
   const neededW = minTrainPowerW(site.machine);
   const rest = hasMeter(site) ? ', the rest charges the battery' : ', the battery has no meter and may need the rest';
   const battery = site.battery !== undefined && pvW - loadW >= neededW ? rest : '';
-  return `at best (${clockTime(atMs, site.location.timeZone)}) the panels produce ${watts(pvW)}, the household uses ${watts(loadW)}${battery}, and training needs ${watts(neededW)} of surplus`;
+  const remedy = battery !== '' && !hasMeter(site) ? '. With a meter, training can start once the battery is full' : '';
+  return `at best (${clockTime(atMs, site.location.timeZone)}) the panels produce ${watts(pvW)}, the household uses ${watts(loadW)}${battery}, and training needs ${watts(neededW)} of surplus${remedy}`;
 }
 
 /** Midnight at the site, to the half hour. It is an hour off on the day on which daylight saving time changes. */

@@ -98,7 +98,9 @@ it('waits for the battery of a home in Munich that has no meter', async () => {
     return previewOf(parseSite(siteText(answers), 'site.yaml'), {}, Date.UTC(2027, month, 2, 20), false);
   };
   expect((await previewWith('none', 0)).json.today.trainedHours).toBeGreaterThan(4);
-  expect((await previewWith('10kWh', 0)).json.today.whyNot).toMatch(/the battery has no meter and may need the rest/);
+  expect((await previewWith('10kWh', 0)).json.today.whyNot).toMatch(
+    /the battery has no meter and may need the rest.*\. With a meter, /,
+  );
   const [plain, stored] = [await previewWith('none', 2), await previewWith('10kWh', 2)];
   // The night takes about 400 W for 14 hours. All but the last 2 kWh of that are charged first.
   const { hours } = stored.json.today;

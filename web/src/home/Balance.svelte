@@ -40,9 +40,9 @@
   {#if account.heldMicro > 0}<p role="status">{credits(account.heldMicro / 1e6)} credits are held until the operator sends your payout.</p>{/if}
   {#if account.unverifiedMicro}<p>{credits(account.unverifiedMicro / 1e6)} more credits wait for verification, for a week at most.</p>{/if}
   {#if account.disputableMicro}
-    <p>Tenants withhold {credits(account.disputableMicro / 1e6)} credits. To see why, or to dispute it within a day, run <code>heliotrope market status</code>.</p>
+    <p>Job owners withhold {credits(account.disputableMicro / 1e6)} credits. To see why, or to dispute it within a day, run <code>heliotrope market status</code>.</p>
   {/if}
-  {#if account.claimedMicro > 0}<p>Tenants still owe you {credits(account.claimedMicro / 1e6)} credits.</p>{/if}
+  {#if account.claimedMicro > 0}<p>Job owners still owe you {credits(account.claimedMicro / 1e6)} credits.</p>{/if}
   {#if isAsking}
     <form class="group" onsubmit={ask}>
       <NumberInput class="labelled" required label="Amount" unit="credits" min={0.000001} max={available} bind:value={amount} />
@@ -60,7 +60,7 @@
   {:else}
     <div><button type="button" class="button" disabled={available <= 0} onclick={open}>Request a payout</button></div>
   {/if}
-  <p class="muted small">The market’s operator sets the value of a credit, and sends payouts.</p>
+  <p class="muted small">The server’s operator sets the value of a credit, and sends payouts.</p>
 </section>
 
 <style>

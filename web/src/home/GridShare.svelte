@@ -6,6 +6,6 @@
 </script>
 
 <div>
-  <p data-figure="Grid share">From the grid: {gridShareText(share)}.</p>
+  <p data-figure="Grid share">Share of training energy from the grid: {gridShareText(share)}.</p>
   {#if isEstimate(share.expected) || isEstimate(share.past)}<p class="muted small">{ESTIMATE_NOTE}</p>{/if}
 </div>

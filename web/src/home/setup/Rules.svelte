@@ -33,7 +33,7 @@
 </div>
 <div class="group">
   <h2>Price</h2>
-  <NumberField label="Asking price" unit="credits per hour" min={0} max={1_000_000} hint="A community that rents out your machine pays this in its own credits. A run that you join by link pays nothing." bind:value={form.pricePerHour} />
+  <NumberField label="Asking price" unit="credits per hour" min={0} max={1_000_000} hint="A community that rents out your machine pays this in its own credits. One person’s training run pays nothing." bind:value={form.pricePerHour} />
   {#if form.tariff === 'other'}
     <p class="muted">Your electricity tariff is set in site.yaml.</p>
   {:else}

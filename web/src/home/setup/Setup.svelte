@@ -23,7 +23,7 @@
     { name: 'Solar', title: 'Panels and battery', about: 'Your installer’s documents or your inverter’s app list these values.', Fields: Equipment },
     { name: 'Meter', title: 'Connect a meter', about: 'With a meter, training follows your real surplus. Without one, it follows an estimate, and takes much more from the grid.', Fields: Meters },
     { name: 'Machine', title: 'This machine', about: 'Your own programs come first, and you can pause training at any time.', Fields: Machine },
-    { name: 'Rules', title: 'Quiet hours and price', about: 'These rules apply in every mode.', Fields: Rules },
+    { name: 'Rules', title: 'Quiet hours and price', about: 'These rules apply whether the machine trains on solar or on grid power.', Fields: Rules },
   ] as const;
 
   let loaded = $state.raw<SetupResponse>();

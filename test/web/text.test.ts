@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { IslandView } from '../../src/api-schemas/islands.ts';
 import type { RunLine } from '../../src/api-schemas/runs.ts';
-import { describeIsland, describeRuns, trafficText } from '../../web/src/data/text.ts';
+import { describeIsland, describeRuns, solarModeNote, trafficText } from '../../web/src/data/text.ts';
 
 const island = (state: string, reason: string) =>
   describeIsland({ island: 'attic', standing: { state, reason }, share: 0.5, step: 1_200 } as IslandView);
@@ -39,4 +39,11 @@ it('traffic is called less, equal or more than that of data-parallel training', 
   expect(trafficText(10, 1_000)).toMatch(/^100× less/);
   expect(trafficText(100, 110)).toMatch(/^About as much/);
   expect(trafficText(284, 58.6)).toMatch(/^5× more/);
+});
+
+it('gives the grid share of a solar mode, once a source is known', () => {
+  const note = (pv: number, battery: number, grid: number) =>
+    solarModeNote({ computeWh: { pv, battery, grid, unallocated: 50 } });
+  expect(note(100, 50, 50)).toContain('it has supplied 25 % of');
+  expect(note(0, 0, 0)).toMatch(/^This mode can draw on the grid[^%]*$/);
 });

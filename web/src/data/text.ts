@@ -120,3 +120,10 @@ export function trafficText(bytes: number, dataParallelBytes: number): string {
 /** A time in the future: the time of day if it is today, and otherwise with its date. */
 export const upcomingTime = (atS: number, nowMs = Date.now()): string =>
   new Date(1_000 * atS).toDateString() === new Date(nowMs).toDateString() ? clockOf(atS) : dateOf(atS);
+
+/** The grid share beside a solar mode. It omits energy of unknown source, which includes what is not yet reported. */
+export function solarModeNote({ computeWh: { pv, battery, grid } }: Pick<IslandView['energy'], 'computeWh'>): string {
+  const knownWh = pv + battery + grid;
+  const past = knownWh > 0 ? ` In this run, it has supplied ${shareText(grid / knownWh)} of the island’s energy.` : '';
+  return `This mode can draw on the grid, especially without a meter.${past} The provider’s page shows the expected share.`;
+}

@@ -80,7 +80,7 @@
         {/if}
       </div>
     {/if}
-    {#if island.mode !== null}<Mode run={name} island={id} mode={island.mode} may={island.may.includes('mode')} changed={refresh} />{/if}
+    {#if island.mode !== null}<Mode run={name} island={id} mode={island.mode} energy={island.energy} may={island.may.includes('mode')} changed={refresh} />{/if}
   </div>
   <Figures {figures} />
   <section>

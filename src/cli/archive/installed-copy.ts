@@ -157,7 +157,7 @@ export async function updateCopy(source: string, state: string, say: (sentence: 
     if (damaged !== undefined) throw incomplete(source, damaged);
     // The owner has approved this app. macOS would ask again for each library in it, where no dialog can appear.
     if (process.platform === 'darwin') spawnSync('/usr/bin/xattr', ['-dr', 'com.apple.quarantine', next]);
-    if (existsSync(copy)) say('Stopping the previous version. A tenant gets up to a minute of notice …');
+    if (existsSync(copy)) say('Stopping the previous version. This can take a minute …');
     await stopPrograms(state, say);
     if (existsSync(copy)) await renameWhenFree(copy, previous);
     await renameWhenFree(next, copy);

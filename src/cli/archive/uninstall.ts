@@ -55,7 +55,7 @@ const holdsFiles = (folder: string): boolean =>
 export async function uninstall(environment: NodeJS.ProcessEnv): Promise<string> {
   const state = path.resolve(stateFolder(environment));
   const warnings = await withLauncherLock(state, async () => {
-    tell('Stopping Heliotrope. A tenant gets up to a minute of notice …');
+    tell('Stopping Heliotrope. This can take a minute …');
     await stopPrograms(state, tell);
     // Both refuse while an island that was started in a terminal is running.
     const said = [heliotrope(['pytorch', 'remove'], environment), heliotrope(['provide', '--uninstall'], environment)];

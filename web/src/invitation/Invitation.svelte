@@ -4,7 +4,7 @@
   import type { CommunityInfo } from '../../../src/api-schemas/community.ts';
   import type { InvitationState } from '../../../src/api-schemas/machines.ts';
   import { INVITATION_REFUSALS } from '../../../src/market/core/model/machines.ts';
-  import { get, postJson } from '../data/api.ts';
+  import { get, postJson, request } from '../data/api.ts';
   import Command from '../design/Command.svelte';
   import Icon from '../design/Icon.svelte';
   import Logo from '../design/Logo.svelte';
@@ -24,11 +24,17 @@
     return platformOf({ userAgent, maxTouchPoints, architecture: hints?.architecture });
   }
 
+  /** The server hashes a new archive before it answers, which can outlast the usual timeout on a busy machine. */
+  const ARCHIVES_TIMEOUT_MS = 300_000;
+  async function listArchives(): Promise<ArchiveView[]> {
+    return (await request('/v1/archives', { signal: AbortSignal.timeout(ARCHIVES_TIMEOUT_MS) })).json();
+  }
+
   const load = () =>
     Promise.all([
       get<CommunityInfo>('/v1/community'),
       postJson<{ state: InvitationState }>('/v1/market/invitation', { code: code.slice(0, 200) }),
-      get<ArchiveView[]>('/v1/archives'),
+      listArchives(),
       detectPlatform(),
     ]);
 </script>

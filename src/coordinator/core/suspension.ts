@@ -50,7 +50,9 @@ export function mayBeRenamed(island: Island, earlier: Island, faultIndex = Numbe
 }
 
 /** The loss of the island's latest training step; undefined if it reports none that can be compared by its ratio. */
-export function trainingLossOf({ progress }: Island): number | undefined {
+export function trainingLossOf({ progress, role }: Island): number | undefined {
+  // The policy loss of reinforcement learning varies around zero, and says nothing about the model.
+  if (role !== undefined) return undefined;
   const loss = progress && reportedLoss(progress);
   return loss !== null && loss > 0 ? loss : undefined;
 }

@@ -17,7 +17,7 @@ export function pretrainingChart(title: string, islands: History, baseline: Hist
   });
   const series = [
     curve('Islands that come and go', COLORS.islands, islands),
-    { ...curve('One machine, learning rate tuned on a narrower model', COLORS.baseline, baseline), dashed: true },
+    { ...curve('One machine with a tuned learning rate', COLORS.baseline, baseline), dashed: true },
   ];
   const yMax = MAX_LOSS_RATIO * baseline.validations.at(-1)![1];
   const axes = { title, xLabel: 'Merged tokens, millions', yLabel: 'Validation loss', yMax };

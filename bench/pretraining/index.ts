@@ -1,11 +1,11 @@
 /**
- * An open pretraining run with real processes, against one machine that trains on the same tokens. Every run is kept
- * under `.heliotrope/bench`, so an interrupted benchmark resumes at the same commit.
+ * An open pretraining run with real processes, against the best of several runs of one machine on the same tokens. The
+ * runs train in turn and are kept under `.heliotrope/bench`, so an interrupted benchmark resumes at the same commit.
  */
 import { execFileSync } from 'node:child_process';
 import { readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { resolveRunFile, storedJobOf } from '../../src/config/run-file.ts';
+import { storedJobOf } from '../../src/config/run-file.ts';
 import { loadFolderTokenizer } from '../../src/ml/models/tokenizer-files.ts';
 import { readSummary } from '../../src/run-folder/summary-file.ts';
 import { ENTRY } from '../../src/util/cli-entry.ts';
@@ -14,8 +14,8 @@ import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { commitOf } from '../common/figure-cache.ts';
 import type { Figure } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
+import { searchRate } from '../common/search-rate.ts';
 import { type BenchOptions, runSections, type Section } from '../common/sections.ts';
-import { type Tuning, tune } from '../scaling/search.ts';
 import { shardedMemory } from '../sharding/memory.ts';
 import { tenBillionTraced } from '../sharding/trace.ts';
 import { compareRows, mergedRows, readActivity, trainedRows } from './audit.ts';
@@ -25,14 +25,14 @@ import { historyOf } from './history.ts';
 import { activityFileIn, islandName, runFolderIn, trainOpenRun } from './open-run.ts';
 import { tinyGap } from './tiny-gap.ts';
 import {
+  BASELINE_BATCH_SIZE,
   BATCH_SIZE,
+  baselineRunFileOf,
+  type Fleet,
   FULL,
-  meanIslandsOf,
   ONE_MACHINE,
   runFileOf,
   SHORT,
-  type Training,
-  transferRates,
   VOLUNTEERS,
 } from './workload.ts';
 
@@ -40,6 +40,8 @@ const HOME = path.join(PACKAGE_FOLDER, '.heliotrope', 'bench', 'pretraining');
 const CORPUS = path.join(HOME, 'corpus');
 const [MAX_GAP_PERCENT, MIN_GOODPUT_PERCENT] = [2, 95];
 const [MIN_PARAMETERS, MIN_TOKENS] = [10e6, 5e6];
+/** One machine's larger batch tolerates a higher learning rate than the islands' default. */
+const FIRST_RATE_FACTOR = 4;
 
 const SECTIONS: readonly Section[] = [
   { id: 'sharded-memory', figures: () => shardedMemory(requirePyTorch()) },
@@ -59,38 +61,35 @@ export const pretraining = (options: BenchOptions): Promise<boolean> => runSecti
 async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[]> {
   const workload = short ? SHORT : FULL;
   const { rows, sequenceLength } = workload;
+  const tokens = rows * sequenceLength;
   const commit = commitOf();
   const home = path.join(HOME, `${short ? 'short' : 'full'}-${commit?.slice(0, 8) ?? 'uncommitted'}`);
-  if (commit === undefined) rmSync(home, { recursive: true, force: true });
+  if (commit === undefined) {
+    console.error('The sources have uncommitted changes, so no run is reused or resumed.');
+    rmSync(home, { recursive: true, force: true });
+  }
   await prepareCorpus(CORPUS);
-  const train = async (name: string, training: Training, model = workload.model): Promise<string> => {
+  const train = async (name: string, runFile: object, fleet: Fleet, minStepMs = 0): Promise<string> => {
     const folder = path.join(home, name);
-    const isAlone = training.islands === 1;
     console.error(`  ${folder}`);
-    await trainOpenRun({
-      ...{ folder, runFile: runFileOf({ ...workload, model }, CORPUS, training), tokens: rows * sequenceLength },
-      ...{ fleet: isAlone ? ONE_MACHINE : VOLUNTEERS, minStepMs: isAlone ? 0 : workload.minStepMs },
-    });
+    await trainOpenRun({ folder, runFile, tokens, fleet, minStepMs });
     return folder;
   };
-  const volunteers = { islands: VOLUNTEERS.stages[0]!.present.length, batchSize: BATCH_SIZE };
-  const runFile = runFileOf(workload, CORPUS, volunteers);
-  const start = {
-    learningRate: resolveRunFile(JSON.stringify(runFile), path.join(home, 'run.yaml'), home).inner.rate,
-    batchSize: Math.floor(meanIslandsOf(VOLUNTEERS) * BATCH_SIZE),
-  };
-  const trainBaseline = async (): Promise<{ readonly tuned: Training; readonly alone: string }> => {
-    const trial = async (tuning: Tuning): Promise<string> =>
-      runFolderIn(await train(`tuning-${tuning.learningRate}`, { ...tuning, islands: 1 }, workload.tuningModel));
-    const lossOf = async (tuning: Tuning): Promise<number> => readSummary(await trial(tuning))!.validationLoss.after!;
-    const best = await tune(start, lossOf, () => false);
-    const tuned = { ...best, ...transferRates(workload, storedJobOf(await trial(best)).inner), islands: 1 };
-    // Micro-batches of two sequences fit the CPU's cache, and give the same gradient.
-    return { tuned, alone: await train('baseline', { ...tuned, microBatches: tuned.batchSize / 2 }) };
-  };
 
-  // No figure is a time, so the baseline may use the CPU while slow islands sleep.
-  const [open, { tuned, alone }] = await Promise.all([train('islands', volunteers), trainBaseline()]);
+  // Rounds follow measured speeds, so nothing else may train beside the islands.
+  const runFile = runFileOf(workload, CORPUS, { islands: VOLUNTEERS.stages[0]!.present.length, batchSize: BATCH_SIZE });
+  const open = await train('islands', runFile, VOLUNTEERS, workload.minStepMs);
+  const defaults = storedJobOf(runFolderIn(open)).inner;
+  // Each trial is a complete run of the same model, because narrower models and shorter runs favor other rates.
+  const trials = await searchRate(FIRST_RATE_FACTOR * defaults.rate, async (rate) => {
+    const baseline = baselineRunFileOf(workload, CORPUS, { learningRate: rate, adamLearningRate: defaults.adamRate });
+    const folder = await train(`baseline-${rate}`, baseline, ONE_MACHINE);
+    const validationLoss = lossOn('validation', folder, sequenceLength);
+    console.error(`  validation loss at learning rate ${rate}: ${validationLoss.toFixed(4)}`);
+    return { rate, validationLoss, folder };
+  });
+  const { folder: alone, rate: tunedRate } = trials[0]!;
+
   const history = await historyOf(runFolderIn(open));
   const rounds = history.merges.flatMap((merge) => merge.rounds);
   const meanIslands = history.merges.reduce(
@@ -109,10 +108,9 @@ async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[
   const merged = mergedRows(activity, rounds);
   const { repeated, skipped } = compareRows(merged, planned);
   const goodput = (100 * merged.length) / [...activity.values()].flatMap(trainedRows).length;
-  const [ours, theirs] = [open, alone].map((folder) => testLoss(folder, sequenceLength)) as [number, number];
+  const [ours, theirs] = [open, alone].map((folder) => lossOn('test', folder, sequenceLength)) as [number, number];
   const gap = 100 * (ours / theirs - 1);
   const { parameters } = readSummary(runFolderIn(open))!;
-  const tokens = rows * sequenceLength;
   const distinct = Math.min(tokens, distinctTokens(open, runFile, tokens));
 
   const chart = short ? path.join(home, 'pretraining.svg') : path.join(PACKAGE_FOLDER, 'docs/images/pretraining.svg');
@@ -134,7 +132,7 @@ async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[
       '%',
       `≤ ${MAX_GAP_PERCENT}`,
       gap <= MAX_GAP_PERCENT,
-      `${ours.toFixed(4)} against ${theirs.toFixed(4)} at learning rate ${tuned.learningRate} (default: ${start.learningRate}) and batch size ${tuned.batchSize} (islands' mean: ${(meanIslands * BATCH_SIZE).toFixed(1)}); one seed`,
+      `${ours.toFixed(4)} against ${theirs.toFixed(4)} at learning rate ${tunedRate} (islands: ${defaults.rate}) and batch size ${BASELINE_BATCH_SIZE} (islands' mean: ${(meanIslands * BATCH_SIZE).toFixed(1)}); one seed`,
     ),
     figure(
       'goodput',
@@ -152,12 +150,16 @@ async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[
       repeated + skipped === 0,
       `${repeated} sequences merged twice and ${skipped} skipped, compared with the baseline's`,
     ),
+    ...trials.map(({ rate, validationLoss }) => ({
+      ...{ id: `pretraining.baseline.validation-loss.${rate}`, value: validationLoss, unit: 'nats/token' },
+      ...{ target: null, met: null, note: `AdamW at ${defaults.adamRate}, as on the islands` },
+    })),
   ];
 }
 
-/** The loss on the test files of both sources, which no run has read. */
-function testLoss(folder: string, sequenceLength: number): number {
-  const data = SOURCES.flatMap((source) => ['--data', fileOf(CORPUS, source, 'test')]);
+/** The loss of a saved model on the held-out files of both sources. No run has read the test files. */
+function lossOn(split: 'validation' | 'test', folder: string, sequenceLength: number): number {
+  const data = SOURCES.flatMap((source) => ['--data', fileOf(CORPUS, source, split)]);
   const flags = ['--sequence-length', String(sequenceLength), '--tokens', '1000000', '--json'];
   const args = ['--disable-warning=ExperimentalWarning', ENTRY, 'eval', runFolderIn(folder), ...data, ...flags];
   return (JSON.parse(execFileSync(process.execPath, args, { encoding: 'utf8' })) as { loss: number }).loss;

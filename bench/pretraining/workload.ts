@@ -10,8 +10,6 @@ interface Model {
 
 export interface Workload {
   readonly model: Model;
-  /** A smaller model, on which the baseline's learning rate is tuned with the same steps and batch size. */
-  readonly tuningModel: Model;
   readonly sequenceLength: number;
   /** Sequences of all islands together. */
   readonly rows: number;
@@ -24,12 +22,10 @@ export const BATCH_SIZE = 8;
 
 export const FULL: Workload = {
   model: { layers: 4, hiddenSize: 320, heads: 5, vocabularySize: 8_192 },
-  tuningModel: { layers: 2, hiddenSize: 64, heads: 1, vocabularySize: 1_024 },
   ...{ sequenceLength: 256, rows: 19_584, minStepMs: 0 },
 };
 export const SHORT: Workload = {
   model: { layers: 1, hiddenSize: 64, heads: 2, vocabularySize: 512 },
-  tuningModel: { layers: 1, hiddenSize: 32, heads: 1, vocabularySize: 512 },
   ...{ sequenceLength: 32, rows: 12_800, minStepMs: 150 },
 };
 
@@ -80,42 +76,26 @@ export const VOLUNTEERS: Fleet = {
   threads: 1,
 };
 
-/** The islands that the stages plan, as a mean over the run's tokens. */
-export const meanIslandsOf = ({ stages }: Fleet): number =>
-  stages.reduce((sum, { from, present }, i) => sum + present.length * ((stages[i + 1]?.from ?? 1) - from), 0);
+/** The islands' global batch, as a mean over the run's tokens. */
+export const BASELINE_BATCH_SIZE = Math.floor(
+  BATCH_SIZE *
+    VOLUNTEERS.stages.reduce(
+      (sum, { from, present }, i, all) => sum + present.length * ((all[i + 1]?.from ?? 1) - from),
+      0,
+    ),
+);
 
 export const ONE_MACHINE: Fleet = { islands: [{ slowdown: 1 }], stages: [{ from: 0, present: [0] }] };
 
-export interface Training {
+interface Training {
   readonly islands: number;
   readonly batchSize: number;
   /** Default: the product's. */
-  readonly learningRate?: number;
-  readonly adamLearningRate?: number;
-  readonly microBatches?: number;
-}
-
-/** Up to this width, Muon's best learning rate falls with the square root of the width (`inner-defaults.ts`). */
-const NARROW = 128;
-
-/**
- * Carries learning rates over from the tuning model to the full one. AdamW's rate for the output layer is inversely
- * proportional to the width (μP, Yang et al., arXiv 2203.03466, table 3).
- */
-export function transferRates(
-  { model, tuningModel }: Workload,
-  { rate, adamRate }: { readonly rate: number; readonly adamRate: number },
-): Required<Pick<Training, 'learningRate' | 'adamLearningRate'>> {
-  const [from, to] = [tuningModel.hiddenSize, model.hiddenSize];
-  const twoDigits = (value: number): number => Number(value.toPrecision(2));
-  return {
-    learningRate: twoDigits(rate * Math.sqrt(Math.min(from, NARROW) / Math.min(to, NARROW))),
-    adamLearningRate: twoDigits((adamRate * from) / to),
-  };
+  readonly inner?: object;
 }
 
 /** The run anneals on more speeches in its last fifth, as the learning rate decays. It sets no `outer` key. */
-export function runFileOf(workload: Workload, corpus: string, { islands, batchSize, ...inner }: Training) {
+export function runFileOf(workload: Workload, corpus: string, { islands, batchSize, inner }: Training) {
   const { rows, sequenceLength } = workload;
   const { vocabularySize, ...size } = workload.model;
   const model = { ...size, tieEmbeddings: false };
@@ -132,4 +112,16 @@ export function runFileOf(workload: Workload, corpus: string, { islands, batchSi
     inner: { schedule: 'wsd', ...inner },
     stop: { totalSteps: Math.ceil(rows / batchSize) },
   };
+}
+
+/** One machine. A trial whose learning rate is too high trains to its end, and is ranked by its loss. */
+export function baselineRunFileOf(
+  workload: Workload,
+  corpus: string,
+  rates: { readonly learningRate: number; readonly adamLearningRate: number },
+): object {
+  // Micro-batches of two sequences fit the CPU's cache, and give the same gradient.
+  const inner = { ...rates, microBatches: BASELINE_BATCH_SIZE / 2 };
+  const runFile = runFileOf(workload, corpus, { islands: 1, batchSize: BASELINE_BATCH_SIZE, inner });
+  return { ...runFile, stop: { ...runFile.stop, divergence: false } };
 }

@@ -16,6 +16,7 @@ import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { fastestCpuPrecision } from '../common/cpu-precision.ts';
 import { type Figure, median } from '../common/figures.ts';
 import { findPyTorch } from '../common/pytorch.ts';
+import { searchRate } from '../common/search-rate.ts';
 import { type BenchOptions, runSections } from '../common/sections.ts';
 import { pythonWithTrl } from '../rl/programs.ts';
 import { sourceVersion, stored } from './cache.ts';
@@ -33,10 +34,11 @@ import {
   type Training,
   timeToLoss,
 } from './report.ts';
-import { FIRST_RATE, searchRate } from './search-rate.ts';
 
 /** Heliotrope's defaults, which TRL is given. */
 const SHARED = { rank: 8, alpha: 16, epochs: 3, batch: 8 };
+/** TRL's first learning rate. */
+const FIRST_RATE = 0.002;
 
 /** The learning rate of longer runs, with which the other settings were chosen. */
 const REFERENCE = { inner: { learningRate: 0.005 } };
@@ -80,7 +82,7 @@ async function compareWithTrl(setup: Setup, short: boolean): Promise<readonly Fi
     const run = await script<Training>(python, 'baseline', settings);
     return { ...run, rate, validationLoss: bestOf(run).loss };
   };
-  const trials = short ? [await trial(FIRST_RATE)] : await searchRate(trial);
+  const trials = short ? [await trial(FIRST_RATE)] : await searchRate(FIRST_RATE, trial);
   const trl = trials[0]!;
   const ours = await trainAndValidate(setup, 'defaults', {});
   if (ours.trained !== trl.trained)

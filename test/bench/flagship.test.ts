@@ -1,15 +1,15 @@
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { searchRate } from '../../bench/common/search-rate.ts';
 import type { Outcome } from '../../bench/flagship/islands.ts';
 import { changingFigure, handOverFigures } from '../../bench/flagship/report.ts';
-import { searchRate } from '../../bench/sft/search-rate.ts';
 import { readTask } from '../../src/data/tasks/read-task.ts';
 import type { ChoiceTask } from '../../src/data/tasks/task.ts';
 import { readJsonRecords } from '../../src/data/tasks/task-records.ts';
 
 describe('the fine-tuning benchmarks', () => {
   it.each([0.0005, 0.002, 0.008])('tunes the baseline until the best rate, %f, has worse neighbors', async (best) => {
-    const trials = await searchRate(async (rate) => ({ rate, validationLoss: Math.abs(Math.log(rate / best)) }));
+    const trials = await searchRate(0.002, async (rate) => ({ rate, validationLoss: Math.abs(Math.log(rate / best)) }));
     expect(trials[0]!.rate).toBe(best);
     expect(trials.map(({ rate }) => rate)).toEqual(expect.arrayContaining([best / 2, best * 2]));
   });

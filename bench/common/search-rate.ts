@@ -1,15 +1,16 @@
-export const FIRST_RATE = 0.002;
 const MAX_TRIALS = 6;
 
 /**
- * Halves or doubles the learning rate until both neighbors of the best one have a higher validation loss.
+ * Halves or doubles the learning rate until both neighbors of the best one have a higher validation loss. That takes
+ * three trials if `firstRate` or its half is the best, and one more for each further factor of two.
  * @returns all trials, best first
  */
 export async function searchRate<T extends { readonly rate: number; readonly validationLoss: number }>(
+  firstRate: number,
   train: (rate: number) => Promise<T>,
 ): Promise<readonly T[]> {
   const trials: T[] = [];
-  for (let rate: number | undefined = FIRST_RATE; rate !== undefined; ) {
+  for (let rate: number | undefined = firstRate; rate !== undefined; ) {
     if (trials.length === MAX_TRIALS) throw new Error(`no best learning rate was found in ${MAX_TRIALS} trials`);
     trials.push(await train(rate));
     const best = trials.sort((a, b) => a.validationLoss - b.validationLoss)[0]!.rate;

@@ -94,6 +94,12 @@ function removeOthers(folder: string, kept: ReadonlySet<string>): void {
     if ((name === SINGLE || SHARD.test(name)) && !kept.has(name)) rmSync(path.join(folder, name), { force: true });
 }
 
+/** Removes a folder's weight files and their index. */
+export function removeShards(folder: string): void {
+  rmSync(path.join(folder, INDEX), { force: true });
+  removeOthers(folder, new Set());
+}
+
 /** Lists a folder's weight files. @throws HelioError HELIO-3001 if the index names a path outside the folder */
 export function weightFiles(folder: string): readonly string[] {
   const index = path.join(folder, INDEX);

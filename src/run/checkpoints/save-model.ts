@@ -1,4 +1,3 @@
-import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { baseMetadata, requireSameBase } from '../../config/model-chain.ts';
 import { writeRunFile } from '../../config/run-file.ts';
@@ -12,7 +11,7 @@ import { inOriginalUnits } from '../../ml/models/mlp.ts';
 import { isLanguage, loraOf, parametersOf } from '../../ml/models/model.ts';
 import { originOf } from '../../ml/models/origin.ts';
 import type { BaseStorage } from '../../ml/models/quantization.ts';
-import { savedWeightBytes, totalBytes, weightFiles } from '../../ml/models/shards.ts';
+import { removeShards, savedWeightBytes, totalBytes } from '../../ml/models/shards.ts';
 import { saveTokenizer, tokenIdsOf } from '../../ml/models/tokenizer-files.ts';
 import { type ParameterArrays, trainable } from '../../ml/tensor/parameters.ts';
 import { inMemory, joinArrays, LazyArrays } from '../../ml/tensor/tensor-source.ts';
@@ -118,7 +117,7 @@ export function* savingTrained(
     // A large base is read for minutes, during which it may be written to.
     if (mustMatchBase) requireSameBase(job, prepared.dataFolder);
   } catch (error) {
-    for (const file of weightFiles(folder)) rmSync(file, { force: true });
+    removeShards(folder);
     throw error;
   }
 }

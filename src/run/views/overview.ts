@@ -19,7 +19,6 @@ import type { RunSource } from './run-source.ts';
 import { isSingleMachine } from './single-machine.ts';
 
 /** Number of validation losses in a sparkline. */
-
 const SPARKLINE_POINTS = 40;
 
 export async function lineOf(source: RunSource): Promise<RunLine> {

@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { loadWeights, openWeights, saveWeights } from '../../../src/ml/models/hugging-face.ts';
+import { removeShards } from '../../../src/ml/models/shards.ts';
 import { openSafetensors } from '../../../src/ml/tensor/safetensors-file.ts';
 import { FIXTURES } from './reference.ts';
 
@@ -61,6 +62,13 @@ describe('sharded weights', () => {
     saveWeights(folder, changed, undefined, 3_000);
     expect(weights(folder)).not.toContain('model.safetensors');
     expect(loadWeights(folder)).toEqual(changed);
+  });
+
+  it('are removed with their index', () => {
+    const folder = temporary();
+    saveWeights(folder, saved, undefined, 1_000);
+    removeShards(folder);
+    expect(readdirSync(folder)).toEqual(['config.json']);
   });
 
   it('can be saved over the files that they are read from', () => {

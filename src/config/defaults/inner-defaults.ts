@@ -133,7 +133,7 @@ const MAX_GAIN_ISLANDS = 8;
 /**
  * Inner settings that allow for the outer optimizer (docs/design/decisions.md, "Default rule").
  * Lower learning rates with less momentum suit a tiny model better, but the best rates of its small batch need not
- * hold for larger ones (docs/results/training.md).
+ * hold for larger ones.
  */
 function pretrainingDefaults({ islands, model }: RunFile, rate: number) {
   return {

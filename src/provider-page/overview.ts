@@ -8,6 +8,7 @@ import { readSourceFailures } from '../energy/sources/source-failures.ts';
 import { pricesSchema } from '../market/core/matching/pricing.ts';
 import type { ExplainedStatus } from '../protocol/status.ts';
 import { readOverride } from '../provider/inputs/manual-override.ts';
+import { measures } from '../provider/inputs/metered-quantities.ts';
 import { activityOf } from '../provider/overview/activity.ts';
 import { localDate } from '../provider/overview/daily-counts.ts';
 import { marketProblemOf, type PowerFlow } from '../provider/overview/live.ts';
@@ -56,7 +57,8 @@ export class OverviewReader {
     this.#gridEstimate = site.solar && new GridEstimate(site);
     const obstacles = modeObstacles(site);
     // A site file may name this mode without a meter, but it then trains as mode sun does.
-    const unmetered = hasMeter(site) ? null : 'no meter reports the charge of the battery.';
+    const unmetered =
+      hasMeter(site) || measures(site, 'battery-charge') ? null : 'no meter reports the charge of the battery.';
     this.#obstacles = { ...obstacles, 'sun-and-battery': obstacles['sun-and-battery'] ?? unmetered };
   }
 
@@ -66,7 +68,7 @@ export class OverviewReader {
     const date = localDate(nowMs, timeZone);
     const now = status ?? observed;
     const flow = now?.flow ?? null;
-    // A plug on the machine or an inverter alone does not show the household's load. At night, a meter may sleep.
+    // An inverter may lack the grid meter that its template provides for. At night, a meter may sleep.
     const isMetered =
       flow?.solar?.powerW && hasMeter(site)
         ? flow.grid?.isMeasured !== false || flow.home?.isMeasured === true

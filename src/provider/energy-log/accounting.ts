@@ -26,6 +26,7 @@ import { homeOf } from '../../energy/site/home.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import type { GovernedSpan } from '../../island/features/energy/governor.ts';
 import type { Quantity } from '../../meters/index.ts';
+import { showsSurplus } from '../inputs/metered-quantities.ts';
 import type { SavedBattery } from './battery-account.ts';
 import { estimatedSplit, hasEstimatedSplit, withGridWh } from './forecast-error.ts';
 
@@ -179,10 +180,9 @@ export class SiteEnergyAccounting {
 
   /** Whether an error of the forecast can change how much of the energy comes from the grid. */
   #restsOnForecast({ power, isGridConnected }: SiteNow): boolean {
-    const has = (quantity: Quantity): boolean => this.#inputs.measured(quantity) !== undefined;
     const { solar, battery } = this.#site;
     if (solar === undefined || !isGridConnected || (power.pvW === 0 && battery === undefined)) return false;
-    return !has('grid-power') && !(has('pv-power') && has('load-power'));
+    return !showsSurplus((quantity) => this.#inputs.measured(quantity) !== undefined);
   }
 
   /** Measured energy flows, only if all of the home's are metered. A subset cannot attribute energy to sources. */

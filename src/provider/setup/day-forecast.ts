@@ -8,6 +8,7 @@ import { gridShareOf, type Share } from '../overview/grid-share.ts';
 import {
   assumedCloudFactor,
   hasMeter,
+  isBatteryEstimated,
   type SiteSimulation,
   SLOT_MS,
   type Slot,
@@ -85,9 +86,15 @@ export function whyNot({ best }: SiteSimulation, site: Site): string {
   if (standing.reason !== 'no-sun') return (standing.next?.what ?? standing.reason).replace(/\.$/, '');
   if (pvW < 1) return 'the panels produce nothing at this location and time of year';
   const neededW = minTrainPowerW(site.machine);
-  const rest = hasMeter(site) ? ', the rest charges the battery' : ', the battery has no meter and may need the rest';
-  const battery = site.battery !== undefined && pvW - loadW >= neededW ? rest : '';
-  const remedy = battery !== '' && !hasMeter(site) ? '. With a meter, training can start once the battery is full' : '';
+  const [battery, remedy] =
+    site.battery === undefined || pvW - loadW < neededW
+      ? ['', '']
+      : isBatteryEstimated(site)
+        ? [
+            ', the battery has no meter and may need the rest',
+            '. With a meter, training can start once the battery is full',
+          ]
+        : [', the rest charges the battery', ''];
   return `at best (${clockTime(atMs, site.location.timeZone)}) the panels produce ${watts(pvW)}, the household uses ${watts(loadW)}${battery}, and training needs ${watts(neededW)} of surplus${remedy}`;
 }
 

@@ -5,6 +5,7 @@ import { assumedCloudFactor, assumedWeather, modelledPvW, plantOf, type WeatherA
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { type HomeSpan, SimulatedHome } from '../../simulate/homes/home.ts';
 import { WORLD_AVERAGE_G_PER_KWH } from '../../util/carbon.ts';
+import { measures, showsSurplus } from '../inputs/metered-quantities.ts';
 
 const MINUTE_MS = 60_000;
 export const STEP_MS = 2 * MINUTE_MS;
@@ -42,21 +43,26 @@ export { assumedCloudFactor };
 export const assumedIntensity = ({ grid: { intensity } }: Site): number =>
   intensity.kind === 'constant' ? intensity.gPerKWh : WORLD_AVERAGE_G_PER_KWH;
 
-/** Whether any device measures the home. Otherwise the policy follows estimates. */
-export const hasMeter = ({ meters, evcc }: Site): boolean => meters.length > 0 || evcc !== undefined;
+/** Whether meters show the home's solar surplus. Otherwise the policy follows estimates. */
+export const hasMeter = (site: Site): boolean => showsSurplus((quantity) => measures(site, quantity));
 
-/** What the policy knows without a meter: estimates of solar power, household load and the battery. */
+/** Whether the policy estimates the battery's power, as in `MeasuredSite`. */
+export const isBatteryEstimated = (site: Site): boolean =>
+  site.battery !== undefined && !measures(site, 'grid-power') && !measures(site, 'battery-power');
+
+/** The policy's view of a home whose battery it estimates. */
 function unmetered(site: Site, weatherAt: WeatherAt): (actual: SiteNow, nowMs: number) => SiteNow {
   const plant = plantOf(site);
   // The simulation has no weather service, so its margin is that of a constant cloud factor.
   const weather = { kind: 'clear-sky', cloudFactor: assumedCloudFactor(site) } as const;
   const battery = new BatteryEstimate({ ...site, weather }, (atMs) => plant && modelledPvW(plant, weatherAt, atMs));
-  return ({ power: { pvW = 0, loadW = 0, computeW }, ...now }, nowMs) => ({
-    ...now,
-    power: { pvW, loadW, computeW },
-    batteryPercent: undefined,
-    estimatedBattery: battery.at(nowMs, { pvW, loadW, computeW: computeW > site.machine.idleW ? computeW : 0 }),
-  });
+  const [isPvMeasured, isChargeMeasured] = [measures(site, 'pv-power'), measures(site, 'battery-charge')];
+  return ({ power: { pvW = 0, loadW = 0, computeW }, ...now }, nowMs) => {
+    const batteryPercent = isChargeMeasured ? now.batteryPercent : undefined;
+    const powers = { pvW, loadW, computeW: computeW > site.machine.idleW ? computeW : 0, isPvMeasured };
+    const estimatedBattery = battery.at(nowMs, powers, batteryPercent);
+    return { ...now, power: { pvW, loadW, computeW }, batteryPercent, estimatedBattery };
+  };
 }
 
 /**
@@ -82,7 +88,7 @@ export function simulateSite(site: Site, fromMs: number, toMs: number): SiteSimu
   }[] = [];
   const computeWh = { pv: 0, battery: 0, grid: 0 };
   let seen: HomeSpan | undefined;
-  const estimate = site.battery === undefined || hasMeter(site) ? undefined : unmetered(site, around.weatherAt);
+  const estimate = isBatteryEstimated(site) ? unmetered(site, around.weatherAt) : undefined;
   // Training on spare solar power starts before the battery is full, and then slows its charging.
   const wired = estimate === undefined ? site : { ...site, policy: { ...site.policy, batteryFirst: false } };
   const home = new SimulatedHome(wired, startMs, around, (span) => {

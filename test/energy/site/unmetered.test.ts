@@ -7,7 +7,8 @@ import { type Site, type SiteFile, siteSchema } from '../../../src/energy/site/s
 import { assumedWeather, modelledPvW, plantOf, pvForecast } from '../../../src/energy/site/solar.ts';
 import { MeterSet } from '../../../src/meters/index.ts';
 import { MeasuredSite } from '../../../src/provider/inputs/measured-site.ts';
-import { simulateSite } from '../../../src/provider/setup/simulate-site.ts';
+import { expectedSlots } from '../../../src/provider/setup/day-forecast.ts';
+import { type Slot, simulateSite } from '../../../src/provider/setup/simulate-site.ts';
 import { SimulatedHome } from '../../../src/simulate/homes/home.ts';
 
 /** Homes in Munich without a meter. The truth is a simulated home whose sun and load differ from the site file's. */
@@ -141,5 +142,32 @@ describe('the estimate of grid energy', () => {
     expect(low).toBeLessThan(mixedWh);
     expect(high).toBeGreaterThan(mixedWh);
     expect(Math.abs(mid - mixedWh) / 900).toBeLessThan(0.15);
+  });
+});
+
+describe('a home whose meters do not show its surplus', () => {
+  const host = 'meter.invalid';
+  const [plug, inverter] = [
+    { template: 'shelly-plug', host },
+    { template: 'opendtu', host },
+  ];
+  const slotsOf = (meters: SiteFile['meters'], change: Partial<SiteFile> = { battery: undefined }) => {
+    const site = siteWith({ ...change, meters });
+    return expectedSlots(site, simulateSite(site, MARCH, MARCH + DAY_MS));
+  };
+  const gridWh = (slots: readonly Slot[]): number => slots.reduce((wh, slot) => wh + slot.computeWh - slot.sunWh, 0);
+
+  it("offers the grid energy of the forecast's error, like a home without meters", () => {
+    const unmetered = gridWh(slotsOf([]));
+    for (const meter of [plug, inverter, { template: 'machine' }]) expect(gridWh(slotsOf([meter]))).toBe(unmetered);
+    for (const meters of [[{ template: 'homewizard-p1', host }], [inverter, { ...plug, quantity: 'load-power' }]])
+      expect(gridWh(slotsOf(meters))).toBeLessThan(unmetered / 10);
+  });
+
+  it('offers only the hours that its policy spares from the battery', () => {
+    expect(slotsOf([plug], {})).toEqual(slotsOf([], {}));
+    // Measured solar power needs no margin for a dull day.
+    const trained = (meters: SiteFile['meters']) => spansOf(siteWith({ meters }), JANUARY).length;
+    expect([trained([plug]), trained([inverter])]).toEqual([0, 1]);
   });
 });

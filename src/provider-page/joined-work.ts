@@ -18,7 +18,7 @@ import { ifDamaged, readRecord } from '../util/json-file.ts';
 import { lineOf } from '../util/notices.ts';
 import { sanitized } from '../util/terminal-text.ts';
 import { isRunLink, linkIn } from './invitation.ts';
-import { withoutTerminalAdvice } from './page-text.ts';
+import { lastLogOf, withoutTerminalAdvice } from './page-text.ts';
 import type { JoinedView } from './types.ts';
 
 export const joinRequestSchema = z.strictObject({
@@ -94,7 +94,7 @@ export class JoinedWork {
   #child: { readonly process: ChildProcess; readonly ended: Promise<void> } | undefined;
   #retry: NodeJS.Timeout | undefined;
   #crashes = 0;
-  /** What to do when the child, which was asked to stop, has ended. */
+  /** The action to take when the child, which was asked to stop, has ended. */
   #afterStop: 'restart' | 'forget' | undefined;
 
   constructor(options: JoinedWorkOptions) {
@@ -191,10 +191,8 @@ export class JoinedWork {
     });
     readNotices(child, (notice) => {
       say(lineOf(notice));
-      // The overview already has the policy's decisions, which would hide the island's progress.
-      if (notice.code === 'policy-decision' || notice.code === 'site-file-changed') return;
-      const message = sanitized(withoutTerminalAdvice(notice.sentence), 500);
-      if (message !== '') this.#update({ message });
+      const message = lastLogOf(notice);
+      if (message !== undefined) this.#update({ message });
     });
     const ended = new Promise<void>((resolve) =>
       child.once('close', (status) => {
@@ -236,7 +234,7 @@ export class JoinedWork {
 }
 
 /**
- * What follows the child's exit. Only the run's end, or a fault that the owner must fix, has no retry.
+ * The state and the retry after the child's exit. Only the run's end, or a fault that the owner must fix, has no retry.
  * @param result what the child printed as JSON
  * @param crashes the crashes in a row before this exit
  */

@@ -20,6 +20,8 @@ export type NoticeCode =
   | 'policy-decision'
   /** The site file was read again, whether or not it was valid. */
   | 'site-file-changed'
+  /** A provider's routine offer, bid or lease, in the market's terms. */
+  | 'market-progress'
   /** A long command has begun its next stage. */
   | 'stage'
   /** Concerns only the host's machine, such as its disk, database or keys. */

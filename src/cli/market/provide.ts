@@ -118,12 +118,13 @@ export async function provideOnMarket(
   };
   tell(
     `offered as ${site.name}: ${integer(machine.tokensPerS)} tokens/s on a small GPT-2, ${formatCredits(known.terms?.perHourMicro ?? MICRO * prices.hour)} credits per hour of training`,
+    'market-progress',
   );
-  tell(
-    known.terms === undefined
-      ? 'the energy policy and solar forecast allow no training in the next two days; the machine is offered as soon as they do'
-      : earnings(known.terms, client.about.islands),
-  );
+  if (known.terms === undefined)
+    tell(
+      'the energy policy and solar forecast allow no training in the next two days; the machine is offered as soon as they do',
+    );
+  else tell(earnings(known.terms, client.about.islands), 'market-progress');
   const parentGone = new AbortController();
   if (options.parent === true) onParentGone(() => parentGone.abort());
   const signal = AbortSignal.any([stopSignal(), parentGone.signal]);

@@ -14,6 +14,7 @@ import type { ParticipantView } from '../../../src/market/server/schema.ts';
 import { addressOfUrl, requestJson } from '../../../src/net/http-client.ts';
 import { type Identity, newIdentity, updateText } from '../../../src/protocol/identity.ts';
 import { receiptText } from '../../../src/protocol/receipts.ts';
+import { lastLogOf } from '../../../src/provider-page/page-text.ts';
 import { HelioError } from '../../../src/util/errors.ts';
 import { newRuns } from '../../host/api/fixtures.ts';
 import { hostOptions } from '../../host/host-options.ts';
@@ -47,6 +48,7 @@ async function opened(trains: Promise<void> = Promise.resolve(), missed = 0) {
   const banned = new Map<string, string>();
   const over = new AbortController();
   const said: string[] = [];
+  const onPage: (string | undefined)[] = [];
 
   const startIsland: StartIsland = ({ name, folder }) => {
     const ended = Promise.withResolvers<number>();
@@ -86,7 +88,10 @@ async function opened(trains: Promise<void> = Promise.resolve(), missed = 0) {
       rules: { noticeS: 1, validS: 60 },
       folder: path.join(runs, name),
       startIsland,
-      say: (sentence) => said.push(`${name}: ${sentence}`),
+      say(sentence, code) {
+        said.push(`${name}: ${sentence}`);
+        onPage.push(lastLogOf({ sentence, code }));
+      },
       signal: leaving.signal,
     });
     const done = provider.run();
@@ -109,7 +114,7 @@ async function opened(trains: Promise<void> = Promise.resolve(), missed = 0) {
       say: (sentence) => said.push(`tenant: ${sentence}`),
       signal: over.signal,
     }).run();
-  return { client, provide, rent, over, banned, said, receipts };
+  return { client, provide, rent, over, banned, said, onPage, receipts };
 }
 
 async function merged(host: Identity, island: Identity, name: string, number: number): Promise<SignedReceipt> {
@@ -123,7 +128,7 @@ async function merged(host: Identity, island: Identity, name: string, number: nu
 const leaseOf = ({ leases }: ParticipantView) => leases[0];
 
 it('a provider that leaves gives notice, is paid, and is replaced during the run', async () => {
-  const { provide, rent, over, client } = await opened();
+  const { provide, rent, over, client, said, onPage } = await opened();
   const first = await provide('first');
   const rented = rent(1);
   await expect.poll(async () => leaseOf(await first.mine())?.tokens).toBeGreaterThan(0);
@@ -139,6 +144,9 @@ it('a provider that leaves gives notice, is paid, and is replaced during the run
   expect(paid.every((micro) => micro > 0)).toBe(true);
   expect(paid[0]! + paid[1]!).toBe(billedMicro);
   expect((await client.mine()).funds.availableMicro).toBe(5e6 - billedMicro);
+  // The terminal keeps the market's terms, and a homeowner's page is spared them.
+  expect(said.join('\n')).toMatch(/first: bid on.*first: lease.*starts.*first: lease.*Billed/s);
+  expect(onPage.join('\n')).not.toMatch(/\b(lease|bid|order|island)/);
 });
 
 it('pays for a run that ends before the provider has registered its island', async () => {

@@ -1,6 +1,7 @@
 import { backoffS } from '../../../util/backoff.ts';
 import { HelioError } from '../../../util/errors.ts';
 import { integer } from '../../../util/format.ts';
+import type { Say } from '../../../util/notices.ts';
 import { type BiddingRules, bidsOn, HEADROOMS, perHourMicroOf, priceOfWork } from '../../core/matching/bidding.ts';
 import { isStalled } from '../../core/model/health.ts';
 import type { BidTerms, OfferTerms } from '../../core/model/terms.ts';
@@ -13,7 +14,7 @@ export interface BidderOptions {
   readonly rules: BiddingRules;
   /** Overrides the offer's hourly price for one order. Undefined means no bid. */
   readonly priceFor?: (order: OrderView, usualMicro: number) => Promise<number | undefined>;
-  readonly say: (sentence: string) => void;
+  readonly say: Say;
 }
 
 /** Initial backoff before bidding again on an order that was lost. It doubles with each attempt. */
@@ -87,7 +88,10 @@ export class Bidder {
         if (bid === undefined) continue;
         taken.push({ islands: bid.islands, hours: bid.hours ?? order.wants.hours });
         const rate = describeBidRate({ perMTokensMicro: bid.price.perMTokensMicro, price: bid.price });
-        say(`bid on an order of ${order.run.id}: ${rate} (estimated ${integer(bid.tokensPerS)} tokens/s)`);
+        say(
+          `bid on an order of ${order.run.id}: ${rate} (estimated ${integer(bid.tokensPerS)} tokens/s)`,
+          'market-progress',
+        );
       }
       // Recorded last, so that a bid that an outage interrupted is repeated without backoff.
       this.#bids.set(callOf(order), { atS: performance.now() / 1000, times });

@@ -1,4 +1,5 @@
 import { HelioError } from '../../../util/errors.ts';
+import type { Say } from '../../../util/notices.ts';
 import { sanitized } from '../../../util/terminal-text.ts';
 import type { ParticipantView } from '../../server/schema.ts';
 import type { MarketClient } from '../market-client.ts';
@@ -7,7 +8,7 @@ export interface EnrollmentOptions {
   readonly client: MarketClient;
   /** The code of an operator's machine invitation. */
   readonly invitationCode?: string | undefined;
-  readonly say: (sentence: string) => void;
+  readonly say: Say;
   /** Called when the operator's decision about this machine has changed. */
   readonly onAdmission?: (() => void) | undefined;
 }

@@ -137,7 +137,7 @@ export class Provider {
           // Only the owner can fix an invalid offer. Outages, faults of the market and lost races pass.
           const isInvalidOffer = error instanceof HelioError && error.code === 'HELIO-7001' && this.#offered === '';
           if (!(error instanceof HelioError) || isInvalidOffer) throw error;
-          if (problem?.code !== error.code) say(`${error.what} Leased islands keep training; retrying`);
+          if (problem?.code !== error.code) say(`${error.what} Running jobs continue; retrying`);
           // A single refusal, such as a lost race for a lease, is no problem for the owner.
           if (error.code === 'HELIO-4002' || problem !== undefined) this.#options.onProblem?.(error);
           problem = error;
@@ -225,6 +225,7 @@ export class Provider {
     if ((await this.#withdraw(await client.mine())) > 0)
       say(
         `this home's energy policy has paused training; tenants were notified. The offer resumes no earlier than ${clockOf(untilS)}`,
+        'market-progress',
       );
   }
 
@@ -307,7 +308,10 @@ export class Provider {
       // A lease that ended while this agent was down may have unsubmitted receipts.
       if (isOver ? !existsSync(this.#folderOf(id)) : beganS > client.nowS()) return false;
       if (!isOver)
-        say(`lease ${id}: ${islands === 1 ? 'an island starts' : `${islands} islands start`} for the run ${run.id}`);
+        say(
+          `lease ${id}: ${islands === 1 ? 'an island starts' : `${islands} islands start`} for the run ${run.id}`,
+          'market-progress',
+        );
       this.#bidder.noteLease(lease);
       if (!isOver) this.#paused.restore(lease.tenant, path.join(this.#folderOf(id), '1'));
       known = this.#newIslands(lease);
@@ -360,8 +364,9 @@ export class Provider {
     this.#islands.delete(id);
     const isKept = islands.some((island) => island.keepIn(this.#paused));
     this.#deleteState(id);
-    this.#options.say(`lease ${id}: ${why}`);
-    if (isKept) this.#options.say(`lease ${id}: the job has paused, and this machine keeps its state`);
+    this.#options.say(`lease ${id}: ${why}`, 'market-progress');
+    if (isKept)
+      this.#options.say(`lease ${id}: the job has paused, and this machine keeps its state`, 'market-progress');
   }
 
   /** Deletes a lease's checkpoints. Its receipts are the owner's proof of work, so they stay. */

@@ -13,3 +13,16 @@ export function loadWasm(base64: string): { exports: Exports; buffer: ArrayBuffe
   const { buffer } = exports.memory as { readonly buffer: ArrayBuffer };
   return { exports, buffer, place: (name) => (exports[name] as { readonly value: number }).value };
 }
+
+export interface WasmMemory {
+  readonly buffer: ArrayBuffer;
+  grow(pages: number): number;
+}
+
+const PAGE_BYTES = 2 ** 16;
+
+/** Grows a memory to at least `bytes`, which detaches its earlier buffer. */
+export function reserveBytes(memory: WasmMemory, bytes: number): void {
+  const missingBytes = bytes - memory.buffer.byteLength;
+  if (missingBytes > 0) memory.grow(Math.ceil(missingBytes / PAGE_BYTES));
+}

@@ -1,4 +1,4 @@
-import { loadWasm } from '../../util/wasm.ts';
+import { loadWasm, reserveBytes, type WasmMemory } from '../../util/wasm.ts';
 import { elementsOf } from '../tensor/parameters.ts';
 import type { TensorSource } from '../tensor/tensor-source.ts';
 import { inHalf, withChangedRows } from '../tensor/tensor-views.ts';
@@ -9,7 +9,6 @@ import { KERNELS_BASE64 } from './merge-half-wasm.ts';
 
 /** The kernel sums this many columns at once. */
 const TILE = 32;
-const PAGE_BYTES = 2 ** 16;
 
 /** Like `withUpdate`, but faster. The last bit of a sum may differ. */
 export function withFloatUpdate(weight: TensorSource, outFirst: boolean, update: LowRankUpdate): TensorSource {
@@ -35,7 +34,7 @@ type AddUpdate = (
 ) => void;
 
 interface Kernel {
-  readonly memory: { readonly buffer: ArrayBuffer; grow(pages: number): number };
+  readonly memory: WasmMemory;
   readonly FREE: { readonly value: number };
   readonly addUpdate: AddUpdate;
 }
@@ -51,8 +50,7 @@ function addInKernel(weights: Float32Array, update: LowRankUpdate, first: number
   const aAt = kernel.FREE.value;
   const weightsAt = aAt + 4 * rank * stride;
   const bAt = weightsAt + weights.byteLength;
-  const missingBytes = bAt + 4 * rows * rank - kernel.memory.buffer.byteLength;
-  if (missingBytes > 0) kernel.memory.grow(Math.ceil(missingBytes / PAGE_BYTES));
+  reserveBytes(kernel.memory, bAt + 4 * rows * rank);
   const { buffer } = kernel.memory;
   const [a, b] = [update.a.read(0, elementsOf(update.a)), update.b.read(first * rank, (first + rows) * rank)];
   for (let r = 0; r < rank; r++)

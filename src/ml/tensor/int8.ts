@@ -1,4 +1,4 @@
-import { loadWasm } from '../../util/wasm.ts';
+import { loadWasm, reserveBytes, type WasmMemory } from '../../util/wasm.ts';
 import { KERNELS_BASE64 } from './int8-wasm.ts';
 import { type TensorSource, withElements } from './tensor-source.ts';
 import { transposed } from './tensor-views.ts';
@@ -134,13 +134,12 @@ function quantizePlainly(channels: Float32Array, mean: Float32Array, scales: Flo
 }
 
 interface Kernel {
-  readonly memory: { readonly buffer: ArrayBuffer; grow(pages: number): number };
+  readonly memory: WasmMemory;
   readonly FREE: { readonly value: number };
   quantizeGroup(channels: number, mean: number, inputs: number, codes: number, stride: number, scales: number): void;
   roundChannels(channels: number, mean: number, inputs: number, count: number): void;
 }
 let kernel: Kernel | undefined;
-const PAGE_BYTES = 2 ** 16;
 /** Channels in one call of the kernel. */
 const GROUP = 16;
 
@@ -153,8 +152,7 @@ function kernelMemory(mean: Float32Array) {
   const channelsAt = meanAt + 4 * inputs;
   const scalesAt = channelsAt + 4 * GROUP * inputs;
   const tileAt = scalesAt + 4 * TILE;
-  const missingBytes = tileAt + TILE * inputs - memory.buffer.byteLength;
-  if (missingBytes > 0) memory.grow(Math.ceil(missingBytes / PAGE_BYTES));
+  reserveBytes(memory, tileAt + TILE * inputs);
   new Float32Array(memory.buffer, meanAt).set(mean);
   return { meanAt, channelsAt, scalesAt, tileAt, group: new Float32Array(memory.buffer, channelsAt, GROUP * inputs) };
 }

@@ -1,6 +1,6 @@
 /** Quantizes the rows of a frozen matrix to the same bits as the PyTorch engine (`frozen.py` and `nf4.py`). */
 
-import { loadWasm } from '../../util/wasm.ts';
+import { loadWasm, reserveBytes, type WasmMemory } from '../../util/wasm.ts';
 import { KERNELS_BASE64 } from './nf4-wasm.ts';
 
 export type RowFormat = 'int8' | 'nf4';
@@ -43,7 +43,7 @@ export function fakeQuantizeRows(format: RowFormat, values: Float32Array, column
 }
 
 interface Kernel {
-  readonly memory: { readonly buffer: ArrayBuffer; grow(pages: number): number };
+  readonly memory: WasmMemory;
   readonly FREE: { readonly value: number };
   roundBlocks(levels: number, begin: number, end: number): void;
   roundInt8Row(begin: number, end: number): void;
@@ -52,13 +52,10 @@ let kernel: Kernel | undefined;
 /** Whole blocks that fit in the kernel's initial memory. */
 const KERNEL_VALUES = 2 ** 14;
 
-const PAGE_BYTES = 2 ** 16;
-
 function roundInt8(values: Float32Array, columns: number): void {
   kernel ??= loadWasm(KERNELS_BASE64).exports as unknown as Kernel;
   const [begin, width] = [kernel.FREE.value, 4 * Math.ceil(columns / 4)];
-  const missingBytes = begin + 4 * width - kernel.memory.buffer.byteLength;
-  if (missingBytes > 0) kernel.memory.grow(Math.ceil(missingBytes / PAGE_BYTES));
+  reserveBytes(kernel.memory, begin + 4 * width);
   const memory = new Float32Array(kernel.memory.buffer, begin, width);
   const row = memory.subarray(0, columns);
   for (let at = 0; at < values.length; at += columns) {

@@ -20,7 +20,7 @@ const accountSchema = z.object({
   availableMicro: z.number(),
   /** Payouts that the operator has not sent yet. */
   heldMicro: z.number(),
-  /** What tenants still owe. */
+  /** The amount that tenants still owe. */
   claimedMicro: z.number(),
   /** Payments that wait for verification, and withheld ones that can still be disputed. */
   unverifiedMicro: z.number().optional(),

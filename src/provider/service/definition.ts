@@ -79,7 +79,7 @@ export const SERVICE_DESCRIPTION = 'Heliotrope: this machine trains when its hom
 export const FINAL_STATUSES: readonly number[] = [2, 4];
 export const RESTART_S = 30;
 
-/** What a supervisor runs, and the folder of its files. */
+/** The command that a supervisor runs, and the folder of its files. */
 export type SupervisedCommand = Omit<ServiceDefinition, 'home' | 'user'>;
 
 /** Files of the supervisor (`supervisor.ts`) in the site folder. */

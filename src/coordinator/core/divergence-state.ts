@@ -1,7 +1,7 @@
 import type { Probation } from './conduct-state.ts';
 import type { PersistentMap } from './persistent-map.ts';
 
-/** The state of divergence detection, as plain JSON. The logic is in `divergence.ts`, `confirmation.ts` and `blame.ts`. */
+/** The state of divergence detection, as plain JSON. `suspension.ts` lists the files that use it. */
 
 /** A merged model and its validation result. */
 export interface ValidatedModel {

@@ -6,11 +6,10 @@ import {
   endBenching,
   hasPrimeSuspect,
   holdsOnlyFaultyUpdates,
-  mayHaveLocalData,
   pursueInquiry,
   suspectsAt,
 } from './blame.ts';
-import { evaluatorsOf, isConfirmed } from './confirmation.ts';
+import { isConfirmed } from './confirmation.ts';
 import type { Divergence, Onset, ValidatedModel } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
@@ -18,10 +17,12 @@ import { judgeFinalModel } from './final-model.ts';
 import { has } from './persistent-map.ts';
 import { trainingProgressOf } from './rollback.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
+import { evaluatorsOf } from './second-opinions.ts';
 import { comparesSites, isComparable, minWitnesses, noteSiteLosses, showsRuin } from './site-losses.ts';
 import { evaluatorLosses } from './source-losses.ts';
+import { hasPersisted, isHigh, isRuinous } from './spikes.ts';
 import { type RunSettings, type RunState, runStepOf } from './state.ts';
-import { blamesIslands, changeWatch as change, isProven, suspensionOf, watchOf } from './suspension.ts';
+import { blamesIslands, changeWatch as change, isProven, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
 
 /**
@@ -29,24 +30,11 @@ import type { Transition } from './transition.ts';
  * persists without falling or belongs to the final model. Also decides when the best model is saved.
  *
  * Each evaluator has one vote. A loss is high only if a strict majority of at least two islands report so, unless one
- * island trains alone and so controls the model anyway. In an open run, `confirmation.ts` has checked the result, and
- * `blame.ts` keeps the suspects. Nothing here acts without `settings.divergence` or `settings.keepsBest`, so logs of
+ * island trains alone and so controls the model anyway. In an open run, `validation-check.ts` has checked the result,
+ * and `blame.ts` keeps the suspects. Nothing here acts without `settings.divergence` or `settings.keepsBest`, so logs of
  * earlier releases replay unchanged.
  */
 
-/** A high loss exceeds the minimum by this factor and by this margin, and has lost half of the run's progress. */
-const HIGH_FACTOR = 1.25;
-const HIGH_MARGIN = 0.1;
-/** With differential privacy or without a training loss, a high loss also exceeds this multiple of the initial loss. */
-const NOISY_FACTOR = 2;
-/** Overfitting explains no loss above this multiple of the initial loss, or of 1 if that is larger. */
-const MAX_OVERFIT_FACTOR = 10;
-/** A spike may last this many validations, this many steps and this share of the steps before it, whichever is most. */
-const SPIKE_VALIDATIONS = 4;
-const SPIKE_STEPS = 100;
-const SPIKE_SHARE = 0.05;
-/** A loss below this share of the spike's peak is recovering, and gets as much time again. */
-const RECOVERING_SHARE = 0.98;
 /** A loss is good within this share of the best, and shows harm beyond twice that share. */
 const CLOSE_SHARE = 0.05;
 /** Within this share of the lowest loss, the later model is kept. A rollback would otherwise undo a whole plateau. */
@@ -114,7 +102,7 @@ export function judgeValidation(
   const { merges, runStep, label } = evaluation;
   const loss = result === null ? MAX_LOSS : lowerMedian(votes)!;
   const evaluators = evaluatorsOf(evaluation);
-  const isRuined = loss > NOISY_FACTOR * Math.max(HIGH_MARGIN, watchOf(tx).first?.medianLoss ?? loss);
+  const isRuined = isRuinous(tx, loss);
   const rises = noteSiteLosses(tx, evaluation);
   if (comparesSites(tx)) {
     if (evaluators.length === 1) witness = evaluators[0];
@@ -209,66 +197,6 @@ function rank(tx: Transition, validated: ValidatedModel): void {
   )
     change(tx, { confirmed: model.witness === undefined ? undefined : best });
   if (savedMerges === model.merges) tx.effect({ kind: 'rank-candidate', model });
-}
-
-/** @param isUrgent a rise would have an obvious cause other than overfitting */
-function isHigh(
-  tx: Transition,
-  loss: number,
-  accuracy: number | null,
-  trainingLoss: number | undefined,
-  isUrgent: boolean,
-): boolean {
-  const { first, best, trainingLoss: previous = trainingLoss } = watchOf(tx);
-  if (loss >= MAX_LOSS && blamesIslands(tx) && runStepOf(tx.state) > 0) return true;
-  if (first === undefined || best === undefined) return false;
-  // If an earlier release began the run, `first` is not its initial model.
-  const [initial, lowest] = [Math.max(first.medianLoss, tx.state.firstLoss ?? 0), best.medianLoss];
-  if (loss <= Math.max(HIGH_FACTOR * lowest, lowest + HIGH_MARGIN)) return false;
-  const isModerate = loss <= (lowest + initial) / 2;
-  if (isModerate && tx.settings.divergence?.isStrict !== true && !isUrgent) return false;
-  if (loss >= Math.min(MAX_LOSS, MAX_OVERFIT_FACTOR * Math.max(1, initial))) return true;
-  // An overconfident classifier has a high loss, but keeps most of the accuracy that it gained.
-  const [before, reached] = [tx.state.firstAccuracy ?? first.accuracy, best.accuracy];
-  if (accuracy !== null && before !== null && reached !== null && accuracy > Math.max(before, (before + reached) / 2))
-    return false;
-  const suspects = blamesIslands(tx) ? suspectsAt(tx, tx.state.merges) : [];
-  // A new site moves the optimum of a federation, which raises the loss of the others.
-  const hasNewSite = tx.settings.evaluation.own === true && suspects.some((name) => !isProven(tx, name));
-  if (hasNewSite && !suspects.some((name) => suspensionOf(tx.state, name)) && loss <= NOISY_FACTOR * initial)
-    return false;
-  const hasLocalData = suspects.some((name) => mayHaveLocalData(tx, name));
-  // On the run's data, a low training loss shows overfitting, also if a newcomer takes over just as it begins.
-  const mayOverfit = !hasLocalData && trainingLoss !== undefined;
-  if (isUrgent && !isModerate && !mayOverfit && tx.settings.divergence?.isNoisy !== true) return true;
-  const isNoisy = tx.settings.divergence?.isNoisy === true || trainingLoss === undefined;
-  if (isNoisy && loss <= NOISY_FACTOR * initial) return false;
-  // A low training loss is no sign of overfitting on files of an island's own.
-  if (!mayOverfit && suspects.length === 1 && !isProven(tx, suspects[0]!)) return true;
-  if (tx.state.work !== undefined && hasLocalData) return true;
-  if (runStepOf(tx.state) <= (tx.settings.divergence?.firstEpochSteps ?? -1)) return true;
-  // Overfitting: the training loss is below the minimum. After a large rise, it must be so by the factor of the rise,
-  // because islands partly repair a diverged model in each round. One batch is noisy, so two count.
-  const overfitLoss = isModerate ? lowest : lowest * (lowest / loss);
-  return trainingLoss === undefined || Math.min(trainingLoss, previous!) >= overfitLoss;
-}
-
-/** Counts a high loss. @returns whether the loss has been high for longer than a spike, and is not recovering */
-function hasPersisted(tx: Transition, runStep: number, loss: number): boolean {
-  const start = { sinceStep: runStep, validations: 1, peak: loss };
-  const { high: before } = watchOf(tx);
-  if (before !== undefined && before.peak >= MAX_LOSS && loss >= MAX_LOSS) return true;
-  const high =
-    before === undefined
-      ? start
-      : { ...before, validations: before.validations + 1, peak: Math.max(before.peak, loss) };
-  // A rollback repairs at once what a long run would take days to recover from.
-  const isStrict = tx.settings.divergence?.isStrict === true;
-  const minSteps = Math.max(SPIKE_STEPS, isStrict ? 0 : SPIKE_SHARE * high.sinceStep);
-  const isLong = high.validations >= SPIKE_VALIDATIONS && runStep - high.sinceStep >= minSteps;
-  const isFalling = !isStrict && loss < RECOVERING_SHARE * high.peak;
-  change(tx, { high: isLong && isFalling ? start : high });
-  return isLong && !isFalling;
 }
 
 /** Limits the state of a run with very many islands. */

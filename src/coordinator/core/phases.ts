@@ -6,12 +6,12 @@ import { startingAt, UNKNOWN_PACE } from './claims.ts';
 import { describeDivergence, undoFaultyUpdates } from './divergence.ts';
 import {
   advanceEvaluation,
-  backUpEvaluators,
   beginEvaluation,
   overtakeEvaluation,
   validateOnTakeover,
   wakeEvaluation,
 } from './evaluation.ts';
+import { backUpEvaluators } from './evaluation-requests.ts';
 import { awaitsValidation, canValidate, hasWitness } from './final-model.ts';
 import { isResumedAfterStop, isStillWaiting } from './gathering.ts';
 import { isCheckpointDue, isValidationDue, noteBeginning, noteCheckpointTime } from './intervals.ts';

@@ -11,7 +11,7 @@ import type { Transition } from './transition.ts';
  * updates are undone. A suspended island cannot join until the owner readmits it.
  *
  * - `screening.ts` leaves out an update that is far from the others.
- * - `confirmation.ts` keeps a false validation from counting.
+ * - `validation-check.ts` keeps a false validation from counting.
  * - `site-losses.ts` does the same for sites that validate on their own data.
  * - `divergence.ts` notices a damaged model, `blame.ts` finds the island, and `spike-recovery.ts` undoes its updates.
  * - `probation.ts` keeps a machine that returns under new names from undoing the run's progress.

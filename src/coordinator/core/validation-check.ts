@@ -1,0 +1,83 @@
+import { ratioOf, resultsOf, SAME_MODEL_FACTOR, suspendForResult } from './confirmation.ts';
+import type { Measurement } from './divergence-state.ts';
+import { MAX_LOSS } from './evaluation-answers.ts';
+import type { Evaluation } from './evaluation-state.ts';
+import { objectionTo, refutesFirstIsland, seconded } from './result-history.ts';
+import { isRestored } from './rollback.ts';
+import { checksValidations, evaluatorsOf, scoredAnswers, settleDisputes } from './second-opinions.ts';
+import { combineSources } from './source-losses.ts';
+import {
+  blamesIslands,
+  changeConduct,
+  changeWatch,
+  mayBeRenamed,
+  suspensionOf,
+  trainingLossOf,
+  watchOf,
+} from './suspension.ts';
+import type { Transition } from './transition.ts';
+
+/**
+ * Decides whether a validation of an open run counts. Its islands are compared with each other (`second-opinions.ts`),
+ * and its result with the one before (`result-history.ts`). `confirmation.ts` says what follows from one that counts.
+ */
+
+export type Confirmation =
+  /** `witness` is set if the result rests on that island alone. */
+  { readonly evaluation: Evaluation; readonly witness?: string | undefined } | { readonly objection: string };
+
+/** Checks a completed validation. If it counts, it becomes the reference for the next, without the answers found false. */
+export function confirmValidation(tx: Transition, given: Evaluation): Confirmation {
+  if (!checksValidations(tx)) return { evaluation: given };
+  const { evaluation, dissenters } = settleDisputes(tx, given);
+  const finite = combineSources(tx.settings.mixture, evaluation.parts)?.loss;
+  const scorers = finite === undefined ? (evaluation.overflowed ?? []) : evaluatorsOf(evaluation);
+  const witnesses = scorers.filter((island) => !dissenters.has(island));
+  if (witnesses.length === 0) return { evaluation };
+  const witness = witnesses.length === 1 ? witnesses[0] : undefined;
+  const bases = evaluation.parts.flatMap(scoredAnswers).map(({ base }) => JSON.stringify(base ?? null));
+  const result: Measurement = {
+    merges: evaluation.merges,
+    loss: finite ?? MAX_LOSS,
+    witness,
+    // After a rollback, an island's last training loss is that of a discarded model.
+    trainingLoss: isRestored(tx.state, evaluation.merges) ? undefined : trainingLossOf(tx.islandOf(witnesses[0]!)),
+    base: [...new Set(bases)].join(),
+  };
+  const { witness: last } = watchOf(tx).reference ?? {};
+  // A suspended island's result must not keep those of others from counting.
+  if (last !== undefined && suspensionOf(tx.state, last) !== undefined) changeWatch(tx, { reference: undefined });
+  const objection = blamesIslands(tx) ? objectionTo(tx, result, evaluation.isExtra === true) : undefined;
+  if (objection !== undefined) return { objection };
+  const { reference, unconfirmed, best } = watchOf(tx);
+  if (best === undefined && refutesFirstIsland(tx, result, unconfirmed)) {
+    const suspects = [unconfirmed.witness!];
+    suspendForResult(tx, suspects[0]!, unconfirmed.loss, result.loss);
+    changeWatch(tx, { diverged: { runStep: evaluation.runStep, loss: null }, isFatal: true, onset: { suspects } });
+    return { objection: `the model holds updates of ${suspects[0]} that no validation has checked` };
+  }
+  const others = [reference, seconded(tx, result, unconfirmed)].filter(
+    (each): each is Measurement => each !== undefined && isIndependent(tx, result, each),
+  );
+  const isRepeated = others.some(({ merges }) => merges === result.merges);
+  const isChecked = witness === undefined || isRepeated || resultsOf(tx, witness) === 'confirmed';
+  for (const island of witnesses) changeConduct(tx, island, { results: isChecked ? 'confirmed' : 'plausible' });
+  // An island that takes over measures nearly the model that the other has measured last.
+  const reproduced = others.filter(
+    ({ merges, loss }) =>
+      (merges === result.merges || evaluation.isExtra) && ratioOf(loss, result.loss) <= SAME_MODEL_FACTOR,
+  );
+  if (witness === undefined || reproduced.length > 0)
+    for (const island of [...witnesses, ...reproduced.flatMap((each) => each.witness ?? [])])
+      changeConduct(tx, island, { confirmedMerges: result.merges });
+  changeWatch(tx, { reference: { ...result, ...(isRepeated && { isRepeated }) }, unconfirmed: undefined });
+  if (finite !== undefined && (witness === undefined || isRepeated))
+    changeWatch(tx, { lastConfirmed: { runStep: evaluation.runStep, loss: finite } });
+  return { evaluation, witness };
+}
+
+const isIndependent = (tx: Transition, { witness }: Measurement, earlier: Measurement): boolean =>
+  earlier.isRepeated === true ||
+  earlier.witness === undefined ||
+  witness === undefined ||
+  !mayBeRenamed(tx.islandOf(witness), tx.islandOf(earlier.witness));

@@ -5,11 +5,13 @@ Usage: layouts.py [NAME…]
 
 from __future__ import annotations
 
+import copy
 import json
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +34,7 @@ from heliotrope.protocol.manifest import Fragment, Tensor
 from heliotrope.torch.conversion import Conversion
 from heliotrope.torch.fragments import ModelFragments, Span
 from heliotrope.torch.holdings import StoredHoldings
+from heliotrope.torch.parameters import local_tensor
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.stored import stored
 from tests.hosts import MODEL_RUN, Host
@@ -155,9 +158,6 @@ def refused(model: Any, said: str) -> None:
 @layout
 def refusals() -> None:
     rank = dist.get_rank()
-    torch.manual_seed(rank)
-    shards = fully_shard(nn.Linear(4, 4), mesh=mesh_of("dp", "tp")["dp"])
-    refused(shards, "ranks 0 and 1 hold different values as weight, bias.*DTensor")
     elsewhere = nn.Linear(4, 4, bias=False)
     elsewhere.weight = nn.Parameter(
         distribute_tensor(torch.ones(4, 4), DeviceMesh("cpu", [0, 1]), [Shard(0)])
@@ -174,35 +174,86 @@ def refusals() -> None:
     refused(tied, r"layers\.embed\.weight equals layers\.head\.weight on another pipeline stage")
 
 
-def averaging(model: nn.Module, ids: torch.Tensor) -> Callable[[], None]:
-    def backward() -> None:
-        step_of(model, ids)()
-        for parameter in model.parameters():
-            dist.all_reduce(parameter.grad.div_(dist.get_world_size()))
+def averaging(model: nn.Module, ids: torch.Tensor, group: Any = None) -> Callable[[], torch.Tensor]:
+    def backward() -> torch.Tensor:
+        loss = step_of(model, ids)().detach()
+        for tensor in (loss, *(local_tensor(each.grad) for each in model.parameters())):
+            dist.all_reduce(tensor.div_(dist.get_world_size(group)), group=group)
+        return loss
 
     return backward
+
+
+def summing(model: nn.Module, ids: torch.Tensor, group: Any = None) -> Callable[[], None]:
+    """Plain tensor parallelism: the logits are the sum of the ranks' outputs."""
+
+    def backward() -> None:
+        own = model(ids)
+        dist.all_reduce(total := own.detach().clone(), group=group)
+        loss_of(total + own - own.detach(), ids).backward()
+
+    return backward
+
+
+def require_like_one_process(model: nn.Module, batches: int, optimizer_of: Callable[..., Any]) -> None:
+    alone, ids = Net(), torch.cat([ids_of(each) for each in range(batches)])
+    optimizer = optimizer_of(alone.parameters())
+    for _ in range(STEPS):
+        optimizer.step(lambda: [optimizer.zero_grad(), step_of(alone, ids)()][1])
+    torch.testing.assert_close(model.state_dict(), alone.state_dict(), rtol=0, atol=1e-4)
+
+
+ADAM = partial(torch.optim.Adam, lr=1e-2)
+AVERAGE = {"strategy": "fedavg", "weightByExamples": False, "tailAverage": 0}
 
 
 @layout
 def unequal_starts() -> None:
     """Shards are refused before the run has a model. Replicas train like one process with the first seed."""
     rank = dist.get_rank()
-    with hosted(strategy="fedavg", weightByExamples=False, tailAverage=0) as (link, host):
+    with hosted(**AVERAGE) as (link, host):
         # Tensor-parallel shards share a batch. Experts have their own, and do not average their gradients.
-        for ids in (ids_of(0), ids_of(rank)):
+        for backward, ids in ((summing, ids_of(0)), (step_of, ids_of(rank))):
             shards = Net("embed", "head", seed=rank)
             with pytest.raises(HelioError, match=r"ranks 0 and 1 hold different values as layers\.embed"):
-                train(link, shards, step_of(shards, ids))
+                train(link, shards, backward(shards, ids))
         model = Net(seed=rank)
         train(link, model, averaging(model, ids_of(rank)))
         require_result(host, model, 4 * TOKENS)
-    alone = Net()
-    optimizer = torch.optim.Adam(alone.parameters(), 1e-2)
-    for _ in range(STEPS):
-        step_of(alone, torch.cat([ids_of(each) for each in range(4)]))()
-        optimizer.step()
-        optimizer.zero_grad()
-    torch.testing.assert_close(model.state_dict(), alone.state_dict(), rtol=0, atol=1e-4)
+    require_like_one_process(model, 4, ADAM)
+
+
+@layout
+def unequal_starts_with_one_batch_and_a_closure() -> None:
+    """Collectives before the forward pass and after the backward pass are no sign of shards."""
+    model, lbfgs = Net(seed=dist.get_rank()), partial(torch.optim.LBFGS, lr=0.1, max_iter=2)
+    optimizer = lbfgs(model.parameters())
+    with hosted(**AVERAGE) as (link, host):
+        with heliotrope.join(link, model, optimizer, quiet=True, tokens=lambda: TOKENS):
+            dist.broadcast(ids := ids_of(dist.get_rank()), 0)
+            # As for a moving average. The island's hooks must not prevent it.
+            copy.deepcopy(model)(ids)
+            for _ in range(STEPS):
+                optimizer.step(lambda: [optimizer.zero_grad(), averaging(model, ids)()][1])
+        require_result(host, model, TOKENS)
+    require_like_one_process(model, 1, lbfgs)
+
+
+@layout
+def unequal_starts_of_sub_meshes() -> None:
+    """FSDP2 shards within pairs of ranks. Between the pairs, the loop has plain shards, or replicas."""
+    mesh, rank = mesh_of("across", "within"), dist.get_rank()
+    across, pair = mesh["across"].get_group(), mesh["across"].get_local_rank()
+    with hosted(**AVERAGE) as (link, host):
+        shards = fully_shard(Net("embed", "head", seed=pair), mesh=mesh["within"])
+        with pytest.raises(HelioError, match=r"ranks 0 and 2 hold different values as layers\.embed"):
+            train(link, shards, summing(shards, ids_of(rank % 2), across))
+        model = fully_shard(Net(seed=pair), mesh=mesh["within"])
+        train(link, model, averaging(model, ids_of(rank), across))
+        require_result(host, model, 4 * TOKENS)
+    whole = Net()
+    whole.load_state_dict({name: each.full_tensor() for name, each in model.state_dict().items()})
+    require_like_one_process(whole, 4, ADAM)
 
 
 @layout
@@ -213,7 +264,7 @@ def unequal_starts_in_a_run_that_has_a_model() -> None:
         train(link, model, averaging(model, ids_of(rank)), steps=2, name="first")
         model = Net(seed=rank)
         with pytest.raises(HelioError, match="ranks 0 and 1 hold different values"):
-            train(link, model, step_of(model, ids_of(0)), name="shards")
+            train(link, model, summing(model, ids_of(0)), name="shards")
         model = Net(seed=rank)
         train(link, model, averaging(model, ids_of(rank)), name="replicas")
         require_result(host, model, 4 * TOKENS)

@@ -17,6 +17,7 @@ pytest.importorskip("torch", reason="PyTorch is not installed", exc_type=ImportE
 NAMES = [
     *("refusals", "strided_shards", "shards_that_start_equal", "pipeline_then_hybrid"),
     *("unsynchronized_statistics", "unequal_starts", "tensor_parallel_with_ddp"),
+    *("unequal_starts_with_one_batch_and_a_closure", "unequal_starts_of_sub_meshes"),
     *in_soak(
         [
             "tensor_parallel_with_reported_tokens",

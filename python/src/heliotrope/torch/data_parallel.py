@@ -17,6 +17,7 @@ import torch.distributed as dist
 from torch import nn
 
 from heliotrope.island.calls import Work
+from heliotrope.torch.forward_hooks import before_forward
 from heliotrope.torch.optimizers import ZeroStep
 from heliotrope.torch.parameters import is_of_library, local_tensor, plain_name
 from heliotrope.torch.ranks import Ranks
@@ -58,9 +59,7 @@ class DataParallel:
         self._has_inputs = self._has_activations = False
         self._hooks = []
         if reads_inputs and known is None and ranks.size > 1 and not are_all_distinct:
-            self._hooks = [
-                each.register_forward_pre_hook(self._see, with_kwargs=True) for each in stages_of(model)
-            ]
+            self._hooks = [hook for each in stages_of(model) for hook in before_forward(each, self._see)]
 
     def combined(self, own: Work) -> Work:
         """The island's work: its tokens, and the mean loss of the ranks that reported one."""

@@ -66,13 +66,13 @@ class ModelFragments:
         copies: BackgroundCopies | None = None,
     ) -> None:
         """Raises HELIO-2003 on all ranks if no rank holds some values."""
-        self.holdings = named if isinstance(named, Holdings) else TensorHoldings(named)
+        self._holdings = named if isinstance(named, Holdings) else TensorHoldings(named)
         self._fragments = fragments
         self._ranks = ranks
         self._copies = copies
         self._offsets = [[tensor.offset for tensor in fragment.tensors] for fragment in fragments]
         self._tensors = {tensor.name: tensor for fragment in fragments for tensor in fragment.tensors}
-        mine = {name: tuple(self.holdings.regions(name)) for name in self._tensors}
+        mine = {name: tuple(self._holdings.regions(name)) for name in self._tensors}
         # Indexed by rank and name.
         self._regions: list[dict[str, tuple[Region, ...]]] = ranks.gathered(mine)
         self._require_covered()
@@ -87,11 +87,6 @@ class ModelFragments:
         """Group spans for :meth:`gather` and :meth:`scatter`, so that many ranks work, with small buffers."""
         size = max(1, min(self._ranks.size, self._spans_at_once))
         return (spans[first : first + size] for first in range(0, len(spans), size))
-
-    def held(self, names: Sequence[str] | None = None) -> dict[str, Sequence[torch.Tensor]]:
-        """This rank's values of the tensors of which it holds anything."""
-        mine = self._regions[self._ranks.rank]
-        return {name: self._values(name) for name in (mine if names is None else names) if mine[name]}
 
     @torch.no_grad()
     def gather(self, spans: Sequence[Span], into: Mapping[Span, Floats]) -> None:
@@ -208,7 +203,7 @@ class ModelFragments:
         return Span(fragment, 0, self._fragments[fragment].elements, 0)
 
     def _values(self, name: str) -> Sequence[torch.Tensor]:
-        values = self.holdings.values(name)
+        values = self._holdings.values(name)
         found = [(each.dtype, tuple(each.shape)) for each in values]
         if found != [(torch.float32, shape_of(each)) for each in self._regions[self._ranks.rank][name]]:
             raise HelioError(

@@ -7,6 +7,7 @@ import os
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Protocol
@@ -25,7 +26,7 @@ from heliotrope.torch.kept_merges import Moment
 from heliotrope.torch.loop import Loop
 from heliotrope.torch.model_state import ModelState
 from heliotrope.torch.opacus import PrivateLoop
-from heliotrope.torch.optimizers import ZeroStep
+from heliotrope.torch.optimizers import StepCall, ZeroStep, after_closure
 from heliotrope.torch.polling import Poller
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.stages import Stages
@@ -340,19 +341,26 @@ class Island:
         if loop is not None and not self._is_held:
             loop.entered()
 
-    def _prove(self) -> None:
-        if self._user_loop is not None and not self._user_loop.is_proven:
-            self._user_loop.prove()
-            if self._is_held:
+    def _prove(self, *, may_wait: bool = False) -> None:
+        loop = self._user_loop
+        if loop is not None and not loop.is_proven:
+            loop.prove(may_wait=may_wait)
+            if self._is_held and loop.is_proven:
                 self._connect()
 
-    def _before_step(self, *_: Any) -> None:
-        if not self.should_stop:
-            self._prove()
-            self._sample("stepping")
-            # A library's step may include that of its scheduler.
-            self._read_rate()
-            self._has_read_rate = True
+    def _before_step(self, _: object, args: tuple[Any, ...], kwargs: dict[str, Any]) -> StepCall | None:
+        if self.should_stop:
+            return None
+        call = None
+        if self._user_loop is not None and not self._user_loop.is_proven:
+            # A closure computes the gradients inside the step, before the weights change.
+            call = after_closure(args, kwargs, partial(self._prove, may_wait=True))
+            self._prove(may_wait=call is not None)
+        self._sample("stepping")
+        # A library's step may include that of its scheduler.
+        self._read_rate()
+        self._has_read_rate = True
+        return call
 
     def _after_step(self, optimizer: object, *_: Any) -> None:
         if isinstance(optimizer, ZeroStep) and optimizer.was_skipped:

@@ -14,6 +14,9 @@ from heliotrope.errors import HelioError
 from heliotrope.torch.parameters import is_of_library, is_opacus
 from heliotrope.torch.stored import stored
 
+# The positional and keyword arguments that a step hook gets.
+StepCall = tuple[tuple[Any, ...], dict[str, Any]]
+
 
 class HookedStep:
     """Gives a library's own step method the hooks and attributes of a `torch.optim.Optimizer`."""
@@ -49,10 +52,10 @@ class HookedStep:
 
             def step(*arguments: Any, **keywords: Any) -> Any:
                 for each in list(self._before.values()):
-                    each(self)
+                    each(self, (self,), {})
                 result = unhooked(*arguments, **keywords)
                 for each in list(self._after.values()):
-                    each(self)
+                    each(self, (self,), {})
                 return result
 
             setattr(self._owner, self._method, step)
@@ -155,3 +158,20 @@ def is_transparent(optimizer: object) -> bool:
     step = getattr(type(optimizer), "step", None)
     hooks = vars(optimizer).get("_optimizer_step_post_hooks")
     return getattr(step, "__module__", "").startswith("torch.optim.") and not hooks
+
+
+def after_closure(args: tuple[Any, ...], kwargs: dict[str, Any], then: Callable[[], None]) -> StepCall | None:
+    """The arguments of `Optimizer.step`, with a closure that also calls `then`. None if there is none."""
+    # The first argument is the optimizer.
+    closure = args[1] if len(args) > 1 else kwargs.get("closure")
+    if not callable(closure):
+        return None
+
+    def extended(*arguments: Any, **keywords: Any) -> Any:
+        loss = closure(*arguments, **keywords)
+        then()
+        return loss
+
+    return (
+        ((args[0], extended, *args[2:]), kwargs) if len(args) > 1 else (args, kwargs | {"closure": extended})
+    )

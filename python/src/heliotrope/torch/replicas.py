@@ -168,11 +168,11 @@ class Replicas:
         return differing
 
     def _may_start_unequal(self, name: str) -> bool:
-        """The run overwrites only trained tensors, and only plain ones show their own gradients."""
+        """The run overwrites only trained tensors. ZeRO's partitions show no gradients of their own."""
         if name not in self._state.trained or name in self._whole:
             return False
         held = stored(self._state.trained[name])
-        return type(held) is Stored or self._first[name] in held.mesh_ranks()
+        return type(held) is Stored or bool(held.mesh_ranks())
 
     def _require_untied(
         self, own: Mapping[str, np.ndarray], every: Iterable[Mapping[str, np.ndarray]]

@@ -1,18 +1,29 @@
 """Tells replicas that were initialized with different seeds from plain shards, which look the same at first.
 
 Both get the values of the first rank that holds them, as they would get the run's. The first backward pass
-then decides. Replicas compute different gradients from their own batches, and average them. Equal
-tensor-parallel shards compute equal gradients, and experts or pipeline stages do not average theirs.
+then decides:
+
+- Replicas with their own batches compute different gradients, and average them. Experts and pipeline stages
+  do not average theirs.
+- Replicas with one batch compute equal gradients, each on its own. Equal tensor-parallel shards compute equal
+  gradients too, but need a collective between the start of the forward pass and their first gradient.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import partial
+from typing import Any
 
 import numpy as np
 import torch
+import torch.distributed as dist
+from torch import nn
+from torch.utils.hooks import RemovableHandle
 
+from heliotrope.torch.forward_hooks import before_forward
+from heliotrope.torch.model_state import ModelState
+from heliotrope.torch.parameters import local_tensor, plain_name
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.replicas import not_replicas, sketch_of
 from heliotrope.torch.stored import stored
@@ -23,13 +34,11 @@ _AVERAGED = 0.01
 
 
 class UnequalStart:
-    """The constructor and `require_replicas` are collectives."""
+    """The constructor, `has_gradients` and `require_replicas` are collectives."""
 
-    def __init__(
-        self, trained: Mapping[str, torch.Tensor], differing: Mapping[str, int], ranks: Ranks
-    ) -> None:
+    def __init__(self, state: ModelState, differing: Mapping[str, int], ranks: Ranks) -> None:
         """:param differing: this rank's tensors that differ from those of their first rank, with that rank"""
-        self._trained, self._ranks = trained, ranks
+        self._trained, self._ranks = state.trained, ranks
         for rank, names in enumerate(ranks.gathered(dict(differing))):
             for name, first in names.items():
                 self._copy(name, first, rank)
@@ -37,17 +46,25 @@ class UnequalStart:
         self._undeclared = {
             name: first
             for name, first in differing.items()
-            if first not in stored(trained[name]).mesh_ranks()
+            if first not in stored(self._trained[name]).mesh_ranks()
         }
-        watched = {name for names in ranks.gathered(list(self._undeclared)) for name in names}
-        self.is_proven = not watched
+        self._watched = {name for names in ranks.gathered(list(self._undeclared)) for name in names}
+        self.is_proven = not self._watched
         # The sketches of the gradients that this rank computed, before any averaging.
         self._computed: dict[str, torch.Tensor] = {}
-        self._hooks = [
-            trained[name].register_hook(partial(self._see, name))  # type: ignore[no-untyped-call]
-            for name in watched & trained.keys()
-            if trained[name].requires_grad
-        ]
+        self._hooks: list[RemovableHandle] = []
+        self._hooked: set[int] = set()
+        self._has_begun = False
+        self._counts = self._collective_counts() if self._watched else {}
+        # The ranks that took part in a collective with this one before its first gradient.
+        self._partners: set[int] = set()
+        for name, parameter in self._trained.items():
+            self._watch(name, parameter)
+        for path, module in state.model.named_modules() if self._watched else ():
+            self._hooks += before_forward(module, partial(self._entering, path))
+
+    def has_gradients(self) -> bool:
+        return any(self._ranks.gathered(bool(self._computed)))
 
     def require_replicas(self, *, are_gradients_final: bool) -> None:
         """Call this after a backward pass.
@@ -68,7 +85,7 @@ class UnequalStart:
             wrong = [
                 name
                 for name, (mine, theirs) in pairs.items()
-                if _is_close(mine[0], theirs[0], _SYMMETRIC)
+                if (self._undeclared[name] in self._partners and _is_close(mine[0], theirs[0], _SYMMETRIC))
                 or (are_gradients_final and not _is_close(mine[1], theirs[1], _AVERAGED))
             ]
             if names := wrong if pairs else list(self._undeclared):
@@ -90,13 +107,48 @@ class UnequalStart:
             self._ranks.receive(values, source)
             local.copy_(values)
 
+    def _entering(self, path: str, module: nn.Module, *_: object) -> None:
+        if torch.compiler.is_compiling():
+            return
+        if not self._has_begun:
+            self._has_begun, self._counts = True, self._collective_counts()
+        # FSDP2 computes with gathered parameters, which a module has only during its own pass.
+        for name, parameter in module.named_parameters(path, recurse=False):
+            self._watch(plain_name(name), parameter)
+
+    def _watch(self, name: str, parameter: Any) -> None:
+        if name in self._watched and parameter.requires_grad and id(parameter) not in self._hooked:
+            self._hooked.add(id(parameter))
+            self._hooks.append(parameter.register_hook(partial(self._see, name)))
+
     def _see(self, name: str, gradient: torch.Tensor) -> None:
-        self._computed[name] = sketch_of(gradient.detach().to_dense()) + self._computed.get(name, 0.0)
+        if not self._computed:
+            used = (
+                each for each, count in self._collective_counts().items() if count != self._counts.get(each)
+            )
+            self._partners = {rank for group in used for rank in dist.get_process_group_ranks(group)}
+        self._computed[name] = _sketch(gradient) + self._computed.get(name, 0.0)
 
     def _final(self, name: str) -> np.ndarray:
         """A loop that steps during the backward pass has no gradient left."""
         gradient = self._trained[name].grad
-        return sketch_of(torch.zeros(1) if gradient is None else gradient.detach().to_dense()).cpu().numpy()
+        return _sketch(torch.zeros(1) if gradient is None else gradient).cpu().numpy()
+
+    def _collective_counts(self) -> dict[dist.ProcessGroup, object]:
+        groups = dist.distributed_c10d._world.pg_map
+        return {group: _collective_count(group) for group in groups if group is not self._ranks.group}
+
+
+def _collective_count(group: Any) -> object:
+    """A value that changes with each collective of a group, or with each call if a backend has no counter."""
+    try:
+        return [group._get_backend(device)._get_sequence_number_for_group() for device in group._device_types]
+    except (AttributeError, RuntimeError):
+        return object()
+
+
+def _sketch(gradient: torch.Tensor) -> torch.Tensor:
+    return sketch_of(local_tensor(gradient).to_dense())
 
 
 def _is_close(first: np.ndarray, second: np.ndarray, tolerance: float) -> bool:

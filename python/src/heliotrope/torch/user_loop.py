@@ -96,7 +96,7 @@ class UserLoop(UserCheckpointLoop):
 
     def entering(self) -> None:
         """Start the checks, before the island connects. A collective."""
-        self._start = UnequalStart(self._state.trained, self._replicas.compare_at_start(), self._ranks)
+        self._start = UnequalStart(self._state, self._replicas.compare_at_start(), self._ranks)
         self._is_transparent = bool(self._optimizers) and all(map(is_transparent, self._optimizers))
         self._merges = KeptMerges(self._state.trained, is_transparent=self._is_transparent)
 
@@ -105,9 +105,11 @@ class UserLoop(UserCheckpointLoop):
         """False until :meth:`prove` if the ranks started with different weights."""
         return self._start is None or self._start.is_proven
 
-    def prove(self) -> None:
-        """Check the first gradients. A collective."""
+    def prove(self, *, may_wait: bool) -> None:
+        """Check the first gradients. With `may_wait`, do nothing if there are none yet. A collective."""
         assert self._start is not None
+        if may_wait and not self._start.has_gradients():
+            return
         # The loop may have loaded other weights since they were described.
         self._description = None
         self._start.require_replicas(are_gradients_final=self._is_transparent)
@@ -264,5 +266,6 @@ def _only_averages(outer: Mapping[str, Any]) -> bool:
 
 
 def _has_stepped(optimizers: Sequence[torch.optim.Optimizer]) -> bool:
-    """Adagrad has state before its first step. SGD without momentum never has any, so it is not detected."""
-    return any(state and state.get("step", 1) > 0 for each in optimizers for state in each.state.values())
+    """Adagrad and L-BFGS have state before their first step. Plain SGD never has any, so is not detected."""
+    states = (state for each in optimizers for state in each.state.values() if state)
+    return any(state.get("step", state.get("n_iter", 1)) > 0 for state in states)

@@ -11,9 +11,10 @@ from typing import Any
 import numpy as np
 import pytest
 
-from heliotrope import HelioError
+from heliotrope import HelioError, Job
 from heliotrope.program.arguments import call_of, option_words
 from heliotrope.program.command import program_environment
+from heliotrope.program.messages import in_python_terms
 
 RECORDS = [{"text": "Grüße\nan Emma"}, {"text": "two"}, {"text": "three"}]
 
@@ -108,6 +109,42 @@ def test_a_bad_value_is_named(tmp_path: Path, keys: Any, code: str, words: str) 
     with pytest.raises(HelioError, match=words) as raised:
         keys_of(tmp_path, **keys)
     assert raised.value.code == code
+
+
+@pytest.mark.parametrize(
+    ("arguments", "text", "expected"),
+    [
+        (
+            ["serve"],
+            "Choose another with --port, or use --port 0.",
+            "Choose another with `port=`, or use `port=0`.",
+        ),
+        (["serve", "--port=x"], "option '--port <n>' argument 'x'", "option `port=` argument 'x'"),
+        (["serve"], "Remove --data-root, or add --tls none.", None),
+        (
+            ["train"],
+            "Omit --device to use it, or --device cpu.",
+            "Omit `device=` to use it, or `device='cpu'`.",
+        ),
+        (["train"], "--model my/base: it has no weights.", "`model='my/base'`: it has no weights."),
+        (
+            ["train"],
+            "Use `heliotrope train --resume 'my run'` alone, or remove --resume to start anew.",
+            "Use `heliotrope.train(resume='my run')` alone, or remove `resume=` to start anew.",
+        ),
+        (["train"], "Host it with `heliotrope serve a.yaml`, and let each site join with --data.", None),
+        (["train"], "Join with your own files: heliotrope join LINK --data ./texts", None),
+        (["train"], "Run `heliotrope doctor`. Omit --engine.", "Run `heliotrope doctor`. Omit `engine=`."),
+        (["runs", "submit", "--deadline=9999d"], "--deadline 9999d is late.", "`deadline='9999d'` is late."),
+    ],
+)
+def test_an_error_names_python_arguments(arguments: list[str], text: str, expected: str | None) -> None:
+    assert in_python_terms(text, arguments, [{"model": "my/base"}]) == (expected or text)
+
+
+def test_a_job_shows_the_arguments_that_find_it_again(tmp_path: Path) -> None:
+    assert repr(Job("a")) == "Job('a')"
+    assert repr(Job("a", runs=tmp_path, local=True)) == f"Job('a', runs={str(tmp_path)!r}, local=True)"
 
 
 @pytest.mark.parametrize(

@@ -99,6 +99,8 @@ def test_a_host_is_found_again_and_its_errors_are_exceptions() -> None:
             heliotrope.serve(settings, stop={"stepz": 3})
         assert (raised.value.code, raised.value.exit_status) == ("HELIO-1001", 2)
         assert "steps" in raised.value.remedy
+        with pytest.raises(heliotrope.HelioError, match=r"^option `port=` argument '70000' is invalid"):
+            heliotrope.serve(settings, port=70_000)
     assert other_processes() == []
 
 

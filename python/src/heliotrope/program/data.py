@@ -68,6 +68,7 @@ def store(records: Any, key: str, runs: Path, *, is_table: bool) -> Path:
     is_arrow = (
         _is_from(records, "datasets") and getattr(records, "format", {"type": "custom"})["type"] != "custom"
     )
+    # The program reads a much larger table as CSV than as JSON.
     name = "dataset.parquet" if is_arrow else "dataset.csv" if is_table else "dataset.jsonl"
     try:
         folder.mkdir(parents=True, exist_ok=True)

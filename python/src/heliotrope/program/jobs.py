@@ -34,6 +34,7 @@ class Job:
         self._host = host
         self._where = [f"--runs={self._runs}", *option_words({"host": host})]
         self._target = [*self._where, *option_words({"local": local})]
+        self._given = {"host": host, "runs": runs and str(self._runs), "local": local}
 
     def status(self) -> Mapping[str, Any]:
         """The output of `heliotrope runs status`."""
@@ -76,7 +77,8 @@ class Job:
         run(["runs", "stop", self.id, *self._target])
 
     def __repr__(self) -> str:
-        return f"Job({self.id!r}{'' if self._host is None else f', host={self._host!r}'})"
+        keywords = "".join(f", {name}={value!r}" for name, value in self._given.items() if value)
+        return f"Job({self.id!r}{keywords})"
 
     def _status(self, progress: Progress | None) -> Mapping[str, Any]:
         status: Mapping[str, Any] = run(["runs", "status", self.id, *self._target], progress=progress)

@@ -18,6 +18,7 @@ from typing import IO, Any
 from heliotrope import _platform
 from heliotrope.errors import HelioError
 from heliotrope.program.command import find_program, program_environment
+from heliotrope.program.messages import in_python_terms
 from heliotrope.program.progress import Progress
 
 # On Windows, only a wait with a timeout can be interrupted.
@@ -59,6 +60,7 @@ class Process:
         self.progress = progress or Progress()
         # The `serving` or `awaits-model` line of `serve`.
         self.hosting: Mapping[str, Any] | None = None
+        self._given = arguments, settings
         self._saves = arguments[0] in _COMMANDS_THAT_SAVE
         self._last_lines: deque[str] = deque(maxlen=_KEPT_LINES)
         self._output = ""
@@ -137,7 +139,8 @@ class Process:
                 "If the run has begun, continue it with `resume=`. `heliotrope doctor` checks this machine.",
             )
         if isinstance(values[-1], dict) and values[-1].get("kind") == "error":
-            raise CommandError(values[-1], status)
+            texts = {key: in_python_terms(values[-1][key], *self._given) for key in ("what", "remedy")}
+            raise CommandError(values[-1] | texts, status)
         return values[-1]
 
     def _close_stdin(self) -> None:

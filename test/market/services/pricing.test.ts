@@ -1,4 +1,4 @@
-import { appendFileSync, mkdtempSync } from 'node:fs';
+import { appendFileSync, mkdirSync, mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it } from 'vitest';
@@ -6,6 +6,7 @@ import { loadOrCreateIdentity } from '../../../src/config/identity-file.ts';
 import type { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { LeasedIsland } from '../../../src/market/agents/provider/leased-island.ts';
 import type { Command } from '../../../src/market/core/model/commands.ts';
+import type { LeaseView } from '../../../src/market/server/schema.ts';
 import { receiptOf } from '../world.ts';
 import { VirtualMarket } from './virtual-market.ts';
 
@@ -65,4 +66,41 @@ it('a provider reports the time before the first step, and pauses, as idle', asy
   isPaused = false;
   await merge(60, 2);
   expect(sent.flatMap((command) => (command.kind === 'work' ? [command.idleS] : []))).toEqual([30, 20]);
+});
+
+it.each([
+  ['active', 30 + 25 + 5],
+  ['closed', 5],
+] as const)('a provider that restarts during a lease, which is then %s, reports %i s as idle', async (state, idleS) => {
+  const market = new VirtualMarket();
+  const lease = await leaseOn(market);
+  const folder = path.join(mkdtempSync(path.join(tmpdir(), 'heliotrope-idle-')), '1');
+  mkdirSync(folder);
+  const { publicKey } = await loadOrCreateIdentity(path.join(folder, 'island.key'));
+  const sent: Command[] = [];
+  const client = { nowS: () => Date.now() / 1000, send: async (command: Command) => void sent.push(command) };
+  /** Starts an island that loads for `loadS`, and then trains for 100 s. */
+  const train = async (known: LeaseView, loadS: number): Promise<LeasedIsland> => {
+    const trains = Promise.withResolvers<void>();
+    const started = { trains: trains.promise, ended: new Promise<number>(() => {}), stop() {} };
+    const spec = { name: 'attic', folder, invitation: '' };
+    const island = new LeasedIsland(known, spec, client as unknown as MarketClient, () => started);
+    island.run();
+    await market.pass(loadS);
+    trains.resolve();
+    await market.pass(100);
+    return island;
+  };
+  await (await train(lease, 30)).report();
+  // The machine is without power.
+  await market.pass(25);
+  const island = await train({ ...lease, standing: { ...lease.standing, state } }, 5);
+  const line = {
+    ...receiptOf('a-run', publicKey, 1, 20, market.world.nowS),
+    signature: 's'.repeat(86),
+    host: publicKey,
+  };
+  appendFileSync(path.join(folder, 'receipts.jsonl'), `${JSON.stringify(line)}\n`);
+  await island.report();
+  expect(sent.flatMap((command) => (command.kind === 'work' ? [command.idleS] : []))).toEqual([idleS]);
 });

@@ -1,4 +1,4 @@
-import { closeSync, existsSync, openSync, readSync, statSync } from 'node:fs';
+import { closeSync, existsSync, openSync, readFileSync, readSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as wait } from 'node:timers/promises';
 import { z } from 'zod';
@@ -7,7 +7,7 @@ import type { SignedReceipt } from '../../../coordinator/store/receipts.ts';
 import { SIGNATURE_PATTERN } from '../../../protocol/identity.ts';
 import { receiptSchema } from '../../../protocol/receipts.ts';
 import { RECEIPTS_FILE } from '../../../report/receipts-file.ts';
-import { tryParseJson } from '../../../util/attempt.ts';
+import { orUndefined, tryParseJson } from '../../../util/attempt.ts';
 import { islandText } from '../../core/model/commands.ts';
 import type { LeaseView } from '../../server/schema.ts';
 import { MAX_RECEIPTS_PER_MESSAGE, type MarketClient } from '../market-client.ts';
@@ -127,6 +127,10 @@ export class LeasedIsland {
     this.#client = client;
     this.#startIsland = startIsland;
     this.#receipts = new NewReceipts(spec.folder);
+    // The lease has outlasted a restart or a loss of power. The market itself bills no outage that has ended a lease.
+    const idleSinceS = Number(orUndefined(() => readFileSync(this.#idleFile, 'utf8')));
+    if (lease.standing.state !== 'closed' && idleSinceS > 0)
+      this.#idleMs = Math.max(0, 1000 * (client.nowS() - idleSinceS));
   }
 
   /** Passes the state of a job that has paused on this machine. */
@@ -188,6 +192,16 @@ export class LeasedIsland {
     const nowMs = performance.now();
     if (this.#working === undefined || this.#working.isPaused?.()) this.#idleMs += nowMs - this.#countedMs;
     this.#countedMs = nowMs;
+    // A failure, as on a full disk, only leaves a later outage in the bill.
+    orUndefined(() => writeFileSync(this.#idleFile, String(this.#client.nowS() - this.#idleMs / 1000)));
+  }
+
+  /**
+   * Holds the time from which the island has been idle without a report, if it never trains again. The file is beside
+   * the island's folder, which may pass to a later lease.
+   */
+  get #idleFile(): string {
+    return `${this.#spec.folder}.idle`;
   }
 
   /**
@@ -217,6 +231,7 @@ export class LeasedIsland {
     const idleMs = this.#idleMs;
     await this.#client.send({ kind: 'work', lease, receipts: [...this.#unsent], idleS: Math.round(idleMs) / 1000 });
     this.#idleMs -= idleMs;
+    this.#countIdle();
     // Start the wait until the next submission, unless the batch was full or was a resubmission after a restart.
     if (this.#unsent.length < MAX_RECEIPTS_PER_MESSAGE) {
       if (!this.#isBehind) this.#paidMs = performance.now();

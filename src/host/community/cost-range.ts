@@ -7,7 +7,8 @@
  * - **The factor.** With leases of similar models it is log-normal around the machine's record, with the scatter of the
  *   fleet's leases. Without them it lies between a machine that beats its speed test and the limit of its bid.
  * - **The machines.** The forecast holds unless this job or one ahead of it loses a machine, which is as likely as in
- *   the recent leases. The job then goes where the server's recent work went, and to as many machines as planned.
+ *   the recent leases, or the jobs ahead end in another order. The job then goes where the server's recent work went,
+ *   and to as many machines as planned.
  */
 
 import { normalCdf } from '../../energy/grid/noise.ts';
@@ -27,6 +28,11 @@ const TAIL = { probability: 0.04, z: 1.751 };
 /** Assumed before any lease: bills vary by a tenth, and one lease in ten is cut. Each counts as so many leases. */
 const PRIOR_SCATTER = { sigma: 0.1, leases: 2 };
 const PRIOR_CUTS = { share: 0.1, leases: 5 };
+/**
+ * The chance that a job ahead changes the plan without a cut, by ending early or late or by yielding to a later job. In
+ * a simulated queue on five steady machines, the range held 75 % of the jobs without it, and over 90 % with it.
+ */
+const MIN_REORDERING = 0.1;
 /** Assumed: the lowest cost factor of a machine without a record. */
 const MIN_UNKNOWN_COST = 0.75;
 const RECENT_S = 7 * 86_400;
@@ -60,7 +66,7 @@ export function costEstimateOf(
   const cutShare =
     (recent.filter(({ wasCut }) => wasCut).length + PRIOR_CUTS.share * PRIOR_CUTS.leases) /
     (recent.length + PRIOR_CUTS.leases);
-  const planned = recent.length === 0 ? 1 : (1 - cutShare) ** (1 + jobsAhead);
+  const planned = recent.length === 0 ? 1 : (1 - cutShare) * (1 - Math.max(MIN_REORDERING, cutShare)) ** jobsAhead;
   const variance = pooledVariance(fits);
   // In equal time, a slow machine takes fewer jobs than a fast one.
   const capacityOf = (fit: OfferFit): number => fit.tokensPerS * sumOf(recentOf(fit), ({ trainedS }) => trainedS);

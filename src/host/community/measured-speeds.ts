@@ -51,7 +51,8 @@ function sampleOf(lease: Lease): SpeedSample {
   return {
     ...{ lease: id, atS: life.sinceS, tokensPerS, promisedS, billedS },
     trainedS: hasEnd(ORDERLY) ? heldS : Math.min(heldS, Math.max(1, billedS)),
-    wasCut: hasEnd(CUTS) || (!hasEnd(ORDERLY) && heldS > 2 * billedS),
+    // The scheduler may move a job before the notice period of a reclaimed lease has passed.
+    wasCut: lease.reclaimedAtS !== null || hasEnd(CUTS) || (!hasEnd(ORDERLY) && heldS > 2 * billedS),
   };
 }
 

@@ -4,6 +4,7 @@ import { costEstimateOf } from '../../../src/host/community/cost-range.ts';
 import { hoursOfJob, rangeAt } from '../../../src/host/community/daily-hours.ts';
 import { JobPlacer } from '../../../src/host/community/job-placer.ts';
 import type { JobPlan } from '../../../src/host/community/job-record.ts';
+import { withSamples } from '../../../src/host/community/measured-speeds.ts';
 import { DEFAULT_QUOTAS } from '../../../src/host/community/tenants.ts';
 import { LeaseMonitor } from '../../../src/market/agents/tenant/lease-monitor.ts';
 import { freeIslandsOf } from '../../../src/market/core/matching/capacity.ts';
@@ -421,6 +422,24 @@ describe('a quote', () => {
     expect(behind!.highMicro).toBeGreaterThan(18_000);
   });
 
+  it('reaches the price of the other machine behind a queue, even if no lease has ever been cut', () => {
+    const server = serverWith({ P: {}, Q: { perHourMicro: 3 * OFFER.perHourMicro } }, ...Array(24).fill({}));
+    server.run(12 * 600, 300);
+    const { forecast, likelyFits: fits } = server.quote();
+    // 600 s cost 6,000 on P, and 18,000 on Q.
+    expect(costEstimateOf(forecast!, { fits, jobsAhead: 2 }, BEGIN_S).highMicro).toBeGreaterThan(17_000);
+  });
+
+  it('counts a reclaimed lease as cut, also if its job has moved before the notice period passed', () => {
+    const server = serverWith({ P: CHEAP, Q: {} }, {});
+    server.run(100);
+    server.world.do('P', { kind: 'offer', offer: null });
+    server.world.do('P', { kind: 'reclaim', lease: server.leasesOf('P')[0]!.id });
+    server.run(10);
+    expect(server.leasesOf('P')).toMatchObject([{ life: { end: 'closed-by-tenant' } }]);
+    expect(withSamples([], server.leasesOf('P'))).toMatchObject([{ wasCut: true }]);
+  });
+
   it('has a narrower range for a job that averages the prices of several machines', () => {
     const priced = (times: number) => ({ perHourMicro: times * OFFER.perHourMicro });
     const server = serverWith({ P: priced(1), Q: priced(1), R: priced(3), S: priced(3) }, {}, {}, {}, {});
@@ -433,7 +452,7 @@ describe('a quote', () => {
     expect(single!.lowMicro).toBeLessThan(24_000);
     expect(single!.highMicro).toBeGreaterThan(72_000);
     expect(spread!.lowMicro).toBeGreaterThan(30_000);
-    expect(spread!.highMicro).toBeLessThan(69_000);
+    expect(spread!.highMicro).toBeLessThan(70_000);
     expect(spread!.medianMicro / 48_000).toBeCloseTo(1, 1);
   });
 

@@ -14,7 +14,7 @@ export interface IssuedInvitation extends Pick<Invitation, 'id' | 'uses' | 'expi
   readonly name?: string | undefined;
   /** For paid islands, the probability that an update is verified by recomputation. */
   readonly checked?: number | undefined;
-  /** Set if the market has ended the access of the invitation's machine. The coordinator applies it when it starts. */
+  /** Set if the market or a restore has ended the invitation's access. The coordinator applies it when it starts. */
   readonly isRevoked?: boolean | undefined;
 }
 
@@ -97,7 +97,8 @@ export function defaultInvitation(
   nowS: number,
 ): IssuedInvitation {
   const before = [...issuedIn(folder).values()].findLast(
-    ({ id, by, expiresAt }) => by === 'serve' && !Object.hasOwn(revoked, id) && expiresAt > nowS + RENEW_S,
+    ({ id, by, expiresAt, isRevoked }) =>
+      by === 'serve' && isRevoked !== true && !Object.hasOwn(revoked, id) && expiresAt > nowS + RENEW_S,
   );
   if (before !== undefined) return before;
   const made = { id: newId(), uses: 1_000_000, expiresAt: Math.floor(nowS) + LIFETIME_S, by: 'serve' } as const;

@@ -12,7 +12,7 @@ import { finished } from 'node:stream/promises';
 import { listAllBlobs, s3Options } from '../../coordinator/store/s3-blobs.ts';
 import { openBlobs } from '../../run-folder/stores.ts';
 import { HelioError } from '../../util/errors.ts';
-import { markRestored } from '../community/after-restore.ts';
+import { markReplicas, markRestored } from '../community/after-restore.ts';
 import { Statements } from '../failover/sql-connection.ts';
 import type { SqlQuery } from '../failover/tables.ts';
 import { type AddFile, type Manifest, placeOf, readManifest, readVerified, writeBackup } from './backup-folder.ts';
@@ -94,7 +94,8 @@ async function copyBlobs(url: string, names: readonly string[], copied: Set<stri
 }
 
 /**
- * Restores the blobs, and then the tables in one transaction. All credentials are revoked. After a failure, the command can be repeated.
+ * Restores the blobs, and then the tables in one transaction. All credentials are revoked. After a failure, the command
+ * can be repeated.
  * @throws HelioError HELIO-1006 unless the database is empty, HELIO-3001 if the backup is damaged
  */
 export async function restoreCluster(
@@ -121,6 +122,7 @@ export async function restoreCluster(
     }
     await text(runTool('pg_restore', store, ['--single-transaction', '--no-owner', '--no-acl', placeOf(folder, DUMP)]));
     await revokeAllAccess(ask);
+    await markReplicas(ask);
     await markRestored(ask, manifest.atS);
   });
   return manifest;

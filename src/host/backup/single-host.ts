@@ -17,7 +17,7 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, syncFolder } from '../../util/files.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
 import { renamePath } from '../../util/platform/files.ts';
-import { markRestored } from '../community/after-restore.ts';
+import { markRestored, revokeInvitationsIn } from '../community/after-restore.ts';
 import { communityFolder } from '../community/community.ts';
 import { openDatabase } from '../community/database.ts';
 import { ABANDONED_MS, readSnapshot, takeSnapshot } from '../community/snapshot.ts';
@@ -156,7 +156,11 @@ export async function restoreHost(
       await writePrivate(place, readVerified(folder, file, signal));
       if (file.modifiedMs !== undefined) await utimes(place, new Date(), file.modifiedMs / 1000);
     }
-    for (const run of listRuns(staging)) relocate(path.join(staging, run), manifest.runs, runs);
+    for (const run of listRuns(staging)) {
+      relocate(path.join(staging, run), manifest.runs, runs);
+      // A run whose invitations are damaged does not start.
+      unlessDamaged(() => revokeInvitationsIn(path.join(staging, run)));
+    }
     const present = await replaceableIn(runs, mayReplace);
     const database = await openDatabase(communityFolder(staging), undefined);
     const access = await markRestored(database.ask, manifest.atS)

@@ -6,18 +6,22 @@
  * - Providers hold validly signed receipts for merges that the job now trains again, which would bill it twice. Their
  *   receipts from the lost period are ignored. Merges in the backup are settled from the run's own receipts.
  *
- * The backup also lacks later removals of machines and invitations, so every machine needs approval again.
+ * The backup also lacks later removals of machines and invitations, and later uses of links. So every machine needs
+ * approval again, and the islands of the operator's own runs need new invitations.
  */
 
+import path from 'node:path';
 import { closeDeployment } from '../../market/core/handlers/closing.ts';
 import { withdrawApprovals } from '../../market/core/handlers/enrollment.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
 import { findingsIn, writeFindings } from '../../run/verification/findings-file.ts';
 import { settle } from '../../run/verification/steps/step-account.ts';
+import { issuedIn, recordRevoked } from '../../run-folder/invitations-file.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
 import type { SqlQuery } from '../failover/tables.ts';
+import { setOnce } from './database.ts';
 import { JobStore } from './job-store.ts';
 
 /** A row's name ends with the start of a lost period. Its value is the end, or empty until the restored server starts. */
@@ -76,4 +80,24 @@ export async function dropLostChallenges(store: JobStore, job: string, folder: s
     for (const { id } of account.open.filter(({ isAnswered }) => !isAnswered)) settle(account, id, 'skipped');
   if (accounts.length > 0) writeFindings(folder, findings);
   await store.update(job, () => ({ hasLostChallenges: undefined }));
+}
+
+/** Revokes the invitations of a run of the operator. When it resumes, its coordinator sends their islands away. */
+export function revokeInvitationsIn(folder: string): void {
+  if (tenantOfRun(path.basename(folder)) === undefined) recordRevoked(folder, [...issuedIn(folder).keys()]);
+}
+
+const rowOfReplica = (copy: string): string => `restored replica ${copy}`;
+
+/** A restored cluster has only replicas of its runs. Each is marked, for the host that takes it over. */
+export async function markReplicas(ask: SqlQuery): Promise<void> {
+  for (const { name, copy } of await ask('SELECT name, copy FROM helio_runs'))
+    if (tenantOfRun(String(name)) === undefined) await setOnce(ask, rowOfReplica(String(copy)), '');
+}
+
+/** Called before a cluster's run resumes. @param copy the ID of its replica */
+export async function revokeIfMarked(ask: SqlQuery, copy: string, folder: string): Promise<void> {
+  if ((await ask('SELECT name FROM helio_community WHERE name = $1', [rowOfReplica(copy)])).length === 0) return;
+  revokeInvitationsIn(folder);
+  await ask('DELETE FROM helio_community WHERE name = $1', [rowOfReplica(copy)]);
 }

@@ -29,7 +29,7 @@ import type { Cluster } from '../failover/cluster.ts';
 import type { HostVerification } from '../new-run/host-verification.ts';
 import { dropHubCredentials } from '../user-input/run-file-limits.ts';
 import { Accounts } from './accounts.ts';
-import { dropLostChallenges, LostPeriods } from './after-restore.ts';
+import { dropLostChallenges, LostPeriods, revokeIfMarked } from './after-restore.ts';
 import { Archives } from './archives.ts';
 import { Ticker } from './background.ts';
 import { type CommunityDatabase, openDatabase, setOnce } from './database.ts';
@@ -245,14 +245,15 @@ export class Community {
     );
   }
 
-  /** Brings the uploads and the revoked invitations of a job to this host, before its run is resumed. */
+  /** Brings a job's uploads and a run's revoked invitations to this host, before the run is resumed. */
   async prepareResume(run: string): Promise<void> {
-    const tenant = tenantOfRun(run);
-    if (tenant === undefined) return;
+    const [tenant, folder] = [tenantOfRun(run), path.join(this.#options.runs, run)];
+    const copy = this.#options.cluster?.held.get(run)?.given.copy;
+    if (tenant === undefined) return copy === undefined ? undefined : revokeIfMarked(this.#database.ask, copy, folder);
     const { files, store } = this.#services;
     await files.of(await this.tenants.get(tenant));
-    await dropLostChallenges(store, run, path.join(this.#options.runs, run));
-    recordRevoked(path.join(this.#options.runs, run), (await store.find(run))?.revokedInvitations ?? []);
+    await dropLostChallenges(store, run, folder);
+    recordRevoked(folder, (await store.find(run))?.revokedInvitations ?? []);
   }
 
   log(run: string, line: ServeLine): void {

@@ -1,16 +1,19 @@
-import { rmSync } from 'node:fs';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import type { Invited, IssuedToken } from '../../../src/api-schemas/community.ts';
 import type { InvitedMachine, MachineList } from '../../../src/api-schemas/machines.ts';
 import { Grants } from '../../../src/host/auth/grants.ts';
 import { backUpHost, restoreHost } from '../../../src/host/backup/single-host.ts';
+import { takeSnapshot } from '../../../src/host/community/snapshot.ts';
 import { machineCodeIn } from '../../../src/market/agents/machine-link.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { runWarm } from '../../e2e/command.ts';
 import { OFFER } from '../../market/world.ts';
-import { Caller, invite, operatorOf, startCommunity } from './server.ts';
+import { takePart } from '../../run/model-upload/scripted-island.ts';
+import { Caller, invite, operatorOf, runFile, startCommunity, TEXT } from './server.ts';
 
 const NEVER = new AbortController().signal;
 
@@ -97,3 +100,28 @@ it.each(['are at hand', 'are gone', 'are those of a new server'])(
   },
   300_000,
 );
+
+it('revives no link to a run of the operator that was used after the backup', async () => {
+  const shared = mkdtempSync(path.join(tmpdir(), 'heliotrope-shared-'));
+  writeFileSync(path.join(shared, 'text.txt'), TEXT);
+  const server = await startCommunity({}, { dataRoots: [shared] });
+  onTestFinished(() => server.close().finally(() => rmSync(shared, { recursive: true })));
+  const { operator, runs } = server;
+  const newLink = async (): Promise<string> =>
+    (await operator.ask<{ link: string }>('POST', '/v1/runs/own/invitations', { uses: 1 })).link;
+  /** @returns 'welcome', or the refusal */
+  const join = (link: string, name: string): Promise<unknown> =>
+    new Promise((resolve) => {
+      void takePart(link, { name, onWelcome: () => resolve('welcome') }).then(({ end }) => resolve(end), resolve);
+    });
+  await operator.ask('POST', '/v1/runs', { name: 'own', file: runFile() });
+  const link = await newLink();
+  const backup = path.join(server.folder, 'backup');
+  await backUpHost(runs, backup, () => takeSnapshot(runs, server.folder), NEVER);
+  expect(await join(link, 'ada')).toBe('welcome');
+
+  await server.restart(() => restoreHost(backup, runs, true, NEVER));
+  await expect.poll(() => server.host.hosted('own')?.stage.kind, { timeout: 120_000 }).toBe('live');
+  expect(await join(link, 'eve')).toMatchObject({ what: expect.stringContaining('revoked') });
+  expect(await join(await newLink(), 'ada')).toBe('welcome');
+}, 300_000);

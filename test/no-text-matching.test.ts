@@ -14,7 +14,7 @@ const filesOf = (...patterns: string[]): string[] =>
 const BOUNDARIES: Readonly<Record<string, string>> = {
   'src/formats/zod-messages.ts': 'reads the messages of Zod',
   'src/protocol/released-sentences.ts': 'reads what released peers send without a code',
-  'src/host/community/tenant-errors.ts': "withholds the names of the operator's variables, options and commands",
+  'src/host/community/tenant-errors.ts': 'withholds advice that names a tool which tenants lack',
   'src/launch/local/printed-errors.ts': 'reads the codes that an island of any release prints',
   'python/src/heliotrope/builtin/devices.py': 'reads the allocation errors of PyTorch and CUDA',
 };

@@ -55,19 +55,26 @@ export const noticeForTenant = ({ sentence, code }: Notice): string | undefined 
   code === 'operator-only' ? undefined : ((code && TENANT_NOTICES[code]) ?? sentence);
 
 /**
- * The variables, options, commands and folders that only the operator can use. A sentence that names one is withheld,
- * like a path of the server. These are released names: no pattern here may depend on how a message is worded.
+ * The commands and options that work on a tenant's own machine. A sentence that names any other is withheld, like a path
+ * of the server, so a new one is closed by default. These are released names, which no rewording of a message changes.
  */
-const OPERATOR_TOOLS: readonly RegExp[] = [
-  /\b(?:(?:HF|HELIOTROPE|TRANSFORMERS|NODE|AWS)_[A-Z_]+|HTTPS?_PROXY|PGPASSWORD)\b/,
-  /--(?:data-root|runs|announce|store|blobs|port|max-runs|resume|keep-open)\b/,
-  /`hf |\bheliotrope (?:serve|community|pytorch|cache|token|invite|doctor|ledger|runs (?:import|export|resume))\b/,
-  /\.secrets\//,
-];
+const TENANT_TOOLS: ReadonlySet<string> = new Set([
+  ...['init', 'train', 'login', 'logout', 'chat', 'sample', 'eval', 'predict', 'export'],
+  ...['quote', 'submit', 'status', 'logs', 'machines', 'files', 'extend', 'cancel', 'stop', 'download', 'remove'].map(
+    (command) => `runs ${command}`,
+  ),
+  ...['--budget', '--deadline', '--name', '--show-token', '--dry-run', '--help', '--target', '--chat', '--format'],
+  ...['--push', '--data', '--field', '--tokens', '--sequence-length', '--compare', '--jinja'],
+]);
+
+const COMMAND_OR_OPTION = /(?<=\bheliotrope )(?:runs )?[a-z]+|(?<![\w-])--[a-z][a-z-]*/g;
+/** The server's environment, its login at the Hugging Face Hub, and its keys. */
+const SERVER_SETUP = /\b(?:(?:HF|HELIOTROPE|TRANSFORMERS|NODE|AWS)_[A-Z_]+|HTTPS?_PROXY|PGPASSWORD)\b|`hf |\.secrets\//;
 
 const sentencesOf = (text: string): readonly string[] => text.split(/(?<=[.?!]) (?=[A-Z`])/);
 
-const isForTenant = (sentence: string): boolean => !OPERATOR_TOOLS.some((tool) => tool.test(sentence));
+const isForTenant = (sentence: string): boolean =>
+  !SERVER_SETUP.test(sentence) && (sentence.match(COMMAND_OR_OPTION) ?? []).every((name) => TENANT_TOOLS.has(name));
 
 export const tenantAdviceIn = (advice: string): string => sentencesOf(advice).filter(isForTenant).join(' ');
 

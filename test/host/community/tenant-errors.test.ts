@@ -71,3 +71,22 @@ it("redacts the server's messages, and leaves the tenant's own text alone", () =
     fix: null,
   });
 });
+
+const remedyOf = (remedy: string): string => forTenant({ code: 'HELIO-1003', what: 'It failed.', remedy }).remedy;
+
+it.each([
+  'Start it with `heliotrope worker LINK`.',
+  'Readmit it: `heliotrope admit a b`.',
+  'See `heliotrope runs secrets a`.',
+  'Restart it with --with-market.',
+  'Use `heliotrope train --an-option-of-a-later-release`.',
+  'Set HF_TOKEN.',
+])('withholds advice that a tenant cannot follow: %s', (advice) =>
+  expect(remedyOf(`${advice} Shorten the file.`)).toBe('Shorten the file.'),
+);
+
+it.each([
+  'Continue it: `heliotrope runs extend a --budget 5`.',
+  'Score it with `heliotrope eval RUN --data FILE`.',
+  'Rename the column USER_ID, or a--b.',
+])("keeps a tenant's advice: %s", (advice) => expect(remedyOf(advice)).toBe(advice));

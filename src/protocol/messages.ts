@@ -464,6 +464,9 @@ export type CoordinatorMessage = z.output<typeof coordinatorMessageSchema>;
 /** Maximum size of a coordinator message. `welcome` lists every tensor of the model. */
 export const MAX_WELCOME_BYTES = 16 * 1024 * 1024;
 
+/** Listing every fault of a large message would stall the host for seconds. `z.validate` uses the same option. */
+const FIRST_ISSUE: z.core.ParseContextInternal<z.core.$ZodIssue> = { abortEarly: true };
+
 /** Undefined for an unknown kind. Throws HELIO-4004 if the message is too large, not JSON, or against the schema. */
 export function parseMessage<S extends z.ZodType>(
   schema: S,
@@ -483,7 +486,7 @@ export function parseMessage<S extends z.ZodType>(
   } catch {
     throw malformed('it is not JSON');
   }
-  const result = schema.safeParse(json);
+  const result = schema.safeParse(json, FIRST_ISSUE);
   if (result.success) return result.data;
   const [issue] = result.error.issues;
   if (issue!.code === 'invalid_union' && issue!.path.length === 1 && issue!.path[0] === 'kind' && hasKind(json))

@@ -21,13 +21,20 @@ export const MAX_GROUP_SIZE = 64;
 export const MAX_GROUPS_PER_REQUEST = 256;
 
 const counter = z.int().min(0);
-const tokens = z.array(counter.max(2 ** 31));
+/** A message has up to 250,000 numbers. `parseMessage` then stops at the first invalid one. */
+const ABORT = { abort: true } as const;
+const tokens = z.array(
+  z
+    .int()
+    .min(0, ABORT)
+    .max(2 ** 31, ABORT),
+);
 
 const completionSchema = z.object({
   /** The sampled tokens. The last is a stop token, unless the completion was cut off at `maxTokens`. */
   tokens: tokens.min(1).max(MAX_GROUP_TOKENS),
   /** For each token, log softmax(logits / temperature) under the sampling policy; greedy decoding uses temperature 1. */
-  logProbs: z.array(z.number().min(-1e4).max(0)).max(MAX_GROUP_TOKENS),
+  logProbs: z.array(z.number().min(-1e4, ABORT).max(0, ABORT)).max(MAX_GROUP_TOKENS),
 });
 export type Completion = z.output<typeof completionSchema>;
 

@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { z } from 'zod';
 import { Channel } from '../../src/protocol/channel.ts';
 import { type Content, encodeFrames, FrameAssembler, joined, SHORT_PIECE_BYTES } from '../../src/protocol/frame.ts';
 import { contentHash, PIECE_BYTES } from '../../src/protocol/hash.ts';
@@ -246,6 +247,21 @@ describe('messages', () => {
     expect(parseMessage(islandMessageSchema, '{"kind":"alive","extra":1}')).toEqual({ kind: 'alive' });
     expect(parseMessage(islandMessageSchema, '{"kind":"handshake-of-2030","x":{}}')).toBeUndefined();
     expect(parseMessage(coordinatorMessageSchema, '{"kind":"mask","share":"…"}')).toBeUndefined();
+  });
+
+  it.each([1, -1e5, 'text'])('stop at the first of thousands of invalid log-probabilities (%s)', (invalid) => {
+    const completion = { tokens: [1], logProbs: Array(10_000).fill(invalid) };
+    const rollouts = { kind: 'rl-rollouts', id: 1, version: 1, quantized: false, signature: 's'.repeat(86) };
+    const data = JSON.stringify({ ...rollouts, completions: [completion, completion] });
+    let faults = 0;
+    const { customError } = z.config();
+    z.config({ customError: () => void faults++ });
+    try {
+      expect(() => parseMessage(islandMessageSchema, data)).toThrow('completions.0.logProbs.0');
+    } finally {
+      z.config({ customError });
+    }
+    expect(faults).toBe(1);
   });
 
   it('throw only HELIO-4004 on arbitrary JSON', () => {

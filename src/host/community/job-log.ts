@@ -46,7 +46,7 @@ export class JobLog {
 const nameOf = (island: string, { names }: RunMemory): string => machineOf(renamedIsland(island, names));
 
 const withMachineNames = (text: string, memory: RunMemory): string =>
-  text.replace(/[\w.-]*\w/g, (word) => (memory.statuses.has(word) ? nameOf(word, memory) : word));
+  text.replace(/\w(?:[\w.-]*\w)?/g, (word) => (memory.statuses.has(word) ? nameOf(word, memory) : word));
 
 function entriesOfRecord(record: LiveRecord, memory: RunMemory): readonly LogEntry[] {
   const withDetail = (level: LogLevel, text?: string): readonly LogEntry[] => [

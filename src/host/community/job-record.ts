@@ -54,7 +54,7 @@ export interface JobPlan {
   readonly sharing?: Sharing;
   /** Absent in the plans of earlier versions. Read it with `needsOf`. */
   readonly needs?: HostNeeds;
-  /** The uploads that the job reads, relative to its tenant's folder. */
+  /** The uploads that the job reads, or folders that contain them, relative to its tenant's folder. */
   readonly uploads: readonly string[];
 }
 

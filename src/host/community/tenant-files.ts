@@ -36,6 +36,16 @@ interface FilesOptions {
 const UPLOADS = '.';
 /** The list of uploads names only a tenant's newest jobs. */
 const MAX_SEARCHED_JOBS = 1_000;
+/** The main thread reads the records of all unfinished jobs every second, and a run file may name thousands of files. */
+const MAX_LISTED_UPLOADS = { count: 200, chars: 2 ** 14 } as const;
+
+/** The uploads, or in place of too many their folders, or else the empty name, which stands for all. */
+export function boundedUploads(names: readonly string[]): readonly string[] {
+  const folders = names.map((name) => name.slice(0, Math.max(0, name.lastIndexOf('/'))));
+  const fits = (some: readonly string[]): boolean =>
+    some.length <= MAX_LISTED_UPLOADS.count && some.join().length <= MAX_LISTED_UPLOADS.chars;
+  return [[...new Set(names)], [...new Set(folders)]].find(fits) ?? [''];
+}
 
 const isWithin = (inner: string, outer: string): boolean => `${inner}${path.sep}`.startsWith(outer + path.sep);
 
@@ -123,7 +133,7 @@ export class TenantWorkspace extends Workspace {
       market,
       sharing,
       needs,
-      uploads: [...new Set(paths)].filter((place) => isWithin(place, this.folder)).map(relative),
+      uploads: boundedUploads(paths.filter((place) => isWithin(place, this.folder)).map(relative)),
     };
     return {
       plan,

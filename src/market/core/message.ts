@@ -66,7 +66,7 @@ export async function readMessage(message: Message, market: string, nowS: number
   if (!content.success)
     throw new HelioError(
       'HELIO-7001',
-      `The message has an invalid command: ${z.prettifyError(content.error).slice(0, 1_000)}.`,
+      `The message has an invalid command: ${z.prettifyError({ issues: content.error.issues.slice(0, 20) }).slice(0, 1_000)}.`,
       'See /v1/openapi.json for the valid commands.',
     );
   const { market: meant, atS, command } = content.data;

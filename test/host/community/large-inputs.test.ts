@@ -4,6 +4,7 @@ import { Session } from 'node:inspector/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest';
+import { boundedUploads } from '../../../src/host/community/tenant-files.ts';
 import { Reader } from '../../../src/host/new-run/reader.ts';
 import type { DataList, Draft, Preview } from '../../../src/host/new-run/schema.ts';
 import { writeSafetensors } from '../../../src/ml/tensor/safetensors-file.ts';
@@ -189,3 +190,10 @@ it("accepts the rules of the host's plug-ins", async () => {
   vi.stubEnv('HELIOTROPE_PLUGINS', plugin);
   expect((await new Reader().call('parse', [file])).outer.averaging).toBe('own');
 });
+
+it.each([
+  ['a few files', ['a/1.txt', 'b.txt', 'b.txt'], ['a/1.txt', 'b.txt']],
+  ['thousands of files', Array.from({ length: 5_000 }, (_, i) => `data/${i % 2}/${i}.txt`), ['data/0', 'data/1']],
+  ['thousands of folders', Array.from({ length: 5_000 }, (_, i) => `${i}/a.txt`), ['']],
+  ['long names', Array.from({ length: 100 }, (_, i) => `a/${String(i).padEnd(250, 'x')}`), ['a']],
+])('keeps the stored record of a job on %s small', (_, names, stored) => expect(boundedUploads(names)).toEqual(stored));

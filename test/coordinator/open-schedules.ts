@@ -62,16 +62,16 @@ export function randomRun(seed: number, fault: Fault | undefined): OpenWorld {
 }
 
 /**
- * Whether the run cannot tell this fault from an unusual site, and so only has to finish. That holds for data of the
- * island's own, for a site that hides its harm behind results that no other can check, and for a first island that
- * cannot validate, because the run then never learns the initial loss.
+ * Whether the run cannot tell this fault from an unusual site, and so only has to finish. Files of its own make a site
+ * unusual by definition, and a first own loop that trains on them looks like one that overfits. A federation never
+ * learns the initial loss if its first site cannot validate, or gives false results under changing names.
  */
 export function mayPassAsUnusual({ settings, records }: OpenWorld, fault: Fault): boolean {
   if (settings.work !== undefined) return false;
-  const isFirst = records.find((record) => record.kind === 'island')?.island === 'faulty';
-  const hidesHarm = settings.evaluation.own === true && fault.jitter !== undefined && fault.reports !== undefined;
-  const hasReturned = records.some((record) => record.kind === 'island' && record.island.startsWith('faulty-'));
-  // Opposing updates show only once the loss has risen, and each new name gets that far again.
-  if (hasReturned && (fault.upload ?? 1) < 0) return true;
-  return hidesHarm || fault.shift !== undefined || (isFirst && fault.evaluates === false);
+  const names = records.flatMap((record) => (record.kind === 'island' ? record.island : []));
+  const [isFirst, isFederation] = [names[0] === 'faulty', settings.evaluation.own === true];
+  if (fault.shift !== undefined) return isFirst || isFederation;
+  const hidesHarm = fault.jitter !== undefined && fault.reports !== undefined;
+  const hasReturned = names.some((name) => name.startsWith('faulty-'));
+  return isFederation && isFirst && (fault.evaluates === false || (hidesHarm && hasReturned));
 }

@@ -131,6 +131,14 @@ export function holdsOnlyFaultyUpdates(tx: Transition): boolean {
 export const loneNewcomers = (tx: Transition): readonly string[] =>
   entriesOf(unvalidatedOf(tx)).flatMap(([name, { wasAlone }]) => (wasAlone && !isProven(tx, name) ? [name] : []));
 
+/** Whether an unproven suspect may be an earlier one, or a suspended island, under a new name. */
+export function hasRenamedSuspect(tx: Transition, merges: number): boolean {
+  const unproven = suspectsAt(tx, merges).filter((name) => !isProven(tx, name));
+  const doubtful = [...unproven, ...suspensionsOf(tx.state).map(([name]) => name)].map((name) => tx.islandOf(name));
+  const departed = doubtful.filter(({ status }) => status === 'gone');
+  return unproven.some((name) => departed.some((each) => each.name !== name && mayBeRenamed(tx.islandOf(name), each)));
+}
+
 export const hasLoneSuspect = (tx: Transition): boolean =>
   entriesOf(unvalidatedOf(tx)).some(([, { wasAlone }]) => wasAlone === true);
 

@@ -1,7 +1,7 @@
 import type { Evaluation, EvaluationPart, EvaluationRequest, TimedOutRequest } from './evaluation-state.ts';
 import { requestExtender, requestOf } from './evaluation-timeouts.ts';
 import { canValidate } from './final-model.ts';
-import { isUntried, markNewcomer } from './newcomers.ts';
+import { isPlanned, isUntried, markNewcomer } from './newcomers.ts';
 import { mustWait } from './probation.ts';
 import { validationPanel } from './sampling.ts';
 import { trainingIslands } from './schedule.ts';
@@ -109,7 +109,7 @@ function pickEvaluator(
 }
 
 export function expireRequests(tx: Transition): void {
-  const { id, parts } = tx.state.evaluation!;
+  const { id, label, parts } = tx.state.evaluation!;
   const isDue = ({ untilMs }: EvaluationRequest): boolean => untilMs <= tx.nowMs;
   if (!parts.some(({ asked }) => asked.some(isDue))) return;
   const extend = requestExtender(tx, () => evaluators(tx));
@@ -129,6 +129,8 @@ export function expireRequests(tx: Transition): void {
   for (const [island, timedOut] of late) {
     tx.island(island, { timedOut });
     recordLapse(tx, island, 'it did not answer in time');
+    // The start must not wait for it again, for a second opinion.
+    if (label === 'before' && !isPlanned(tx.settings, tx.islandOf(island))) markNewcomer(tx, island);
   }
 }
 
@@ -163,11 +165,13 @@ export function backUpEvaluators(tx: Transition, island: string): void {
 const answerersOf = ({ parts, overflowed = [] }: Evaluation): ReadonlySet<string> =>
   new Set([...overflowed, ...parts.flatMap(({ answers }) => answers.map(({ island }) => island))]);
 
-/** The first rounds do not wait for an island that has left the initial validation unanswered. */
+/** The first rounds wait for an island only if it has answered the initial validation, or is planned and was not asked. */
 export function markSilent(tx: Transition, evaluation: Evaluation): void {
-  if (evaluation.label !== 'before') return;
+  if (evaluation.label !== 'before' || tx.settings.open === undefined) return;
   const answered = answerersOf(evaluation);
-  for (const name of new Set(evaluation.parts.flatMap(islandsOf))) if (!answered.has(name)) markNewcomer(tx, name);
+  const unplanned = trainingIslands(tx.state).flatMap((island) => (isPlanned(tx.settings, island) ? [] : island.name));
+  for (const name of new Set([...evaluation.parts.flatMap(islandsOf), ...unplanned]))
+    if (!answered.has(name)) markNewcomer(tx, name);
 }
 
 /** Requests that a later one has overtaken must not hold up a second opinion. Their answers still count. */

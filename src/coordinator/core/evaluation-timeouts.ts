@@ -1,5 +1,6 @@
-import type { EvaluationPart, EvaluationRequest, PartAnswer } from './evaluation-state.ts';
+import type { Evaluation, EvaluationPart, EvaluationRequest, PartAnswer } from './evaluation-state.ts';
 import type { Event } from './events.ts';
+import { isPlanned } from './newcomers.ts';
 import type { Island } from './state.ts';
 import type { Transition } from './transition.ts';
 
@@ -17,8 +18,8 @@ const FIRST_HEARTBEAT_TIMEOUTS = 4;
 /** An island may take twice as long as last time, up to this many heartbeat timeouts, because it controls that time. */
 const MAX_HEARTBEAT_TIMEOUTS = 20;
 
-/** An open run's start waits this long for an island's first part, once another island has answered. */
-const MAX_START_DELAY_MS = 30_000;
+/** Once an island has answered, an open run's start waits this long for the first part of a planned or another island. */
+const START_DELAYS_MS = { planned: 30_000, other: 5_000 };
 
 /** A new request, with the earliest time at which it can time out. @param nth see {@link EvaluationRequest.nth} */
 export function requestOf({ nowMs, settings, state }: Transition, island: string, nth: number): EvaluationRequest {
@@ -59,12 +60,26 @@ function allowedMs(
   return Math.max(ownMs, WAIT_FACTOR * (state.fastestPartMs ?? 0));
 }
 
-function maxStartDelayMs({ settings, state }: Transition, { partMs }: Island): number {
+function maxStartDelayMs({ settings, state }: Transition, island: Island): number {
+  const { open, evaluation } = settings;
   const { label, parts } = state.evaluation!;
-  const delaysStart = settings.open !== undefined && label === 'before' && partMs === undefined && hasResult(parts);
-  // No island can replace a site with private data.
-  if (!delaysStart || settings.evaluation.own === true) return Number.POSITIVE_INFINITY;
-  return Math.max(MAX_START_DELAY_MS, WAIT_FACTOR * (state.fastestPartMs ?? 0));
+  const delaysStart = open !== undefined && label === 'before' && island.partMs === undefined && hasResult(parts);
+  // The initial loss of a private federation covers all its sites, and no island can replace one.
+  if (!delaysStart || (evaluation.own === true && !open.expectsOthers)) return Number.POSITIVE_INFINITY;
+  const delayMs = START_DELAYS_MS[isPlanned(settings, island) ? 'planned' : 'other'];
+  return Math.max(delayMs, WAIT_FACTOR * (state.fastestPartMs ?? 0));
+}
+
+/** The first result of an open run's initial validation shortens the timeouts of the requests that are pending. */
+export function limitStartDelay(tx: Transition, before: Evaluation): void {
+  const evaluation = tx.state.evaluation!;
+  if (hasResult(before.parts) || !hasResult(evaluation.parts)) return;
+  const limited = (request: EvaluationRequest): EvaluationRequest => ({
+    ...request,
+    untilMs: Math.min(request.untilMs, request.sinceMs + maxStartDelayMs(tx, tx.islandOf(request.island))),
+  });
+  const parts = evaluation.parts.map((part) => ({ ...part, asked: part.asked.map(limited) }));
+  tx.update({ evaluation: { ...evaluation, parts } });
 }
 
 /** Whether all islands are still at their first part. A reassigned part would then only queue behind another. */

@@ -15,7 +15,7 @@ import {
   withoutOvertaken,
 } from './evaluation-requests.ts';
 import type { Evaluation, EvaluationPart } from './evaluation-state.ts';
-import { recordDuration, recordLateDuration } from './evaluation-timeouts.ts';
+import { limitStartDelay, recordDuration, recordLateDuration } from './evaluation-timeouts.ts';
 import type { Event } from './events.ts';
 import { advanceProbation } from './probation.ts';
 import { isRestored } from './rollback.ts';
@@ -211,9 +211,10 @@ export function answerEvaluation(tx: Transition, event: Event & { readonly kind:
   if (isPlausible(answer)) {
     if (request !== undefined) recordDuration(tx, request, answer);
     const answered = { ...part, asked, answers: [...part.answers, answer] };
-    const changed = evaluation.label === 'before' && tx.settings.open ? withoutOvertaken(answered, request) : answered;
-    const parts = evaluation.parts.with(event.part, changed);
+    const isOpenStart = evaluation.label === 'before' && tx.settings.open !== undefined;
+    const parts = evaluation.parts.with(event.part, isOpenStart ? withoutOvertaken(answered, request) : answered);
     tx.update({ evaluation: { ...evaluation, parts, untilMs: deadlineOf(tx) } });
+    if (isOpenStart) limitStartDelay(tx, evaluation);
   } else {
     setParts(tx, evaluation.parts.with(event.part, { ...part, asked, passed: [...part.passed, island] }));
     recordLapse(tx, island, `a loss of ${lossSum} over ${tokens} tokens is impossible`);

@@ -1,6 +1,7 @@
-import { hasProven, loneNewcomers, mayHaveLocalData, suspectsAt } from './blame.ts';
+import { hasProven, hasRenamedSuspect, loneNewcomers, mayHaveLocalData, suspectsAt } from './blame.ts';
 import type { ValidatedModel } from './divergence-state.ts';
 import { trainingIslands } from './schedule.ts';
+import { OVERFIT_FACTOR } from './spikes.ts';
 import type { Island, RunState } from './state.ts';
 import { blamesIslands, changeConduct, changeWatch, conductOf, isProven, suspensionOf, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
@@ -13,8 +14,6 @@ import type { Transition } from './transition.ts';
 
 /** A final loss may exceed the lowest by these shares: with a doubtful island among the suspects, and without. */
 const MAX_RISE_SHARES = { doubtful: 0.01, sound: 0.02 };
-/** With a doubtful island among the suspects, overfitting needs a training loss this far below the lowest loss. */
-const OVERFIT_FACTOR = 1.25;
 
 /** A run waits this long for an island that can validate its last merges. It covers a night. */
 const MAX_VALIDATION_WAIT_MS = 24 * 3_600_000;
@@ -58,10 +57,11 @@ export function judgeFinalModel(
   rises: readonly number[],
 ): void {
   if (tx.settings.evaluation.own === true) {
-    // A new site may raise the loss of all others, but not by training alone and leaving.
+    // A new site may raise the loss of all others, but not by training alone and leaving, or under changing names.
     const hasLeft = loneNewcomers(tx).some((name) => !evaluators.includes(name));
     const haveRisen = rises.length > 0 && rises.every((rise) => rise > 1 + MAX_RISE_SHARES.sound);
-    if (isFinal) changeWatch(tx, { damagedMerges: hasLeft && haveRisen ? merges : undefined });
+    const isDamaged = isFinal && haveRisen && (hasLeft || hasRenamedSuspect(tx, merges));
+    if (isFinal) changeWatch(tx, { damagedMerges: isDamaged ? merges : undefined });
     return;
   }
   const earlier = evaluators.map((name) => conductOf(tx.islandOf(name)).minLoss);

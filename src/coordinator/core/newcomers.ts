@@ -2,7 +2,7 @@ import { has, keysOf } from './persistent-map.ts';
 import { isRetryDue } from './pull.ts';
 import { takesPart } from './roster.ts';
 import { stepsUntilDue } from './schedule.ts';
-import type { Island, Pulling } from './state.ts';
+import type { Island, Pulling, RunSettings } from './state.ts';
 import { changeConduct, conductOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
 
@@ -17,6 +17,11 @@ const MIN_STEP_SHARE = 0.25;
 const MIN_WAIT_MS = 1_000;
 
 export const isNewcomer = (island: Island): boolean => conductOf(island).isNewcomer === true;
+
+/** Whether an island is among those that the owner of a private run has asked it to wait for. */
+export function isPlanned({ open, expectedIslands, awaitedIslands = 0 }: RunSettings, island: Island): boolean {
+  return open?.expectsOthers !== true && conductOf(island).joinIndex < Math.max(expectedIslands, awaitedIslands);
+}
 
 /** Whether a newcomer has yet to answer, or has stopped answering. */
 export const isUntried = (island: Island): boolean =>

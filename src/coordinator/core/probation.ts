@@ -1,3 +1,4 @@
+import type { Probation } from './conduct-state.ts';
 import { trainingIslands } from './schedule.ts';
 import type { Island } from './state.ts';
 import { changeWatch, conductOf, hidesUpdates, watchOf } from './suspension.ts';
@@ -7,7 +8,8 @@ import type { Transition } from './transition.ts';
  * A faulty machine can return on a shared invitation with a new name and key, and then looks like any volunteer. But it
  * is always younger than its last fault. So after a fault, islands that join on that invitation wait while an older
  * island trains. The wait doubles with each rollback in a row, which bounds the share of work that such a machine can
- * undo. A sound volunteer is older than the next fault, and so waits at most once.
+ * undo. A sound volunteer is older than the next fault, and so waits at most once. After its
+ * wait, `screening.ts` still leaves out an update that opposes those of older islands.
  */
 
 /** The wait, in validations whose model the run saves. */
@@ -22,8 +24,7 @@ export function beginProbation(tx: Transition, suspects: readonly string[], hasU
   const { divergence, evaluation } = tx.settings;
   // Without validation, nothing is undone. Two secure sums that differ by one site would reveal its update.
   if (divergence === undefined || evaluation.parts === 0 || hidesUpdates(tx.settings)) return;
-  const { probation } = watchOf(tx);
-  const recent = probation && probation.age < probation.length + FORGET_LENGTH ? probation : undefined;
+  const recent = recentProbation(tx);
   const invitations = [
     ...(recent?.invitations ?? []),
     ...suspects.flatMap((name) => tx.islandOf(name).invitation ?? []),
@@ -54,7 +55,19 @@ export function mustWait(tx: Transition): (island: Island) => boolean {
     (min, island) => (island.overdue === true ? min : Math.min(min, conductOf(island).joinIndex)),
     Number.POSITIVE_INFINITY,
   );
-  return (island) =>
-    conductOf(island).joinIndex >= Math.max(probation.fromIndex, oldest + 1) &&
-    probation.invitations.includes(island.invitation!);
+  return (island) => conductOf(island).joinIndex > oldest && isCovered(probation, island);
 }
+
+/** Whether an island has joined on a faulty island's invitation since that fault, which the run still remembers. */
+export function followsFault(tx: Transition, island: Island): boolean {
+  const probation = recentProbation(tx);
+  return probation !== undefined && isCovered(probation, island);
+}
+
+function recentProbation(tx: Transition): Probation | undefined {
+  const { probation } = watchOf(tx);
+  return probation && probation.age < probation.length + FORGET_LENGTH ? probation : undefined;
+}
+
+const isCovered = ({ fromIndex, invitations }: Probation, island: Island): boolean =>
+  conductOf(island).joinIndex >= fromIndex && invitations.includes(island.invitation!);

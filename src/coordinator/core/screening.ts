@@ -3,7 +3,8 @@ import { isSharedFault, suspectsAt, whyBenched } from './blame.ts';
 import type { DivergenceWatch } from './divergence-state.ts';
 import { lateOf } from './late-updates.ts';
 import type { NormSample } from './norm-outliers.ts';
-import { entriesOf, entryOf, has, type PersistentMap, withoutEntry } from './persistent-map.ts';
+import { entriesOf, entryOf, has, keysOf, type PersistentMap, withoutEntry } from './persistent-map.ts';
+import { followsFault } from './probation.ts';
 import { type ArrivedUpdate, type Pulling, runStepOf } from './state.ts';
 import {
   blamesIslands,
@@ -59,6 +60,8 @@ const MAX_LOSSES = 32;
 const MIN_COMMON_COSINE = 0.15;
 /** From this cosine on, an update that is merely unrelated to the others is far too. */
 const STRONG_COSINE = 0.4;
+/** Below this cosine, an update undoes another. */
+const OPPOSED_COSINE = -0.5;
 /** Each update is compared with this many islands at most. */
 const MAX_PEERS = 16;
 
@@ -98,7 +101,8 @@ export function screenUpdates(tx: Transition, index: number, stage: Pulling): Pu
     const fault = faults.get(island);
     if (fault !== undefined && !isExcused(tx, island))
       strike(tx, island, 'updates', `its update was left out, because ${fault}`);
-    const reason = fault ?? suspensionOf(tx.state, island)?.reason ?? benchReason(island);
+    const reason =
+      fault ?? suspensionOf(tx.state, island)?.reason ?? benchReason(island) ?? whyOpposed(tx, island, stage.arrived);
     if (reason === undefined) {
       const { strikes = 0 } = conductOf(tx.islandOf(island));
       if (strikes > 0 && index === 0) changeConduct(tx, island, { strikes: strikes - 1 });
@@ -277,18 +281,35 @@ function directionFault(
   others: readonly Peer[],
   arrived: PersistentMap<ArrivedUpdate>,
 ): string | undefined {
-  const cosineOf = (one: string, other: string): readonly number[] =>
-    [entryOf(arrived, one)?.cosines?.[other] ?? entryOf(arrived, other)?.cosines?.[one]].filter(
-      (cosine) => typeof cosine === 'number',
-    );
-  const compared = others.filter(({ island }) => cosineOf(update.island, island).length > 0);
+  const compared = others.filter(({ island }) => cosineOf(arrived, update.island, island).length > 0);
   // A short or stale update is mostly noise, or answers another model.
   const isShort = 2 * update.steps < upperMedian(compared.map(({ steps }) => steps));
   if (isShort || entryOf(arrived, update.island)?.behind !== undefined) return undefined;
   const common = lowerMedian(
-    compared.flatMap((one, i) => compared.slice(0, i).flatMap((other) => cosineOf(one.island, other.island))),
+    compared.flatMap((one, i) => compared.slice(0, i).flatMap((other) => cosineOf(arrived, one.island, other.island))),
   );
-  const own = upperMedian(compared.flatMap(({ island }) => cosineOf(update.island, island)));
+  const own = upperMedian(compared.flatMap(({ island }) => cosineOf(arrived, update.island, island)));
   if (common < MIN_COMMON_COSINE || own > (common >= STRONG_COSINE ? common / 10 : -common / 2)) return undefined;
   return `its cosine with the other updates is ${own.toFixed(2)}, and theirs with each other ${common.toFixed(2)}`;
 }
+
+/**
+ * On its own data, an island may oppose the others and be sound. After a fault on its invitation it may also be the faulty
+ * machine, whose updates would undo the others' without a loss spike. They are left out, but earn no strike. In a
+ * federation, that would exclude an unusual site, so `final-model.ts` undoes them instead.
+ */
+function whyOpposed(tx: Transition, island: string, arrived: PersistentMap<ArrivedUpdate>): string | undefined {
+  const own = tx.islandOf(island);
+  if (tx.settings.evaluation.own === true || !followsFault(tx, own)) return undefined;
+  const older = keysOf(arrived).filter((name) => conductOf(tx.islandOf(name)).joinIndex < conductOf(own).joinIndex);
+  const cosines = older.flatMap((other) => cosineOf(arrived, island, other));
+  return upperMedian(cosines) < OPPOSED_COSINE ? OPPOSED : undefined;
+}
+
+const OPPOSED = 'a faulty island has used the same invitation, and this update opposes those of older islands';
+
+/** Empty if the two updates were not compared. */
+const cosineOf = (arrived: PersistentMap<ArrivedUpdate>, one: string, other: string): readonly number[] =>
+  [entryOf(arrived, one)?.cosines?.[other] ?? entryOf(arrived, other)?.cosines?.[one]].filter(
+    (cosine) => typeof cosine === 'number',
+  );

@@ -1,7 +1,7 @@
 import { mayHaveLocalData, suspectsAt } from './blame.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import { runStepOf } from './state.ts';
-import { blamesIslands, changeWatch, isProven, suspensionOf, watchOf } from './suspension.ts';
+import { blamesIslands, changeWatch, isProven, suspensionOf, trainingLossOf, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
 
 /** Tells a loss spike from noise and overfitting, and a lasting spike from one that passes. */
@@ -13,6 +13,8 @@ const HIGH_MARGIN = 0.1;
 const NOISY_FACTOR = 2;
 /** Overfitting explains no loss above this multiple of the initial loss, or of 1 if that is larger. */
 const MAX_OVERFIT_FACTOR = 10;
+/** With a doubtful island among the suspects, overfitting needs a training loss this far below the lowest loss. */
+export const OVERFIT_FACTOR = 1.25;
 /** A spike may last this many validations, this many steps and this share of the steps before it, whichever is most. */
 const SPIKE_VALIDATIONS = 4;
 const SPIKE_STEPS = 100;
@@ -50,7 +52,9 @@ export function isHigh(
   const hasNewSite = tx.settings.evaluation.own === true && suspects.some((name) => !isProven(tx, name));
   if (hasNewSite && !suspects.some((name) => suspensionOf(tx.state, name)) && loss <= NOISY_FACTOR * initial)
     return false;
-  const hasLocalData = suspects.some((name) => mayHaveLocalData(tx, name));
+  // An island that only continues the overfitting of its predecessor is not taken to have other data.
+  const continuesOverfitting = tx.state.work === undefined && loss <= initial && hasBegunToOverfit(tx, lowest);
+  const hasLocalData = !continuesOverfitting && suspects.some((name) => mayHaveLocalData(tx, name));
   // On the run's data, a low training loss shows overfitting, also if a newcomer takes over just as it begins.
   const mayOverfit = !hasLocalData && trainingLoss !== undefined;
   if (isUrgent && !isModerate && !mayOverfit && tx.settings.divergence?.isNoisy !== true) return true;
@@ -64,6 +68,14 @@ export function isHigh(
   // because islands partly repair a diverged model in each round. One batch is noisy, so two count.
   const overfitLoss = isModerate ? lowest : lowest * (lowest / loss);
   return trainingLoss === undefined || Math.min(trainingLoss, previous!) >= overfitLoss;
+}
+
+/** Whether the training loss of the proven island that was merged last is well below the lowest validation loss. */
+function hasBegunToOverfit(tx: Transition, lowest: number): boolean {
+  const losses = tx.state.fragments[0]!.lengths.flatMap(({ island }) =>
+    isProven(tx, island) ? (trainingLossOf(tx.islandOf(island)) ?? []) : [],
+  );
+  return losses.length > 0 && OVERFIT_FACTOR * losses.at(-1)! < lowest;
 }
 
 /** Counts a high loss. @returns whether the loss has been high for longer than a spike, and is not recovering */

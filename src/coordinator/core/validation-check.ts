@@ -1,20 +1,24 @@
-import { ratioOf, resultsOf, SAME_MODEL_FACTOR, suspendForResult } from './confirmation.ts';
+import { hasProven } from './blame.ts';
+import { ratioOf, resultsOf, SAME_MODEL_FACTOR, suspendForResult, withdrawResults } from './confirmation.ts';
 import type { Measurement } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
 import { objectionTo, refutesFirstIsland, seconded } from './result-history.ts';
 import { isRestored } from './rollback.ts';
 import { checksValidations, evaluatorsOf, scoredAnswers, settleDisputes } from './second-opinions.ts';
+import { comparesSites } from './site-losses.ts';
 import { combineSources } from './source-losses.ts';
 import {
   blamesIslands,
   changeConduct,
   changeWatch,
+  hidesUpdates,
   mayBeRenamed,
   suspensionOf,
   trainingLossOf,
   watchOf,
 } from './suspension.ts';
+import { lowerMedian } from './timing.ts';
 import type { Transition } from './transition.ts';
 
 /**
@@ -28,7 +32,7 @@ export type Confirmation =
 
 /** Checks a completed validation. If it counts, it becomes the reference for the next, without the answers found false. */
 export function confirmValidation(tx: Transition, given: Evaluation): Confirmation {
-  if (!checksValidations(tx)) return { evaluation: given };
+  if (!checksValidations(tx)) return checkFirstSite(tx, given);
   const { evaluation, dissenters } = settleDisputes(tx, given);
   const finite = combineSources(tx.settings.mixture, evaluation.parts)?.loss;
   const scorers = finite === undefined ? (evaluation.overflowed ?? []) : evaluatorsOf(evaluation);
@@ -50,12 +54,8 @@ export function confirmValidation(tx: Transition, given: Evaluation): Confirmati
   const objection = blamesIslands(tx) ? objectionTo(tx, result, evaluation.isExtra === true) : undefined;
   if (objection !== undefined) return { objection };
   const { reference, unconfirmed, best } = watchOf(tx);
-  if (best === undefined && refutesFirstIsland(tx, result, unconfirmed)) {
-    const suspects = [unconfirmed.witness!];
-    suspendForResult(tx, suspects[0]!, unconfirmed.loss, result.loss);
-    changeWatch(tx, { diverged: { runStep: evaluation.runStep, loss: null }, isFatal: true, onset: { suspects } });
-    return { objection: `the model holds updates of ${suspects[0]} that no validation has checked` };
-  }
+  if (best === undefined && refutesFirstIsland(tx, result, unconfirmed))
+    return undoFirstIsland(tx, evaluation, unconfirmed, result);
   const others = [reference, seconded(tx, result, unconfirmed)].filter(
     (each): each is Measurement => each !== undefined && isIndependent(tx, result, each),
   );
@@ -74,6 +74,38 @@ export function confirmValidation(tx: Transition, given: Evaluation): Confirmati
   if (finite !== undefined && (witness === undefined || isRepeated))
     changeWatch(tx, { lastConfirmed: { runStep: evaluation.runStep, loss: finite } });
   return { evaluation, witness };
+}
+
+/**
+ * Sites with private data cannot check each other. But the first site is refuted if its training loss and the other
+ * sites' results are all far above its result for the initial model. A later result may be low by chance.
+ */
+function checkFirstSite(tx: Transition, evaluation: Evaluation): Confirmation {
+  const { first, best } = watchOf(tx);
+  const witness = first?.runStep === 0 ? first.witness : undefined;
+  if (witness === undefined || witness !== best?.witness) return { evaluation };
+  if (!comparesSites(tx) || hidesUpdates(tx.settings) || hasProven(tx)) return { evaluation };
+  const claimed = { ...first!, trainingLoss: trainingLossOf(tx.islandOf(witness)) };
+  const others = evaluation.parts.flatMap(scoredAnswers).filter(({ island }) => island !== witness);
+  const result = {
+    merges: evaluation.merges,
+    loss: lowerMedian(others.map(({ lossSum, tokens }) => lossSum / tokens)),
+  };
+  if (!refutesFirstIsland(tx, result, claimed)) return { evaluation };
+  withdrawResults(tx, witness);
+  return undoFirstIsland(tx, evaluation, claimed, result);
+}
+
+function undoFirstIsland(
+  tx: Transition,
+  { runStep }: Evaluation,
+  claimed: Measurement,
+  result: Measurement,
+): Confirmation {
+  const island = claimed.witness!;
+  suspendForResult(tx, island, claimed.loss, result.loss);
+  changeWatch(tx, { diverged: { runStep, loss: null }, isFatal: true, onset: { suspects: [island] } });
+  return { objection: `the model holds updates of ${island} that no validation has checked` };
 }
 
 const isIndependent = (tx: Transition, { witness }: Measurement, earlier: Measurement): boolean =>

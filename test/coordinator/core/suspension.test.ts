@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { isUnconfirmed } from '../../../src/coordinator/core/confirmation.ts';
 import { endsDamaged } from '../../../src/coordinator/core/final-model.ts';
 import { joinRejection } from '../../../src/coordinator/core/membership.ts';
-import { runStepOf } from '../../../src/coordinator/core/state.ts';
+import { type RunSettings, runStepOf } from '../../../src/coordinator/core/state.ts';
 import { requireRunData } from '../../../src/coordinator/server/run-data.ts';
 import type { DifferentialPrivacy } from '../../../src/outer/settings.ts';
 import { CAPABILITIES } from '../../../src/protocol/versions.ts';
@@ -70,17 +70,32 @@ describe('a newcomer that trains the last steps alone', () => {
     expect(world.state.lastLoss).toBeCloseTo(world.trueLoss, 6);
   });
 
-  it('is not blamed for overfitting on leased batches', () => {
+  const memorizes = { spread: 0, floor: 0.1, gradient: 1 };
+
+  it.each([false, true])('is not blamed for the overfitting that it continues (own loop: %s)', (hasOwnData) => {
     const overfits = {
-      site: { spread: 0, floor: 0.1, gradient: 1 },
+      site: memorizes,
       fault: { reports: (loss: number) => loss * (1 + Math.max(0, runStepOf(world.state) - 400) / 300) },
     };
     const divergence = { saveEveryMerges: 1, isNoisy: false, maxRollbacks: 3 };
-    const world: OpenWorld = new OpenWorld(openSettings(false, STEPS, { divergence }), [
+    const world: OpenWorld = new OpenWorld(openSettings(hasOwnData, STEPS, { divergence }), [
       honest('ada', { ...overfits, isThere: () => runStepOf(world.state) < 400 }),
       honest('ben', { ...overfits, isThere: () => runStepOf(world.state) >= 400 }),
     ]);
-    expect([world.run().state.phase, world.suspended, endsDamaged(world.state)]).toEqual(['finished', [], false]);
+    expect([world.run(300).state.phase, world.suspended, world.state.rollbacks]).toEqual(['finished', [], undefined]);
+    // An own loop may have read other data, so the best model is the result.
+    expect(endsDamaged(world.state)).toBe(hasOwnData);
+  });
+
+  it.each([
+    ['worse than the initial model', 2, ['faulty']],
+    ['slightly worse', 0.5, []],
+  ])('cannot hide behind overfitting if other data make the model %s', (_, shift, suspended) => {
+    const world = new OpenWorld(openSettings(true, STEPS), [
+      honest('ada', { site: memorizes, isThere: (second) => second < EVENING_S || second >= 200 }),
+      faulty({ shift }, { isThere: (second) => second >= EVENING_S }),
+    ]).run();
+    expect([world.state.phase, world.suspended, world.result.trueLoss < 1.02]).toEqual(['finished', suspended, true]);
   });
 
   it.each([false, true])('cannot leave damage below a spike in the result (own loop: %s)', (hasOwnData) => {
@@ -197,6 +212,16 @@ it.each(seeds(30))(
   },
 );
 
+it.each([
+  ['a federation', 8],
+  ["the user's own loop", 19],
+])('keeps reversed updates under changing names out of the result of %s', (_, seed) => {
+  const world = randomRun(seed, FAULTS['reversed updates']);
+  expect(recordsOf(world, 'island').some(({ island }) => island.startsWith('faulty-'))).toBe(true);
+  expect(world.suspended.filter((name) => name.startsWith('honest'))).toEqual([]);
+  expect(world.result.trueLoss / randomRun(seed, undefined).result.trueLoss).toBeLessThan(1.02);
+});
+
 describe.each([
   ['leased data', openSettings(false, STEPS)],
   ["the user's own loop", openSettings(true, STEPS)],
@@ -211,10 +236,33 @@ describe.each([
   });
 });
 
-it('starts after one timeout if one of the islands that it has gathered hangs', () => {
-  const settings = openSettings(false, STEPS, { expectedIslands: 2, evaluation: { everyMerges: 2, parts: 8 } });
-  const world = new OpenWorld(settings, [faulty(HANGS), honest('ada')]).run(45);
-  expect([world.state.merges > 0, world.state.firstLoss]).toEqual([true, expect.closeTo(5, 5)]);
+describe('a hung island among those that a run has gathered', () => {
+  const firstMergeS = (settings: RunSettings, volunteers: readonly Volunteer[]): number => {
+    const world = new OpenWorld({ ...settings, expectedIslands: volunteers.length }, volunteers).run(130);
+    // The quadratic's initial loss is 5.
+    expect(world.state.firstLoss).toBeCloseTo(5, 5);
+    return recordsOf(world, 'merge')[0]!.second;
+  };
+  const delayS = (settings: RunSettings, others: readonly Volunteer[]): number =>
+    firstMergeS(settings, [...others, faulty(HANGS)]) - firstMergeS(settings, others);
+  const settingsWith = (hasOwnData: boolean, parts: number, own = false) =>
+    openSettings(hasOwnData, 100, { evaluation: { everyMerges: 2, parts, own } });
+
+  it.each([
+    ['with many parts', settingsWith(false, 8), ['ada']],
+    ['that does not ask it to validate', settingsWith(false, 2), ['ada', 'ben']],
+    ["with the user's own loop", settingsWith(true, 1), ['ada']],
+    ['of a federation', settingsWith(true, 1, true), ['ada', 'ben']],
+  ])('delays a public run %s by seconds', (_, settings, names) => {
+    const others = names.map((name) => honest(name));
+    expect(delayS(settings, others)).toBeLessThan(10);
+  });
+
+  it('delays a private run that was planned for it by one timeout', () => {
+    const open = { expectsOthers: false, hasOwnValidation: false };
+    const delay = delayS({ ...settingsWith(false, 8), open }, [honest('ada')]);
+    expect([delay >= 30, delay < 40]).toEqual([true, true]);
+  });
 });
 
 it.each([
@@ -306,14 +354,30 @@ describe('a federation whose sites validate on their own data', () => {
     ]);
   });
 
-  it('does not take the true losses of later sites for a spike', () => {
-    const world = run(FAULTS['a mean in place of a sum'], always, (second) => second >= 20);
-    expect([world.state.phase, world.suspended.includes('ada'), world.state.rollbacks]).toEqual([
-      'finished',
-      false,
-      undefined,
-    ]);
+  it('does not take the losses of later sites for a spike if the first site has far easier data', () => {
+    const world = new OpenWorld(settings, [
+      honest('easy', { site: { spread: 0, floor: 0.002, gradient: 1 } }),
+      ...['ada', 'ben'].map((name) => honest(name, { isThere: (second) => second >= 20 })),
+    ]).run();
+    expect([world.state.phase, world.suspended, world.state.rollbacks]).toEqual(['finished', [], undefined]);
   });
+
+  it('keeps a first site whose few validation examples soon have a far lower loss than its training data', () => {
+    const lucky = { reports: (loss: number) => (loss > 2 ? loss : loss / 100) };
+    const world = run(lucky, always, (second) => second >= 20);
+    expect([world.state.phase, world.suspended, world.state.rollbacks]).toEqual(['finished', [], undefined]);
+  });
+
+  it.each(['a mean in place of a sum', 'a high rate and plausible validations'] as const)(
+    'returns to the initial model if later sites and its own training loss refute a first site with %s',
+    (kind) => {
+      const world = run(FAULTS[kind], always, (second) => second >= 20);
+      expect([world.state.phase, world.suspended]).toEqual(['finished', ['faulty']]);
+      expect([world.state.rollbacks?.at(-1)?.toStep, world.result.trueLoss < 1.02]).toEqual([0, true]);
+      // The quadratic's initial loss is 5.
+      expect(world.state.firstLoss).toBeCloseTo(5, 5);
+    },
+  );
 });
 
 it.each([

@@ -80,8 +80,38 @@ export const confirmingModel =
 const clauseOf = (error: unknown): string =>
   sanitized(error instanceof Error ? error.message : String(error), 300).replace(/\.$/, '');
 
-/** Replaces a final loss that rests on one island's word with the host's own, or else with none. */
+/** Makes a summary's losses those that a second island or the host has confirmed, or says that they are not. */
 export async function withConfirmedLoss(
+  given: Summary,
+  run: Pick<RunServer, 'settings' | 'state'>,
+  kept: KeptModel,
+  measure: MeasureSavedModel,
+): Promise<Summary> {
+  const summary = await withConfirmedFinalLoss(given, run, kept, measure);
+  if (!hasUnconfirmedInitialLoss(summary, run, kept)) return summary;
+  return { ...summary, lossNotice: [summary.lossNotice, INITIAL_NOTICE].filter(Boolean).join(' ') };
+}
+
+const INITIAL_NOTICE = 'The initial loss is unconfirmed, because only one island has measured it.';
+
+/** Whether a public run's initial loss is that of an island none of whose results another or the host has reproduced. */
+function hasUnconfirmedInitialLoss(
+  { validationLoss }: Summary,
+  run: Pick<RunServer, 'settings' | 'state'>,
+  kept: KeptModel,
+): boolean {
+  const { before, after, onIslands = validationLoss } = validationLoss;
+  const { first, reference } = run.state.divergence ?? {};
+  if (run.settings.open?.expectsOthers !== true || before === null || before !== onIslands.before) return false;
+  if (first?.runStep !== 0 || isConfirmed(run, first)) return false;
+  if ((kept.validated ?? reference)?.witness !== first.witness || after === null || onIslands.after === null)
+    return true;
+  // The same island has measured the final loss, which the host has checked.
+  return Math.max(after / onIslands.after, onIslands.after / after) > MAX_CONFIRMING_FACTOR;
+}
+
+/** Replaces a final loss that rests on one island's word with the host's own, or else with none. */
+async function withConfirmedFinalLoss(
   given: Summary,
   { settings, state }: Pick<RunServer, 'settings' | 'state'>,
   kept: KeptModel,

@@ -52,6 +52,14 @@ it("reports the host's loss in place of a lone island's, unless they agree", asy
   expect(await withConfirmedLoss(claimed, alone, last, async () => ({ loss: 1.0001 }))).toBe(claimed);
 });
 
+it("marks a public run's initial loss as unconfirmed, unless another island or the host has checked its island", async () => {
+  const only = new OpenWorld(openSettings(true, 200), [{ name: 'ada', stepsPerS: 10, isThere: () => true }]).run();
+  const isMarked = async (world: OpenWorld, measure: MeasureSavedModel): Promise<boolean> =>
+    /initial loss is unconfirmed/.test((await withConfirmedLoss(claimed, world, last, measure)).lossNotice ?? '');
+  expect([await isMarked(only, cannot), await isMarked(only, async () => ({ loss: 2 }))]).toEqual([true, true]);
+  expect([await isMarked(only, async () => ({ loss: 1.01 })), await isMarked(alone, cannot)]).toEqual([false, false]);
+});
+
 it('keeps a loss that the host has measured, or that of an earlier model with two witnesses', async () => {
   const measured = summaryOf({ before: 5, after: 1.1, onIslands: { before: 5, after: 1 } });
   expect(await withConfirmedLoss(measured, alone, last, cannot)).toBe(measured);

@@ -36,7 +36,8 @@ const BUILDS = {
 };
 const LINT_AND_TYPES = {
   'lint and format (biome)': ['biome', 'check', '--error-on-warnings', '.'],
-  'types (tsc)': ['tsc', '--noEmit'],
+  // Each further checker would infer the same types again.
+  'types (tsc)': ['tsc', '--noEmit', '--checkers', '1'],
 };
 const OTHER_CHECKS = {
   'types of the dashboard (svelte-check)': ['npm', 'run', 'types', '--workspace', 'web'],
@@ -109,8 +110,10 @@ async function buildAndCheck() {
     ...(hasLint && suite === 'fast' ? OTHER_CHECKS : {}),
     ...(selection.files.length > 0 ? BUILDS : {}),
   }).values();
+  // tsc is a Go program, and Go collects garbage eagerly by default.
+  const env = { GOGC: '400', GOMEMLIMIT: '2000MiB', ...process.env };
   const work = async () => {
-    for (const [title, command] of queue) results.push(await check(title, command));
+    for (const [title, command] of queue) results.push(await check(title, command, { env }));
   };
   await Promise.all([work(), work()]);
 }

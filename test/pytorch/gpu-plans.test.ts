@@ -5,9 +5,12 @@ import { disagreements } from '../../bench/gpu-trace/agreement.ts';
 import { CARDS_GIB, GRID, MODELS, MXFP4 } from '../../bench/gpu-trace/cases.ts';
 import { type Case, Tracer } from '../../bench/gpu-trace/tracer.ts';
 import { compactShapes } from '../../src/ml/models/tensor-shapes.ts';
+import { IS_SOAK } from '../soak.ts';
 import { CAN_TRACE } from './can-trace.ts';
 import { forkedPython } from './python.ts';
 
+/** Each length builds the model again. CI takes that of the guide's table, and the longest. */
+const CASES = GRID.filter(({ context }) => IS_SOAK || context === 2_048 || context === 16_384);
 const ALL_WEIGHTS = { lora: null };
 const [QWEN3_8B, DPO] = [{ model: 'qwen3-8b', context: 2_048 }, { beta: 0.1 }];
 const OTHER_RUNS: Readonly<Record<string, Case>> = {
@@ -51,8 +54,8 @@ describe.skipIf(!CAN_TRACE)('the engine, `plan` and the market', { timeout: 600_
 
   // The tracer keeps the last few models that it has built, so the tests of one model follow each other.
   for (const model of Object.keys(MODELS)) {
-    it(`agree on ${model} for every card and length`, async () => {
-      for (const which of GRID.filter((each) => each.model === model))
+    it(`agree on ${model} for every card, at several lengths`, async () => {
+      for (const which of CASES.filter((each) => each.model === model))
         expect(disagreements(which, await planOf(which)), JSON.stringify(which)).toEqual([]);
     });
 

@@ -33,14 +33,14 @@ const installAll = () =>
   );
 
 /**
- * Installs the dependencies if they are missing or the lock file has changed. A clone that has only run the program
- * gets no test tools, which take almost half of the time.
+ * Installs the dependencies if they are missing or the lock file has changed. A clone that has only run or packed the
+ * program gets no test tools, which take almost half of the time.
  */
 function install() {
   const lock = createHash('sha256')
     .update(readFileSync(path.join(root, 'package-lock.json')))
     .digest('hex');
-  const isSubset = isProgram && !existsSync(path.join(modules, 'vitest'));
+  const isSubset = (isProgram || script?.endsWith('build/offline.mjs')) && !existsSync(path.join(modules, 'vitest'));
   const wanted = isSubset ? `${lock} without test tools` : lock;
   if (existsSync(stamp) && readFileSync(stamp, 'utf8') === wanted) return;
   process.stderr.write('Installing dependencies (once, about a minute) …\n');

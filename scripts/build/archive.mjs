@@ -1,5 +1,5 @@
 /**
- * Builds the archives for homes and offline machines: the self-contained program (`program.mjs`) and its launchers.
+ * Builds the archives for homes: the self-contained program (`program.mjs`) and its launchers.
  * Each gets a `.sha256` file, and `SHA256SUMS` lists all archives and wheels in the folder.
  *
  * Usage: npm run archive -- [FOLDER] [--platform NAME]… [--fast]
@@ -9,12 +9,12 @@
  */
 import { spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
 import { launchersFor } from './launchers.mjs';
-import { filesIn, pack } from './pack.mjs';
+import { filesIn, pack, publishArchive, sha256 } from './pack.mjs';
 import { addRuntimes, THIS_PLATFORM, writeCommonFiles } from './program.mjs';
 
 /**
@@ -30,9 +30,6 @@ const PLATFORMS = new Map([
   ['linux-arm64', 'linux-arm64'],
 ]);
 const VISUAL_CPP = 'vc14_runtime=14.51.36247';
-
-/** @type {(file: string) => string} */
-const sha256 = (file) => createHash('sha256').update(readFileSync(file)).digest('hex');
 
 /**
  * ONNX Runtime needs Microsoft's Visual C++ runtime, whose installer needs an administrator. Windows prefers the
@@ -79,7 +76,7 @@ function recordBuild(program) {
   writeFileSync(file, `${JSON.stringify(manifest, null, 2)}\n`);
 }
 
-/** @type {(platform: string, common: string, target: string, level: number) => Promise<string>} */
+/** @type {(platform: string, common: string, target: string, level: number) => Promise<void>} */
 async function buildArchive(platform, common, target, level) {
   const [system] = platform.split('-');
   const { version } = JSON.parse(readFileSync(path.join(common, 'package.json'), 'utf8'));
@@ -97,14 +94,9 @@ async function buildArchive(platform, common, target, level) {
     writeFileSync(path.join(folder, name), text);
     if (text.startsWith('#!')) executables.push(name);
   }
-  // A community server may be offering the target folder, and must not see a partial archive.
   const name = `${path.basename(folder)}${system === 'linux' ? '.tar.gz' : '.zip'}`;
-  const [partial, archive] = [path.join(target, `.${name}`), path.join(target, name)];
-  pack(folder, partial, { executables, level });
-  renameSync(partial, archive);
+  publishArchive(path.join(target, name), (file) => pack(folder, file, { executables, level }));
   rmSync(folder, { recursive: true });
-  writeFileSync(`${archive}.sha256`, `${sha256(archive)}  ${name}\n`);
-  return archive;
 }
 
 /** @type {(target: string) => void} */
@@ -131,10 +123,8 @@ async function main() {
   try {
     const common = path.join(scratch, 'common');
     await writeCommonFiles(common);
-    for (const platform of new Set(asked.includes('all') ? names : asked)) {
-      const archive = await buildArchive(platform, common, target, values.fast ? 0 : 6);
-      process.stdout.write(`${archive}\nSHA-256 ${readFileSync(`${archive}.sha256`, 'utf8').slice(0, 64)}\n`);
-    }
+    for (const platform of new Set(asked.includes('all') ? names : asked))
+      await buildArchive(platform, common, target, values.fast ? 0 : 6);
     writeChecksums(target);
   } finally {
     rmSync(scratch, { recursive: true, force: true });

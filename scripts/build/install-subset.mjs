@@ -12,12 +12,12 @@ const TEST_TOOLS = [
 /**
  * Replaces `node_modules`. The versions are the locked ones: npm gets the lock file, and a reduced package.json.
  *
- * @param {'package' | 'run'} purpose building the package, or running the program from the clone
+ * @param {'package' | 'run'} purpose building the package, or also running the program from the clone
  * @returns {import('node:child_process').SpawnSyncReturns<string | Buffer>} npm's result
  */
 export function installSubset(purpose) {
   const { workspaces: _, scripts: __, ...manifest } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8'));
-  const unused = purpose === 'package' ? ['node', 'onnxruntime-node'] : ['typescript'];
+  const unused = purpose === 'package' ? ['node', 'onnxruntime-node'] : [];
   for (const name of [...TEST_TOOLS, ...unused]) delete manifest.devDependencies[name];
   const staging = mkdtempSync(path.join(ROOT, '.build-tools-'));
   try {

@@ -1,5 +1,6 @@
-/** Packs a folder as a zip or tar.gz file, with the same file modes on every system that builds it. */
-import { closeSync, openSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+/** Packs a folder as a zip or tar.gz file, with the same file modes on every system, and writes its checksum. */
+import { createHash } from 'node:crypto';
+import { closeSync, openSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { crc32, deflateRawSync } from 'node:zlib';
 import { Zip } from 'fflate';
@@ -51,4 +52,27 @@ export function pack(folder, archive, { executables, level }) {
   } finally {
     closeSync(output);
   }
+}
+
+/** @type {(file: string) => string} */
+export const sha256 = (file) => createHash('sha256').update(readFileSync(file)).digest('hex');
+
+/**
+ * Writes an archive and its `.sha256` file, and prints the path and the checksum. A community server may be offering the
+ * folder, so the archive gets its name only when it is complete.
+ *
+ * @type {(archive: string, write: (file: string) => void) => void}
+ */
+export function publishArchive(archive, write) {
+  const name = path.basename(archive);
+  const partial = path.join(path.dirname(archive), `.${name}`);
+  try {
+    write(partial);
+    renameSync(partial, archive);
+  } finally {
+    rmSync(partial, { force: true });
+  }
+  const checksum = sha256(archive);
+  writeFileSync(`${archive}.sha256`, `${checksum}  ${name}\n`);
+  process.stdout.write(`${archive}\nSHA-256 ${checksum}\n`);
 }

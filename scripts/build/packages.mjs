@@ -31,7 +31,7 @@ const isUnused = (name) =>
  *
  * @type {(names: readonly string[]) => string[]}
  */
-export function withDependencies(names) {
+function withDependencies(names) {
   const found = new Set();
   /** Looks in each `node_modules` above `importer`, as Node does. */
   const add = (name, importer) => {

@@ -1,4 +1,14 @@
-import { mkdirSync, mkdtempSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
@@ -6,12 +16,14 @@ import { nodePackage } from '../../bin/runtime.mjs';
 import { expectApiExamples, expectFurtherApiExamples } from '../install/api-examples.ts';
 import {
   commitSources,
+  copySources,
   diskBytes,
   expectTraining,
   filesIn,
   INSTALL_TIMEOUT_MS,
   MAX_INSTALL_BYTES,
   output,
+  ROOT,
   userEnvironment,
 } from '../install/installed-copy.ts';
 
@@ -99,4 +111,35 @@ it('pip installs the Python package from an installed copy', { timeout: INSTALL_
   await output(['python3', '-m', 'venv', 'venv'], home, env);
   await output(['venv/bin/pip', 'install', await output([heliotrope, 'path', 'python'], home, env)], home, env);
   expect(await output(['venv/bin/heliotrope-island', '--help'], home, env)).toContain('join');
+});
+
+/** The names, layout and output are those of scripts/build/offline.mjs in version 0.5.0. */
+it('`npm run offline` packs the command, the library and Node', { timeout: INSTALL_TIMEOUT_MS }, async () => {
+  const builder = mkdtempSync(path.join(folder, 'machine-'));
+  const [clone, out] = [path.join(builder, 'clone'), path.join(builder, 'new folder')];
+  const manifest = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8'));
+  const platform = `${process.platform}-${process.arch}`;
+  const name = `heliotrope-${manifest.version}-${platform}`;
+  copySources(clone);
+  // A read-only install has left ONNX Runtime in this user's cache.
+  const cached = `cache/heliotrope/runtime/${platform}/onnxruntime-${manifest.devDependencies['onnxruntime-node']}`;
+  mkdirSync(path.join(builder, cached, 'node_modules/onnxruntime-node'), { recursive: true });
+  const printed = await output(['npm', 'run', '--silent', 'offline', out], clone, userEnvironment(builder));
+  const archive = path.join(out, `${name}.tar.gz`);
+  const [checksum] = (await output(['sha256sum', archive], out, process.env)).split(' ');
+  expect(printed).toBe(`${archive}\nSHA-256 ${checksum}`);
+  expect(readdirSync(out).sort()).toEqual([`${name}.tar.gz`, `${name}.tar.gz.sha256`]);
+  await output(['sha256sum', '--check', '--strict', `${name}.tar.gz.sha256`], out, process.env);
+
+  const home = mkdtempSync(path.join(folder, 'machine-'));
+  const unpacked = path.join(home, name);
+  await output(['tar', '-xzf', archive], home, process.env);
+  const files = ['src/index.ts', 'dist/index.d.ts', 'docs/start/install.md', 'python/pyproject.toml'];
+  expect(files.filter((file) => !existsSync(path.join(unpacked, file)))).toEqual([]);
+  const offline = { npm_config_offline: 'true', npm_config_cache: path.join(home, 'empty-cache') };
+  const env = { ...userEnvironment(home, [path.join(unpacked, 'node_modules/node/bin')]), ...offline };
+  await expectTraining([path.join(unpacked, 'heliotrope'), ...SHORT_RUN], path.join(home, 'empty'), env);
+  mkdirSync(path.join(home, 'project/node_modules'), { recursive: true });
+  symlinkSync(unpacked, path.join(home, 'project/node_modules/heliotrope'));
+  await expectApiExamples(path.join(home, 'project'), env);
 });

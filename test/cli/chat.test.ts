@@ -1,5 +1,5 @@
 /** `chat`, local OpenAI endpoints and `runs compare`, in this process. test/real/daily-loop.test.ts has the terminal. */
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import OpenAI from 'openai';
@@ -12,6 +12,7 @@ import { Grants } from '../../src/host/auth/grants.ts';
 import { localOpenAiApi } from '../../src/host/openai/local-server.ts';
 import { OPENAI_ADAPTER } from '../../src/host/openai/routes.ts';
 import { EndedRuns } from '../../src/run/views/ended-runs.ts';
+import { lockRun } from '../../src/run-folder/run-lock.ts';
 import { writeLanguageRuns } from '../host/inference/models.ts';
 
 const runs = mkdtempSync(path.join(tmpdir(), 'heliotrope-chat-'));
@@ -143,4 +144,23 @@ it('`runs compare` notices data that were edited between two runs', async () => 
   };
   expect(await compared('a'.repeat(64), 'b'.repeat(64))).toContain('these runs use different data');
   expect(await compared('a'.repeat(64), undefined)).not.toContain('differ');
+});
+
+it('`runs` shows a hosted run as running, and its JSON keeps the status of 0.5.0', async () => {
+  const listed = async (): Promise<unknown> =>
+    JSON.parse((await command('runs', '--json')).stdout).find(({ name }: { name: string }) => name === 'chat');
+  expect(await listed()).toMatchObject({ status: 'unfinished', isRunning: false });
+  onTestFinished(lockRun(folder));
+  expect(await listed()).toMatchObject({ status: 'unfinished', isRunning: true });
+  expect((await command('runs')).stdout).toMatch(/ chat +running/);
+});
+
+it("suggests --resume for a run, and not for a project's folder", async () => {
+  expect((await command('train', 'chat')).stderr).toContain('heliotrope train --resume chat');
+  const project = path.join(runs, '.projects/mine');
+  mkdirSync(project, { recursive: true });
+  writeFileSync(path.join(project, 'run.yaml'), 'data: a.txt\n');
+  expect((await command('train', project)).stderr).toContain('Specify a file, not a folder.');
+  writeFileSync(path.join(project, 'run.id'), 'mine-0');
+  expect((await command('train', project)).stderr).toContain('is a run, not a run file');
 });

@@ -59,7 +59,7 @@ function readRun(named: string, { runs }: CommandContext) {
     throw new HelioError('HELIO-1005', `${named} is a model without a run.`, 'Score it with `heliotrope eval`.');
   // A stored path starts at its run's folder.
   const job = movePaths(storedJobOf(folder), (file) => portablePath(path.relative('', path.resolve(folder, file))));
-  const { status, summary = null } = outcomeOf(folder);
+  const { status, isRunning, summary = null } = outcomeOf(folder);
   const simulation = simulationOf({ folder }) ?? null;
   const name = named === 'latest' ? path.basename(folder) : named;
   // Files may have been edited between two runs that name the same paths.
@@ -72,7 +72,7 @@ function readRun(named: string, { runs }: CommandContext) {
   };
   for (const [key, checksum] of Object.entries(checksums))
     if (checksum !== undefined) settings.set(key, checksum.slice(0, CHECKSUM_CHARS));
-  return { name, status, simulation, summary, settings };
+  return { name, status: isRunning ? 'running' : status, simulation, summary, settings };
 }
 
 /** The summary of an earlier version, or from an archive, may lack any figure. */

@@ -5,7 +5,7 @@ import { JSON_OPTION, like, number, whole } from '../common/arguments.ts';
 import { type CommandCallbacks, type CommandContext, printJson, type Registrar, tell } from '../common/context.ts';
 import { akashSdl } from '../deploy/akash.ts';
 import { hostScript, slurmScript, stateFolder } from '../deploy/host.ts';
-import type { DeployedIsland } from '../deploy/island.ts';
+import { CORES_PER_RANK, type DeployedIsland } from '../deploy/island.ts';
 import { PYTHON_ISLAND_LACKS, pythonIslandReason, startsFullIsland } from '../deploy/island-type.ts';
 import { asYaml, type ClusterTarget, job, jobSet, secretOf, trainJob } from '../deploy/kubernetes.ts';
 import { addPlanCommand } from '../deploy/plan-command.ts';
@@ -31,9 +31,6 @@ export interface DeployOptions {
   readonly maxPrice?: number;
   readonly out?: string;
 }
-
-/** CPU cores for one rank's training, data loading and communication threads. */
-const CORES_PER_RANK = 4;
 
 export function registerDeploy(registrar: Registrar): void {
   const { command } = registrar;

@@ -57,9 +57,9 @@ export function registerRuns(registrar: Registrar): void {
 export async function runs(context: CommandContext): Promise<number> {
   const latest = latestRun(context.runs);
   const rows = listRuns(context.runs).map((name) => {
-    const { status, summary } = outcomeOf(path.join(context.runs, name));
+    const outcome = outcomeOf(path.join(context.runs, name));
     const simulation = simulationOf({ folder: path.join(context.runs, name) }) ?? null;
-    return { name, latest: name === latest, status, summary, simulation };
+    return { name, latest: name === latest, ...outcome, simulation };
   });
   if (context.json) printJson(rows);
   else if (rows.length === 0) print(`No runs in ${context.runs}. Train one: heliotrope train RUN.yaml`);
@@ -76,9 +76,9 @@ export async function runs(context: CommandContext): Promise<number> {
         figures.time.padStart(14),
       ].join('');
     print(line(' ', 'run', 'status', HEADINGS));
-    for (const { name, latest: newest, status, summary, simulation } of rows) {
+    for (const { name, latest: newest, status, isRunning, summary, simulation } of rows) {
       const label = simulation === null ? '' : `  ${simulation.label}`;
-      print(line(newest ? '→' : ' ', name, status, figuresOf(summary)) + label);
+      print(line(newest ? '→' : ' ', name, isRunning ? 'running' : status, figuresOf(summary)) + label);
     }
   }
   return 0;

@@ -47,6 +47,9 @@ import { overviewLines } from '../provide/overview-text.ts';
 /** Maximum displayed length of an island's own status text. */
 const MAX_STATUS_CHARS = 200;
 
+/** Whether a request failed because no host serves the run. */
+const isAbsent = (error: unknown): boolean => error instanceof HelioError && /^HELIO-(4002|1005)$/.test(error.code);
+
 interface StatusOptions {
   readonly verbose?: boolean;
 }
@@ -91,9 +94,9 @@ export async function status(
   const isShared = readHosting(folder)?.copy !== undefined;
   const now = await askCoordinator<Status>(folder, 'GET', '/v1/status').catch((error: unknown) => {
     // If no host is serving the run, fall back to its report.
-    const isAbsent = error instanceof HelioError && /^HELIO-(4002|1005)$/.test(error.code);
-    if (isAbsent && mergeWorkers !== undefined) return undefined;
-    if (isAbsent && (readStoredSummary(folder) !== undefined || isExternalRun(folder) || isShared)) return undefined;
+    if (isAbsent(error) && mergeWorkers !== undefined) return undefined;
+    if (isAbsent(error) && (readStoredSummary(folder) !== undefined || isExternalRun(folder) || isShared))
+      return undefined;
     throw error;
   });
   if (now === undefined && mergeWorkers !== undefined && mergeWorkers.connected.length < mergeWorkers.count)
@@ -281,8 +284,7 @@ export async function admit(
     letIn,
     ...(key === undefined ? {} : { key }),
   }).catch((error: unknown) => {
-    const isAbsent = error instanceof HelioError && /^HELIO-(4002|1005)$/.test(error.code);
-    const workers = isAbsent && isHosted(folder) ? readWorkersStatus(folder) : undefined;
+    const workers = isAbsent(error) && isHosted(folder) ? readWorkersStatus(folder) : undefined;
     if (workers === undefined || workers.connected.length >= workers.count) throw error;
     throw new HelioError(
       'HELIO-1005',

@@ -20,7 +20,8 @@ function ambiguousRunNotice(runs: string, name: string, isRunsNamed: boolean): s
 
 /** @throws HelioError HELIO-1006 if the argument that should be a run file names a run */
 export function refuseRunAsFile(named: string, runs: string, command: 'train' | 'serve'): void {
-  if (!existsSync(path.join(existsSync(named) ? named : path.join(runs, named), 'run.yaml'))) return;
+  // A project's folder has a run.yaml too.
+  if (!existsSync(existsSync(named) ? path.join(named, 'run.id') : path.join(runs, named, 'run.yaml'))) return;
   const run = shellWord(named);
   const serve = command === 'serve' ? `To serve its model to OpenAI clients: \`heliotrope chat ${run} --serve\`. ` : '';
   throw new HelioError(

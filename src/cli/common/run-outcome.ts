@@ -7,8 +7,15 @@ import { ifDamaged } from '../../util/json-file.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { tell } from './context.ts';
 
-/** A run's status in one word, and the summary of its last session. Reports a damaged summary on stderr. */
-export function outcomeOf(folder: string): { readonly status: string; readonly summary: Summary | undefined } {
+export interface RunOutcome {
+  /** How the last session ended, in one word. Scripts wait while it is `unfinished`, so `running` is not a value. */
+  readonly status: string;
+  readonly isRunning: boolean;
+  readonly summary: Summary | undefined;
+}
+
+/** Reports a damaged summary on stderr. */
+export function outcomeOf(folder: string): RunOutcome {
   let absence = 'unfinished';
   const summary = ifDamaged(
     () => readStoredSummary(folder),
@@ -20,5 +27,5 @@ export function outcomeOf(folder: string): { readonly status: string; readonly s
   );
   // A host may keep serving a finished run.
   const isRunning = summary?.status !== 'finished' && existsSync(path.join(folder, 'run.lock')) && isHosted(folder);
-  return { status: isRunning ? 'running' : sanitized(summary?.status ?? absence, 12), summary };
+  return { status: sanitized(summary?.status ?? absence, 12), isRunning, summary };
 }

@@ -17,6 +17,8 @@ export interface DeployedIsland {
   readonly type?: 'full' | 'python' | undefined;
 }
 
+/** CPU cores for one rank's training, data loading and communication threads. */
+export const CORES_PER_RANK = 4;
 /** How often a failed island is restarted, before its script exits and the supervisor takes over. */
 export const MAX_RESTARTS = 5;
 /**

@@ -12,7 +12,7 @@ import { HelioError } from '../../util/errors.ts';
 import { bytes } from '../../util/format.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
 import { slurmScript } from './host.ts';
-import type { DeployedIsland } from './island.ts';
+import { CORES_PER_RANK, type DeployedIsland } from './island.ts';
 import { asYaml, job } from './kubernetes.ts';
 import { posixQuote } from './shell.ts';
 
@@ -56,7 +56,6 @@ export interface PlannedRunOptions {
 }
 
 const WRITE_PLAN = 'Write one: `heliotrope plan 107B --islands 4 --json > plan.json`.';
-const CORES_PER_RANK = 4;
 
 /** @throws HelioError HELIO-1006 unless the file holds a plan that Python islands can follow */
 export function readPlan(file: string): DeployedPlan {

@@ -1,7 +1,8 @@
 /** `npm run bench NAME -- [--short] [--json FILE]`: produces every figure that the docs quote. */
 import { parseArgs } from 'node:util';
 import { clusters } from './clusters/index.ts';
-import { REPLACED, standardName } from './common/aliases.ts';
+import { standardName } from './common/aliases.ts';
+import { runWithRace } from './common/replaced.ts';
 import type { BenchOptions } from './common/sections.ts';
 import { community } from './community/index.ts';
 import { coordinator } from './coordinator/index.ts';
@@ -79,7 +80,7 @@ const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolea
   pretraining,
   quality: () =>
     rule === undefined ? quality({ ...options, row, oneSeed: values['one-seed'] }) : compareRule(rule, options.json),
-  race: () => race({ ...options, row, repeats: values.repeats }),
+  race: (given) => race({ ...given, row, repeats: values.repeats }),
   rates: () => rates({ ...options, row }),
   rl,
   robust,
@@ -91,8 +92,8 @@ const benches: Readonly<Record<string, (options: BenchOptions) => Promise<boolea
   utilization,
   verification,
 };
-const bench = benches[standardName(positionals[0] ?? '')];
-const replaced = options.only.map((part) => `${positionals[0]} ${part}`).find((name) => REPLACED.has(name));
+const name = standardName(positionals[0] ?? '');
+const bench = benches[name];
 if (bench === undefined) {
   console.error(`Usage: npm run bench NAME -- [--short] [--json FILE] [options]
 
@@ -110,7 +111,4 @@ Options:
   --one-seed     quality: run only the first seed of each row.
   --rule NAME    quality: compare one averaging rule or outer optimizer with the default.`);
   process.exitCode = 2;
-} else if (replaced !== undefined) {
-  console.error(`The section ${replaced} was replaced by: npm run bench ${REPLACED.get(replaced)}`);
-  process.exitCode = 2;
-} else process.exitCode = (await bench(options)) ? 0 : 1;
+} else process.exitCode = (await runWithRace(name, bench, benches.race!, options)) ? 0 : 1;

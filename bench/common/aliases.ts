@@ -9,13 +9,6 @@ export const ALIASES: ReadonlyMap<string, string> = new Map([
   ['thin-link', 'slow-link'],
 ]);
 
-/** Sections that another benchmark has replaced, as `BENCH SECTION`, and the arguments that replace them. */
-export const REPLACED: ReadonlyMap<string, string> = new Map([
-  ['scaling wall-time', 'race -- --only speedup-lora'],
-  ['scaling tiny-wall-time', 'race -- --only speedup'],
-  ['torch torchft', 'race -- --only torchft'],
-]);
-
 export const standardName = (name: string): string => ALIASES.get(name) ?? name;
 
 /** The name under which a section's figures are published. */

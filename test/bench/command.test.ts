@@ -1,8 +1,10 @@
 import { spawnSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
+import { runWithRace } from '../../bench/common/replaced.ts';
+import type { BenchOptions } from '../../bench/common/sections.ts';
 import { sections } from '../../bench/quality/plan.ts';
 import { Results } from '../../bench/quality/pool.ts';
 import { figuresOf, readPage, writeReport } from '../../bench/quality/report.ts';
@@ -24,11 +26,22 @@ it('accepts the earlier names of a benchmark and its sections', () => {
   expect(status).toBe(1);
 });
 
-it('says which command has replaced a section', () => {
-  const args = [path.join(BENCH, 'main.ts'), 'scaling', '--only', 'wall-time'];
-  const { status, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
-  expect(stderr).toContain('npm run bench race -- --only speedup-lora');
-  expect(status).toBe(2);
+it('runs the race for a section that it has replaced', () => {
+  // The invalid count stops the race before it measures anything.
+  const args = [path.join(BENCH, 'main.ts'), 'scaling', '--only', 'wall-time', '--repeats', '0'];
+  const { stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
+  expect(stderr).toMatch(/npm run bench race -- --only speedup-lora\n--repeats takes a count/);
+});
+
+it("writes the figures of a benchmark's own and its replaced sections to one file", async () => {
+  const json = path.join(temporaryFolder(), 'figures.json');
+  const named = (bench: string) => async (options: BenchOptions) => {
+    writeFileSync(json, JSON.stringify({ bench, figures: options.only.map((part) => `${bench}.${part}`) }));
+    return true;
+  };
+  const options = { short: true, json, data: undefined, only: ['torchft', 'merge'] };
+  expect(await runWithRace('torch', named('torch'), named('race'), options)).toBe(true);
+  expect(JSON.parse(readFileSync(json, 'utf8'))).toEqual({ bench: 'torch', figures: ['torch.merge', 'race.torchft'] });
 });
 
 it.each([

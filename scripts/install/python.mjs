@@ -1,4 +1,5 @@
 /** The project's virtual environment, `.heliotrope/python`, with an editable install of `python/`. */
+import { spawnSync } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { succeeds } from './conda.mjs';
@@ -15,12 +16,35 @@ const isWindows = process.platform === 'win32';
 export const SYSTEM_PYTHON = isWindows ? 'python' : 'python3';
 export const PYTHON = path.join(folder, isWindows ? 'Scripts/python.exe' : 'bin/python');
 
+/** Prints the minor version, whether the build is optimized, and whether it has the headers that Triton needs. */
+const DESCRIBE_BUILD = `
+import ensurepip, json, os, sys, sysconfig
+is_optimized = "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or "")
+has_headers = os.path.exists(os.path.join(sysconfig.get_path("include"), "Python.h"))
+print(json.dumps({"minor": sys.version_info.minor, "isOptimized": is_optimized, "hasHeaders": has_headers}))`;
+
+/**
+ * pyenv builds Python without profile-guided optimization, so its programs take longer. Distributions optimize
+ * theirs, which is therefore preferred if it has the same minor version.
+ *
+ * @param {string} [distributed] the distribution's Python
+ * @returns {string} the interpreter from which the environment is created
+ */
+export function basePython(distributed = '/usr/bin/python3') {
+  if (process.platform !== 'linux') return SYSTEM_PYTHON;
+  const [own, other] = [SYSTEM_PYTHON, distributed].map((python) => {
+    const { status, stdout } = spawnSync(python, ['-c', DESCRIBE_BUILD], { encoding: 'utf8' });
+    return status === 0 ? JSON.parse(stdout) : {};
+  });
+  return !own.isOptimized && other.hasHeaders && other.minor === own.minor ? distributed : SYSTEM_PYTHON;
+}
+
 /** @returns {boolean} */
 function createEnvironment() {
-  const create = () => succeeds(SYSTEM_PYTHON, '-m', 'venv', '--clear', folder);
-  if (create()) return true;
+  const create = (python) => succeeds(python, '-m', 'venv', '--clear', folder);
+  if (create(basePython())) return true;
   installPackage('python3-venv', 'the Python package');
-  return create();
+  return create(SYSTEM_PYTHON);
 }
 
 /**

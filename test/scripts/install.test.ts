@@ -73,6 +73,19 @@ describe.runIf(process.platform === 'linux')('a system package', () => {
   });
 });
 
+it.runIf(process.platform === 'linux').each([
+  ['an optimized Python', { isOptimized: true }, {}, 'python3'],
+  ['one that is not optimized', {}, {}, 'distributed'],
+  ['a newer one', { minor: 13 }, {}, 'python3'],
+  ['the only one with headers', {}, { hasHeaders: false }, 'python3'],
+])('chooses the base of the environment, given %s on the PATH', (_, own, other, chosen) => {
+  const build = { minor: 11, isOptimized: false, hasHeaders: true };
+  program('bin/python3', `echo '${JSON.stringify({ ...build, ...own })}'`);
+  program('bin/distributed', `echo '${JSON.stringify({ ...build, ...other })}'`);
+  const code = "console.log((await import('./scripts/install/python.mjs')).basePython('distributed'));";
+  expect(execute(code).trim()).toBe(chosen);
+});
+
 describe.runIf(process.platform === 'linux')('Python packages', () => {
   beforeEach(() => {
     for (const name of ['python', 'pip']) program(`.heliotrope/python/bin/${name}`);

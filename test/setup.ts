@@ -1,11 +1,11 @@
 /** Runs before each test file. The modules that it imports run once in each worker. */
 import { randomUUID } from 'node:crypto';
 import { rmSync } from 'node:fs';
-import { syncBuiltinESMExports } from 'node:module';
+import { flushCompileCache, syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import threads from 'node:worker_threads';
-import { afterAll, vi } from 'vitest';
+import { afterAll, beforeAll, vi } from 'vitest';
 import './bundled-entries.ts';
 import './canned-samples.ts';
 import { endCommands } from './e2e/processes.ts';
@@ -18,6 +18,9 @@ const folder = path.join(tmpdir(), `heliotrope-state-${randomUUID()}`);
 delete process.env.HELIOTROPE_HOME;
 process.env[process.platform === 'win32' ? 'HELIOTROPE_HOME' : 'XDG_STATE_HOME'] = folder;
 afterAll(() => rmSync(folder, { recursive: true, force: true, maxRetries: 3 }));
+
+// Vitest saves compiled modules only when a worker ends, so each worker would strip the types of the same sources.
+beforeAll(() => flushCompileCache());
 
 // The next file may run in the same worker.
 afterAll(endCommands);

@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 
 from tests.forks import FORKED_PYTHON
-from tests.hosts import HANG_TIMEOUT_S, TEXT_RUN, hosting, needs_host
+from tests.hosts import HANG_TIMEOUT_S, TEXT_RUN, needs_host
+from tests.warm_hosts import warm_hosting
 
 pytest.importorskip("torch", reason="PyTorch is not installed", exc_type=ImportError)
 
@@ -41,7 +42,7 @@ def test_islands_train_each_record_once_in_each_epoch(
     (tmp_path / "table.csv").write_text("x,kind\n" + "".join(f"{n**0.5},{'ab'[n % 2]}\n" for n in range(200)))
     outer = {"innerSteps": 5, "fragments": 1, "elastic": False, "handOver": False}
     run = {**run, "islands": len(names), "outer": outer, "stop": {"epochs": 3}}
-    with hosting(tmp_path, run) as host, ExitStack() as stack:
+    with warm_hosting(tmp_path, run) as host, ExitStack() as stack:
         islands = []
         for name in names:
             command = [FORKED_PYTHON, ISLAND, "join", host.link, "--name", name, "--threads", "1"]

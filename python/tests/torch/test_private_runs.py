@@ -21,9 +21,10 @@ from safetensors.torch import load_file
 import heliotrope
 from heliotrope.errors import HelioError
 from tests.forks import FORKED_PYTHON
-from tests.hosts import HELIOTROPE, MODEL_RUN, NOVEL, ROOT, TEXT_RUN, Host, hosting, needs_host
+from tests.hosts import HELIOTROPE, MODEL_RUN, NOVEL, ROOT, TEXT_RUN, Host, needs_host
 from tests.soak import IS_SOAK, in_soak
 from tests.torch.private_site import train_ones
+from tests.warm_hosts import warm_hosting
 
 pytestmark = [needs_host, pytest.mark.usefixtures("forked_children")]
 
@@ -131,7 +132,7 @@ def test_parameters_and_statistics_merge_to_the_mean_weighted_by_examples(
     run = masked_run()
     if not is_masked:
         del run["outer"]["secureAggregation"]
-    with ThreadPoolExecutor(3) as pool, hosting(tmp_path, run) as host:
+    with ThreadPoolExecutor(3) as pool, warm_hosting(tmp_path, run) as host:
         sites = zip(NAMES, VALUES, BATCHES, examples, strict=True)
         for site in [pool.submit(train_site, host, *each, examples=count) for *each, count in sites]:
             site.result(240)
@@ -148,7 +149,7 @@ def test_a_site_that_requires_masks_or_has_a_cap_refuses_a_plain_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HELIOTROPE_HOME", str(tmp_path / "home"))
-    with hosting(tmp_path, {**MODEL_RUN, "outer": {"innerSteps": 2}}) as host:
+    with warm_hosting(tmp_path, {**MODEL_RUN, "outer": {"innerSteps": 2}}) as host:
         with pytest.raises(HelioError, match="requires secure aggregation, but the run does not use it"):
             train_site(host, "north", 1, 8, require_secure_aggregation=True)
         assert host.count("model received") == 0
@@ -166,7 +167,7 @@ def test_weights_that_were_trained_before_joining_do_not_start_a_masked_run(
     optimizer = torch.optim.Adam(model.parameters())
     model(torch.ones(2)).sum().backward()
     optimizer.step()
-    with hosting(tmp_path, masked_run()) as host:
+    with warm_hosting(tmp_path, masked_run()) as host:
         with pytest.raises(HelioError, match="has already trained them"):
             heliotrope.join(host.link, model, optimizer).__enter__()
         assert host.count("model received") == 0
@@ -179,7 +180,10 @@ def test_site_level_noise_and_its_ledger_hold_through_a_crash(
     for name in NAMES[1:]:
         (tmp_path / f"{name}.txt").write_text(name)
     privacy = {"epsilon": 100, "clip": 0.5, "noiseMultiplier": 0.5}
-    with ThreadPoolExecutor(2) as pool, hosting(tmp_path, masked_run(differentialPrivacy=privacy)) as host:
+    with (
+        ThreadPoolExecutor(2) as pool,
+        warm_hosting(tmp_path, masked_run(differentialPrivacy=privacy)) as host,
+    ):
         # Each update has the norm 200, and is clipped to 0.005 per weight.
         healthy = [
             pool.submit(
@@ -207,7 +211,7 @@ def test_python_and_full_islands_share_a_masked_run(tmp_path: Path, start: Start
     outer = {"strategy": "fedavg", "innerSteps": 10, "secureAggregation": {}}
     outer["weightByExamples"] = True
     run = {**TEXT_RUN, "data": str(NOVEL), "islands": 3, "outer": outer, "stop": {"steps": 30}}
-    with hosting(tmp_path, run) as host:
+    with warm_hosting(tmp_path, run) as host:
         full = ("join", host.link, "--engine", "embedded", "--threads", "1", "--no-listen", "--name")
         sites = [start(host, name, *HELIOTROPE, *full, name) for name in NAMES[1:]]
         finish(host, start(host, "north", FORKED_PYTHON, "-m", "heliotrope", "join"), *sites)
@@ -227,7 +231,7 @@ def test_python_and_full_islands_share_a_masked_run(tmp_path: Path, start: Start
 def test_the_ledger_records_the_steps_of_the_opacus_example(tmp_path: Path, start: Start) -> None:
     accountants = pytest.importorskip("opacus.accountants")
     run = {**masked_run(), "islands": 1, "outer": {"strategy": "fedavg", "innerSteps": 4}}
-    with hosting(tmp_path, {**run, "model": {**run["model"], "tokensPerStep": 128}}) as host:
+    with warm_hosting(tmp_path, {**run, "model": {**run["model"], "tokensPerStep": 128}}) as host:
         (said,) = finish(host, start(host, "north", FORKED_PYTHON, EXAMPLES / "dp_sgd.py"))
     assert "0.weight" in load_file(host.model)
     steps = ledger(tmp_path / "north", "steps")
@@ -246,7 +250,7 @@ if IS_SOAK:
 
     def test_a_federated_query_is_refused(tmp_path: Path, start: Start) -> None:
         run = {"name": "tested", "analytics": {"columns": {"age": {"range": [0, 120]}}}, "islands": 3}
-        with hosting(tmp_path, run) as host:
+        with warm_hosting(tmp_path, run) as host:
             site = start(host, "north", FORKED_PYTHON, "-m", "heliotrope", "join")
             assert "federated quer" in site.communicate(timeout=240)[0]
             assert site.returncode == 4
@@ -256,7 +260,7 @@ if IS_SOAK:
         import yaml
 
         run = {**yaml.safe_load((EXAMPLES / "resnet.yaml").read_text()), "name": "tested"}
-        with hosting(tmp_path, run) as host:
+        with warm_hosting(tmp_path, run) as host:
             said = finish(host, *(start(host, name, FORKED_PYTHON, EXAMPLES / "resnet.py") for name in NAMES))
         assert not any("clipped" in each for each in said)
         losses = json.loads((host.model.parent / "summary.json").read_text())["validationLoss"]

@@ -16,7 +16,8 @@ from safetensors.torch import load_file
 from torch import nn
 
 import heliotrope
-from tests.hosts import MODEL_RUN, Host, hosting, needs_host
+from tests.hosts import MODEL_RUN, Host, needs_host
+from tests.warm_hosts import warm_hosting
 
 pytestmark = pytest.mark.usefixtures("forked_children")
 
@@ -28,7 +29,7 @@ MAX_STEPS = 400
 @pytest.fixture
 def host(tmp_path: Path) -> Iterator[Host]:
     torch.manual_seed(1)
-    with hosting(tmp_path, RUN) as host:
+    with warm_hosting(tmp_path, RUN) as host:
         yield host
 
 

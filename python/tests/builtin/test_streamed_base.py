@@ -14,6 +14,7 @@ from heliotrope.builtin.models import frozen, weights
 from heliotrope.builtin.models.streamed import StreamedMatrix, TensorFile
 from heliotrope.errors import HelioError
 from tests.builtin.tiny_bases import CPU, VOCABULARY, all_linear, batch_of, job_of, learner_of, tiny_model
+from tests.soak import in_soak
 
 
 @pytest.fixture(autouse=True)
@@ -62,8 +63,13 @@ def fail_while(learner, is_too_large):
     )
 
 
-@pytest.mark.parametrize("quantization", ["none", "int8", "nf4"])
-@pytest.mark.parametrize("model_type", ["llama", "qwen3_moe"])
+@pytest.mark.parametrize(
+    ("model_type", "quantization"),
+    [
+        *[("llama", "none"), ("llama", "int8"), ("qwen3_moe", "nf4")],
+        *in_soak([("llama", "nf4"), ("qwen3_moe", "none"), ("qwen3_moe", "int8")]),
+    ],
+)
 def test_a_verifier_streams_every_matrix(model_type, quantization, tmp_path):
     resident, streamed = pair(tmp_path, model_type, quantization, verifies=True)
     assert {type(each) for each in matrices_of(streamed)} == {StreamedMatrix}

@@ -85,7 +85,7 @@ def test_lora_with_activation_checkpointing(model_type, tmp_path):
     assert_trains_like(learner, model)
 
 
-@pytest.mark.parametrize("model_type", MODEL_TYPES)
+@pytest.mark.parametrize("model_type", MODEL_TYPES if IS_SOAK else DISTINCT_TYPES)
 def test_cached_decoding_while_rows_come_and_go(model_type, tmp_path):
     model = shallow_model(model_type)
     ours = learner_of(job_of(model), model, tmp_path).model

@@ -4,6 +4,9 @@ import { readEarnings } from '../../src/provider/overview/daily-counts.ts';
 import { runWarm, tinyRun } from './command.ts';
 import { ALWAYS, openedMarket, sumOf, type Trained } from './on-market.ts';
 
+/** Each `status` is a whole command. */
+const SLOWLY = { interval: 500 };
+
 it('rents islands from two homes, trains on them, and pays each for its merged work', async () => {
   const { folder, homeOf, market, ask, mine, provide, operate, fund, train } = await openedMarket();
   const homes = ['attic', 'barn'];
@@ -11,7 +14,7 @@ it('rents islands from two homes, trains on them, and pays each for its merged w
     homes.map((name, i) => provide(name, '--price', `${i + 1}`, '--notice', '1s', '--name', name, ...ALWAYS)),
   );
   const status = async () => (await runWarm(['status'], folder, { HELIOTROPE_HOME: homeOf('attic') })).stdout;
-  await expect.poll(status).toContain('attic: Waiting for a job');
+  await expect.poll(status, SLOWLY).toContain('attic: Waiting for a job');
   await fund('tenant', '5');
   const file = tinyRun(folder, 'rented', { islands: 2, stop: { steps: 60 }, sample: { tokens: 1 } });
   const trained = await train('tenant', file, '--budget', '2', '--max-carbon', '600').done;
@@ -55,9 +58,9 @@ it('says in `status` that the market is unreachable', async () => {
   const { folder, homeOf, market, provide } = await openedMarket();
   const provider = await provide('attic', '--name', 'attic', ...ALWAYS);
   const status = async () => (await runWarm(['status'], folder, { HELIOTROPE_HOME: homeOf('attic') })).stdout;
-  await expect.poll(status).toContain('attic: Waiting for a job');
+  await expect.poll(status, SLOWLY).toContain('attic: Waiting for a job');
   market.child.kill('SIGKILL');
-  await expect.poll(status).toMatch(/attic: Connecting to the market\n.*127\.0\.0\.1/);
+  await expect.poll(status, SLOWLY).toMatch(/attic: Connecting to the market\n.*127\.0\.0\.1/);
   provider.child.kill('SIGINT');
   await provider.done;
 });

@@ -133,8 +133,9 @@ export const loneNewcomers = (tx: Transition): readonly string[] =>
 
 /** Whether an unproven suspect may be an earlier one, or a suspended island, under a new name. */
 export function hasRenamedSuspect(tx: Transition, merges: number): boolean {
-  const unproven = suspectsAt(tx, merges).filter((name) => !isProven(tx, name));
-  const doubtful = [...unproven, ...suspensionsOf(tx.state).map(([name]) => name)].map((name) => tx.islandOf(name));
+  const suspects = suspectsAt(tx, merges);
+  const unproven = suspects.filter((name) => !isProven(tx, name));
+  const doubtful = [...suspects, ...suspensionsOf(tx.state).map(([name]) => name)].map((name) => tx.islandOf(name));
   const departed = doubtful.filter(({ status }) => status === 'gone');
   return unproven.some((name) => departed.some((each) => each.name !== name && mayBeRenamed(tx.islandOf(name), each)));
 }

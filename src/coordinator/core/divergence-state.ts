@@ -16,6 +16,8 @@ export interface ValidatedModel {
   readonly medianLoss: number;
   /** The lowest loss so far, if a later model that is nearly as good takes the place of the best. */
   readonly minLoss?: number | undefined;
+  /** It replaces the best model whatever their losses (`setbacks.ts`). */
+  readonly supersedes?: true;
   /** In an open run: the island that has measured the loss, if no other did. */
   readonly witness?: string | undefined;
   /** The results that had been withdrawn by then. This model replaces a better one that rests on them. */
@@ -133,6 +135,10 @@ export interface DivergenceWatch {
   readonly onset?: Onset | undefined;
   readonly inquiry?: Inquiry | undefined;
   readonly probation?: Probation | undefined;
+  /** The rollbacks that have undone sound training since the run last advanced at its lowest loss. */
+  readonly setbacks?: number | undefined;
+  /** The step of the last model in which an established island has found no spike. */
+  readonly soundStep?: number | undefined;
   /** After a divergence with a hidden cause, the run trains no further in this session. */
   readonly halt?: 'due' | 'begun' | undefined;
   /** The last result that two islands have measured. */

@@ -18,6 +18,7 @@ import { has } from './persistent-map.ts';
 import { trainingProgressOf } from './rollback.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
 import { evaluatorsOf } from './second-opinions.ts';
+import { isTolerated, noteSoundModel } from './setbacks.ts';
 import { comparesSites, isComparable, minWitnesses, noteSiteLosses, showsRuin } from './site-losses.ts';
 import { evaluatorLosses } from './source-losses.ts';
 import { hasPersisted, isHigh, isRuinous } from './spikes.ts';
@@ -108,17 +109,27 @@ export function judgeValidation(
     if (evaluators.length === 1) witness = evaluators[0];
     if (evaluators.some((name) => isProven(tx, name))) change(tx, { reference: { merges, loss } });
   }
+  const validated = result && { merges, runStep, ...result, ...(witness && { witness }) };
+  // The final model must not displace the one that replaces it if it is damaged.
+  const supersedes = (medianLoss: number): boolean => label !== 'after' && isTolerated(tx, medianLoss, evaluators);
   if (votes.length < minWitnesses(tx)) {
     if (result !== null && rises.length > 0)
       judgeFinalModel(tx, { merges, isFinal: label === 'after' }, loss, evaluators, rises);
     if (isRuined && showsRuin(tx, rises))
       declareDivergence(tx, runStep, result?.loss ?? null, { suspects: suspectsAt(tx, merges) });
+    else if (validated !== null && rises.length > 0) {
+      // These sites' data may be easier or harder than the majority's, so only the rise of their loss counts.
+      const { minLoss = 0 } = watchOf(tx).best ?? {};
+      const medianLoss = Math.max(1, upperMedian(rises)!) * minLoss;
+      if (supersedes(medianLoss)) rank(tx, { ...validated, medianLoss, minLoss, supersedes: true });
+      noteSoundModel(tx, runStep, evaluators, false);
+    }
     return;
   }
   const mayBeHigh = isComparable(tx, rises, loss, votes.length);
   const { best: bestBefore } = watchOf(tx);
-  if (result !== null)
-    rank(tx, { merges, runStep, ...result, medianLoss: upperMedian(votes)!, ...(witness && { witness }) });
+  const medianLoss = upperMedian(votes)!;
+  if (validated !== null) rank(tx, { ...validated, medianLoss, ...(supersedes(medianLoss) && { supersedes: true }) });
   if (tx.settings.divergence === undefined) return;
   const trainingLoss = lowerMedian(
     trainingIslands(tx.state).flatMap(({ progress }) => (progress === null ? [] : (reportedLoss(progress) ?? []))),
@@ -143,6 +154,8 @@ export function judgeValidation(
   judgeFinalModel(tx, { merges, isFinal: label === 'after' }, result.loss, evaluators, rises);
   // A site cannot prove itself on its own data.
   const minLoss = comparesSites(tx) && witness !== undefined ? 0 : (bestBefore?.minLoss ?? bestBefore?.loss ?? 0);
+  const isLaterSaved = watchOf(tx).savedMerges === merges && runStep > (bestBefore?.runStep ?? 0);
+  noteSoundModel(tx, runStep, evaluators, isLaterSaved && result.loss < (1 + PLATEAU_SHARE) * minLoss);
   // A loss that is neither good nor high clears nobody.
   if (loss > (1 + CLOSE_SHARE) * lowest) endBenching(tx, runStep);
   else pursueInquiry(tx, runStep, acquit(tx, merges, result.loss < (1 - MIN_GAIN_SHARE) * minLoss), evaluators);
@@ -168,9 +181,10 @@ export const staysAsFallback = (best: ValidatedModel, next: ValidatedModel): boo
 
 /** Compares two models by their loss if their medians are close, and otherwise by the medians, which resist a lie. */
 export const isBetter = (model: ValidatedModel, than: ValidatedModel): boolean =>
-  Math.abs(model.medianLoss - than.medianLoss) <= CLOSE_SHARE * than.medianLoss
+  model.supersedes === true ||
+  (Math.abs(model.medianLoss - than.medianLoss) <= CLOSE_SHARE * than.medianLoss
     ? model.loss < Math.max(than.loss, (1 + PLATEAU_SHARE) * (model.minLoss ?? 0))
-    : model.medianLoss < than.medianLoss;
+    : model.medianLoss < than.medianLoss);
 
 /** The lowest loss that a new model must come near. Against an island that is proven or not alone, only a confirmed one. */
 function minLossFor(tx: Transition, { loss, witness }: ValidatedModel): number {
@@ -186,7 +200,7 @@ function rank(tx: Transition, validated: ValidatedModel): void {
   const model = {
     ...validated,
     ...(refuted && { refuted }),
-    ...(prefersLater && { minLoss: minLossFor(tx, validated) }),
+    ...(prefersLater && { minLoss: validated.minLoss ?? minLossFor(tx, validated) }),
   };
   const { first = model, best = model, savedMerges } = watchOf(tx);
   change(tx, { first, best: isBetter(model, best) ? model : best });

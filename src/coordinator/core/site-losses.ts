@@ -3,7 +3,15 @@ import { withdrawResults } from './confirmation.ts';
 import type { Evaluation } from './evaluation-state.ts';
 import { allIslands } from './roster.ts';
 import { countTraining } from './schedule.ts';
-import { blamesIslands, changeConduct, conductOf, hidesUpdates, suspensionOf, watchOf } from './suspension.ts';
+import {
+  blamesIslands,
+  changeConduct,
+  conductOf,
+  hidesUpdates,
+  mayBeRenamed,
+  suspensionOf,
+  watchOf,
+} from './suspension.ts';
 import type { Transition } from './transition.ts';
 
 /**
@@ -26,7 +34,14 @@ export function minWitnesses({ settings, state }: Transition): number {
   const sites = allIslands(state.islands).filter(
     (site) => site.measured !== undefined && conductOf(site).isProven === true && !suspensionOf(state, site.name),
   );
-  return Math.max(min, (sites.length >> 1) + 1);
+  // So may proven ones, if each has left before the next joined.
+  const byAge = sites.toSorted((a, b) => conductOf(a).joinIndex - conductOf(b).joinIndex);
+  const youngest = new Map(byAge.map((site) => [site.invitation, site]));
+  const machines = sites.filter((site) => {
+    const last = youngest.get(site.invitation)!;
+    return last === site || !mayBeRenamed(last, site);
+  });
+  return Math.max(min, (machines.length >> 1) + 1);
 }
 
 /** Notes the sites' results. @returns each as a multiple of that site's lowest, for the sites that have validated before */

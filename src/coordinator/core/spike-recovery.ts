@@ -4,6 +4,7 @@ import { beginProbation } from './probation.ts';
 import { returnedTo, type TrainingProgress, trainingProgressOf } from './rollback.ts';
 import type { Rollback } from './rollback-state.ts';
 import { trainingIslands } from './schedule.ts';
+import { setbacksAfter } from './setbacks.ts';
 import type { RunSettings, RunState } from './state.ts';
 import { changeWatch, hidesUpdates, isProven } from './suspension.ts';
 import type { Transition } from './transition.ts';
@@ -124,10 +125,11 @@ const withStepsOf = (state: RunState, returned: RunState): RunState => ({
 
 /** The inquiry outlives the rollback, and the next validation is compared with the loss that the restored model had. */
 function watchAfter(
-  { inquiry, probation, confirmed, blame }: DivergenceWatch,
+  watch: DivergenceWatch,
   { divergence, merges }: RunState,
   { divergence: saved }: TrainingProgress,
 ): DivergenceWatch {
+  const { inquiry, probation, confirmed, blame } = watch;
   const best = saved?.best;
   const reference = best && { merges, loss: best.loss, witness: best.witness };
   return {
@@ -137,6 +139,7 @@ function watchAfter(
     losses: saved?.losses,
     inquiry,
     probation,
+    setbacks: setbacksAfter(watch),
     halt: blame === 'hidden' ? 'due' : undefined,
     reference,
     confirmed: best && confirmed && confirmed.merges < best.merges ? confirmed : undefined,

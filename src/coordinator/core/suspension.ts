@@ -14,7 +14,7 @@ import type { Transition } from './transition.ts';
  * - `validation-check.ts` keeps a false validation from counting.
  * - `site-losses.ts` does the same for sites that validate on their own data.
  * - `divergence.ts` notices a damaged model, `blame.ts` finds the island, and `spike-recovery.ts` undoes its updates.
- * - `probation.ts` keeps a machine that returns under new names from undoing the run's progress.
+ * - `probation.ts` and `setbacks.ts` keep a machine that returns under new names from undoing the run's progress.
  * - `final-model.ts` keeps smaller damage out of the run's result.
  *
  * Islands that one command has started share their machine and settings. Their run is not open, and every fault is the

@@ -213,13 +213,43 @@ it.each(seeds(30))(
 );
 
 it.each([
-  ['a federation', 8],
-  ["the user's own loop", 19],
-])('keeps reversed updates under changing names out of the result of %s', (_, seed) => {
-  const world = randomRun(seed, FAULTS['reversed updates']);
+  ['reversed updates', 'a federation', 8],
+  ['reversed updates', "the user's own loop", 19],
+  ['noisy updates', 'a federation in which those names are proven', 71],
+  ['noisy updates', 'a federation that has rolled back to two different models', 32],
+])('keeps %s under changing names out of the result of %s', (kind, _, seed) => {
+  const world = randomRun(seed, ALL_FAULTS[kind]);
   expect(recordsOf(world, 'island').some(({ island }) => island.startsWith('faulty-'))).toBe(true);
   expect(world.suspended.filter((name) => name.startsWith('honest'))).toEqual([]);
   expect(world.result.trueLoss / randomRun(seed, undefined).result.trueLoss).toBeLessThan(1.02);
+});
+
+describe('a machine that fails every night under new names cannot hold at its best model', () => {
+  const isDay = (second: number): boolean => second % 40 < 20;
+  const nightly = (fault: Fault) => faulty(fault, { renames: true, downS: 3, isThere: (s) => s > 40 && !isDay(s) });
+  const expectFinished = (world: OpenWorld): void => {
+    const steps = recordsOf(world, 'rollback').map(({ toStep }) => toStep);
+    expect(new Set(steps).size).toBeLessThan(steps.length);
+    expect([world.state.phase, world.suspended.filter((name) => !name.startsWith('faulty'))]).toEqual(['finished', []]);
+  };
+
+  it('a federation that spends its days on repairs', () => expectFinished(randomRun(80, FAULTS['files of its own'])));
+
+  it('a federation that one of its two sites has left', () => {
+    const settings = openSettings(true, STEPS / 2, { evaluation: { everyMerges: 1, parts: 1, own: true } });
+    const sites = [honest('ada', { isThere: isDay }), honest('ben', { isThere: (second) => second < 20 })];
+    const world = new OpenWorld(settings, [...sites, nightly({ upload: -3 })]).run(400);
+    expectFinished(world);
+    expect(world.result.trueLoss).toBeLessThan(1.02);
+  });
+
+  it('a run that overfits', () => {
+    const reports = (loss: number): number => loss * (1 + Math.max(0, runStepOf(world.state) - 300) / 3_000);
+    const ada = honest('ada', { isThere: isDay, site: { spread: 0, floor: 0.1, gradient: 1 }, fault: { reports } });
+    const world: OpenWorld = new OpenWorld(openSettings(false, 800), [ada, nightly({ shift: 2 })]);
+    expectFinished(world.run(600));
+    expect(world.result.trueLoss).toBeLessThan(1.02);
+  });
 });
 
 describe.each([

@@ -25,7 +25,7 @@ interface Section extends Rule {
 
 const RELEASE = '0.5.0';
 const DEFAULT_REPEATS = 3;
-const PRETRAINING = { task: pretraining, lossExponent: 0.11 };
+const PRETRAINING = { task: pretraining, lossExponent: 0.15 };
 /** The README's run file has no length to change, so its two sections compare only that run. */
 const SECTIONS: readonly Section[] = [
   { id: 'speedup', ...PRETRAINING, peer: 'single', kind: 'speedup', target: 1.5, lossTolerance: 0.01 },

@@ -74,7 +74,10 @@ export function isComparable(tx: Transition, rises: readonly number[], loss: num
   const { first, best } = watchOf(tx);
   const risen = rises.filter((rise) => rise > RISE_FACTOR).length;
   if (rises.length > 0 ? 2 * risen >= rises.length : best?.witness === undefined) return true;
-  if (best?.witness !== undefined && loss > RISE_FACTOR * best.medianLoss && (rises.length > 0 || sites > 1))
-    withdrawResults(tx, best.witness, loss < (first?.medianLoss ?? 0));
+  if (best?.witness !== undefined && loss > RISE_FACTOR * best.medianLoss && (rises.length > 0 || sites > 1)) {
+    // After a first site has made the run diverge, a loss above its initial one may be further damage.
+    const hasDiverged = suspensionOf(tx.state, best.witness)?.cause === 'divergence';
+    withdrawResults(tx, best.witness, hasDiverged || loss < (first?.medianLoss ?? 0));
+  }
   return false;
 }

@@ -217,6 +217,8 @@ it.each([
   ['reversed updates', "the user's own loop", 19],
   ['noisy updates', 'a federation in which those names are proven', 71],
   ['noisy updates', 'a federation that has rolled back to two different models', 32],
+  ['noisy updates', 'a federation whose first site has diverged', 101],
+  ['noisy updates', 'a federation whose initial loss only that machine has measured', 122],
 ])('keeps %s under changing names out of the result of %s', (kind, _, seed) => {
   const world = randomRun(seed, ALL_FAULTS[kind]);
   expect(recordsOf(world, 'island').some(({ island }) => island.startsWith('faulty-'))).toBe(true);

@@ -101,7 +101,9 @@ _stop_with_parent()
 import numpy
 try:
     print("waiting", flush=True)
-    time.sleep(120)
+    # CPython notices a signal that arrives just before a sleep only after that sleep.
+    for _ in range(2400):
+        time.sleep(0.05)
 except KeyboardInterrupt:
     print("interrupted")
 """

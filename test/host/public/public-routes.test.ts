@@ -160,7 +160,10 @@ it('limits the downloads of one address, and frees a slot when its visitor leave
     ((await once(get(url, { agent: false }), 'response')) as [IncomingMessage])[0].on('error', () => {});
   const probe = async () => (await fetch(url, { method: 'HEAD' })).status;
   const open = await Promise.all(Array.from({ length: MAX_PER_ADDRESS }, begin));
-  expect([...open.map(({ statusCode }) => statusCode), await probe()]).toEqual([200, 200, 429]);
+  expect([...open.map(({ statusCode }) => statusCode), await probe()]).toEqual([
+    ...Array(MAX_PER_ADDRESS).fill(200),
+    429,
+  ]);
   open[0]!.destroy();
   await expect.poll(probe, WAIT).toBe(200);
   visitors.stalledMs = 50;

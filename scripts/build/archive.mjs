@@ -14,7 +14,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
 import { launchersFor } from './launchers.mjs';
-import { filesIn, pack, publishArchive, sha256 } from './pack.mjs';
+import { filesIn, homeArchiveName, pack, publishArchive, sha256 } from './pack.mjs';
 import { addRuntimes, THIS_PLATFORM, writeCommonFiles } from './program.mjs';
 
 /**
@@ -81,7 +81,7 @@ async function buildArchive(platform, common, target, level) {
   const [system] = platform.split('-');
   const { version } = JSON.parse(readFileSync(path.join(common, 'package.json'), 'utf8'));
   const scratch = path.dirname(common);
-  const folder = path.join(scratch, `heliotrope-${version}-${platform}`);
+  const folder = path.join(scratch, homeArchiveName(version, platform));
   const launchers = launchersFor(system, version);
   const program = path.join(folder, launchers.program);
   cpSync(common, program, { recursive: true });

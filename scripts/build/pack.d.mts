@@ -3,3 +3,4 @@ export function pack(
   archive: string,
   options: { readonly executables: readonly string[]; readonly level: number },
 ): void;
+export function homeArchiveName(version: string, platform: string): string;

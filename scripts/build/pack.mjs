@@ -76,3 +76,10 @@ export function publishArchive(archive, write) {
   writeFileSync(`${archive}.sha256`, `${checksum}  ${name}\n`);
   process.stdout.write(`${archive}\nSHA-256 ${checksum}\n`);
 }
+
+/**
+ * The folder in an archive for homes, and the archive without its extension. The offline archive lacks `home`.
+ *
+ * @type {(version: string, platform: string) => string}
+ */
+export const homeArchiveName = (version, platform) => `heliotrope-home-${version}-${platform}`;

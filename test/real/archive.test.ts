@@ -21,7 +21,7 @@ const ODD_NAME = 'Zoë & 太陽 (1)';
 const root = scratch();
 /** A folder with archives that were built before. */
 const archives = process.env.TEST_ARCHIVES ?? path.join(root, 'archives');
-const archiveOf = (ending: string): string => path.join(archives, `heliotrope-${VERSION}-${ending}`);
+const archiveOf = (ending: string): string => path.join(archives, `heliotrope-home-${VERSION}-${ending}`);
 
 beforeAll(() => {
   if (existsSync(archives)) return;

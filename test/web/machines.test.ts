@@ -92,7 +92,7 @@ it.skipIf(findChromium() === undefined)(
     expect(await holders.getByRole('listitem').count()).toBe(1);
     expect(unknown.invitations).toEqual([]);
 
-    const archive = path.join(server.folder, 'heliotrope-0.6.0-windows-x64.zip');
+    const archive = path.join(server.folder, 'heliotrope-home-0.6.0-windows-x64.zip');
     writeFileSync(archive, zipSync({ 'README.txt': Buffer.from(TEXT) }));
     const downloaded = await downloadFromInvitation(browser, server, invitation, archive);
     expect(readFileSync(downloaded)).toEqual(readFileSync(archive));

@@ -16,8 +16,8 @@ import { makeFolder } from '../../util/files.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { type FilePart, readFilePart } from '../downloads/tar-archive.ts';
 
-const NAME = /^heliotrope-(\d[\w.+-]*)-(windows|macos|linux)-(x64|arm64)\.(?:zip|tar\.gz)$/;
-const NAME_FORM = 'heliotrope-VERSION-SYSTEM-ARCHITECTURE.zip or .tar.gz';
+const NAME = /^heliotrope-home-(\d[\w.+-]*)-(windows|macos|linux)-(x64|arm64)\.(?:zip|tar\.gz)$/;
+const NAME_FORM = 'heliotrope-home-VERSION-SYSTEM-ARCHITECTURE.zip or .tar.gz';
 /** Hidden files, and the release's checksums. */
 const IGNORED = /^\.|^SHA256SUMS$|\.sha256$/;
 

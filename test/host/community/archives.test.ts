@@ -4,14 +4,16 @@ import path from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { zipSync } from 'fflate';
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest';
+import { homeArchiveName } from '../../../scripts/build/pack.mjs';
 import type { ArchiveView } from '../../../src/api-schemas/archives.ts';
 import type { InvitedMachine } from '../../../src/api-schemas/machines.ts';
+import { MAX_PER_ADDRESS } from '../../../src/host/public/visitor-downloads.ts';
 import { archiveFor, platformOf } from '../../../web/src/invitation/platform.ts';
 import { type CommunityServer, startCommunity } from './server.ts';
 
 /** SHA-256 of "abc", from FIPS 180-2, appendix B.1. */
 const ABC = 'ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad';
-const WINDOWS = 'heliotrope-0.10.0-windows-x64.zip';
+const WINDOWS = 'heliotrope-home-0.10.0-windows-x64.zip';
 
 let server: CommunityServer;
 const folder = (): string => path.join(server.runs, '.community/archives');
@@ -39,9 +41,9 @@ beforeEach(async () => {
 });
 
 it("offers each platform's newest archive without a restart, also to a browser in which a tenant is signed in", async () => {
-  putWithChecksum('heliotrope-0.9.0-windows-x64.zip', 'old');
+  putWithChecksum('heliotrope-home-0.9.0-windows-x64.zip', 'old');
   putWithChecksum(WINDOWS);
-  putWithChecksum('heliotrope-0.9.0-macos-arm64.tar.gz');
+  putWithChecksum('heliotrope-home-0.9.0-macos-arm64.tar.gz');
   expect(await listed()).toMatchObject([
     { name: WINDOWS, version: '0.10.0', system: 'windows', architecture: 'x64', bytes: 3, sha256: ABC },
     { system: 'macos', architecture: 'arm64' },
@@ -49,6 +51,13 @@ it("offers each platform's newest archive without a restart, also to a browser i
   expect(await notices()).toContain('offers Heliotrope for Windows 0.10.0, macOS (Apple silicon) 0.9.0');
   const alice = await server.invite('alice');
   expect(await (await alice.fetch('GET', `/v1/archives/${WINDOWS}`)).text()).toBe('abc');
+});
+
+it('offers the archive for homes, and not the offline archive of that platform, which has no launchers', async () => {
+  const [home, offline] = [`${homeArchiveName('0.6.0', 'linux-x64')}.tar.gz`, 'heliotrope-0.6.0-linux-x64.tar.gz'];
+  for (const name of [home, offline]) putWithChecksum(name);
+  expect(await listed()).toMatchObject([{ name: home, version: '0.6.0' }]);
+  expect(await notices()).toContain(`${offline} is not offered`);
 });
 
 it('resumes a download, unless the file was replaced', async () => {
@@ -69,7 +78,7 @@ it('resumes a download, unless the file was replaced', async () => {
 });
 
 it('sends no other file and no damaged archive, and tells the operator why', async () => {
-  const link = 'heliotrope-0.10.0-linux-x64.tar.gz';
+  const link = 'heliotrope-home-0.10.0-linux-x64.tar.gz';
   symlinkSync('../community.sqlite', path.join(folder(), link));
   put('notes.txt');
   put(`${WINDOWS}.sha256`, `${ABC}  ${WINDOWS}\r\n`);
@@ -87,7 +96,7 @@ it('sends no other file and no damaged archive, and tells the operator why', asy
 
 it.each([
   [WINDOWS, zipSync({ program: new Uint8Array(100) })],
-  ['heliotrope-0.10.0-linux-x64.tar.gz', gzipSync(new Uint8Array(2 ** 22))],
+  ['heliotrope-home-0.10.0-linux-x64.tar.gz', gzipSync(new Uint8Array(2 ** 22))],
 ])('offers %s without a checksum only when all of it is copied', async (name, whole) => {
   const half = whole.subarray(0, whole.length >> 1);
   // Some programs set the file's length before they copy.
@@ -100,9 +109,9 @@ it.each([
   expect(await listed()).toMatchObject([{ name }]);
 });
 
-it('keeps answering while two stalled downloads take the slots of their address', async () => {
+it('keeps answering while stalled downloads take the slots of their address', async () => {
   putWithChecksum(WINDOWS, 'x'.repeat(24 * 2 ** 20));
-  const stalled = [await ask(`/${WINDOWS}`), await ask(`/${WINDOWS}`)];
+  const stalled = await Promise.all(Array.from({ length: MAX_PER_ADDRESS }, () => ask(`/${WINDOWS}`)));
   expect((await ask(`/${WINDOWS}`, { method: 'HEAD' })).status).toBe(429);
   expect(await listed()).toHaveLength(1);
   for (const { body } of stalled) await body!.cancel();

@@ -78,9 +78,19 @@ export const generationEventSchema = z.discriminatedUnion('kind', [
 ]);
 export type GenerationEvent = z.output<typeof generationEventSchema>;
 
+const cell = z.string().max(MAX_CELL_CHARS);
+
+/** Reduces an invalid row to its first invalid cell, because Zod would take long to describe thousands. */
+function firstInvalidCell(row: unknown): unknown {
+  if (typeof row !== 'object' || row === null || Array.isArray(row)) return row;
+  const cells = row as Readonly<Record<string, unknown>>;
+  const column = Object.keys(cells).find((each) => !cell.safeParse(cells[each]).success);
+  return column === undefined ? row : { [column]: cells[column] };
+}
+
 /** POST /v1/runs/{run}/predict: a table row by column name, or a PNG or JPEG file in base64. */
 export const exampleSchema = z.union([
-  z.strictObject({ row: z.record(z.string().max(MAX_CELL_CHARS), z.string().max(MAX_CELL_CHARS)) }),
+  z.strictObject({ row: z.preprocess(firstInvalidCell, z.record(cell, cell)) }),
   z.strictObject({ image: z.base64().min(1).max(MAX_IMAGE_CHARS) }),
 ]);
 export type Example = z.output<typeof exampleSchema>;

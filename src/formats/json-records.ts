@@ -1,4 +1,5 @@
 import { orUndefined } from '../util/attempt.ts';
+import { closes, endOfString, opens } from '../util/bounded-json.ts';
 import { HelioError } from '../util/errors.ts';
 import { EXACT, markedNumber } from './exact-json.ts';
 import type { Source } from './problems.ts';
@@ -17,18 +18,6 @@ export const JSON_LIMITS = {
 } as const;
 
 const [QUOTE, COMMA, BACKSLASH, NEWLINE, SPACE] = [34, 44, 92, 10, 32];
-const opens = (code: number): boolean => code === 91 || code === 123;
-const closes = (code: number): boolean => code === 93 || code === 125;
-
-/** The index of the quote that ends the string which begins at `start`, or the length of the text. */
-function endOfString(text: string, start: number): number {
-  for (let end = text.indexOf('"', start + 1); end !== -1; end = text.indexOf('"', end + 1)) {
-    let before = end - 1;
-    while (text.charCodeAt(before) === BACKSLASH) before--;
-    if ((end - before) % 2 === 1) return end;
-  }
-  return text.length;
-}
 
 const tooDeep = ({ name, code }: Source): HelioError =>
   new HelioError(

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { FIRST_ISSUE } from '../util/bounded-json.ts';
 import { HelioError } from '../util/errors.ts';
 import { baseOfferSchema } from './base-offer.ts';
 import { baseStorageSchema } from './base-storage.ts';
@@ -463,9 +464,6 @@ export type CoordinatorMessage = z.output<typeof coordinatorMessageSchema>;
 
 /** Maximum size of a coordinator message. `welcome` lists every tensor of the model. */
 export const MAX_WELCOME_BYTES = 16 * 1024 * 1024;
-
-/** Listing every fault of a large message would stall the host for seconds. `z.validate` uses the same option. */
-const FIRST_ISSUE: z.core.ParseContextInternal<z.core.$ZodIssue> = { abortEarly: true };
 
 /** Undefined for an unknown kind. Throws HELIO-4004 if the message is too large, not JSON, or against the schema. */
 export function parseMessage<S extends z.ZodType>(

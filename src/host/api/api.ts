@@ -11,7 +11,7 @@ import { ModelRunner } from '../inference/model-runner.ts';
 import { VisitorDownloads } from '../public/visitor-downloads.ts';
 import { addCommunityRoutes, PUBLIC_COMMUNITY_ROUTES } from './community-routes.ts';
 import { type Api, type ApiEnvironment, type ApiOptions, explainRemoval } from './context.ts';
-import { Guard, incomingOf, isTableUpload, SHARED_ADDRESS_RATE, socketOf } from './guard.ts';
+import { Guard, incomingOf, isTableUpload, limitJson, SHARED_ADDRESS_RATE, socketOf } from './guard.ts';
 import { addInferenceRoutes } from './inference-routes.ts';
 import { addInvitationRoutes, PUBLIC_ARCHIVE_ROUTES } from './invitation-routes.ts';
 import { addMachineRoutes } from './machine-routes.ts';
@@ -116,7 +116,7 @@ export function hostApi(options: ApiOptions, adapters: readonly ApiAdapter[] = [
     if (socket !== undefined) onKnown?.(socket);
     return next();
   };
-  app.use('/v1/*', signedIn);
+  app.use('/v1/*', signedIn, limitJson);
   app.use('/metrics', signedIn);
   for (const { paths } of adapters) app.use(paths, signedIn);
   const streams = new EventStreams(runs, options.community?.paths);

@@ -6,6 +6,7 @@ import { rateLimitKey } from '../../net/address.ts';
 import { type Rate, RateByAddress } from '../../net/limits.ts';
 import { checkOrigin, type KnownNames } from '../../net/origin-check.ts';
 import { addressOfRequest, isProxied } from '../../net/request-address.ts';
+import { excessOf, REQUEST_LIMITS, SHORT_JSON_CHARS } from '../../util/bounded-json.ts';
 import { problem } from './problem.ts';
 
 /** Middleware that applies to every request: host and origin checks, rate limits, body limits and security headers. */
@@ -52,6 +53,9 @@ export function addressOf(c: Context): string {
 
 export const isTableUpload = (c: Context): boolean =>
   c.req.method === 'POST' && /^\/v1\/runs\/[^/]+\/predict-table$/.test(c.req.path);
+
+const mediaTypeOf = (c: Context): string | undefined =>
+  c.req.header('content-type')?.split(';')[0]?.trim().toLowerCase();
 
 export class Guard {
   readonly #known: KnownNames;
@@ -101,7 +105,7 @@ function checkMutation(c: Context): Response | undefined {
           remedy:
             'Tenants print theirs with `heliotrope login --show-token`. On your own host: `heliotrope token create`.',
         });
-  const type = c.req.header('content-type')?.split(';')[0]?.trim().toLowerCase();
+  const type = mediaTypeOf(c);
   // A form cannot send PUT either. The handler checks the length against the upload limits.
   if (c.req.method === 'PUT' && /^\/v1\/files(?:\/parts)?$/.test(c.req.path)) {
     if (type !== 'application/octet-stream')
@@ -130,6 +134,20 @@ function checkMutation(c: Context): Response | undefined {
   if (!(length <= maxBytes)) return problem(c, 413, `The request needs a content-length of at most ${maxBytes} bytes.`);
   return undefined;
 }
+
+/** Refuses a body that would take long to validate. It reads the body, so it comes after the routes that forward one. */
+export const limitJson: MiddlewareHandler = async (c, next) => {
+  const isLongJson =
+    !['GET', 'HEAD'].includes(c.req.method) &&
+    mediaTypeOf(c) === 'application/json' &&
+    Number(c.req.header('content-length')) > SHORT_JSON_CHARS;
+  if (!isLongJson) return next();
+  // A table's row has a key for each column.
+  const limits = c.req.path.endsWith('/predict') ? { ...REQUEST_LIMITS, keys: REQUEST_LIMITS.values } : REQUEST_LIMITS;
+  // The route reports a body that cannot be read.
+  const excess = excessOf([await c.req.text().catch(() => '')], limits);
+  return excess === undefined ? next() : problem(c, 400, `The request has ${excess}.`, { remedy: 'Shorten it.' });
+};
 
 function tooManyRequests(c: Context, afterS: number): Response {
   c.header('retry-after', String(afterS));

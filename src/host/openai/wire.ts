@@ -5,6 +5,7 @@ import type { ContentfulStatusCode } from 'hono/utils/http-status';
 import { z } from 'zod';
 import type { Problem } from '../../api-schemas/access.ts';
 import { tryParseJson } from '../../util/attempt.ts';
+import { excessOf, issuesWantedOf, type JsonLimits } from '../../util/bounded-json.ts';
 import { HelioError } from '../../util/errors.ts';
 
 export const PREFIX = '/openai/v1';
@@ -72,48 +73,51 @@ export const readJsonBody = (c: Context): Promise<Buffer> => readBody(c, MAX_JSO
 export function parseJson<T>(schema: z.ZodType<T>, body: Buffer): T {
   if (!isUtf8(body)) throw new FieldError(null, 'The body is not valid UTF-8.', 'Encode it as UTF-8.');
   // TextDecoder drops a byte order mark.
-  const value = tryParseJson(new TextDecoder().decode(body));
+  const text = new TextDecoder().decode(body);
+  requireSmall([text]);
+  const value = tryParseJson(text);
   if (value === undefined) throw new FieldError(null, 'The body is not valid JSON.', 'Send a JSON object.');
-  requireSmall(value);
-  return parseFields(schema, withoutNulls(value, 0));
+  const embedded: string[] = [];
+  dropNulls(value, 0, embedded);
+  if (embedded.length > 0) requireSmall([text, ...embedded]);
+  return parseFields(schema, value, issuesWantedOf(text));
 }
 
-/** Validation runs on the main thread, and recurses. A request with a hundred tools has about 10,000 values. */
-const JSON_LIMITS = { values: 50_000, depth: 64 } as const;
+/** A request with a hundred tools has about 10,000 values. OpenAI allows a schema 5,000 properties. */
+const JSON_LIMITS: JsonLimits = { values: 50_000, depth: 64, keys: 5_000 };
 
-const childrenOf = (value: unknown): unknown[] =>
-  typeof value === 'object' && value !== null ? Object.values(value) : [];
-
-function requireSmall(root: unknown): void {
-  let values = 0;
-  for (const [field, value] of Object.entries(typeof root === 'object' ? (root ?? {}) : {}))
-    for (let [level, depth] = [[value], 1]; level.length > 0; level = level.flatMap(childrenOf), depth++) {
-      values += level.length;
-      if (values > JSON_LIMITS.values || depth > JSON_LIMITS.depth)
-        throw new FieldError(
-          field.slice(0, 200),
-          `The body has more than ${JSON_LIMITS.values} values, or more than ${JSON_LIMITS.depth} levels of nesting.`,
-          'Shorten it.',
-        );
-    }
+function requireSmall(texts: readonly string[]): void {
+  const excess = excessOf(texts, JSON_LIMITS);
+  if (excess !== undefined) throw new FieldError(null, `The body has ${excess}.`, 'Shorten it.');
 }
 
 const MAX_DEPTH = 6;
 /** These go to the chat template, where null is a value. */
 const VERBATIM: ReadonlySet<string> = new Set(['parameters', 'arguments', 'chat_template_kwargs']);
 
-function withoutNulls(value: unknown, depth: number): unknown {
-  if (typeof value !== 'object' || value === null || depth > MAX_DEPTH) return value;
-  if (Array.isArray(value)) return value.map((each) => withoutNulls(each, depth + 1));
-  const given = Object.entries(value).filter(([, each]) => each !== null);
-  return Object.fromEntries(
-    given.map(([key, each]) => [key, VERBATIM.has(key) ? each : withoutNulls(each, depth + 1)]),
-  );
+/** @param embedded receives the arguments of tool calls, which are JSON inside a string */
+function dropNulls(value: unknown, depth: number, embedded: string[]): void {
+  if (typeof value !== 'object' || value === null || depth > MAX_DEPTH) return;
+  if (Array.isArray(value)) {
+    for (const each of value) dropNulls(each, depth + 1, embedded);
+    return;
+  }
+  const fields = value as Record<string, unknown>;
+  for (const key of Object.keys(fields)) {
+    const each = fields[key];
+    if (each === null) delete fields[key];
+    else if (key === 'arguments' && typeof each === 'string') embedded.push(each);
+    else if (!VERBATIM.has(key)) dropNulls(each, depth + 1, embedded);
+  }
 }
 
-/** @throws FieldError that names the first unsupported field, or else the first invalid one */
-export function parseFields<T>(schema: z.ZodType<T>, value: unknown): T {
-  const parsed = schema.safeParse(value);
+/** @throws FieldError that names the first unsupported field among the faults found, or else the first invalid one */
+export function parseFields<T>(
+  schema: z.ZodType<T>,
+  value: unknown,
+  options?: z.core.ParseContext<z.core.$ZodIssue>,
+): T {
+  const parsed = schema.safeParse(value, options);
   if (parsed.success) return parsed.data;
   const { issues } = parsed.error;
   const issue = issues.find(({ code }) => code === 'unrecognized_keys') ?? issues[0]!;

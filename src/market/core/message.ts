@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { digest, hex } from '../../protocol/hash.ts';
 import { type Identity, isSignedBy, KEY_PATTERN, SIGNATURE_PATTERN } from '../../protocol/identity.ts';
 import { tryParseJson } from '../../util/attempt.ts';
+import { excessOf, issuesWantedOf, REQUEST_LIMITS } from '../../util/bounded-json.ts';
 import { HelioError } from '../../util/errors.ts';
 import { type Command, commandSchema } from './model/commands.ts';
 
@@ -62,7 +63,9 @@ export async function readMessage(message: Message, market: string, nowS: number
       `The message was not signed by ${by}.`,
       'Sign it with the private key that belongs to `key`.',
     );
-  const content = contentSchema.safeParse(tryParseJson(signed));
+  const excess = excessOf([signed], REQUEST_LIMITS);
+  if (excess !== undefined) throw new HelioError('HELIO-7001', `The message has ${excess}.`, 'Shorten it.');
+  const content = contentSchema.safeParse(tryParseJson(signed), issuesWantedOf(signed));
   if (!content.success)
     throw new HelioError(
       'HELIO-7001',

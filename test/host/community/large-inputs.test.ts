@@ -162,8 +162,16 @@ it('refuses what its main thread would have to parse, if it is oversized', async
   const parameters = Object.fromEntries(Array.from({ length: 200 }, (_, i) => [`data.columns.c${i}`, [1]]));
   const sweep = runFile(4, { sweep: { parameters: { seed: [1, 2], ...parameters } } });
   await expect(alice.ask('POST', '/v1/quotes', { file: sweep })).rejects.toThrow(/^400 .*has 201 keys/);
-  for (const messages of [Array(60_000).fill({}), JSON.parse(`${'['.repeat(100)}${']'.repeat(100)}`)])
-    await expect(alice.ask('POST', '/openai/v1/chat/completions', { messages })).rejects.toThrow(/^400 .*50000 values/);
+  const keys = Object.fromEntries(Array.from({ length: 6_000 }, (_, i) => [`k${i}`, '']));
+  const call = { function: { name: 'f', arguments: JSON.stringify({ a: Array(30_000).fill(1) }) } };
+  for (const [messages, excess] of [
+    [Array(60_000).fill({}), '50000 values'],
+    [[{ role: 'assistant', tool_calls: [call, call] }], '50000 values'],
+    [JSON.parse(`${'['.repeat(100)}${']'.repeat(100)}`), '64 levels'],
+    [[keys], '5000 keys'],
+  ])
+    await expect(alice.ask('POST', '/openai/v1/chat/completions', { messages })).rejects.toThrow(`more than ${excess}`);
+  await expect(alice.ask('POST', '/v1/market/plan', { attributes: keys })).rejects.toThrow(/^400 .*2000 keys/);
   expect(server.faults).toEqual([]);
 });
 

@@ -8,12 +8,14 @@ import { speedsSchema, sustainedTokensPerS, workloadSchema } from './throughput.
 const MAX_MICRO = 1_000_000_000_000;
 const micro = z.int().min(0).max(MAX_MICRO);
 const time = z.int().min(0).max(100_000_000_000);
+/** A message may have thousands of words and keys. `readMessage` then stops at the first invalid one. */
+const ABORT = { abort: true } as const;
 const word = z
   .string()
-  .min(1)
-  .max(64)
-  .regex(/^[A-Za-z0-9][A-Za-z0-9 ._/-]*$/);
-const key = z.string().regex(KEY_PATTERN);
+  .min(1, ABORT)
+  .max(64, ABORT)
+  .regex(/^[A-Za-z0-9][A-Za-z0-9 ._/-]*$/, ABORT);
+const key = z.string().regex(KEY_PATTERN, ABORT);
 export const idSchema = z.string().regex(/^[A-Za-z0-9_.:-]{1,100}$/);
 const wattHours = z.number().min(0).max(1e12);
 const islands = z.int().min(1).max(100);

@@ -1,0 +1,55 @@
+import { expect, it, onTestFinished } from 'vitest';
+import { z } from 'zod';
+import { exampleSchema } from '../../../src/api-schemas/inference.ts';
+import { chatSchema } from '../../../src/host/openai/chat-request.ts';
+import { parseJson } from '../../../src/host/openai/wire.ts';
+import { readMessage, signMessage } from '../../../src/market/core/message.ts';
+import { newIdentity } from '../../../src/protocol/identity.ts';
+import { excessOf } from '../../../src/util/bounded-json.ts';
+
+const keys = (count: number, value: unknown) =>
+  Object.fromEntries(Array.from({ length: count }, (_, i) => [`k${i}`, value]));
+
+/** Describing a fault is what takes time. */
+function countFaults(): () => number {
+  let faults = 0;
+  const { customError } = z.config();
+  z.config({ customError: () => void faults++ });
+  onTestFinished(() => void z.config({ customError }));
+  return () => faults;
+}
+
+it.each([
+  [['{"a":[1,2],"b":{"c":3}}'], undefined],
+  [[JSON.stringify(['[[[,,,,,:::"\\', '{{{'])], undefined],
+  [['[1,2,3]', '[4,5,6]'], 'more than 5 values'],
+  [['[[[1]]]'], 'more than 2 levels of nesting'],
+  [['{"a":{"b":1},"c":2,"d":3}'], 'more than 2 keys in one object'],
+])('measures %j', (texts, excess) => expect(excessOf(texts, { values: 5, depth: 2, keys: 2 })).toBe(excess));
+
+it.each([
+  ['content', {}],
+  ['tool_calls', {}],
+  ['tool_calls', { function: { name: 'f', arguments: '{' } }],
+])('stops at the first of thousands of faults in the %s of a chat', (field, invalid) => {
+  const messages = Array(50).fill({ role: 'assistant', [field]: Array(100).fill(invalid) });
+  const faults = countFaults();
+  expect(() => parseJson(chatSchema, Buffer.from(JSON.stringify({ model: 'm', messages })))).toThrow(
+    `messages[0].${field}`,
+  );
+  expect(faults()).toBeLessThan(5);
+});
+
+it('describes one of the thousands of invalid cells in a row, and accepts a valid row of that width', () => {
+  const faults = countFaults();
+  expect(JSON.stringify(exampleSchema.safeParse({ row: keys(5_000, 1) }).error!.issues)).toContain('k0');
+  expect(faults()).toBeLessThan(9);
+  expect(exampleSchema.parse({ row: keys(5_000, '1') })).toEqual({ row: keys(5_000, '1') });
+});
+
+it("refuses a market's message with thousands of attributes before it validates them", async () => {
+  const sender = await newIdentity();
+  const command = { kind: 'offer', offer: { attributes: keys(20_000, '') } } as never;
+  const message = await signMessage(sender, { market: sender.publicKey, nonce: 'n'.repeat(16), atS: 1, command });
+  await expect(readMessage(message, sender.publicKey, 1)).rejects.toThrow('more than 2000 keys');
+});

@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto';
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { readRunFile } from '../../../src/config/run-file.ts';
 import { RunHost } from '../../../src/host/host.ts';
 import { readSafetensors } from '../../../src/ml/tensor/safetensors.ts';
 import { layOutSafetensors } from '../../../src/ml/tensor/safetensors-layout.ts';
@@ -11,6 +12,8 @@ import { readLink } from '../../../src/protocol/invitation.ts';
 import { descriptionFault, type ModelDescription, type SavedTensor } from '../../../src/protocol/model-description.ts';
 import { matchWeights } from '../../../src/run/prepare/external/match-weights.ts';
 import { openWeightFiles } from '../../../src/run/prepare/external/open-model.ts';
+import { reopenDescribed } from '../../../src/run/prepare/external/prepare-external.ts';
+import { orUndefined } from '../../../src/util/attempt.ts';
 import { hostOptions } from '../../host/host-options.ts';
 import { takePart } from './scripted-island.ts';
 
@@ -197,6 +200,21 @@ describe("matching an island's model with model.weights", () => {
       expect.stringMatching(/not in model\.weights with the same shape.*\(1\): head\.weight/),
       expect.stringMatching(/the result omits them \(1\): norm\.running_var/),
     ]);
+  });
+
+  it.runIf(process.platform === 'linux').each([
+    ['a damaged upload', Buffer.from('damaged'), 1, /initial\.safetensors/],
+    ['an upload that lacks a tensor', fileOf({ other: floats(1) }), 1, /has no head\.weight/],
+    ['more fragments than tensors', fileOf(NEW_HEAD), 9, /fragments/],
+  ])('leaves no file open after failing to resume with %s', async (_, upload, fragments, reason) => {
+    const run = { model: { architecture: 'external', weights: 'base' }, outer: { fragments }, stop: { steps: 10 } };
+    writeFileSync(path.join(folder, 'run.yaml'), JSON.stringify(run));
+    writeFileSync(path.join(folder, 'initial.json'), JSON.stringify(await matched(DESCRIPTION)));
+    writeFileSync(path.join(folder, 'initial.safetensors'), upload);
+    const { job } = readRunFile(path.join(folder, 'run.yaml'));
+    expect(() => reopenDescribed(job, folder)).toThrow(reason);
+    const open = readdirSync('/proc/self/fd').map((each) => orUndefined(() => readlinkSync(`/proc/self/fd/${each}`)));
+    expect(open.filter((file) => file?.startsWith(folder))).toEqual([]);
   });
 
   it('finds a renamed tensor by content, and keeps the tied name that the weights use', async () => {

@@ -70,22 +70,30 @@ const WELCOME_RESERVE_BYTES = 256 * 1024;
 export function prepareExternal(job: Job, folder: string, { place, origin }: InitialModel): ExternalRun {
   checkExternal(job);
   const opened = openExternal(place, origin);
-  try {
-    return prepareOpened(job, folder, opened, place, undefined);
-  } catch (error) {
-    opened.close();
-    throw error;
-  }
+  return closingOnError([opened], () => prepareOpened(job, folder, opened, place, undefined));
 }
 
-/** Like {@link prepareExternal}, for a model that an island has described. */
-export const prepareDescribed = (
+/** Like {@link prepareExternal}, for a model that an island has described. Closes both models if it throws. */
+export function prepareDescribed(
   job: Job,
   folder: string,
   model: MatchedModel,
   uploaded: Safetensors,
   weights: Weights | undefined,
-): ExternalRun => prepareOpened(job, folder, openDescribed(model, uploaded, weights), 'The model', model);
+): ExternalRun {
+  return closingOnError([uploaded, weights], () =>
+    prepareOpened(job, folder, openDescribed(model, uploaded, weights), 'The model', model),
+  );
+}
+
+function closingOnError<T>(files: readonly ({ close(): void } | undefined)[], work: () => T): T {
+  try {
+    return work();
+  } catch (error) {
+    for (const file of files) file?.close();
+    throw error;
+  }
+}
 
 /**
  * Prepares a resumed run if an island has described its model.
@@ -100,7 +108,8 @@ export function reopenDescribed(job: Job, folder: string, dataFolder: string = f
   const model = parsedFile(matched, () => readRecord(matched, schema)!);
   const { weights } = job.model;
   const opened = weights === undefined ? undefined : openWeightFiles(placeOfModel(weights, dataFolder));
-  return prepareDescribed(job, dataFolder, model, openSafetensors(given), opened);
+  const uploaded = closingOnError([opened], () => openSafetensors(given));
+  return prepareDescribed(job, dataFolder, model, uploaded, opened);
 }
 
 /** Prepares a run from its initial weights or, if it resumes, from an island's description of them. */

@@ -203,7 +203,7 @@ export class RunSupervisor {
     const { folder } = life.opened;
     const prepared: PreparedRun & Partial<ExternalRun> = life.opened.prepared;
     const { job, dataFolder } = prepared;
-    await requireInvited(request, life.identity.publicKey, runIdentity(job.name, folder));
+    await requireInvited(request, life.identity.publicKey, runIdentity(job.name, folder), folder);
     // The run may have restarted during the check. "Settled" would send the island to a run that is not live yet.
     if (this.#stage !== stage) return this.describe(request);
     if (this.#isBeingDescribed || this.#described !== undefined) throw uploadInProgressError();

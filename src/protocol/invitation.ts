@@ -60,6 +60,9 @@ function parse(body: string): Invitation | undefined {
   }
 }
 
+export const revokedInvitation = (): HelioError =>
+  refused('The host has revoked this invitation.', 'Ask the host for a new one.');
+
 const refused = (what: string, remedy: string): HelioError => new HelioError('HELIO-4003', what, remedy);
 
 /** The contents of an invitation link: the run's addresses and the credentials to join it. */

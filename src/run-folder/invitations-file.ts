@@ -66,6 +66,12 @@ const isTorn = (line: string): boolean =>
  * @throws DamagedFileError since a skipped line could readmit a revoked machine, or leave a paid island unverified
  */
 export function issuedIn(folder: string): ReadonlyMap<string, IssuedInvitation> {
+  const issued = recordsIn(folder);
+  issued.delete(UNRECORDED);
+  return issued;
+}
+
+function recordsIn(folder: string): Map<string, IssuedInvitation> {
   const issued = new Map<string, IssuedInvitation>();
   if (findSecrets(folder) === undefined) return issued;
   const file = secretFile(folder, FILE);
@@ -83,6 +89,39 @@ export function issuedIn(folder: string): ReadonlyMap<string, IssuedInvitation> 
         );
     }
   return issued;
+}
+
+/**
+ * The record that stands for all invitations which the file lacks. No invitation has this ID. It has `isRevoked` once
+ * {@link revokeUnrecorded} has listed the used ones.
+ */
+const UNRECORDED = '*';
+
+/** For a run that was restored from a backup: its key has signed later invitations, whose uses and revocations are lost. */
+export function refuseUnrecorded(folder: string): void {
+  if (findSecrets(folder) !== undefined)
+    recordInvitation(folder, { id: UNRECORDED, uses: 0, expiresAt: 0, by: 'invite' });
+}
+
+/**
+ * At a run's first start after a restore, revokes the access of islands that the host approved without an invitation.
+ * @param used the IDs with which the run's islands have joined
+ */
+export function revokeUnrecorded(folder: string, used: readonly string[]): void {
+  const records = recordsIn(folder);
+  if (records.has(UNRECORDED) && records.get(UNRECORDED)!.isRevoked !== true)
+    recordRevoked(folder, [...new Set(used.filter((id) => !records.has(id))), UNRECORDED]);
+}
+
+/** @returns a test of whether a restore has made an invitation invalid, by its ID */
+export function voidedByRestore(folder: string): (id: string) => boolean {
+  let records = recordsIn(folder);
+  if (!records.has(UNRECORDED)) return () => false;
+  return (id) => {
+    // Other processes issue invitations too.
+    if (!records.has(id)) records = recordsIn(folder);
+    return !records.has(id) || records.get(id)!.isRevoked === true;
+  };
 }
 
 /** The link that `serve` prints is valid for thirty days, and is renewed during the last ten. */

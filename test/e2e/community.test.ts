@@ -1,10 +1,11 @@
-import { rmSync } from 'node:fs';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { findPostgres } from '../../scripts/install/postgres.mjs';
 import type { HostedJob, TenantAccount } from '../../src/api-schemas/community.ts';
 import type { Run } from '../../src/api-schemas/runs.ts';
 import { Caller, invite, operatorOf, runFile, startProvider, TEXT } from '../host/community/server.ts';
+import { tryToJoin } from '../run/model-upload/scripted-island.ts';
 import { freePort } from '../services/ports.ts';
 import { startPostgres } from '../services/postgres.ts';
 import { HAS_S3, startS3 } from '../services/s3.ts';
@@ -169,14 +170,24 @@ it.runIf(IS_SOAK && findPostgres() !== undefined && HAS_S3)(
 );
 
 it.runIf(IS_SOAK && findPostgres() !== undefined && HAS_S3)(
-  '[soak] continues a job from a backup of PostgreSQL and S3, and bills its tokens once',
+  '[soak] continues a job from a backup of PostgreSQL and S3, bills its tokens once, and revives no link',
   async () => {
     const [folder, port] = [newFolder(), await freePort()];
     const [old, empty, blobs] = [(await startPostgres())!, (await startPostgres())!, await startS3()];
     onTestFinished(async () => void (await Promise.all([old.stop(), empty.stop(), blobs.stop()])));
     const [from, to] = [old, empty].map(({ url }, i) => ['--store', url, '--blobs', `s3://runs/${i}`]);
     const community = (...args: string[]) => runWarm(['community', ...args], folder, blobs.environment);
-    const first = await serve(folder, 'runs', port, from, blobs.environment);
+    const data = ['--data-root', path.join(folder, 'shared')] as const;
+    mkdirSync(data[1]);
+    writeFileSync(path.join(data[1], 'own.txt'), TEXT);
+    const first = await serve(folder, 'runs', port, [...from!, ...data], blobs.environment);
+    const newLink = async (): Promise<string> => {
+      const operator = operatorOf(first.runs, first.url);
+      return (await operator.ask<{ link: string }>('POST', '/v1/runs/own/invitations', { uses: 1 })).link;
+    };
+    const own = { name: 'own', file: runFile(1_000_000, { data: 'own.txt' }) };
+    await operatorOf(first.runs, first.url).ask('POST', '/v1/runs', own);
+    const older = await newLink();
     const alice = await invite(operatorOf(first.runs, first.url), 'alice', { credits: '1000' });
     await alice.upload('text.txt', TEXT);
     const provider = await startProvider(first.url, folder);
@@ -186,17 +197,23 @@ it.runIf(IS_SOAK && findPostgres() !== undefined && HAS_S3)(
     await operatorOf(first.runs, first.url).ask('POST', '/v1/password', password);
     expect((await signIn()).status).toBe(200);
     expect(await community('backup', 'backup', ...from!)).toMatchObject({ status: 0, stderr: '' });
+    const newer = await newLink();
+    expect([await tryToJoin(older, 'ada'), await tryToJoin(newer, 'bob')]).toEqual(['welcome', 'welcome']);
     await progress(alice, job);
     await first.kill();
     expect((await community('backup', 'other')).stderr).toContain('give its --store and --blobs');
     rmSync(first.runs, { recursive: true });
     expect((await community('restore', 'backup', ...from!)).stderr).toContain('Create an empty database');
     expect(await community('restore', 'backup', ...to!)).toMatchObject({ status: 0, stderr: '' });
-    const second = await serve(folder, 'runs', port, to, blobs.environment);
+    const second = await serve(folder, 'runs', port, [...to!, ...data], blobs.environment);
     await expect.poll(async () => (await alice.fetch('GET', '/v1/jobs')).status, { timeout: 200_000 }).toBe(401);
     expect((await signIn()).status).toBe(401);
     const invited = await vi.waitFor(() => invite(operatorOf(second.runs, second.url), 'alice', {}), 200_000);
     await progress(invited, job);
+    const newest = await vi.waitFor(newLink, 200_000);
+    for (const link of [older, newer])
+      expect(await tryToJoin(link, 'eve')).toMatchObject({ what: expect.stringContaining('revoked') });
+    expect(await tryToJoin(newest, 'ada')).toBe('welcome');
     const { tokens, spentMicro } = await cancel(invited, job.id);
     const { leases, funds } = await provider.client.mine();
     expect([leases.reduce((sum, lease) => sum + lease.tokens, 0), funds.availableMicro]).toEqual([tokens, spentMicro]);

@@ -1,3 +1,4 @@
+import { revokedInvitation } from '../../protocol/invitation.ts';
 import { MAX_HELLO_BYTES } from '../../protocol/messages.ts';
 import { RefusedForNow } from '../../protocol/refusal.ts';
 import { holdsOutOwn } from '../../protocol/run-file/job.ts';
@@ -216,7 +217,10 @@ export class Handshake {
       await requireMasking(run, hello);
     }
     const context = { run, name: settings.open?.name, hostKey, nonce, nowS: nowS() };
-    return admission(context, () => this.#context.state(), hello);
+    const admitted = await admission(context, () => this.#context.state(), hello);
+    const invitation = admitted.kind === 'admitted' ? admitted.invitation : null;
+    if (invitation !== null && this.#options.isVoided?.(invitation.id)) throw revokedInvitation();
+    return admitted;
   }
 
   /** @throws RefusedForNow if handshakes in progress would use up the invitation */

@@ -64,6 +64,8 @@ export interface ServerOptions {
   /** The host's public key, and a function that signs invitations and receipts with its secret key. */
   readonly hostKey: string;
   readonly sign: (text: string) => Promise<string>;
+  /** Whether a validly signed invitation is refused although the state does not list it as revoked. */
+  readonly isVoided?: ((invitation: string) => boolean) | undefined;
   /** The host's token for the HTTP API. */
   readonly adminToken: string;
   readonly isAdminToken?: ((token: string, request: IncomingMessage | undefined) => boolean) | undefined;

@@ -10,14 +10,13 @@
  * approval again, and the islands of the operator's own runs need new invitations.
  */
 
-import path from 'node:path';
 import { closeDeployment } from '../../market/core/handlers/closing.ts';
 import { withdrawApprovals } from '../../market/core/handlers/enrollment.ts';
 import type { MarketHost } from '../../market/server/market-host.ts';
 import type { Receipt } from '../../protocol/receipts.ts';
 import { findingsIn, writeFindings } from '../../run/verification/findings-file.ts';
 import { settle } from '../../run/verification/steps/step-account.ts';
-import { issuedIn, recordRevoked } from '../../run-folder/invitations-file.ts';
+import { issuedIn, recordRevoked, refuseUnrecorded } from '../../run-folder/invitations-file.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
 import type { SqlQuery } from '../failover/tables.ts';
@@ -82,17 +81,17 @@ export async function dropLostChallenges(store: JobStore, job: string, folder: s
   await store.update(job, () => ({ hasLostChallenges: undefined }));
 }
 
-/** Revokes the invitations of a run of the operator. When it resumes, its coordinator sends their islands away. */
+/** Revokes a run's invitations, also those issued after the backup. When it resumes, its coordinator sends their islands away. */
 export function revokeInvitationsIn(folder: string): void {
-  if (tenantOfRun(path.basename(folder)) === undefined) recordRevoked(folder, [...issuedIn(folder).keys()]);
+  recordRevoked(folder, [...issuedIn(folder).keys()]);
+  refuseUnrecorded(folder);
 }
 
 const rowOfReplica = (copy: string): string => `restored replica ${copy}`;
 
 /** A restored cluster has only replicas of its runs. Each is marked, for the host that takes it over. */
 export async function markReplicas(ask: SqlQuery): Promise<void> {
-  for (const { name, copy } of await ask('SELECT name, copy FROM helio_runs'))
-    if (tenantOfRun(String(name)) === undefined) await setOnce(ask, rowOfReplica(String(copy)), '');
+  for (const { copy } of await ask('SELECT copy FROM helio_runs')) await setOnce(ask, rowOfReplica(String(copy)), '');
 }
 
 /** Called before a cluster's run resumes. @param copy the ID of its replica */

@@ -249,7 +249,8 @@ export class Community {
   async prepareResume(run: string): Promise<void> {
     const [tenant, folder] = [tenantOfRun(run), path.join(this.#options.runs, run)];
     const copy = this.#options.cluster?.held.get(run)?.given.copy;
-    if (tenant === undefined) return copy === undefined ? undefined : revokeIfMarked(this.#database.ask, copy, folder);
+    if (copy !== undefined) await revokeIfMarked(this.#database.ask, copy, folder);
+    if (tenant === undefined) return;
     const { files, store } = this.#services;
     await files.of(await this.tenants.get(tenant));
     await dropLostChallenges(store, run, folder);

@@ -38,7 +38,7 @@ import type { Summary } from '../../report/summary.ts';
 import { unusedWeightNotices } from '../../report/weighting-text.ts';
 import { openRlTask } from '../../rl/task.ts';
 import { adminTokenOf, isAdminToken, removeLocalToken, writeLocalToken } from '../../run-folder/admin-token.ts';
-import { issuedIn } from '../../run-folder/invitations-file.ts';
+import { issuedIn, recordInvitation, revokeUnrecorded, voidedByRestore } from '../../run-folder/invitations-file.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf } from '../../run-folder/run-key.ts';
 import { openStores } from '../../run-folder/stores.ts';
@@ -234,7 +234,11 @@ async function openParts(
   const served = port.served(run, name);
   const lan =
     options.lan && port.isOnNetwork
-      ? await lanHost(identity, (tried) => options.emit({ kind: 'code', ...tried }))
+      ? await lanHost(
+          identity,
+          (tried) => options.emit({ kind: 'code', ...tried }),
+          (terms) => recordInvitation(folder, { ...terms, by: 'invite' }),
+        )
       : undefined;
   const record = (each: RunRecord): void => journal.record(each, () => ({ sentBytes: 0, receivedBytes: 0 }));
   const checkpoints = new Checkpoints({ folder, prepared, store, blobs, record });
@@ -301,6 +305,7 @@ async function openParts(
       keepCheckpoints: prepared.job.checkpoints.keep,
       hostKey: identity.publicKey,
       sign: identity.sign,
+      isVoided: voidedByRestore(folder),
       adminToken: adminTokenOf(folder),
       isAdminToken: (token, request) => isAdminToken(folder, token, request),
       version: VERSION,
@@ -341,6 +346,10 @@ async function openParts(
   );
   started = server;
   restorePoints.attach(server.rollback);
+  revokeUnrecorded(
+    folder,
+    allIslands(server.state.islands).flatMap(({ invitation }) => invitation ?? []),
+  );
   // No request has been handled yet, so a machine that lost its access while the run was stopped gets nothing.
   for (const { id, by, isRevoked = false } of issuedIn(folder).values()) {
     // Version 0.4.0 wrote a job's open invitation to the server's log.

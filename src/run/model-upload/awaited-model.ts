@@ -134,7 +134,7 @@ export class AwaitedModel {
 
   /** Accepts one upload at a time. The timeout is suspended during an upload. */
   async #receive<T>(request: IncomingMessage, receive: () => Promise<T>): Promise<T> {
-    await requireInvited(request, this.#hostKey, this.#run);
+    await requireInvited(request, this.#hostKey, this.#run, this.#opened.folder);
     if (this.#isReceiving) throw uploadInProgressError();
     this.#isReceiving = true;
     clearTimeout(this.#timer);

@@ -4,8 +4,9 @@ import path from 'node:path';
 import { placeOfModel } from '../../hub/model.ts';
 import { Refused } from '../../listener/refused.ts';
 import { openSafetensors } from '../../ml/tensor/safetensors-file.ts';
-import { readInvitation } from '../../protocol/invitation.ts';
+import { readInvitation, revokedInvitation } from '../../protocol/invitation.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
+import { voidedByRestore } from '../../run-folder/invitations-file.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
 import { renamePath } from '../../util/platform/files.ts';
@@ -116,10 +117,16 @@ export async function takeDescription(request: IncomingMessage, run: Describable
 }
 
 /** Verifies the request's invitation without counting a use. @throws Refused with 401 */
-export async function requireInvited({ headers }: IncomingMessage, hostKey: string, run: string): Promise<void> {
+export async function requireInvited(
+  { headers }: IncomingMessage,
+  hostKey: string,
+  run: string,
+  folder?: string,
+): Promise<void> {
   const invitation = /^Bearer ([\w.-]+)$/.exec(headers.authorization ?? '')?.[1] ?? '';
   try {
-    await readInvitation(invitation, hostKey, run, Date.now() / 1000);
+    const { id } = await readInvitation(invitation, hostKey, run, Date.now() / 1000);
+    if (folder !== undefined && voidedByRestore(folder)(id)) throw revokedInvitation();
   } catch (error) {
     if (!(error instanceof HelioError)) throw error;
     throw new Refused(401, error.code, error.what, error.remedy);

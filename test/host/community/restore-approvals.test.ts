@@ -12,7 +12,7 @@ import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { runWarm } from '../../e2e/command.ts';
 import { OFFER } from '../../market/world.ts';
-import { takePart } from '../../run/model-upload/scripted-island.ts';
+import { tryToJoin } from '../../run/model-upload/scripted-island.ts';
 import { Caller, invite, operatorOf, runFile, startCommunity, TEXT } from './server.ts';
 
 const NEVER = new AbortController().signal;
@@ -109,19 +109,16 @@ it('revives no link to a run of the operator that was used after the backup', as
   const { operator, runs } = server;
   const newLink = async (): Promise<string> =>
     (await operator.ask<{ link: string }>('POST', '/v1/runs/own/invitations', { uses: 1 })).link;
-  /** @returns 'welcome', or the refusal */
-  const join = (link: string, name: string): Promise<unknown> =>
-    new Promise((resolve) => {
-      void takePart(link, { name, onWelcome: () => resolve('welcome') }).then(({ end }) => resolve(end), resolve);
-    });
   await operator.ask('POST', '/v1/runs', { name: 'own', file: runFile() });
   const link = await newLink();
   const backup = path.join(server.folder, 'backup');
   await backUpHost(runs, backup, () => takeSnapshot(runs, server.folder), NEVER);
-  expect(await join(link, 'ada')).toBe('welcome');
+  const later = await newLink();
+  expect([await tryToJoin(link, 'ada'), await tryToJoin(later, 'bob')]).toEqual(['welcome', 'welcome']);
 
   await server.restart(() => restoreHost(backup, runs, true, NEVER));
   await expect.poll(() => server.host.hosted('own')?.stage.kind, { timeout: 120_000 }).toBe('live');
-  expect(await join(link, 'eve')).toMatchObject({ what: expect.stringContaining('revoked') });
-  expect(await join(await newLink(), 'ada')).toBe('welcome');
+  for (const used of [link, later])
+    expect(await tryToJoin(used, 'eve')).toMatchObject({ what: expect.stringContaining('revoked') });
+  expect(await tryToJoin(await newLink(), 'ada')).toBe('welcome');
 }, 300_000);

@@ -38,6 +38,12 @@ export interface Scripted {
   readonly heard: readonly CoordinatorMessage['kind'][];
 }
 
+/** @returns 'welcome', or the refusal */
+export const tryToJoin = (link: string, name: string): Promise<unknown> =>
+  new Promise((resolve) => {
+    void takePart(link, { name, onWelcome: () => resolve('welcome') }).then(({ end }) => resolve(end), resolve);
+  });
+
 /** Joins like a Python island, using only the protocol and tensor names. */
 export async function takePart(link: string, options: ScriptedOptions = {}): Promise<Scripted> {
   const { name = 'torch', evaluates = false, train = (value) => value + 1, leavesAfter } = options;

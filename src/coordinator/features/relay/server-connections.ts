@@ -6,7 +6,7 @@ import { manifestOf } from '../../../outer/fragments/fragments.ts';
 import type { Packed } from '../../../protocol/frame.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import { helloText, isSignedBy } from '../../../protocol/identity.ts';
-import { readInvitation } from '../../../protocol/invitation.ts';
+import { readInvitation, revokedInvitation } from '../../../protocol/invitation.ts';
 import type { IslandMessage } from '../../../protocol/messages.ts';
 import { transferMetered } from '../../../protocol/metered.ts';
 import { RefusedForNow } from '../../../protocol/refusal.ts';
@@ -157,7 +157,8 @@ export class Relays {
     let relay: KnownRelay | undefined;
     if (knownKey() !== key) {
       const { id } = await readInvitation(invitation, hostKey, run, nowS());
-      if (Object.hasOwn(this.#context.state().revoked ?? {}, id)) throw revokedInvitation();
+      if (Object.hasOwn(this.#context.state().revoked ?? {}, id) || this.#options.isVoided?.(id))
+        throw revokedInvitation();
       relay = { name, key, invitation: id };
     }
     const { islands, banned } = this.#context.state();
@@ -367,6 +368,3 @@ export class Relays {
     this.sums.lose(link.name);
   }
 }
-
-const revokedInvitation = (): HelioError =>
-  new HelioError('HELIO-4003', 'The host has revoked this invitation.', 'Ask the host for a new one.');

@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { RUN_VERIFIES } from '../../coordinator/api/verification-status.ts';
 import type { MarketClient } from '../../market/agents/market-client.ts';
 import { wantsFor } from '../../market/agents/tenant/requirements.ts';
+import { STUCK_AFTER } from '../../market/agents/tenant/tenant.ts';
 import type { BidView, LeaseView, ParticipantView } from '../../market/server/schema.ts';
 import { type Identity, identityFromPem } from '../../protocol/identity.ts';
 import { islandsOfLease } from '../../run/market/invitations.ts';
@@ -25,6 +26,8 @@ export interface OrderOptions {
   readonly say: (sentence: string) => void;
   /** Like `say`, for what the tenant should act on. */
   readonly warn: (sentence: string) => void;
+  /** Tells the operator of an error that keeps a running job from ordering or paying. */
+  readonly onStuck?: (error: HelioError) => void;
   readonly onNames: (names: MachineNames) => void;
 }
 
@@ -145,11 +148,11 @@ export class JobOrder {
   async #keepOrdering(
     { keyPem, plan }: JobRecord,
     source: RunSource,
-    { coordinator, connect, say, onNames }: OrderOptions,
+    { coordinator, connect, say, onNames, onStuck }: OrderOptions,
   ): Promise<void> {
     const { signal } = this.#stop;
     const identity = await identityFromPem(keyPem);
-    let lastError = '';
+    let [lastError, repeats] = ['', 0];
     const onNews = (_: string, { leases }: ParticipantView): void => {
       const before = this.machineNames;
       this.machineNames = withNamesOf(leases, before);
@@ -183,6 +186,7 @@ export class JobOrder {
           say,
           signal,
           onNews,
+          onStuck,
         };
         // The last checks need only the islands that did the work.
         const needsIslands = activeIn(mine) !== undefined || source.now().standing.reason !== RUN_VERIFIES;
@@ -197,7 +201,9 @@ export class JobOrder {
         }
       } catch (error) {
         if (!(error instanceof HelioError)) throw error;
-        if (error.what !== lastError && !signal.aborted) say(`${error.what} The server orders again.`);
+        repeats = error.what === lastError ? repeats + 1 : 1;
+        if (repeats === 1 && !signal.aborted) say(`${error.what} The server orders again.`);
+        if (repeats === STUCK_AFTER && error.code !== 'HELIO-4002') onStuck?.(error);
         lastError = error.what;
       }
       await sleep(RETRY_MS, undefined, { signal }).catch(() => {});

@@ -299,6 +299,7 @@ export class JobRunner {
       coordinator: coordinatorOf(live, this.#services.cluster?.ask),
       say: (sentence) => this.#log(id, sentence, 'detail'),
       warn: (sentence) => this.#log(id, sentence),
+      onStuck: (error) => this.#services.onFault(error, `the order of ${id}`),
       // The next lease stores the names again.
       onNames: (machineNames) => void this.#services.store.update(id, () => ({ machineNames })).catch(() => {}),
     };

@@ -1,4 +1,5 @@
-import { expect, it } from 'vitest';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { expect, it, vi } from 'vitest';
 import type { SignedReceipt } from '../../../src/coordinator/store/receipts.ts';
 import type { TenantOptions } from '../../../src/market/agents/tenant/options.ts';
 import { Settlement } from '../../../src/market/agents/tenant/settlement.ts';
@@ -86,6 +87,31 @@ it.each(['close-deployment', 'work', 'report-verification', 'confirm'])(
     expect([paidMicro(), market.mine('T').funds.availableMicro]).toEqual([7, 100e6 - 7]);
   },
 );
+
+it.each([
+  ['HELIO-3001', 1],
+  ['HELIO-4002', 0],
+] as const)('reports the error %s, which keeps stopping the payments of a live run, %d times', async (code, times) => {
+  const { market, run } = endedRun(1, 1);
+  const onStuck = vi.fn();
+  void market.rent({}, { run, onStuck, banned: () => Promise.reject(new HelioError(code, 'It is unreadable.', '')) });
+  await market.pass(30);
+  expect(onStuck).not.toHaveBeenCalled();
+  await market.pass(120);
+  expect(onStuck).toHaveBeenCalledTimes(times);
+});
+
+it('lets the host answer requests between two pages of receipts', async () => {
+  const { market, run, stored } = endedRun(10_001, 1);
+  const events: string[] = [];
+  const receipts = async (skip = 0) => {
+    events.push('page');
+    void nextTurn().then(() => events.push('request'));
+    return stored.slice(skip, skip + 10_000);
+  };
+  await new Settlement(market.tenantOptions({}, { run, receipts })).countReceipts();
+  expect(events).toEqual(['page', 'request', 'page']);
+});
 
 it('fails if the receipts cannot be read, instead of counting none', async () => {
   const receipts = () => Promise.reject(new HelioError('HELIO-3006', 'The database is down.', ''));

@@ -1,5 +1,6 @@
 import type { ListedReceipt } from '../../../coordinator/store/receipts.ts';
 import type { Preference } from '../../../protocol/run-file/market.ts';
+import type { HelioError } from '../../../util/errors.ts';
 import type { LeaseEnergy, OrderRequirements, RunOfLease } from '../../core/model/terms.ts';
 import type { WorkVerification } from '../../core/model/verification.ts';
 import type { BidView, LeaseView, ParticipantView } from '../../server/schema.ts';
@@ -53,6 +54,8 @@ export interface TenantOptions {
   readonly hidesCommands?: boolean;
   /** Called with each new state from the market. */
   readonly onNews?: (deployment: string, mine: ParticipantView) => void;
+  /** Called once for an error that keeps stopping the payments, although the market answers. They are still retried. */
+  readonly onStuck?: ((error: HelioError) => void) | undefined;
   /** Aborted when the run is over. */
   readonly signal: AbortSignal;
 }

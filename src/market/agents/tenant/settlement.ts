@@ -1,3 +1,4 @@
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { type ListedReceipt, MAX_RECEIPTS, type SignedReceipt } from '../../../coordinator/store/receipts.ts';
 import type { Receipt } from '../../../protocol/receipts.ts';
@@ -309,6 +310,8 @@ export class Settlement {
         [cursor, hasMore] = [undefined, true];
       } else cursor = last;
       for (const each of page) if (!isKnown(each)) added.set(idOf(each), each);
+      // SQLite's promises resolve at once, so a host would answer no request between the pages of a long run.
+      if (hasMore) await nextTurn();
     }
     this.#cursor = cursor;
     for (const [id, each] of added) {

@@ -37,6 +37,8 @@ export interface RentalSummary {
 
 const BIDDING_S = 120;
 const RETRY_DELAY_MS = 5_000;
+/** An error counts as permanent once it has occurred this often in a row, which takes a minute. */
+export const STUCK_AFTER = 12;
 /** Attempts to settle before `run` gives up. The next order for the run settles what is left. */
 const SETTLE_ATTEMPTS = 3;
 /** After the last merge, a host keeps the run's store locked while it validates, saves, scores and pushes the model. */
@@ -75,6 +77,8 @@ export class Tenant {
   #forecast: string | undefined;
   /** Whether an offer has matched the order, so that its provider was invited to bid. */
   #hasMatched = false;
+  /** How often the logged error has occurred in a row. */
+  #repeats = 0;
 
   constructor(options: TenantOptions) {
     this.#options = options;
@@ -209,9 +213,12 @@ export class Tenant {
     }
   }
 
-  async #backOff({ what }: HelioError): Promise<void> {
-    const { signal, say } = this.#options;
-    if (this.#logged.get('silence') !== what) say(`${what} Retrying`);
+  async #backOff(error: HelioError): Promise<void> {
+    const { signal, say, onStuck } = this.#options;
+    const { what, code } = error;
+    this.#repeats = this.#logged.get('silence') === what ? this.#repeats + 1 : 1;
+    if (this.#repeats === 1) say(`${what} Retrying`);
+    if (this.#repeats === STUCK_AFTER && code !== 'HELIO-4002') onStuck?.(error);
     this.#logged.set('silence', what);
     await wait(RETRY_DELAY_MS, undefined, { signal }).catch(() => {});
   }

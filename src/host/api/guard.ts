@@ -146,7 +146,7 @@ export const limitJson: MiddlewareHandler = async (c, next) => {
   const limits = c.req.path.endsWith('/predict') ? { ...REQUEST_LIMITS, keys: REQUEST_LIMITS.values } : REQUEST_LIMITS;
   // The route reports a body that cannot be read.
   const excess = excessOf([await c.req.text().catch(() => '')], limits);
-  return excess === undefined ? next() : problem(c, 400, `The request has ${excess}.`, { remedy: 'Shorten it.' });
+  return excess === undefined ? next() : problem(c, 400, `The request has ${excess.what}.`, { remedy: 'Shorten it.' });
 };
 
 function tooManyRequests(c: Context, afterS: number): Response {

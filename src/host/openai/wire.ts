@@ -79,16 +79,17 @@ export function parseJson<T>(schema: z.ZodType<T>, body: Buffer): T {
   if (value === undefined) throw new FieldError(null, 'The body is not valid JSON.', 'Send a JSON object.');
   const embedded: string[] = [];
   dropNulls(value, 0, embedded);
-  if (embedded.length > 0) requireSmall([text, ...embedded]);
+  if (embedded.length > 0) requireSmall([text, ...embedded], 'messages');
   return parseFields(schema, value, issuesWantedOf(text));
 }
 
 /** A request with a hundred tools has about 10,000 values. OpenAI allows a schema 5,000 properties. */
 const JSON_LIMITS: JsonLimits = { values: 50_000, depth: 64, keys: 5_000 };
 
-function requireSmall(texts: readonly string[]): void {
+function requireSmall(texts: readonly string[], param?: string): void {
   const excess = excessOf(texts, JSON_LIMITS);
-  if (excess !== undefined) throw new FieldError(null, `The body has ${excess}.`, 'Shorten it.');
+  if (excess !== undefined)
+    throw new FieldError(param ?? excess.field ?? null, `The body has ${excess.what}.`, 'Shorten it.');
 }
 
 const MAX_DEPTH = 6;

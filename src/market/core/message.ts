@@ -64,7 +64,7 @@ export async function readMessage(message: Message, market: string, nowS: number
       'Sign it with the private key that belongs to `key`.',
     );
   const excess = excessOf([signed], REQUEST_LIMITS);
-  if (excess !== undefined) throw new HelioError('HELIO-7001', `The message has ${excess}.`, 'Shorten it.');
+  if (excess !== undefined) throw new HelioError('HELIO-7001', `The message has ${excess.what}.`, 'Shorten it.');
   const content = contentSchema.safeParse(tryParseJson(signed), issuesWantedOf(signed));
   if (!content.success)
     throw new HelioError(

@@ -22,10 +22,10 @@ function countFaults(): () => number {
 it.each([
   [['{"a":[1,2],"b":{"c":3}}'], undefined],
   [[JSON.stringify(['[[[,,,,,:::"\\', '{{{'])], undefined],
-  [['[1,2,3]', '[4,5,6]'], 'more than 5 values'],
-  [['[[[1]]]'], 'more than 2 levels of nesting'],
-  [['{"a":{"b":1},"c":2,"d":3}'], 'more than 2 keys in one object'],
-])('measures %j', (texts, excess) => expect(excessOf(texts, { values: 5, depth: 2, keys: 2 })).toBe(excess));
+  [['[1,2,3]', '[4,5,6]'], { what: 'more than 5 values' }],
+  [['{"a":"x","b" :{"c":[1]}}'], { what: 'more than 2 levels of nesting', field: 'b' }],
+  [['{"a":{"b":1},"c":2,"d":3}'], { what: 'more than 2 keys in one object', field: 'd' }],
+])('measures %j', (texts, excess) => expect(excessOf(texts, { values: 5, depth: 2, keys: 2 })).toEqual(excess));
 
 it.each([
   ['content', {}],

@@ -442,22 +442,25 @@ export function decodeSign(count: u32): void {
   }
 }
 
-/** Packs the 2-bit codes of four values into a byte. The thresholds are −2, 0 and 2 times the scale. */
+/** The 2-bit codes of four values, minus 2. The thresholds are −2, 0 and 2 times the scale. */
 // @ts-ignore: decorator
 @inline
-function int2Codes(place: u32, twice: v128): u32 {
+function int2Codes(place: u32, twice: v128): v128 {
   const x = v128.load(place);
-  const zero = f32x4.splat(0);
   // A true comparison yields −1.
-  const less = i32x4.add(f32x4.lt(x, zero), f32x4.lt(x, f32x4.neg(twice)));
-  const code = i32x4.add(i32x4.splat(2), i32x4.sub(less, f32x4.ge(x, twice)));
-  const shifted = i32x4.mul(code, i32x4(1, 4, 16, 64));
-  return (
-    i32x4.extract_lane(shifted, 0) |
-    i32x4.extract_lane(shifted, 1) |
-    i32x4.extract_lane(shifted, 2) |
-    i32x4.extract_lane(shifted, 3)
-  );
+  const less = i32x4.add(f32x4.lt(x, f32x4.splat(0)), f32x4.lt(x, f32x4.neg(twice)));
+  return i32x4.sub(less, f32x4.ge(x, twice));
+}
+
+/** Packs the codes of sixteen values into four bytes, one per 32-bit lane. */
+// @ts-ignore: decorator
+@inline
+function int2Bytes(place: u32, twice: v128): v128 {
+  const low = i16x8.narrow_i32x4_s(int2Codes(place, twice), int2Codes(place + 16, twice));
+  const high = i16x8.narrow_i32x4_s(int2Codes(place + 32, twice), int2Codes(place + 48, twice));
+  const codes = i8x16.add(i8x16.narrow_i16x8_s(low, high), i8x16.splat(2));
+  // The multiplication gathers a lane's four codes in its top byte.
+  return i32x4.shr_u(i32x4.mul(codes, i32x4.splat(0x01041040)), 24);
 }
 
 export function encodeInt2(count: u32, elements: u32): bool {
@@ -465,22 +468,30 @@ export function encodeInt2(count: u32, elements: u32): bool {
     const scale = meanScale(block, elements, 0.625);
     if (isNaN(scale)) return false;
     const twice = f32x4.splat(2 * scale);
-    for (let i: u32 = BLOCK * block; i < BLOCK * (block + 1); i += 4) {
-      store<u8>(CODES + i / 4, scale === 0 ? 170 : int2Codes(WANTED + 4 * i, twice));
+    for (let i: u32 = BLOCK * block; i < BLOCK * (block + 1); i += 64) {
+      const from = WANTED + 4 * i;
+      const low = i16x8.narrow_i32x4_s(int2Bytes(from, twice), int2Bytes(from + 64, twice));
+      const high = i16x8.narrow_i32x4_s(int2Bytes(from + 128, twice), int2Bytes(from + 192, twice));
+      v128.store(CODES + i / 4, scale === 0 ? i8x16.splat(<i8>0xaa) : i8x16.narrow_i16x8_u(low, high));
     }
   }
   return true;
 }
 
+/** The four levels of each of the 256 bytes, as float32. */
+const INT2_LEVELS: u32 = SCALES + 1_024;
+
 export function decodeInt2(count: u32): void {
+  if (load<f32>(INT2_LEVELS) === 0)
+    for (let i: i32 = 0; i < 4 * 256; i++) {
+      const code: i32 = ((i >> 2) >> (2 * (i & 3))) & 3;
+      store<f32>(INT2_LEVELS + 4 * i, 2 * <f32>code - 3);
+    }
   for (let block: u32 = 0; block < count / BLOCK; block++) {
     const scale = f32x4.splat(load<f32>(SCALES + 4 * block));
-    for (let i: u32 = BLOCK * block; i < BLOCK * (block + 1); i += 4) {
-      const bits = i32x4.splat(load<u8>(CODES + i / 4));
-      // The multiplication shifts each lane's code into the byte's top two bits.
-      const codes = v128.and(i32x4.shr_u(i32x4.mul(bits, i32x4(64, 16, 4, 1)), 6), i32x4.splat(3));
-      const levels = i32x4.sub(i32x4.shl(codes, 1), i32x4.splat(3));
-      v128.store(DECODED + 4 * i, f32x4.mul(scale, f32x4.convert_i32x4_s(levels)));
+    for (let i: u32 = (BLOCK / 4) * block; i < (BLOCK / 4) * (block + 1); i++) {
+      const levels = v128.load(16 * <u32>load<u8>(i, CODES), INT2_LEVELS);
+      v128.store(16 * i, f32x4.mul(scale, levels), DECODED);
     }
   }
 }

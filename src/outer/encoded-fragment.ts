@@ -72,7 +72,7 @@ export function openInto(encoded: EncodedFragment, codec: Codec, base: Floats, p
     if (buffer.length < chunk.length) buffer = new Float32Array(chunk.length);
     const sum = buffer.subarray(0, chunk.length);
     readInto(base, sum, offset);
-    for (let i = 0; i < sum.length; i++) sum[i] = sum[i]! + chunk[i]!;
+    addChunk(sum, chunk, 0, 1);
     parameters.set(sum, offset);
   });
 }

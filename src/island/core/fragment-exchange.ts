@@ -118,8 +118,10 @@ export class FragmentExchange<F extends Floats = Float32Array> {
     const { layout, base, settled } = state;
     const { form, codec: name } = formatOf(this.#settings, fallback);
     const slices = slicesOf(layout.elements, sliceElements);
-    // Parameters are uploaded with the error-feedback residual, which is then empty.
-    const residual = form === 'parameters' ? EMPTY : zerosLike(base);
+    const hasFeedback = this.#settings.errorFeedback !== false;
+    // Parameters are uploaded with the error-feedback residual, which is then empty. Without feedback, it stays zero.
+    const staysZero = !hasFeedback && settled.residual.length > 0;
+    const residual = form === 'parameters' ? EMPTY : staysZero ? retain(settled.residual) : zerosLike(base);
     const left = settled.residual.length === 0 ? residual : settled.residual;
     let { memory } = settled;
     try {
@@ -133,7 +135,7 @@ export class FragmentExchange<F extends Floats = Float32Array> {
         const sent = streamUpdate(
           slices.length === 1 ? whole : numberCodec(name as NumberCodecName, end - begin),
           { parameters: cut(own), base: cut(base), sign: -1, residual: cut(left), memory },
-          this.#settings.errorFeedback === false ? {} : { residual: cut(residual) },
+          hasFeedback ? { residual: cut(residual) } : {},
         );
         ({ memory } = sent);
         yield sent.encoded.payload;
@@ -226,7 +228,7 @@ export class FragmentExchange<F extends Floats = Float32Array> {
   load({ residuals, memories }: ExchangeState<F | Float32Array>): void {
     for (const [i, state] of this.#fragments.entries()) {
       const codecState = {
-        residual: residuals[i] ?? state.settled.residual,
+        residual: (this.#settings.errorFeedback === false ? undefined : residuals[i]) ?? state.settled.residual,
         memory: memories[i] ?? state.settled.memory,
       };
       this.#update(i, { settled: codecState, pending: null });

@@ -27,14 +27,29 @@ export const ALL_FAULTS: Readonly<Record<string, Fault>> = {
   'a hung process': { hangs: true },
 };
 
+/** A federation whose sites have these lowest losses. The fourth is the faulty site's. */
+export interface UnequalSites {
+  readonly floors: readonly number[];
+  /** How far each site's optimum lies from the common one. */
+  readonly spread?: number;
+  readonly keepsBest?: boolean;
+}
+
+export function unequalSites(seed: number): UnequalSites {
+  const random = seededRandom(seed + 1_000_000);
+  return { floors: Array.from({ length: 4 }, () => [0.1, 0.3, 1, 3][random.integer(4)]!) };
+}
+
 /**
  * Up to three sound islands of unequal speeds work by day, or always. The faulty one comes first or later, and stays
  * for the nights, for the dusks too, or always. It may return under a new name when it is refused, or at intervals.
  */
-export function randomRun(seed: number, fault: Fault | undefined): OpenWorld {
+export function randomRun(seed: number, fault: Fault | undefined, variant?: UnequalSites): OpenWorld {
   const random = seededRandom(seed);
   const pick = <T>(all: readonly T[]): T => all[random.integer(all.length)]!;
-  const data = (['leased', 'own loop', 'federation'] as const)[seed % 3]!;
+  const data = variant ? 'federation' : (['leased', 'own loop', 'federation'] as const)[seed % 3]!;
+  const siteOf = (i: number) =>
+    variant && { site: { spread: variant.spread ?? 0, floor: variant.floors[i] ?? 1, gradient: 1 } };
   const periodS = 60 + random.integer(60);
   const isDay = (second: number): boolean => (second + periodS) % periodS < 0.6 * periodS;
   const [isFirst, hasNights] = [pick([false, false, true]), pick([false, true, true])];
@@ -43,6 +58,7 @@ export function randomRun(seed: number, fault: Fault | undefined): OpenWorld {
     const fromS = (isFirst ? 10 + random.integer(20) : 0) + i * random.integer(20);
     return {
       name: `honest-${i}`,
+      ...siteOf(i),
       stepsPerS: pick(i === 0 ? [8, 10, 20] : [4, 10, 20]),
       isThere: (second) => second >= fromS && (!hasNights || (isDay(second - lateS) && isDay(second + earlyS))),
     };
@@ -57,21 +73,23 @@ export function randomRun(seed: number, fault: Fault | undefined): OpenWorld {
   const faulty = { name: 'faulty', stepsPerS: 10, fault, isThere, ...returns, ...(returns.renames && { upS }) };
   const own = data === 'federation' && { own: true };
   const evaluation = { everyMerges: pick([1, 2, 5]), parts: data === 'leased' ? 2 : 1, ...own };
-  const settings = openSettings(data !== 'leased', STEPS, { evaluation });
-  return new OpenWorld(settings, fault === undefined ? volunteers : [...volunteers, faulty], seed).run(1_200);
+  const settings = openSettings(data !== 'leased', STEPS, {
+    evaluation,
+    ...(variant?.keepsBest && { keepsBest: true }),
+  });
+  return new OpenWorld(
+    settings,
+    fault === undefined ? volunteers : [...volunteers, { ...faulty, ...siteOf(3) }],
+    seed,
+  ).run(1_200);
 }
 
 /**
  * Whether the run cannot tell this fault from an unusual site, and so only has to finish. Files of its own make a site
- * unusual by definition, and a first own loop that trains on them looks like one that overfits. A federation never
- * learns the initial loss if its first site cannot validate, or gives false results under changing names.
+ * unusual by definition, and a first own loop that trains on them looks like one that overfits.
  */
 export function mayPassAsUnusual({ settings, records }: OpenWorld, fault: Fault): boolean {
   if (settings.work !== undefined) return false;
   const names = records.flatMap((record) => (record.kind === 'island' ? record.island : []));
-  const [isFirst, isFederation] = [names[0] === 'faulty', settings.evaluation.own === true];
-  if (fault.shift !== undefined) return isFirst || isFederation;
-  const hidesHarm = fault.jitter !== undefined && fault.reports !== undefined;
-  const hasReturned = names.some((name) => name.startsWith('faulty-'));
-  return isFederation && isFirst && (fault.evaluates === false || (hidesHarm && hasReturned));
+  return fault.shift !== undefined && (names[0] === 'faulty' || settings.evaluation.own === true);
 }

@@ -7,6 +7,7 @@ import { initialState } from '../../src/coordinator/core/phases.ts';
 import type { TrainingProgress } from '../../src/coordinator/core/rollback.ts';
 import { islandOf } from '../../src/coordinator/core/roster.ts';
 import { stepsUntilDue } from '../../src/coordinator/core/schedule.ts';
+import { lossBeside } from '../../src/coordinator/core/site-losses.ts';
 import { progressAtBest, progressAtStart, returnedFromSpike } from '../../src/coordinator/core/spike-recovery.ts';
 import { isOver, type RunSettings, type RunState } from '../../src/coordinator/core/state.ts';
 import { transition } from '../../src/coordinator/state-machine.ts';
@@ -143,7 +144,8 @@ export class OpenWorld {
       isConfirmed(this, model) ||
       (this.settings.work === undefined ? isLastResort(this, model) : truthOf(model) < 1.05 * model.loss);
     const best = endsDamaged(this.state) ? saved.find(counts) : undefined;
-    if (best === undefined || best.loss >= lastLoss!) return { trueLoss: this.trueLoss, loss: lastLoss };
+    if (best === undefined || lossBeside(this.state, best, 'last') >= lastLoss!)
+      return { trueLoss: this.trueLoss, loss: lastLoss };
     return { trueLoss: truthOf(best), loss: best.loss };
   }
 

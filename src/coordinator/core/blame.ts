@@ -55,7 +55,9 @@ export function noteMerge(tx: Transition, updates: readonly MergedUpdate[], earl
   const usual = earlier.find(({ island }) => island === largest?.island && isProven(tx, island));
   const otherNorm =
     second?.length === undefined ? undefined : second.length * Math.max(1, largest!.steps / second.steps);
-  const bound = DOMINANT_FACTOR * Math.max(otherNorm ?? Number.POSITIVE_INFINITY, usual?.peak ?? 0);
+  // An unusual site's first update dwarfs those of sites that have reached their optimum.
+  const peer = earlier.find(({ island }) => island === second?.island && tx.settings.evaluation.own === true);
+  const bound = DOMINANT_FACTOR * Math.max(otherNorm ?? Number.POSITIVE_INFINITY, usual?.peak ?? 0, peer?.peak ?? 0);
   const { merges } = tx.state;
   const known = unvalidatedOf(tx);
   const entries = merged.map(({ island, length = 0 }): [string, Unvalidated] => {
@@ -270,7 +272,9 @@ export function assignBlame(tx: Transition, { suspects, witness, isShared }: Ons
   const remaining = common.length > 0 ? common : suspects;
   // A first spike among proven islands is most likely due to the data, which the rollback skips.
   const isUsual = before === undefined && suspects.every((name) => isProven(tx, name));
-  const stalls = common.length > 0 && common.length === earlier.size ? (before?.stalls ?? 0) + 1 : 0;
+  // Beside a machine that changes its name, only sound sites are suspects every time.
+  const hasRenamed = tx.settings.evaluation.own === true && hasRenamedSuspect(tx, tx.state.merges);
+  const stalls = common.length > 0 && common.length === earlier.size && !hasRenamed ? (before?.stalls ?? 0) + 1 : 0;
   open({ suspects: remaining, benched: isUsual ? [] : likelierHalf(tx, remaining), stalls });
   return 'open';
 }

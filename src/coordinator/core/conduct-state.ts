@@ -30,6 +30,12 @@ export interface Conduct {
   readonly confirmedMerges?: number;
   /** The lowest result of the validations that it took part in. */
   readonly minLoss?: number;
+  /** The last best model that a site has measured, and its loss divided by that model's index (`site-losses.ts`). */
+  readonly link?: { readonly merges: number; readonly scale: number } | undefined;
+  /** A site's latest validation loss. */
+  readonly lastLoss?: number;
+  /** A site's training loss after a round on the initial model. */
+  readonly firstTrainingLoss?: number;
 }
 
 export interface Suspension {

@@ -14,6 +14,8 @@ export interface ValidatedModel {
   readonly sourceLosses?: Readonly<Record<string, number>>;
   /** The upper median of the evaluators' losses, which one island cannot lower. */
   readonly medianLoss: number;
+  /** `medianLoss` and `minLoss` are on a federation's index (`site-losses.ts`), and `loss` compares with no other. */
+  readonly isIndexed?: true;
   /** The lowest loss so far, if a later model that is nearly as good takes the place of the best. */
   readonly minLoss?: number | undefined;
   /** It replaces the best model whatever their losses (`setbacks.ts`). */
@@ -63,9 +65,9 @@ export interface Onset {
 
 /**
  * `island`: the cause is known. `open`: the run must try again to find it. `hidden`: a secure sum hides it. `run`: no
- * single island is the cause.
+ * single island is the cause. `unchecked`: nobody is blamed, but nothing shows that the model is sound.
  */
-export type Blame = 'island' | 'open' | 'hidden' | 'run';
+export type Blame = 'island' | 'open' | 'hidden' | 'run' | 'unchecked';
 
 /** The search for the cause of a divergence. It lasts until the run has got past it. */
 export interface Inquiry {
@@ -121,6 +123,8 @@ export interface DivergenceWatch {
   readonly reference?: Measurement | undefined;
   readonly unconfirmed?: Measurement | undefined;
   readonly refuted?: readonly RefutedResults[] | undefined;
+  /** The index of a federation's last validation, if it has one. */
+  readonly lastIndex?: number | undefined;
   /** The island that has last validated on taking over the run alone. */
   readonly loneIsland?: string | undefined;
   /** The last validation loss was clearly above the best. */

@@ -15,15 +15,24 @@ import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
 import { judgeFinalModel } from './final-model.ts';
 import { has } from './persistent-map.ts';
-import { trainingProgressOf } from './rollback.ts';
+import { isRestored, trainingProgressOf } from './rollback.ts';
 import { countTraining, trainingIslands } from './schedule.ts';
 import { evaluatorsOf } from './second-opinions.ts';
 import { isTolerated, noteSoundModel } from './setbacks.ts';
-import { comparesSites, isComparable, minWitnesses, noteSiteLosses, showsRuin } from './site-losses.ts';
+import {
+  acceptsRestored,
+  comparesSites,
+  doubtBest,
+  linkSites,
+  scaleOf,
+  type Tally,
+  tallySites,
+} from './site-losses.ts';
 import { evaluatorLosses } from './source-losses.ts';
 import { hasPersisted, isHigh, isRuinous } from './spikes.ts';
 import { type RunSettings, type RunState, runStepOf } from './state.ts';
-import { blamesIslands, changeWatch as change, isProven, watchOf } from './suspension.ts';
+import { blamesIslands, changeWatch as change, hidesUpdates, isProven, suspensionOf, watchOf } from './suspension.ts';
+import { lowerMedian, upperMedian } from './timing.ts';
 import type { Transition } from './transition.ts';
 
 /**
@@ -39,14 +48,9 @@ import type { Transition } from './transition.ts';
 /** A loss is good within this share of the best, and shows harm beyond twice that share. */
 const CLOSE_SHARE = 0.05;
 /** Within this share of the lowest loss, the later model is kept. A rollback would otherwise undo a whole plateau. */
-const PLATEAU_SHARE = 0.02;
+const plateauOf = (isIndexed = false): number => (isIndexed ? 0.01 : 0.02);
 /** A smaller fall of the loss is a rounding error, and proves no island. */
 const MIN_GAIN_SHARE = 1e-6;
-
-const lowerMedian = (values: readonly number[]): number | undefined =>
-  values.toSorted((a, b) => a - b)[(values.length - 1) >> 1];
-const upperMedian = (values: readonly number[]): number | undefined =>
-  values.toSorted((a, b) => a - b)[values.length >> 1];
 
 export const ranksModels = ({ divergence, keepsBest }: RunSettings): boolean =>
   divergence !== undefined || keepsBest === true;
@@ -67,6 +71,15 @@ export function saveCandidate(tx: Transition): void {
   });
 }
 
+/** The number of islands that must agree on a verdict. */
+function minWitnesses(tx: Transition): number {
+  const { open, evaluation } = tx.settings;
+  // A rollback tests one site's word, but halts a run with a secure sum.
+  const [isHidden, canUndo] = [hidesUpdates(tx.settings), tx.settings.divergence?.maxRollbacks !== undefined];
+  if (open !== undefined && (evaluation.own !== true || (canUndo && !isHidden))) return 1;
+  return countTraining(tx.state) > 1 || (open !== undefined && isHidden) ? 2 : 1;
+}
+
 /** Whether most evaluators have reported a loss that is not finite or too large, so that asking more is futile. */
 export function hasOverflowed(
   tx: Transition,
@@ -79,10 +92,24 @@ export function hasOverflowed(
   return 2 * overflowed.length > new Set(asked).size;
 }
 
-/** Each evaluator's mean loss. */
-function votesOf({ settings }: Transition, { parts, overflowed = [] }: Evaluation): readonly number[] {
-  const means = evaluatorLosses(settings.mixture, parts, (a) => a.tokens > 0 && !overflowed.includes(a.island));
-  return [...means, ...overflowed.map(() => MAX_LOSS)];
+/** Counts each evaluator's mean loss as one vote. */
+function tallyLosses(tx: Transition, evaluation: Evaluation, witness: string | undefined): Tally | undefined {
+  const { parts, overflowed = [] } = evaluation;
+  const means = evaluatorLosses(tx.settings.mixture, parts, (a) => a.tokens > 0 && !overflowed.includes(a.island));
+  const votes = [...means, ...overflowed.map(() => MAX_LOSS)];
+  if (votes.length < minWitnesses(tx)) return undefined;
+  const voters = [...evaluatorsOf(evaluation), ...overflowed];
+  const standard = watchOf(tx).best;
+  return { loss: lowerMedian(votes), medianLoss: upperMedian(votes), voters, standard, witness, canVouch: true };
+}
+
+/** The islands' median training loss, on the scale of the votes. */
+function medianTrainingLoss(tx: Transition): number | undefined {
+  const losses = trainingIslands(tx.state).flatMap(({ name, progress }) => {
+    const loss = progress && reportedLoss(progress);
+    return loss === null ? [] : loss / (scaleOf(tx, name) ?? 1);
+  });
+  return losses.length === 0 ? undefined : lowerMedian(losses);
 }
 
 /**
@@ -96,69 +123,74 @@ export function judgeValidation(
   result: Pick<ValidatedModel, 'loss' | 'accuracy' | 'sourceLosses'> | null,
   witness?: string,
 ): void {
+  const { best: bestBefore, lastIndex } = watchOf(tx);
+  if (lastIndex !== undefined) change(tx, { lastIndex: undefined });
   // The extra validation of an interrupted run does not count: a resumed run ends at the same merge.
   if (!ranksModels(tx.settings) || tx.state.checkpoint?.thenStop === true) return;
   if (isRecovering(tx.settings, tx.state)) return;
-  const votes = votesOf(tx, evaluation);
   const { merges, runStep, label } = evaluation;
-  const loss = result === null ? MAX_LOSS : lowerMedian(votes)!;
   const evaluators = evaluatorsOf(evaluation);
+  const isIndexed = comparesSites(tx);
+  const tally = isIndexed ? tallySites(tx, evaluation, lastIndex) : tallyLosses(tx, evaluation, witness);
+  if (tx.settings.evaluation.own === true && blamesIslands(tx) && evaluators.some((name) => isProven(tx, name)))
+    change(tx, { reference: { merges, loss: result?.loss ?? MAX_LOSS } });
+  if (isIndexed && acceptsRestored(tx, evaluation, tally)) return pursueInquiry(tx, runStep, [], evaluators);
+  if (tally === undefined) return;
+  const { medianLoss, standard, voters, canVouch, isTradeOff = false } = tally;
+  const loss = result === null ? MAX_LOSS : tally.loss;
   const isRuined = isRuinous(tx, loss);
-  const rises = noteSiteLosses(tx, evaluation);
-  if (comparesSites(tx)) {
-    if (evaluators.length === 1) witness = evaluators[0];
-    if (evaluators.some((name) => isProven(tx, name))) change(tx, { reference: { merges, loss } });
-  }
-  const validated = result && { merges, runStep, ...result, ...(witness && { witness }) };
-  // The final model must not displace the one that replaces it if it is damaged.
-  const supersedes = (medianLoss: number): boolean => label !== 'after' && isTolerated(tx, medianLoss, evaluators);
-  if (votes.length < minWitnesses(tx)) {
-    if (result !== null && rises.length > 0)
-      judgeFinalModel(tx, { merges, isFinal: label === 'after' }, loss, evaluators, rises);
-    if (isRuined && showsRuin(tx, rises))
-      declareDivergence(tx, runStep, result?.loss ?? null, { suspects: suspectsAt(tx, merges) });
-    else if (validated !== null && rises.length > 0) {
-      // These sites' data may be easier or harder than the majority's, so only the rise of their loss counts.
-      const { minLoss = 0 } = watchOf(tx).best ?? {};
-      const medianLoss = Math.max(1, upperMedian(rises)!) * minLoss;
-      if (supersedes(medianLoss)) rank(tx, { ...validated, medianLoss, minLoss, supersedes: true });
-      noteSoundModel(tx, runStep, evaluators, false);
+  if (result !== null) {
+    const model = { merges, runStep, ...result, medianLoss, ...(isIndexed && { isIndexed }) };
+    // The final model must not displace the one that replaces it if it is damaged.
+    const isDue = label !== 'after' && isTolerated(tx, medianLoss, evaluators);
+    if (canVouch || isDue) {
+      const ranked = { ...model, ...(tally.witness && { witness: tally.witness }) };
+      rank(tx, ranked, tally.supersedes ? undefined : standard, isDue || tally.supersedes === true);
     }
-    return;
+    if (isIndexed && watchOf(tx).best !== bestBefore) linkSites(tx, evaluation, bestBefore?.isIndexed !== true);
   }
-  const mayBeHigh = isComparable(tx, rises, loss, votes.length);
-  const { best: bestBefore } = watchOf(tx);
-  const medianLoss = upperMedian(votes)!;
-  if (validated !== null) rank(tx, { ...validated, medianLoss, ...(supersedes(medianLoss) && { supersedes: true }) });
+  if (isIndexed) change(tx, { lastIndex: medianLoss });
   if (tx.settings.divergence === undefined) return;
-  const trainingLoss = lowerMedian(
-    trainingIslands(tx.state).flatMap(({ progress }) => (progress === null ? [] : (reportedLoss(progress) ?? []))),
-  );
-  const { best, onset = { suspects: suspectsAt(tx, merges), witness } } = watchOf(tx);
-  const isUrgent = hasPrimeSuspect(tx, onset.suspects, isRuined);
-  const isBad = mayBeHigh && isHigh(tx, loss, result?.accuracy ?? null, trainingLoss, isUrgent);
+  const trainingLoss = medianTrainingLoss(tx);
+  const best = watchOf(tx).best === bestBefore ? standard : watchOf(tx).best;
+  const { suspects } = watchOf(tx).onset ?? { suspects: suspectsAt(tx, merges) };
+  const isUrgent = hasPrimeSuspect(tx, suspects, isRuined);
+  // Each site loses a little while the others train without it.
+  const isPartial = isIndexed && blamesIslands(tx) && voters.length === 1 && !isRuined;
+  const mayBeHigh =
+    voters.length >= minWitnesses(tx) && (!isPartial || suspects.some((name) => suspensionOf(tx.state, name)));
+  const isBad = mayBeHigh && !isTradeOff && isHigh(tx, best, loss, result?.accuracy ?? null, trainingLoss, isUrgent);
+  if (isBad && best === standard) doubtBest(tx, tally, merges);
   const isOpen = tx.settings.open !== undefined;
   const lowest = best?.medianLoss ?? loss;
+  const accuser = isIndexed && voters.length === 1 ? voters[0] : witness;
+  const { onset = { suspects: suspectsAt(tx, merges), witness: accuser } } = watchOf(tx);
   change(tx, {
     trainingLoss,
     ...(isOpen && { onset: isBad ? onset : undefined, isWorse: loss > (1 + 2 * CLOSE_SHARE) * lowest }),
+    ...(isIndexed && { isWorse: !isTradeOff && medianLoss > (1 + plateauOf(isIndexed)) * (best?.minLoss ?? lowest) }),
   });
   if (isBad) {
     // If the run has no sound model yet, a later loss would have nothing to be compared with.
-    if (label === 'after' || isUrgent || best === undefined || hasPersisted(tx, runStep, loss))
+    const isCertain = isUrgent || best === undefined || (isIndexed && isRestored(tx.state, merges));
+    if (label === 'after' || isCertain || hasPersisted(tx, runStep, loss))
       declareDivergence(tx, runStep, result?.loss ?? null);
     return;
   }
   change(tx, { high: undefined, failedIslands: undefined, diverged: undefined });
   if (!isOpen || result === null) return;
-  judgeFinalModel(tx, { merges, isFinal: label === 'after' }, result.loss, evaluators, rises);
+  const ranked = isIndexed ? medianLoss : result.loss;
+  judgeFinalModel(tx, evaluation, ranked, evaluators, { ...tally, standard: best });
   // A site cannot prove itself on its own data.
-  const minLoss = comparesSites(tx) && witness !== undefined ? 0 : (bestBefore?.minLoss ?? bestBefore?.loss ?? 0);
-  const isLaterSaved = watchOf(tx).savedMerges === merges && runStep > (bestBefore?.runStep ?? 0);
-  noteSoundModel(tx, runStep, evaluators, isLaterSaved && result.loss < (1 + PLATEAU_SHARE) * minLoss);
+  const minLoss = standard === undefined || (isIndexed && tally.witness) ? 0 : (standard.minLoss ?? rankOf(standard));
+  const mayReplace = tx.settings.keepsBest !== true || best?.merges === merges;
+  const isLaterSaved = mayReplace && watchOf(tx).savedMerges === merges && runStep > (bestBefore?.runStep ?? 0);
+  noteSoundModel(tx, runStep, evaluators, isLaterSaved && ranked < (1 + plateauOf(isIndexed)) * minLoss);
   // A loss that is neither good nor high clears nobody.
-  if (loss > (1 + CLOSE_SHARE) * lowest) endBenching(tx, runStep);
-  else pursueInquiry(tx, runStep, acquit(tx, merges, result.loss < (1 - MIN_GAIN_SHARE) * minLoss), evaluators);
+  if (!canVouch || (!isTradeOff && (isIndexed ? medianLoss : loss) > (1 + CLOSE_SHARE) * lowest))
+    endBenching(tx, runStep);
+  else
+    pursueInquiry(tx, runStep, acquit(tx, merges, isTradeOff || ranked < (1 - MIN_GAIN_SHARE) * minLoss), evaluators);
   for (const island of watchOf(tx).unexplained ?? []) blameFailure(tx, island);
   change(tx, { unexplained: undefined });
 }
@@ -179,30 +211,36 @@ export function undoFaultyUpdates(tx: Transition): void {
 export const staysAsFallback = (best: ValidatedModel, next: ValidatedModel): boolean =>
   next.witness !== undefined && next.witness !== best.witness;
 
+const rankOf = ({ isIndexed, medianLoss, loss }: ValidatedModel): number => (isIndexed ? medianLoss : loss);
+
 /** Compares two models by their loss if their medians are close, and otherwise by the medians, which resist a lie. */
 export const isBetter = (model: ValidatedModel, than: ValidatedModel): boolean =>
   model.supersedes === true ||
   (Math.abs(model.medianLoss - than.medianLoss) <= CLOSE_SHARE * than.medianLoss
-    ? model.loss < Math.max(than.loss, (1 + PLATEAU_SHARE) * (model.minLoss ?? 0))
+    ? rankOf(model) <
+      Math.max(model.isIndexed ? than.medianLoss : than.loss, (1 + plateauOf(model.isIndexed)) * (model.minLoss ?? 0))
     : model.medianLoss < than.medianLoss);
 
 /** The lowest loss that a new model must come near. Against an island that is proven or not alone, only a confirmed one. */
-function minLossFor(tx: Transition, { loss, witness }: ValidatedModel): number {
-  const { best, confirmed } = watchOf(tx);
+function minLossFor(tx: Transition, model: ValidatedModel, best: ValidatedModel | undefined): number {
+  const { witness, isIndexed } = model;
   const isSenior = witness === undefined || (witness !== best?.witness && isProven(tx, witness));
-  const lowest = best !== undefined && isSenior && !isConfirmed(tx, best) ? confirmed : best;
-  return Math.min(loss, lowest?.minLoss ?? lowest?.loss ?? loss);
+  const lowest = !isIndexed && best !== undefined && isSenior && !isConfirmed(tx, best) ? watchOf(tx).confirmed : best;
+  return Math.min(rankOf(model), lowest?.minLoss ?? rankOf(lowest ?? model));
 }
 
-function rank(tx: Transition, validated: ValidatedModel): void {
-  const { refuted } = watchOf(tx);
+/** @param isDue the model replaces the best whatever their losses */
+function rank(tx: Transition, validated: ValidatedModel, standard: ValidatedModel | undefined, isDue: boolean): void {
+  const { refuted, best: before, savedMerges } = watchOf(tx);
   const prefersLater = blamesIslands(tx) && tx.settings.keepsBest !== true;
-  const model = {
+  const ranked = {
     ...validated,
     ...(refuted && { refuted }),
-    ...(prefersLater && { minLoss: validated.minLoss ?? minLossFor(tx, validated) }),
+    ...(prefersLater && { minLoss: minLossFor(tx, validated, standard) }),
   };
-  const { first = model, best = model, savedMerges } = watchOf(tx);
+  const supersedes = isDue || (standard !== before && isBetter(ranked, standard!));
+  const model = { ...ranked, ...(supersedes && { supersedes }) };
+  const { first = model, best = model } = watchOf(tx);
   change(tx, { first, best: isBetter(model, best) ? model : best });
   if (
     tx.settings.open !== undefined &&

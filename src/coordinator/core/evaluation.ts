@@ -25,7 +25,7 @@ import { type MeasuredSite, withSiteResult } from './site-quality.ts';
 import { siteTotalsOf } from './site-totals.ts';
 import { combineSources, recheckSources } from './source-losses.ts';
 import type { RunState } from './state.ts';
-import { blamesIslands, changeWatch, conductOf, watchOf } from './suspension.ts';
+import { blamesIslands, changeWatch, conductOf, hidesUpdates, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
 import { confirmValidation } from './validation-check.ts';
 
@@ -74,19 +74,23 @@ export function beginEvaluation(tx: Transition, label: Evaluation['label'], isEx
 /**
  * Validates the model as an island takes over an open run alone. The result is compared with the previous island's, the
  * weights are saved, and a later rise of the loss has only one suspect. Also validates a restored model that only one
- * island had measured, so that nobody is blamed for its faults.
+ * island had measured, so that nobody is blamed for its faults, and that of a federation, whose sites it links.
  */
 export function validateOnTakeover(tx: Transition): void {
   const { evaluation, islands, stopRequested } = tx.state;
   const { loneIsland, reference, unvalidated } = watchOf(tx);
-  const isUnchecked = isRestored(tx.state) && reference?.witness !== undefined && loneIsland === undefined;
+  const { own = false } = tx.settings.evaluation;
+  const isUnchecked = isRestored(tx.state) && (own || reference?.witness !== undefined) && loneIsland === undefined;
   const isDue = islands.training.size === 1 || (isUnchecked && islands.training.size > 1);
   if (!isDue || evaluation !== null || stopRequested || !blamesIslands(tx)) return;
-  if (tx.settings.divergence === undefined || tx.settings.evaluation.own === true) return;
+  // Each validation of private data reveals a little more about them.
+  if (tx.settings.divergence === undefined || (own && (tx.settings.divergence.isNoisy || hidesUpdates(tx.settings))))
+    return;
   const [island] = trainingIslands(tx.state);
   if (island!.name === loneIsland || !island!.evaluates) return;
   changeWatch(tx, { loneIsland: island!.name });
-  const isKnown = conductOf(island!).results !== undefined && (reference?.witness ?? island!.name) === island!.name;
+  const { results, minLoss } = conductOf(island!);
+  const isKnown = (own ? minLoss : results) !== undefined && (reference?.witness ?? island!.name) === island!.name;
   if (!isKnown || isRestored(tx.state) || (unvalidated?.size ?? 0) > 0) beginEvaluation(tx, 'during', true);
 }
 

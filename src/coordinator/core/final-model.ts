@@ -1,6 +1,9 @@
 import { hasProven, hasRenamedSuspect, loneNewcomers, mayHaveLocalData, suspectsAt } from './blame.ts';
 import type { ValidatedModel } from './divergence-state.ts';
+import type { Evaluation } from './evaluation-state.ts';
+import { isPlanned } from './newcomers.ts';
 import { trainingIslands } from './schedule.ts';
+import { comparesSites, doubtBest, type Tally } from './site-losses.ts';
 import { OVERFIT_FACTOR } from './spikes.ts';
 import type { Island, RunState } from './state.ts';
 import { blamesIslands, changeConduct, changeWatch, conductOf, isProven, suspensionOf, watchOf } from './suspension.ts';
@@ -45,24 +48,29 @@ export const hasWitness = (tx: Transition): boolean =>
 const isProvenSite = (tx: Transition, { name, measured }: Island): boolean =>
   measured !== undefined && isProven(tx, name);
 
-/**
- * Call it for each validation that counts and is no spike, before its suspects are cleared.
- * @param rises of a federation's sites (`site-losses.ts`)
- */
+/** Call it for each validation that counts and is no spike, before its suspects are cleared. */
 export function judgeFinalModel(
   tx: Transition,
-  { merges, isFinal }: { readonly merges: number; readonly isFinal: boolean },
+  { merges, label }: Evaluation,
   loss: number,
   evaluators: readonly string[],
-  rises: readonly number[],
+  tally: Tally,
 ): void {
+  const isFinal = label === 'after';
+  const doubtful = isFinal ? suspectsAt(tx, merges).filter((name) => isDoubtful(tx, name)) : [];
   if (tx.settings.evaluation.own === true) {
-    // A new site may raise the loss of all others, but not by training alone and leaving, or under changing names.
+    if (!isFinal || !comparesSites(tx) || !blamesIslands(tx) || tally.standard === undefined) return;
+    // A new site may raise the loss of all others, but only to its own gain, and not by training alone and leaving.
     const hasLeft = loneNewcomers(tx).some((name) => !evaluators.includes(name));
-    const haveRisen = rises.length > 0 && rises.every((rise) => rise > 1 + MAX_RISE_SHARES.sound);
-    const isDamaged = isFinal && haveRisen && (hasLeft || hasRenamedSuspect(tx, merges));
-    if (isFinal) changeWatch(tx, { damagedMerges: isDamaged ? merges : undefined });
-    return;
+    const isFaulty = doubtful.some((name) => suspensionOf(tx.state, name)) || hasRenamedSuspect(tx, merges);
+    const lowest = tally.standard.minLoss ?? tally.standard.medianLoss;
+    const hasStranger = suspectsAt(tx, merges).some((name) => !isPlanned(tx.settings, tx.islandOf(name)));
+    const overfits = OVERFIT_FACTOR * (watchOf(tx).trainingLoss ?? lowest) < lowest;
+    const isHarmed = tally.isWorseForAll === true && (doubtful.length > 0 || (hasStranger && !overfits));
+    const isDamaged =
+      !tally.isTradeOff && loss > (1 + MAX_RISE_SHARES.doubtful) * lowest && (hasLeft || isFaulty || isHarmed);
+    if (isDamaged) doubtBest(tx, tally, merges);
+    return changeWatch(tx, { damagedMerges: isDamaged ? merges : undefined });
   }
   const earlier = evaluators.map((name) => conductOf(tx.islandOf(name)).minLoss);
   for (const [i, name] of evaluators.entries())
@@ -72,7 +80,6 @@ export function judgeFinalModel(
   // Islands may differ in their validation data and precision, so the rise must show in their own results too.
   const own = earlier.filter((each) => each !== undefined);
   const lowest = Math.max(best.minLoss ?? best.loss, own.length === 0 ? 0 : Math.min(...own));
-  const doubtful = suspectsAt(tx, merges).filter((name) => isDoubtful(tx, name));
   const hasRisen = loss > (1 + MAX_RISE_SHARES[doubtful.length > 0 ? 'doubtful' : 'sound']) * lowest;
   changeWatch(tx, { damagedMerges: hasRisen && !isOverfit(tx, doubtful, lowest) ? merges : undefined });
 }
@@ -94,8 +101,8 @@ export const endsDamaged = ({ divergence, merges }: RunState): boolean => diverg
 
 /**
  * Whether an unconfirmed model that the host cannot measure may replace the last one, without a reported loss. It undoes
- * damage that the same island has measured since, so neither model has a second witness. In a private run, it also
- * undoes a divergence.
+ * damage that the same island has measured since, or that a federation traces to later updates. In a private run, it
+ * also undoes a divergence.
  */
 export function isLastResort(
   { settings, state }: Pick<Transition, 'settings' | 'state'>,
@@ -103,5 +110,5 @@ export function isLastResort(
 ): boolean {
   const { diverged, reference } = state.divergence ?? {};
   if (diverged !== undefined) return settings.open?.expectsOthers !== true;
-  return endsDamaged(state) && reference?.witness === model.witness;
+  return endsDamaged(state) && (model.isIndexed === true || reference?.witness === model.witness);
 }

@@ -5,6 +5,7 @@ import { lateOf } from './late-updates.ts';
 import type { NormSample } from './norm-outliers.ts';
 import { entriesOf, entryOf, has, keysOf, type PersistentMap, withoutEntry } from './persistent-map.ts';
 import { followsFault } from './probation.ts';
+import { comparesSites, initialLossOf } from './site-losses.ts';
 import { type ArrivedUpdate, type Pulling, runStepOf } from './state.ts';
 import {
   blamesIslands,
@@ -51,6 +52,8 @@ const HIGHER_LOSS_FACTOR = 1.25;
 const UNTRAINED_SHARE = 0.9;
 /** Training harms the model if its loss is this multiple of the loss before. */
 const SELF_HARM_FACTOR = 3;
+/** A site's update must then also have this multiple of the others' largest norms. */
+const SELF_HARM_NORM_FACTOR = 2;
 /** On assigned data: the smallest distances from the range of the others' recent losses. A wide range raises them. */
 const HIGH_LOSS_FACTOR = 2;
 const LOW_LOSS_FACTOR = 4;
@@ -93,6 +96,8 @@ export function screenUpdates(tx: Transition, index: number, stage: Pulling): Pu
   const losses = updates.flatMap(({ island, loss }) =>
     loss === undefined || faults.has(island) ? [] : [{ island, loss }],
   );
+  if (comparesSites(tx) && runStepOf(tx.state) === 0)
+    for (const { island, loss } of losses) changeConduct(tx, island, { firstTrainingLoss: loss });
   // This change also makes the server log the progress reports that a replay needs.
   changeWatch(tx, { losses: [...recentLosses(tx), ...losses.slice(0, MAX_PEERS)].slice(-MAX_LOSSES) });
   const benchReason = whyBenched(tx);
@@ -187,7 +192,9 @@ function ownDataFault(tx: Transition, update: Peer, others: readonly Peer[]): st
   const harm = hasHigherLoss(update, others) ? harmOf(tx, update, others) : undefined;
   if (harm === undefined) return idleFault(tx, update, others, IDLE_SHARE);
   if (ratio > HARMFUL_NORM_FACTOR) return `${largeNorm(ratio)}, and ${harm}`;
-  const { firstLoss } = tx.state;
+  // A site's training loss need not be on the scale of its validation loss.
+  if (tx.settings.evaluation.own === true && ratio < SELF_HARM_NORM_FACTOR) return undefined;
+  const firstLoss = initialLossOf(tx, update.island);
   const isNew = !isProven(tx, update.island) && others.some(({ island }) => isProven(tx, island));
   if (firstLoss === null || update.loss! <= (isNew ? UNTRAINED_SHARE : SELF_HARM_FACTOR) * firstLoss) return undefined;
   return `its training loss of ${lossText(update.loss!)} is no better than the initial model's, and ${harm}`;
@@ -300,7 +307,9 @@ function directionFault(
  */
 function whyOpposed(tx: Transition, island: string, arrived: PersistentMap<ArrivedUpdate>): string | undefined {
   const own = tx.islandOf(island);
-  if (tx.settings.evaluation.own === true || !followsFault(tx, own)) return undefined;
+  // An unusual site opposes the others too, but to its own gain.
+  const mayBeUnusual = tx.settings.evaluation.own === true && (!comparesSites(tx) || watchOf(tx).isWorse !== true);
+  if (mayBeUnusual || !followsFault(tx, own)) return undefined;
   const older = keysOf(arrived).filter((name) => conductOf(tx.islandOf(name)).joinIndex < conductOf(own).joinIndex);
   const cosines = older.flatMap((other) => cosineOf(arrived, island, other));
   return upperMedian(cosines) < OPPOSED_COSINE ? OPPOSED : undefined;

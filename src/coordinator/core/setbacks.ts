@@ -1,4 +1,5 @@
 import type { DivergenceWatch } from './divergence-state.ts';
+import type { RunSettings } from './state.ts';
 import { changeWatch, conductOf, isProven, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
 
@@ -40,6 +41,12 @@ export function noteSoundModel(
     changeWatch(tx, { soundStep: runStep, ...(hasAdvanced && { setbacks: undefined }) });
 }
 
+/** Whether a rollback gives no steps back: a run that keeps its best model can advance in no other way. */
+export const keepsSteps = ({ keepsBest }: RunSettings, watch: DivergenceWatch): boolean =>
+  keepsBest === true && (setbacksAfter(watch) ?? 0) > MIN_SETBACKS;
+
 /** The number of setbacks after the rollback that is under way. */
 export const setbacksAfter = ({ setbacks, soundStep = 0, best, blame }: DivergenceWatch): number | undefined =>
-  blame === 'island' && best !== undefined && soundStep > best.runStep ? (setbacks ?? 0) + 1 : setbacks;
+  best !== undefined && (blame === 'island' || best.isIndexed) && soundStep > best.runStep
+    ? (setbacks ?? 0) + 1
+    : setbacks;

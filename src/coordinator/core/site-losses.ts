@@ -1,83 +1,194 @@
-import { hasLoneSuspect } from './blame.ts';
-import { withdrawResults } from './confirmation.ts';
+import { hasProven, loneNewcomers, suspectsAt } from './blame.ts';
+import { FALSE_FACTOR, withdrawResults } from './confirmation.ts';
+import type { ValidatedModel } from './divergence-state.ts';
+import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
+import { isRestored } from './rollback.ts';
 import { allIslands } from './roster.ts';
-import { countTraining } from './schedule.ts';
+import { isRuinous } from './spikes.ts';
+import type { RunState } from './state.ts';
 import {
   blamesIslands,
   changeConduct,
+  changeWatch,
   conductOf,
-  hidesUpdates,
-  mayBeRenamed,
-  suspensionOf,
+  isProven,
+  trainingLossOf,
   watchOf,
 } from './suspension.ts';
+import { lowerMedian, upperMedian } from './timing.ts';
 import type { Transition } from './transition.ts';
 
 /**
- * The sites of a federation validate on their own data, so the run's loss depends on which of them answer, and no site
- * can check another. An open run therefore compares each site with its own earlier results.
+ * The sites of a federation validate on their own data, so an open run compares a site's loss only with that site's loss
+ * on other weights. It keeps a chain-linked index: a site that measures the best model is *linked* by the ratio of its
+ * loss to that model's index, and its later losses, divided by that scale, are its votes. `divergence.ts` judges the
+ * index as it would a loss on shared data, whichever sites answer.
  */
 
-/** Multiples of a site's lowest loss: for a rise, and for one that needs no majority. */
-const RISE_FACTOR = 1.25;
-const RUIN_FACTOR = 3;
+/** The index follows the mean loss of the sites within this factor of their median vote, which one site cannot lower. */
+const MEAN_FACTOR = 1.05;
+/** A site finds a model worse beyond this factor. */
+const WORSE_FACTOR = 1.01;
+/** A site gains from a model below this share of its loss. */
+const GAIN_SHARE = 0.95;
+/** A smaller rise of a site's loss may be that of a few examples, however large its factor. */
+const MIN_RISE = 0.1;
+const MIN_LOSS = 1e-9;
 
-export const comparesSites = (tx: Transition): boolean => tx.settings.evaluation.own === true && blamesIslands(tx);
+/** Under site-level differential privacy, the state holds no site's loss. */
+export const comparesSites = ({ settings: { open, evaluation, outer } }: Transition): boolean =>
+  open !== undefined && evaluation.own === true && outer.differentialPrivacy === undefined;
 
-/** The number of islands that must agree on a verdict. */
-export function minWitnesses({ settings, state }: Transition): number {
-  const min = countTraining(state) > 1 ? 2 : 1;
-  if (settings.open === undefined) return min;
-  if (settings.evaluation.own !== true) return 1;
-  // Unproven sites may all be one machine, which must not keep the others from a verdict.
-  const sites = allIslands(state.islands).filter(
-    (site) => site.measured !== undefined && conductOf(site).isProven === true && !suspensionOf(state, site.name),
-  );
-  // So may proven ones, if each has left before the next joined.
-  const byAge = sites.toSorted((a, b) => conductOf(a).joinIndex - conductOf(b).joinIndex);
-  const youngest = new Map(byAge.map((site) => [site.invitation, site]));
-  const machines = sites.filter((site) => {
-    const last = youngest.get(site.invitation)!;
-    return last === site || !mayBeRenamed(last, site);
-  });
-  return Math.max(min, (machines.length >> 1) + 1);
+/** The divisor that puts a site's losses on the index; undefined if it is not linked. */
+export const scaleOf = (tx: Transition, site: string): number | undefined => conductOf(tx.islandOf(site)).link?.scale;
+
+/** What the evaluators of a validation say about a model. */
+export interface Tally {
+  /** The loss that no single evaluator can raise, and the one that none can lower. */
+  readonly loss: number;
+  readonly medianLoss: number;
+  readonly voters: readonly string[];
+  /** The model to compare with: the best, or the one before it if the best rests on a site that is contradicted. */
+  readonly standard: ValidatedModel | undefined;
+  /** The only site on whose word the model would become the best. */
+  readonly witness?: string | undefined;
+  /** Whether the votes may make the model the best, and clear the islands that have trained it. */
+  readonly canVouch: boolean;
+  /** A site gains from the model, so the others' losses show a moved optimum, and no damage. */
+  readonly isTradeOff?: boolean;
+  /** The model becomes the best whatever its index, because the sites' common optimum has moved. */
+  readonly supersedes?: boolean;
+  /** Several sites have answered, and each has measured a lower loss for `standard`. */
+  readonly isWorseForAll?: boolean;
 }
 
-/** Notes the sites' results. @returns each as a multiple of that site's lowest, for the sites that have validated before */
-export function noteSiteLosses(tx: Transition, { parts, overflowed = [] }: Evaluation): readonly number[] {
-  // Under site-level differential privacy, the state holds no site's loss.
-  if (!comparesSites(tx) || tx.settings.outer.differentialPrivacy !== undefined) return [];
-  const rises = overflowed.map(() => Number.POSITIVE_INFINITY);
-  for (const { island, lossSum, tokens } of parts.flatMap(({ answers }) => answers)) {
-    if (tokens === 0) continue;
-    const [loss, { minLoss }] = [lossSum / tokens, conductOf(tx.islandOf(island))];
-    if (minLoss !== undefined) rises.push(loss === minLoss ? 1 : loss / minLoss);
-    if (minLoss === undefined || loss < minLoss) changeConduct(tx, island, { minLoss: loss });
-  }
-  return rises;
+function siteResults({ parts, overflowed = [] }: Evaluation) {
+  const scored = parts.flatMap(({ answers }) => answers).filter(({ tokens }) => tokens > 0);
+  return [
+    ...scored.map(({ island, lossSum, tokens }) => ({ island, tokens, loss: Math.max(MIN_LOSS, lossSum / tokens) })),
+    ...overflowed.map((island) => ({ island, tokens: 0, loss: MAX_LOSS })),
+  ];
 }
-
-/** Whether a few sites show enough for a rollback. One does only if a site has trained alone, which left no other witness. */
-export const showsRuin = (tx: Transition, rises: readonly number[]): boolean =>
-  tx.settings.divergence?.maxRollbacks !== undefined &&
-  !hidesUpdates(tx.settings) &&
-  rises.length >= (hasLoneSuspect(tx) ? 1 : 2) &&
-  rises.every((rise) => rise > RUIN_FACTOR);
 
 /**
- * Whether a high loss would be due to the model, rather than to the choice of sites. If it is not, a best model that
- * only one site has measured is withdrawn: that site's data are easier, or its results false.
+ * Notes the sites' results, and returns the votes of those that have an earlier one. Without a link, a site takes its
+ * lowest loss for that of the best model.
  */
-export function isComparable(tx: Transition, rises: readonly number[], loss: number, sites: number): boolean {
-  if (!comparesSites(tx)) return true;
-  const { first, best } = watchOf(tx);
-  const risen = rises.filter((rise) => rise > RISE_FACTOR).length;
-  if (rises.length > 0 ? 2 * risen >= rises.length : best?.witness === undefined) return true;
-  if (best?.witness !== undefined && loss > RISE_FACTOR * best.medianLoss && (rises.length > 0 || sites > 1)) {
-    // After a first site has made the run diverge, a loss above its initial one may be further damage.
-    const hasDiverged = suspensionOf(tx.state, best.witness)?.cause === 'divergence';
-    withdrawResults(tx, best.witness, hasDiverged || loss < (first?.medianLoss ?? 0));
+function castVotes(tx: Transition, results: ReturnType<typeof siteResults>) {
+  const { best } = watchOf(tx);
+  const isStart = best?.isIndexed !== true;
+  const start = lowerMedian(results.map(({ loss }) => loss));
+  return results.flatMap(({ island, tokens, loss }) => {
+    const { link, lastLoss = 0, minLoss = loss >= MAX_LOSS ? 1 : undefined } = conductOf(tx.islandOf(island));
+    if (loss < MAX_LOSS) changeConduct(tx, island, { lastLoss: loss, minLoss: Math.min(loss, minLoss ?? loss) });
+    const scale = isStart ? loss / start : (link?.scale ?? (minLoss && minLoss / best.medianLoss));
+    if (!scale) return [];
+    const vote = loss >= MAX_LOSS ? MAX_LOSS : isStart ? start : Math.min(MAX_LOSS, loss / scale);
+    const isCredible = !isStart && (trainingLossOf(tx.islandOf(island)) ?? 0) < FALSE_FACTOR * loss;
+    const gains = isCredible && loss < GAIN_SHARE * (link ? scale * best.medianLoss : lastLoss);
+    return [{ island, weight: tokens * scale, scale, vote, link, isLinked: isStart || link !== undefined, gains }];
+  });
+}
+
+/** @returns undefined if no site has an earlier result */
+export function tallySites(tx: Transition, evaluation: Evaluation, lastIndex = MAX_LOSS): Tally | undefined {
+  const { first, best, confirmed = first } = watchOf(tx);
+  const results = siteResults(evaluation);
+  const all = castVotes(tx, results);
+  if (all.length === 0) return undefined;
+  const linked = all.filter(({ isLinked }) => isLinked);
+  const jury = linked.length > 0 ? linked : all;
+  const median = (best === undefined ? lowerMedian : upperMedian)(jury.map(({ vote }) => vote));
+  const total = jury.reduce((sum, { weight }) => sum + weight, 0);
+  const mean = total === 0 ? median : jury.reduce((sum, { weight, vote }) => sum + weight * vote, 0) / total;
+
+  // One site's best model is no standard for a site that has not measured it, unless the first finds this model worse.
+  const isBacked = linked.some(({ island, vote }) => island === best?.witness && vote > WORSE_FACTOR * best.medianLoss);
+  // A newcomer that has trained alone may measure its own damage.
+  const lone = loneNewcomers(tx);
+  const isDisputed =
+    best?.witness !== undefined &&
+    linked.some(({ island, link }) => link?.merges !== best.merges && !lone.includes(island));
+  const standard = isDisputed && !isBacked ? (confirmed ?? best) : best;
+  const lowest = standard?.medianLoss ?? median;
+
+  const mayTrade = linked.length > 0 && all.length > 1 && Math.max(mean, median / 2) < (first?.medianLoss ?? 0);
+  const gainers = mayTrade ? all.filter(({ gains }) => gains) : [];
+  // While a model recovers from damage, every site gains, so the others must have lost in the same time.
+  const hasNewGainer = gainers.some(({ link }) => !link) && mean > WORSE_FACTOR * Math.max(lastIndex, lowest);
+  const isTradeOff = hasNewGainer || (linked.length > 1 && gainers.some(({ link }) => link?.merges === best!.merges));
+
+  // Sites without a link have seen no sound model, and so only have a say as a majority.
+  const voters = 2 * linked.length < all.length ? all : linked;
+  const votes = voters.map(({ vote, scale }) => (scale * (vote - lowest) > MIN_RISE ? vote : Math.min(vote, lowest)));
+  const { island } = jury[0]!;
+  const worse = WORSE_FACTOR * (standard?.minLoss ?? lowest);
+  return {
+    loss: lowerMedian(votes),
+    medianLoss: isTradeOff ? mean : Math.min(MEAN_FACTOR * median, Math.max(median / MEAN_FACTOR, mean)),
+    voters: voters.map((each) => each.island),
+    standard,
+    witness: blamesIslands(tx) && !hasNewGainer && linked.length < 2 ? island : undefined,
+    canVouch: hasNewGainer || jury.length > 1 || (linked.length === 1 && (isProven(tx, island) || !hasProven(tx))),
+    isTradeOff,
+    supersedes: hasNewGainer || (isTradeOff && tx.settings.keepsBest !== true),
+    isWorseForAll:
+      linked.length === Math.max(2, results.length) &&
+      linked.every(({ vote, link }) => link?.merges === standard?.merges && vote > worse),
+  };
+}
+
+/**
+ * Handles the validation of a best model that a rollback has restored. An accusation is void if the sites find these
+ * weights ruined too. Either the only site that has vouched for them is refuted, or the sites' own scale has changed.
+ * @returns whether the weights stand, so that the result only links the sites
+ */
+export function acceptsRestored(tx: Transition, evaluation: Evaluation, tally: Tally | undefined): boolean {
+  const { best } = watchOf(tx);
+  if (best === undefined || !isRestored(tx.state, evaluation.merges)) return false;
+  if (tx.state.rollbacks!.at(-1)!.keptMerges > best.merges) return false;
+  if (tally !== undefined && isRuinous(tx, tally.loss)) {
+    changeWatch(tx, { inquiry: undefined });
+    if (tally.standard !== best) return false;
   }
-  return false;
+  linkSites(tx, evaluation);
+  changeWatch(tx, { lastIndex: best.medianLoss });
+  return true;
+}
+
+/** Links the sites that have measured the best model. @param isStart no earlier link is on its index */
+export function linkSites(tx: Transition, evaluation: Evaluation, isStart = false): void {
+  const { merges, medianLoss } = watchOf(tx).best!;
+  for (const { name, conduct } of isStart ? allIslands(tx.state.islands) : [])
+    if (conduct?.link !== undefined) changeConduct(tx, name, { link: undefined });
+  for (const { island, loss } of siteResults(evaluation))
+    if (loss < MAX_LOSS) changeConduct(tx, island, { link: { merges, scale: loss / medianLoss } });
+}
+
+/**
+ * Call it when the sites find a model damaged. A best model that rests on another site's word is given up, and that site
+ * becomes a suspect, unless a third has trained since and so explains the damage.
+ */
+export function doubtBest(tx: Transition, { standard, voters }: Tally, merges: number): void {
+  const { best } = watchOf(tx);
+  if (best?.witness === undefined || standard === best) return;
+  const suspects = suspectsAt(tx, merges);
+  if (!suspects.includes(best.witness) && suspects.some((name) => !voters.includes(name))) return;
+  withdrawResults(tx, best.witness, true);
+  changeWatch(tx, { best: standard });
+}
+
+/** The initial model's loss on an island's data: for a site, estimated from its last result. */
+export function initialLossOf(tx: Transition, island: string): number | null {
+  const { first, lastIndex } = watchOf(tx);
+  const { measured } = tx.islandOf(island);
+  return first && lastIndex && measured ? (measured.last.loss * first.medianLoss) / lastIndex : tx.state.firstLoss;
+}
+
+/** A saved model's loss as the sites of the run's first or last validation would have measured it. */
+export function lossBeside(state: RunState, model: ValidatedModel, validation: 'first' | 'last'): number {
+  const { first, lastIndex } = state.divergence ?? {};
+  const [loss, index] = validation === 'first' ? [first?.loss, first?.medianLoss] : [state.lastLoss, lastIndex];
+  return model.isIndexed && loss && index ? (model.medianLoss * loss) / index : model.loss;
 }

@@ -4,7 +4,7 @@ import { beginProbation } from './probation.ts';
 import { returnedTo, type TrainingProgress, trainingProgressOf } from './rollback.ts';
 import type { Rollback } from './rollback-state.ts';
 import { trainingIslands } from './schedule.ts';
-import { setbacksAfter } from './setbacks.ts';
+import { keepsSteps, setbacksAfter } from './setbacks.ts';
 import type { RunSettings, RunState } from './state.ts';
 import { changeWatch, hidesUpdates, isProven } from './suspension.ts';
 import type { Transition } from './transition.ts';
@@ -86,7 +86,7 @@ export function returnedFromSpike(settings: RunSettings, state: RunState, point:
   const watch = state.divergence ?? {};
   const spike = symptomOf(watch, point.lastLoss ?? undefined);
   const withVerdict = (returned: RunState): RunState => ({
-    ...(hidesUpdates(settings) ? withStepsOf(state, returned) : returned),
+    ...(hidesUpdates(settings) || keepsSteps(settings, watch) ? withStepsOf(state, returned) : returned),
     verification: state.verification,
     ...(settings.open && { divergence: watchAfter(watch, returned, point) }),
   });
@@ -96,6 +96,8 @@ export function returnedFromSpike(settings: RunSettings, state: RunState, point:
     const why = watch.diverged?.loss === null ? '' : `, after which ${spike}`;
     return withVerdict(returnedTo(settings, state, point, `it undoes the updates of ${culprits}${why}`));
   }
+  if (watch.blame === 'unchecked')
+    return withVerdict(returnedTo(settings, state, point, 'no validation or training loss shows any progress so far'));
   if (watch.blame === 'hidden')
     return withVerdict(returnedTo(settings, state, point, `${spike}, and the secure sum hides which site caused it`));
   const work = state.work && point.work && skippingSince(point.work, state.work);

@@ -1,4 +1,5 @@
 import { mayHaveLocalData, suspectsAt } from './blame.ts';
+import type { ValidatedModel } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import { runStepOf } from './state.ts';
 import { blamesIslands, changeWatch, isProven, suspensionOf, trainingLossOf, watchOf } from './suspension.ts';
@@ -29,16 +30,20 @@ export const isRuinous = (tx: Transition, loss: number): boolean =>
 /** @param isUrgent a rise would have an obvious cause other than overfitting */
 export function isHigh(
   tx: Transition,
+  best: ValidatedModel | undefined,
   loss: number,
   accuracy: number | null,
   trainingLoss: number | undefined,
   isUrgent: boolean,
 ): boolean {
-  const { first, best, trainingLoss: previous = trainingLoss } = watchOf(tx);
+  const { first, trainingLoss: previous = trainingLoss } = watchOf(tx);
   if (loss >= MAX_LOSS && blamesIslands(tx) && runStepOf(tx.state) > 0) return true;
   if (first === undefined || best === undefined) return false;
   // If an earlier release began the run, `first` is not its initial model.
-  const [initial, lowest] = [Math.max(first.medianLoss, tx.state.firstLoss ?? 0), best.medianLoss];
+  const [initial, lowest] = [
+    Math.max(first.medianLoss, first.isIndexed ? 0 : (tx.state.firstLoss ?? 0)),
+    best.medianLoss,
+  ];
   if (loss <= Math.max(HIGH_FACTOR * lowest, lowest + HIGH_MARGIN)) return false;
   const isModerate = loss <= (lowest + initial) / 2;
   if (isModerate && tx.settings.divergence?.isStrict !== true && !isUrgent) return false;

@@ -12,7 +12,7 @@ import type { Transition } from './transition.ts';
  *
  * - `screening.ts` leaves out an update that is far from the others.
  * - `validation-check.ts` keeps a false validation from counting.
- * - `site-losses.ts` does the same for sites that validate on their own data.
+ * - `site-losses.ts` compares each site that validates on its own data with its earlier results.
  * - `divergence.ts` notices a damaged model, `blame.ts` finds the island, and `spike-recovery.ts` undoes its updates.
  * - `probation.ts` and `setbacks.ts` keep a machine that returns under new names from undoing the run's progress.
  * - `final-model.ts` keeps smaller damage out of the run's result.

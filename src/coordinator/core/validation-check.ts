@@ -1,4 +1,4 @@
-import { hasProven } from './blame.ts';
+import { hasProven, suspectsAt } from './blame.ts';
 import { ratioOf, resultsOf, SAME_MODEL_FACTOR, suspendForResult, withdrawResults } from './confirmation.ts';
 import type { Measurement } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
@@ -6,19 +6,21 @@ import type { Evaluation } from './evaluation-state.ts';
 import { objectionTo, refutesFirstIsland, seconded } from './result-history.ts';
 import { isRestored } from './rollback.ts';
 import { checksValidations, evaluatorsOf, scoredAnswers, settleDisputes } from './second-opinions.ts';
-import { comparesSites } from './site-losses.ts';
+import { comparesSites, scaleOf } from './site-losses.ts';
 import { combineSources } from './source-losses.ts';
+import type { Island } from './state.ts';
 import {
   blamesIslands,
   changeConduct,
   changeWatch,
+  conductOf,
   hidesUpdates,
   mayBeRenamed,
   suspensionOf,
   trainingLossOf,
   watchOf,
 } from './suspension.ts';
-import { lowerMedian } from './timing.ts';
+import { upperMedian } from './timing.ts';
 import type { Transition } from './transition.ts';
 
 /**
@@ -77,22 +79,39 @@ export function confirmValidation(tx: Transition, given: Evaluation): Confirmati
 }
 
 /**
- * Sites with private data cannot check each other. But the first site is refuted if its training loss and the other
- * sites' results are all far above its result for the initial model. A later result may be low by chance.
+ * A federation that one site has begun returns to the initial model, for later sites to measure, if that site's training
+ * loss discredits its work: it has not fallen and the site cannot validate, or it has always been far above the site's
+ * result for the initial model, as the other sites' results are.
  */
 function checkFirstSite(tx: Transition, evaluation: Evaluation): Confirmation {
-  const { first, best } = watchOf(tx);
-  const witness = first?.runStep === 0 ? first.witness : undefined;
-  if (witness === undefined || witness !== best?.witness) return { evaluation };
-  if (!comparesSites(tx) || hidesUpdates(tx.settings) || hasProven(tx)) return { evaluation };
-  const claimed = { ...first!, trainingLoss: trainingLossOf(tx.islandOf(witness)) };
+  const { first, best, confirmed } = watchOf(tx);
+  const canUndo = tx.settings.divergence?.maxRollbacks !== undefined && !hidesUpdates(tx.settings);
+  if (!comparesSites(tx) || !canUndo || (confirmed?.runStep ?? 0) > 0 || hasProven(tx)) return { evaluation };
+  const { merges, runStep } = evaluation;
+  const trainingLossesOf = (site: Island) =>
+    [conductOf(site).firstTrainingLoss ?? 0, trainingLossOf(site) ?? 0] as const;
+  if (first === undefined) {
+    const sites = suspectsAt(tx, merges).map((name) => tx.islandOf(name));
+    const [oldest] = sites.toSorted((a, b) => conductOf(a).joinIndex - conductOf(b).joinIndex);
+    const [before, now] = oldest?.evaluates === false ? trainingLossesOf(oldest) : [0, 0];
+    if (before === 0 || now < before) return { evaluation };
+    changeWatch(tx, { diverged: { runStep, loss: null }, isFatal: true, blame: 'unchecked' });
+    return { objection: `the model holds updates of ${oldest!.name} that no validation has checked` };
+  }
+  const witness = first.runStep === 0 ? best?.witness : undefined;
+  if (witness === undefined) return { evaluation };
+  const loss = first.medianLoss * (scaleOf(tx, witness) ?? 1);
+  const claimed = { merges: 0, witness, loss, trainingLoss: Math.min(...trainingLossesOf(tx.islandOf(witness))) };
   const others = evaluation.parts.flatMap(scoredAnswers).filter(({ island }) => island !== witness);
-  const result = {
-    merges: evaluation.merges,
-    loss: lowerMedian(others.map(({ lossSum, tokens }) => lossSum / tokens)),
-  };
+  const losses = [
+    ...others.map(({ lossSum, tokens }) => lossSum / tokens),
+    ...(evaluation.overflowed ?? []).map(() => MAX_LOSS),
+  ];
+  const result = { merges, loss: upperMedian(losses) };
   if (!refutesFirstIsland(tx, result, claimed)) return { evaluation };
   withdrawResults(tx, witness);
+  changeWatch(tx, { first: undefined, best: undefined });
+  tx.update({ firstLoss: null, firstAccuracy: null });
   return undoFirstIsland(tx, evaluation, claimed, result);
 }
 

@@ -4,6 +4,7 @@ import { isBetter, staysAsFallback } from '../../coordinator/core/divergence.ts'
 import type { ValidatedModel } from '../../coordinator/core/divergence-state.ts';
 import { endsDamaged } from '../../coordinator/core/final-model.ts';
 import { isDiscarded, type TrainingProgress } from '../../coordinator/core/rollback.ts';
+import { lossBeside } from '../../coordinator/core/site-losses.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { Pins, RunStore, Snapshot } from '../../coordinator/store/run-store.ts';
@@ -100,9 +101,9 @@ export class BestModel {
     for (const pin of ['best', 'confirmed'] as const) {
       const saved = await this.#store.pinned(pin);
       if (saved === undefined || !isSound(state, saved.model)) continue;
-      const { loss } = saved.model;
       const isText = 'paths' in prepared.job.data;
-      if (!(diverged === undefined ? beatsLastModel(loss, state, isText) : beatsInitialModel(loss, state))) break;
+      const beatsLast = beatsLastModel(lossBeside(state, saved.model, 'last'), state, isText);
+      if (!(diverged === undefined ? beatsLast : beatsInitialModel(saved.model, state))) break;
       const parameters = await readWeights(this.#blobs, saved.blobs, prepared, folderForCopy(this.#aggregation));
       const kept = await confirm({ parameters, validated: saved.model });
       if (kept !== undefined) return kept;
@@ -144,12 +145,12 @@ export async function findBestModel(
   state: RunState,
 ): Promise<Pick<KeptModel, 'validated'> & { readonly blobs?: Snapshot['blobs'] }> {
   const best = await soundBest(store, state);
-  if (best !== undefined && beatsInitialModel(best.model.loss, state))
-    return { blobs: best.blobs, validated: best.model };
+  if (best !== undefined && beatsInitialModel(best.model, state)) return { blobs: best.blobs, validated: best.model };
   return { validated: initialResultOf(state) };
 }
 
-const beatsInitialModel = (loss: number, { firstLoss }: RunState): boolean => firstLoss === null || loss < firstLoss;
+export const beatsInitialModel = (model: ValidatedModel, state: RunState): boolean =>
+  state.firstLoss === null || lossBeside(state, model, 'first') < state.firstLoss;
 
 const initialResultOf = ({ firstLoss, firstAccuracy }: RunState): KeptModel['validated'] =>
   firstLoss === null ? undefined : { runStep: 0, loss: firstLoss, accuracy: firstAccuracy };

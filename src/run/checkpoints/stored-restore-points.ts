@@ -10,7 +10,7 @@ import type { RollbackControl } from '../../coordinator/features/rollback/server
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import type { ParameterArrays } from '../../ml/tensor/parameters.ts';
-import { soundBest } from './best-model.ts';
+import { beatsInitialModel, soundBest } from './best-model.ts';
 import { stateFrom } from './model-state.ts';
 import type { RestorePoints } from './restore-points.ts';
 import { openCheckpoint, saveCheckpoint, saveRestorePoint } from './run-checkpoint.ts';
@@ -95,8 +95,7 @@ export class StoredRestorePoints implements RestorePoints {
   async recover(now: RunState, initial: () => ParameterArrays): Promise<boolean> {
     const { settings, store, aggregation } = this.#options;
     const best = await soundBest(store, now);
-    const isInitial =
-      settings.open !== undefined && (best === undefined || best.model.loss >= (now.firstLoss ?? Infinity));
+    const isInitial = settings.open !== undefined && (best === undefined || !beatsInitialModel(best.model, now));
     if (isInitial) {
       const progress = progressAtStart(initialState(settings), now);
       await store.saveRestorePoint(BEST_MODEL, { progress, blobs: {}, best: undefined, optimizer: undefined });

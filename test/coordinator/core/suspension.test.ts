@@ -2,12 +2,22 @@ import { describe, expect, it } from 'vitest';
 import { isUnconfirmed } from '../../../src/coordinator/core/confirmation.ts';
 import { endsDamaged } from '../../../src/coordinator/core/final-model.ts';
 import { joinRejection } from '../../../src/coordinator/core/membership.ts';
+import { lossBeside } from '../../../src/coordinator/core/site-losses.ts';
 import { type RunSettings, runStepOf } from '../../../src/coordinator/core/state.ts';
 import { requireRunData } from '../../../src/coordinator/server/run-data.ts';
 import type { DifferentialPrivacy } from '../../../src/outer/settings.ts';
 import { CAPABILITIES } from '../../../src/protocol/versions.ts';
+import { beatsInitialModel } from '../../../src/run/checkpoints/best-model.ts';
 import { seeds } from '../../soak.ts';
-import { ALL_FAULTS, FAULTS, mayPassAsUnusual, randomRun, STEPS } from '../open-schedules.ts';
+import {
+  ALL_FAULTS,
+  FAULTS,
+  mayPassAsUnusual,
+  randomRun,
+  STEPS,
+  type UnequalSites,
+  unequalSites,
+} from '../open-schedules.ts';
 import { type Fault, INNER_STEPS, OpenWorld, openSettings, type Volunteer } from '../open-world.ts';
 
 const HANGS: Fault = { hangs: true };
@@ -212,6 +222,64 @@ it.each(seeds(30))(
   },
 );
 
+describe('a federation whose sites have unequal losses', () => {
+  const expectSound = (world: OpenWorld, kind: string): void =>
+    expect([world.state.phase, world.suspended.filter((name) => name.startsWith('honest'))], kind).toEqual([
+      'finished',
+      [],
+    ]);
+  const expectNoGap = (seed: number, sites: UnequalSites, kinds = Object.keys(ALL_FAULTS)): void => {
+    const baseline = randomRun(seed, undefined, sites);
+    expect([baseline.suspended, baseline.state.rollbacks]).toEqual([[], undefined]);
+    for (const kind of kinds) {
+      const world = randomRun(seed, ALL_FAULTS[kind], sites);
+      expectSound(world, kind);
+      if (!mayPassAsUnusual(world, ALL_FAULTS[kind]!))
+        expect(world.result.trueLoss / baseline.result.trueLoss, kind).toBeLessThan(1.02);
+    }
+  };
+
+  it.each(seeds(20))('finishes as well as without one faulty site of any kind (seed %i)', (seed) =>
+    expectNoGap(seed, unequalSites(seed)),
+  );
+
+  it.each([
+    ['an easy first site', 20, 'noisy updates', { floors: [0.1, 1, 1] }],
+    ['rollbacks without a culprit', 53, 'noisy updates', { floors: [1, 3, 0.3] }],
+    ['two sites that contradict each other', 101, 'a high rate and plausible validations', { floors: [] }],
+    ['a first site that cannot validate', 34, 'a high rate and no validation', unequalSites(34)],
+    ['a faulty site that was proven', 27, 'reversed updates', unequalSites(27)],
+    ['`checkpoints.keepBest`', 4, 'corrupt uploads', { ...unequalSites(4), keepsBest: true }],
+  ])('leaves no gap with %s', (_, seed, kind, sites) => expectNoGap(seed, sites, [kind]));
+
+  it('learns the initial loss from a later site if the first cannot validate', () => {
+    const world = randomRun(7, FAULTS['a high rate and no validation'], { floors: [] });
+    // The quadratic's initial loss is 5.
+    expect([world.state.firstLoss?.toFixed(4), world.suspended]).toEqual(['5.0000', ['faulty']]);
+  });
+
+  // Without a common optimum, the loss depends on which sites train last, so there is no gap to bound.
+  it.each(seeds(10))('suspends no sound site if their optima differ too (seed %i)', (seed) => {
+    const sites = { ...unequalSites(seed), spread: [1, 0.5, 0.2][seed % 3]! };
+    const baseline = randomRun(seed, undefined, sites);
+    expect([baseline.suspended, baseline.state.rollbacks, endsDamaged(baseline.state)]).toEqual([[], undefined, false]);
+    for (const [kind, fault] of Object.entries(FAULTS)) expectSound(randomRun(seed, fault, sites), kind);
+  });
+
+  it("compares an easy site's model with a hard site's by each site's own results", () => {
+    const site = (floor: number) => ({ spread: 0, floor, gradient: 1 });
+    const settings = openSettings(true, 400, { evaluation: { everyMerges: 1, parts: 1, own: true } });
+    const { state } = new OpenWorld(settings, [
+      honest('easy', { site: site(0.1), isThere: (second) => second < 20 }),
+      honest('hard', { site: site(3), isThere: (second) => second >= 10 }),
+    ]).run();
+    const best = state.divergence!.best!;
+    // The easy site's loss is 0.5 at first and 0.1 at the optimum.
+    expect([best.runStep, best.loss.toFixed(1), state.firstLoss!.toFixed(1)]).toEqual([400, '3.0', '0.5']);
+    expect([lossBeside(state, best, 'first').toFixed(1), beatsInitialModel(best, state)]).toEqual(['0.1', true]);
+  });
+});
+
 it.each([
   ['reversed updates', 'a federation', 8],
   ['reversed updates', "the user's own loop", 19],
@@ -241,7 +309,12 @@ describe('a machine that fails every night under new names cannot hold at its be
     const settings = openSettings(true, STEPS / 2, { evaluation: { everyMerges: 1, parts: 1, own: true } });
     const sites = [honest('ada', { isThere: isDay }), honest('ben', { isThere: (second) => second < 20 })];
     const world = new OpenWorld(settings, [...sites, nightly({ upload: -3 })]).run(400);
-    expectFinished(world);
+    // The remaining site vouches for its own days, so no rollback undoes them.
+    expect([world.state.phase, world.state.rollbacks?.map(({ toStep }) => toStep >= 360)]).toEqual([
+      'finished',
+      [true],
+    ]);
+    expect(world.suspended).toEqual(['faulty']);
     expect(world.result.trueLoss).toBeLessThan(1.02);
   });
 

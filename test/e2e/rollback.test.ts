@@ -145,8 +145,10 @@ it(
     const endless = vi.spyOn(RunChecks.prototype, 'finish').mockImplementation(async (signal) => {
       if (!signal!.aborted) await new Promise((resolve) => signal!.addEventListener('abort', resolve));
     });
-    const verifies = () =>
-      vi.waitFor(() => expect(live().source.now()).toMatchObject({ standing: { reason: 'run-verifies' } }), WAIT);
+    const verifies = async () => {
+      await vi.waitFor(() => expect(live().source.now()).toMatchObject({ standing: { reason: 'run-verifies' } }), WAIT);
+      await live().source.checkpoints();
+    };
     points().save('attic');
     join();
     await verifies();

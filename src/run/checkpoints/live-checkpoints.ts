@@ -21,6 +21,8 @@ const MAX_SAMPLED_PARAMETERS = 100_000_000;
 const SAMPLE_SHARE = 0.02;
 /** About the time that Python takes to import `transformers`. It counts toward that share from the start. */
 const PYTORCH_START_MS = 5_000;
+/** About the time of the embedded engine's first sample. It counts from the start, unless somebody awaits the sample. */
+const FIRST_SAMPLE_MS = 3_000;
 
 export class Checkpoints {
   readonly #options: CheckpointsOptions;
@@ -30,6 +32,8 @@ export class Checkpoints {
   #newest: (CheckpointRecord & Pick<Checkpoint, 'validationLoss'>) | undefined;
   #isSampling = false;
   #nextSampleMs = 0;
+  /** The earliest time of a sample while nobody has listed the checkpoints; 0 once somebody has. */
+  #unreadUntilMs = performance.now() + FIRST_SAMPLE_MS / SAMPLE_SHARE;
 
   constructor(options: CheckpointsOptions) {
     this.#options = options;
@@ -44,7 +48,11 @@ export class Checkpoints {
     if (record.kind === 'rollback') this.#validationLoss = null;
     if (record.kind !== 'checkpoint') return;
     this.#newest = { ...record, validationLoss: this.#validationLoss };
-    if (this.#isSampling || performance.now() < this.#nextSampleMs) return;
+    this.#sampleIfDue(record);
+  }
+
+  #sampleIfDue(record: CheckpointRecord): void {
+    if (this.#isSampling || performance.now() < Math.max(this.#nextSampleMs, this.#unreadUntilMs)) return;
     const { model, parameterCount } = this.#options.prepared;
     if (model === null || !isLanguage(model) || parameterCount > MAX_SAMPLED_PARAMETERS) return;
     const beganMs = performance.now();
@@ -60,6 +68,9 @@ export class Checkpoints {
 
   async list(): Promise<readonly Checkpoint[]> {
     const { store, prepared } = this.#options;
+    const isFirstReader = this.#unreadUntilMs > 0;
+    this.#unreadUntilMs = 0;
+    if (isFirstReader && this.#newest !== undefined && !this.#closed.signal.aborted) this.#sampleIfDue(this.#newest);
     const stored = new Set((await store.checkpoints()).map(({ id }) => id));
     const { model } = prepared;
     const formats =

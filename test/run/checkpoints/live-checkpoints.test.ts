@@ -16,7 +16,7 @@ import { loadLanguageModel } from '../../../src/run/checkpoints/trained-model.ts
 import { initialParameters } from '../../../src/run/prepare/parameters.ts';
 import { prepareRun } from '../../../src/run/prepare/prepare-run.ts';
 
-it("a live run's checkpoint exports as a model with its weights, and is sampled when complete", async () => {
+it("a live run's checkpoint exports as a model with its weights, and is first sampled for a reader", async () => {
   vi.stubEnv('TEST_REAL_SAMPLES', '1');
   const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-checkpoints-'));
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
@@ -51,6 +51,7 @@ it("a live run's checkpoint exports as a model with its weights, and is sampled 
 
   const recorded: RunRecord[] = [];
   const record = (each: RunRecord): void => void recorded.push(each);
+  const createdMs = performance.now();
   const checkpoints = new Checkpoints({ folder, prepared, store, blobs, record });
   const { folder: written, release } = await checkpoints.model('000001');
   const model = loadLanguageModel(written, written);
@@ -62,7 +63,12 @@ it("a live run's checkpoint exports as a model with its weights, and is sampled 
 
   const complete = { kind: 'checkpoint', checkpoint: '000001', runStep: 40, missing: [] } as const;
   await store.keep({ records: [{ atS: 1_000, record: complete }], buckets: [] });
+  const exported = vi.spyOn(checkpoints, 'model');
+  const clock = vi.spyOn(performance, 'now').mockReturnValue(createdMs + 60_000);
   checkpoints.saw(complete);
+  clock.mockRestore();
+  expect(exported).not.toHaveBeenCalled();
+  await checkpoints.list();
   await vi.waitFor(() => expect(recorded).toHaveLength(1), { timeout: 280_000, interval: 100 });
   expect(recorded[0]).toMatchObject({
     kind: 'sample',

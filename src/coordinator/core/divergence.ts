@@ -164,7 +164,11 @@ export function judgeValidation(
   const isOpen = tx.settings.open !== undefined;
   const lowest = best?.medianLoss ?? loss;
   const accuser = isIndexed && voters.length === 1 ? voters[0] : witness;
-  const { onset = { suspects: suspectsAt(tx, merges), witness: accuser } } = watchOf(tx);
+  // A site that has taken over a model in fair condition, and finds it ruined, has done that alone.
+  const hasTrainedAlone =
+    isIndexed && !evaluation.isExtra && accuser !== undefined && accuser === watchOf(tx).loneIsland;
+  const isOwnRuin = hasTrainedAlone && isRuined && !isRuinous(tx, lastIndex ?? MAX_LOSS);
+  const { onset = { suspects: isOwnRuin ? [accuser] : suspectsAt(tx, merges), witness: accuser } } = watchOf(tx);
   change(tx, {
     trainingLoss,
     ...(isOpen && { onset: isBad ? onset : undefined, isWorse: loss > (1 + 2 * CLOSE_SHARE) * lowest }),

@@ -97,7 +97,9 @@ export function returnedFromSpike(settings: RunSettings, state: RunState, point:
     return withVerdict(returnedTo(settings, state, point, `it undoes the updates of ${culprits}${why}`));
   }
   if (watch.blame === 'unchecked')
-    return withVerdict(returnedTo(settings, state, point, 'no validation or training loss shows any progress so far'));
+    return withVerdict(
+      returnedTo(settings, state, point, 'its first site could not validate, so nothing shows that the model is sound'),
+    );
   if (watch.blame === 'hidden')
     return withVerdict(returnedTo(settings, state, point, `${spike}, and the secure sum hides which site caused it`));
   const work = state.work && point.work && skippingSince(point.work, state.work);

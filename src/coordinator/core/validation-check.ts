@@ -80,7 +80,7 @@ export function confirmValidation(tx: Transition, given: Evaluation): Confirmati
 
 /**
  * A federation that one site has begun returns to the initial model, for later sites to measure, if that site's training
- * loss discredits its work: it has not fallen and the site cannot validate, or it has always been far above the site's
+ * loss discredits its work: it has not halved and the site cannot validate, or it has always been far above the site's
  * result for the initial model, as the other sites' results are.
  */
 function checkFirstSite(tx: Transition, evaluation: Evaluation): Confirmation {
@@ -94,7 +94,8 @@ function checkFirstSite(tx: Transition, evaluation: Evaluation): Confirmation {
     const sites = suspectsAt(tx, merges).map((name) => tx.islandOf(name));
     const [oldest] = sites.toSorted((a, b) => conductOf(a).joinIndex - conductOf(b).joinIndex);
     const [before, now] = oldest?.evaluates === false ? trainingLossesOf(oldest) : [0, 0];
-    if (before === 0 || now < before) return { evaluation };
+    // With DP-SGD, repeated steps spend privacy budget.
+    if (before === 0 || 2 * now < before || tx.settings.divergence!.isNoisy) return { evaluation };
     changeWatch(tx, { diverged: { runStep, loss: null }, isFatal: true, blame: 'unchecked' });
     return { objection: `the model holds updates of ${oldest!.name} that no validation has checked` };
   }

@@ -248,6 +248,8 @@ describe('a federation whose sites have unequal losses', () => {
     ['rollbacks without a culprit', 53, 'noisy updates', { floors: [1, 3, 0.3] }],
     ['two sites that contradict each other', 101, 'a high rate and plausible validations', { floors: [] }],
     ['a first site that cannot validate', 34, 'a high rate and no validation', unequalSites(34)],
+    ['such a site whose training loss others have lowered', 1045, 'a high rate and no validation', unequalSites(1045)],
+    ['a proven site that ruins the model alone', 1002, 'noisy updates', unequalSites(1002)],
     ['a faulty site that was proven', 27, 'reversed updates', unequalSites(27)],
     ['`checkpoints.keepBest`', 4, 'corrupt uploads', { ...unequalSites(4), keepsBest: true }],
   ])('leaves no gap with %s', (_, seed, kind, sites) => expectNoGap(seed, sites, [kind]));
@@ -264,6 +266,10 @@ describe('a federation whose sites have unequal losses', () => {
     const baseline = randomRun(seed, undefined, sites);
     expect([baseline.suspended, baseline.state.rollbacks, endsDamaged(baseline.state)]).toEqual([[], undefined, false]);
     for (const [kind, fault] of Object.entries(FAULTS)) expectSound(randomRun(seed, fault, sites), kind);
+  });
+
+  it('does not blame a site for the ruin that it finds on taking over', () => {
+    expectSound(randomRun(32, ALL_FAULTS['noisy updates'], { ...unequalSites(32), spread: 1 }), 'noisy updates');
   });
 
   it("compares an easy site's model with a hard site's by each site's own results", () => {

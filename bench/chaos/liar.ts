@@ -15,6 +15,8 @@ const { values, positionals } = parseArgs({
   options: {
     name: { type: 'string' },
     state: { type: 'string' },
+    /** A site's own file. */
+    data: { type: 'string' },
     seed: { type: 'string', default: '1' },
     /** Use this one attack throughout. */
     lie: { type: 'string' },
@@ -57,7 +59,7 @@ await runIsland({
   threads: 1,
   device: 'cpu',
   stateFolder: () => values.state!,
-  data: { kind: 'delivered' },
+  data: values.data === undefined ? { kind: 'delivered' } : { kind: 'own', paths: [path.resolve(values.data)] },
   cacheBytes: 1e9,
   evaluates: true,
   patienceS: 60,

@@ -60,7 +60,7 @@ const SITES = [
   { rows: 200, shift: 3, noise: 0.35 },
 ];
 
-function federation(seed: number): Promise<Outcome> {
+function federation(seed: number, rateFactor?: number): Promise<Outcome> {
   const settings = {
     ...{ model: undefined, tokenizer: undefined, sequenceLength: undefined },
     data: { table: './example.csv', target: 'outcome', private: true },
@@ -69,12 +69,14 @@ function federation(seed: number): Promise<Outcome> {
     stop: { steps: 600 },
   };
   const joinArguments = (island: string): readonly string[] => ['--data', path.join(island, 'rows.csv')];
-  return run({ name: 'federation', islands: SITES.length, totalSteps: 0, settings, joinArguments }, (folder) => {
+  const kind = rateFactor === undefined ? { name: 'federation' } : { name: 'faulty-federation', rateFactor };
+  return run({ ...kind, islands: SITES.length, totalSteps: 0, settings, joinArguments }, (folder) => {
     const random = seededRandom(seed);
     writeFileSync(path.join(folder, 'example.csv'), tableOf(random, 200, 0, 0));
-    for (const [i, { rows, shift, noise }] of SITES.entries()) {
-      mkdirSync(path.join(folder, `island-${i + 1}`));
-      writeFileSync(path.join(folder, `island-${i + 1}`, 'rows.csv'), tableOf(random, rows, shift, noise));
+    for (const [i, { rows, shift, noise }] of [...SITES, SITES[1]!].entries()) {
+      const site = path.join(folder, i < SITES.length ? `island-${i + 1}` : FAULTY_ISLAND);
+      mkdirSync(site);
+      writeFileSync(path.join(site, 'rows.csv'), tableOf(random, rows, shift, noise));
     }
   });
 }
@@ -85,20 +87,21 @@ export async function oneFaultyFigures(totalSteps: number, settings: object, see
   const [baseline, faulty, federated] = await Promise.all([
     run({ ...setup, name: 'without-faulty' }),
     Promise.all(RATE_FACTORS.map((rateFactor) => run({ ...setup, name: `rate-${rateFactor}`, rateFactor }))),
-    federation(seed),
+    Promise.all([federation(seed), federation(seed, RATE_FACTORS[0])]),
   ]);
-  const all = [baseline, ...faulty, federated];
-  const finished = faulty.filter(({ summary }) => summary.status === 'finished').length;
+  const all = [baseline, ...faulty, ...federated];
+  const withFaulty = [...faulty, federated[1]];
+  const finished = withFaulty.filter(({ summary }) => summary.status === 'finished').length;
   const lossOf = ({ summary }: Outcome): number => summary.validationLoss.after ?? Number.POSITIVE_INFINITY;
   const gaps = faulty.map((each) => 100 * (lossOf(each) / lossOf(baseline) - 1));
   const gap = Math.max(...gaps);
   const honest = all.flatMap(({ suspended }) => suspended).filter((name) => name !== FAULTY_ISLAND).length;
-  const caught = faulty.filter(({ suspended }) => suspended.includes(FAULTY_ISLAND)).length;
+  const caught = withFaulty.filter(({ suspended }) => suspended.includes(FAULTY_ISLAND)).length;
   return [
     {
-      ...{ id: 'chaos.one-faulty.finished', value: (100 * finished) / faulty.length, unit: '% of runs' },
-      ...{ target: '100 %', met: finished === faulty.length },
-      note: `the faulty island was suspended in ${caught} of ${faulty.length} runs`,
+      ...{ id: 'chaos.one-faulty.finished', value: (100 * finished) / withFaulty.length, unit: '% of runs' },
+      ...{ target: '100 %', met: finished === withFaulty.length },
+      note: `the faulty island was suspended in ${caught} of ${withFaulty.length} runs`,
     },
     {
       ...{ id: 'chaos.one-faulty.loss-gap', value: gap, unit: '%' },
@@ -107,7 +110,7 @@ export async function oneFaultyFigures(totalSteps: number, settings: object, see
     },
     {
       ...{ id: 'chaos.honest-suspended', value: honest, unit: 'islands', target: '0', met: honest === 0 },
-      note: `in ${all.length} runs with one island at half speed, one of them a federation of unequal sites`,
+      note: `in ${all.length} runs with one island at half speed, two of them federations of unequal sites, one with a faulty site`,
     },
   ];
 }

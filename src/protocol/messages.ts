@@ -413,6 +413,8 @@ export const coordinatorMessageSchema = z.discriminatedUnion('kind', [
     sum: sumSchema.optional(),
     direct: z.int().min(2).max(MAX_CHUNKS).optional(),
     thin: slowLinkSettingsSchema.optional(),
+    /** Steps that an island may take during this merge, if its round is complete and has no overlap yet. */
+    overlapSteps: counter.exactOptional(),
   }),
   reduceSchema,
   gatherSchema,

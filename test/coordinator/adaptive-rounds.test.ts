@@ -34,10 +34,23 @@ describe('overlap by the measured link', () => {
     expect(overlapped.merges).toBe(blocking.merges);
   });
 
+  it('hides a link that takes less than a step behind one step', () => {
+    // 0.3 MB each way and two round trips take 0.4 s, and a round 3 s.
+    const outcomeWith = (adaptiveOverlap: boolean) =>
+      outcomeOf({ ...HOME, tokensPerS: 1_024 / 0.6 }, { adaptiveOverlap });
+    const [overlapped, blocking] = [outcomeWith(true), outcomeWith(false)];
+    for (const { computingShare } of blocking.islands) expect(computingShare).toBeCloseTo(3 / 3.4, 1);
+    for (const { computingShare, steps, mergedTokens } of overlapped.islands) {
+      // Only the round trip of the pull is left.
+      expect(computingShare).toBeCloseTo(3 / 3.08, 2);
+      expect([steps, mergedTokens]).toEqual([400, 400 * 1_024]);
+    }
+    expect(overlapped.merges).toBe(blocking.merges);
+  });
+
   it.each([
     ['the link is fast', { uplinkMbitPerS: 1_000, downlinkMbitPerS: 1_000, roundTripMs: 2 }, {}],
-    // 0.3 MB each way and two round trips take 0.4 s.
-    ['the link takes less than a step', { ...HOME, tokensPerS: 1_024 / 0.6 }, {}],
+    ['the link takes a fifth of a step', { ...HOME, tokensPerS: 1_024 / 2 }, {}],
     ['rounds are long', { ...HOME, tokensPerS: 100 }, {}],
     ['a merge outlasts several rounds', { ...HOME, tokensPerS: 100_000 }, {}],
     ['the run has several fragments', HOME, { fragments: 2 }],

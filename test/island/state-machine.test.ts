@@ -374,7 +374,30 @@ describe('a round that the coordinator lets overlap its merge', () => {
     expect(next(island)).toBe('hold');
   });
 
-  it('drops them if its update missed the merge', () => {
+  it.each([
+    [10, 'step'],
+    [7, 'hold'],
+  ])('begins at a pull that allows it only if the round is complete (%i steps)', (steps, afterPull) => {
+    const island = new Island({ overlapSteps: 0 });
+    island.steps(steps);
+    const effects = island.told({ ...pull, version: 0, overlapSteps: 1 });
+    expect(effects.at(-1)).toMatchObject({ kind: 'contribute', content: { steps } });
+    expect(next(island)).toBe(afterPull);
+  });
+
+  it('takes the step that a pull allows once, even if the pull is repeated', () => {
+    const island = new Island({ overlapSteps: 0 });
+    const allowing = { ...pull, version: 0, overlapSteps: 1 };
+    island.steps(10);
+    island.told(allowing);
+    island.steps(1);
+    expect(island.told(allowing)).toMatchObject([{ kind: 'contribute', content: { steps: 10 }, stepsSinceRead: 1 }]);
+    expect(next(island)).toBe('hold');
+    const keep = { kind: 'moved', from: 'handing-in', scale: 0.6 };
+    expect(island.merged(0, 1, 10, 1)).toContainEqual({ kind: 'take', fragment: 0, keep, place: 11 });
+  });
+
+  it('drops the later steps if its update missed the merge', () => {
     const island = overlapping();
     island.told(pull);
     island.steps(2);

@@ -24,8 +24,8 @@ export interface MeasuredLink {
 
 /** An island blocks if its link takes less than this share of a round's training time. */
 const MAX_BLOCKED_SHARE = 0.02;
-/** It also blocks for less than this many steps: overlap would make a whole step stale to save only a part of one. */
-const MAX_BLOCKED_STEPS = 1;
+/** A stale step raises the loss about as much as leaving out this part of a step (docs/design/decisions.md). */
+const STALE_STEP_COST = 0.3;
 /** Overlap hides at most one round. If the link takes longer than this many, the speedup does not repay the loss. */
 const MAX_LINK_ROUNDS = 2;
 /** Shorter times cannot be told from scheduling delays. */
@@ -51,17 +51,49 @@ export function plannedOverlapOf(
 
 /** @returns the field that the island's `place` message gets, if the round that starts now overlaps its merge */
 export function overlapOf(
-  { outer, steps, tokensPerStep, rl }: RunSettings,
+  settings: RunSettings,
   state: RunState,
   name: string,
   link: MeasuredLink,
   fragments: readonly Fragment[],
 ): { readonly overlapSteps?: number } {
-  if (outer.adaptiveOverlap !== true || outer.schedule === 'fixed' || !isPlainRounds(outer) || rl === true) return {};
+  const wait = waitOf(settings, state, name, link, fragments);
+  if (wait === undefined || wait.linkSteps < 1) return {};
+  return { overlapSteps: Math.min(Math.ceil(SAFETY_FACTOR * wait.linkSteps) + BOUNDARY_STEPS, wait.maxSteps) };
+}
+
+/**
+ * A link that takes only a part of a step is overlapped by one step, which the `pull` allows. An earlier start would
+ * delay the upload until the end of that step, and so make a second step stale.
+ *
+ * @returns the field that the island's `pull` message gets
+ */
+export function uploadOverlapOf(
+  settings: RunSettings,
+  state: RunState,
+  name: string,
+  link: MeasuredLink,
+  fragments: readonly Fragment[],
+): { readonly overlapSteps?: number } {
+  if (currentPlan(settings, state) !== undefined) return {};
+  const { linkSteps = 0 } = waitOf(settings, state, name, link, fragments) ?? {};
+  return linkSteps >= STALE_STEP_COST && linkSteps < 1 ? { overlapSteps: 1 } : {};
+}
+
+/** The steps that an island's link takes, and the most that may overlap them; undefined if the island must block. */
+function waitOf(
+  { outer, steps, tokensPerStep, rl }: RunSettings,
+  state: RunState,
+  name: string,
+  link: MeasuredLink,
+  fragments: readonly Fragment[],
+): { readonly linkSteps: number; readonly maxSteps: number } | undefined {
+  if (outer.adaptiveOverlap !== true || outer.schedule === 'fixed' || !isPlainRounds(outer) || rl === true)
+    return undefined;
   const island = islandOf(state.islands, name)!;
   const tokensPerS = claimedSpeedOf(island);
   // An island that uploads early already overlaps with the others' training.
-  if (tokensPerS === 0 || tokensPerStep === undefined || island.earlyShare !== undefined) return {};
+  if (tokensPerS === 0 || tokensPerStep === undefined || island.earlyShare !== undefined) return undefined;
   const upBytes = codecFor(island.thin?.codec ?? outer.upCodec, fragments[0]!).mostBytes;
   // Two round trips: the report that the round is over and the request for the update, then the update and the result.
   const linkMs =
@@ -70,15 +102,13 @@ export function overlapOf(
     transferMs(mergeBytesOf(outer, fragments), link.outBitsPerS);
   const { runStep, nextStep } = state.fragments[0]!;
   const assigned = assignedWorkOf(state, name);
-  if (state.work !== undefined && assigned === undefined) return {};
+  if (state.work !== undefined && assigned === undefined) return undefined;
   const roundSteps = assigned?.steps ?? nextStep - runStep;
-  const stepMs = (1_000 * tokensPerStep) / tokensPerS;
-  const rounds = linkMs / (roundSteps * stepMs);
-  const minLinkMs = Math.max(MIN_LINK_MS, MAX_BLOCKED_STEPS * stepMs);
-  if (linkMs < minLinkMs || rounds < MAX_BLOCKED_SHARE || rounds > MAX_LINK_ROUNDS) return {};
-  const needed = Math.ceil((SAFETY_FACTOR * linkMs) / stepMs) + BOUNDARY_STEPS;
-  const overlapSteps = Math.min(needed, roundSteps, assigned?.maxOverlapSteps ?? steps - nextStep);
-  return overlapSteps > 0 ? { overlapSteps } : {};
+  const linkSteps = (linkMs * tokensPerS) / (1_000 * tokensPerStep);
+  const rounds = linkSteps / roundSteps;
+  if (linkMs < MIN_LINK_MS || rounds < MAX_BLOCKED_SHARE || rounds > MAX_LINK_ROUNDS) return undefined;
+  const maxSteps = Math.min(roundSteps, assigned?.maxOverlapSteps ?? steps - nextStep);
+  return maxSteps > 0 ? { linkSteps, maxSteps } : undefined;
 }
 
 const transferMs = (bytes: number, bitsPerS: number | null): number => (bitsPerS ? (8_000 * bytes) / bitsPerS : 0);

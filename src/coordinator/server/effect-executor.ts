@@ -12,7 +12,7 @@ import { freeNow } from '../../util/floats.ts';
 import { deleteBlobs } from '../aggregation/transient-blobs.ts';
 import type { MergeResult } from '../aggregation/worker-aggregation.ts';
 import type { Effect, RunRecord } from '../core/events.ts';
-import { overlapOf, plannedOverlapOf } from '../core/overlap.ts';
+import { overlapOf, plannedOverlapOf, uploadOverlapOf } from '../core/overlap.ts';
 import { islandOf } from '../core/roster.ts';
 import { fragmentCursorOf } from '../core/schedule.ts';
 import { shardOf } from '../core/shards.ts';
@@ -391,7 +391,14 @@ export class EffectExecutor {
 
   #sendPull(island: string, pull: CoordinatorMessage & { readonly kind: 'pull' }, decision: Decision): void {
     const peer = this.#peerOf(island, decision);
-    peer?.channel.send(firstFeatureResult(this.#context.features(), (feature) => feature.pull?.(pull, peer)) ?? pull);
+    if (peer === undefined) return;
+    const { settings, checks, aggregation } = this.#options;
+    const { link, relay, isLocal } = peer;
+    const isVerified = checkMethodOf(checks, peer, islandOf(decision.state.islands, island)!.invitation) !== 'none';
+    const blocks = link === undefined || isLocal || relay !== undefined || isVerified;
+    const overlap = blocks ? {} : uploadOverlapOf(settings, decision.state, island, link, aggregation.fragments);
+    const message = firstFeatureResult(this.#context.features(), (feature) => feature.pull?.(pull, peer)) ?? pull;
+    peer.channel.send({ ...message, ...overlap });
   }
 
   /** Verification learns of assigned work before the island does. Behind a relay, islands do not overlap merges. */

@@ -1,6 +1,6 @@
 import { overlapScaleOf } from '../../outer/overlap-scale.ts';
 import { isAsynchronous } from '../../outer/round-properties.ts';
-import { innerStepsAt } from '../../outer/settings.ts';
+import { innerStepsAt, isPlainRounds } from '../../outer/settings.ts';
 import { areSameBatches, batchAt } from '../../protocol/ranges.ts';
 import { continuesRanges, withRanges } from './assigned-work.ts';
 import {
@@ -61,6 +61,7 @@ export function contribute(turn: IslandTransition, pull: Pull): void {
     if (isUnwritten(turn.state, fragment)) write(turn, fragment);
     read(turn, fragment);
   }
+  allowOverlap(turn, pull);
   snapshotForOverlap(turn, fragment);
   const clock = turn.state.clocks[fragment]!;
   const { version, round } = clock;
@@ -71,6 +72,14 @@ export function contribute(turn: IslandTransition, pull: Pull): void {
   turn.effect(Object.assign({ kind: 'contribute', content, stepsSinceRead } as const, ...extras));
   if (outer.oneStepDelay) nextRound(turn, fragment);
   else if (!outer.exactOverlap) turn.clock(fragment, { ...clock, handedIn: { steps, tokens } });
+}
+
+/** Lets an island that is waiting at the end of its round train while its update is merged, if the pull says so. */
+function allowOverlap(turn: IslandTransition, { fragment, overlapSteps = 0 }: Pull): void {
+  const clock = turn.state.clocks[fragment]!;
+  const isWaiting = clock.overlap === undefined && clock.handedIn === null && clock.steps === clock.stepsUntilDue;
+  if (overlapSteps > 0 && isWaiting && isPlainRounds(turn.state.work!.outer))
+    turn.clock(fragment, withOverlap({ ...clock, heldSinceMs: null }, overlapSteps));
 }
 
 /**

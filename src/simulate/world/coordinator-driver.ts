@@ -2,7 +2,7 @@ import { maxUpdateNorm } from '../../coordinator/core/claims.ts';
 import { deliveryOver, mergeBytesOf } from '../../coordinator/core/download-time.ts';
 import type { Effect, Event, RunRecord } from '../../coordinator/core/events.ts';
 import { deadlineMs } from '../../coordinator/core/merging.ts';
-import { overlapOf, plannedOverlapOf } from '../../coordinator/core/overlap.ts';
+import { overlapOf, plannedOverlapOf, uploadOverlapOf } from '../../coordinator/core/overlap.ts';
 import { initialState } from '../../coordinator/core/phases.ts';
 import { timedOutPulls } from '../../coordinator/core/pull.ts';
 import { canUpload, islandOf } from '../../coordinator/core/roster.ts';
@@ -13,6 +13,7 @@ import { bandwidthChanged } from '../../coordinator/features/slow-links/adaptive
 import { detectsSlowDownlinks, downlinkEvents } from '../../coordinator/features/slow-links/slow-downlinks.ts';
 import { transition } from '../../coordinator/state-machine.ts';
 import type { FragmentCursor, InboundMessage, Merged } from '../../island/core/state.ts';
+import type { Pull } from '../../island/core/transition.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import type { Fragment } from '../../outer/fragments/fragments.ts';
 import { mergedCodec, sendsWhole } from '../../outer/settings.ts';
@@ -206,7 +207,7 @@ export class CoordinatorDriver implements Upstream {
     switch (effect.kind) {
       case 'send': {
         const member = this.#members.get(effect.island)!;
-        const { message } = effect;
+        const message = effect.message.kind === 'pull' ? this.#pull(effect.message, member) : effect.message;
         return this.#send(member, MESSAGE_BYTES, { kind: 'message', message });
       }
       case 'send-state':
@@ -296,6 +297,11 @@ export class CoordinatorDriver implements Upstream {
         ? {}
         : (plannedOverlapOf(settings, state, name) ?? overlapOf(settings, state, name, link, fragments));
     return { ...placeMessage(settings, state, fragment, name), ...overlap };
+  }
+
+  #pull(pull: Pull, { name, connection: { measured } }: Member): Pull {
+    const { settings, fragments } = this.#parts;
+    return { ...pull, ...(measured && uploadOverlapOf(settings, this.#state, name, measured, fragments)) };
   }
 
   #sendWhole(member: Member, indexes: readonly number[], state: RunState, gathering?: SimulatedAllGather): void {

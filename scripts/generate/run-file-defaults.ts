@@ -47,7 +47,7 @@ function learningRates(): readonly string[] {
     wrap('The default of `inner.learningRate` depends on the kind of run and on `inner.optimizer`.'),
     table(['Run', 'Default optimizer', 'With `muon`', 'With `adamw`', 'With `sgd`'], rows),
     wrap(
-      "For a new model, Muon's rate is 0.6 / √steps, limited to between 0.004 and 0.03. With a step limit, the `data-parallel` strategy doubles it. When the default strategy uses 2-bit updates, the rate is up to 1.4 times higher at hidden sizes below 128, and up to 1.6 times higher with a step limit and a `batchSize` above 8. A supervised LoRA run of fewer than 72 steps multiplies Muon's rate by √(72 / steps), up to twice, at hidden sizes from 512 to 2,048. That factor fades out toward 128 and 4,096.",
+      "For a new model, Muon's rate is 0.6 / √steps, limited to between 0.004 and 0.03. With a step limit, the `data-parallel` strategy doubles it. When the default strategy uses 2-bit updates, the rate is up to 1.4 times higher at hidden sizes below 128 (256 with two islands and a step limit), and up to 1.6 times higher with a step limit and a `batchSize` above 8. A supervised LoRA run of fewer than 72 steps multiplies Muon's rate by √(72 / steps), up to twice, at hidden sizes from 512 to 2,048. That factor fades out toward 128 and 4,096.",
     ),
   ];
 }

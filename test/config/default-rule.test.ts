@@ -33,6 +33,14 @@ describe('a run file without outer settings', () => {
     expect(jobOf({ model: { width: 1024 } }).inner).toMatchObject({ rate: 0.03, adamRate: 0.024 });
   });
 
+  it('gives two islands the learning rate of a model of half the width', () => {
+    const rateOf = (islands: number, width: number, steps: unknown = 400) =>
+      jobOf({ islands, model: { layers: 2, width }, stop: { steps } }).inner.rate;
+    expect([64, 128, 256].map((width) => rateOf(4, width))).toEqual([0.042, 0.03, 0.03]);
+    expect([64, 128, 256].map((width) => rateOf(2, width))).toEqual([0.042, 0.042, 0.03]);
+    expect([rateOf(1, 128), rateOf(2, 128, 'endless')]).toEqual([0.03, 0.03]);
+  });
+
   it("raises Muon's learning rate with the batch size, within the measured range", () => {
     const rateOf = (batch: number, outer = {}) => jobOf({ batch, outer }).inner.rate;
     expect([1, 8, 16, 32, 4096].map((batch) => rateOf(batch))).toEqual([0.03, 0.03, 0.038, 0.048, 0.048]);

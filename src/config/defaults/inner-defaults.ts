@@ -149,9 +149,11 @@ const UNTIED_ADAM_SHARE = 0.4;
 
 /** Inner settings for 2-bit updates, tuned at widths of 64 and 128 (docs/design/decisions.md). */
 function twoBitInnerDefaults(file: RunFile, innerSteps: number, lengthRate: number) {
-  const { inner, stop, batch } = file;
+  const { inner, stop, batch, islands } = file;
   const { width = NARROW } = file.model;
-  const narrowness = Math.min(2, Math.max(1, NARROW / width));
+  // Two islands tolerate the learning rate of a model of half the width.
+  const forPair = islands === 2 && !isEndless(stop.steps) ? 2 : 1;
+  const narrowness = Math.min(2, Math.max(1, (forPair * NARROW) / width));
   const widthRate = lengthRate * Math.sqrt(narrowness);
   // A larger batch has less noise and tolerates a higher learning rate. Measured for 8 to 32 sequences; it does not
   // help an endless run.

@@ -179,7 +179,7 @@ function faultOf(
   const alike = followsRanges(tx, update.island) ? others.filter(({ island }) => followsRanges(tx, island)) : [];
   if (!alike.some(({ isPresent }) => isPresent)) return ownDataFault(tx, update, others);
   const ratio = normRatio(update, alike, 'length');
-  if (ratio > RANGES_NORM_FACTOR && isOutvoted(update, alike)) return largeNorm(ratio);
+  if (ratio > RANGES_NORM_FACTOR && isOutvoted(tx, update, alike)) return largeNorm(ratio);
   const present = alike.filter(({ isPresent }) => isPresent);
   return (
     idleFault(tx, update, present, RANGES_IDLE_SHARE) ?? lossFault(tx, update) ?? directionFault(update, alike, arrived)
@@ -188,7 +188,7 @@ function faultOf(
 
 function ownDataFault(tx: Transition, update: Peer, others: readonly Peer[]): string | undefined {
   const ratio = normRatio(update, others, 'peak');
-  if (ratio > OWN_NORM_FACTOR && isOutvoted(update, others)) return largeNorm(ratio);
+  if (ratio > OWN_NORM_FACTOR && isOutvoted(tx, update, others)) return largeNorm(ratio);
   const harm = hasHigherLoss(update, others) ? harmOf(tx, update, others) : undefined;
   if (harm === undefined) return idleFault(tx, update, others, IDLE_SHARE);
   if (ratio > HARMFUL_NORM_FACTOR) return `${largeNorm(ratio)}, and ${harm}`;
@@ -235,12 +235,19 @@ function normRatio({ length, steps }: Peer, others: readonly Peer[], norm: 'leng
 }
 
 /** Of two islands, the one with the smaller norm may be at fault, so a larger one needs further evidence. */
-const isOutvoted = (update: Peer, others: readonly Peer[]): boolean =>
-  others.length >= 2 || hasHigherLoss(update, others);
+function isOutvoted(tx: Transition, update: Peer, others: readonly Peer[]): boolean {
+  if (others.length >= 2 || hasHigherLoss(update, others)) return true;
+  // A loss that fell in the first round is the other's own progress, so its small norm is no fault. A strike carries
+  // that evidence forward.
+  const { loss = Number.POSITIVE_INFINITY } = others[0] ?? {};
+  const hasLearned = runStepOf(tx.state) === 0 && loss < UNTRAINED_SHARE * (tx.state.firstLoss ?? 0);
+  const hasStrike = (conductOf(tx.islandOf(update.island)).strikes ?? 0) > 0;
+  return (hasLearned || hasStrike) && hasHigherLoss(update, others, 1);
+}
 
-const hasHigherLoss = ({ loss }: Peer, others: readonly Peer[]): boolean => {
+const hasHigherLoss = ({ loss }: Peer, others: readonly Peer[], factor = HIGHER_LOSS_FACTOR): boolean => {
   const losses = others.flatMap((other) => other.loss ?? []);
-  return loss !== undefined && losses.length > 0 && loss > HIGHER_LOSS_FACTOR * upperMedian(losses);
+  return loss !== undefined && losses.length > 0 && loss > factor * upperMedian(losses);
 };
 
 /**

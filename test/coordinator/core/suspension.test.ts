@@ -565,6 +565,23 @@ describe('with secure aggregation', () => {
   });
 });
 
+describe('beside one sound island, from the first round on', () => {
+  const runWith = (fault: Fault): OpenWorld =>
+    new OpenWorld(openSettings(true, STEPS, { expectedIslands: 2 }), [honest('ada'), faulty(fault)]).run();
+
+  it('a huge update whose training loss is only a little higher is never merged', () => {
+    const world = runWith({ jitter: 3, upload: 200 });
+    const merged = recordsOf(world, 'merge').flatMap(({ contributions }) => contributions.map(({ island }) => island));
+    expect([world.state.phase, world.suspended, [...new Set(merged)]]).toEqual(['finished', ['faulty'], ['ada']]);
+  });
+
+  it('a tiny update does not make the sound one look huge', () => {
+    const world = runWith({ upload: 1e-3 });
+    expect(world.state.phase).toBe('finished');
+    expect(world.suspended).not.toContain('ada');
+  });
+});
+
 describe('beside two sound islands', () => {
   const later = { isThere: (second: number) => second >= 4 };
   it.each([

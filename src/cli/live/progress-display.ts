@@ -130,6 +130,8 @@ export class ProgressDisplay {
         this.#schedules.add(hasAdvice);
         return isNews || this.#detail === 'all' ? describeRecord(record) : undefined;
       }
+      case 'left-out':
+        return this.#isBrief ? undefined : describeRecord(record);
       case 'examples':
         return record.examples === null ? describeRecord(record) : undefined;
       case 'rl-validation':

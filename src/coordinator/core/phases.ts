@@ -3,6 +3,7 @@ import { restoredReason } from '../../protocol/released-sentences.ts';
 import { joinOpenPulls, waitsWithoutIslands } from './absence.ts';
 import { beginCheckpoint, waitsForIslands } from './checkpoint.ts';
 import { startingAt, UNKNOWN_PACE } from './claims.ts';
+import { isUnconfirmed } from './confirmation.ts';
 import { describeDivergence, undoFaultyUpdates } from './divergence.ts';
 import {
   advanceEvaluation,
@@ -333,7 +334,9 @@ function describeResult(tx: Transition): string {
     return tx.settings.outer.secureAggregation?.whole === true
       ? 'all requested statistics are aggregated'
       : 'validation is off';
-  return lastLoss === null ? 'no island has validated the model' : `validation loss ${lastLoss.toFixed(4)}`;
+  if (lastLoss === null) return 'no island has validated the model';
+  const by = isUnconfirmed(tx.settings, tx.state) ? ', according to one island' : '';
+  return `validation loss ${lastLoss.toFixed(4)}${by}`;
 }
 
 /** Handles a stop request: waits for merges in progress, writes a checkpoint, and stops all islands. */

@@ -145,7 +145,7 @@ function sentenceOf(source: RunSource, line: RunLine, endsAtS: number | null, re
       return `${subject}: the validation loss is ${validationLoss.toFixed(3)}${trend}.${left}`;
     }
     case 'paused':
-      return `No island is training right now, at ${at}${loss}. ${reason}`.trim();
+      return `No island is training right now, at ${at}${loss}. ${asSentence(reason)}`.trim();
     case 'concluding':
       return `Training ended at ${at}. ${standing.reason === RUN_VERIFIES ? reason : 'The model is being evaluated and saved.'}`;
     case 'suspended':
@@ -181,3 +181,7 @@ function finishedSentence({ standing, energyWh, simulation }: RunLine, loss: str
   if (energy === null) return `${result}.`;
   return simulation == null ? `${result} and ${energy}.` : `${result}. Its simulated homes used ${energy}.`;
 }
+
+/** A reason is a sentence, or a clause in lower case. An island's name at its start keeps its case. */
+const asSentence = (reason: string): string =>
+  reason.replace(/^(no|the) /, (word) => word[0]!.toUpperCase() + word.slice(1)).replace(/[^.]$/, '$&.');

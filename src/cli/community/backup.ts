@@ -85,7 +85,7 @@ async function restore(folder: string, options: RestoreOptions, context: Command
       ? 'Start the server at its earlier address.'
       : 'Start the hosts with empty runs folders, at their earlier paths and address.',
     'Every machine needs your approval again, on the Machines page or with `heliotrope community machines approve`.',
-    'The islands of your own runs need new invitations: `heliotrope invite RUN`.',
+    'The islands of your own runs need new invitations (`heliotrope invite RUN`), and a new `--name`.',
     'Other later changes are undone: record any payout again.',
     ...describeAccess(access),
   ]);

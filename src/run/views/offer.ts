@@ -1,10 +1,11 @@
 import type { Offer } from '../../api-schemas/access.ts';
 import { codecFor } from '../../outer/codecs/index.ts';
 import { mergedCodec } from '../../outer/settings.ts';
-import { readInvitation } from '../../protocol/invitation.ts';
+import { readInvitation, revokedInvitation } from '../../protocol/invitation.ts';
 import { onlyPyTorch } from '../../protocol/run-file/external.ts';
 import { unitOf } from '../../protocol/run-file/job.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
+import { voidedByRestore } from '../../run-folder/invitations-file.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runPublicKeyOf } from '../../run-folder/run-key.ts';
 import { HelioError } from '../../util/errors.ts';
@@ -27,7 +28,8 @@ export async function offerOf(source: RunSource, invitation: string | undefined,
     );
   const { run, folder, job, parameters } = source;
   const publicKey = await runPublicKeyOf(folder);
-  await readInvitation(invitation, publicKey, runIdentity(job.name, folder), nowS);
+  const { id } = await readInvitation(invitation, publicKey, runIdentity(job.name, folder), nowS);
+  if (voidedByRestore(folder)(id)) throw revokedInvitation();
   const { state, islands, tokens } = source.now();
   const why = CLOSED[state] ?? whyUnsupported(job);
   return {

@@ -10,6 +10,7 @@ import { takeSnapshot } from '../../../src/host/community/snapshot.ts';
 import { machineCodeIn } from '../../../src/market/agents/machine-link.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
+import { readLink } from '../../../src/protocol/invitation.ts';
 import { runWarm } from '../../e2e/command.ts';
 import { OFFER } from '../../market/world.ts';
 import { tryToJoin } from '../../run/model-upload/scripted-island.ts';
@@ -120,5 +121,11 @@ it('revives no link to a run of the operator that was used after the backup', as
   await expect.poll(() => server.host.hosted('own')?.stage.kind, { timeout: 120_000 }).toBe('live');
   for (const used of [link, later])
     expect(await tryToJoin(used, 'eve')).toMatchObject({ what: expect.stringContaining('revoked') });
-  expect(await tryToJoin(await newLink(), 'ada')).toBe('welcome');
+  const fresh = await newLink();
+  const showsOffer = async (each: string): Promise<boolean> => {
+    const { addresses, invitation } = readLink(each);
+    return (await fetch(`http://${addresses[0]}/v1/runs/own/offer`, { headers: { 'x-invitation': invitation! } })).ok;
+  };
+  expect(await Promise.all([link, later, fresh].map(showsOffer))).toEqual([false, false, true]);
+  expect(await tryToJoin(fresh, 'ada')).toBe('welcome');
 }, 300_000);

@@ -146,7 +146,9 @@ export const limitJson: MiddlewareHandler = async (c, next) => {
   const limits = c.req.path.endsWith('/predict') ? { ...REQUEST_LIMITS, keys: REQUEST_LIMITS.values } : REQUEST_LIMITS;
   // The route reports a body that cannot be read.
   const excess = excessOf([await c.req.text().catch(() => '')], limits);
-  return excess === undefined ? next() : problem(c, 400, `The request has ${excess.what}.`, { remedy: 'Shorten it.' });
+  if (excess === undefined) return next();
+  const where = excess.field === undefined ? '' : `, counted up to its field ${JSON.stringify(excess.field)}`;
+  return problem(c, 400, `The request has ${excess.what}${where}.`, { remedy: 'Shorten it.' });
 };
 
 function tooManyRequests(c: Context, afterS: number): Response {

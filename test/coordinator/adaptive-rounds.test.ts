@@ -72,7 +72,8 @@ function worldOf(seed: number, outer: Partial<OuterSettings>, chances: Partial<C
     ...{ settings, islands: 3, random, chances, numbers: new Numbers(settings, random) },
     stepMs: () => 30 + random.integer(60),
     // The third island stands for one of an earlier version, which ignores the offer.
-    overlapOf: (island) => (island.endsWith('3') ? {} : { overlapSteps: random.integer(7) }),
+    overlapOf: (island) => (island.endsWith('3') ? {} : { overlapSteps: Math.max(0, random.integer(10) - 3) }),
+    uploadOverlapOf: (island) => (island.endsWith('3') ? {} : { overlapSteps: 1 }),
   });
 }
 

@@ -64,6 +64,8 @@ export interface WorldOptions {
   readonly lossOf?: (island: string, runStep: number) => number;
   /** The overlap that an island is offered for its next round (`outer.adaptiveOverlap`). */
   readonly overlapOf?: (island: string) => { readonly overlapSteps?: number };
+  /** The overlap that its pulls allow. */
+  readonly uploadOverlapOf?: (island: string) => { readonly overlapSteps?: number };
   /** Scored tokens in an island's step, by step number; defaults to all. */
   readonly stepTokens?: (step: number) => number;
 }
@@ -538,7 +540,9 @@ export class World {
   }
 
   /** @param first runs in the island's session before its state machine gets the event */
-  #down(name: string, { connections }: Decision, event: IslandEvent, first: (to: SimIsland) => void = () => {}): void {
+  #down(name: string, { connections }: Decision, sent: IslandEvent, first: (to: SimIsland) => void = () => {}): void {
+    const isPull = sent.kind === 'told' && sent.message.kind === 'pull';
+    const event = isPull ? { ...sent, message: { ...sent.message, ...this.options.uploadOverlapOf?.(name) } } : sent;
     const island = this.islands.find((i) => i.name === name)!;
     const connection = this.#accepted.get(name);
     if (connection === undefined || connections.get(name) !== connection) return;

@@ -32,6 +32,8 @@ export interface Conduct {
   readonly minLoss?: number;
   /** The last best model that a site has measured, and its loss divided by that model's index (`site-losses.ts`). */
   readonly link?: { readonly merges: number; readonly scale: number } | undefined;
+  /** A site's first loss after the best model of this merge count, and whether a later one was lower. */
+  readonly sinceBest?: { readonly merges: number; readonly loss: number; readonly hasGained: boolean };
   /** A site's latest validation loss. */
   readonly lastLoss?: number;
   /** A site's training loss after a round on the initial model. */

@@ -125,6 +125,8 @@ export interface DivergenceWatch {
   readonly refuted?: readonly RefutedResults[] | undefined;
   /** The index of a federation's last validation, if it has one. */
   readonly lastIndex?: number | undefined;
+  /** While all sites find the model clearly worse than the best: the number of islands that had joined when that began. */
+  readonly harmedIslands?: number | undefined;
   /** The island that has last validated on taking over the run alone. */
   readonly loneIsland?: string | undefined;
   /** The last validation loss was clearly above the best. */

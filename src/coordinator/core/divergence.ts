@@ -24,6 +24,7 @@ import {
   comparesSites,
   doubtBest,
   linkSites,
+  noteHarm,
   scaleOf,
   type Tally,
   tallySites,
@@ -139,6 +140,7 @@ export function judgeValidation(
   const { medianLoss, standard, voters, canVouch, isTradeOff = false } = tally;
   const loss = result === null ? MAX_LOSS : tally.loss;
   const isRuined = isRuinous(tx, loss);
+  if (isIndexed) noteHarm(tx, tally);
   if (result !== null) {
     const model = { merges, runStep, ...result, medianLoss, ...(isIndexed && { isIndexed }) };
     // The final model must not displace the one that replaces it if it is damaged.
@@ -159,7 +161,10 @@ export function judgeValidation(
   const isPartial = isIndexed && blamesIslands(tx) && voters.length === 1 && !isRuined;
   const mayBeHigh =
     voters.length >= minWitnesses(tx) && (!isPartial || suspects.some((name) => suspensionOf(tx.state, name)));
-  const isBad = mayBeHigh && !isTradeOff && isHigh(tx, best, loss, result?.accuracy ?? null, trainingLoss, isUrgent);
+  // No site can have damaged the initial model.
+  const isInitial = isIndexed && blamesIslands(tx) && runStep === 0;
+  const isBad =
+    mayBeHigh && !isTradeOff && !isInitial && isHigh(tx, best, loss, result?.accuracy ?? null, trainingLoss, isUrgent);
   if (isBad && best === standard) doubtBest(tx, tally, merges);
   const isOpen = tx.settings.open !== undefined;
   const lowest = best?.medianLoss ?? loss;

@@ -86,7 +86,8 @@ export function validateOnTakeover(tx: Transition): void {
   // Each validation of private data reveals a little more about them.
   if (tx.settings.divergence === undefined || (own && (tx.settings.divergence.isNoisy || hidesUpdates(tx.settings))))
     return;
-  const [island] = trainingIslands(tx.state);
+  const training = trainingIslands(tx.state);
+  const island = (own && training.find(({ evaluates }) => evaluates)) || training[0];
   if (island!.name === loneIsland || !island!.evaluates) return;
   changeWatch(tx, { loneIsland: island!.name });
   const { results, minLoss } = conductOf(island!);

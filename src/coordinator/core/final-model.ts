@@ -3,8 +3,8 @@ import type { ValidatedModel } from './divergence-state.ts';
 import type { Evaluation } from './evaluation-state.ts';
 import { isPlanned } from './newcomers.ts';
 import { trainingIslands } from './schedule.ts';
-import { comparesSites, doubtBest, type Tally } from './site-losses.ts';
-import { OVERFIT_FACTOR } from './spikes.ts';
+import { allOverfit, comparesSites, doubtBest, type Tally } from './site-losses.ts';
+import { isRuinous, OVERFIT_FACTOR } from './spikes.ts';
 import type { Island, RunState } from './state.ts';
 import { blamesIslands, changeConduct, changeWatch, conductOf, isProven, suspensionOf, watchOf } from './suspension.ts';
 import type { Transition } from './transition.ts';
@@ -62,11 +62,14 @@ export function judgeFinalModel(
     if (!isFinal || !comparesSites(tx) || !blamesIslands(tx) || tally.standard === undefined) return;
     // A new site may raise the loss of all others, but only to its own gain, and not by training alone and leaving.
     const hasLeft = loneNewcomers(tx).some((name) => !evaluators.includes(name));
-    const isFaulty = doubtful.some((name) => suspensionOf(tx.state, name)) || hasRenamedSuspect(tx, merges);
+    const isAccused = (name: string): boolean => watchOf(tx).inquiry?.suspects.includes(name) === true;
+    const isFaulty =
+      suspectsAt(tx, merges).some((name) => suspensionOf(tx.state, name) || isAccused(name)) ||
+      hasRenamedSuspect(tx, merges);
     const lowest = tally.standard.minLoss ?? tally.standard.medianLoss;
     const hasStranger = suspectsAt(tx, merges).some((name) => !isPlanned(tx.settings, tx.islandOf(name)));
-    const overfits = OVERFIT_FACTOR * (watchOf(tx).trainingLoss ?? lowest) < lowest;
-    const isHarmed = tally.isWorseForAll === true && (doubtful.length > 0 || (hasStranger && !overfits));
+    const isUnexplained = doubtful.length > 0 || (hasStranger && !allOverfit(tx, evaluators, lowest));
+    const isHarmed = isUnexplained && (tally.isWorseForAll === true || isRuinous(tx, tally.loss));
     const isDamaged =
       !tally.isTradeOff && loss > (1 + MAX_RISE_SHARES.doubtful) * lowest && (hasLeft || isFaulty || isHarmed);
     if (isDamaged) doubtBest(tx, tally, merges);

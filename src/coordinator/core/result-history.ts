@@ -167,8 +167,9 @@ export function refutesFirstIsland(
   tx: Transition,
   { witness, loss }: Measurement,
   earlier: Measurement | undefined,
+  minFactor = FALSE_FALL_FACTOR,
 ): earlier is Measurement {
   if (earlier?.witness === undefined || earlier.witness === witness) return false;
   const canUndo = tx.settings.divergence?.maxRollbacks !== undefined;
-  return canUndo && FALSE_FALL_FACTOR * earlier.loss < Math.min(loss, earlier.trainingLoss ?? 0);
+  return canUndo && minFactor * earlier.loss < loss && FALSE_FALL_FACTOR * earlier.loss < (earlier.trainingLoss ?? 0);
 }

@@ -3,9 +3,10 @@ import { FALSE_FACTOR, withdrawResults } from './confirmation.ts';
 import type { ValidatedModel } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
+import { followsFault } from './probation.ts';
 import { isRestored } from './rollback.ts';
 import { allIslands } from './roster.ts';
-import { isRuinous } from './spikes.ts';
+import { isRuinous, OVERFIT_FACTOR } from './spikes.ts';
 import type { RunState } from './state.ts';
 import {
   blamesIslands,
@@ -30,6 +31,8 @@ import type { Transition } from './transition.ts';
 const MEAN_FACTOR = 1.05;
 /** A site finds a model worse beyond this factor. */
 const WORSE_FACTOR = 1.01;
+/** Noise explains no rise by this factor. */
+const HARM_FACTOR = 1.1;
 /** A site gains from a model below this share of its loss. */
 const GAIN_SHARE = 0.95;
 /** A smaller rise of a site's loss may be that of a few examples, however large its factor. */
@@ -59,7 +62,7 @@ export interface Tally {
   readonly isTradeOff?: boolean;
   /** The model becomes the best whatever its index, because the sites' common optimum has moved. */
   readonly supersedes?: boolean;
-  /** Several sites have answered, and each has measured a lower loss for `standard`. */
+  /** Each site that has answered finds the model worse than `standard`, as far as its own results show. */
   readonly isWorseForAll?: boolean;
 }
 
@@ -82,6 +85,7 @@ function castVotes(tx: Transition, results: ReturnType<typeof siteResults>) {
   return results.flatMap(({ island, tokens, loss }) => {
     const { link, lastLoss = 0, minLoss = loss >= MAX_LOSS ? 1 : undefined } = conductOf(tx.islandOf(island));
     if (loss < MAX_LOSS) changeConduct(tx, island, { lastLoss: loss, minLoss: Math.min(loss, minLoss ?? loss) });
+    if (!isStart) noteSinceBest(tx, island, loss, best);
     const scale = isStart ? loss / start : (link?.scale ?? (minLoss && minLoss / best.medianLoss));
     if (!scale) return [];
     const vote = loss >= MAX_LOSS ? MAX_LOSS : isStart ? start : Math.min(MAX_LOSS, loss / scale);
@@ -123,7 +127,6 @@ export function tallySites(tx: Transition, evaluation: Evaluation, lastIndex = M
   const voters = 2 * linked.length < all.length ? all : linked;
   const votes = voters.map(({ vote, scale }) => (scale * (vote - lowest) > MIN_RISE ? vote : Math.min(vote, lowest)));
   const { island } = jury[0]!;
-  const worse = WORSE_FACTOR * (standard?.minLoss ?? lowest);
   return {
     loss: lowerMedian(votes),
     medianLoss: isTradeOff ? mean : Math.min(MEAN_FACTOR * median, Math.max(median / MEAN_FACTOR, mean)),
@@ -133,10 +136,48 @@ export function tallySites(tx: Transition, evaluation: Evaluation, lastIndex = M
     canVouch: hasNewGainer || jury.length > 1 || (linked.length === 1 && (isProven(tx, island) || !hasProven(tx))),
     isTradeOff,
     supersedes: hasNewGainer || (isTradeOff && tx.settings.keepsBest !== true),
-    isWorseForAll:
-      linked.length === Math.max(2, results.length) &&
-      linked.every(({ vote, link }) => link?.merges === standard?.merges && vote > worse),
+    isWorseForAll: !isTradeOff && standard !== undefined && isWorseForAll(tx, evaluation, standard),
   };
+}
+
+/**
+ * A site that has not measured `standard` may have gained before its first result since. It agrees only if no later
+ * result was lower, and either its loss has clearly risen too, or it has joined after the rise or after a fault.
+ */
+function isWorseForAll(tx: Transition, evaluation: Evaluation, standard: ValidatedModel): boolean {
+  const { harmedIslands = Number.POSITIVE_INFINITY } = watchOf(tx);
+  const results = siteResults(evaluation);
+  const hasMeasured = (island: string): boolean => conductOf(tx.islandOf(island)).link?.merges === standard.merges;
+  const agrees = ({ island, loss }: (typeof results)[number]): boolean => {
+    const { link, sinceBest, joinIndex } = conductOf(tx.islandOf(island));
+    if (hasMeasured(island)) return loss / link!.scale > WORSE_FACTOR * (standard.minLoss ?? standard.medianLoss);
+    if (sinceBest === undefined || sinceBest.hasGained) return false;
+    return loss > HARM_FACTOR * sinceBest.loss || joinIndex >= harmedIslands || followsFault(tx, tx.islandOf(island));
+  };
+  // One site's word does not cover those that have trained and left.
+  const isComplete =
+    results.length > 1 || suspectsAt(tx, evaluation.merges).every((name) => name === results[0]!.island);
+  return isComplete && results.some(({ island }) => hasMeasured(island)) && results.every(agrees);
+}
+
+function noteSinceBest(tx: Transition, site: string, loss: number, { merges }: ValidatedModel): void {
+  const { sinceBest } = conductOf(tx.islandOf(site));
+  const first = sinceBest?.merges === merges ? sinceBest : { merges, loss, hasGained: false };
+  changeConduct(tx, site, { sinceBest: { ...first, hasGained: first.hasGained || WORSE_FACTOR * loss < first.loss } });
+}
+
+/** Notes a clear rise from which no site gains. A new site does not explain it. */
+export function noteHarm(tx: Transition, { isWorseForAll, medianLoss, standard, voters }: Tally): void {
+  const isClear = voters.length > 1 && medianLoss > HARM_FACTOR * (standard?.medianLoss ?? medianLoss);
+  const { harmedIslands = isClear ? tx.state.islands.all.size : undefined } = watchOf(tx);
+  changeWatch(tx, { harmedIslands: isWorseForAll === true ? harmedIslands : undefined });
+}
+
+/** Whether several sites train, and each fits its training data far better than the best model fits its validation data. */
+export function allOverfit(tx: Transition, sites: readonly string[], lowest: number): boolean {
+  const overfits = (site: string): boolean =>
+    OVERFIT_FACTOR * (trainingLossOf(tx.islandOf(site)) ?? MAX_LOSS) < lowest * (scaleOf(tx, site) ?? 1);
+  return sites.length > 1 && sites.every(overfits);
 }
 
 /**

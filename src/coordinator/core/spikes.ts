@@ -54,7 +54,8 @@ export function isHigh(
     return false;
   const suspects = blamesIslands(tx) ? suspectsAt(tx, tx.state.merges) : [];
   // A new site moves the optimum of a federation, which raises the loss of the others.
-  const hasNewSite = tx.settings.evaluation.own === true && suspects.some((name) => !isProven(tx, name));
+  const mayHaveMoved = tx.settings.evaluation.own === true && watchOf(tx).harmedIslands === undefined;
+  const hasNewSite = mayHaveMoved && suspects.some((name) => !isProven(tx, name));
   if (hasNewSite && !suspects.some((name) => suspensionOf(tx.state, name)) && loss <= NOISY_FACTOR * initial)
     return false;
   // An island that only continues the overfitting of its predecessor is not taken to have other data.

@@ -1,5 +1,12 @@
 import { hasProven, suspectsAt } from './blame.ts';
-import { ratioOf, resultsOf, SAME_MODEL_FACTOR, suspendForResult, withdrawResults } from './confirmation.ts';
+import {
+  FALSE_FACTOR,
+  ratioOf,
+  resultsOf,
+  SAME_MODEL_FACTOR,
+  suspendForResult,
+  withdrawResults,
+} from './confirmation.ts';
 import type { Measurement } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
@@ -27,6 +34,13 @@ import type { Transition } from './transition.ts';
  * Decides whether a validation of an open run counts. Its islands are compared with each other (`second-opinions.ts`),
  * and its result with the one before (`result-history.ts`). `confirmation.ts` says what follows from one that counts.
  */
+
+/** A uniform guess among a million classes has a lower cross-entropy. */
+const MAX_CROSS_ENTROPY = 14;
+/** Training has lowered a loss that is below this share of the first. */
+const LEARNED_SHARE = 0.8;
+/** The loss of one batch may be this far below the usual one. */
+const MAX_BATCH_FACTOR = 2;
 
 export type Confirmation =
   /** `witness` is set if the result rests on that island alone. */
@@ -80,7 +94,7 @@ export function confirmValidation(tx: Transition, given: Evaluation): Confirmati
 
 /**
  * A federation that one site has begun returns to the initial model, for later sites to measure, if that site's training
- * loss discredits its work: it has not halved and the site cannot validate, or it has always been far above the site's
+ * loss discredits its work: it shows no learning and the site cannot validate, or it has always been far above the site's
  * result for the initial model, as the other sites' results are.
  */
 function checkFirstSite(tx: Transition, evaluation: Evaluation): Confirmation {
@@ -93,9 +107,11 @@ function checkFirstSite(tx: Transition, evaluation: Evaluation): Confirmation {
   if (first === undefined) {
     const sites = suspectsAt(tx, merges).map((name) => tx.islandOf(name));
     const [oldest] = sites.toSorted((a, b) => conductOf(a).joinIndex - conductOf(b).joinIndex);
-    const [before, now] = oldest?.evaluates === false ? trainingLossesOf(oldest) : [0, 0];
     // With DP-SGD, repeated steps spend privacy budget.
-    if (before === 0 || 2 * now < before || tx.settings.divergence!.isNoisy) return { evaluation };
+    const { maxRollbacks = 0, isNoisy } = tx.settings.divergence!;
+    const mayRestart = (tx.state.rollbacks?.length ?? 0) < Math.max(1, maxRollbacks) && !isNoisy;
+    if (!mayRestart || oldest?.evaluates !== false) return { evaluation };
+    if (!hasFailedToLearn(tx, oldest, lossWithout(evaluation, oldest.name))) return { evaluation };
     changeWatch(tx, { diverged: { runStep, loss: null }, isFatal: true, blame: 'unchecked' });
     return { objection: `the model holds updates of ${oldest!.name} that no validation has checked` };
   }
@@ -103,17 +119,32 @@ function checkFirstSite(tx: Transition, evaluation: Evaluation): Confirmation {
   if (witness === undefined) return { evaluation };
   const loss = first.medianLoss * (scaleOf(tx, witness) ?? 1);
   const claimed = { merges: 0, witness, loss, trainingLoss: Math.min(...trainingLossesOf(tx.islandOf(witness))) };
-  const others = evaluation.parts.flatMap(scoredAnswers).filter(({ island }) => island !== witness);
-  const losses = [
-    ...others.map(({ lossSum, tokens }) => lossSum / tokens),
-    ...(evaluation.overflowed ?? []).map(() => MAX_LOSS),
-  ];
-  const result = { merges, loss: upperMedian(losses) };
-  if (!refutesFirstIsland(tx, result, claimed)) return { evaluation };
+  const result = { merges, loss: lossWithout(evaluation, witness) };
+  // An easier site's loss on the same ruined model may be much lower.
+  if (!refutesFirstIsland(tx, result, claimed, FALSE_FACTOR)) return { evaluation };
   withdrawResults(tx, witness);
   changeWatch(tx, { first: undefined, best: undefined });
   tx.update({ firstLoss: null, firstAccuracy: null });
   return undoFirstIsland(tx, evaluation, claimed, result);
+}
+
+/**
+ * Whether a site's training loss has doubled. A fine-tuning loss may hardly fall, but one that is implausibly high, as a
+ * later site's result is too, must.
+ */
+function hasFailedToLearn(tx: Transition, site: Island, laterLoss: number): boolean {
+  const recent = (watchOf(tx).losses ?? []).flatMap(({ island, loss }) => (island === site.name ? loss : []));
+  const [before, now] = [conductOf(site).firstTrainingLoss ?? MAX_LOSS, upperMedian(recent)];
+  return now > (Math.min(now, laterLoss) > MAX_CROSS_ENTROPY ? LEARNED_SHARE : MAX_BATCH_FACTOR) * before;
+}
+
+/** The median result of all sites but one. */
+function lossWithout(evaluation: Evaluation, site: string): number {
+  const others = evaluation.parts.flatMap(scoredAnswers).filter(({ island }) => island !== site);
+  return upperMedian([
+    ...others.map(({ lossSum, tokens }) => lossSum / tokens),
+    ...(evaluation.overflowed ?? []).map(() => MAX_LOSS),
+  ]);
 }
 
 function undoFirstIsland(

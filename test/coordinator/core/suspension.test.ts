@@ -251,8 +251,35 @@ describe('a federation whose sites have unequal losses', () => {
     ['such a site whose training loss others have lowered', 1045, 'a high rate and no validation', unequalSites(1045)],
     ['a proven site that ruins the model alone', 1002, 'noisy updates', unequalSites(1002)],
     ['a faulty site that was proven', 27, 'reversed updates', unequalSites(27)],
+    ['such a site whose successor leaves after the restart', 3060, 'a high rate and no validation', unequalSites(3060)],
+    ['such a site whose training loss hardly rises', 3102, 'a high rate and no validation', unequalSites(3102)],
+    ['a site that overflows on the initial model', 3122, 'a broken device', unequalSites(3122)],
+    ['a renamed site that spoils the last merge', 2010, 'noisy updates', unequalSites(2010)],
+    ['a hard first site that hides its damage', 2024, 'a high rate and plausible validations', unequalSites(2024)],
+    ['sites that join after the damage has begun', 2026, 'reversed updates', unequalSites(2026)],
+    ['a suspect that trains the last merges', 2048, 'reversed updates', unequalSites(2048)],
     ['`checkpoints.keepBest`', 4, 'corrupt uploads', { ...unequalSites(4), keepsBest: true }],
   ])('leaves no gap with %s', (_, seed, kind, sites) => expectNoGap(seed, sites, [kind]));
+
+  it.each([2015, 2027])('undoes a late site whose files fit no validation data (seed %i)', (seed) => {
+    const world = randomRun(seed, FAULTS['files of its own'], unequalSites(seed));
+    // The quadratic's lowest loss is 1.
+    expect(world.result.trueLoss).toBeLessThan(1.03);
+  });
+
+  it.each([2005, 2008, 2030])('delivers the last model if sound sites take turns (seed %i)', (seed) => {
+    const world = randomRun(seed, undefined, { ...unequalSites(seed), spread: [0.2, 0.5, 1][seed % 3]! });
+    expect(endsDamaged(world.state)).toBe(false);
+  });
+
+  it.each([3, 10, 30])('keeps the work of a first site that cannot validate, whose loss stays near %i', (floor) => {
+    const settings = openSettings(true, 400, { evaluation: { everyMerges: 1, parts: 1, own: true } });
+    const { state } = new OpenWorld(settings, [
+      honest('first', { site: { spread: 0, floor, gradient: 1 }, fault: { evaluates: false } }),
+      honest('later', { isThere: (second) => second >= 20 }),
+    ]).run();
+    expect([state.phase, state.rollbacks]).toEqual(['finished', undefined]);
+  });
 
   it('learns the initial loss from a later site if the first cannot validate', () => {
     const world = randomRun(7, FAULTS['a high rate and no validation'], { floors: [] });

@@ -161,10 +161,14 @@ export function judgeValidation(
   const isPartial = isIndexed && blamesIslands(tx) && voters.length === 1 && !isRuined;
   const mayBeHigh =
     voters.length >= minWitnesses(tx) && (!isPartial || suspects.some((name) => suspensionOf(tx.state, name)));
-  // No site can have damaged the initial model.
-  const isInitial = isIndexed && blamesIslands(tx) && runStep === 0;
+  // No site can have damaged the initial model, or one that is unchanged since several sites have found it good.
+  const isUnchanged = result === null && suspects.length === 0 && best !== undefined && best.witness === undefined;
+  const isUntouched = isIndexed && blamesIslands(tx) && (runStep === 0 || isUnchanged);
   const isBad =
-    mayBeHigh && !isTradeOff && !isInitial && isHigh(tx, best, loss, result?.accuracy ?? null, trainingLoss, isUrgent);
+    mayBeHigh &&
+    !isTradeOff &&
+    !isUntouched &&
+    isHigh(tx, best, loss, result?.accuracy ?? null, trainingLoss, isUrgent);
   if (isBad && best === standard) doubtBest(tx, tally, merges);
   const isOpen = tx.settings.open !== undefined;
   const lowest = best?.medianLoss ?? loss;

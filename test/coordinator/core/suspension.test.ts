@@ -254,6 +254,7 @@ describe('a federation whose sites have unequal losses', () => {
     ['such a site whose successor leaves after the restart', 3060, 'a high rate and no validation', unequalSites(3060)],
     ['such a site whose training loss hardly rises', 3102, 'a high rate and no validation', unequalSites(3102)],
     ['a site that overflows on the initial model', 3122, 'a broken device', unequalSites(3122)],
+    ['a site that overflows on a confirmed model', 3211, 'a broken device', { ...unequalSites(3211), keepsBest: true }],
     ['a renamed site that spoils the last merge', 2010, 'noisy updates', unequalSites(2010)],
     ['a hard first site that hides its damage', 2024, 'a high rate and plausible validations', unequalSites(2024)],
     ['sites that join after the damage has begun', 2026, 'reversed updates', unequalSites(2026)],

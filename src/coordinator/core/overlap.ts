@@ -24,7 +24,7 @@ export interface MeasuredLink {
 
 /** An island blocks if its link takes less than this share of a round's training time. */
 const MAX_BLOCKED_SHARE = 0.02;
-/** A stale step raises the loss about as much as leaving out this part of a step (docs/design/decisions.md). */
+/** A stale step raises the loss at most as much as leaving out this part of a step (docs/design/decisions.md). */
 const STALE_STEP_COST = 0.3;
 /** Overlap hides at most one round. If the link takes longer than this many, the speedup does not repay the loss. */
 const MAX_LINK_ROUNDS = 2;

@@ -230,8 +230,6 @@ function warningsOf(prepared: BuiltinRun, tokens: number, memoryBytes: number, c
   const { job, model, targets, heldOutTokens } = prepared;
   const { steps, minutes, tokens: maxTokens } = job.stop;
   const epochs = tokens / targets.perEpoch;
-  // `lengthNotices` covers the runs whose settings follow from their data.
-  const hasWarmupNotice = prepared.chosen !== undefined && job.inner.warmUpSteps > steps;
   const when = (condition: boolean, sentence: string): readonly string[] => (condition ? [sentence] : []);
   return [
     ...when(
@@ -259,10 +257,6 @@ function warningsOf(prepared: BuiltinRun, tokens: number, memoryBytes: number, c
       // For whole records, the key also counts padding.
       isLanguage(model) && heldOutTokens < job.evaluation.tokens && !('packing' in job.data && !job.data.packing),
       `${integer(heldOutTokens)} tokens are held out, fewer than evaluation.tokens ${integer(job.evaluation.tokens)}: all of them are used.`,
-    ),
-    ...when(
-      job.inner.warmUpSteps >= steps && !hasWarmupNotice,
-      `inner.warmupSteps ${job.inner.warmUpSteps} is at least stop.steps ${steps}: the learning rate never reaches its peak.`,
     ),
   ];
 }

@@ -103,16 +103,22 @@ export function describeSettings(job: Job, data: Amounts): string {
   return `Settings: ${settings.join(', ')}.`;
 }
 
+/** Warns if `stop.steps` or `stop.tokens` ends a new run during its warm-up. */
+export function warmUpNotices(job: Job, { targets }: Amounts): readonly string[] {
+  const tokensPerStep = targets.perStep * (job.rl?.learners ?? job.islands);
+  const steps = Math.min(job.stop.steps, Math.ceil((job.stop.tokens ?? Infinity) / tokensPerStep));
+  if (job.inner.warmUpSteps <= steps) return [];
+  return [
+    `inner.warmupSteps ${job.inner.warmUpSteps} exceeds the run's ${count(steps, 'step')}, so the learning rate never reaches inner.learningRate.`,
+  ];
+}
+
 /** Warnings about the length of a new run. @param asked the job before its data were read */
 export function lengthNotices(asked: Job, job: Job, data: Amounts): readonly string[] {
   const epochs = epochsOf(job, data);
   const notices: string[] = [];
   if (epochs + 1e-3 < (asked.stop.epochs ?? 0))
     notices.push(`Another stop condition ends the run before stop.epochs ${asked.stop.epochs}.`);
-  if (job.inner.warmUpSteps > job.stop.steps)
-    notices.push(
-      `inner.warmupSteps ${job.inner.warmUpSteps} exceeds the run's ${count(job.stop.steps, 'step')}, so the learning rate never reaches inner.learningRate.`,
-    );
   if (isStreamed(job)) notices.push('The size of an epoch is estimated from the first part of the streamed data set.');
   if (job.data.private && hasDefaultLength(asked))
     notices.push("The host cannot count the sites' private records, so the length is a default. Set stop.steps.");

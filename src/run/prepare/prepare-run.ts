@@ -26,7 +26,7 @@ import { prepareData } from '../data/prepare-data.ts';
 import { DEFAULT_VOCABULARY } from '../data/prepare-text.ts';
 import { validationSizeNotices } from '../data/validation-size.ts';
 import { prepareBase } from './base-model.ts';
-import { dataFactsOf, describeSettings, lengthNotices, withRecordDefaults } from './data-defaults.ts';
+import { dataFactsOf, describeSettings, lengthNotices, warmUpNotices, withRecordDefaults } from './data-defaults.ts';
 import { withTrainableTokens } from './trainable-tokens.ts';
 import { totalStepsNotices } from './work-defaults.ts';
 
@@ -160,6 +160,7 @@ export async function prepareRun(read: Job, dataFolder: string, given?: Preparat
         ...split.notices,
         ...(isNew ? hubNotices : []),
         ...(isChosen ? [...validationSizeNotices(job, data.records), ...lengthNotices(asked, job, data)] : []),
+        ...(isNew ? warmUpNotices(job, data) : []),
         ...(preparation === undefined ? vocabularyNotices(job, model) : []),
         ...totalStepsNotices(asked, job),
         ...data.notices,

@@ -153,6 +153,19 @@ describe('stop.epochs', () => {
     expect((await prepare({ inner: { warmUpSteps: 100 } })).notices.join()).toContain("exceeds the run's 27 steps");
   });
 
+  it.each([
+    [{ steps: 5 }, 6, "exceeds the run's 5 steps"],
+    [{ steps: 5 }, 5, undefined],
+    // A step has two windows of 16 tokens.
+    [{ steps: 50, tokens: 100 }, 6, "exceeds the run's 4 steps"],
+    [{ minutes: 1 }, 1_000, undefined],
+  ])('warns a new model too if %j ends it before a warm-up of %i steps', async (stop, warmUpSteps, expected) => {
+    const model = { layers: 1, width: 16, heads: 2 };
+    const data = path.join(folder, 'texts.jsonl');
+    const { notices } = await prepare({ model, data, batch: 2, context: 16, stop, inner: { warmUpSteps } });
+    expect(/exceeds the run's \d+ steps/.exec(notices.join())?.[0]).toBe(expected);
+  });
+
   it('is refused for private data, which keep a fixed default length', async () => {
     const data = { paths: 'a.jsonl', private: true };
     expect(() => read({ data, stop: { epochs: 1 } })).toThrow(/stop.epochs.*only the islands have/);

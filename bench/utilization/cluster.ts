@@ -42,7 +42,7 @@ export interface Merge {
   readonly atMs: number;
   /** By island: the work that the host counted. */
   readonly work: readonly ({ readonly steps: number; readonly tokens: number } | undefined)[];
-  /** Bytes written to disk so far: by the host, then by each island. Zeros without Linux's /proc. */
+  /** Bytes written to disk so far: by the host, then by each island. NaN if unknown. */
   readonly writtenBytes: readonly number[];
   /** Complete checkpoints and validations so far. */
   readonly checkpoints: number;
@@ -56,7 +56,7 @@ export interface Recording {
   readonly trainedParameters: number;
   /** By island. */
   readonly spans: readonly (readonly RealSpan[])[];
-  /** Bytes that the checkpoint at the end of the run wrote, in the order of {@link Merge.writtenBytes}. */
+  /** Bytes that the first checkpoint after the last merge wrote, in the order of {@link Merge.writtenBytes}. */
   readonly checkpointBytes: readonly number[];
   readonly passedChecks: number;
 }
@@ -135,7 +135,8 @@ export async function record(cluster: Cluster): Promise<Recording> {
       if (record.kind === 'schedule') console.error(`  schedule: ${JSON.stringify(record)}`);
       if (record.kind === 'checkpoint') checkpoints++;
       if (record.kind === 'evaluation') validations++;
-      if (record.kind === 'checkpoint' && isOver) {
+      // A periodic checkpoint may precede the final one, by which time the islands have exited.
+      if (record.kind === 'checkpoint' && isOver && checkpointBytes.length === 0) {
         checkpointBytes = children.map((child, i) => writtenBytesOf(child) - merges.at(-1)!.writtenBytes[i]!);
         stopAll();
       }
@@ -167,8 +168,11 @@ export async function record(cluster: Cluster): Promise<Recording> {
   }
 }
 
-/** Bytes that a process has sent to the disk, including those of files that it deleted before write-back (proc(5)). */
-function writtenBytesOf({ pid }: ChildProcess): number {
+/**
+ * Bytes that a process has sent to the disk, including those of files that it deleted before write-back (proc(5)).
+ * NaN once it has exited, and without Linux's /proc.
+ */
+export function writtenBytesOf({ pid }: Pick<ChildProcess, 'pid'>): number {
   const counters = orUndefined(() => readFileSync(`/proc/${pid}/io`, 'utf8')) ?? '';
-  return Number(/^write_bytes: (\d+)/m.exec(counters)?.[1] ?? 0);
+  return Number(/^write_bytes: (\d+)/m.exec(counters)?.[1]);
 }

@@ -100,6 +100,9 @@ async function measure(scenario: Scenario, python: string, gpu: boolean, { short
   const method = gpu ? 'on the GPU' : 'emulated';
   const percent = percentOf(shares);
   const length = `${shares[0]!.seconds.toFixed(0)} s, ${merges.length - 1} rounds; ${percentOf(withWarmUp).toFixed(1)} % from the first merge on`;
+  const diskWrites = diskWritesOf(scenario, recording, method);
+  const hasDiskWrites = Number.isFinite(diskWrites.value);
+  if (!hasDiskWrites) console.error('  no figure of disk writes: the counters in /proc/PID/io could not be read');
   return [
     {
       ...{ id: `utilization.${id}`, value: percent, unit: '%', target: `≥ ${minPercent}`, met: percent >= minPercent },
@@ -109,7 +112,7 @@ async function measure(scenario: Scenario, python: string, gpu: boolean, { short
       ...{ id: `utilization.${id}.island-${i + 1}`, value: 100 * merged, unit: '%', target: null, met: null },
       note: `${method}; ${[...activities].map(([name, share]) => `${name} ${(100 * share).toFixed(1)} %`).join(', ')}`,
     })),
-    ...(process.platform === 'linux' ? [diskWritesOf(scenario, recording, method)] : []),
+    ...(hasDiskWrites ? [diskWrites] : []),
   ];
 }
 

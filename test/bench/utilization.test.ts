@@ -1,4 +1,6 @@
+import { spawnSync } from 'node:child_process';
 import { expect, it } from 'vitest';
+import { writtenBytesOf } from '../../bench/utilization/cluster.ts';
 import { sharesOf } from '../../bench/utilization/shares.ts';
 
 /** Three rounds of 1,000 ms: eight steps of 100 ms, a copy of 50 ms, and a wait. */
@@ -22,4 +24,9 @@ it('counts only merged steps, over whole rounds', () => {
 
 it('does not count an island’s overhead in a step as time of an emulated device', () => {
   expect(sharesOf(0, mergesOf(8, 8, 8), spans, 1_000).merged).toBe(0.72);
+});
+
+it('does not take the disk writes of a process that has exited for zero', () => {
+  expect(writtenBytesOf(spawnSync('true'))).toBeNaN();
+  expect(writtenBytesOf(process)).toBeGreaterThanOrEqual(0);
 });

@@ -42,6 +42,8 @@ export type ErrorSubcode =
   | 'out-of-memory'
   /** The chosen engine or device cannot run the model, and another one might. */
   | 'engine-unavailable'
+  /** HELIO-4006: the base model fails its check on a tiny copy, as it would on any machine with the same libraries. */
+  | 'model-refused'
   /** HELIO-4003: the run that the island wanted to join is over. */
   | 'run-ended';
 

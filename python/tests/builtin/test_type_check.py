@@ -37,8 +37,9 @@ def test_refuses_a_leak(fault, message, monkeypatch):
 
 def test_refuses_another_loss():
     """Bamba's z-loss, which the trainer lacks."""
-    with pytest.raises(HelioError, match=r"bamba.*its loss is"):
+    with pytest.raises(HelioError, match=r"bamba.*its loss is") as refusal:
         check("bamba", num_hidden_layers=2, attn_layer_indices=[1], z_loss_coefficient=0.01)
+    assert refusal.value.subcode == "model-refused"
 
 
 def test_refuses_an_encoder():

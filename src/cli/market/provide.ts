@@ -1,5 +1,6 @@
 import { availableParallelism } from 'node:os';
 import path from 'node:path';
+import { createInterface } from 'node:readline';
 import { linkCapsAt } from '../../energy/policy/index.ts';
 import type { Site } from '../../energy/site/site-schema.ts';
 import { awaitGpu } from '../../engine-choice/late-gpu.ts';
@@ -31,6 +32,8 @@ import { isRunning, readSiteStatus } from '../../provider/status-file.ts';
 import { earnings, offerOf, outsideOwnersPause } from '../../run/market/machine-offer.ts';
 import { measureSelection } from '../../run/market/measure-machine.ts';
 import { OfferedEmissions } from '../../run/market/offer-emissions.ts';
+import { tryParseJson } from '../../util/attempt.ts';
+import type { ErrorJson } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 import { integer } from '../../util/format.ts';
 import { LogFile } from '../../util/log-file.ts';
@@ -318,17 +321,25 @@ const islandStarter =
       '--threads',
       String(threads),
       '--exit-on-stdin-close',
+      '--json',
       ...selectionArguments(selection),
     ];
     const variables = { HELIOTROPE_INVITATION: invitation, HELIOTROPE_SLEEP: 'never', ...NOTICES_AS_JSON };
     const child = spawnSelf(args, 'pipe', variables);
     const { promise: trains, resolve } = Promise.withResolvers<void>();
     let lastNotice = '';
-    // An error takes several lines, and follows the last notice.
+    let error: ErrorJson | undefined;
+    // A stack trace takes several lines, and follows the last notice.
     let plainText = '';
     // The island may exit just before a write.
     child.stdin!.on('error', () => {});
-    child.stdout!.resume();
+    createInterface({ input: child.stdout! }).on('line', (line) => {
+      const result = tryParseJson(line) as { readonly kind?: string; readonly code?: string } | null | undefined;
+      // An unexpected error is on stderr too, with its stack trace.
+      if (result?.kind !== 'error' || result.code === 'HELIO-0000') return;
+      error = result as ErrorJson;
+      log.append(`error ${error.code} ${error.what} ${error.remedy}`);
+    });
     readNotices(child, (notice, isPlainText) => {
       if (notice.code === 'training') resolve();
       const line = lineOf(notice);
@@ -339,6 +350,7 @@ const islandStarter =
     return {
       trains,
       lastOutput: () => plainText.trim() || lastNotice,
+      lastError: () => error,
       // Flush the log first, because the folder may be deleted once this resolves.
       ended: new Promise((settle) => child.once('close', (status) => void log.flush().then(() => settle(status)))),
       isPaused: () => readSiteStatus(statusFolder)?.standing.state === 'away',

@@ -26,6 +26,8 @@ const OUTAGE_S = 900;
 const SILENT_S = 900;
 /** A job fails after this many crashes without progress, once it has tried every machine that fits it, or five. */
 const [MAX_CRASHES, MAX_TRIED] = [3, 5];
+/** A job that has never trained fails once this many machines have refused its model. One alone may be faulty. */
+const MAX_REFUSALS = 2;
 
 /** A machine that was benched, and has had no job for this long, starts with a clean record. */
 const FORGET_S = 15 * 86_400;
@@ -136,7 +138,12 @@ export class FleetHealth {
   }
 
   /** @param fitting the machines that meet the job's requirements */
-  ofJob(market: Market, { account, assignedAtS }: JobRecord, fitting: readonly string[], nowS: number): JobHealth {
+  ofJob(
+    market: Market,
+    { account, assignedAtS, progress }: JobRecord,
+    fitting: readonly string[],
+    nowS: number,
+  ): JobHealth {
     const leases = market.leases.of(account);
     const [avoided, suspects] = [new Map<string, number>(), new Set(this.#suspects)];
     for (const each of this.#silent.values())
@@ -168,12 +175,15 @@ export class FleetHealth {
       this.leasesOf(market, crashes[0]!.provider).some(
         ({ tokens, beganS }) => tokens > 0 && beganS >= endS(crashes[0]!),
       );
+    const refusing = new Set(crashes.filter(({ fault }) => fault?.isOfModel).map(({ provider }) => provider));
+    const isRefused =
+      refusing.size >= MAX_REFUSALS && progress.step === 0 && leases.every(({ tokens }) => tokens === 0);
     const machines = count(new Set(failed.map(({ provider }) => provider)).size, 'machine');
     return {
       ...{ avoided, suspects, failures: failed.length },
       what: last && `The job failed ${count(failed.length, 'time')} on ${machines}. ${causeOf(last)}`,
       crashedLease: failed.findLast(hasCrashed)?.id,
-      isHopeless: crashes.length >= MAX_CRASHES && hasTriedAll && !leases.some(isOpen) && isConfirmed(),
+      isHopeless: isRefused || (crashes.length >= MAX_CRASHES && hasTriedAll && !leases.some(isOpen) && isConfirmed()),
     };
   }
 

@@ -290,6 +290,26 @@ describe('failures', () => {
     expect([healthOf(server, 'P').state, healthOf(server, 'Q').state]).toEqual(['healthy', 'healthy']);
   });
 
+  it('end a job whose model two machines refuse, without trying the others', () => {
+    const server = serverWith({ P: {}, Q: {}, R: {}, S: {} }, { isRefused: true });
+    server.run(60);
+    expect(server.outcomes.get('a')).toBe('The job failed 2 times on 2 machines. Refused.');
+    expect([...'PQRS'].map((name) => healthOf(server, name).state)).toEqual(Array(4).fill('healthy'));
+  });
+
+  it('end no job for the refusals of one machine, or once it has trained', () => {
+    const lone = serverWith({ P: { fault: 'refuses' } }, {});
+    lone.run(600);
+    expect([lone.leasesOf('P').length > 2, lone.outcomes.size]).toEqual([true, 0]);
+
+    const [P, Q]: VirtualMachine[] = [{ ...CHEAP }, { ...CHEAP }];
+    const begun = serverWith({ P: P!, Q: Q!, R: {} }, { seconds: 200 });
+    begun.run(10);
+    P!.fault = Q!.fault = 'refuses';
+    begun.run(600);
+    expect(begun.outcomes.get('a')).toBe('succeeded');
+  });
+
   it('keep the crashes of a job in its status while machines are off, until it trains', () => {
     const server = serverWith({ P: { fault: 'crashes' } }, { seconds: DAY_S });
     const switchOffFor = (seconds: number) => {

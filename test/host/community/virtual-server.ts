@@ -18,13 +18,15 @@ export interface VirtualJob {
   readonly market?: JobPlan['market'];
   readonly timeZone?: string;
   readonly crashes?: boolean;
+  /** Whether every machine refuses its model. */
+  readonly isRefused?: boolean;
   readonly needs?: JobPlan['needs'];
 }
 export interface VirtualMachine extends Partial<OfferTerms> {
   /** How many times the offered time its work takes. */
   slowdown?: number;
   /** `stalls` is how a broken provider of version 0.4.0 appears. */
-  fault?: 'crashes' | 'stalls' | 'disk' | 'silent' | undefined;
+  fault?: 'crashes' | 'refuses' | 'stalls' | 'disk' | 'silent' | undefined;
 }
 
 const TOKENS_PER_S = 1_000;
@@ -43,6 +45,7 @@ export class VirtualServer {
   memoryBytes = 64e9;
   tenant: Partial<Tenant> = {};
   readonly #crashing = new Set<string>();
+  readonly #refused = new Set<string>();
 
   constructor(machines: Readonly<Record<string, VirtualMachine>>) {
     this.machines = machines;
@@ -54,6 +57,7 @@ export class VirtualServer {
     this.jobs.set(id, this.#recordOf(id, job));
     this.world.fund(id, 1_000);
     if (job.crashes) this.#crashing.add(id);
+    if (job.isRefused) this.#refused.add(id);
   }
 
   quote(job: VirtualJob = {}): ReturnType<JobPlacer['forecast']> {
@@ -110,6 +114,12 @@ export class VirtualServer {
       const [id, name] = [tenant[0]!, provider[0]!];
       const { fault, slowdown = 1 } = this.machines[name]!;
       if (fault === 'stalls') world.do(id, { kind: 'report-health', lease, state: 'not-connected' });
+      else if (fault === 'refuses' || this.#refused.has(id))
+        world.do(name, {
+          kind: 'close-lease',
+          lease,
+          fault: { what: 'Refused.', isOfMachine: false, isOfModel: true },
+        });
       else if (fault !== undefined || this.#crashing.has(id))
         world.do(name, {
           kind: 'close-lease',

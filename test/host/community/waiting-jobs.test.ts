@@ -161,6 +161,33 @@ it("tells the tenant and the owner why a job crashes, without the owner's paths"
   expect(said.join()).toContain('keeps crashing. Out of memory in /home/ann/x.py');
 });
 
+it('fails a job with the reason of the islands that refuse its model, and starts each once', SLOW, async () => {
+  const stop = new AbortController();
+  const refusal = { code: 'HELIO-4006', what: 'No such model.', remedy: 'Choose another.' } as const;
+  let starts = 0;
+  const provide = async (name: string) =>
+    new Provider({
+      ...{ name, offer: () => ({ ...OFFER, islands: 1 }), rules: { noticeS: 0, validS: 120 } },
+      folder: `${server.folder}/${name}`,
+      client: await MarketClient.open(server.url, await newIdentity()),
+      startIsland() {
+        starts++;
+        const lastError = () => ({ ...refusal, subcode: 'model-refused' }) as const;
+        return { trains: new Promise(() => {}), ended: Promise.resolve(4), lastError, stop() {} };
+      },
+      say() {},
+      signal: stop.signal,
+    }).run();
+  const ended = Promise.all(['one', 'two'].map(provide));
+  stopProvider = async () => {
+    stop.abort();
+    await ended;
+  };
+  const { error } = await alice.until((await alice.submit()).id, (job) => job.state === 'failed');
+  expect(error?.what).toBe('The job failed 2 times on 2 machines. HELIO-4006 No such model. Choose another.');
+  expect(starts).toBe(2);
+});
+
 it('gives the place of a job that has lost its machine to another, and then resumes it', SLOW, async () => {
   slowDownStepsInProcess();
   const terms = { region: 'de', perHourMicro: 1 };

@@ -12,11 +12,16 @@ const STACK_FRAME = /^ +at .*$/gm;
 export const diskFault = (folder: string): LeaseFault | undefined =>
   freeDiskBytes(folder) < MIN_FREE_BYTES ? { what: "The machine's disk is full.", isOfMachine: true } : undefined;
 
-/** The fault that the tenant sees for an island that keeps crashing. */
+/** The fault that the tenant sees for an island that keeps crashing, or refuses the model. */
 export function crashFault(exit: IslandExit | undefined): LeaseFault {
-  const what =
-    exit?.status == null
-      ? 'The training process kept being killed, as happens when memory runs out.'
-      : `The training process kept exiting with status ${exit.status}. ${exit.output.replace(STACK_FRAME, '').replace(LOCATION, '…').replace(/\s+/g, ' ')}`;
-  return { what: sanitized(what).slice(0, MAX_FAULT_CHARS).trim(), isOfMachine: false };
+  if (exit?.status == null)
+    return { what: 'The training process kept being killed, as happens when memory runs out.', isOfMachine: false };
+  const { status, hasRefusedModel: isOfModel = false } = exit;
+  const output = exit.output.replace(STACK_FRAME, '').replace(LOCATION, '…').replace(/\s+/g, ' ');
+  const what = isOfModel ? output : `The training process kept exiting with status ${status}. ${output}`;
+  return {
+    what: sanitized(what).slice(0, MAX_FAULT_CHARS).trim(),
+    isOfMachine: false,
+    ...(isOfModel && { isOfModel }),
+  };
 }

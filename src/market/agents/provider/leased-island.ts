@@ -8,6 +8,7 @@ import { SIGNATURE_PATTERN } from '../../../protocol/identity.ts';
 import { receiptSchema } from '../../../protocol/receipts.ts';
 import { RECEIPTS_FILE } from '../../../report/receipts-file.ts';
 import { orUndefined, tryParseJson } from '../../../util/attempt.ts';
+import type { ErrorJson } from '../../../util/errors.ts';
 import { islandText } from '../../core/model/commands.ts';
 import type { LeaseView } from '../../server/schema.ts';
 import { MAX_RECEIPTS_PER_MESSAGE, type MarketClient } from '../market-client.ts';
@@ -65,6 +66,8 @@ export interface StartedIsland {
   isPaused?(): boolean;
   /** The last output of a process that has ended. */
   lastOutput?(): string;
+  /** The error with which a process has ended, if it reported one. */
+  lastError?(): ErrorJson | undefined;
   /** Asks the island to upload its steps, and then to exit. */
   finish?(): void;
   stop(): void;
@@ -73,6 +76,8 @@ export interface StartedIsland {
 export interface IslandExit {
   readonly status: number | null;
   readonly output: string;
+  /** Whether the island refused the run's base model, which a restart does not change. */
+  readonly hasRefusedModel?: boolean;
 }
 
 export interface LeasedIslandSpec {
@@ -138,9 +143,9 @@ export class LeasedIsland {
     return paused.keep(this.#lease.tenant, this.#spec);
   }
 
-  /** Whether the restart limit has been reached. */
+  /** Whether the restart limit has been reached, or a restart cannot help. */
   get isHopeless(): boolean {
-    return this.#started === undefined && this.#starts >= MAX_STARTS;
+    return this.#started === undefined && (this.#starts >= MAX_STARTS || this.#lastExit?.hasRefusedModel === true);
   }
 
   get isRunning(): boolean {
@@ -177,7 +182,9 @@ export class LeasedIsland {
       this.#countIdle();
       if (status === 0) this.#doneMs = performance.now();
       else {
-        this.#lastExit = { status, output: started.lastOutput?.() ?? '' };
+        const error = started.lastError?.();
+        const output = error ? `${error.code} ${error.what} ${error.remedy}` : (started.lastOutput?.() ?? '');
+        this.#lastExit = { status, output, hasRefusedModel: error?.subcode === 'model-refused' };
         this.#fruitlessStarts++;
       }
       if (this.#working === started && performance.now() - startedMs >= STEADY_MS)

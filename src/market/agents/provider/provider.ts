@@ -336,7 +336,7 @@ export class Provider {
       say(
         fault.isOfMachine
           ? `lease ${id}: this machine cannot train, because the disk of ${this.#options.folder} is full. Free some space`
-          : `lease ${id}: its island keeps crashing. ${known[0]!.lastCrash?.status == null || output === '' ? fault.what : output}`,
+          : `lease ${id}: its island ${fault.isOfModel ? 'refuses the model' : 'keeps crashing'}. ${known[0]!.lastCrash?.status == null || output === '' ? fault.what : output}`,
       );
       this.#bidder.noteFailure(lease);
       await client.send({ kind: 'close-lease', lease: id, ...(this.#health !== undefined && { fault }) });

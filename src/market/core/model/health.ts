@@ -24,8 +24,14 @@ export const isSuspended = ({ health }: { readonly health?: LeaseHealth | null |
 
 export const MAX_FAULT_CHARS = 400;
 
-/** Why a provider gave up a lease. Untrusted text. `isOfMachine`: any other run would fail too. */
-export const leaseFaultSchema = z.object({ what: z.string().min(1).max(MAX_FAULT_CHARS), isOfMachine: z.boolean() });
+/** Why a provider gave up a lease. Untrusted. */
+export const leaseFaultSchema = z.object({
+  what: z.string().min(1).max(MAX_FAULT_CHARS),
+  /** Any other run would fail too. */
+  isOfMachine: z.boolean(),
+  /** The island refuses the run's base model, so other machines would too. Absent up to 0.5.0. */
+  isOfModel: z.boolean().optional(),
+});
 export type LeaseFault = z.output<typeof leaseFaultSchema>;
 
 /** A community server's judgment of a machine. */

@@ -96,6 +96,7 @@ def _check(config_json: str) -> tuple[bool, bool]:
             "HELIO-4006",
             f"Heliotrope cannot train or run this {values['model_type']} model. On a tiny copy, {reason}.",
             "Choose another base model, or train it in your own PyTorch loop: see docs/guides/pytorch.md.",
+            subcode="model-refused",
         ) from error
 
 

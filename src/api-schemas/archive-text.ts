@@ -1,6 +1,6 @@
 import type { ArchiveView } from './archives.ts';
 
-export const SYSTEM_NAMES: Readonly<Record<ArchiveView['system'], string>> = {
+const SYSTEM_NAMES: Readonly<Record<ArchiveView['system'], string>> = {
   windows: 'Windows',
   macos: 'macOS',
   linux: 'Linux',

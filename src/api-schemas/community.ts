@@ -287,7 +287,7 @@ export type HostedJob = z.output<typeof jobSchema>;
 export const jobListSchema = z.object({ jobs: z.array(jobSchema), hasMore: z.boolean() });
 export type JobList = z.output<typeof jobListSchema>;
 
-export const jobEventSchema = z.object({
+const jobEventSchema = z.object({
   number: count,
   atS: amount,
   level: z.enum(['info', 'warn', 'error']),

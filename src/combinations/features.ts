@@ -312,7 +312,7 @@ export const IMPLIED: Readonly<Partial<Record<FeatureId, readonly FeatureId[]>>>
 /** `keepsUnmergedProgress`: an island's steps between its upload and the result count toward its next update. */
 export const UNMERGED_PROGRESS = ['carry-over', 'exact-overlap', 'one-step-delay'] as const;
 /** `overlapsMerges`: islands train during a merge. Local mixing is valid only together with one of the others. */
-export const OVERLAPPING = ['overlap', ...UNMERGED_PROGRESS, 'mixing'] as const;
+const OVERLAPPING = ['overlap', ...UNMERGED_PROGRESS, 'mixing'] as const;
 /** Not `isSynchronous`: islands do not upload the whole model together and then wait for the result. */
 export const NOT_SYNCHRONOUS = ['fragments', 'asynchronous', ...OVERLAPPING] as const;
 /** Islands may start a round from different parameters. */

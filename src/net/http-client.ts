@@ -107,7 +107,7 @@ async function certificateOf(
 }
 
 /** Advice for a certificate that is not valid yet. */
-export const clockRemedy = (): string =>
+const clockRemedy = (): string =>
   `This machine's clock shows ${new Date().toISOString().slice(0, 16).replace('T', ' ')} UTC. If that is wrong, set it.`;
 
 /** OpenSSL error codes for a certificate that no trusted CA has signed. */

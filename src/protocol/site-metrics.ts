@@ -6,7 +6,7 @@ import { z } from 'zod';
 export const MIN_REPORTED_EXAMPLES = 10;
 /** These limits keep a report well within the size limit of a message. */
 const MAX_REPORTED_OUTPUTS = 1_024;
-export const MAX_REPORTED_CELLS = 16_384;
+const MAX_REPORTED_CELLS = 16_384;
 
 const label = z.int().min(0).max(MAX_REPORTED_OUTPUTS);
 const amount = z.number().min(0).max(1e30);

@@ -41,7 +41,7 @@ export async function weightChecksums(
 }
 
 /**
- * What to tell a user before a run's model is used. Reads all of its weights. Changed weights are not an error,
+ * Warnings to show before a run's model is used. Reads all of its weights. Changed weights are not an error,
  * because the user may have edited them on purpose.
  */
 export async function modelWarnings(folder: string): Promise<readonly string[]> {

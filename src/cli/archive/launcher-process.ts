@@ -1,6 +1,7 @@
 /**
- * What "Open Heliotrope" and "Uninstall Heliotrope" in an archive run (scripts/build/launchers.mjs). Its argument is
- * `open` or `uninstall`. Archives of every version start the installed copy's file by this path, with `open`.
+ * The entry point of an archive's "Open Heliotrope" and "Uninstall Heliotrope" (scripts/build/launchers.mjs), with the
+ * argument `open` or `uninstall`.
+ * Archives of every version start the installed copy's file by this path, with `open`.
  */
 import { asHelioError } from '../../api/known-error.ts';
 import { showMessage } from './desktop.ts';

@@ -1,5 +1,5 @@
 /**
- * What the log keeps of a merge, so that a replay on a checkpoint gives the same bits: the uploads and the decision, or
+ * The log's record of a merge, whose replay on a checkpoint gives the same bits: the uploads and the decision, or
  * the averaged float32 pseudo-gradient Δ.
  */
 import { z } from 'zod';

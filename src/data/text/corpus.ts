@@ -93,7 +93,7 @@ const wholePart = (file: CorpusFile, field: string | undefined, options: ReadOpt
 const SURVEYED_BYTES = 2 ** 28;
 
 /**
- * What the reader drops, converts or guesses in these files: one sentence for each finding, with its count.
+ * Notices about data that the reader drops, converts or guesses: one sentence for each finding, with its count.
  *
  * @throws HelioError HELIO-1003 for the first record that is refused
  */

@@ -18,7 +18,7 @@ import type { Services } from './services.ts';
 const requestKeyOf = ({ key }: JobRequest): string | null => (key === undefined ? null : `sweep\n${key}`);
 
 /**
- * What tenants do with sweeps. A sweep has no row of its own: it is the jobs whose IDs follow from its ID.
+ * The tenants' operations on sweeps. A sweep has no row of its own: it is the jobs whose IDs follow from its ID.
  * `caller` is a tenant's ID, or null for the operator.
  */
 export class Sweeps {

@@ -111,7 +111,7 @@ export interface MpptModule {
 }
 
 /**
- * What each DC input is connected to. SunSpec has no field for it: Fronius labels the battery's two directions
+ * The kind of device on each DC input. SunSpec has no field for it: Fronius labels the battery's two directions
  * "StCha" and "StDisCha". Of four modules without such labels on an inverter with a battery, the last two are these
  * directions, as in evcc's template sunspec-hybrid.
  *

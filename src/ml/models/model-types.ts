@@ -1,7 +1,7 @@
 import library from './transformers-types.json' with { type: 'json' };
 
 /**
- * What a host without Python must know about the model types of the pinned `transformers`.
+ * A model type of the pinned `transformers`, as described to a host without Python.
  * `scripts/generate/transformers_types.py` reads all of it from that library. Islands ask the library itself.
  */
 export interface ModelType {

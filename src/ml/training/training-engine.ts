@@ -2,7 +2,7 @@ import type { ParameterArrays } from '../tensor/parameters.ts';
 import type { KeptParameters, Trainer } from './trainer.ts';
 
 /**
- * What an island needs of a training engine. {@link Trainer}, the embedded engine, documents the methods;
+ * An island's interface to a training engine. {@link Trainer}, the embedded engine, documents the methods;
  * `ml/pytorch/` has a second implementation.
  *
  * Arrays in arguments and results may be `LazyArrays`, which read a tensor each time it is asked for. Use them one

@@ -120,7 +120,7 @@ export function spread(step: readonly number[], tokens: readonly number[], maxSt
   return even;
 }
 
-export function shortTime(seconds: number): string {
+function shortTime(seconds: number): string {
   if (seconds < 90) return `${Math.round(seconds)} s`;
   if (seconds < 5_400) return `${Number((seconds / 60).toPrecision(3))} min`;
   return seconds < 172_800

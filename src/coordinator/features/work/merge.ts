@@ -22,7 +22,7 @@ export const workHooks: MergeHooks = {
     if (work === undefined) return false;
     awaitWork(tx, name);
     // The island may hold work that was revoked, or that a crash kept out of the log. Empty ranges would discard
-    // the steps that it has restored from a checkpoint, so a resumed run waits until it has one to give.
+    // the steps that it has restored from a checkpoint, so a resumed run waits until it has work to assign.
     if (has(work.leases, name) || phase !== 'gathering' || restore === null) sendWork(tx, name);
     return false;
   },

@@ -100,7 +100,7 @@ export function withdrawApprovals(context: MarketContext): void {
 }
 
 /** @throws HelioError HELIO-1006 for an unknown group */
-export function requireGroups(market: Market, names: readonly string[]): void {
+function requireGroups(market: Market, names: readonly string[]): void {
   const { groups } = enrollmentOf(market);
   const unknown = names.find((name) => !groups.includes(name));
   if (unknown === undefined) return;

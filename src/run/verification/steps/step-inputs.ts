@@ -1,5 +1,5 @@
 /**
- * What the result of a step check depends on. An island keeps the settings and data that it got on joining, and a
+ * The inputs that decide a step check. An island keeps the settings and data that it got on joining, and a
  * queued challenge is about earlier work. After a change of these inputs, honest work would therefore look false.
  */
 import { createHash } from 'node:crypto';

@@ -1,5 +1,5 @@
 /** Appends -2, -3 and so on to `stem` until the name is free. Case is ignored, as on macOS and Windows. */
-export function freeName(stem: string, extension: string, taken: readonly string[]): string {
+function freeName(stem: string, extension: string, taken: readonly string[]): string {
   const used = new Set(taken.map((name) => name.toLowerCase()));
   for (let number = 1; ; number++) {
     const name = `${stem}${number === 1 ? '' : `-${number}`}${extension}`;

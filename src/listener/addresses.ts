@@ -5,7 +5,7 @@ import { z } from 'zod';
 import { isLoopback } from '../net/address.ts';
 import type { Identity } from '../protocol/identity.ts';
 import { type Invitation, signInvitation, writeLink } from '../protocol/invitation.ts';
-import { defaultInvitation } from '../run-folder/invitations-file.ts';
+import { defaultInvitation, idPrefixIn } from '../run-folder/invitations-file.ts';
 import { HelioError } from '../util/errors.ts';
 import { writeFileAtomic } from '../util/files.ts';
 import { readRecord, withFields } from '../util/json-file.ts';
@@ -76,8 +76,9 @@ export function readServed(folder: string): Served {
 export const isLoopbackOnly = ({ addresses }: Pick<Served, 'addresses'>): boolean =>
   addresses.every((address) => isLoopback(address.replace(/:\d+$/, '').replace(/^\[|\]$/g, '')));
 
-/** A random invitation ID, used for revocation. */
-export const newInvitationId = (): string => randomBytes(9).toString('base64url');
+/** A random invitation ID, used for revocation. A restored run accepts only IDs that were made for its `folder`. */
+export const newInvitationId = (folder?: string): string =>
+  (folder === undefined ? '' : idPrefixIn(folder)) + randomBytes(9).toString('base64url');
 
 /** Creates a link that contains a signed invitation and the host's addresses. */
 export async function inviteTo(
@@ -99,7 +100,8 @@ export async function defaultInvitationLink(
   revoked: Readonly<Record<string, true>> = {},
 ): Promise<string> {
   writeServed(folder, served);
-  return inviteTo(served, host, defaultInvitation(folder, revoked, newInvitationId, Date.now() / 1000));
+  const newId = (): string => newInvitationId(folder);
+  return inviteTo(served, host, defaultInvitation(folder, revoked, newId, Date.now() / 1000));
 }
 
 /** The addresses at which clients reach a listener. A wildcard `host` expands to all of this machine's interfaces. */

@@ -3,7 +3,7 @@ import { announce } from '../net/lan/discovery.ts';
 import { newCode } from '../net/lan/join-code.ts';
 import { type CodeTried, OpaqueServer } from '../net/lan/opaque-server.ts';
 import type { Identity } from '../protocol/identity.ts';
-import type { Invitation } from '../protocol/invitation.ts';
+import { recordInvitation } from '../run-folder/invitations-file.ts';
 import { hostsOf, inviteTo, newInvitationId, type Served } from './addresses.ts';
 
 /** Advertises a run on the local network by multicast DNS. Islands join with a short code. */
@@ -17,17 +17,18 @@ export interface LanHost {
 /** Lifetime of the single-use invitation that is issued for a correct code. */
 const INVITATION_LIFETIME_S = 3_600;
 
+/** @param folder the run's folder, in which the invitations are recorded */
 export async function lanHost(
   identity: Identity,
   onTried: (tried: CodeTried) => void,
-  onInvited?: (terms: Pick<Invitation, 'id' | 'uses' | 'expiresAt'>) => void,
+  folder?: string,
 ): Promise<LanHost> {
   const code = newCode(randomInt);
   const served = Promise.withResolvers<Served>();
   const invite = async () => {
-    const [id, expiresAt] = [newInvitationId(), Math.floor(Date.now() / 1_000) + INVITATION_LIFETIME_S];
+    const [id, expiresAt] = [newInvitationId(folder), Math.floor(Date.now() / 1_000) + INVITATION_LIFETIME_S];
     const terms = { id, uses: 1, expiresAt };
-    onInvited?.(terms);
+    if (folder !== undefined) recordInvitation(folder, { ...terms, by: 'invite' });
     return { id, link: await inviteTo(await served.promise, identity, terms) };
   };
   const server = await OpaqueServer.open({ code, invite, nowMs: () => performance.now(), onTried });

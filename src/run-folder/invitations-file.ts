@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto';
 import { appendFileSync } from 'node:fs';
 import { z } from 'zod';
 import type { Invitation } from '../protocol/invitation.ts';
@@ -16,6 +17,8 @@ export interface IssuedInvitation extends Pick<Invitation, 'id' | 'uses' | 'expi
   readonly checked?: number | undefined;
   /** Set if the market or a restore has ended the invitation's access. The coordinator applies it when it starts. */
   readonly isRevoked?: boolean | undefined;
+  /** In the record of a restore: the start of the IDs of all invitations that are issued afterwards. */
+  readonly validPrefix?: string | undefined;
 }
 
 const FILE = 'invitations.jsonl';
@@ -27,16 +30,17 @@ const issuedSchema = z.object({
   name: z.string().optional(),
   checked: z.number().min(0).max(1).optional(),
   isRevoked: z.boolean().optional(),
+  validPrefix: z.string().optional(),
 });
 
 /** @throws HelioError when it cannot be written */
 export function recordInvitation(
   folder: string,
-  { id, uses, expiresAt, by, name, checked, isRevoked }: IssuedInvitation,
+  { id, uses, expiresAt, by, name, checked, isRevoked, validPrefix }: IssuedInvitation,
 ): void {
   const file = secretFile(folder, FILE);
   try {
-    appendFileSync(file, `${JSON.stringify({ id, uses, expiresAt, by, name, checked, isRevoked })}\n`, {
+    appendFileSync(file, `${JSON.stringify({ id, uses, expiresAt, by, name, checked, isRevoked, validPrefix })}\n`, {
       mode: 0o600,
       flush: true,
     });
@@ -99,9 +103,16 @@ const UNRECORDED = '*';
 
 /** For a run that was restored from a backup: its key has signed later invitations, whose uses and revocations are lost. */
 export function refuseUnrecorded(folder: string): void {
-  if (findSecrets(folder) !== undefined)
-    recordInvitation(folder, { id: UNRECORDED, uses: 0, expiresAt: 0, by: 'invite' });
+  if (findSecrets(folder) === undefined) return;
+  const validPrefix = randomBytes(4).toString('hex');
+  recordInvitation(folder, { id: UNRECORDED, uses: 0, expiresAt: 0, by: 'invite', validPrefix });
 }
+
+/** The start of a new invitation's ID. It keeps an invitation to a restored run valid if a failover loses its record. */
+export const idPrefixIn = (folder: string): string => recordsIn(folder).get(UNRECORDED)?.validPrefix ?? '';
+
+const isSince = ({ validPrefix }: IssuedInvitation, id: string): boolean =>
+  validPrefix !== undefined && id.startsWith(validPrefix);
 
 /**
  * At a run's first start after a restore, revokes the access of islands that the host approved without an invitation.
@@ -109,19 +120,16 @@ export function refuseUnrecorded(folder: string): void {
  */
 export function revokeUnrecorded(folder: string, used: readonly string[]): void {
   const records = recordsIn(folder);
-  if (records.has(UNRECORDED) && records.get(UNRECORDED)!.isRevoked !== true)
-    recordRevoked(folder, [...new Set(used.filter((id) => !records.has(id))), UNRECORDED]);
+  const restore = records.get(UNRECORDED);
+  if (restore === undefined || restore.isRevoked === true) return;
+  recordRevoked(folder, [...new Set(used.filter((id) => !records.has(id) && !isSince(restore, id)))]);
+  recordInvitation(folder, { ...restore, isRevoked: true });
 }
 
-/** @returns a test of whether a restore has made an invitation invalid, by its ID */
+/** @returns a test of whether an invitation, given by its ID, was issued before the run's last restore */
 export function voidedByRestore(folder: string): (id: string) => boolean {
-  let records = recordsIn(folder);
-  if (!records.has(UNRECORDED)) return () => false;
-  return (id) => {
-    // Other processes issue invitations too.
-    if (!records.has(id)) records = recordsIn(folder);
-    return !records.has(id) || records.get(id)!.isRevoked === true;
-  };
+  const restore = recordsIn(folder).get(UNRECORDED);
+  return (id) => restore !== undefined && !isSince(restore, id);
 }
 
 /** The link that `serve` prints is valid for thirty days, and is renewed during the last ten. */

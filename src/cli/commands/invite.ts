@@ -111,7 +111,7 @@ export async function invite(
   }
   if (isReportedFinished(folder)) tell(`${run} is finished: this link works only while the run is served again.`);
   const served = readServed(folder);
-  const id = newInvitationId();
+  const id = newInvitationId(folder);
   const expiresAt = Math.floor(Date.now() / 1000 + expires);
   const link = await inviteTo(served, await runKeyOf(folder), {
     id,

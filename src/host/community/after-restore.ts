@@ -19,6 +19,7 @@ import { settle } from '../../run/verification/steps/step-account.ts';
 import { issuedIn, recordRevoked, refuseUnrecorded } from '../../run-folder/invitations-file.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
 import { tenantOfRun } from '../auth/visitor.ts';
+import type { OwnedRun } from '../failover/owned-run.ts';
 import type { SqlQuery } from '../failover/tables.ts';
 import { setOnce } from './database.ts';
 import { JobStore } from './job-store.ts';
@@ -94,9 +95,15 @@ export async function markReplicas(ask: SqlQuery): Promise<void> {
   for (const { copy } of await ask('SELECT copy FROM helio_runs')) await setOnce(ask, rowOfReplica(String(copy)), '');
 }
 
-/** Called before a cluster's run resumes. @param copy the ID of its replica */
-export async function revokeIfMarked(ask: SqlQuery, copy: string, folder: string): Promise<void> {
+/** Called before a cluster's run resumes. */
+export async function revokeIfMarked(
+  ask: SqlQuery,
+  run: Pick<OwnedRun, 'given' | 'folder' | 'copyLogs'>,
+): Promise<void> {
+  const { copy } = run.given;
   if ((await ask('SELECT name FROM helio_community WHERE name = $1', [rowOfReplica(copy)])).length === 0) return;
-  revokeInvitationsIn(folder);
+  revokeInvitationsIn(run.folder);
+  // The mark stays until the replica has the revocations, or a failover would undo them.
+  await run.copyLogs();
   await ask('DELETE FROM helio_community WHERE name = $1', [rowOfReplica(copy)]);
 }

@@ -248,8 +248,8 @@ export class Community {
   /** Brings a job's uploads and a run's revoked invitations to this host, before the run is resumed. */
   async prepareResume(run: string): Promise<void> {
     const [tenant, folder] = [tenantOfRun(run), path.join(this.#options.runs, run)];
-    const copy = this.#options.cluster?.held.get(run)?.given.copy;
-    if (copy !== undefined) await revokeIfMarked(this.#database.ask, copy, folder);
+    const held = this.#options.cluster?.held.get(run);
+    if (held !== undefined) await revokeIfMarked(this.#database.ask, held);
     if (tenant === undefined) return;
     const { files, store } = this.#services;
     await files.of(await this.tenants.get(tenant));

@@ -290,7 +290,7 @@ export class LiveRun implements RunSource {
 
   async invite({ uses, expiresS }: { readonly uses: number; readonly expiresS: number }): Promise<string> {
     const { served, identity } = this.#handle;
-    const terms = { id: newInvitationId(), uses, expiresAt: Math.floor(Date.now() / 1000 + expiresS) };
+    const terms = { id: newInvitationId(this.folder), uses, expiresAt: Math.floor(Date.now() / 1000 + expiresS) };
     const link = await inviteTo(served, identity, terms);
     recordInvitation(this.folder, { ...terms, by: 'invite' });
     return link;

@@ -38,7 +38,7 @@ import type { Summary } from '../../report/summary.ts';
 import { unusedWeightNotices } from '../../report/weighting-text.ts';
 import { openRlTask } from '../../rl/task.ts';
 import { adminTokenOf, isAdminToken, removeLocalToken, writeLocalToken } from '../../run-folder/admin-token.ts';
-import { issuedIn, recordInvitation, revokeUnrecorded, voidedByRestore } from '../../run-folder/invitations-file.ts';
+import { issuedIn, revokeUnrecorded, voidedByRestore } from '../../run-folder/invitations-file.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { runKeyOf } from '../../run-folder/run-key.ts';
 import { openStores } from '../../run-folder/stores.ts';
@@ -234,11 +234,7 @@ async function openParts(
   const served = port.served(run, name);
   const lan =
     options.lan && port.isOnNetwork
-      ? await lanHost(
-          identity,
-          (tried) => options.emit({ kind: 'code', ...tried }),
-          (terms) => recordInvitation(folder, { ...terms, by: 'invite' }),
-        )
+      ? await lanHost(identity, (tried) => options.emit({ kind: 'code', ...tried }), folder)
       : undefined;
   const record = (each: RunRecord): void => journal.record(each, () => ({ sentBytes: 0, receivedBytes: 0 }));
   const checkpoints = new Checkpoints({ folder, prepared, store, blobs, record });

@@ -19,7 +19,11 @@ export function isOutdated(link: string, served: Served): boolean {
 
 /** An invitation link for rented islands. The provider's `reliability` sets how often their work is verified. */
 export async function invitationTo(folder: string, islands: number, reliability: number): Promise<string> {
-  const terms = { id: newInvitationId(), uses: islands, expiresAt: Math.floor(Date.now() / 1000 + INVITATION_VALID_S) };
+  const terms = {
+    id: newInvitationId(folder),
+    uses: islands,
+    expiresAt: Math.floor(Date.now() / 1000 + INVITATION_VALID_S),
+  };
   const link = await inviteTo(readServed(folder), await runKeyOf(folder), terms);
   recordInvitation(folder, { ...terms, by: 'invite', checked: chanceOfCheck(reliability) });
   return link;

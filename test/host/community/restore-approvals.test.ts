@@ -1,4 +1,4 @@
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
@@ -6,14 +6,17 @@ import type { Invited, IssuedToken } from '../../../src/api-schemas/community.ts
 import type { InvitedMachine, MachineList } from '../../../src/api-schemas/machines.ts';
 import { Grants } from '../../../src/host/auth/grants.ts';
 import { backUpHost, restoreHost } from '../../../src/host/backup/single-host.ts';
+import { revokeIfMarked } from '../../../src/host/community/after-restore.ts';
 import { takeSnapshot } from '../../../src/host/community/snapshot.ts';
 import { machineCodeIn } from '../../../src/market/agents/machine-link.ts';
 import { MarketClient } from '../../../src/market/agents/market-client.ts';
 import { newIdentity } from '../../../src/protocol/identity.ts';
 import { readLink } from '../../../src/protocol/invitation.ts';
+import { secretFile } from '../../../src/run-folder/run-secrets.ts';
 import { runWarm } from '../../e2e/command.ts';
 import { OFFER } from '../../market/world.ts';
 import { tryToJoin } from '../../run/model-upload/scripted-island.ts';
+
 import { Caller, invite, operatorOf, runFile, startCommunity, TEXT } from './server.ts';
 
 const NEVER = new AbortController().signal;
@@ -121,7 +124,11 @@ it('revives no link to a run of the operator that was used after the backup', as
   await expect.poll(() => server.host.hosted('own')?.stage.kind, { timeout: 120_000 }).toBe('live');
   for (const used of [link, later])
     expect(await tryToJoin(used, 'eve')).toMatchObject({ what: expect.stringContaining('revoked') });
+  // A failover loses the records of the last seconds.
+  const file = secretFile(path.join(runs, 'own'), 'invitations.jsonl');
+  const replica = readFileSync(file);
   const fresh = await newLink();
+  writeFileSync(file, replica);
   const showsOffer = async (each: string): Promise<boolean> => {
     const { addresses, invitation } = readLink(each);
     return (await fetch(`http://${addresses[0]}/v1/runs/own/offer`, { headers: { 'x-invitation': invitation! } })).ok;
@@ -129,3 +136,16 @@ it('revives no link to a run of the operator that was used after the backup', as
   expect(await Promise.all([link, later, fresh].map(showsOffer))).toEqual([false, false, true]);
   expect(await tryToJoin(fresh, 'ada')).toBe('welcome');
 }, 300_000);
+
+it("keeps a restored replica's mark until the revocations are replicated", async () => {
+  const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-replica-'));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  const statements: string[] = [];
+  const ask = async (sql: string) => [{ name: statements.push(sql) }];
+  const given = { copy: 'copy', host: 'host', term: 2 };
+  const run = { given, folder, copyLogs: () => Promise.reject(new Error('no database')) };
+  await expect(revokeIfMarked(ask, run)).rejects.toThrow('no database');
+  expect(statements.join()).not.toContain('DELETE');
+  await revokeIfMarked(ask, { ...run, copyLogs: async () => {} });
+  expect(statements.at(-1)).toContain('DELETE');
+});

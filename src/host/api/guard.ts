@@ -6,7 +6,7 @@ import { rateLimitKey } from '../../net/address.ts';
 import { type Rate, RateByAddress } from '../../net/limits.ts';
 import { checkOrigin, type KnownNames } from '../../net/origin-check.ts';
 import { addressOfRequest, isProxied } from '../../net/request-address.ts';
-import { excessOf, REQUEST_LIMITS, SHORT_JSON_CHARS } from '../../util/bounded-json.ts';
+import { excessOf, type JsonLimits, REQUEST_LIMITS, SHORT_JSON_CHARS } from '../../util/bounded-json.ts';
 import { problem } from './problem.ts';
 
 /** Middleware that applies to every request: host and origin checks, rate limits, body limits and security headers. */
@@ -135,6 +135,9 @@ function checkMutation(c: Context): Response | undefined {
   return undefined;
 }
 
+/** A table's row has a key for each column, and only its first invalid cell is described. */
+const ROW_LIMITS: JsonLimits = { ...REQUEST_LIMITS, values: Infinity, keys: Infinity };
+
 /** Refuses a body that would take long to validate. It reads the body, so it comes after the routes that forward one. */
 export const limitJson: MiddlewareHandler = async (c, next) => {
   const isLongJson =
@@ -142,8 +145,7 @@ export const limitJson: MiddlewareHandler = async (c, next) => {
     mediaTypeOf(c) === 'application/json' &&
     Number(c.req.header('content-length')) > SHORT_JSON_CHARS;
   if (!isLongJson) return next();
-  // A table's row has a key for each column.
-  const limits = c.req.path.endsWith('/predict') ? { ...REQUEST_LIMITS, keys: REQUEST_LIMITS.values } : REQUEST_LIMITS;
+  const limits = c.req.path.endsWith('/predict') ? ROW_LIMITS : REQUEST_LIMITS;
   // The route reports a body that cannot be read.
   const excess = excessOf([await c.req.text().catch(() => '')], limits);
   if (excess === undefined) return next();

@@ -14,8 +14,6 @@ import { BOOKKEEPING, ignored, only } from './wire.ts';
 
 const MAX_NESTING = 64;
 const MAX_STOPS = 32;
-/** OpenAI allows 128. */
-const MAX_TOOLS = 1_000;
 
 const isShallow = (value: unknown, depth = 0): boolean =>
   typeof value !== 'object' ||
@@ -95,7 +93,7 @@ export const chatSchema = z.strictObject({
     .default([]),
   stream: z.boolean().default(false),
   stream_options: z.object({ include_usage: z.boolean().optional() }).optional(),
-  tools: z.array(toolSchema).max(MAX_TOOLS).default([]),
+  tools: z.array(toolSchema).default([]),
   tool_choice: z
     .enum(['auto', 'none'], 'only "auto" or "none" is supported, since this server cannot force a call')
     .optional(),

@@ -83,8 +83,11 @@ export function parseJson<T>(schema: z.ZodType<T>, body: Buffer): T {
   return parseFields(schema, value, issuesWantedOf(text));
 }
 
-/** A request with a hundred tools has about 10,000 values. OpenAI allows a schema 5,000 properties. */
-const JSON_LIMITS: JsonLimits = { values: 50_000, depth: 64, keys: 5_000 };
+/**
+ * Messages and tool schemas take more than 8 bytes per value, so they reach the limit of bytes first. OpenAI allows a
+ * schema 5,000 properties.
+ */
+const JSON_LIMITS: JsonLimits = { values: MAX_JSON_BYTES / 8, depth: 64, keys: 5_000 };
 
 function requireSmall(texts: readonly string[], param?: string): void {
   const excess = excessOf(texts, JSON_LIMITS);

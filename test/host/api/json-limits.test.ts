@@ -1,6 +1,8 @@
+import { Hono } from 'hono';
 import { expect, it, onTestFinished } from 'vitest';
 import { z } from 'zod';
 import { exampleSchema } from '../../../src/api-schemas/inference.ts';
+import { limitJson } from '../../../src/host/api/guard.ts';
 import { chatSchema } from '../../../src/host/openai/chat-request.ts';
 import { parseJson } from '../../../src/host/openai/wire.ts';
 import { readMessage, signMessage } from '../../../src/market/core/message.ts';
@@ -45,6 +47,31 @@ it('describes one of the thousands of invalid cells in a row, and accepts a vali
   expect(JSON.stringify(exampleSchema.safeParse({ row: keys(5_000, 1) }).error!.issues)).toContain('k0');
   expect(faults()).toBeLessThan(9);
   expect(exampleSchema.parse({ row: keys(5_000, '1') })).toEqual({ row: keys(5_000, '1') });
+});
+
+it("admits a row that fills the body's 256 KiB, and as many keys on no other route", async () => {
+  const body = JSON.stringify({
+    row: Object.fromEntries(Array.from({ length: 26_000 }, (_, i) => [i.toString(36), '1'])),
+  });
+  const headers = { 'content-type': 'application/json', 'content-length': String(body.length) };
+  const app = new Hono().use(limitJson).post('*', (c) => c.text(''));
+  const statusAt = async (at: string) => (await app.request(at, { method: 'POST', headers, body })).status;
+  expect(body.length).toBeLessThan(256 * 1024);
+  expect([await statusAt('/v1/runs/wide/predict'), await statusAt('/v1/jobs')]).toEqual([200, 400]);
+});
+
+it('accepts a chat whose terse tools and calls nearly fill 1 MB, as 0.5.0 did', () => {
+  const parameters = { type: 'object', properties: keys(10, { type: 'string', enum: ['on', 'off'] }) };
+  const tools = Array(1_600).fill({ type: 'function', function: { name: 'f', parameters } });
+  const call = { id: 'c', type: 'function', function: { name: 'f', arguments: JSON.stringify(keys(10, 'on')) } };
+  const turn = [
+    { role: 'assistant', tool_calls: [call] },
+    { role: 'tool', tool_call_id: 'c', content: 'done' },
+  ];
+  const body = Buffer.from(JSON.stringify({ model: 'm', tools, messages: Array(500).fill(turn).flat() }));
+  expect(body.length / 1e6).toBeCloseTo(0.95, 1);
+  const request = parseJson(chatSchema, body);
+  expect([request.tools.length, request.messages.length]).toEqual([1_600, 1_000]);
 });
 
 it("refuses a market's message with thousands of attributes before it validates them", async () => {

@@ -163,10 +163,10 @@ it('refuses what its main thread would have to parse, if it is oversized', async
   const sweep = runFile(4, { sweep: { parameters: { seed: [1, 2], ...parameters } } });
   await expect(alice.ask('POST', '/v1/quotes', { file: sweep })).rejects.toThrow(/^400 .*has 201 keys/);
   const keys = Object.fromEntries(Array.from({ length: 6_000 }, (_, i) => [`k${i}`, '']));
-  const call = { function: { name: 'f', arguments: JSON.stringify({ a: Array(30_000).fill(1) }) } };
+  const call = { function: { name: 'f', arguments: JSON.stringify({ a: Array(70_000).fill(1) }) } };
   for (const [messages, excess] of [
-    [Array(60_000).fill({}), '50000 values'],
-    [[{ role: 'assistant', tool_calls: [call, call] }], '50000 values'],
+    [Array(70_000).fill({}), '125000 values'],
+    [[{ role: 'assistant', tool_calls: [call, call] }], '125000 values'],
     [JSON.parse(`${'['.repeat(100)}${']'.repeat(100)}`), '64 levels'],
     [[keys], '5000 keys'],
   ])

@@ -124,6 +124,18 @@ describe.skipIf(findChromium() === undefined)('the dashboard', () => {
     expect(page.url()).toContain('against=energy');
   });
 
+  it('labels a training loss as such in the list of runs', async () => {
+    await page.route('**/v1/events*', (route) => route.abort());
+    await page.route('**/v1/runs', async (route) => {
+      const [newest, ...others] = await (await route.fetch()).json();
+      await route.fulfill({ json: [{ ...newest, validationLoss: null, trainingLoss: 1.5 }, ...others] });
+    });
+    await show(PAGES['all runs']);
+    const labels = () => page.locator('.numbers > :first-child dt').allTextContents();
+    await expect.poll(labels).toEqual(['Training loss', 'Loss']);
+    await page.unrouteAll();
+  });
+
   it('compares two runs and lists the differences between their run files', async () => {
     await show(PAGES['a comparison']);
     await page.getByRole('rowheader', { name: 'stop.steps' }).waitFor();

@@ -97,7 +97,7 @@
         </div>
         <div class="curve"><Sparkline values={run.losses} /></div>
         <dl class="numbers">
-          <div><dt>Loss</dt><dd>{(run.validationLoss ?? run.trainingLoss)?.toFixed(3) ?? '–'}</dd></div>
+          <div><dt>{run.validationLoss === null && run.trainingLoss !== null ? 'Training loss' : 'Loss'}</dt><dd>{(run.validationLoss ?? run.trainingLoss)?.toFixed(3) ?? '–'}</dd></div>
           <div><dt>Steps</dt><dd>{integer(run.trainedStep ?? run.runStep)}{#if !isOver(run.state) && !isEndless(run.steps)}{' '}<span class="muted">of {integer(run.steps)}</span>{/if}</dd></div>
           <div><dt>{UNITS[run.unit]}</dt><dd>{compact(run.tokens)}</dd></div>
           <div><dt>Energy</dt><dd>{run.energyWh === null ? '–' : watthours(run.energyWh)}</dd>{@render mark(run)}</div>
@@ -195,8 +195,8 @@
   }
   .numbers {
     display: grid;
-    flex: 0 1 33rem;
-    grid-template-columns: 4rem 7rem 5rem 5.5rem 6.5rem;
+    flex: 0 1 34.5rem;
+    grid-template-columns: 5.5rem 7rem 5rem 5.5rem 6.5rem;
     gap: var(--s4);
   }
   .numbers dt {

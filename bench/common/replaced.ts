@@ -6,22 +6,29 @@ import type { BenchOptions } from './sections.ts';
 
 type Bench = (options: BenchOptions) => Promise<boolean>;
 
-/** The race's section, by `BENCH SECTION`. */
-const REPLACED: ReadonlyMap<string, string> = new Map([
-  ['scaling wall-time', 'speedup-lora'],
-  ['scaling tiny-wall-time', 'speedup'],
-  ['torch torchft', 'torchft'],
+/** By `BENCH SECTION`: the race's section, the earlier figure's id, and the ids that replace it. */
+const REPLACED: ReadonlyMap<string, readonly [section: string, earlier: string, current: string]> = new Map([
+  ['scaling wall-time', ['speedup-lora', 'scaling.wall-time.2', 'race.speedup-lora']],
+  ['scaling tiny-wall-time', ['speedup', 'scaling.tiny-wall-time.2', 'race.speedup']],
+  [
+    'torch torchft',
+    [
+      'torchft',
+      'torch.torchft.*.loss-over-torchft',
+      'race.pretraining.heliotrope.loss and race.pretraining.torchft.loss',
+    ],
+  ],
 ]);
 
 /** Runs a benchmark, and the race for those of the selected sections that it has replaced. */
 export async function runWithRace(name: string, bench: Bench, race: Bench, options: BenchOptions): Promise<boolean> {
   const { only, json } = options;
   const own = only.filter((part) => !REPLACED.has(`${name} ${part}`));
-  const raced = only.flatMap((part) => REPLACED.get(`${name} ${part}`) ?? []);
+  const replaced = only.map((part) => REPLACED.get(`${name} ${part}`)).filter((each) => each !== undefined);
+  const raced = replaced.map(([section]) => section);
   if (raced.length === 0) return bench(options);
-  console.error(
-    `The race measures this, under its own figure ids: npm run bench race -- --only ${raced.join(' --only ')}`,
-  );
+  for (const [, earlier, current] of replaced) console.error(`${earlier} is replaced by ${current}.`);
+  console.error(`The race measures this by another method: npm run bench race -- --only ${raced.join(' --only ')}`);
   if (own.length === 0) return race({ ...options, only: raced });
   if (!(await bench({ ...options, only: own }))) return false;
   const read = (file: string): { readonly figures: readonly Figure[] } => JSON.parse(readFileSync(file, 'utf8'));

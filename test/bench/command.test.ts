@@ -30,6 +30,7 @@ it('runs the race for a section that it has replaced', () => {
   // The invalid count stops the race before it measures anything.
   const args = [path.join(BENCH, 'main.ts'), 'scaling', '--only', 'wall-time', '--repeats', '0'];
   const { stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
+  expect(stderr).toContain('scaling.wall-time.2 is replaced by race.speedup-lora.');
   expect(stderr).toMatch(/npm run bench race -- --only speedup-lora\n--repeats takes a count/);
 });
 

@@ -176,10 +176,13 @@ def refusals() -> None:
 
 def averaging(model: nn.Module, ids: torch.Tensor, group: Any = None) -> Callable[[], torch.Tensor]:
     def backward() -> torch.Tensor:
-        loss = step_of(model, ids)().detach()
-        for tensor in (loss, *(local_tensor(each.grad) for each in model.parameters())):
-            dist.all_reduce(tensor.div_(dist.get_world_size(group)), group=group)
-        return loss
+        loss = loss_of(model(ids), ids)
+        dist.all_reduce(mean := loss.detach() / dist.get_world_size(group), group=group)
+        dist.barrier(group)
+        loss.backward()
+        for gradient in (local_tensor(each.grad) for each in model.parameters()):
+            dist.all_reduce(gradient.div_(dist.get_world_size(group)), group=group)
+        return mean
 
     return backward
 
@@ -190,7 +193,10 @@ def summing(model: nn.Module, ids: torch.Tensor, group: Any = None) -> Callable[
     def backward() -> None:
         own = model(ids)
         dist.all_reduce(total := own.detach().clone(), group=group)
-        loss_of(total + own - own.detach(), ids).backward()
+        loss = loss_of(total + own - own.detach(), ids)
+        # Logging must not hide the sum.
+        dist.all_reduce(loss.detach().clone(), group=group)
+        loss.backward()
 
     return backward
 
@@ -225,9 +231,9 @@ def unequal_starts() -> None:
 
 @layout
 def unequal_starts_with_one_batch_and_a_closure() -> None:
-    """Collectives before the forward pass and after the backward pass are no sign of shards."""
+    """Logging, and collectives before the forward pass or after the backward pass, are no sign of shards."""
     model, lbfgs = Net(seed=dist.get_rank()), partial(torch.optim.LBFGS, lr=0.1, max_iter=2)
-    optimizer = lbfgs(model.parameters())
+    optimizer, methods = lbfgs(model.parameters()), dict(vars(dist.ProcessGroup))
     with hosted(**AVERAGE) as (link, host):
         with heliotrope.join(link, model, optimizer, quiet=True, tokens=lambda: TOKENS):
             dist.broadcast(ids := ids_of(dist.get_rank()), 0)
@@ -237,6 +243,7 @@ def unequal_starts_with_one_batch_and_a_closure() -> None:
                 optimizer.step(lambda: [optimizer.zero_grad(), averaging(model, ids)()][1])
         require_result(host, model, TOKENS)
     require_like_one_process(model, 1, lbfgs)
+    assert dict(vars(dist.ProcessGroup)) == methods
 
 
 @layout

@@ -6,7 +6,7 @@ then decides:
 - Replicas with their own batches compute different gradients, and average them. Experts and pipeline stages
   do not average theirs.
 - Replicas with one batch compute equal gradients, each on its own. Equal tensor-parallel shards compute equal
-  gradients too, but need a collective between the start of the forward pass and their first gradient.
+  gradients too, but exchange activations between the start of the forward pass and their first gradient.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from typing import Any
 
 import numpy as np
 import torch
-import torch.distributed as dist
 from torch import nn
 from torch.utils.hooks import RemovableHandle
 
 from heliotrope.torch.forward_hooks import before_forward
 from heliotrope.torch.model_state import ModelState
 from heliotrope.torch.parameters import local_tensor, plain_name
+from heliotrope.torch.partners import Partners
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.replicas import not_replicas, sketch_of
 from heliotrope.torch.stored import stored
@@ -55,8 +55,8 @@ class UnequalStart:
         self._hooks: list[RemovableHandle] = []
         self._hooked: set[int] = set()
         self._has_begun = False
-        self._counts = self._collective_counts() if self._watched else {}
-        # The ranks that took part in a collective with this one before its first gradient.
+        self._traffic = Partners(ranks.group) if self._watched else None
+        # The ranks that may have exchanged activations with this one before its first gradient.
         self._partners: set[int] = set()
         for name, parameter in self._trained.items():
             self._watch(name, parameter)
@@ -95,6 +95,8 @@ class UnequalStart:
         self.is_proven = True
 
     def close(self) -> None:
+        if self._traffic is not None:
+            self._traffic.close()
         while self._hooks:
             self._hooks.pop().remove()
 
@@ -110,8 +112,9 @@ class UnequalStart:
     def _entering(self, path: str, module: nn.Module, *_: object) -> None:
         if torch.compiler.is_compiling():
             return
-        if not self._has_begun:
-            self._has_begun, self._counts = True, self._collective_counts()
+        if self._traffic is not None and not self._has_begun:
+            self._has_begun = True
+            self._traffic.restart()
         # FSDP2 computes with gathered parameters, which a module has only during its own pass.
         for name, parameter in module.named_parameters(path, recurse=False):
             self._watch(plain_name(name), parameter)
@@ -122,29 +125,14 @@ class UnequalStart:
             self._hooks.append(parameter.register_hook(partial(self._see, name)))
 
     def _see(self, name: str, gradient: torch.Tensor) -> None:
-        if not self._computed:
-            used = (
-                each for each, count in self._collective_counts().items() if count != self._counts.get(each)
-            )
-            self._partners = {rank for group in used for rank in dist.get_process_group_ranks(group)}
+        if self._traffic is not None and not self._computed:
+            self._partners = self._traffic.ranks()
         self._computed[name] = _sketch(gradient) + self._computed.get(name, 0.0)
 
     def _final(self, name: str) -> np.ndarray:
         """A loop that steps during the backward pass has no gradient left."""
         gradient = self._trained[name].grad
         return _sketch(torch.zeros(1) if gradient is None else gradient).cpu().numpy()
-
-    def _collective_counts(self) -> dict[dist.ProcessGroup, object]:
-        groups = dist.distributed_c10d._world.pg_map
-        return {group: _collective_count(group) for group in groups if group is not self._ranks.group}
-
-
-def _collective_count(group: Any) -> object:
-    """A value that changes with each collective of a group, or with each call if a backend has no counter."""
-    try:
-        return [group._get_backend(device)._get_sequence_number_for_group() for device in group._device_types]
-    except (AttributeError, RuntimeError):
-        return object()
 
 
 def _sketch(gradient: torch.Tensor) -> torch.Tensor:

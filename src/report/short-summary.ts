@@ -260,6 +260,7 @@ function warningsOf(s: Summary): readonly string[] {
     ...divergenceLines(s),
     ...(s.status === 'finished' && s.work?.isShort === true ? [shortfallText(s.work)] : []),
     ...(s.privacyNotes ?? []),
+    ...(s.sitesWarning === undefined ? [] : [s.sitesWarning]),
     ...(s.isLossUnconfirmed && s.lossNotice !== undefined ? [s.lossNotice] : []),
     ...(suspensions.length > MAX_LISTED_FAULTS
       ? [`${count(suspensions.length, 'island')} were suspended.`]

@@ -101,6 +101,7 @@ export function reportLines(s: Summary, folder: string, colorful: boolean, sampl
     }),
     ...(s.adapterMerge === undefined ? [] : [fact('saved model', mergeText(s.adapterMerge))]),
     ...(s.lossNotice === undefined ? [] : [fact('note', sanitized(s.lossNotice, MAX_QUOTED_CHARS))]),
+    ...(s.sitesWarning === undefined ? [] : [fact('warning', sanitized(s.sitesWarning, MAX_QUOTED_CHARS))]),
     ...(s.metrics === undefined ? [] : metricFacts(s.metrics)).map(([label, text]) => fact(label, text)),
     ...(s.metricsNotice === undefined ? [] : [fact('warning', sanitized(s.metricsNotice))]),
     ...(s.tasks ?? []).map((score, i) =>

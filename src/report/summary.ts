@@ -74,6 +74,8 @@ export interface Summary {
   readonly sources?: readonly SourceResult[];
   /** Set if a figure is not that of the base, or of the saved files: how it was measured instead. */
   readonly lossNotice?: string;
+  /** Set if most sites of a federation measure a far higher loss than on an earlier model: who, and where that model is. */
+  readonly sitesWarning?: string;
   /** Set if the adapter was trained on a quantized base. */
   readonly adapterMerge?: AdapterMerge;
   /** Set when the run's data stayed at its sites. */

@@ -37,6 +37,7 @@ const summarySchema = z.object({
   validationLoss: z.object({ before: known.optional(), after: known }),
   isLossUnconfirmed: z.literal(true).optional().catch(undefined),
   lossNotice: z.string().optional().catch(undefined),
+  sitesWarning: z.string().optional().catch(undefined),
   adapterMerge: z
     .object({
       quantization: z.enum(['int8', 'rotated-int8', 'nf4']),

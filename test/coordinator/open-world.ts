@@ -104,6 +104,8 @@ export class OpenWorld {
   readonly records: (RunRecord & { readonly second: number })[] = [];
   /** What each refused island was told. */
   readonly refusals = new Map<string, string>();
+  /** The effects with which a host keeps its best model. */
+  readonly candidates: (Effect & { readonly kind: 'save-candidate' | 'rank-candidate' })[] = [];
   state: RunState;
   second = 0;
   /** Multiplies every merge, as an outer learning rate does. */
@@ -296,7 +298,10 @@ export class OpenWorld {
         const event = { kind: 'unmasked', fragment: 0, session: effect.sum.session, masks: true } as const;
         return void this.#processes[0]!.inbox.push(() => this.take(event));
       }
+      case 'rank-candidate':
+        return void this.candidates.push(effect);
       case 'save-candidate':
+        this.candidates.push(effect);
         return void this.#saved.set(effect.merges, { weights: this.#weights, progress: effect.progress! });
       case 'recover':
         this.#isRecovering = true;

@@ -272,9 +272,7 @@ export function assignBlame(tx: Transition, { suspects, witness, isShared }: Ons
   const remaining = common.length > 0 ? common : suspects;
   // A first spike among proven islands is most likely due to the data, which the rollback skips.
   const isUsual = before === undefined && suspects.every((name) => isProven(tx, name));
-  // Beside a machine that changes its name, only sound sites are suspects every time.
-  const hasRenamed = tx.settings.evaluation.own === true && hasRenamedSuspect(tx, tx.state.merges);
-  const stalls = common.length > 0 && common.length === earlier.size && !hasRenamed ? (before?.stalls ?? 0) + 1 : 0;
+  const stalls = common.length > 0 && common.length === earlier.size ? (before?.stalls ?? 0) + 1 : 0;
   open({ suspects: remaining, benched: isUsual ? [] : likelierHalf(tx, remaining), stalls });
   return 'open';
 }

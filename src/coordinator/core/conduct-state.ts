@@ -36,7 +36,7 @@ export interface Conduct {
   readonly sinceBest?: { readonly merges: number; readonly loss: number; readonly hasGained: boolean };
   /** A site's latest validation loss. */
   readonly lastLoss?: number;
-  /** A site's training loss after a round on the initial model. */
+  /** Its training loss after a round on the initial model. */
   readonly firstTrainingLoss?: number;
 }
 

@@ -16,6 +16,8 @@ export interface ValidatedModel {
   readonly medianLoss: number;
   /** `medianLoss` and `minLoss` are on a federation's index (`site-losses.ts`), and `loss` compares with no other. */
   readonly isIndexed?: true;
+  /** In a federation: the losses of the first sites that have measured it. */
+  readonly siteLosses?: readonly (readonly [string, number])[];
   /** The lowest loss so far, if a later model that is nearly as good takes the place of the best. */
   readonly minLoss?: number | undefined;
   /** It replaces the best model whatever their losses (`setbacks.ts`). */

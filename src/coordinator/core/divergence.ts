@@ -26,6 +26,7 @@ import {
   linkSites,
   noteHarm,
   scaleOf,
+  siteLossesOf,
   type Tally,
   tallySites,
 } from './site-losses.ts';
@@ -49,7 +50,7 @@ import type { Transition } from './transition.ts';
 /** A loss is good within this share of the best, and shows harm beyond twice that share. */
 const CLOSE_SHARE = 0.05;
 /** Within this share of the lowest loss, the later model is kept. A rollback would otherwise undo a whole plateau. */
-const plateauOf = (isIndexed = false): number => (isIndexed ? 0.01 : 0.02);
+const PLATEAU_SHARE = 0.01;
 /** A smaller fall of the loss is a rounding error, and proves no island. */
 const MIN_GAIN_SHARE = 1e-6;
 
@@ -142,7 +143,13 @@ export function judgeValidation(
   const isRuined = isRuinous(tx, loss);
   if (isIndexed) noteHarm(tx, tally);
   if (result !== null) {
-    const model = { merges, runStep, ...result, medianLoss, ...(isIndexed && { isIndexed }) };
+    const model = {
+      merges,
+      runStep,
+      ...result,
+      medianLoss,
+      ...(isIndexed && { isIndexed, siteLosses: siteLossesOf(evaluation) }),
+    };
     // The final model must not displace the one that replaces it if it is damaged.
     const isDue = label !== 'after' && isTolerated(tx, medianLoss, evaluators);
     if (canVouch || isDue) {
@@ -181,7 +188,7 @@ export function judgeValidation(
   change(tx, {
     trainingLoss,
     ...(isOpen && { onset: isBad ? onset : undefined, isWorse: loss > (1 + 2 * CLOSE_SHARE) * lowest }),
-    ...(isIndexed && { isWorse: !isTradeOff && medianLoss > (1 + plateauOf(isIndexed)) * (best?.minLoss ?? lowest) }),
+    ...(isIndexed && { isWorse: !isTradeOff && medianLoss > (1 + PLATEAU_SHARE) * (best?.minLoss ?? lowest) }),
   });
   if (isBad) {
     // If the run has no sound model yet, a later loss would have nothing to be compared with.
@@ -198,7 +205,7 @@ export function judgeValidation(
   const minLoss = standard === undefined || (isIndexed && tally.witness) ? 0 : (standard.minLoss ?? rankOf(standard));
   const mayReplace = tx.settings.keepsBest !== true || best?.merges === merges;
   const isLaterSaved = mayReplace && watchOf(tx).savedMerges === merges && runStep > (bestBefore?.runStep ?? 0);
-  noteSoundModel(tx, runStep, evaluators, isLaterSaved && ranked < (1 + plateauOf(isIndexed)) * minLoss);
+  noteSoundModel(tx, runStep, evaluators, isLaterSaved && ranked < (1 + PLATEAU_SHARE) * minLoss);
   // A loss that is neither good nor high clears nobody.
   if (!canVouch || (!isTradeOff && (isIndexed ? medianLoss : loss) > (1 + CLOSE_SHARE) * lowest))
     endBenching(tx, runStep);
@@ -231,7 +238,7 @@ export const isBetter = (model: ValidatedModel, than: ValidatedModel): boolean =
   model.supersedes === true ||
   (Math.abs(model.medianLoss - than.medianLoss) <= CLOSE_SHARE * than.medianLoss
     ? rankOf(model) <
-      Math.max(model.isIndexed ? than.medianLoss : than.loss, (1 + plateauOf(model.isIndexed)) * (model.minLoss ?? 0))
+      Math.max(model.isIndexed ? than.medianLoss : than.loss, (1 + PLATEAU_SHARE) * (model.minLoss ?? 0))
     : model.medianLoss < than.medianLoss);
 
 /** The lowest loss that a new model must come near. Against an island that is proven or not alone, only a confirmed one. */

@@ -73,25 +73,25 @@ export function beginEvaluation(tx: Transition, label: Evaluation['label'], isEx
 
 /**
  * Validates the model as an island takes over an open run alone. The result is compared with the previous island's, the
- * weights are saved, and a later rise of the loss has only one suspect. Also validates a restored model that only one
+ * weights are saved, and a later rise of the loss has only one suspect. Also validates a restored model that at most one
  * island had measured, so that nobody is blamed for its faults, and that of a federation, whose sites it links.
  */
 export function validateOnTakeover(tx: Transition): void {
   const { evaluation, islands, stopRequested } = tx.state;
-  const { loneIsland, reference, unvalidated } = watchOf(tx);
+  const { first, loneIsland, reference, unvalidated } = watchOf(tx);
   const { own = false } = tx.settings.evaluation;
-  const isUnchecked = isRestored(tx.state) && (own || reference?.witness !== undefined) && loneIsland === undefined;
+  const lacksResults = own || first === undefined || reference?.witness !== undefined;
+  const isUnchecked = isRestored(tx.state) && lacksResults && loneIsland === undefined;
   const isDue = islands.training.size === 1 || (isUnchecked && islands.training.size > 1);
   if (!isDue || evaluation !== null || stopRequested || !blamesIslands(tx)) return;
   // Each validation of private data reveals a little more about them.
   if (tx.settings.divergence === undefined || (own && (tx.settings.divergence.isNoisy || hidesUpdates(tx.settings))))
     return;
-  const training = trainingIslands(tx.state);
-  const island = (own && training.find(({ evaluates }) => evaluates)) || training[0];
-  if (island!.name === loneIsland || !island!.evaluates) return;
-  changeWatch(tx, { loneIsland: island!.name });
-  const { results, minLoss } = conductOf(island!);
-  const isKnown = (own ? minLoss : results) !== undefined && (reference?.witness ?? island!.name) === island!.name;
+  const island = trainingIslands(tx.state).find(({ evaluates }) => evaluates);
+  if (island === undefined || island.name === loneIsland) return;
+  changeWatch(tx, { loneIsland: island.name });
+  const { results, minLoss } = conductOf(island);
+  const isKnown = (own ? minLoss : results) !== undefined && (reference?.witness ?? island.name) === island.name;
   if (!isKnown || isRestored(tx.state) || (unvalidated?.size ?? 0) > 0) beginEvaluation(tx, 'during', true);
 }
 

@@ -12,6 +12,7 @@ import {
   changeConduct,
   changeWatch,
   conductOf,
+  hidesUpdates,
   isProven,
   mayBeRenamed,
   strike,
@@ -48,6 +49,8 @@ const DECAYED_SHARE = 0.99;
 const LONE_LOSS_FACTORS = { assigned: 3, other: 30 };
 /** A training loss above this multiple of the others' supports other evidence. */
 const HIGHER_LOSS_FACTOR = 1.25;
+/** Harder data explain this multiple of another site's loss. Training that inflates a norm by 1 / IDLE_SHARE exceeds it. */
+const SITE_LOSS_FACTOR = 100;
 /** An island has not learned its own data if its loss is above this share of the initial model's. */
 const UNTRAINED_SHARE = 0.9;
 /** Training harms the model if its loss is this multiple of the loss before. */
@@ -96,7 +99,7 @@ export function screenUpdates(tx: Transition, index: number, stage: Pulling): Pu
   const losses = updates.flatMap(({ island, loss }) =>
     loss === undefined || faults.has(island) ? [] : [{ island, loss }],
   );
-  if (comparesSites(tx) && runStepOf(tx.state) === 0)
+  if (!hidesUpdates(tx.settings) && runStepOf(tx.state) === 0)
     for (const { island, loss } of losses) changeConduct(tx, island, { firstTrainingLoss: loss });
   // This change also makes the server log the progress reports that a replay needs.
   changeWatch(tx, { losses: [...recentLosses(tx), ...losses.slice(0, MAX_PEERS)].slice(-MAX_LOSSES) });
@@ -236,7 +239,8 @@ function normRatio({ length, steps }: Peer, others: readonly Peer[], norm: 'leng
 
 /** Of two islands, the one with the smaller norm may be at fault, so a larger one needs further evidence. */
 function isOutvoted(tx: Transition, update: Peer, others: readonly Peer[]): boolean {
-  if (others.length >= 2 || hasHigherLoss(update, others)) return true;
+  const mayBeIdle = tx.settings.evaluation.own === true && IDLE_SHARE * normRatio(update, others, 'peak') > 1;
+  if (others.length >= 2 || hasHigherLoss(update, others, mayBeIdle ? SITE_LOSS_FACTOR : undefined)) return true;
   // A loss that fell in the first round is the other's own progress, so its small norm is no fault. A strike carries
   // that evidence forward.
   const { loss = Number.POSITIVE_INFINITY } = others[0] ?? {};

@@ -3,7 +3,6 @@ import { FALSE_FACTOR, withdrawResults } from './confirmation.ts';
 import type { ValidatedModel } from './divergence-state.ts';
 import { MAX_LOSS } from './evaluation-answers.ts';
 import type { Evaluation } from './evaluation-state.ts';
-import { followsFault } from './probation.ts';
 import { isRestored } from './rollback.ts';
 import { allIslands } from './roster.ts';
 import { isRuinous, OVERFIT_FACTOR } from './spikes.ts';
@@ -36,7 +35,7 @@ const HARM_FACTOR = 1.1;
 /** A site gains from a model below this share of its loss. */
 const GAIN_SHARE = 0.95;
 /** A smaller rise of a site's loss may be that of a few examples, however large its factor. */
-const MIN_RISE = 0.1;
+export const MIN_RISE = 0.1;
 const MIN_LOSS = 1e-9;
 
 /** Under site-level differential privacy, the state holds no site's loss. */
@@ -72,6 +71,25 @@ function siteResults({ parts, overflowed = [] }: Evaluation) {
     ...scored.map(({ island, lossSum, tokens }) => ({ island, tokens, loss: Math.max(MIN_LOSS, lossSum / tokens) })),
     ...overflowed.map((island) => ({ island, tokens: 0, loss: MAX_LOSS })),
   ];
+}
+
+/** Limits the state of a run with very many sites. */
+const MAX_SITE_LOSSES = 32;
+
+export const siteLossesOf = (evaluation: Evaluation): NonNullable<ValidatedModel['siteLosses']> =>
+  siteResults(evaluation)
+    .slice(0, MAX_SITE_LOSSES)
+    .map(({ island, loss }) => [island, loss]);
+
+/**
+ * Whether a model makes an earlier one obsolete: half of that one's sites find it as good, or as many others have taken
+ * their place. The index cannot tell, because one site with a high loss can outweigh all others.
+ */
+export function outdates({ siteLosses = [] }: ValidatedModel, { siteLosses: earlier = [] }: ValidatedModel): boolean {
+  const losses = new Map(siteLosses);
+  if (!earlier.some(([site]) => losses.has(site))) return losses.size >= earlier.length;
+  const content = earlier.filter(([site, loss]) => (losses.get(site) ?? MAX_LOSS) <= loss);
+  return 2 * content.length >= earlier.length;
 }
 
 /**
@@ -141,22 +159,21 @@ export function tallySites(tx: Transition, evaluation: Evaluation, lastIndex = M
 }
 
 /**
- * A site that has not measured `standard` may have gained before its first result since. It agrees only if no later
- * result was lower, and either its loss has clearly risen too, or it has joined after the rise or after a fault.
+ * A site that has not measured `standard` may have gained before its first result since. It agrees only if it has
+ * joined after the rise, or if its loss has risen from that result, and was never lower.
  */
 function isWorseForAll(tx: Transition, evaluation: Evaluation, standard: ValidatedModel): boolean {
-  const { harmedIslands = Number.POSITIVE_INFINITY } = watchOf(tx);
+  const { best, harmedIslands = Number.POSITIVE_INFINITY } = watchOf(tx);
   const results = siteResults(evaluation);
   const hasMeasured = (island: string): boolean => conductOf(tx.islandOf(island)).link?.merges === standard.merges;
   const agrees = ({ island, loss }: (typeof results)[number]): boolean => {
     const { link, sinceBest, joinIndex } = conductOf(tx.islandOf(island));
     if (hasMeasured(island)) return loss / link!.scale > WORSE_FACTOR * (standard.minLoss ?? standard.medianLoss);
-    if (sinceBest === undefined || sinceBest.hasGained) return false;
-    return loss > HARM_FACTOR * sinceBest.loss || joinIndex >= harmedIslands || followsFault(tx, tx.islandOf(island));
+    return joinIndex >= harmedIslands || (sinceBest?.hasGained === false && loss > WORSE_FACTOR * sinceBest.loss);
   };
   // One site's word does not cover those that have trained and left.
-  const isComplete =
-    results.length > 1 || suspectsAt(tx, evaluation.merges).every((name) => name === results[0]!.island);
+  const isAlone = suspectsAt(tx, evaluation.merges).every((name) => name === results[0]!.island);
+  const isComplete = results.length > 1 || (isAlone && standard === best);
   return isComplete && results.some(({ island }) => hasMeasured(island)) && results.every(agrees);
 }
 
@@ -214,8 +231,7 @@ export function linkSites(tx: Transition, evaluation: Evaluation, isStart = fals
 export function doubtBest(tx: Transition, { standard, voters }: Tally, merges: number): void {
   const { best } = watchOf(tx);
   if (best?.witness === undefined || standard === best) return;
-  const suspects = suspectsAt(tx, merges);
-  if (!suspects.includes(best.witness) && suspects.some((name) => !voters.includes(name))) return;
+  if (suspectsAt(tx, merges).some((name) => name !== best.witness && !voters.includes(name))) return;
   withdrawResults(tx, best.witness, true);
   changeWatch(tx, { best: standard });
 }

@@ -98,7 +98,12 @@ export function returnedFromSpike(settings: RunSettings, state: RunState, point:
   }
   if (watch.blame === 'unchecked')
     return withVerdict(
-      returnedTo(settings, state, point, 'its first site could not validate, so nothing shows that the model is sound'),
+      returnedTo(
+        settings,
+        state,
+        point,
+        'its first island could not validate, so nothing shows that the model is sound',
+      ),
     );
   if (watch.blame === 'hidden')
     return withVerdict(returnedTo(settings, state, point, `${spike}, and the secure sum hides which site caused it`));

@@ -48,6 +48,8 @@ export type Confirmation =
 
 /** Checks a completed validation. If it counts, it becomes the reference for the next, without the answers found false. */
 export function confirmValidation(tx: Transition, given: Evaluation): Confirmation {
+  const restart = checkUnvalidatedStart(tx, given);
+  if (restart !== undefined) return restart;
   if (!checksValidations(tx)) return checkFirstSite(tx, given);
   const { evaluation, dissenters } = settleDisputes(tx, given);
   const finite = combineSources(tx.settings.mixture, evaluation.parts)?.loss;
@@ -92,34 +94,45 @@ export function confirmValidation(tx: Transition, given: Evaluation): Confirmati
   return { evaluation, witness };
 }
 
+const mayRestart = (tx: Transition): boolean =>
+  tx.settings.divergence?.maxRollbacks !== undefined &&
+  !hidesUpdates(tx.settings) &&
+  (watchOf(tx).confirmed?.runStep ?? 0) === 0 &&
+  !hasProven(tx);
+
 /**
- * A federation that one site has begun returns to the initial model, for later sites to measure, if that site's training
- * loss discredits its work: it shows no learning and the site cannot validate, or it has always been far above the site's
- * result for the initial model, as the other sites' results are.
+ * A federation or public run returns to the initial model, for later islands to measure, if its first island cannot
+ * validate, and that island's training loss shows no learning.
+ */
+function checkUnvalidatedStart(tx: Transition, evaluation: Evaluation): Confirmation | undefined {
+  const { open, divergence } = tx.settings;
+  const applies = comparesSites(tx) || open?.expectsOthers === true;
+  if (watchOf(tx).first !== undefined || !applies || !mayRestart(tx)) return undefined;
+  // With DP-SGD, repeated steps spend privacy budget.
+  if (divergence!.isNoisy || (tx.state.rollbacks?.length ?? 0) >= Math.max(1, divergence!.maxRollbacks!))
+    return undefined;
+  const islands = suspectsAt(tx, evaluation.merges).map((name) => tx.islandOf(name));
+  const [oldest] = islands.toSorted((a, b) => conductOf(a).joinIndex - conductOf(b).joinIndex);
+  if (oldest?.evaluates !== false || !hasFailedToLearn(tx, oldest, lossWithout(evaluation, oldest.name)))
+    return undefined;
+  changeWatch(tx, { diverged: { runStep: evaluation.runStep, loss: null }, isFatal: true, blame: 'unchecked' });
+  return { objection: `the model holds updates of ${oldest.name} that no validation has checked` };
+}
+
+/**
+ * A federation that one site has begun returns to the initial model if that site's training loss has always been far
+ * above its result for the initial model, as the other sites' results are.
  */
 function checkFirstSite(tx: Transition, evaluation: Evaluation): Confirmation {
-  const { first, best, confirmed } = watchOf(tx);
-  const canUndo = tx.settings.divergence?.maxRollbacks !== undefined && !hidesUpdates(tx.settings);
-  if (!comparesSites(tx) || !canUndo || (confirmed?.runStep ?? 0) > 0 || hasProven(tx)) return { evaluation };
-  const { merges, runStep } = evaluation;
-  const trainingLossesOf = (site: Island) =>
-    [conductOf(site).firstTrainingLoss ?? 0, trainingLossOf(site) ?? 0] as const;
-  if (first === undefined) {
-    const sites = suspectsAt(tx, merges).map((name) => tx.islandOf(name));
-    const [oldest] = sites.toSorted((a, b) => conductOf(a).joinIndex - conductOf(b).joinIndex);
-    // With DP-SGD, repeated steps spend privacy budget.
-    const { maxRollbacks = 0, isNoisy } = tx.settings.divergence!;
-    const mayRestart = (tx.state.rollbacks?.length ?? 0) < Math.max(1, maxRollbacks) && !isNoisy;
-    if (!mayRestart || oldest?.evaluates !== false) return { evaluation };
-    if (!hasFailedToLearn(tx, oldest, lossWithout(evaluation, oldest.name))) return { evaluation };
-    changeWatch(tx, { diverged: { runStep, loss: null }, isFatal: true, blame: 'unchecked' });
-    return { objection: `the model holds updates of ${oldest!.name} that no validation has checked` };
-  }
+  const { first, best } = watchOf(tx);
+  if (first === undefined || !comparesSites(tx) || !mayRestart(tx)) return { evaluation };
   const witness = first.runStep === 0 ? best?.witness : undefined;
   if (witness === undefined) return { evaluation };
   const loss = first.medianLoss * (scaleOf(tx, witness) ?? 1);
-  const claimed = { merges: 0, witness, loss, trainingLoss: Math.min(...trainingLossesOf(tx.islandOf(witness))) };
-  const result = { merges, loss: lossWithout(evaluation, witness) };
+  const site = tx.islandOf(witness);
+  const trainingLoss = Math.min(conductOf(site).firstTrainingLoss ?? 0, trainingLossOf(site) ?? 0);
+  const claimed = { merges: 0, witness, loss, trainingLoss };
+  const result = { merges: evaluation.merges, loss: lossWithout(evaluation, witness) };
   // An easier site's loss on the same ruined model may be much lower.
   if (!refutesFirstIsland(tx, result, claimed, FALSE_FACTOR)) return { evaluation };
   withdrawResults(tx, witness);
@@ -129,8 +142,8 @@ function checkFirstSite(tx: Transition, evaluation: Evaluation): Confirmation {
 }
 
 /**
- * Whether a site's training loss has doubled. A fine-tuning loss may hardly fall, but one that is implausibly high, as a
- * later site's result is too, must.
+ * Whether an island's training loss has doubled. A fine-tuning loss may hardly fall, but one that is implausibly high, as a
+ * later island's result is too, must.
  */
 function hasFailedToLearn(tx: Transition, site: Island, laterLoss: number): boolean {
   const recent = (watchOf(tx).losses ?? []).flatMap(({ island, loss }) => (island === site.name ? loss : []));

@@ -80,6 +80,8 @@ export interface Pins {
   readonly best: { readonly model: ValidatedModel & Resumable; readonly blobs: Snapshot['blobs'] };
   /** The best model from before the results of one island alone, in case those prove false. */
   readonly confirmed: Pins['best'];
+  /** A federation's former best model, while most of its sites prefer it (`run/lifecycle/earlier-model.ts`). */
+  readonly earlier: Pins['best'];
   readonly candidate: {
     readonly model: Pick<ValidatedModel, 'merges'> & Resumable;
     readonly blobs: Snapshot['blobs'];

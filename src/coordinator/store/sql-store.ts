@@ -51,7 +51,7 @@ const RESTORE = 'restore:';
 const IS_RESTORE_POINT = `id LIKE '${RESTORE}%'`;
 
 /** Pins and restore points are uncommitted checkpoint rows, which no release resumes from. They hold no events. */
-const NOT_PINNED = `id NOT IN ('best', 'confirmed', 'candidate', 'optimizer', 'stream') AND NOT ${IS_RESTORE_POINT}`;
+const NOT_PINNED = `id NOT IN ('best', 'confirmed', 'earlier', 'candidate', 'optimizer', 'stream') AND NOT ${IS_RESTORE_POINT}`;
 
 /** A {@link RunStore} on SQLite or PostgreSQL. Events are batched, so that many share one transaction and one fsync. */
 export class SqlRunStore implements RunStore {

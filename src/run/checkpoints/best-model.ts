@@ -4,7 +4,7 @@ import { isBetter, staysAsFallback } from '../../coordinator/core/divergence.ts'
 import type { ValidatedModel } from '../../coordinator/core/divergence-state.ts';
 import { endsDamaged } from '../../coordinator/core/final-model.ts';
 import { isDiscarded, type TrainingProgress } from '../../coordinator/core/rollback.ts';
-import { lossBeside } from '../../coordinator/core/site-losses.ts';
+import { lossBeside, outdates } from '../../coordinator/core/site-losses.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { Pins, RunStore, Snapshot } from '../../coordinator/store/run-store.ts';
@@ -20,7 +20,9 @@ import { type Checkpointed, readModel, readModelToDisk, saveParameters } from '.
 export interface KeptModel {
   readonly parameters: ParameterArrays;
   /** Set if they are those of an earlier validation, because the run diverged, ends damaged or keeps its best model. */
-  readonly validated?: Pick<ValidatedModel, 'runStep' | 'loss' | 'accuracy' | 'sourceLosses' | 'witness'> | undefined;
+  readonly validated?:
+    | Pick<ValidatedModel, 'runStep' | 'loss' | 'accuracy' | 'sourceLosses' | 'witness' | 'siteLosses'>
+    | undefined;
   /** The host's own result for them, if it had to confirm an island's. */
   readonly measured?: Pick<Measured, 'loss' | 'accuracy' | 'sourceLosses'>;
 }
@@ -73,6 +75,7 @@ export class BestModel {
     if (best === undefined || isBetter(model, best.model)) {
       if (best !== undefined && staysAsFallback(best.model, model))
         await this.#delete(await this.#store.pin('confirmed', best));
+      if (best !== undefined && model.isIndexed) await this.#keepEarlier(best, model);
       await this.#delete(await this.#store.pin('best', { ...candidate, model: { ...candidate.model, ...model } }));
       if (best?.model.witness !== undefined && model.witness === undefined)
         await this.#delete(await this.#store.pin('confirmed', undefined));
@@ -117,6 +120,12 @@ export class BestModel {
     };
   }
 
+  async #keepEarlier(best: Pins['best'], next: ValidatedModel): Promise<void> {
+    const pinned = await this.#store.pinned('earlier');
+    const kept = [pinned, best].find((each) => each !== undefined && !outdates(next, each.model));
+    if (kept !== pinned) await this.#delete(await this.#store.pin('earlier', kept));
+  }
+
   async #delete(unreferenced: readonly string[]): Promise<void> {
     await deleteBlobs(this.#blobs, unreferenced);
   }
@@ -132,7 +141,7 @@ async function firstPinned(
   return confirmed !== undefined && counts(confirmed.model) ? confirmed : undefined;
 }
 
-const isSound = (state: RunState, model: ValidatedModel): boolean =>
+export const isSound = (state: RunState, model: ValidatedModel): boolean =>
   !isRefuted(model, state.divergence?.refuted) && !isDiscarded(state, model.merges);
 
 /** The best saved model whose validation other islands have not refuted. */

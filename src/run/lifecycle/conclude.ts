@@ -45,6 +45,7 @@ const SLOW_OUTPUT_PARAMETERS = 50e6;
  * Writes a run's outputs: the model, summary, model card and report.
  * @param closeStore called after the slow outputs, since open pages read the store until then and the report needs it
  * @param signal cancels the host's validation and task scoring
+ * @param compareWithEarlier returns the summary's `sitesWarning`
  */
 export async function conclude(
   { prepared, folder }: OpenedRun,
@@ -55,6 +56,7 @@ export async function conclude(
   say: (sentence: string) => void,
   closeStore: (summary: Summary) => Promise<void> = async () => {},
   signal?: AbortSignal,
+  compareWithEarlier: () => Promise<string | undefined> = async () => undefined,
 ): Promise<Summary> {
   const kept = 'parameters' in trained ? trained : { parameters: trained };
   const parameters = withTrained(prepared, kept.parameters);
@@ -90,6 +92,7 @@ export async function conclude(
   const weightsSha256 = await tryOptionalOutput("the model's checksums", say, () => weightChecksums(folder, checksums));
   const samples = await tryOptionalOutput('the text samples', say, () => sampling);
   const validation = await tryOptionalOutput('the lowest validation loss', say, () => readValidation(folder, say));
+  const sitesWarning = await tryOptionalOutput('the comparison with earlier models', say, compareWithEarlier);
   const simulation = simulationOf({ folder });
   // Summarized first, so that the run's time and energy exclude scoring.
   const totals = summarize(prepared, server, ending, samples ?? null, costs.now(), validation ?? []);
@@ -114,6 +117,7 @@ export async function conclude(
     )),
     ...metrics,
     ...unmerged,
+    ...(sitesWarning === undefined ? {} : { sitesWarning }),
     ...(weightsSha256 === undefined ? {} : { weightsSha256 }),
     ...(title === undefined ? {} : { title }),
     ...(tasks === undefined ? {} : { tasks }),

@@ -2,6 +2,7 @@
 
 import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
 import type { Ending, RunServer } from '../../coordinator/run-server.ts';
+import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
 import type { Summary } from '../../report/summary.ts';
 import type { OpenRlTask } from '../../rl/task.ts';
@@ -20,6 +21,7 @@ import type { Verification } from '../verification/start-verification.ts';
 import { conclude } from './conclude.ts';
 import { confirmingModel, measureCandidate } from './confirmed-loss.ts';
 import type { CostCounter } from './costs.ts';
+import { writeEarlierModel } from './earlier-model.ts';
 import type { Journal } from './journal.ts';
 import type { OpenedRun } from './open-run.ts';
 
@@ -28,6 +30,7 @@ export interface SessionResources {
   readonly opened: OpenedRun;
   readonly server: RunServer;
   readonly store: RunStore;
+  readonly blobs: BlobStore;
   readonly costs: CostCounter;
   readonly checkpoints: Checkpoints;
   readonly offered: OfferedCheckpoints;
@@ -81,6 +84,7 @@ export async function runUntilEnded(
         await store.close();
       },
       skipScoring,
+      () => writeEarlierModel(opened, parts, server.state, kept, parts.say),
     );
     if (opened.prepared.job.data.private)
       await tryOptionalOutput('the list of sites that may download the result', parts.say, () =>

@@ -259,6 +259,11 @@ describe('a federation whose sites have unequal losses', () => {
     ['a hard first site that hides its damage', 2024, 'a high rate and plausible validations', unequalSites(2024)],
     ['sites that join after the damage has begun', 2026, 'reversed updates', unequalSites(2026)],
     ['a suspect that trains the last merges', 2048, 'reversed updates', unequalSites(2048)],
+    ['a site that has only measured an older best model', 3201, 'reversed updates', unequalSites(3201)],
+    ['a site that joins for the last merges', 3221, 'reversed updates', unequalSites(3221)],
+    ['a sound site that joins during a slow rise', 58, 'reversed updates', unequalSites(58)],
+    ['an idle first site with easier data', 3264, 'empty updates', unequalSites(3264)],
+    ['nights whose damage a sound site is the first to measure', 3266, 'files of its own', unequalSites(3266)],
     ['`checkpoints.keepBest`', 4, 'corrupt uploads', { ...unequalSites(4), keepsBest: true }],
   ])('leaves no gap with %s', (_, seed, kind, sites) => expectNoGap(seed, sites, [kind]));
 
@@ -268,8 +273,18 @@ describe('a federation whose sites have unequal losses', () => {
     expect(world.result.trueLoss).toBeLessThan(1.03);
   });
 
-  it.each([2005, 2008, 2030])('delivers the last model if sound sites take turns (seed %i)', (seed) => {
-    const world = randomRun(seed, undefined, { ...unequalSites(seed), spread: [0.2, 0.5, 1][seed % 3]! });
+  it('delivers the best model if later sites inherit damage from which none gains', () => {
+    const world = randomRun(3268, FAULTS['reversed updates'], unequalSites(3268));
+    expect(world.result.trueLoss).toBeLessThan(0.7 * world.trueLoss);
+  });
+
+  it.each([
+    [2005, 0.5],
+    [2008, 0.5],
+    [2030, 1],
+    [2124, 1],
+  ])('delivers the last model if sound sites take turns (seed %i)', (seed, spread) => {
+    const world = randomRun(seed, undefined, { ...unequalSites(seed), spread });
     expect(endsDamaged(world.state)).toBe(false);
   });
 
@@ -326,6 +341,15 @@ it.each([
   expect(recordsOf(world, 'island').some(({ island }) => island.startsWith('faulty-'))).toBe(true);
   expect(world.suspended.filter((name) => name.startsWith('honest'))).toEqual([]);
   expect(world.result.trueLoss / randomRun(seed, undefined).result.trueLoss).toBeLessThan(1.02);
+});
+
+it.each([
+  ['a first own loop that cannot validate', 'a high rate and no validation', 4003],
+  ['damage that grows slowly', 'files of its own', 105],
+  ['noise that comes and goes', 'noisy updates', 112],
+])('leaves no gap on shared data with %s', (_, kind, seed) => {
+  const [world, sound] = [randomRun(seed, ALL_FAULTS[kind]), randomRun(seed, undefined)];
+  expect(world.result.trueLoss / sound.result.trueLoss).toBeLessThan(1.02);
 });
 
 describe('a machine that fails every night under new names cannot hold at its best model', () => {

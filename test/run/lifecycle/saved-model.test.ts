@@ -1,4 +1,5 @@
-import { rmSync } from 'node:fs';
+import { existsSync, readFileSync, rmSync } from 'node:fs';
+import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import type { RunState } from '../../../src/coordinator/core/state.ts';
 import type { Pins } from '../../../src/coordinator/store/run-store.ts';
@@ -12,9 +13,10 @@ import {
   measureCandidate,
   withConfirmedLoss,
 } from '../../../src/run/lifecycle/confirmed-loss.ts';
+import { writeEarlierModel } from '../../../src/run/lifecycle/earlier-model.ts';
 import { openRun, releaseRun } from '../../../src/run/lifecycle/open-run.ts';
 import { initialParameters } from '../../../src/run/prepare/parameters.ts';
-import { OpenWorld, openSettings } from '../../coordinator/open-world.ts';
+import { INNER_STEPS, OpenWorld, openSettings } from '../../coordinator/open-world.ts';
 import { scratch } from '../../e2e/command.ts';
 import { lightRun } from '../../e2e/light-run.ts';
 import { preparedIn } from '../checkpoints/stored-checkpoint.ts';
@@ -114,6 +116,62 @@ describe.each([
     const kept = await resultWith(cannot, false);
     const summary = await withConfirmedLoss(summaryOf({ before: 5, after: best!.loss }), alone, kept, cannot);
     expect([kept.validated, summary.validationLoss.after, summary.isLossUnconfirmed]).toEqual([best, null, true]);
+  });
+});
+
+describe('a federation that a third site joins late', () => {
+  /** Every weight of a saved model is its merge count. */
+  async function conclude(spread: number) {
+    const settings = openSettings(true, 800, { evaluation: { everyMerges: 1, parts: 1, own: true } });
+    const world = new OpenWorld(settings, [
+      ...['ada', 'ben'].map((name) => ({ name, stepsPerS: 10, isThere: () => true })),
+      { name: 'odd', stepsPerS: 10, isThere: (second) => second >= 30, site: { spread, floor: 1, gradient: 1 } },
+    ]).run();
+    const run = await preparedIn();
+    const { fragments } = run.prepared;
+    const pins: Partial<Pins> = {};
+    const store = {
+      pinned: async <Name extends keyof Pins>(name: Name) => pins[name],
+      pin: async <Name extends keyof Pins>(name: Name, pin: Pins[Name] | undefined) => {
+        Object.assign(pins, { [name]: pin });
+        return [];
+      },
+    };
+    let merges = 0;
+    const bestModel = new BestModel(store, run.blobs, {
+      fragments,
+      steps: async () => fragments.map(() => 0),
+      elements: async (part, fragment) =>
+        part === 'parameters' ? fragments[fragment]!.tensors.reduce((sum, each) => sum + each.elements, 0) : 0,
+      read: async (_part, _fragment, begin, end) => new Float32Array(end - begin).fill(merges),
+    });
+    for (const effect of world.candidates) {
+      if (effect.kind === 'rank-candidate') await bestModel.rankCandidate(effect.model);
+      else {
+        merges = effect.merges;
+        await bestModel.saveCandidate(merges, effect.progress);
+      }
+    }
+    const kept = await bestModel.result(run.prepared, world.state);
+    const warning = await writeEarlierModel(run, { store, blobs: run.blobs }, world.state, kept, () => {});
+    return { world, kept, warning, weights: path.join(run.folder, 'earlier-model', 'model.safetensors') };
+  }
+
+  it('names that site and saves an earlier model, if the others are far worse off', async () => {
+    const { world, kept, warning, weights } = await conclude(2);
+    expect([world.suspended, kept, world.trueLoss > 2]).toEqual([[], undefined, true]);
+    const bytes = readFileSync(weights);
+    const runStep = INNER_STEPS * bytes.readFloatLE(bytes.length - 4);
+    expect(warning).toContain(`at ada, ben. The data at odd may be wrong or unusual. The model of step ${runStep} is`);
+    const validations = world.records.filter((record) => record.kind === 'evaluation');
+    const { sites } = validations.find((each) => each.runStep === runStep)!;
+    // The quadratic's lowest loss is 1.
+    expect(sites!.find(({ island }) => island === 'ada')!.loss).toBeLessThan(1.01);
+  });
+
+  it('does neither if its data differ only a little', async () => {
+    const { warning, weights } = await conclude(0.3);
+    expect([warning, existsSync(weights)]).toEqual([undefined, false]);
   });
 });
 

@@ -1,0 +1,69 @@
+/**
+ * A federation cannot tell a site with wrong data from an unusual one, and trains with both. If its result is far worse
+ * at most sites than an earlier model, the owner gets that model too, and decides.
+ */
+
+import { mkdir, rm } from 'node:fs/promises';
+import path from 'node:path';
+import { entryOf } from '../../coordinator/core/persistent-map.ts';
+import { allIslands } from '../../coordinator/core/roster.ts';
+import { MIN_RISE } from '../../coordinator/core/site-losses.ts';
+import type { RunState } from '../../coordinator/core/state.ts';
+import type { BlobStore } from '../../coordinator/store/blobs.ts';
+import type { RunStore } from '../../coordinator/store/run-store.ts';
+import { abbreviatedList } from '../../util/format.ts';
+import type { Say } from '../../util/notices.ts';
+import { tryOptionalOutput } from '../../util/optional-output.ts';
+import { isSound, type KeptModel } from '../checkpoints/best-model.ts';
+import { writeCheckpointModel } from '../checkpoints/save-model.ts';
+import type { OpenedRun } from './open-run.ts';
+
+const FOLDER = 'earlier-model';
+const FAR_WORSE_FACTOR = 1.25;
+
+/**
+ * Writes an earlier saved model into the run's folder, if the result is far worse at most sites.
+ * @param kept the result, unless it is the last model
+ * @returns the warning for the summary
+ */
+export async function writeEarlierModel(
+  { prepared, folder }: Pick<OpenedRun, 'prepared' | 'folder'>,
+  { store, blobs }: { readonly store: Pick<RunStore, 'pinned'>; readonly blobs: BlobStore },
+  state: RunState,
+  kept: KeptModel | undefined,
+  say: Say,
+): Promise<string | undefined> {
+  if (state.divergence?.best?.isIndexed !== true) return undefined;
+  const target = path.join(folder, FOLDER);
+  // An earlier session may have written one.
+  await rm(target, { recursive: true, force: true });
+  const sites = new Map(allIslands(state.islands).map(({ name, conduct }) => [name, conduct]));
+  const losses = new Map(
+    kept === undefined ? [...sites].map(([name, conduct]) => [name, conduct?.lastLoss]) : kept.validated?.siteLosses,
+  );
+  const isWorse = (site: string, than = Number.POSITIVE_INFINITY): boolean =>
+    (losses.get(site) ?? 0) > Math.max(FAR_WORSE_FACTOR * than, than + MIN_RISE);
+  const earlier = (await Promise.all([store.pinned('earlier'), store.pinned('best')])).find(
+    (pin) => pin && isSound(state, pin.model) && pin.model.siteLosses?.some(([site, loss]) => isWorse(site, loss)),
+  );
+  if (earlier === undefined) return undefined;
+  const { runStep, progress } = earlier.model;
+  const worse = [...sites].flatMap(([name, conduct]) => (isWorse(name, conduct?.minLoss) ? name : []));
+  const others = [...sites.keys()].filter(
+    (name) => !worse.includes(name) && stepsOf(state, name) > stepsOf(progress, name),
+  );
+  if (worse.length <= others.length) return undefined;
+  const isWritten = await tryOptionalOutput('the earlier model', say, async () => {
+    await mkdir(target);
+    await writeCheckpointModel(target, prepared, blobs, earlier.blobs);
+    return true;
+  });
+  return [
+    `The model is far worse than an earlier one at ${abbreviatedList(worse)}.`,
+    ...(others.length === 0 ? [] : [`The data at ${abbreviatedList(others)} may be wrong or unusual.`]),
+    ...(isWritten ? [`The model of step ${runStep} is in ${FOLDER}/ in the run's folder.`] : []),
+  ].join(' ');
+}
+
+const stepsOf = (at: Pick<RunState, 'mergedByIsland'> | undefined, site: string): number =>
+  (at?.mergedByIsland && entryOf(at.mergedByIsland, site)?.steps) ?? 0;

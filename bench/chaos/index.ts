@@ -14,18 +14,21 @@ import { lossGap, MAX_LOSS_GAP_PERCENT } from './loss-gap.ts';
 import { auditMerges, type MergeAudit } from './merge-audit.ts';
 import { oneFaultyFigures } from './one-faulty.ts';
 import { Processes, type Setup } from './processes.ts';
+import { randomScheduleFigures } from './random-schedules.ts';
 import { uptimeMs } from './uptime.ts';
 
 /**
  * `npm run chaos -- [--minutes N] [--seed S] [--json FILE] [--only PART] [--strategy NAME] [--settings FILE]`: kills,
  * suspends and disconnects real processes during training with the default settings, or with another strategy or the
  * run-file keys in FILE. There are fifteen runs; N is the duration of an undisturbed one.
+ * The part `schedules` runs in virtual time instead, for the range `--seeds FIRST-LAST`.
  * An interrupted benchmark resumes after its last finished run. Exits with status 1 if a merge was lost or duplicated.
  */
 const { values } = parseArgs({
   options: {
     minutes: { type: 'string', default: '2' },
     seed: { type: 'string', default: '1' },
+    seeds: { type: 'string', default: '5000-5069' },
     json: { type: 'string' },
     only: { type: 'string', multiple: true, default: [] },
     strategy: { type: 'string' },
@@ -200,12 +203,17 @@ async function part(name: string, measure: () => Promise<readonly Figure[]>): Pr
   return own;
 }
 
-console.error(`seed ${SEED}; target duration of an undisturbed run: ${MINUTES} min`);
-const [pace] = await part('pace', async () => {
+const wanted = (name: string): boolean => values.only.length === 0 || values.only.includes(name);
+if (wanted('schedules')) figures.push(...randomScheduleFigures(values.seeds));
+const needsPace = values.only.length === 0 || values.only.some((name) => name !== 'schedules');
+
+if (needsPace) console.error(`seed ${SEED}; target duration of an undisturbed run: ${MINUTES} min`);
+async function measurePace(): Promise<readonly Figure[]> {
   const { summary } = await runScenario('pace', { steps: 150 });
   return [figure('pace', (1000 * summary.computeS) / summary.work!.steps, 'ms per step', null, null)];
-});
-const steps = Math.max(60, Math.round((60_000 * MINUTES) / pace!.value));
+}
+const [pace] = needsPace ? await part('pace', measurePace) : [];
+const steps = pace === undefined ? 0 : Math.max(60, Math.round((60_000 * MINUTES) / pace.value));
 
 interface Baseline {
   readonly loss: number;
@@ -299,7 +307,6 @@ const both: Disturb = async (processes, random) => {
   await Promise.all([islands(processes, random), coordinator(Math.max(10_000, EVERY_MS))(processes, random)]);
 };
 
-const wanted = (name: string): boolean => values.only.length === 0 || values.only.includes(name);
 // The timing of merges differs between runs, so `repeat` shows how much of a loss gap is noise.
 const FAULTS = Object.entries({ repeat: undefined, islands, coordinator: coordinator(MEAN_KILL_MS), both }).filter(
   ([name]) => wanted(name),

@@ -1,18 +1,22 @@
+import { execFile } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { promisify } from 'node:util';
 import type { Summary } from '../../src/report/summary.ts';
 import { type Random, seededRandom } from '../../src/util/random.ts';
 import type { Figure } from '../common/figures.ts';
-import { FAULTY_ISLAND, Processes, type Setup } from './processes.ts';
+import { FAULTY_ISLAND, MAIN, Processes, type Setup } from './processes.ts';
 
 /** Runs with one island that really trains wrongly, and runs whose honest islands differ in speed and data. */
 
-const MAX_LOSS_GAP_PERCENT = 2;
+export const MAX_LOSS_GAP_PERCENT = 2;
 const HONEST_ISLANDS = 2;
 
 /** Factors on the learning rates of the faulty island, which joins after the first merge. */
 const RATE_FACTORS = [100, 20];
+/** The federation's small classifier still learns at those rates. */
+const SITE_RATE_FACTOR = 1_000;
 
 /** Stops the first island for half of the time. */
 async function slowDown(processes: Processes): Promise<void> {
@@ -24,7 +28,14 @@ async function slowDown(processes: Processes): Promise<void> {
 
 interface Outcome {
   readonly summary: Summary;
+  readonly loss: number;
   readonly suspended: readonly string[];
+}
+
+/** A federation's own loss depends on which sites validate, so the saved model is measured on common rows. */
+async function testLossOf({ folder, runFolder }: Processes): Promise<number> {
+  const command = [MAIN, 'eval', runFolder, '--data', path.join(folder, 'test.csv'), '--json'];
+  return JSON.parse((await promisify(execFile)(process.execPath, command)).stdout).loss;
 }
 
 async function run(setup: Setup, prepare: (folder: string) => void = () => {}): Promise<Outcome> {
@@ -37,11 +48,23 @@ async function run(setup: Setup, prepare: (folder: string) => void = () => {}): 
   const records = processes.records.map(({ record }) => record);
   const suspended = records.flatMap((record) => (record.kind === 'suspension' ? [record.island] : []));
   const leftOut = records.filter(({ kind }) => kind === 'left-out').length;
+  const uploaders = records.flatMap((record) =>
+    record.kind === 'merge'
+      ? record.contributions.map(({ island }) => island)
+      : record.kind === 'left-out'
+        ? record.island
+        : [],
+  );
+  if (setup.rateFactor !== undefined && !uploaders.includes(FAULTY_ISLAND))
+    throw new Error(`${setup.name}: the faulty island uploaded no update; see ${processes.folder}`);
+  const loss = summary.privateData
+    ? await testLossOf(processes)
+    : (summary.validationLoss.after ?? Number.POSITIVE_INFINITY);
   console.error(
-    `  ${setup.name}: ${summary.status}, loss ${summary.validationLoss.after?.toFixed(4)}, ${leftOut} updates left out, ${summary.rollbacks?.length ?? 0} rollbacks, suspended: ${suspended.join(', ') || 'none'}`,
+    `  ${setup.name}: ${summary.status}, loss ${loss.toFixed(4)}, ${leftOut} updates left out, ${summary.rollbacks?.length ?? 0} rollbacks, suspended: ${suspended.join(', ') || 'none'}`,
   );
   if (summary.status === 'finished') processes.forget();
-  return { summary, suspended };
+  return { summary, loss, suspended };
 }
 
 /** Rows whose class depends on two of three columns. A site differs in its rows' number, location and label noise. */
@@ -78,6 +101,7 @@ function federation(seed: number, rateFactor?: number): Promise<Outcome> {
       mkdirSync(site);
       writeFileSync(path.join(site, 'rows.csv'), tableOf(random, rows, shift, noise));
     }
+    writeFileSync(path.join(folder, 'test.csv'), tableOf(random, 5_000, 0, 0));
   });
 }
 
@@ -87,13 +111,13 @@ export async function oneFaultyFigures(totalSteps: number, settings: object, see
   const [baseline, faulty, federated] = await Promise.all([
     run({ ...setup, name: 'without-faulty' }),
     Promise.all(RATE_FACTORS.map((rateFactor) => run({ ...setup, name: `rate-${rateFactor}`, rateFactor }))),
-    Promise.all([federation(seed), federation(seed, RATE_FACTORS[0])]),
+    Promise.all([federation(seed), federation(seed, SITE_RATE_FACTOR)]),
   ]);
   const all = [baseline, ...faulty, ...federated];
   const withFaulty = [...faulty, federated[1]];
   const finished = withFaulty.filter(({ summary }) => summary.status === 'finished').length;
-  const lossOf = ({ summary }: Outcome): number => summary.validationLoss.after ?? Number.POSITIVE_INFINITY;
-  const gaps = faulty.map((each) => 100 * (lossOf(each) / lossOf(baseline) - 1));
+  const gaps = faulty.map(({ loss }) => 100 * (loss / baseline.loss - 1));
+  const siteGap = 100 * (federated[1].loss / federated[0].loss - 1);
   const gap = Math.max(...gaps);
   const honest = all.flatMap(({ suspended }) => suspended).filter((name) => name !== FAULTY_ISLAND).length;
   const caught = withFaulty.filter(({ suspended }) => suspended.includes(FAULTY_ISLAND)).length;
@@ -107,6 +131,11 @@ export async function oneFaultyFigures(totalSteps: number, settings: object, see
       ...{ id: 'chaos.one-faulty.loss-gap', value: gap, unit: '%' },
       ...{ target: `≤ ${MAX_LOSS_GAP_PERCENT} %`, met: gap <= MAX_LOSS_GAP_PERCENT },
       note: `the largest of ${gaps.map((each, i) => `${each.toFixed(1)} % at ${RATE_FACTORS[i]} times the learning rate`).join(', ')}`,
+    },
+    {
+      ...{ id: 'chaos.one-faulty.federation-loss-gap', value: siteGap, unit: '%' },
+      ...{ target: `≤ ${MAX_LOSS_GAP_PERCENT} %`, met: siteGap <= MAX_LOSS_GAP_PERCENT },
+      note: `on common test rows, with one site at ${SITE_RATE_FACTOR} times the learning rate`,
     },
     {
       ...{ id: 'chaos.honest-suspended', value: honest, unit: 'islands', target: '0', met: honest === 0 },

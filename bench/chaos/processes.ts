@@ -13,7 +13,7 @@ import type { TimedRecord } from './uptime.ts';
 /** Runs a coordinator and its islands as separate CLI processes, with methods to inject faults. */
 
 const ROOT = path.resolve(import.meta.dirname, '../..');
-const MAIN = path.join(ROOT, 'src/cli/main.ts');
+export const MAIN = path.join(ROOT, 'src/cli/main.ts');
 const BYZANTINE_ISLAND = path.join(import.meta.dirname, 'liar.ts');
 /** A run that goes this long without a merge hangs. The faults delay a merge by a minute or two at most. */
 const STALL_MS = 600_000;

@@ -9,6 +9,9 @@ const COMPANION_FILES: readonly RegExp[] = [
 ];
 const WEIGHTS = /^(adapter_)?model(-\d+-of-\d+)?\.safetensors(\.index\.json)?$/;
 
+/** The folder of a federation's earlier model, within the run's folder. */
+export const EARLIER_MODEL = 'earlier-model';
+
 export const isModelCompanionFile = (name: string): boolean => COMPANION_FILES.some((each) => each.test(name));
 
 /** @param name a file name in a folder with the Hugging Face layout */

@@ -1,4 +1,4 @@
-import { readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
 import { describe, expect, it } from 'vitest';
@@ -219,6 +219,10 @@ describe('moving a run', () => {
     await hasMerged(here, 'moving');
     training.child.kill('SIGINT');
     expect((await training.done).status).toBe(130);
+    const earlierIn = (folder: string): string => path.join(folder, 'runs', 'moving', 'earlier-model');
+    mkdirSync(earlierIn(here));
+    for (const name of ['model.safetensors', 'modeling_own.py', 'preparation.json', 'run.yaml'])
+      writeFileSync(path.join(earlierIn(here), name), '');
     const file = path.join(there, 'run.tar.gz');
     expect((await run(['runs', 'export', 'moving', '--out', file], here)).status).toBe(0);
     const account = (await run(['receipts', 'moving'], here)).stdout;
@@ -231,6 +235,8 @@ describe('moving a run', () => {
       expect((await run(['runs', 'import', ...args], there)).stdout).toContain('train --resume moving');
       expect((await run(['receipts', 'moving'], there)).stdout).toBe(account);
     }
+    // Code and a second run file would escape the import's checks.
+    expect(readdirSync(earlierIn(there)).toSorted()).toEqual(['model.safetensors', 'preparation.json']);
     const resumed = await runWarm(['train', '--resume', 'moving', '--json'], there);
     expect(JSON.parse(resumed.stdout)).toMatchObject({ status: 'finished', steps: STEPS, merges: STEPS / 10 });
     expect((await run(['receipts', 'moving'], there)).stdout).toMatch(

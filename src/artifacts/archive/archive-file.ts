@@ -2,7 +2,7 @@ import { closeSync, createReadStream, openSync, statSync, writeSync } from 'node
 import path from 'node:path';
 import { createGunzip } from 'node:zlib';
 import { Parser, type ReadEntry } from 'tar';
-import { isModelFile } from '../../run-folder/model-files.ts';
+import { EARLIER_MODEL, isModelFile } from '../../run-folder/model-files.ts';
 import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder } from '../../util/files.ts';
 
@@ -18,10 +18,9 @@ const RUN_FILES: readonly RegExp[] = [
   /^run\.(yaml|id)$/,
   /^history\.json$/,
   /^blobs\/[0-9a-f]{64}$/,
-  /^(summary|costs|preparation|answer)\.json$/,
+  /^(summary|costs|answer)\.json$/,
   /^answer\.csv$/,
   /^initial\.(safetensors|json)$/,
-  /^adapter\/adapter_(config\.json|model(-\d+-of-\d+)?\.safetensors(\.index\.json)?)$/,
   /^metrics(\.[12])?\.jsonl$/,
   /^events(\.[12])?\.log$/,
   /^(receipts|scalars)\.jsonl$/,
@@ -30,9 +29,18 @@ const RUN_FILES: readonly RegExp[] = [
 /** The host's secrets, which are enough to impersonate it. */
 const SECRET = /^(run\.key|tls\.(key|cert)\.pem)$/;
 
-/** Whether a file (relative to the run, with forward slashes) is archived. Python files are not: untrusted code. */
+const ADAPTER = /^adapter\/adapter_(config\.json|model(-\d+-of-\d+)?\.safetensors(\.index\.json)?)$/;
+
+/** Python files are left out: untrusted code. */
+const isOfModel = (name: string): boolean =>
+  (isModelFile(name) && !name.endsWith('.py')) || name === 'preparation.json' || ADAPTER.test(name);
+
+/** The folders of a run that hold archived files, apart from its blobs. */
+export const ARCHIVED_FOLDERS: readonly string[] = ['adapter', EARLIER_MODEL, `${EARLIER_MODEL}/adapter`];
+
+/** Whether a file (relative to the run, with forward slashes) is archived. */
 export const isArchivedFile = (name: string, withKeys: boolean): boolean =>
-  (isModelFile(name) && !name.endsWith('.py')) ||
+  isOfModel(name.startsWith(`${EARLIER_MODEL}/`) ? name.slice(EARLIER_MODEL.length + 1) : name) ||
   RUN_FILES.some((each) => each.test(name)) ||
   (withKeys && SECRET.test(name));
 

@@ -46,7 +46,7 @@ import { explainSystemError, HelioError } from '../../util/errors.ts';
 import { makeFolder, writeFileAtomic } from '../../util/files.ts';
 import { unlessDamaged } from '../../util/json-file.ts';
 import { renamePath } from '../../util/platform/files.ts';
-import { BLOBS, HISTORY, isArchivedFile, unpackRun } from './archive-file.ts';
+import { ARCHIVED_FOLDERS, BLOBS, HISTORY, isArchivedFile, unpackRun } from './archive-file.ts';
 
 // Archives include receipts, so that they can be verified wherever the run is imported.
 
@@ -210,7 +210,8 @@ export async function writeRunArchive(
         const name = path.relative(folder, source).replaceAll(path.sep, '/');
         // Blobs are copied from the blob store below.
         if (name === BLOBS || name.startsWith(`${BLOBS}/`)) return false;
-        return name === '' || (name === 'adapter' && statSync(source).isDirectory()) || isArchivedFile(name, withKeys);
+        if (ARCHIVED_FOLDERS.includes(name)) return statSync(source).isDirectory();
+        return name === '' || isArchivedFile(name, withKeys);
       },
     });
     if (withKeys) await copyKeys(folder, scratch);

@@ -74,7 +74,7 @@ export interface Summary {
   readonly sources?: readonly SourceResult[];
   /** Set if a figure is not that of the base, or of the saved files: how it was measured instead. */
   readonly lossNotice?: string;
-  /** Set if most sites of a federation measure a far higher loss than on an earlier model: who, and where that model is. */
+  /** Set if most sites of a federation end far above their lowest loss: which sites, and where an earlier model is. */
   readonly sitesWarning?: string;
   /** Set if the adapter was trained on a quantized base. */
   readonly adapterMerge?: AdapterMerge;

@@ -5,12 +5,14 @@
 
 import { mkdir, rm } from 'node:fs/promises';
 import path from 'node:path';
+import type { ValidatedModel } from '../../coordinator/core/divergence-state.ts';
 import { entryOf } from '../../coordinator/core/persistent-map.ts';
 import { allIslands } from '../../coordinator/core/roster.ts';
 import { MIN_RISE } from '../../coordinator/core/site-losses.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';
+import { EARLIER_MODEL } from '../../run-folder/model-files.ts';
 import { abbreviatedList } from '../../util/format.ts';
 import type { Say } from '../../util/notices.ts';
 import { tryOptionalOutput } from '../../util/optional-output.ts';
@@ -18,7 +20,6 @@ import { isSound, type KeptModel } from '../checkpoints/best-model.ts';
 import { writeCheckpointModel } from '../checkpoints/save-model.ts';
 import type { OpenedRun } from './open-run.ts';
 
-const FOLDER = 'earlier-model';
 const FAR_WORSE_FACTOR = 1.25;
 
 /**
@@ -34,7 +35,7 @@ export async function writeEarlierModel(
   say: Say,
 ): Promise<string | undefined> {
   if (state.divergence?.best?.isIndexed !== true) return undefined;
-  const target = path.join(folder, FOLDER);
+  const target = path.join(folder, EARLIER_MODEL);
   // An earlier session may have written one.
   await rm(target, { recursive: true, force: true });
   const sites = new Map(allIslands(state.islands).map(({ name, conduct }) => [name, conduct]));
@@ -43,8 +44,10 @@ export async function writeEarlierModel(
   );
   const isWorse = (site: string, than = Number.POSITIVE_INFINITY): boolean =>
     (losses.get(site) ?? 0) > Math.max(FAR_WORSE_FACTOR * than, than + MIN_RISE);
+  const preferring = ({ siteLosses = [] }: ValidatedModel): readonly string[] =>
+    siteLosses.flatMap(([site, loss]) => (isWorse(site, loss) ? site : []));
   const earlier = (await Promise.all([store.pinned('earlier'), store.pinned('best')])).find(
-    (pin) => pin && isSound(state, pin.model) && pin.model.siteLosses?.some(([site, loss]) => isWorse(site, loss)),
+    (pin) => pin && isSound(state, pin.model) && preferring(pin.model).length > 0,
   );
   if (earlier === undefined) return undefined;
   const { runStep, progress } = earlier.model;
@@ -58,10 +61,12 @@ export async function writeEarlierModel(
     await writeCheckpointModel(target, prepared, blobs, earlier.blobs);
     return true;
   });
+  // Each site may have had its lowest loss on another model.
+  const better = `The model of step ${runStep} was better at ${abbreviatedList(preferring(earlier.model))}`;
   return [
-    `The model is far worse than an earlier one at ${abbreviatedList(worse)}.`,
+    `The validation loss ends far above its lowest value at ${abbreviatedList(worse)}.`,
     ...(others.length === 0 ? [] : [`The data at ${abbreviatedList(others)} may be wrong or unusual.`]),
-    ...(isWritten ? [`The model of step ${runStep} is in ${FOLDER}/ in the run's folder.`] : []),
+    ...(isWritten ? [`${better}, and is in ${EARLIER_MODEL}/ in the run's folder.`] : []),
   ].join(' ');
 }
 

@@ -16,6 +16,7 @@ import {
 import { writeEarlierModel } from '../../../src/run/lifecycle/earlier-model.ts';
 import { openRun, releaseRun } from '../../../src/run/lifecycle/open-run.ts';
 import { initialParameters } from '../../../src/run/prepare/parameters.ts';
+import { randomRun, unequalSites } from '../../coordinator/open-schedules.ts';
 import { INNER_STEPS, OpenWorld, openSettings } from '../../coordinator/open-world.ts';
 import { scratch } from '../../e2e/command.ts';
 import { lightRun } from '../../e2e/light-run.ts';
@@ -119,14 +120,17 @@ describe.each([
   });
 });
 
-describe('a federation that a third site joins late', () => {
-  /** Every weight of a saved model is its merge count. */
-  async function conclude(spread: number) {
+describe('a federation that an unusual site joins late', () => {
+  function withLateSite(spread: number): OpenWorld {
     const settings = openSettings(true, 800, { evaluation: { everyMerges: 1, parts: 1, own: true } });
-    const world = new OpenWorld(settings, [
+    return new OpenWorld(settings, [
       ...['ada', 'ben'].map((name) => ({ name, stepsPerS: 10, isThere: () => true })),
       { name: 'odd', stepsPerS: 10, isThere: (second) => second >= 30, site: { spread, floor: 1, gradient: 1 } },
     ]).run();
+  }
+
+  /** Every weight of a saved model is its merge count. */
+  async function conclude(world: OpenWorld) {
     const run = await preparedIn();
     const { fragments } = run.prepared;
     const pins: Partial<Pins> = {};
@@ -158,19 +162,29 @@ describe('a federation that a third site joins late', () => {
   }
 
   it('names that site and saves an earlier model, if the others are far worse off', async () => {
-    const { world, kept, warning, weights } = await conclude(2);
+    const { world, kept, warning, weights } = await conclude(withLateSite(2));
     expect([world.suspended, kept, world.trueLoss > 2]).toEqual([[], undefined, true]);
     const bytes = readFileSync(weights);
     const runStep = INNER_STEPS * bytes.readFloatLE(bytes.length - 4);
-    expect(warning).toContain(`at ada, ben. The data at odd may be wrong or unusual. The model of step ${runStep} is`);
+    expect(warning).toContain(
+      `at ada, ben. The data at odd may be wrong or unusual. The model of step ${runStep} was better at ada, ben, and is`,
+    );
     const validations = world.records.filter((record) => record.kind === 'evaluation');
     const { sites } = validations.find((each) => each.runStep === runStep)!;
     // The quadratic's lowest loss is 1.
     expect(sites!.find(({ island }) => island === 'ada')!.loss).toBeLessThan(1.01);
   });
 
+  it('calls the earlier model better only at the sites that have measured it', async () => {
+    const world = randomRun(10, undefined, { ...unequalSites(10), spread: 1 });
+    const { warning } = await conclude(world);
+    expect(warning).toMatch(
+      /lowest value at honest-0, honest-1\. The model of step \d+ was better at honest-0, and is/,
+    );
+  });
+
   it('does neither if its data differ only a little', async () => {
-    const { warning, weights } = await conclude(0.3);
+    const { warning, weights } = await conclude(withLateSite(0.3));
     expect([warning, existsSync(weights)]).toEqual([undefined, false]);
   });
 });

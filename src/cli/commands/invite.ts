@@ -260,13 +260,14 @@ function show(invitations: readonly Listed[], context: CommandContext): number {
   if (context.json) printJson(invitations);
   else if (invitations.length === 0) print('This run has no invitations.');
   else {
-    print(`${'ID'.padEnd(14)} ${'islands'.padEnd(16)} ${'valid until, UTC'.padEnd(18)} what`);
+    const width = invitations.reduce((max, { invitation }) => Math.max(max, invitation.length + 2), 14);
+    print(`${'ID'.padEnd(width)} ${'islands'.padEnd(16)} ${'valid until, UTC'.padEnd(18)} what`);
     for (const { invitation, islands, revoked, uses, expiresAt, by, name, names = [] } of invitations) {
       const used = `${integer(islands)}${uses === null ? '' : ` of ${integer(uses)}`}`;
       const until = revoked ? 'revoked' : (expiresAt?.slice(0, 16).replace('T', ' ') ?? '–');
       const joined = names.length === 0 ? '' : `; used by ${names.join(', ')}${islands > names.length ? ', …' : ''}`;
       const what = `${WHAT[by]}${name === undefined ? '' : ` for ${name}`}${joined}`;
-      print(`${invitation.padEnd(14)} ${used.padEnd(16)} ${until.padEnd(18)} ${what}`);
+      print(`${invitation.padEnd(width)} ${used.padEnd(16)} ${until.padEnd(18)} ${what}`);
     }
   }
   return 0;

@@ -135,6 +135,19 @@ it('revives no link to a run of the operator that was used after the backup', as
   };
   expect(await Promise.all([link, later, fresh].map(showsOffer))).toEqual([false, false, true]);
   expect(await tryToJoin(fresh, 'ada')).toBe('welcome');
+
+  const restart = async (meanwhile?: () => Promise<unknown>): Promise<void> => {
+    await server.restart(meanwhile);
+    await expect.poll(() => server.host.hosted('own')?.stage.kind, { timeout: 120_000 }).toBe('live');
+  };
+  const [kept, unused] = [await newLink(), await newLink()];
+  const second = path.join(server.folder, 'second');
+  await backUpHost(runs, second, () => takeSnapshot(runs, server.folder), NEVER);
+  await restart();
+  expect(await tryToJoin(kept, 'cy')).toBe('welcome');
+  await restart(() => restoreHost(second, runs, true, NEVER));
+  expect(await tryToJoin(unused, 'eve')).toMatchObject({ what: expect.stringContaining('revoked') });
+  expect(await tryToJoin(await newLink(), 'dan')).toBe('welcome');
 }, 300_000);
 
 it("keeps a restored replica's mark until the revocations are replicated", async () => {

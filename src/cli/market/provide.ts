@@ -39,6 +39,7 @@ import { integer } from '../../util/format.ts';
 import { LogFile } from '../../util/log-file.ts';
 import { lineOf } from '../../util/notices.ts';
 import { siteFolder, stateFolder } from '../../util/state-folder.ts';
+import { plain } from '../../util/terminal-text.ts';
 import { confirmation } from '../common/confirm.ts';
 import { type CommandContext, onParentGone, stopSignal, tell } from '../common/context.ts';
 import { reopenMarket } from './open.ts';
@@ -338,7 +339,7 @@ const islandStarter =
       // An unexpected error is on stderr too, with its stack trace.
       if (result?.kind !== 'error' || result.code === 'HELIO-0000') return;
       error = result as ErrorJson;
-      log.append(`error ${error.code} ${error.what} ${error.remedy}`);
+      log.append(plain(`error ${error.code} ${error.what} ${error.remedy}`));
     });
     readNotices(child, (notice, isPlainText) => {
       if (notice.code === 'training') resolve();

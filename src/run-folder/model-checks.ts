@@ -60,6 +60,10 @@ export async function modelWarnings(folder: string): Promise<readonly string[]> 
     warnings.push(
       `This model is from a run that failed. For the reason: \`heliotrope status ${runArgument(folder)}\`.`,
     );
+  if (summary?.status === 'interrupted' && summary.steps === 0)
+    warnings.push(
+      `This model has its initial weights, because the run was interrupted. To train it: \`heliotrope train --resume ${runArgument(folder)}\`.`,
+    );
   const saved = summary?.weightsSha256;
   const current = saved === undefined ? {} : await weightChecksums(folder);
   for (const name of Object.keys(current).filter((each) => current[each] !== saved?.[each]))

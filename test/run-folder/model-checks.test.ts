@@ -65,6 +65,12 @@ it('warns of a failed run, and of a damaged summary', async () => {
   expect(await modelWarnings(folder)).toEqual([expect.stringContaining('weights cannot be checked')]);
 });
 
+it('warns of an interrupted run only if its model has no trained step', async () => {
+  const warningsAt = (steps: number) => modelWarnings(endedRun({ status: 'interrupted', steps }).folder);
+  expect(await warningsAt(0)).toEqual([expect.stringContaining('has its initial weights')]);
+  expect(await warningsAt(1)).toEqual([]);
+});
+
 it('warns of a missing summary in a run, but not in a shared result', async () => {
   const { folder, write } = endedRun();
   rmSync(path.join(folder, 'summary.json'));

@@ -111,8 +111,15 @@ function metricRows(metrics: Summary['metrics']): string {
   return rows.map(([name, value]) => `| ${markdownText(name!)} | | ${markdownText(value!)} |\n`).join('');
 }
 
+/** Stands for the summary's warning, which names the sites. */
+const SITES_WARNING =
+  "At most sites, the validation loss ends far above its lowest value; the run's summary has details.";
+
 const warningItems = (s: Summary, metrics: Summary['metrics']): string =>
-  [...savedModelNotices(s), ...(metrics === undefined ? [] : metricWarnings(metrics))]
+  [
+    ...savedModelNotices({ ...s, sitesWarning: s.sitesWarning && SITES_WARNING }),
+    ...(metrics === undefined ? [] : metricWarnings(metrics)),
+  ]
     .map((warning) => `- ${markdownText(warning)}\n`)
     .join('');
 

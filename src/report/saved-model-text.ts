@@ -32,9 +32,11 @@ export const ENDLESS_WARNING =
 export const savedModelNotices = (s: {
   readonly adapterMerge?: Summary['adapterMerge'] | undefined;
   readonly lossNotice?: string | undefined;
+  readonly sitesWarning?: string | undefined;
   readonly samples?: { readonly ending?: string | undefined } | null | undefined;
 }): readonly string[] => [
   ...(s.adapterMerge === undefined ? [] : [mergeText(s.adapterMerge)]),
   ...(s.lossNotice === undefined ? [] : [s.lossNotice]),
+  ...(s.sitesWarning === undefined ? [] : [s.sitesWarning]),
   ...(s.samples?.ending === 'endless' ? [ENDLESS_WARNING] : []),
 ];

@@ -6,6 +6,7 @@ import type { ModelConfig } from '../../src/ml/models/model.ts';
 import type { Job } from '../../src/protocol/run-file/run-file.ts';
 import { energySummary } from '../../src/report/energy-text.ts';
 import { modelCard } from '../../src/report/model-card.ts';
+import { savedModelNotices } from '../../src/report/saved-model-text.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { hardwareOf } from '../../src/run/lifecycle/summarize.ts';
 
@@ -195,4 +196,12 @@ it.each([
   const card = modelCard(noisy, MODEL, { ...summary, ...spent, privacyNotes: ['an upper bound for clinic-a'] });
   expect(card).toContain(`ε 2.00 at δ 0.00001 for each ${unit}. The host could not determine ε exactly`);
   expect(card).not.toMatch(/“ill”|majority|clinic-a/);
+});
+
+it("repeats a federation's warning about its sites without their names, unlike the run's page", () => {
+  const summary = { ...SUMMARY, sitesWarning: 'The data at clinic-a may be wrong or unusual.' };
+  const card = modelCard(jobOf({}), MODEL, summary);
+  expect(card).toContain('At most sites, the validation loss ends far above');
+  expect(card).not.toContain('clinic-a');
+  expect(savedModelNotices(summary)).toEqual([summary.sitesWarning]);
 });

@@ -35,9 +35,6 @@ export async function writeEarlierModel(
   say: Say,
 ): Promise<string | undefined> {
   if (state.divergence?.best?.isIndexed !== true) return undefined;
-  const target = path.join(folder, EARLIER_MODEL);
-  // An earlier session may have written one.
-  await rm(target, { recursive: true, force: true });
   const sites = new Map(allIslands(state.islands).map(({ name, conduct }) => [name, conduct]));
   const losses = new Map(
     kept === undefined ? [...sites].map(([name, conduct]) => [name, conduct?.lastLoss]) : kept.validated?.siteLosses,
@@ -57,6 +54,9 @@ export async function writeEarlierModel(
   );
   if (worse.length <= others.length) return undefined;
   const isWritten = await tryOptionalOutput('the earlier model', say, async () => {
+    const target = path.join(folder, EARLIER_MODEL);
+    // An earlier session may have written one.
+    await rm(target, { recursive: true, force: true });
     await mkdir(target);
     await writeCheckpointModel(target, prepared, blobs, earlier.blobs);
     return true;

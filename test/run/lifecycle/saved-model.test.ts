@@ -1,4 +1,4 @@
-import { existsSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import type { RunState } from '../../../src/coordinator/core/state.ts';
@@ -130,8 +130,13 @@ describe('a federation that an unusual site joins late', () => {
   }
 
   /** Every weight of a saved model is its merge count. */
-  async function conclude(world: OpenWorld) {
+  async function conclude(world: OpenWorld, earlierWeights?: string) {
     const run = await preparedIn();
+    const weights = path.join(run.folder, 'earlier-model', 'model.safetensors');
+    if (earlierWeights !== undefined) {
+      mkdirSync(path.dirname(weights));
+      writeFileSync(weights, earlierWeights);
+    }
     const { fragments } = run.prepared;
     const pins: Partial<Pins> = {};
     const store = {
@@ -158,7 +163,7 @@ describe('a federation that an unusual site joins late', () => {
     }
     const kept = await bestModel.result(run.prepared, world.state);
     const warning = await writeEarlierModel(run, { store, blobs: run.blobs }, world.state, kept, () => {});
-    return { world, kept, warning, weights: path.join(run.folder, 'earlier-model', 'model.safetensors') };
+    return { world, kept, warning, weights };
   }
 
   it('names that site and saves an earlier model, if the others are far worse off', async () => {
@@ -186,6 +191,11 @@ describe('a federation that an unusual site joins late', () => {
   it('does neither if its data differ only a little', async () => {
     const { warning, weights } = await conclude(withLateSite(0.3));
     expect([warning, existsSync(weights)]).toEqual([undefined, false]);
+  });
+
+  it('keeps the earlier model of a previous session, which an imported run could not write again', async () => {
+    const { weights } = await conclude(withLateSite(0.3), 'imported');
+    expect(readFileSync(weights, 'utf8')).toBe('imported');
   });
 });
 

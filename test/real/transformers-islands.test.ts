@@ -82,10 +82,11 @@ describe.skipIf(PYTHON === undefined)('a run that needs PyTorch', { timeout: 900
       ];
       return { host, joinArguments };
     }
-    function expectLearned(): Summary {
+    function expectLearned(isConfirmed = true): Summary {
       const summary: Summary = JSON.parse(readFileSync(files('runs/tune/summary.json')[0]!, 'utf8'));
       expect(summary.status).toBe('finished');
-      expect(summary.validationLoss.after).toBeLessThan(0.9 * summary.validationLoss.before!);
+      const { before, after } = isConfirmed ? summary.validationLoss : summary.validationLoss.onIslands!;
+      expect(after).toBeLessThan(0.9 * before!);
       return summary;
     }
     return { folder, helio, files, serve, expectLearned };
@@ -102,7 +103,10 @@ describe.skipIf(PYTHON === undefined)('a run that needs PyTorch', { timeout: 900
     ]);
     barn!.child.kill('SIGKILL');
     await Promise.all([host, attic!].map(succeeds));
-    const [survivor, killed] = expectLearned().islandDetails;
+    const summary = expectLearned(false);
+    // Only the survivor has measured the final model, and the host has no PyTorch to repeat that.
+    expect(summary).toMatchObject({ isLossUnconfirmed: true, validationLoss: { after: null } });
+    const [survivor, killed] = summary.islandDetails;
     expect(killed!.tokens).toBeGreaterThan(0);
     expect(survivor!.tokens).toBeGreaterThan(killed!.tokens);
 

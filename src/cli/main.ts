@@ -9,14 +9,19 @@ const STARTED_MS = 5_000;
 if (['serve', 'join'].includes(process.argv[2] ?? ''))
   setTimeout(() => setFlagsFromString('--heap-growing-percent=300'), STARTED_MS).unref();
 
-// The reader has closed the pipe, as in `sample RUN | head`.
+/** A closed terminal also sends SIGHUP, on which a command saves its work and stops. */
+const isClosedTerminal = (stream: NodeJS.WriteStream, error: NodeJS.ErrnoException): boolean =>
+  stream.isTTY && error.code === 'EIO';
+
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {
+  if (isClosedTerminal(process.stdout, error)) return;
   if (error.code !== 'EPIPE') throw error;
+  // The reader has closed the pipe, as in `sample RUN | head`.
   process.exit(0);
 });
 // A run whose parent has died must still write its checkpoint.
 process.stderr.on('error', (error: NodeJS.ErrnoException) => {
-  if (error.code !== 'EPIPE') throw error;
+  if (error.code !== 'EPIPE' && !isClosedTerminal(process.stderr, error)) throw error;
 });
 process.exitCode = await runCommand(process.argv);
 // Exit explicitly: a parent's pipe or a signal handler could keep the process alive.

@@ -15,6 +15,8 @@ export interface Terminal {
   /** Waits for a match in the output that follows the previous match. */
   shows(pattern: RegExp): Promise<RegExpExecArray>;
   type(keys: string): void;
+  /** Hangs up, like a closed window or a lost SSH connection. */
+  close(): void;
   readonly status: Promise<number | null>;
 }
 
@@ -41,6 +43,7 @@ export function inTerminal(args: readonly string[], cwd: string, env: NodeJS.Pro
     screen,
     status,
     type: (keys) => void child.stdin.write(keys),
+    close: () => void child.kill('SIGKILL'),
     async shows(pattern) {
       await expect.poll(() => hasEnded || pattern.test(screen().slice(matched))).toBe(true);
       const match = pattern.exec(screen().slice(matched));

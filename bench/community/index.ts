@@ -7,6 +7,7 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { BUNDLED_CLI, bundle as bundleCli } from '../../scripts/build/bundle.mjs';
+import { STOP_SIGNALS } from '../../src/util/platform/processes.ts';
 import type { Figure } from '../common/figures.ts';
 import { type BenchOptions, runSections, type Section } from '../common/sections.ts';
 import { findLibfaketime } from './clock.ts';
@@ -37,11 +38,11 @@ export async function onNewNetwork(
     network[Symbol.dispose]();
     process.exit(130);
   };
-  process.once('SIGINT', interrupt).once('SIGTERM', interrupt);
+  for (const signal of STOP_SIGNALS) process.once(signal, interrupt);
   try {
     return await measure(network, { folder, heliotrope, environment: createCertificate(folder) });
   } finally {
-    process.off('SIGINT', interrupt).off('SIGTERM', interrupt);
+    for (const signal of STOP_SIGNALS) process.off(signal, interrupt);
   }
 }
 

@@ -74,6 +74,8 @@ export class Machine {
       cwd: this.folder,
       env: this.#environment,
       stdio: ['ignore', log, log],
+      // In the benchmark's process group, a suspended service gets SIGHUP when the shell that started it exits.
+      detached: true,
     });
     closeSync(log);
     this.#service = service;

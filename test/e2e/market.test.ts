@@ -62,5 +62,5 @@ it('says in `status` that the market is unreachable', async () => {
   market.child.kill('SIGKILL');
   await expect.poll(status, SLOWLY).toMatch(/attic: Connecting to the market\n.*127\.0\.0\.1/);
   provider.child.kill('SIGINT');
-  await provider.done;
+  expect((await provider.done).stderr).toContain('no longer offered, because the process received SIGINT');
 });

@@ -7,7 +7,7 @@ import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
 import { sanitized } from '../../util/terminal-text.ts';
 import { collect, exitOnStdinCloseOption, whole, withAddress } from '../common/arguments.ts';
-import { type CommandContext, onParentGone, type Registrar, stopSignal } from '../common/context.ts';
+import { type CommandContext, type Registrar, stopSignalFor } from '../common/context.ts';
 import { ask, printResult } from '../community/ask.ts';
 import { registerBackup } from '../community/backup.ts';
 import { proposeProviders, registerMachines } from '../community/machines.ts';
@@ -88,13 +88,11 @@ async function serve(options: CommunityServeOptions, context: CommandContext): P
           context.environment,
         );
   const providers = options.providers ?? (await proposeProviders(context, store !== undefined));
-  const parentGone = new AbortController();
-  if (options.parent === true) onParentGone(() => parentGone.abort());
   const { lease, storePatience } = SERVE_DEFAULTS;
   return serveMany(
     { ...options, lan: false, lease, storePatience, withMarket: true, reachedAt: peerAddress },
     context,
-    AbortSignal.any([parentGone.signal, stopSignal(['SIGINT', 'SIGHUP', 'SIGBREAK', 'SIGTERM'])]),
+    stopSignalFor(options),
     { isFree: free, operator, providers, maxJobs, gridSources, requiresStepChecks: options.requireStepChecks },
   );
 }

@@ -56,17 +56,19 @@ export { STOP_SIGNALS };
 /** Signals within this interval count as one, since a parent such as npm may forward a process group's signal. */
 const SAME_REQUEST_MS = 500;
 
+const stopReason = (cause: string): DOMException => new DOMException(cause, 'AbortError');
+
 /** An AbortSignal for Ctrl-C and termination signals. A second signal exits immediately. */
 export function stopSignal(signals: readonly (typeof STOP_SIGNALS)[number][] = STOP_SIGNALS): AbortSignal {
   const controller = new AbortController();
   let sinceMs = 0;
-  const stop = (): void => {
+  const stop = (name: string): void => {
     if (!controller.signal.aborted) {
       sinceMs = performance.now();
-      controller.abort();
+      controller.abort(stopReason(`the process received ${name}`));
     } else if (performance.now() - sinceMs > SAME_REQUEST_MS) process.exit(130);
   };
-  for (const signal of signals) process.on(signal, stop);
+  for (const signal of signals) process.on(signal, () => stop(signal));
   return controller.signal;
 }
 
@@ -77,7 +79,7 @@ export async function untilAborted(signal: AbortSignal): Promise<void> {
 /** {@link stopSignal}, which with `--exit-on-stdin-close` also aborts when stdin ends. */
 export function stopSignalFor({ parent }: { readonly parent?: boolean }): AbortSignal {
   const parentGone = new AbortController();
-  if (parent === true) onParentGone(() => parentGone.abort());
+  if (parent === true) onParentGone(() => parentGone.abort(stopReason('the parent process closed stdin')));
   return AbortSignal.any([stopSignal(), parentGone.signal]);
 }
 

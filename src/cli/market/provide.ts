@@ -41,7 +41,7 @@ import { lineOf } from '../../util/notices.ts';
 import { siteFolder, stateFolder } from '../../util/state-folder.ts';
 import { plain } from '../../util/terminal-text.ts';
 import { confirmation } from '../common/confirm.ts';
-import { type CommandContext, onParentGone, stopSignal, tell } from '../common/context.ts';
+import { type CommandContext, stopSignalFor, tell } from '../common/context.ts';
 import { reopenMarket } from './open.ts';
 
 export interface ProvideOnMarket extends EngineOptions {
@@ -129,9 +129,7 @@ export async function provideOnMarket(
       'the energy policy and solar forecast allow no training in the next two days; the machine is offered as soon as they do',
     );
   else tell(earnings(known.terms, client.about.islands), 'market-progress');
-  const parentGone = new AbortController();
-  if (options.parent === true) onParentGone(() => parentGone.abort());
-  const signal = AbortSignal.any([stopSignal(), parentGone.signal]);
+  const signal = stopSignalFor(options);
   if (machine.selection.gpus === undefined && options.device !== 'cpu')
     void lateGpuOf(options, context, signal)
       .then(async (selection) => {
@@ -191,6 +189,7 @@ export async function provideOnMarket(
     isDismissed: () => typeof provider.wakeAtMs === 'number',
   });
   await provider.run().finally(() => Promise.all([stopRecording(), stopSleep?.()]));
+  tell(`this machine is no longer offered, because ${(signal.reason as Error).message}`, 'market-progress');
   return 0;
 }
 

@@ -7,15 +7,7 @@ import { LINK_MINUTES, servePage, signInLink } from '../../provider-page/serve-p
 import { pagesFolder } from '../../run/views/pages-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { PACKAGE_FOLDER } from '../../util/package.ts';
-import {
-  type CommandContext,
-  onParentGone,
-  print,
-  printJson,
-  stopSignal,
-  tell,
-  untilAborted,
-} from '../common/context.ts';
+import { type CommandContext, print, printJson, stopSignalFor, tell, untilAborted } from '../common/context.ts';
 
 export interface PageFlags extends EngineOptions {
   readonly page?: boolean;
@@ -31,9 +23,7 @@ const STANDBY_MS = 3_000;
 
 /** If the page is already running, prints new sign-in links for it and returns. */
 export async function providePage(folder: string, flags: PageFlags, context: CommandContext): Promise<number> {
-  const parentGone = new AbortController();
-  if (flags.parent === true) onParentGone(() => parentGone.abort());
-  const signal = AbortSignal.any([stopSignal(), parentGone.signal]);
+  const signal = stopSignalFor(flags);
   const options = {
     folder,
     port: flags.port,

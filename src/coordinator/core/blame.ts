@@ -142,9 +142,6 @@ export function hasRenamedSuspect(tx: Transition, merges: number): boolean {
   return unproven.some((name) => departed.some((each) => each.name !== name && mayBeRenamed(tx.islandOf(name), each)));
 }
 
-export const hasLoneSuspect = (tx: Transition): boolean =>
-  entriesOf(unvalidatedOf(tx)).some(([, { wasAlone }]) => wasAlone === true);
-
 /** Clears the islands whose updates are in a model with a good loss. With `isBest`, they have proven themselves. */
 export function acquit(tx: Transition, merges: number, isBest: boolean): readonly string[] {
   if (tx.settings.open === undefined) return [];

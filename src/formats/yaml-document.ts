@@ -142,12 +142,15 @@ function parseExactly<S extends z.ZodType>(
       ? unknownKeyRemedy(String(key.at(-1)), issue.path, known, explainUnknown?.(key, key.reduce(within, written)))
       : `See ${key[0] === undefined ? 'the list of keys' : `"${String(key[0])}"`} in ${published}.${example === undefined ? '' : ` Example: ${example}`}`;
   const wantsScalar = issue.code === 'invalid_type' && ['number', 'int', 'boolean'].includes(issue.expected);
-  const isListForScalar = wantsScalar && Array.isArray(key.reduce(within, written));
+  const isList = Array.isArray(key.reduce(within, written));
+  const isListForScalar = wantsScalar && isList;
+  const listRemedy =
+    isList && known.keysAt(key).includes('paths') ? `List several files under ${key.join('.')}.paths.` : undefined;
   const others = otherUnknown.map((each) => each.key.join('.')).join(', ');
   return refuse(
     node?.offset ?? 0,
     describeFault(fault, node?.value),
-    `${spellingRemedy(fault, node?.value) ?? mappingRemedy(fault, node?.value) ?? remedy}${others && ` Other unknown keys include ${others}.`}`,
+    `${spellingRemedy(fault, node?.value) ?? mappingRemedy(fault, node?.value) ?? listRemedy ?? remedy}${others && ` Other unknown keys include ${others}.`}`,
     issue.code === 'unrecognized_keys' ? UnknownKeyError : isListForScalar ? ListForScalarError : LocatedError,
   );
 }

@@ -156,3 +156,8 @@ it.each([
   const schema = z.strictObject({ inner: z.strictObject({ rate: z.number().optional() }) });
   expect(errorOf(schema, text).message).toContain(message);
 });
+
+it('refers a list of files to the key that takes one', () => {
+  const data = z.union([z.string(), z.strictObject({ paths: z.array(z.string()) })]);
+  expect(errorOf(z.strictObject({ data }), 'data: [a.txt, b.txt]').remedy).toBe('List several files under data.paths.');
+});

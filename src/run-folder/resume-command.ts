@@ -1,4 +1,5 @@
 import path from 'node:path';
+import { isLoopback } from '../net/address.ts';
 import { unlessDamaged } from '../util/json-file.ts';
 import { runArgument } from '../util/run-argument.ts';
 import { readHosting } from './hosting-file.ts';
@@ -13,6 +14,12 @@ export function resumeCommand(folder: string): string {
   return `heliotrope ${hasLocalIslands(folder) ? 'train' : 'serve'} --resume ${runArgument(folder)}`;
 }
 
-/** The command that makes a run reachable from other machines. */
-export const openingCommand = (folder: string): string =>
-  `heliotrope serve ${unlessDamaged(() => readHosting(folder)) === undefined ? `--resume ${runArgument(folder)} ` : ''}--host 0.0.0.0`;
+/**
+ * The command that makes a run's links work on other machines, where they now name a loopback address.
+ * @param host the address on which the run listens. If that is not loopback, the machine has no network address to
+ *   put in a link, or a loopback address was announced.
+ */
+export function openingCommand(folder: string, host = 'localhost'): string {
+  const resume = unlessDamaged(() => readHosting(folder)) === undefined ? `--resume ${runArgument(folder)} ` : '';
+  return `heliotrope serve ${resume}--host ${isLoopback(host) ? '0.0.0.0' : `${host} --announce ADDRESS`}`;
+}

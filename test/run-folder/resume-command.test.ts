@@ -37,3 +37,11 @@ it('the command that opens a host to the network keeps a multi-run host multi-ru
   expect(openingCommand(folderOf({}))).toBe('heliotrope serve --resume sun --host 0.0.0.0');
   expect(openingCommand(folderOf({ hosting: { stage: 'live' } }))).toBe('heliotrope serve --host 0.0.0.0');
 });
+
+it.each([
+  ['127.0.0.1', '--host 0.0.0.0'],
+  ['0.0.0.0', '--host 0.0.0.0 --announce ADDRESS'],
+  ['::', '--host :: --announce ADDRESS'],
+])('a host on %s whose links name localhost is advised to use %s', (host, options) => {
+  expect(openingCommand(folderOf({}), host)).toBe(`heliotrope serve --resume sun ${options}`);
+});

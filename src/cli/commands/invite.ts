@@ -122,8 +122,10 @@ export async function invite(
   if (context.json) printJson({ run, role, id, uses, expiresAt: new Date(1000 * expiresAt).toISOString(), link });
   else {
     print(joinCommand(link, name));
-    if (isLoopbackOnly(served))
-      tell(`only this machine can use the link; for other machines, restart the host with: ${openingCommand(folder)}`);
+    if (isLoopbackOnly(served)) {
+      const command = openingCommand(folder, served.listens.host);
+      tell(`only this machine can use the link; for other machines, restart the host with: ${command}`);
+    }
     tell(`to revoke it: heliotrope invite ${run} --revoke ${id}`);
   }
   return 0;
@@ -169,7 +171,7 @@ function inviteVerifier(run: string | undefined, options: InviteOptions, context
     tell(
       'run it only on a machine that you trust: it sees training data, and its results decide who is paid or banned',
     );
-    if (isLoopbackOnly(served)) tell('only this machine can use the link, because the host listens on no network');
+    if (isLoopbackOnly(served)) tell('only this machine can use the link, because it names a loopback address');
     tell(`to revoke it: heliotrope token revoke ${grant.id}`);
   }
   return 0;

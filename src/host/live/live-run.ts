@@ -224,7 +224,7 @@ export class LiveRun implements RunSource {
       joinRequests: [...server.joinRequests],
       ...suspensionsIn(state),
       invitation: isOver(state.phase) || invitation === '' ? null : invitation,
-      onlyHere: isLoopbackOnly(served) ? openingCommand(this.folder) : null,
+      onlyHere: isLoopbackOnly(served) ? openingCommand(this.folder, served.listens.host) : null,
     };
   }
 

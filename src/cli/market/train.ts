@@ -20,6 +20,7 @@ import { printSummary } from '../common/print-summary.ts';
 import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 import { rentedLines, rentFor } from './rent.ts';
+import { marketResumeCommand } from './resume-command.ts';
 import { withSdl } from './sdl-option.ts';
 
 export interface OnMarket
@@ -131,6 +132,6 @@ export async function trainOnMarket(
     printSummary(summary, where, { verbose: options.verbose, environment: context.environment, sections });
   }
   if (summary.status === 'interrupted')
-    tell(`To resume: heliotrope train --resume ${summary.name} --on market --budget ${options.budget}`);
+    tell(`To resume: ${marketResumeCommand(path.join(context.runs, summary.name), options)}`);
   return exitStatusOf(summary);
 }

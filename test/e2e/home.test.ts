@@ -120,7 +120,7 @@ describe('an island in a home', () => {
     const paused = await run(['pause', '--for', '2h'], folder);
     expect([paused.status, paused.stdout]).toEqual([
       0,
-      expect.stringMatching(/^Paused until \w+ \d\d:\d\d; to resume earlier: heliotrope resume/),
+      expect.stringMatching(/^Paused until \w+,? \d\d:\d\d \S+; to resume earlier: heliotrope resume/),
     ]);
     await home.said('not training: Paused by you until');
     await home.said("the engine's memory is free");

@@ -52,10 +52,15 @@ function sentenceOf(kind: Override['kind'], untilMs: number | null): string {
   }
 }
 
+/** Names the machine's time zone, because `status` shows times in the site's, which may differ. */
 const localText = (ms: number): string =>
-  new Intl.DateTimeFormat('en-GB', { weekday: 'short', hour: '2-digit', minute: '2-digit', hourCycle: 'h23' }).format(
-    ms,
-  );
+  new Intl.DateTimeFormat('en-GB', {
+    weekday: 'short',
+    hour: '2-digit',
+    minute: '2-digit',
+    hourCycle: 'h23',
+    timeZoneName: 'short',
+  }).format(ms);
 
 const MAX_OVERRIDE_S = 31 * 86_400;
 

@@ -68,7 +68,8 @@ function lengthen(folder: string, steps: number): void {
 export function jobProgressOf(source: RunSource, before: Progress): Progress {
   const { state, standing, runStep, trainedStep, tokens, validationLoss, energy, endsAtS, islands, work } =
     source.now();
-  const isWorking = islands.training > 0 || state === 'concluding';
+  // A finished run stays hosted while its model is saved.
+  const isWorking = islands.training > 0 || state === 'concluding' || state === 'finished';
   return {
     step: runStep,
     trainedStep,

@@ -1,6 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { decayedFlop, fairOrder } from '../../../src/host/community/fair-share.ts';
 import { type JobRecord, NO_PROGRESS, viewOf } from '../../../src/host/community/job-record.ts';
+import { jobProgressOf } from '../../../src/host/community/job-run.ts';
+import type { RunSource } from '../../../src/run/views/run-source.ts';
 
 const DAY_S = 86_400;
 
@@ -38,4 +40,16 @@ it.each([
 ])('a running job at step %i of 4 is %s', (step, reason) => {
   const job = { stage: 'running', outcome: null, plan: { steps: 4 }, progress: { ...NO_PROGRESS, step } } as JobRecord;
   expect(viewOf(job, 'a', expect.unreachable)).toMatchObject({ state: 'running', status: { reason } });
+});
+
+it.each([
+  ['paused', 'waiting'],
+  ['concluding', 'running'],
+  ['finished', 'running'],
+])('a job whose run is %s, without islands, is %s', (state, shown) => {
+  const standing = { state, reason: `run-${state}`, next: null, fix: null };
+  const source = { now: () => ({ state, standing, runStep: 4, islands: { training: 0 } }) } as RunSource;
+  const progress = jobProgressOf(source, NO_PROGRESS);
+  const job = { stage: 'running', outcome: null, plan: { steps: 4 }, progress } as JobRecord;
+  expect(viewOf(job, 'a', expect.unreachable).state).toBe(shown);
 });

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { IslandView } from '../../src/api-schemas/islands.ts';
 import type { RunLine } from '../../src/api-schemas/runs.ts';
-import { describeIsland, describeRuns, solarModeNote, trafficText } from '../../web/src/data/text.ts';
+import { describeIsland, describeRuns, pauseTexts, solarModeNote, trafficText } from '../../web/src/data/text.ts';
 
 const island = (state: string, reason: string) =>
   describeIsland({ island: 'attic', standing: { state, reason }, share: 0.5, step: 1_200 } as IslandView);
@@ -33,6 +33,13 @@ describe('the list of runs', () => {
   it('formats steps with thousands separators', () => {
     expect(describeRuns([run('a', 'training')])).toBe('a is training on one island, at step 1,200 of 100,000.');
   });
+});
+
+it('offers to keep a run paused that is already shown as paused', () => {
+  const button = (state: string, training: number) =>
+    pauseTexts({ run: 'a', state, islands: { training } } as RunLine).name;
+  expect([button('paused', 0), button('paused', 1), button('measuring', 0)]).toEqual(Array(3).fill('Keep paused'));
+  expect([button('training', 1), button('measuring', 1), button('gathering', 0)]).toEqual(Array(3).fill('Pause'));
 });
 
 it('traffic is called less, equal or more than that of data-parallel training', () => {

@@ -91,6 +91,21 @@ export function describeRuns(runs: readonly RunLine[]): string {
   return `No run is active. The latest run, ${newest.run}, ${how ?? `is ${newest.state}`}${loss}.`;
 }
 
+/** The texts of a run's `pause` command. A run that lacks islands is shown as paused too, but continues by itself. */
+export function pauseTexts({ run, state, islands }: RunLine): { name: string; question: string; consequence: string } {
+  return shownRunState(state, islands.training) === 'paused'
+    ? {
+        name: 'Keep paused',
+        question: `Keep ${run} paused?`,
+        consequence: 'The run stays paused until you resume it, even if islands become available. No work is lost.',
+      }
+    : {
+        name: 'Pause',
+        question: `Pause ${run}?`,
+        consequence: 'Islands finish their current step and wait until you resume the run. No work is lost.',
+      };
+}
+
 /** Where an island runs. A plain process is the usual case, and is not mentioned. */
 export const machineText = (machine: NonNullable<IslandView['machine']>): string =>
   [

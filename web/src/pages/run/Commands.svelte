@@ -4,6 +4,7 @@
   import { session } from '../../data/session.ts';
   import { router } from '../../data/router.svelte.ts';
   import { command } from '../../data/api.ts';
+  import { pauseTexts } from '../../data/text.ts';
   import ConfirmButton from '../../design/ConfirmButton.svelte';
   import NumberInput from '../../design/NumberInput.svelte';
 
@@ -35,13 +36,7 @@
       </ConfirmButton>
     {/if}
     {#if run.may.includes('pause')}
-      <ConfirmButton
-        name="Pause"
-        icon="pause"
-        question="Pause {run.run}?"
-        consequence="Islands finish their current step and wait until you resume the run. No work is lost."
-        act={act('pause')}
-      />
+      <ConfirmButton {...pauseTexts(run)} icon="pause" act={act('pause')} />
     {/if}
     {#if run.may.includes('stop')}
       <ConfirmButton

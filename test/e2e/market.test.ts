@@ -64,3 +64,17 @@ it('says in `status` that the market is unreachable', async () => {
   provider.child.kill('SIGINT');
   expect((await provider.done).stderr).toContain('no longer offered, because the process received SIGINT');
 });
+
+it('orders with the same requirements after a resume', async () => {
+  const { folder, mine, fund, train } = await openedMarket();
+  await fund('tenant', '5');
+  const file = tinyRun(folder, 'clean', { islands: 1 });
+  const openOrders = async () => (await mine('tenant')).orders.filter(({ standing }) => standing.state === 'open');
+  for (const [source, ...options] of [[file, '--max-carbon', '50'], ['--resume=clean']]) {
+    const tenant = train('tenant', source!, '--budget', '1', ...options);
+    await expect.poll(openOrders, SLOWLY).toMatchObject([{ wants: { maxGPerKWh: 50 } }]);
+    tenant.child.kill('SIGINT');
+    await tenant.done;
+    expect(await openOrders()).toEqual([]);
+  }
+});

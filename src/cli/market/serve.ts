@@ -3,7 +3,7 @@ import { RunHost } from '../../host/host.ts';
 import { readHostAddress, writeHostAddress } from '../../listener/host-address.ts';
 import { marketFolder } from '../../market/server/market-host.ts';
 import { MARKET_PORT } from '../common/choices.ts';
-import { type CommandContext, onParentGone, print, stopSignal, tell, untilAborted } from '../common/context.ts';
+import { type CommandContext, print, stopSignalFor, tell, untilAborted } from '../common/context.ts';
 
 export interface MarketServeOptions extends Omit<ServeOptions, 'lan' | 'wait' | 'lease' | 'storePatience'> {
   /** Percent of each payment for work. */
@@ -13,9 +13,7 @@ export interface MarketServeOptions extends Omit<ServeOptions, 'lan' | 'wait' | 
 }
 
 export async function serveMarket(options: MarketServeOptions, context: CommandContext): Promise<number> {
-  const controller = new AbortController();
-  stopSignal().addEventListener('abort', () => controller.abort());
-  if (options.parent === true) onParentGone(() => controller.abort());
+  const signal = stopSignalFor(options);
   const folder = marketFolder(context.runs);
   const before = readHostAddress(folder);
   const at = listenAddress(before === undefined ? { ...options, port: options.port ?? MARKET_PORT } : options, before);
@@ -35,12 +33,13 @@ export async function serveMarket(options: MarketServeOptions, context: CommandC
       if (line.kind === 'fault') tell(`internal error (${line.place}): ${line.what}`);
     },
   });
+  tell("the operator's sign-in link (keep it private):");
   print(host.dashboard.replace('/#', '/market#'));
   announceMarket(host, context);
   tell(
     `listening on ${at.host}:${host.address.listens.port}; to confirm a payment: heliotrope ledger top-up funds:KEY CREDITS`,
   );
-  await untilAborted(controller.signal);
+  await untilAborted(signal);
   await host.close();
   return 0;
 }

@@ -14,14 +14,16 @@ import { findingsIn } from '../../run/verification/findings-file.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
+import { shellCommand } from '../../util/platform/shell.ts';
+import { runArgument } from '../../util/run-argument.ts';
 import { type CommandContext, printJson, reportsToParent, stopSignalFor, tell } from '../common/context.ts';
 import { exitStatusOf } from '../common/exit-status.ts';
 import { printSummary } from '../common/print-summary.ts';
 import { ProgressDisplay, UNKNOWN_RUN_LENGTH } from '../live/progress-display.ts';
 import { type MarketOptions, openMarket } from './open.ts';
 import { rentedLines, rentFor } from './rent.ts';
-import { marketResumeCommand } from './resume-command.ts';
 import { withSdl } from './sdl-option.ts';
+import { storeConditions, withStoredConditions } from './stored-conditions.ts';
 
 export interface OnMarket
   extends MarketOptions,
@@ -44,7 +46,8 @@ export async function trainOnMarket(
   asked: OnMarket,
   context: CommandContext,
 ): Promise<number> {
-  const options = withSdl(asked);
+  const folder = asked.resume === undefined ? undefined : findRun(context.runs, asked.resume);
+  const options = folder === undefined ? withSdl(asked) : withStoredConditions(folder, withSdl(asked), tell);
   if (options.budget === undefined)
     throw new HelioError(
       'HELIO-1006',
@@ -52,7 +55,6 @@ export async function trainOnMarket(
       'Set the maximum cost in credits, such as --budget 20.',
     );
   const budgetMicro = parseCredits(options.budget);
-  const folder = options.resume === undefined ? undefined : findRun(context.runs, options.resume);
   requireRentable(readRunFile(folder === undefined ? file! : path.join(folder, 'run.yaml')).job);
   const client = await openMarket(options, context);
   const { funds, key } = await client.mine();
@@ -80,6 +82,7 @@ export async function trainOnMarket(
     const { job } = readRunFile(path.join(line.folder, 'run.yaml'));
     const progress = { done: line.fromStep / Math.max(1, line.steps), others: 0 };
     const wants = wantsFor(job, line.islands, line.parameters, options, progress);
+    storeConditions(line.folder, options);
     const say = (sentence: string): void => display.say(sentence);
     const reachable = requireReachable(client, {
       ...readServed(line.folder),
@@ -131,7 +134,10 @@ export async function trainOnMarket(
     const sections = [rented === undefined ? [] : rentedLines(rented), checks];
     printSummary(summary, where, { verbose: options.verbose, environment: context.environment, sections });
   }
-  if (summary.status === 'interrupted')
-    tell(`To resume: ${marketResumeCommand(path.join(context.runs, summary.name), options)}`);
+  if (summary.status === 'interrupted') {
+    const words = ['--budget', options.budget, ...(options.market === undefined ? [] : ['--market', options.market])];
+    const run = runArgument(path.join(context.runs, summary.name));
+    tell(`To resume: heliotrope train --resume ${run} --on market ${shellCommand(words)}`);
+  }
   return exitStatusOf(summary);
 }

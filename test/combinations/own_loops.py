@@ -18,7 +18,8 @@ def train(number: int, link: str, width: int) -> None:
     model = nn.Sequential(
         nn.Linear(8, width), nn.Tanh(), nn.Linear(width, width), nn.Tanh(), nn.Linear(width, 1)
     )
-    optimizer = torch.optim.AdamW(model.parameters(), 0.01)
+    # At the narrow model's learning rate, the wide one diverges even on one machine.
+    optimizer = torch.optim.AdamW(model.parameters(), 0.16 / width)
     held_out = torch.randn(ROWS, 8)
     torch.manual_seed(number)
 

@@ -11,7 +11,7 @@ import {
 } from 'node:fs';
 import path from 'node:path';
 import { z } from 'zod';
-import { isArchivedFile } from '../../artifacts/archive/archive-file.ts';
+import { ARCHIVED_FOLDERS, isArchivedFile } from '../../artifacts/archive/archive-file.ts';
 import { movePaths } from '../../config/job-paths.ts';
 import { readRunFile, storedJobOf, writeRunFile } from '../../config/run-file.ts';
 import { type BlobStore, hashOf } from '../../coordinator/store/blobs.ts';
@@ -173,17 +173,19 @@ function readAt(descriptor: number, at: number, length: number): Uint8Array {
 
 function filesIn(folder: string): readonly string[] {
   const names = readdirSync(folder);
-  const adapter = names.includes('adapter') ? readdirSync(path.join(folder, 'adapter')) : [];
+  const nested = ARCHIVED_FOLDERS.flatMap((inner) => filesBelow(folder, inner));
   const secrets = readdirSync(findSecrets(folder) ?? folder).filter(isRunSecret);
   // Secrets come first, because a replica counts as complete once it has run.yaml.
   const answers = checkFilesIn(folder, '.answer');
-  return [...new Set([...secrets, ...answers, ...names, ...adapter.map((name) => `adapter/${name}`)])];
+  return [...new Set([...secrets, ...answers, ...nested, ...names])];
 }
+
+const filesBelow = (folder: string, inner: string): readonly string[] =>
+  existsSync(path.join(folder, inner)) ? readdirSync(path.join(folder, inner)).map((name) => `${inner}/${name}`) : [];
 
 const checkFilesIn = (folder: string, suffix: string): readonly string[] =>
   ['checks', 'evidence']
-    .filter((inner) => existsSync(path.join(folder, inner)))
-    .flatMap((inner) => readdirSync(path.join(folder, inner)).map((name) => `${inner}/${name}`))
+    .flatMap((inner) => filesBelow(folder, inner))
     .filter((file) => isCheckFile(file) && file.endsWith(suffix));
 
 /** The run file with absolute paths, which stay valid wherever the folder is restored. */

@@ -49,6 +49,20 @@ describe('the replica of a run folder', () => {
     expect(existsSync(path.join(there, 'run.lock'))).toBe(false);
   });
 
+  it.each(['adapter/adapter_model', 'earlier-model/model', 'earlier-model/adapter/adapter_model'])(
+    'has %s.safetensors',
+    async (name) => {
+      const { folder, files, blobs, copy } = begun();
+      const file = `${name}.safetensors`;
+      mkdirSync(path.join(folder, path.dirname(file)), { recursive: true });
+      writeFileSync(path.join(folder, file), 'weights');
+      await copy.look(folder, true);
+      const there = path.join(scratch(), 'flower');
+      await restoreFolder(there, OF, files, blobs);
+      expect(readFileSync(path.join(there, file), 'utf8')).toBe('weights');
+    },
+  );
+
   it('has the pending checks with their complete answers, and drops those that are settled', async () => {
     const { folder, files, blobs, copy } = begun();
     const checks = new CheckFiles(folder);

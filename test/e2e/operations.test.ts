@@ -2,6 +2,7 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSy
 import path from 'node:path';
 import { DatabaseSync } from 'node:sqlite';
 import { describe, expect, it } from 'vitest';
+import { storeConditions, withStoredConditions } from '../../src/cli/market/stored-conditions.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { readSecret } from '../run-folder/secrets.ts';
 import { slowDownSteps } from '../slow-steps.ts';
@@ -223,6 +224,7 @@ describe('moving a run', () => {
     mkdirSync(earlierIn(here));
     for (const name of ['model.safetensors', 'modeling_own.py', 'preparation.json', 'run.yaml'])
       writeFileSync(path.join(earlierIn(here), name), '');
+    storeConditions(path.join(here, 'runs', 'moving'), { maxCarbon: 50 });
     const file = path.join(there, 'run.tar.gz');
     expect((await run(['runs', 'export', 'moving', '--out', file], here)).status).toBe(0);
     const account = (await run(['receipts', 'moving'], here)).stdout;
@@ -237,6 +239,7 @@ describe('moving a run', () => {
     }
     // Code and a second run file would escape the import's checks.
     expect(readdirSync(earlierIn(there)).toSorted()).toEqual(['model.safetensors', 'preparation.json']);
+    expect(withStoredConditions(path.join(there, 'runs', 'moving'), {}, () => {})).toEqual({ maxCarbon: 50 });
     const resumed = await runWarm(['train', '--resume', 'moving', '--json'], there);
     expect(JSON.parse(resumed.stdout)).toMatchObject({ status: 'finished', steps: STEPS, merges: STEPS / 10 });
     expect((await run(['receipts', 'moving'], there)).stdout).toMatch(

@@ -18,7 +18,7 @@ const RUN_FILES: readonly RegExp[] = [
   /^run\.(yaml|id)$/,
   /^history\.json$/,
   /^blobs\/[0-9a-f]{64}$/,
-  /^(summary|costs|answer)\.json$/,
+  /^(summary|costs|answer|order)\.json$/,
   /^answer\.csv$/,
   /^initial\.(safetensors|json)$/,
   /^metrics(\.[12])?\.jsonl$/,
@@ -49,6 +49,7 @@ const MAX_FILES = 100_000;
 const MAX_BYTES: Readonly<Record<string, number>> = {
   'run.yaml': 2 ** 20,
   'run.id': 64,
+  'order.json': 2 ** 16,
   'run.key': 2 ** 16,
   'tls.key.pem': 2 ** 16,
   'tls.cert.pem': 2 ** 16,

@@ -10,7 +10,10 @@ export interface Tuning {
 /** Below this, weight decay has no measurable effect. */
 const MIN_WEIGHT_DECAY = 0.005;
 
-/** Halves or doubles one value at a time, until no such change lowers the loss. */
+/** Seeds differ by about this share of the loss, so a smaller gain need not hold on the test text. */
+const MIN_GAIN = 0.001;
+
+/** Halves or doubles one value at a time, until no such change lowers the loss by more than noise. */
 export async function tune(
   start: Tuning,
   lossOf: (tuning: Tuning) => Promise<number>,
@@ -25,8 +28,8 @@ export async function tune(
       .filter((size) => Number.isInteger(size) && allowsBatch(size))
       .map((batchSize) => ({ ...start, batchSize })),
   ];
-  const loss = await lossOf(start);
-  for (const neighbor of neighbors) if ((await lossOf(neighbor)) < loss) return tune(neighbor, lossOf, allowsBatch);
+  const toBeat = (1 - MIN_GAIN) * (await lossOf(start));
+  for (const neighbor of neighbors) if ((await lossOf(neighbor)) < toBeat) return tune(neighbor, lossOf, allowsBatch);
   return start;
 }
 

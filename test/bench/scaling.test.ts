@@ -11,6 +11,15 @@ it.each([
 });
 
 it.each([
+  [3.9846, 16],
+  [3.97, 32],
+])('changes the batch size only for a gain above noise: a loss of %f against 3.985', async (loss, batchSize) => {
+  const lossOf = async (at: Tuning) => (at.learningRate === 0.02 && { 16: 3.985, 32: loss }[at.batchSize]) || 4;
+  const tuned = await tune({ learningRate: 0.02, batchSize: 16 }, lossOf, () => true);
+  expect(tuned).toEqual({ learningRate: 0.02, batchSize });
+});
+
+it.each([
   [0.9, 0.9],
   [0.3, 0.3],
   [2, 1],

@@ -110,6 +110,8 @@ export class OpenWorld {
   second = 0;
   /** Multiplies every merge, as an outer learning rate does. */
   outerRate = 1;
+  /** Multiplies every inner step, as a learning rate schedule does. */
+  rateFactor = (): number => 1;
   #weights: Float32Array = new Float32Array(SIZE);
   readonly #random: Random;
   readonly #processes: readonly Process[];
@@ -235,7 +237,8 @@ export class OpenWorld {
     for (process.credit += volunteer.stepsPerS; process.credit >= 1 && process.steps < wanted; process.credit--) {
       for (let i = 0; i < SIZE; i++) {
         const noise = (NOISE * Math.sqrt(CURVATURE[i]!) + jitter) * (2 * this.#random.uniform() - 1);
-        weights[i] = weights[i]! - RATE * gradient * (CURVATURE[i]! * (weights[i]! - optimum[i]!) + noise);
+        weights[i] =
+          weights[i]! - RATE * this.rateFactor() * gradient * (CURVATURE[i]! * (weights[i]! - optimum[i]!) + noise);
       }
       process.steps++;
       process.tokens += TOKENS;

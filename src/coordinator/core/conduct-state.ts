@@ -10,6 +10,8 @@ export interface OpenRunSettings {
   readonly hasOwnValidation: boolean;
   /** Whether islands with files of their own are refused. */
   readonly refusesLocalData?: boolean;
+  /** The learning rate relative to its maximum, at the start of equal parts of the run. Absent if it is unknown. */
+  readonly rateDecay?: readonly number[];
 }
 
 /** An island's track record. */

@@ -37,6 +37,8 @@ import { discardRound } from './updates.ts';
 const RANGES_NORM_FACTOR = 10;
 const OWN_NORM_FACTOR = 30;
 const HARMFUL_NORM_FACTOR = 5;
+/** Earlier norms shrink with the learning rate, but no further than this, because an island's schedule may lag. */
+const MIN_RATE_DECAY = 0.1;
 /** An update below this share of a proven island's norm only dilutes the merge: on assigned data, and otherwise. */
 const RANGES_IDLE_SHARE = 0.01;
 const IDLE_SHARE = 1e-5;
@@ -73,6 +75,7 @@ const MAX_PEERS = 16;
 
 /** An update, or the latest one of an island that is not in this merge. */
 interface Peer extends Pick<NormSample, 'island' | 'length' | 'steps'> {
+  /** Its largest norm, scaled to the current learning rate. */
   readonly peak: number;
   /** The smaller of its last two norms. */
   readonly usual: number;
@@ -142,9 +145,10 @@ function peersOf(
 ): { readonly updates: readonly Peer[]; readonly peers: readonly Peer[] } {
   const { lengths } = tx.state.fragments[index]!;
   const samples = new Map(lengths.map((sample) => [sample.island, sample]));
+  const decay = rateDecayOf(tx);
   const peerOf = (island: string, length: number, steps: number, isPresent: boolean): Peer => ({
     ...{ island, length, steps, isPresent },
-    peak: Math.max(length, samples.get(island)?.peak ?? 0),
+    peak: Math.max(length, decay * (samples.get(island)?.peak ?? 0)),
     usual: Math.min(length, samples.get(island)?.length ?? length),
     loss: isPresent ? trainingLossOf(tx.islandOf(island)) : undefined,
   });
@@ -163,6 +167,12 @@ function peersOf(
     .filter(({ island }) => suspensionOf(tx.state, island) === undefined)
     .slice(0, MAX_PEERS);
   return { updates, peers };
+}
+
+function rateDecayOf({ settings, state }: Transition): number {
+  const factors = settings.open?.rateDecay ?? [1];
+  const part = Math.min(factors.length - 1, Math.floor((factors.length * runStepOf(state)) / settings.steps));
+  return Math.max(MIN_RATE_DECAY, factors[part]!);
 }
 
 /** Leaves out the absent peers that may have returned as another. */

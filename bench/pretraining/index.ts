@@ -40,8 +40,6 @@ const HOME = path.join(PACKAGE_FOLDER, '.heliotrope', 'bench', 'pretraining');
 const CORPUS = path.join(HOME, 'corpus');
 const [MAX_GAP_PERCENT, MIN_GOODPUT_PERCENT] = [2, 95];
 const [MIN_PARAMETERS, MIN_TOKENS] = [10e6, 5e6];
-/** One machine's larger batch tolerates a higher learning rate than the islands' default. */
-const FIRST_RATE_FACTOR = 4;
 
 const SECTIONS: readonly Section[] = [
   { id: 'sharded-memory', figures: () => shardedMemory(requirePyTorch()) },
@@ -81,7 +79,7 @@ async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[
   const open = await train('islands', runFile, VOLUNTEERS, workload.minStepMs);
   const defaults = storedJobOf(runFolderIn(open)).inner;
   // Each trial is a complete run of the same model, because narrower models and shorter runs favor other rates.
-  const trials = await searchRate(FIRST_RATE_FACTOR * defaults.rate, async (rate) => {
+  const trials = await searchRate(defaults.rate, async (rate) => {
     const baseline = baselineRunFileOf(workload, CORPUS, { learningRate: rate, adamLearningRate: defaults.adamRate });
     const folder = await train(`baseline-${rate}`, baseline, ONE_MACHINE);
     const validationLoss = lossOn('validation', folder, sequenceLength);
@@ -113,7 +111,7 @@ async function openRunFigures({ short }: BenchOptions): Promise<readonly Figure[
   const { parameters } = readSummary(runFolderIn(open))!;
   const distinct = Math.min(tokens, distinctTokens(open, runFile, tokens));
 
-  const chart = short ? path.join(home, 'pretraining.svg') : path.join(PACKAGE_FOLDER, 'docs/images/pretraining.svg');
+  const chart = path.join(home, 'pretraining.svg');
   const title = `Pretraining a model of ${(parameters / 1e6).toPrecision(3)} M parameters`;
   writeFileAtomic(chart, pretrainingChart(title, history, baselineHistory));
   console.error(`  chart: ${chart}`);

@@ -43,8 +43,9 @@ const SETTINGS = { ...written, outer: { ...written.outer, ...(values.strategy &&
 const ISLANDS = 4;
 const WITH_BYZANTINE = ISLANDS + 1;
 const BYZANTINE = `island-${WITH_BYZANTINE}`;
+const USUAL_EVERY_MS = 15_000;
 /** Mean time between faults; shorter in short runs so that some occur. */
-const EVERY_MS = Math.min(15_000, MINUTES * 12_000);
+const EVERY_MS = Math.min(USUAL_EVERY_MS, MINUTES * 12_000);
 
 /** Mean time between coordinator kills. Each recovery lengthens the run, which then has several hundred. */
 const MEAN_KILL_MS = Math.max(4_000, (60_000 * MINUTES) / 100);
@@ -59,21 +60,23 @@ type Disturb = (processes: Processes, random: ReturnType<typeof seededRandom>) =
  * Periodically kills, suspends or disconnects a random island. The faults take turns, so a short run has all. Every
  * second suspension outlasts the heartbeat timeout.
  */
-const islands: Disturb = async (processes, random) => {
-  let faults = 0;
-  while (!processes.over) {
-    await sleep(EVERY_MS * (0.5 + random.uniform()));
-    const alive = processes.members;
-    if (alive.length === 0 || processes.over) continue;
-    const name = alive[random.integer(alive.length)]!;
-    const awayMs = 1_000 + random.integer(5_000) + (faults % 6 === 1 ? 1000 * SERVE_DEFAULTS.lease : 0);
-    const kind = ['kill', 'pause', 'cut'][faults++ % 3];
-    console.error(`  ${kind} ${name} for ${(awayMs / 1000).toFixed(1)} s`);
-    if (kind === 'kill') void processes.killIsland(name, awayMs);
-    else if (kind === 'pause') void processes.pauseIsland(name, awayMs);
-    else void processes.cutIsland(name, awayMs);
-  }
-};
+const islands =
+  (meanMs: number): Disturb =>
+  async (processes, random) => {
+    let faults = 0;
+    while (!processes.over) {
+      await sleep(meanMs * (0.5 + random.uniform()));
+      const alive = processes.members;
+      if (alive.length === 0 || processes.over) continue;
+      const name = alive[random.integer(alive.length)]!;
+      const awayMs = 1_000 + random.integer(5_000) + (faults % 6 === 1 ? 1000 * SERVE_DEFAULTS.lease : 0);
+      const kind = ['kill', 'pause', 'cut'][faults++ % 3];
+      console.error(`  ${kind} ${name} for ${(awayMs / 1000).toFixed(1)} s`);
+      if (kind === 'kill') void processes.killIsland(name, awayMs);
+      else if (kind === 'pause') void processes.pauseIsland(name, awayMs);
+      else void processes.cutIsland(name, awayMs);
+    }
+  };
 
 /**
  * Kills the coordinator at random times, including during recovery. After several kills without a merge in between (a
@@ -303,14 +306,17 @@ async function hostile(database: Database): Promise<void> {
 }
 
 const both: Disturb = async (processes, random) => {
-  // A coordinator needs about 3 s to recover. With much more frequent kills it makes no progress.
-  await Promise.all([islands(processes, random), coordinator(Math.max(10_000, EVERY_MS))(processes, random)]);
+  // The next merge follows a kill after about 10 s. With more frequent faults of both kinds, a run hardly advances.
+  await Promise.all([islands, coordinator].map((fault) => fault(USUAL_EVERY_MS)(processes, random)));
 };
 
 // The timing of merges differs between runs, so `repeat` shows how much of a loss gap is noise.
-const FAULTS = Object.entries({ repeat: undefined, islands, coordinator: coordinator(MEAN_KILL_MS), both }).filter(
-  ([name]) => wanted(name),
-);
+const FAULTS = Object.entries({
+  repeat: undefined,
+  islands: islands(EVERY_MS),
+  coordinator: coordinator(MEAN_KILL_MS),
+  both,
+}).filter(([name]) => wanted(name));
 
 if (FAULTS.length > 0 || wanted('goodput')) {
   const baseline = await baselineOf('undisturbed', { steps, islands: ISLANDS });

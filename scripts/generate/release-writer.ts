@@ -103,13 +103,14 @@ function updateBackups(folder: string): void {
   }
 }
 
-/** Replaces the working folder in JSON files, and refuses a fixture that names any other folder of this machine. */
+/** Replaces the working folder in JSON files and systemd units, and refuses a fixture that names any other folder of this machine. */
 function removeMachinePaths(folder: string): void {
   const forbidden = [`${tmpdir()}/`, `${homedir()}/`, ROOT];
   for (const name of readdirSync(folder, { recursive: true, encoding: 'utf8' })) {
     const file = path.join(folder, name);
     if (!statSync(file).isFile()) continue;
-    if (/\.jsonl?$/.test(name)) writeFileSync(file, readFileSync(file, 'utf8').replaceAll(folder, FOLDER_PLACEHOLDER));
+    if (/\.(jsonl?|service)$/.test(name))
+      writeFileSync(file, readFileSync(file, 'utf8').replaceAll(folder, FOLDER_PLACEHOLDER));
     const content = name.endsWith('.gz') ? gunzipSync(readFileSync(file)) : readFileSync(file);
     // A privacy ledger names its data files, and its head holds its length and hash.
     if (name.endsWith(path.join('privacy', 'ledger.jsonl'))) {

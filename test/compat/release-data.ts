@@ -10,7 +10,7 @@ import type { Summary } from '../../src/report/summary.ts';
 import { startWarm, type WarmCommand } from '../e2e/command.ts';
 import { IS_SOAK } from '../soak.ts';
 import { CliProcess } from './cli-process.ts';
-import { fixturesOf, type Release, ROOT } from './releases.ts';
+import { fixturesOf, RELEASES, type Release, ROOT } from './releases.ts';
 
 interface Expected {
   readonly finished: Summary & { readonly folder: string };
@@ -24,12 +24,12 @@ interface Expected {
 }
 
 /**
- * Declares a test that trains, and that releases before 0.5.0 already run in CI. For later ones it runs in the soak,
- * so that a release adds only the training runs of its new formats to CI.
+ * Declares a test that trains on a release's data. CI runs it for the newest releases and the soak for all, so that CI
+ * does not get longer with each release.
  */
-export function itTrains({ hasBackups }: Release, title: string, test: () => Promise<void>): void {
-  if (hasBackups) it.runIf(IS_SOAK)(`[soak] ${title}`, test);
-  else it(title, test);
+export function itTrains(release: Release, title: string, test: () => Promise<void>, releasesInCi = 2): void {
+  if (RELEASES.indexOf(release) >= RELEASES.length - releasesInCi) it(title, test);
+  else it.runIf(IS_SOAK)(`[soak] ${title}`, test);
 }
 
 /** A fresh copy of a release's data. */

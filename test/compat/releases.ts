@@ -18,6 +18,8 @@ export interface Release {
   readonly hasCommunity: boolean;
   /** Whether it stores leased ranges, mixtures, machine approvals, backups, settlements and quantized bases. */
   readonly hasBackups: boolean;
+  /** Whether it stores slices and their merge log, suspensions, base hashes and a home archive's state. */
+  readonly hasSlices: boolean;
   /** The wire protocol that it speaks. */
   readonly protocol: number;
 }
@@ -32,6 +34,7 @@ export const RELEASES: readonly Release[] = [
     hasFeatureData: false,
     hasCommunity: false,
     hasBackups: false,
+    hasSlices: false,
     protocol: 5,
   },
   {
@@ -42,6 +45,7 @@ export const RELEASES: readonly Release[] = [
     hasFeatureData: false,
     hasCommunity: false,
     hasBackups: false,
+    hasSlices: false,
     protocol: 7,
   },
   {
@@ -52,6 +56,7 @@ export const RELEASES: readonly Release[] = [
     hasFeatureData: true,
     hasCommunity: false,
     hasBackups: false,
+    hasSlices: false,
     protocol: 7,
   },
   {
@@ -62,6 +67,7 @@ export const RELEASES: readonly Release[] = [
     hasFeatureData: true,
     hasCommunity: true,
     hasBackups: false,
+    hasSlices: false,
     protocol: 7,
   },
   {
@@ -72,6 +78,18 @@ export const RELEASES: readonly Release[] = [
     hasFeatureData: true,
     hasCommunity: true,
     hasBackups: true,
+    hasSlices: false,
+    protocol: 7,
+  },
+  {
+    version: '0.6.0',
+    commit: '220cc912',
+    hasPublicModules: false,
+    hasServices: true,
+    hasFeatureData: true,
+    hasCommunity: true,
+    hasBackups: true,
+    hasSlices: true,
     protocol: 7,
   },
 ];

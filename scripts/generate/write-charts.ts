@@ -100,10 +100,16 @@ function race(): string {
       group(
         'Pretraining',
         'Pretraining 1.14 M parameters, with one thread per machine and 20 Mbit/s uplinks',
-        ['Heliotrope', 'Heliotrope, two homes'],
-        ['torchft', 'torchft, two homes'],
-        ['DDP', 'PyTorch DDP, two homes'],
+        ['Heliotrope', 'Heliotrope, two islands'],
+        ['torchft', 'torchft, two islands'],
+        ['DDP', 'PyTorch DDP, two islands'],
         ['One PyTorch machine', 'PyTorch, one machine'],
+      ),
+      group(
+        'LoRA',
+        'Fine-tuning SmolLM2-135M with LoRA on 500 records, on the same machines',
+        ['Heliotrope', 'Heliotrope, two islands'],
+        ['One PEFT machine', 'PEFT, one machine'],
       ),
       group(
         'README',

@@ -10,8 +10,8 @@
  */
 const CRITICAL_SHARE = 0.016;
 /**
- * LoRA's efficiency did not grow with the length of a run. This value fits the longest run of `npm run bench scaling`,
- * and understates the gain in the shorter ones.
+ * LoRA's efficiency did not grow with the length of a run. This value makes four islands 62.5 % efficient, which is
+ * below what `npm run bench scaling` measures on a tiny model. It is too optimistic for a job that is not elastic.
  */
 export const LORA_CRITICAL_ISLANDS = 4;
 /**

@@ -12,7 +12,35 @@ import { firstVariants } from '../soak.ts';
 
 const read = (source: string) => resolveJob(parseRunFile(source, 'f'), 'f');
 
-describe('a copy of the source with the examples of docs/guides/embedding.md#extend-heliotrope', () => {
+const RULE = `import { eachTensor } from './rule.ts';
+import { length } from './vectors.ts';
+
+/** Scales every update to the mean norm before averaging. */
+export const evenMean = eachTensor((into, { deltas, shares }) => {
+  const norms = deltas.map(length);
+  const mean = norms.reduce((sum, norm, m) => sum + shares[m]! * norm, 0);
+  for (const [m, delta] of deltas.entries()) {
+    if (norms[m] === 0) continue;
+    const scale = (shares[m]! * mean) / norms[m]!;
+    for (let i = 0; i < into.length; i++) into[i]! += scale * delta[i]!;
+  }
+});
+`;
+
+const OPTIMIZER = `import type { Optimizer } from './optimizer.ts';
+
+export const restart: Optimizer = {
+  step({ parameters, velocity }, delta, { rate, momentum }, into) {
+    for (let i = 0; i < delta.length; i++) {
+      const previous = velocity[i]! * delta[i]! < 0 ? 0 : velocity[i]!;
+      into.velocity[i] = momentum * previous + delta[i]!;
+      into.parameters[i] = parameters[i]! - rate * (delta[i]! + momentum * into.velocity[i]!);
+    }
+  },
+};
+`;
+
+describe('a copy of the source, extended as in docs/guides/embedding.md#extend-heliotrope', () => {
   const copy = scratch();
   const node = (...args: readonly string[]) =>
     spawnSync(process.execPath, ['--disable-warning=ExperimentalWarning', ...args], {
@@ -25,12 +53,13 @@ describe('a copy of the source with the examples of docs/guides/embedding.md#ext
     for (const part of ['src', 'bin', 'python/src', 'package.json'])
       cpSync(path.join(ROOT, part), path.join(copy, part), { recursive: true });
     symlinkSync(path.join(ROOT, 'node_modules'), path.join(copy, 'node_modules'), 'junction');
-    const page = readFileSync(path.join(ROOT, 'docs/guides/embedding.md'), 'utf8');
-    const [rule, ruleLine, optimizer, optimizerLine] = [...page.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code!);
-    writeFileSync(path.join(copy, 'src/outer/averaging/even.ts'), rule!);
-    appendFileSync(path.join(copy, 'src/outer/averaging/by-name.ts'), ruleLine!);
-    writeFileSync(path.join(copy, 'src/outer/optimizers/restart.ts'), optimizer!);
-    appendFileSync(path.join(copy, 'src/outer/optimizers/by-name.ts'), optimizerLine!);
+    writeFileSync(path.join(copy, 'src/outer/averaging/even.ts'), RULE);
+    appendFileSync(
+      path.join(copy, 'src/outer/averaging/by-name.ts'),
+      "export { evenMean as even } from './even.ts';\n",
+    );
+    writeFileSync(path.join(copy, 'src/outer/optimizers/restart.ts'), OPTIMIZER);
+    appendFileSync(path.join(copy, 'src/outer/optimizers/by-name.ts'), "export { restart } from './restart.ts';\n");
   });
   afterAll(() => rmSync(copy, { recursive: true }));
 

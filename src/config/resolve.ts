@@ -1,6 +1,7 @@
 /**
  * Turns the keys that an author wrote into all settings of a run, with a reason for each default. Defaults follow the
- * values of other keys, never their presence, so writing a default down changes nothing.
+ * values of other keys, never their presence, so writing a default down changes nothing. The exception is
+ * `outer.weighting`, which turns off a federation's weights by examples.
  */
 import { z } from 'zod';
 import { assignsWork } from '../protocol/run-file/job.ts';

@@ -55,7 +55,9 @@ describe.each(Object.entries(KINDS))('%s', (_, [written, facts]) => {
   it('keeps all settings if any of them is written down, or a whole section, or all', () => {
     checkOuter(job);
     const sections = ['inner', 'outer', ''].map((name) => values.filter(({ key }) => key.startsWith(name)));
-    for (const some of [...values.map((one) => [one]), ...sections])
+    // Alone, `outer.weighting` replaces the weights by examples (test/outer/example-weights.test.ts).
+    const alone = values.filter(({ key }) => key !== 'outer.weighting' || !job.outer.weightByExamples);
+    for (const some of [...alone.map((one) => [one]), ...sections])
       expect(settingsOf(resolve(writing(some), facts).job), some[0]!.key).toEqual(settingsOf(job));
   });
 

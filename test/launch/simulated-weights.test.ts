@@ -24,6 +24,7 @@ const POOLED = 380 / 2_200;
 it.each([
   ['by their examples', {}, POOLED],
   ['equally, if the run says so', { weightByExamples: false }, (0.1 + 0.9 + 0.9) / 3],
+  ['by their tokens', { weighting: 'tokens' }, (0.1 + 0.9 + 0.9) / 3],
   ['within the ratio of a secure sum', { secureAggregation: { maxWeightRatio: 2 } }, (2 * 0.1 + 0.9 + 0.9) / 4],
 ])('weights simulated sites %s', async (_, outer, risk) => {
   const file = {

@@ -6,8 +6,8 @@ import { scalesOf, weightInMerge } from '../../src/outer/merge.ts';
 import { fixedPointOf, meanOf, toWords } from '../../src/privacy/secure-sum/fixed-point.ts';
 import { weightingText } from '../../src/report/weighting-text.ts';
 
-const jobOf = (outer: object, inner: object = {}) => {
-  const file = { data: { table: 'a.csv', target: 'y', private: true }, islands: 3, inner, outer };
+const jobOf = (outer: object, inner: object = {}, more: object = {}) => {
+  const file = { data: { table: 'a.csv', target: 'y', private: true }, islands: 3, inner, outer, ...more };
   return resolveJob(parseRunFile(JSON.stringify(file), 'run.yaml'), 'run');
 };
 
@@ -53,6 +53,30 @@ it.each([
   [{ averaging: 'geometric-median' }, {}, /by overstating it/],
 ])('says how %j and %j weight sites', (outer, inner, text) => {
   expect(weightingText(jobOf(outer, inner))).toMatch(text);
+});
+
+const OWN_LOOP = { model: { architecture: 'external' }, data: undefined };
+
+// The run file reference of 0.5.0 lists `outer.weighting` among the keys that turn the default off.
+it.each<[string, object, object]>([
+  ['the default strategy', {}, {}],
+  ['FedAvg', { strategy: 'fedavg' }, {}],
+  ['secure aggregation', { strategy: 'fedavg', secureAggregation: {} }, {}],
+  ["the sites' own loops", { strategy: 'fedavg' }, OWN_LOOP],
+])('asks for no example counts with outer.weighting tokens and %s', (_, outer, more) => {
+  expect(jobOf(outer, {}, more).outer.weightByExamples).toBe(true);
+  const job = jobOf({ ...outer, weighting: 'tokens' }, {}, more);
+  expect(job.outer.weightByExamples).toBeUndefined();
+  expect(weightingText(job)).toMatch(/^sites that train equally much count equally/);
+});
+
+it.each([
+  [{ weighting: 'tokens' }, undefined],
+  [{}, true],
+])('keeps the weights of a stored run that began with %j', (outer, weightByExamples) => {
+  const stored = JSON.stringify(jobOf(outer));
+  const resumed = resolveJob(parseRunFile(stored, 'run.yaml'), 'run');
+  expect([resumed.outer.weighting, resumed.outer.weightByExamples]).toEqual(['tokens', weightByExamples]);
 });
 
 it('refuses weights by examples under a privacy budget', () => {

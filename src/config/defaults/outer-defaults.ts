@@ -113,17 +113,18 @@ export function mergingOf(file: RunFile, facts: Facts): Merging {
 
 const FEDAVG_FAMILY: readonly string[] = ['fedavg', 'fedavgm', 'fedadam', 'fedyogi', 'fedprox', 'scaffold'];
 
-/** Shards of the host's data are equally large, and their islands may be untrusted. */
+/**
+ * Shards of the host's data are equally large, and their islands may be untrusted. A file that names a weighting gets
+ * that one, also `tokens`, with which sites keep their sizes private. A stored run file always names one.
+ */
 function weighsByExamples(file: RunFile): boolean {
   const { data, model, inner, outer } = file;
   const isOwnLoop = model.architecture === 'external';
   const isFederated = FEDAVG_FAMILY.includes(outer.strategy) || (outer.strategy === 'auto' && !isOwnLoop);
   return (
     isFederated &&
-    !isStored(file) &&
     (isOwnLoop || data?.private === true) &&
-    outer.weighting !== 'tokens-times-rate' &&
-    (outer.siteWeights ?? outer.differentialPrivacy ?? inner.differentialPrivacy) === undefined &&
+    (outer.weighting ?? outer.siteWeights ?? outer.differentialPrivacy ?? inner.differentialPrivacy) === undefined &&
     NON_ROBUST_RULES.has(outer.averaging ?? 'mean')
   );
 }

@@ -210,7 +210,7 @@ export const outerFields = {
     .boolean()
     .optional()
     .describe(
-      'Weight each island by its number of training examples, as FedAvg does, instead of by its tokens. Islands send that number to the host. Default: true for private data with the strategy auto or one of the FedAvg family, unless the run has differential privacy, a robust averaging rule, outer.weighting tokens-times-rate or outer.siteWeights.',
+      'Weight each island by its number of training examples, as FedAvg does, instead of by its tokens. Islands send that number to the host. Default: true for private data with the strategy auto or one of the FedAvg family, unless the run has differential privacy, a robust averaging rule, outer.weighting or outer.siteWeights.',
     ),
   siteWeights: z
     .record(z.string().regex(ISLAND_NAME, 'must be an island name, as in `heliotrope join --name`'), positive.max(1e6))

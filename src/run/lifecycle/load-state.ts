@@ -191,10 +191,11 @@ async function replay(aggregation: WorkerAggregation, { merges, settledAfter }: 
 
 /**
  * One site's update reveals more of its private data than the mean does, so a federation logs only the mean. A training
- * loop of the user's counts as a site if it is weighted like one.
+ * loop of the user's counts as a site if it is weighted like one, or if the strategy is a federated one.
  */
 const isFederation = ({ data, model, outer }: Job): boolean =>
-  data.private && (model.architecture !== 'external' || outer.weightByExamples === true);
+  data.private &&
+  (model.architecture !== 'external' || outer.weightByExamples === true || /^(fed|scaffold)/.test(outer.strategy));
 
 const isFinished = (settings: RunSettings, { state, trainedMs }: Recovery): boolean =>
   state.phase === 'finished' &&

@@ -21,6 +21,8 @@ export type Preparation =
       readonly endOfText?: string;
       /** The text reader version that the run started with. Default: 1. */
       readonly reader?: number;
+      /** The version for an island's own files. Default, and on islands up to 0.6.0: `reader`. */
+      readonly ownReader?: number;
       /** Absent if rows are split by position: in streamed runs, and in runs that began before version 0.4.0. */
       readonly split?: SplitRule;
       /** Present if the run's length was derived from it, so that a resumed run need not count again. */
@@ -60,7 +62,15 @@ export interface EpochSize {
 
 export type TextPreparation = Preparation & { readonly kind: 'text' };
 
-const READING_KEYS = ['reader', 'split', 'epoch', 'validationSha256', 'trainingSha256', 'sources'] as const;
+const READING_KEYS = [
+  'reader',
+  'ownReader',
+  'split',
+  'epoch',
+  'validationSha256',
+  'trainingSha256',
+  'sources',
+] as const;
 
 /** How a run reads its text, apart from the tokenizer. It is stored in `preparation.json`. */
 export type Reading = Pick<TextPreparation, (typeof READING_KEYS)[number]>;

@@ -97,7 +97,8 @@ export async function openOwnText(
   say?: (notice: string) => void,
 ): Promise<TokenizedText> {
   const tokenizer = tokenizerOf(preparation);
-  const reading = runReadOptions(preparation, tokenizer);
+  const { ownReader: reader } = preparation;
+  const reading = runReadOptions({ ...preparation, ...(reader !== undefined && { reader }) }, tokenizer);
   const passages = await openOwnPassages(job, files, reading);
   if (say !== undefined) for (const notice of textNotices(job, passages, reading)) say(notice);
   const own = tokenizing(job, preparation, tokenizer, options)(passages, 'training', 'own');

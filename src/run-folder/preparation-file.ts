@@ -18,7 +18,7 @@ const common = {
 const examples = { ...common, scaling, shape: z.array(z.int()), outputs: z.int() };
 const preparationSchema = withFields<Preparation>(
   z.discriminatedUnion('kind', [
-    z.object({ kind: z.literal('text'), ...common, reader: z.int().optional() }),
+    z.object({ kind: z.literal('text'), ...common, reader: z.int().optional(), ownReader: z.int().optional() }),
     z.object({
       kind: z.literal('table'),
       ...examples,

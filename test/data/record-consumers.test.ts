@@ -11,7 +11,7 @@ import { encodeTask } from '../../src/data/tasks/encode-task.ts';
 import { pythonString } from '../../src/data/tasks/python-text.ts';
 import { loadTask } from '../../src/data/tasks/read-task.ts';
 import { type Document, openWhole, readingNotices } from '../../src/data/text/corpus.ts';
-import { readerVersionFor } from '../../src/data/text/reader-version.ts';
+import { readersFor } from '../../src/data/text/reader-version.ts';
 import { documentOfRecord } from '../../src/data/text/records.ts';
 import { unpackFiles } from '../../src/data/text/unpack.ts';
 import { idOf, isMasked } from '../../src/data/token-stream.ts';
@@ -180,5 +180,5 @@ it.each([
   [4, 'csv', { text: 'a' }, ''],
 ])('a new run records reader %d for %s with %j %s', async (version, format, record, opening) => {
   const { files } = await open(write(format, record));
-  expect(readerVersionFor(files, undefined, OPTIONS, markerTokenizer(simpleTemplate(opening)))).toBe(version);
+  expect(readersFor(files, undefined, OPTIONS, markerTokenizer(simpleTemplate(opening)))).toEqual({ reader: version });
 });

@@ -6,7 +6,7 @@ import { afterAll, expect, it } from 'vitest';
 import { readToolCalls } from '../../src/data/answers/tool-calls.ts';
 import { chatEncoder } from '../../src/data/chat/encode-chat.ts';
 import { openWhole, readingNotices } from '../../src/data/text/corpus.ts';
-import { readerVersionFor } from '../../src/data/text/reader-version.ts';
+import { readersFor } from '../../src/data/text/reader-version.ts';
 import { digestOf } from '../../src/data/text/record-index.ts';
 import { unpackFiles } from '../../src/data/text/unpack.ts';
 import { idOf } from '../../src/data/token-stream.ts';
@@ -49,7 +49,8 @@ async function read(name: string, content?: string, version = 5, chatTemplate = 
       tokenizer.decode(encode(conversation!, name)[0]!.map(idOf)).slice('f?f'.length),
     ),
     notices: readingNotices(passages.files, undefined, options).join('\n'),
-    newRunVersion: () => readerVersionFor(passages.files, undefined, options, { ...tokenizer, chatTemplate }),
+    newRunVersion: (isSample = false) =>
+      readersFor(passages.files, undefined, options, { ...tokenizer, chatTemplate }, isSample).reader,
   };
 }
 
@@ -105,6 +106,22 @@ it('a new run records an older reader only if that renders its conversations ali
   const versionWith = async (template: string) => (await read('plain.jsonl', lines, 5, template)).newRunVersion();
   expect(await versionWith(TEMPLATE)).toBe(3);
   expect(await versionWith(TEMPLATE.replace('m.content', "m.content.lstrip('\\n')"))).toBe(5);
+});
+
+it('a new run records an older reader for tool calls only if that renders all of them alike', async () => {
+  const simple = Array.from({ length: 100 }, (_, i) => recordOf(`{"minutes": ${i}}`));
+  const { newRunVersion } = await read('simple.jsonl', simple.join('\n'));
+  expect([newRunVersion(), newRunVersion(true)]).toEqual([3, 5]);
+  // The last has equal values in both readers, and only its rendering differs.
+  for (const given of [
+    '{"rate": 1.0}',
+    '{"id": 1234567890123456789}',
+    '{"plan": {"9": 1, "2": 1}}',
+    '{"rate": 1e-07}',
+  ]) {
+    const mixed = await read('mixed.jsonl', [...simple, recordOf(given)].join('\n'));
+    expect(mixed.newRunVersion(), given).toBe(5);
+  }
 });
 
 it("a model's call keeps its numbers on the way to the client", () => {

@@ -11,6 +11,8 @@ import { shapeOf } from './record-rows.ts';
 const MAX_SHAPES = 64;
 /** All versions read plain text alike, so a pretraining corpus is not scanned further. */
 const MAX_PLAIN_TEXTS = 20_000;
+/** Each conversation with tools is rendered twice, because its values decide. Larger data get the newest version. */
+const MAX_STRUCTURED_BYTES = 2 ** 22;
 /** Earlier versions round these in Parquet files. Both sides of the comparison read one converted copy. */
 const LONG_INTEGER = /^-?\d{16,}$/;
 
@@ -18,21 +20,39 @@ const LONG_INTEGER = /^-?\d{16,}$/;
 export const newestReaderFor = ({ chatTemplate }: Tokenizer): number =>
   chatTemplate === undefined ? 4 : TEXT_READER_VERSION;
 
+export interface Readers {
+  readonly reader: number;
+  /** The version for an island's own files, if that is a later one. */
+  readonly ownReader?: number;
+}
+
 /**
  * The text reader version that a new run records: the oldest from 3 on that reads these files as the newest does, so
- * that islands of earlier releases can still read the run's data themselves.
+ * that islands of earlier releases can still read the run's data themselves. An island's own tool calls may have other
+ * values than the run's, so an island that has the newest version reads them with it.
  *
  * @param files opened with the newest version
+ * @param isSample whether the run also reads records that are not in the files
  */
-export function readerVersionFor(
+export function readersFor(
   files: readonly CorpusFile[],
   field: string | undefined,
   options: ReadOptions,
   tokenizer: Tokenizer,
-): number {
+  isSample = false,
+): Readers {
+  const comparesAll = !isSample && files.reduce((sum, { bytes }) => sum + bytes, 0) <= MAX_STRUCTURED_BYTES;
+  let isStructured = false;
+  const acceptsStructured = (): boolean => {
+    isStructured = true;
+    return comparesAll;
+  };
   const candidates = files.some(({ name }) => isTableFile(name)) ? [4] : [3, 4];
-  const isEnough = (version: number): boolean => readsAlike(files, field, { ...options, version }, tokenizer);
-  return candidates.find(isEnough) ?? TEXT_READER_VERSION;
+  const reader = candidates.find((version) =>
+    readsAlike(files, field, { ...options, version }, tokenizer, acceptsStructured),
+  );
+  if (reader === undefined) return { reader: TEXT_READER_VERSION };
+  return isStructured ? { reader, ownReader: TEXT_READER_VERSION } : { reader };
 }
 
 function readsAlike(
@@ -40,13 +60,15 @@ function readsAlike(
   field: string | undefined,
   options: ReadOptions,
   tokenizer: Tokenizer,
+  acceptsStructured: () => boolean,
 ): boolean {
   const encode = chatEncoder(tokenizer);
   const shapes = new Set<string>();
   const rendersAlike = (newer: Conversation, older: Conversation, source: string): boolean => {
-    if (hasStructuredData(newer)) return false;
+    const hasSameTokens = (): boolean => isDeepStrictEqual(encode(newer, source), encode(older, source));
+    if (hasStructuredData(newer)) return acceptsStructured() && hasSameTokens();
     if (shapes.size === shapes.add(shapeOf(newer, tokenizer.chatTemplate ?? '')).size) return true;
-    return shapes.size <= MAX_SHAPES && isDeepStrictEqual(encode(newer, source), encode(older, source));
+    return shapes.size <= MAX_SHAPES && hasSameTokens();
   };
   const isSame = (newer: Document | undefined, older: Document | undefined): boolean => {
     if (newer?.conversation === undefined || older?.conversation === undefined)

@@ -68,11 +68,13 @@ export async function prepareMixture(
   const total = (of: (summary: DataSummary) => number): number => summaries.reduce((sum, each) => sum + of(each), 0);
   const first = summaries.find(({ isChat }) => isChat === true) ?? summaries[0]!;
   const readers = sources.flatMap(({ reader }) => reader ?? []);
+  const ownReader = sources.find((source) => source.ownReader !== undefined)?.ownReader;
   const files = texts.map((text) => text.files);
   return {
     ...first,
     preparation: withReading(first.preparation, {
       ...(readers.length > 0 && { reader: Math.max(...readers) }),
+      ownReader,
       sources,
     }),
     training: total(({ training }) => training),

@@ -4,7 +4,7 @@ import { trainBpe } from '../../data/bpe-training.ts';
 import { withStopTokens } from '../../data/chat/stop-tokens.ts';
 import type { SplitRule } from '../../data/row-order.ts';
 import { type Corpus, type Document, type Passages, TEXT_READER_VERSION } from '../../data/text/corpus.ts';
-import { newestReaderFor, readerVersionFor } from '../../data/text/reader-version.ts';
+import { newestReaderFor, readersFor } from '../../data/text/reader-version.ts';
 import { type TokenizedText, tokenize } from '../../data/text/tokenized-text.ts';
 import { distinctIds, targetsIn } from '../../data/token-stream.ts';
 import type { Tokenizer } from '../../data/tokenizer.ts';
@@ -21,6 +21,7 @@ import {
 import {
   type EpochSize,
   type Preparation,
+  type Reading,
   runReadOptions,
   splitRuleFor,
   type TextPreparation,
@@ -130,11 +131,11 @@ export async function readText(
   const isLarge = isNew
     ? usual === 'stratified' && isLargeFineTune(job, corpus)
     : existing?.epoch?.paddedTokens !== undefined;
-  const reader = !isNew
-    ? existing?.reader
+  const { reader, ownReader }: Reading = !isNew
+    ? (existing ?? {})
     : isLarge
-      ? newestReaderFor(tokenizer)
-      : readerVersionFor(corpus.files, field, options, tokenizer);
+      ? { reader: newestReaderFor(tokenizer) }
+      : readersFor(corpus.files, field, options, tokenizer, streamedDatasetOf(asked) !== undefined);
   const reopen = (split: SplitRule | undefined): Promise<Corpus> =>
     openJobCorpus(job, files, { ...options, version: reader ?? 1, split }, validation);
   announce('splitting');
@@ -189,7 +190,7 @@ export async function readText(
     return {
       preparation: withReading(
         { ...made, ...beside, endOfText: tokenizer.endOfText },
-        { reader, split, epoch: kept, validationSha256, trainingSha256 },
+        { reader, ownReader, split, epoch: kept, validationSha256, trainingSha256 },
       ),
       sizes: { kind: 'text', vocabularySize: tokenizer.vocabularySize },
       ...summary,

@@ -3,11 +3,13 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, expect, it, vi } from 'vitest';
 import { offerForTextReader, requireTextReader } from '../../../src/coordinator/server/text-readers.ts';
+import { idOf } from '../../../src/data/token-stream.ts';
 import { trustedFiles } from '../../../src/data-loading/data-files.ts';
 import { tokenizerOf } from '../../../src/data-loading/preparation.ts';
 import { openOwnText, openRunText } from '../../../src/data-loading/run-data.ts';
 import type { DataOffer } from '../../../src/protocol/delivery.ts';
 import { type OpenedRun, openRun, type RunOrigin } from '../../../src/run/lifecycle/open-run.ts';
+import { writeTinyBase } from '../../ml/models/tiny-base.ts';
 
 const folder = mkdtempSync(path.join(tmpdir(), 'heliotrope-reader-'));
 vi.stubEnv('HELIOTROPE_HOME', path.join(folder, 'home'));
@@ -29,7 +31,7 @@ async function open(origin: RunOrigin) {
   if (preparation.kind !== 'text') throw new TypeError('not text');
   const files = trustedFiles(job, dataFolder);
   const { tokens } = (await openRunText(job, preparation, files, options)).training({ index: 0, count: 1 });
-  const text = tokenizerOf(preparation).decode([...tokens.read(0, tokens.length)]);
+  const text = tokenizerOf(preparation).decode([...tokens.read(0, tokens.length)].map(idOf));
   return { run, job, preparation, files, text, notices: notices.filter((notice) => notice.includes('CRLF')) };
 }
 
@@ -66,4 +68,30 @@ it('an older island does not read the files of a new run itself', async () => {
   expect(() => requireTextReader(current!, ['files'])).toThrow(/would read the run's text differently/);
   expect(() => requireTextReader(current!, ['files', 'text'])).not.toThrow();
   expect(() => requireTextReader(older!, ['files'])).not.toThrow();
+});
+
+it("tool calls that an older reader renders alike admit its islands, and a current island's own stay exact", async () => {
+  const at = (name: string): string => path.join(folder, name);
+  writeTinyBase('llama', at('base'));
+  const chat_template = `{% for m in messages %}{{ m.content }}{% for c in m.tool_calls or [] %}\
+{{ c.function.name }}{{ c.function.arguments | tojson }}{% endfor %}{{ eos_token }}{% endfor %}`;
+  writeFileSync(at('base/tokenizer_config.json'), JSON.stringify({ chat_template, eos_token: '<|endoftext|>' }));
+  const record = (i: number, n: string): string =>
+    `{"messages": [{"role": "user", "content": "${i}"}, {"role": "assistant", "tool_calls": [{"function": {"name": "f", "arguments": {"n": ${n}}}}]}]}\n`;
+  async function begin(name: string, n: string) {
+    writeFileSync(at(`${name}.jsonl`), Array.from({ length: 40 }, (_, i) => record(i, n)).join(''));
+    writeFileSync(at(`${name}.yaml`), JSON.stringify({ data: `${name}.jsonl`, model: { base: 'base' } }));
+    const { run } = await open({ kind: 'file', file: at(`${name}.yaml`), runs: at('runs') });
+    const { job, preparation } = await open({ kind: 'resume', folder: run });
+    const admit = () =>
+      requireTextReader({ job, preparation: JSON.stringify(preparation) }, ['files', 'text', 'text-4']);
+    return { job, preparation, admit };
+  }
+  const [integers, floats] = [await begin('integers', '1'), await begin('floats', '1.0')];
+  expect(integers.admit).not.toThrow();
+  expect(floats.admit).toThrow(/would read the run's text differently/);
+  const { tokens } = await openOwnText(integers.job, integers.preparation, [at('floats.jsonl')], options);
+  expect(tokenizerOf(integers.preparation).decode([...tokens.read(0, tokens.length)].map(idOf))).toContain(
+    '{"n": 1.0}',
+  );
 });

@@ -24,8 +24,10 @@ interface Expected {
 }
 
 /**
- * Declares a test that trains on a release's data. CI runs it for the newest releases and the soak for all, so that CI
- * does not get longer with each release.
+ * Declares a test that trains on a release's data. CI runs it for the two newest releases and the soak for all, so
+ * that CI does not get longer with each release.
+ *
+ * @param releasesInCi 1 for a test that takes 20 s or more
  */
 export function itTrains(release: Release, title: string, test: () => Promise<void>, releasesInCi = 2): void {
   if (RELEASES.indexOf(release) >= RELEASES.length - releasesInCi) it(title, test);

@@ -8,6 +8,7 @@ import { findingsIn } from '../../src/run/verification/findings-file.ts';
 import { provideInProcess } from '../host/community/in-process-provider.ts';
 import { Caller, invite, operatorOf } from '../host/community/server.ts';
 import { hostOptions } from '../host/host-options.ts';
+import { IS_SOAK } from '../soak.ts';
 import { itTrains, unpack } from './release-data.ts';
 import { FOLDER_PLACEHOLDER, RELEASES } from './releases.ts';
 
@@ -97,31 +98,47 @@ describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('a community 
     expect(findingsIn(at(`runs/${ended.id}`))).toMatchObject(JSON.parse(text(`runs/${ended.id}/checks.json`)));
   });
 
-  itTrains(release, 'finishes its running and queued jobs, and still verifies their steps', async () => {
-    const { folder, at, tenant, operator, stored, faults, expected } = await restart(commit);
-    const findings = () => Object.values(findingsIn(at(`runs/${stored('running').id}`)).islands);
-    const mergedTokens = findings()[0]!.account!.mergedTokens;
-    expect(mergedTokens).toBeGreaterThan(0);
-    // The test's provider is not the machine that the release approved.
-    if (hasBackups) await operator.ask('PATCH', '/v1/operator/enrollment', { providers: 'open' });
-    onTestFinished(await provideInProcess(tenant.url, folder, { islands: 3 }));
+  itTrains(
+    release,
+    'finishes its running and queued jobs, and still verifies their steps',
+    async () => {
+      const { folder, at, tenant, operator, stored, faults, expected } = await restart(commit);
+      const findings = () => Object.values(findingsIn(at(`runs/${stored('running').id}`)).islands);
+      const mergedTokens = findings()[0]!.account!.mergedTokens;
+      expect(mergedTokens).toBeGreaterThan(0);
+      // The test's provider is not the machine that the release approved.
+      if (hasBackups) await operator.ask('PATCH', '/v1/operator/enrollment', { providers: 'open' });
+      // From 0.5.0 on, a lease outlasts a restart. The soak waits until that machine's connection times out.
+      if (hasBackups && !IS_SOAK)
+        await operator.ask('PATCH', `/v1/operator/machines/${expected.machines.machines[0]!.id}`, {
+          state: 'suspended',
+        });
+      onTestFinished(await provideInProcess(tenant.url, folder, { islands: 3 }));
 
-    for (const { id, steps, deadlineS, budgetMicro } of ['running', 'queued'].map(stored))
-      expect(await tenant.until(id)).toMatchObject({ state: 'succeeded', step: steps, steps, deadlineS, budgetMicro });
-    expect((await tenant.job(stored('queued').id)).tokens).toBe(stored('queued').steps * TOKENS_PER_STEP);
-    // The new island trains only the remaining steps. Changed settings or data would have ended the checks.
-    expect(findings()).toMatchObject([
-      { method: 'steps', refuted: null, account: { mergedTokens } },
-      { method: 'steps', refuted: null, payableTokens: stored('running').steps * TOKENS_PER_STEP - mergedTokens },
-    ]);
+      for (const { id, steps, deadlineS, budgetMicro } of ['running', 'queued'].map(stored))
+        expect(await tenant.until(id)).toMatchObject({
+          state: 'succeeded',
+          step: steps,
+          steps,
+          deadlineS,
+          budgetMicro,
+        });
+      expect((await tenant.job(stored('queued').id)).tokens).toBe(stored('queued').steps * TOKENS_PER_STEP);
+      // The new island trains only the remaining steps. Changed settings or data would have ended the checks.
+      expect(findings()).toMatchObject([
+        { method: 'steps', refuted: null, account: { mergedTokens } },
+        { method: 'steps', refuted: null, payableTokens: stored('running').steps * TOKENS_PER_STEP - mergedTokens },
+      ]);
 
-    // 0.4.0 trained only the shares of the islands that took part. Training the whole quote is a correction.
-    const { state, tokens } = await tenant.until(stored('queued-epochs').id);
-    expect(state).toBe('succeeded');
-    expect(tokens).toBeGreaterThanOrEqual(expected.quote.tokens / expected.quote.islands);
-    expect(tokens).toBeLessThan(1.25 * expected.quote.tokens);
-    expect(faults).toEqual([]);
-  });
+      // 0.4.0 trained only the shares of the islands that took part. Training the whole quote is a correction.
+      const { state, tokens } = await tenant.until(stored('queued-epochs').id);
+      expect(state).toBe('succeeded');
+      expect(tokens).toBeGreaterThanOrEqual(expected.quote.tokens / expected.quote.islands);
+      expect(tokens).toBeLessThan(1.25 * expected.quote.tokens);
+      expect(faults).toEqual([]);
+    },
+    1,
+  );
 });
 
 describe.each(RELEASES.filter(({ hasBackups }) => hasBackups))('the administration of $version', ({ commit }) => {

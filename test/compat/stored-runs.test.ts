@@ -1,5 +1,5 @@
 import { writeFileSync } from 'node:fs';
-import { describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, onTestFinished } from 'vitest';
 import { readLink } from '../../src/protocol/invitation.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { bundleOf, CliProcess } from './cli-process.ts';
@@ -75,30 +75,34 @@ describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('run data wri
     },
   );
 
+  /** Continues a copy of the hand-over run with a new island. */
+  async function handOver({ folder, text }: ReturnType<typeof open>) {
+    const { host, invitation, fromStep } = await serve(folder, { resume: 'hand-over' });
+    const island = join(folder, invitation, 'shed');
+    await expectFinished(host, island);
+    return { fromStep, said: island.output(), after: JSON.parse(text('runs/hand-over/summary.json')) as Summary };
+  }
+
   itTrains(
     release,
     'has its hand-over run continued by a new island from the optimizer backup, with the same result',
     async () => {
-      const { folder, text, expected } = open();
-      const { summary, resumed } = expected.handOver;
-      const { host, invitation, fromStep } = await serve(folder, { resume: 'hand-over' });
+      const whole = open();
+      const { summary, resumed } = whole.expected.handOver;
+      // Each host first waits for the earlier island, so the three run side by side.
+      const [{ fromStep, said, after }, { after: round }, released] = await Promise.all([
+        handOver(whole),
+        handOver(openForOneRound()),
+        roundOfRelease('hand-over'),
+      ]);
       expect(fromStep).toBe(summary.steps);
-      const island = join(folder, invitation, 'shed');
-      await expectFinished(host, island);
-
-      expect(island.output()).toContain("continuing with the run's optimizer state");
-      const after: Summary = JSON.parse(text('runs/hand-over/summary.json'));
+      expect(said).toContain("continuing with the run's optimizer state");
       expect(after).toMatchObject({ status: 'finished', steps: resumed.steps, tokens: resumed.tokens });
-
-      const short = openForOneRound();
-      const served = await serve(short.folder, { resume: 'hand-over' });
-      await expectFinished(served.host, join(short.folder, served.invitation, 'shed'));
-      const round: Summary = JSON.parse(short.text('runs/hand-over/summary.json'));
-      const released = await roundOfRelease('hand-over');
       expect(round.steps).toBeGreaterThan(summary.steps);
       expect(round.steps).toBe(released.steps);
       expect(round.best!.lastLoss).toBeCloseTo(released.best!.lastLoss!, 5);
     },
+    1,
   );
 
   itTrains(release, 'has its privacy ledger read, and counted against the cap in a new run', async () => {
@@ -114,10 +118,9 @@ describe.each(RELEASES.filter(({ hasCommunity }) => hasCommunity))('run data wri
   });
 });
 
-it.each(RELEASES.filter(({ hasBackups }) => hasBackups))(
-  'resumes a data mixture of $version after its merged ranges, so that each batch is trained on once',
-  async ({ commit }) => {
-    const { folder, text, expected } = unpack<Expected>(commit, 'runs.tar.gz');
+describe.each(RELEASES.filter(({ hasBackups }) => hasBackups))('a data mixture of $version', (release) => {
+  itTrains(release, 'is resumed after its merged ranges, so that each batch is trained on once', async () => {
+    const { folder, text, expected } = unpack<Expected>(release.commit, 'runs.tar.gz');
     const { link, summary, resumed } = expected.mixture;
     const { host, invitation, fromStep } = await serve(folder, { resume: 'mixture' });
     expect(fromStep).toBe(summary.steps);
@@ -135,5 +138,5 @@ it.each(RELEASES.filter(({ hasBackups }) => hasBackups))(
         validationLoss: { before: validationLoss!.before, after: expect.closeTo(validationLoss!.after!, 0) },
       })),
     );
-  },
-);
+  });
+});

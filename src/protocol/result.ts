@@ -3,21 +3,23 @@ import { type Identity, isSignedBy } from './identity.ts';
 
 /**
  * How a site downloads the result of a run with private data (capability `result`, docs/reference/protocol-extensions.md):
- * `GET /v1/runs/RUN/result` lists the files, and `GET /v1/runs/RUN/result/FILE` returns one.
+ * `GET /v1/runs/RUN/result` lists the files, and `GET /v1/runs/RUN/result/FILE` returns one. The files of an
+ * earlier model are under `result/earlier-model/`.
  */
 
-export const RESULT_PATH = /^\/v1\/runs\/([A-Za-z0-9][A-Za-z0-9._-]{0,95})\/result(?:\/([^/]+))?$/;
+export const RESULT_PATH = /^\/v1\/runs\/([A-Za-z0-9][A-Za-z0-9._-]{0,95})\/result(?:\/((?:earlier-model\/)?[^/]+))?$/;
 export const resultPath = (name: string, file?: string): string =>
   `/v1/runs/${name}/result${file === undefined ? '' : `/${file}`}`;
 
 /** Data files only, without a directory: a host sends no code. */
 export const RESULT_FILE = /^\w[\w.-]{0,99}\.(safetensors|json|txt|model|jinja|yaml|csv|md)$/;
 
+const filesSchema = z.array(z.object({ name: z.string().regex(RESULT_FILE), bytes: z.int().min(0) })).max(10_000);
+
 export const resultListSchema = z.object({
-  files: z
-    .array(z.object({ name: z.string().regex(RESULT_FILE), bytes: z.int().min(0) }))
-    .min(1)
-    .max(10_000),
+  files: filesSchema.min(1),
+  /** A list of its own, because released sites refuse a name with a slash, and ignore an unknown key. */
+  earlierModel: filesSchema.optional(),
 });
 export type ResultList = z.output<typeof resultListSchema>;
 

@@ -90,9 +90,21 @@ it('takes a job from the login to its deletion', async () => {
   await provider.stop();
 
   const out = path.join(laptop, 'model');
-  expect((await heliotrope('runs', 'download', 'novel', '--out', out)).stdout).toBe(`${out}\n`);
+  const earlierIn = (folder: string): string => path.join(folder, 'earlier-model');
+  const stored = earlierIn(path.join(server.runs, run));
+  mkdirSync(stored);
+  writeFileSync(path.join(stored, 'model.safetensors'), 'earlier weights');
+  writeFileSync(path.join(stored, 'run.yaml'), `data: { paths: ${server.runs} }`);
+  expect(await heliotrope('runs', 'download', 'novel', '--out', out)).toMatchObject({
+    stdout: `${out}\n`,
+    stderr: expect.stringContaining(`An earlier model is in ${earlierIn(out)}`),
+  });
   const weightsIn = (folder: string): Buffer => readFileSync(path.join(folder, 'model.safetensors'));
   expect(weightsIn(out).equals(weightsIn(path.join(server.runs, run)))).toBe(true);
+  expect([readdirSync(earlierIn(out)), `${weightsIn(earlierIn(out))}`]).toEqual([
+    ['model.safetensors'],
+    'earlier weights',
+  ]);
 
   const second = await json('runs', 'submit', file, '--yes', '--budget', '1');
   expect((await heliotrope('runs', 'remove', 'novel')).stderr).toContain('2 of your jobs are named novel');

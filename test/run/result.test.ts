@@ -1,4 +1,5 @@
 import {
+  copyFileSync,
   existsSync,
   mkdirSync,
   mkdtempSync,
@@ -13,18 +14,21 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest';
+import { saveResult } from '../../src/api/join/federation.ts';
 import { evaluate } from '../../src/cli/commands/eval.ts';
 import { join } from '../../src/cli/commands/join.ts';
 import { fetchRun, shareRun } from '../../src/cli/commands/share.ts';
 import { review } from '../../src/cli/commands/site.ts';
+import { loadOrCreateIdentity } from '../../src/config/identity-file.ts';
 import { type HostRunOptions, hostRun } from '../../src/host/serve-one.ts';
 import { fetchResult } from '../../src/island/node/federation/fetch-result.ts';
 import { routesOf } from '../../src/island/node/transport/routes.ts';
 import { readServed } from '../../src/listener/addresses.ts';
 import { newIdentity } from '../../src/protocol/identity.ts';
-import { readLink } from '../../src/protocol/invitation.ts';
+import { readLink, runInvitedTo } from '../../src/protocol/invitation.ts';
 import { resultAuthorization, resultSigner } from '../../src/protocol/result.ts';
 import type { Summary } from '../../src/report/summary.ts';
+import { publicFilesOf } from '../../src/run/publish/public-files.ts';
 import { hostOptions } from '../host/host-options.ts';
 import { filesBelow, leaksIn, secretTexts } from '../run-folder/secrets.ts';
 
@@ -132,7 +136,18 @@ describe('the result of a federation', () => {
       await expect(evaluate(model, {}, context)).rejects.toMatchObject({ remedy: expect.stringContaining('--data') });
   });
 
-  it('is served again with --linger, only to sites that joined', async () => {
+  it('leaves out an earlier model whose weights were not written', async () => {
+    mkdirSync(at('runs/federation/earlier-model'));
+    copyFileSync(at('runs/federation/run.yaml'), at('runs/federation/earlier-model/run.yaml'));
+    onTestFinished(() => rmSync(at('runs/federation/earlier-model'), { recursive: true }));
+    await printed(() => shareRun('federation', { out: at('without') }, context));
+    expect(filesBelow(at('without'))).toEqual(FILES);
+  });
+
+  it('is served again with --linger, with an earlier model, only to sites that joined', async () => {
+    const earlierFiles = ['config.json', 'model.safetensors', 'preparation.json', 'run.yaml'];
+    mkdirSync(path.join(folder, 'earlier-model'));
+    for (const name of earlierFiles) copyFileSync(path.join(folder, name), path.join(folder, 'earlier-model', name));
     const end = new AbortController();
     const listening = Promise.withResolvers<void>();
     const over = serve({
@@ -145,9 +160,30 @@ describe('the result of a federation', () => {
     });
     await Promise.race([listening.promise, over]);
     const fetchAs = (site: string) =>
-      fetchRun(link, { state: at(site), out: at(`${site}-late`), patience: 0 }, context);
-    await printed(() => fetchAs('north'));
-    expect(filesBelow(at('north-late'))).toEqual(FILES);
+      fetchRun(link, { state: at(site), out: at(`${site}-late`), patience: 0 }, { ...context, json: false });
+    const said = [await printed(() => fetchAs('north'))];
+    said.push(await printed(() => shareRun('federation', { out: at('both') }, { ...context, json: false })));
+    const requests: string[] = [];
+    const read = readLink(link);
+    const site = { routes: routesOf(read, []), run: runInvitedTo(read.invitation!)!, name: 'federation' };
+    const identity = await loadOrCreateIdentity(at('north/island.key'));
+    const onRequest = (url: string) => void requests.push(url);
+    await saveResult({ ...site, identity, out: at('joined'), signal: end.signal, onRequest }, (line) =>
+      said.push(line),
+    );
+    // The host takes the request for this file as the end of a site's download.
+    expect(requests.at(-1)).toBe('/v1/runs/federation/result/README.md');
+    for (const out of [at('north-late'), at('both'), at('joined')]) {
+      expect(filesBelow(out)).toEqual([...FILES, ...earlierFiles.map((name) => `earlier-model/${name}`)].toSorted());
+      expect(said.join('\n')).toContain(`earlier model is in ${path.join(out, 'earlier-model')}`);
+      // The same bytes as the main model's files, which have no paths of the host and no hashes of its data.
+      for (const name of earlierFiles)
+        expect(readFileSync(path.join(out, 'earlier-model', name))).toEqual(
+          readFileSync(path.join(joined.result, name)),
+        );
+    }
+    await printed(() => evaluate(at('joined/earlier-model'), { data: [at('records.csv')] }, context));
+    expect(publicFilesOf(folder, '').map(({ name }) => name)).toEqual(FILES.slice(0, -1));
     await expect(fetchAs('visitor')).rejects.toMatchObject({ what: expect.stringContaining('did not take part') });
     expect(existsSync(at('visitor-late'))).toBe(false);
   });
@@ -174,11 +210,14 @@ describe('a result download', () => {
   it.each([
     ['a path outside its folder', { name: '../escaped.json', bytes: 2 }, 'HELIO-4004'],
     ['code', { name: 'modeling_x.py', bytes: 2 }, 'HELIO-4004'],
+    ['a path outside the earlier model', { name: '../../escaped.json', bytes: 2, isEarlier: true }, 'HELIO-4004'],
     ['a file that is cut short', { name: 'config.json', bytes: 3 }, 'HELIO-4002'],
     ['more than the disk holds', { name: 'config.json', bytes: 2 ** 52 }, 'HELIO-3002'],
   ])('saves nothing when the host lists %s', async (_, file, code) => {
+    const list =
+      'isEarlier' in file ? { files: [{ name: 'a.json', bytes: 2 }], earlierModel: [file] } : { files: [file] };
     const host = createServer(({ url }, response) =>
-      response.end(url!.endsWith('/result') ? JSON.stringify({ files: [file] }) : '{}'),
+      response.end(url!.endsWith('/result') ? JSON.stringify(list) : '{}'),
     );
     await new Promise<void>((resolve) => host.listen(0, '127.0.0.1', resolve));
     onTestFinished(() => void host.close());

@@ -14,6 +14,7 @@ import type { NodeIslandOptions } from '../../island/node/run-island.ts';
 import type { Identity } from '../../protocol/identity.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { privacyWarnings } from '../../report/site-warnings.ts';
+import { EARLIER_MODEL, inEarlierModel } from '../../run-folder/model-files.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { JoinOptions } from './options.ts';
@@ -134,6 +135,7 @@ export async function saveResult(
     if (files.includes('answer.json')) say(`the answer is in ${out}`);
     else say(`the trained model is downloaded; to evaluate it: heliotrope eval ${out} --data YOUR_DATA`);
     if (files.includes('preparation.json')) say(`to use it: heliotrope predict ${out} --data NEW_DATA`);
+    if (files.includes(inEarlierModel('run.yaml'))) say(`an earlier model is in ${path.join(out, EARLIER_MODEL)}`);
     return out;
   } catch (error) {
     if (!signal.aborted && !(error instanceof HelioError)) throw error;

@@ -7,6 +7,7 @@ import { routesOf } from '../../island/node/transport/routes.ts';
 import { readLink, runInvitedTo } from '../../protocol/invitation.ts';
 import { resultFiles, usageOf } from '../../run/result/result-files.ts';
 import { modelWarnings, refuseDamagedWeights } from '../../run-folder/model-checks.ts';
+import { EARLIER_MODEL } from '../../run-folder/model-files.ts';
 import { readPreparationFile } from '../../run-folder/preparation-file.ts';
 import { findRun } from '../../run-folder/run-folder.ts';
 import { nameIn } from '../../run-folder/run-identity.ts';
@@ -44,10 +45,12 @@ export async function shareRun(run: string, options: ShareOptions, context: Comm
   const target = existsSync(out) ? realpathSync(out) : path.resolve(out);
   const part = `${target}.${process.pid}.tmp`;
   try {
-    makeFolder(part);
-    for (const each of files)
-      if ('file' in each) copyFileSync(each.file, path.join(part, each.name), constants.COPYFILE_FICLONE);
-      else writeFileAtomic(path.join(part, each.name), each.text);
+    for (const each of files) {
+      const copy = path.join(part, each.name);
+      makeFolder(path.dirname(copy));
+      if ('file' in each) copyFileSync(each.file, copy, constants.COPYFILE_FICLONE);
+      else writeFileAtomic(copy, each.text);
+    }
     rmSync(target, { recursive: true, force: true });
     renamePath(part, target);
   } catch (error) {
@@ -106,7 +109,9 @@ function newFolder(out: string): string {
 
 function report(out: string, files: readonly string[], context: CommandContext): void {
   if (context.json) return printJson({ out: path.resolve(out), files });
-  print(`${out}: ${files.join(', ')}`);
+  const main = files.filter((name) => path.posix.dirname(name) !== EARLIER_MODEL);
+  print(`${out}: ${main.join(', ')}`);
+  if (main.length < files.length) print(`An earlier model is in ${path.join(out, EARLIER_MODEL)}`);
   const usage = files.includes('run.yaml') ? usageOf(storedJobOf(out), out) : undefined;
   if (usage !== undefined) print(`To evaluate it: ${usage}`);
 }

@@ -1,5 +1,7 @@
 /** The subcommands of `runs` for a tenant of a community server, and uploads and downloads for any remote host. */
 
+import { existsSync } from 'node:fs';
+import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type HostedJob, jobRequestSchema, MAX_DEADLINE_S, type TenantAccount } from '../../api-schemas/community.ts';
 import type { DownloadFormat } from '../../api-schemas/inference.ts';
@@ -10,6 +12,7 @@ import type { Login } from '../../client/login.ts';
 import { downloadModel, type RunBundle, uploadFiles } from '../../client/transfers.ts';
 import type { Client, TransferOptions } from '../../client/types.ts';
 import { formatCredits, parseCredits } from '../../market/core/ledger/money.ts';
+import { EARLIER_MODEL } from '../../run-folder/model-files.ts';
 import { HelioError } from '../../util/errors.ts';
 import { bytes, count } from '../../util/format.ts';
 import { json, plain } from '../../util/terminal-text.ts';
@@ -125,6 +128,8 @@ function bestTrialOf({ name, best, trials, endedAtS, incomparable }: Sweep): Hos
 function printDownload(run: string, out: string, context: CommandContext): number {
   if (context.json) printJson({ run, out });
   else print(out);
+  const earlier = path.join(out, EARLIER_MODEL);
+  if (existsSync(earlier)) tell(`An earlier model is in ${earlier}`);
   return 0;
 }
 

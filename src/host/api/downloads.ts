@@ -10,8 +10,9 @@ import type { UploadFile } from '../../hub/upload.ts';
 import { encodeGguf } from '../../ml/gguf/gguf.ts';
 import { modelfileOf } from '../../ml/gguf/modelfile.ts';
 import { openLanguageModel } from '../../run/checkpoints/trained-model.ts';
+import { earlierModelIn } from '../../run/result/result-files.ts';
 import type { RunSource } from '../../run/views/run-source.ts';
-import { isModelFile } from '../../run-folder/model-files.ts';
+import { inEarlierModel, isModelFile } from '../../run-folder/model-files.ts';
 import { modelfileText } from '../../run-folder/modelfile-path.ts';
 import { withoutDataHashes } from '../../run-folder/preparation-file.ts';
 import { readTitle } from '../../run-folder/title-file.ts';
@@ -91,19 +92,20 @@ export async function download(
   });
   try {
     if (converter?.signal.aborted) throw canceled();
-    const archive = (root: string, files: readonly string[], stem = root): Download => {
-      const tar = new TarArchive(
-        root,
-        files.map((file) => entryOf(file, source)),
-      );
+    const entries = (files: readonly string[]): readonly UploadFile[] => files.map((file) => entryOf(file, source));
+    const withEarlierModel = (filesOf: (model: string) => readonly string[]): readonly UploadFile[] => {
+      const earlier = earlierModelIn(folder);
+      const more = earlier === undefined ? [] : entries(filesOf(earlier));
+      return [...entries(filesOf(folder)), ...more.map((entry) => ({ ...entry, name: inEarlierModel(entry.name) }))];
+    };
+    const archive = (root: string, files: readonly UploadFile[], stem = root): Download => {
+      const tar = new TarArchive(root, files);
       const range = answerRange(tar, requestHeader);
       return { ...sent(`${stem}.tar`, TAR, tar.read(range.begin, range.end)), range };
     };
-    const tokenizer = filesIn(folder, (file) => TOKENIZER_FILES.includes(file));
-    if (format === 'hf') return archive(name, filesIn(folder, isDownloadable));
-    if (format === 'tokenizer') return archive(`${name}-tokenizer`, tokenizer);
-    if (format === 'peft')
-      return archive(`${name}-adapter`, [...filesIn(adapterFolder(folder)!, isAdapterFile), ...tokenizer]);
+    if (format === 'hf') return archive(name, withEarlierModel(modelFilesIn));
+    if (format === 'tokenizer') return archive(`${name}-tokenizer`, entries(tokenizerFilesIn(folder)));
+    if (format === 'peft') return archive(`${name}-adapter`, withEarlierModel(adapterFilesIn));
     if (format === 'gguf' || format === 'modelfile') {
       const trained = openLanguageModel(folder, folder);
       cleanups.unshift(trained.close);
@@ -134,11 +136,7 @@ export async function download(
     if (signal.aborted) throw canceled();
     // A large ONNX model has its weights in a second file.
     return existsSync(`${out}.data`)
-      ? archive(
-          name,
-          filesIn(scratch, () => true),
-          `${name}-onnx`,
-        )
+      ? archive(name, entries(filesIn(scratch, () => true)), `${name}-onnx`)
       : sent(file, BINARY, createReadStream(out));
   } catch (error) {
     done();
@@ -172,7 +170,15 @@ function scratchBeside(runFolder: string): string {
   return folder ?? tmpdir();
 }
 
-const isAdapterFile = (file: string): boolean => file.startsWith('adapter_');
+const modelFilesIn = (model: string): readonly string[] => filesIn(model, isDownloadable);
+
+const tokenizerFilesIn = (model: string): readonly string[] => filesIn(model, (file) => TOKENIZER_FILES.includes(file));
+
+function adapterFilesIn(model: string): readonly string[] {
+  const adapter = adapterFolder(model);
+  if (adapter === undefined) return [];
+  return [...filesIn(adapter, (file) => file.startsWith('adapter_')), ...tokenizerFilesIn(model)];
+}
 
 const filesIn = (folder: string, isWanted: (file: string) => boolean): readonly string[] =>
   readdirSync(folder).flatMap((file) => (isWanted(file) ? [path.join(folder, file)] : []));

@@ -11,7 +11,8 @@ import { joinRejection, totalProgress } from '../../coordinator/core/membership.
 import { allIslands } from '../../coordinator/core/roster.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import { Refused } from '../../listener/refused.ts';
-import { RESULT_FILE, resultSigner } from '../../protocol/result.ts';
+import { RESULT_FILE, type ResultList, resultSigner } from '../../protocol/result.ts';
+import { EARLIER_MODEL } from '../../run-folder/model-files.ts';
 import { runIdentity } from '../../run-folder/run-identity.ts';
 import { HelioError } from '../../util/errors.ts';
 import { writeFileAtomic } from '../../util/files.ts';
@@ -69,7 +70,7 @@ export class ResultDownloads {
       const files = filesOf(path.join(this.#options.runs, run));
       if (name === undefined) {
         response.writeHead(200, { 'content-type': 'application/json', 'cache-control': 'no-store' });
-        response.end(JSON.stringify({ files: files.map(({ name, bytes }) => ({ name, bytes })) }));
+        response.end(JSON.stringify(listOf(files)));
         return;
       }
       const file = files.find((each) => each.name === name);
@@ -178,10 +179,19 @@ export class ResultDownloads {
   }
 }
 
+function listOf(files: readonly ResultFile[]): ResultList {
+  const listed = (folder: string): ResultList['files'] =>
+    files
+      .filter(({ name }) => path.posix.dirname(name) === folder)
+      .map(({ name, bytes }) => ({ name: path.posix.basename(name), bytes }));
+  const earlierModel = listed(EARLIER_MODEL);
+  return { files: listed('.'), ...(earlierModel.length > 0 && { earlierModel }) };
+}
+
 /** The result files without custom model code. @throws Refused with a message that contains no host path */
 function filesOf(folder: string): readonly ResultFile[] {
   try {
-    return resultFiles(folder).filter(({ name }) => RESULT_FILE.test(name));
+    return resultFiles(folder).filter(({ name }) => RESULT_FILE.test(path.posix.basename(name)));
   } catch (error) {
     if (!(error instanceof HelioError)) throw error;
     if (error.code === 'HELIO-1006') throw new Refused(404, error.code, error.what, error.remedy);

@@ -3,10 +3,10 @@ import path from 'node:path';
 import { storedJobOf, writeRunFile } from '../../config/run-file.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { runKindOf, trainsBuiltinModel } from '../../protocol/run-file/run-kind.ts';
-import { isModelFile } from '../../run-folder/model-files.ts';
+import { EARLIER_MODEL, inEarlierModel, isModelFile } from '../../run-folder/model-files.ts';
 import { withoutDataHashes } from '../../run-folder/preparation-file.ts';
 import { HelioError } from '../../util/errors.ts';
-import { requireWeights, whyPartial } from '../checkpoints/trained-model.ts';
+import { hasModel, requireWeights, whyPartial } from '../checkpoints/trained-model.ts';
 import { sharedJob } from '../prepare/shared-job.ts';
 
 /** Allowlist of shareable run files. Summaries, reports, logs and the database would reveal each site's scores. */
@@ -16,16 +16,21 @@ export type ResultFile = { readonly name: string; readonly bytes: number } & (
   | { readonly text: string }
 );
 
-/** @throws HelioError HELIO-1005 when the run has no result yet, HELIO-1006 when its model is not complete */
+/** The folder of the run's earlier model. A failed write may have left one without weights, which does not count. */
+export function earlierModelIn(folder: string): string | undefined {
+  const earlier = path.join(folder, EARLIER_MODEL);
+  return hasModel(earlier) ? earlier : undefined;
+}
+
+/**
+ * The files of an earlier model come first, with names that start with its folder.
+ * @throws HelioError HELIO-1005 when the run has no result yet, HELIO-1006 when its model is not complete
+ */
 export function resultFiles(folder: string): readonly ResultFile[] {
   const job = storedJobOf(folder);
-  const onDisk = (name: string): ResultFile => {
-    const shared = withoutDataHashes({ name, file: path.join(folder, name) });
-    return { ...shared, bytes: 'file' in shared ? statSync(shared.file).size : Buffer.byteLength(shared.text) };
-  };
   if (runKindOf(job).name === 'analytics') {
     const names = ['answer.json', 'answer.csv'].filter((name) => existsSync(path.join(folder, name)));
-    if (names.length > 0) return names.map(onDisk);
+    if (names.length > 0) return names.map((name) => onDisk(folder, name));
     throw new HelioError('HELIO-1005', `${job.name} has no answer yet.`, 'Wait until enough sites have answered.');
   }
   requireWeights(folder);
@@ -36,16 +41,29 @@ export function resultFiles(folder: string): readonly ResultFile[] {
       partial,
       'Each site has its own complete model, at the path that `heliotrope join` printed.',
     );
-  const names = readdirSync(folder).filter((name) => isModelFile(name) || name === 'preparation.json');
-  const generated = (name: string, text: string): ResultFile => ({ name, text, bytes: Buffer.byteLength(text) });
+  const earlier = earlierModelIn(folder);
+  const earlierFiles = earlier === undefined ? [] : modelFiles(earlier, job);
   // The model card has the mean validation loss, from which one of two sites could compute the other's.
   const hasCard = !job.data.private && existsSync(path.join(folder, 'README.md'));
   return [
-    ...names.toSorted().map(onDisk),
-    generated('run.yaml', writeRunFile(sharedJob(job))),
-    hasCard ? onDisk('README.md') : generated('README.md', readme(job)),
+    ...earlierFiles.map((file) => ({ ...file, name: inEarlierModel(file.name) })),
+    ...modelFiles(folder, job),
+    hasCard ? onDisk(folder, 'README.md') : generated('README.md', readme(job)),
   ];
 }
+
+/** The stored `run.yaml` has the host's paths, so it is written anew. */
+function modelFiles(folder: string, job: Job): readonly ResultFile[] {
+  const names = readdirSync(folder).filter((name) => isModelFile(name) || name === 'preparation.json');
+  return [...names.toSorted().map((name) => onDisk(folder, name)), generated('run.yaml', writeRunFile(sharedJob(job)))];
+}
+
+function onDisk(folder: string, name: string): ResultFile {
+  const shared = withoutDataHashes({ name, file: path.join(folder, name) });
+  return 'file' in shared ? { ...shared, bytes: statSync(shared.file).size } : generated(name, shared.text);
+}
+
+const generated = (name: string, text: string): ResultFile => ({ name, text, bytes: Buffer.byteLength(text) });
 
 /** The command that evaluates a shared result, or undefined if no Heliotrope command can. */
 export const usageOf = (job: Job, folder: string): string | undefined =>

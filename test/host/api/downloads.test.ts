@@ -1,4 +1,4 @@
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
@@ -42,9 +42,13 @@ it.each([
     path.join(folder, 'adapter/adapter_config.json'),
     JSON.stringify({ base_model_name_or_path: base, r: 8 }),
   );
+  for (const name of ['adapter', 'model.safetensors'])
+    cpSync(path.join(folder, name), path.join(folder, 'earlier-model', name), { recursive: true });
   const { job } = readRunFile(path.join(folder, 'run.yaml'));
   const source = { run, folder, job, model: async () => ({ folder, release() {} }) } as unknown as RunSource;
   const converter = { runner: {} as ModelRunner, signal: new AbortController().signal };
   const tar = await new Response((await download(source, 'final', 'peft', converter)).stream).text();
-  expect(JSON.parse(/\{[^}]*\}/.exec(tar)![0])).toEqual({ base_model_name_or_path: hasPath ? base : 'mine', r: 8 });
+  const config = { base_model_name_or_path: hasPath ? base : 'mine', r: 8 };
+  expect(tar.match(/\{[^}]*\}/g)!.map((text) => JSON.parse(text))).toEqual([config, config]);
+  expect(tar).toContain('-adapter/earlier-model/adapter_config.json');
 });

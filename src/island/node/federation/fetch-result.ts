@@ -7,6 +7,7 @@ import { z } from 'zod';
 import type { BandwidthLimiter } from '../../../net/bandwidth-limiter.ts';
 import type { Identity } from '../../../protocol/identity.ts';
 import { type ResultList, resultAuthorization, resultListSchema, resultPath } from '../../../protocol/result.ts';
+import { EARLIER_MODEL, inEarlierModel } from '../../../run-folder/model-files.ts';
 import { explainSystemError, HelioError } from '../../../util/errors.ts';
 import { makeFolder } from '../../../util/files.ts';
 import { renamePath } from '../../../util/platform/files.ts';
@@ -37,7 +38,7 @@ const problemSchema = z.object({ detail: z.string().max(500), remedy: z.string()
 
 /**
  * Downloads the result of a finished run, atomically.
- * @returns the file names
+ * @returns the files' paths within the folder
  * @throws HelioError HELIO-4002 if the host is unreachable, HELIO-4003 if it refuses, HELIO-4004 if its file list is
  * invalid, HELIO-3002 to 3004 if the files cannot be written
  */
@@ -73,14 +74,18 @@ async function download(requests: DataRequests, options: FetchResultOptions): Pr
   const { data: list } = resultListSchema.safeParse(await readJson(await get(requests, options)));
   if (list === undefined)
     throw new HelioError('HELIO-4004', "The host's list of result files is not valid.", 'Nothing was saved.');
-  const part = onDisk(options.out, () => createPart(options.out, list));
+  const earlier = (list.earlierModel ?? []).map(({ name, bytes }) => ({ name: inEarlierModel(name), bytes }));
+  // The host may exit once it has sent the last of `list.files`.
+  const files = [...earlier, ...list.files];
+  const part = onDisk(options.out, () => createPart(options.out, files));
   try {
-    for (const { name, bytes } of list.files) await save(await get(requests, options, name), part, name, bytes);
+    if (earlier.length > 0) onDisk(options.out, () => makeFolder(path.join(part, EARLIER_MODEL)));
+    for (const { name, bytes } of files) await save(await get(requests, options, name), part, name, bytes);
     onDisk(options.out, () => {
       rmSync(options.out, { recursive: true, force: true });
       renamePath(part, options.out);
     });
-    return list.files.map(({ name }) => name);
+    return files.map(({ name }) => name);
   } finally {
     rmSync(part, { recursive: true, force: true });
   }
@@ -95,7 +100,7 @@ function onDisk<T>(place: string, work: () => T): T {
 }
 
 /** Creates a temporary folder beside `out`, after checking the free space. */
-function createPart(out: string, { files }: ResultList): string {
+function createPart(out: string, files: ResultList['files']): string {
   const parent = path.dirname(path.resolve(out));
   makeFolder(parent);
   const { bavail, bsize } = statfsSync(parent);

@@ -6,6 +6,7 @@ that receive activations are later pipeline stages of a batch that another rank 
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -35,6 +36,7 @@ class _Report:
     # A checksum of the model's inputs since the last report; None if there were none.
     checksum: int | None
     is_later_stage: bool
+    computes_loss: bool
 
 
 class DataParallel:
@@ -57,16 +59,20 @@ class DataParallel:
         device = next(model.parameters(), torch.empty(0)).device
         self._checksum = torch.zeros((), dtype=torch.int64, device=device)
         self._has_inputs = self._has_activations = False
+        self._computes_loss = False
         self._hooks = []
         if reads_inputs and known is None and ranks.size > 1 and not are_all_distinct:
             self._hooks = [hook for each in stages_of(model) for hook in before_forward(each, self._see)]
 
     def combined(self, own: Work) -> Work:
-        """The island's work: its tokens, and the mean loss of the ranks that reported one."""
+        """The island's work: its tokens, and the mean loss of the ranks that compute one."""
         if self._ranks.size == 1:
             return own
         checksum = int(self._checksum) if self._has_inputs else None
-        reports = self._ranks.gathered(_Report(own, checksum, self._has_activations and checksum is None))
+        # Ranks without a loss, such as a pipeline's early stages, report a placeholder: 0, -1 or NaN.
+        self._computes_loss |= math.isfinite(own.loss) and not own.loss.is_integer()
+        is_later_stage = self._has_activations and checksum is None
+        reports = self._ranks.gathered(_Report(own, checksum, is_later_stage, self._computes_loss))
         self._checksum.zero_()
         self._has_inputs = self._has_activations = False
         counting = [rank for rank, each in enumerate(reports) if each.work.tokens > 0]
@@ -77,10 +83,15 @@ class DataParallel:
             batch = self._place(rank) if report.checksum is None else (self._replicas[rank], report.checksum)
             batches[batch] = max(batches.get(batch, 0), report.work.tokens)
         works = [each.work for each in reports]
+        reported = [each for each in reports if each.work.loss != 0]
+        # A real loss may be a whole number too, especially in bfloat16.
+        losses = [each.work.loss for each in reported if each.computes_loss] or [
+            each.work.loss for each in reported if each.work.loss != -1
+        ]
         return replace(
             own,
             tokens=max((sum(batches.values()) for batches in stages.values()), default=0),
-            loss=fmean([each.loss for each in works if each.loss != 0] or [0.0]),
+            loss=fmean(losses or [min(each.loss for each in works)]),
             grad_norm=next((each.grad_norm for each in works if each.grad_norm != 0), 0.0),
         )
 

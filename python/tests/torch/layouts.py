@@ -9,9 +9,11 @@ import copy
 import json
 import sys
 import tempfile
+import warnings
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -21,8 +23,12 @@ import torch.distributed as dist
 import torch.nn.functional as F  # noqa: N812
 from safetensors.torch import load_file
 from torch import nn
+from torch.distributed.algorithms.ddp_comm_hooks import post_localSGD_hook as post_local
+from torch.distributed.algorithms.join import Join
+from torch.distributed.algorithms.model_averaging.averagers import PeriodicModelAverager
 from torch.distributed.device_mesh import DeviceMesh, init_device_mesh
 from torch.distributed.fsdp import fully_shard
+from torch.distributed.optim import PostLocalSGDOptimizer, ZeroRedundancyOptimizer
 from torch.distributed.pipelining import PipelineStage, ScheduleGPipe
 from torch.distributed.tensor import DTensor, Shard, distribute_tensor
 from torch.distributed.tensor.parallel import ColwiseParallel, RowwiseParallel, parallelize_module
@@ -30,8 +36,10 @@ from torch.distributed.tensor.placement_types import _StridedShard
 
 import heliotrope
 from heliotrope.errors import HelioError
+from heliotrope.island.calls import Work
 from heliotrope.protocol.manifest import Fragment, Tensor
 from heliotrope.torch.conversion import Conversion
+from heliotrope.torch.data_parallel import DataParallel
 from heliotrope.torch.fragments import ModelFragments, Span
 from heliotrope.torch.holdings import StoredHoldings
 from heliotrope.torch.parameters import local_tensor
@@ -106,9 +114,9 @@ def step_of(model: nn.Module, ids: torch.Tensor) -> Callable[[], torch.Tensor]:
 
 
 @contextmanager
-def hosted(**outer: Any) -> Iterator[tuple[str, Host | None]]:
+def hosted(steps: int = STEPS, **outer: Any) -> Iterator[tuple[str, Host | None]]:
     """The link of a new run and, on rank 0, its host."""
-    run = {**MODEL_RUN, "outer": {"innerSteps": 2, "fragments": 1, **outer}, "stop": {"steps": STEPS}}
+    run = {**MODEL_RUN, "outer": {"innerSteps": 2, "fragments": 1, **outer}, "stop": {"steps": steps}}
     with ExitStack() as stack:
         host = None
         if dist.get_rank() == 0:
@@ -218,11 +226,9 @@ def unequal_starts() -> None:
     """Shards are refused before the run has a model. Replicas train like one process with the first seed."""
     rank = dist.get_rank()
     with hosted(**AVERAGE) as (link, host):
-        # Tensor-parallel shards share a batch. Experts have their own, and do not average their gradients.
-        for backward, ids in ((summing, ids_of(0)), (step_of, ids_of(rank))):
-            shards = Net("embed", "head", seed=rank)
-            with pytest.raises(HelioError, match=r"ranks 0 and 1 hold different values as layers\.embed"):
-                train(link, shards, backward(shards, ids))
+        shards = Net("embed", "head", seed=rank)
+        with pytest.raises(HelioError, match=r"ranks 0 and 1 hold different values as layers\.embed"):
+            train(link, shards, summing(shards, ids_of(0)))
         model = Net(seed=rank)
         train(link, model, averaging(model, ids_of(rank)))
         require_result(host, model, 4 * TOKENS)
@@ -351,13 +357,234 @@ def experts_as_dtensors() -> None:
         require_result(host, model, 4 * TOKENS, whole=whole)
 
 
+def exchanged(tensor: torch.Tensor) -> torch.Tensor:
+    """Each rank gets one row from every rank, as experts get their tokens."""
+    dist.all_to_all_single(received := torch.empty_like(tensor), tensor.detach().contiguous())
+    return received + tensor - tensor.detach()
+
+
+def require_refused_before_any_merge(model: nn.Module, backward: Callable[[], Any], name: str) -> None:
+    with hosted() as (link, host):
+        with pytest.raises(HelioError, match=rf"Training has made {name}.* differ.* look like shards"):
+            train(link, model, backward)
+        assert host is None or not records_of(host, "merge")
+
+
 @layout
 def shards_that_start_equal() -> None:
     model = Net()
-    with hosted() as (link, host):
-        with pytest.raises(HelioError, match=r"Training has made layers\.embed\.weight.* differ"):
-            train(link, model, step_of(model, ids_of(dist.get_rank())))
-        assert host is None or not records_of(host, "merge")
+    model.layers.up.register_forward_pre_hook(lambda _, inputs: exchanged(inputs[0]))
+    require_refused_before_any_merge(model, step_of(model, ids_of(dist.get_rank())), "layers.embed")
+
+
+@layout
+def experts_with_other_seeds() -> None:
+    model = Net(seed=dist.get_rank())
+    model.layers.up.register_forward_pre_hook(lambda _, inputs: exchanged(inputs[0]))
+    require_refused_before_any_merge(model, step_of(model, ids_of(dist.get_rank())), "layers.embed")
+
+
+@layout
+def own_heads_on_a_common_trunk() -> None:
+    model = Net("embed", "head")
+    backward = step_of(model, ids_of(dist.get_rank()))
+    require_refused_before_any_merge(
+        model, lambda: [backward(), dist.all_reduce(model.layers.embed.weight.grad)][0], "layers.head"
+    )
+
+
+@layout
+def stages_with_one_name() -> None:
+    torch.manual_seed(0)
+    stage, rank, x = nn.Linear(8, 8), dist.get_rank(), torch.rand(4, 8)
+    schedule = ScheduleGPipe(PipelineStage(stage, rank, 4, torch.device("cpu")), 4, loss_fn=F.mse_loss)
+    inputs, target = [x] if rank == 0 else [], x if rank == 3 else None
+    require_refused_before_any_merge(
+        stage, lambda: [schedule.step(*inputs, target=target), None][1], "weight"
+    )
+
+
+@torch.no_grad()
+def average_weights(model: nn.Module) -> None:
+    for each in map(local_tensor, model.parameters()):
+        dist.all_reduce(each.div_(dist.get_world_size()))
+
+
+def local_sgd(model: nn.Module, period: int, *, gathers: bool = False, warns: bool = False) -> None:
+    """A run that only averages equals the same loop alone, with one more mean at the end of each round."""
+    ids, alone, steps = ids_of(dist.get_rank()), Net(), 8
+
+    def loop(net: nn.Module, link: str | None, periods: list[int]) -> None:
+        optimizer = torch.optim.SGD(net.parameters(), 0.5, momentum=0.5)
+        with heliotrope.join(link, net, optimizer, quiet=True, step_timeout_s=120):
+            for step in range(1, steps + 1):
+                logits = net(ids)
+                if gathers:
+                    dist.all_gather([torch.empty_like(ids) for _ in range(4)], logits.argmax(-1))
+                loss_of(logits, ids).backward()
+                optimizer.step()
+                optimizer.zero_grad()
+                if any(step % each == 0 for each in periods):
+                    average_weights(net)
+
+    with hosted(steps, **AVERAGE, innerSteps=4) as (link, host):
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            loop(model, link, [period])
+        assert host is None or host.final_model().exists()
+    assert sum("separately" in str(each.message) for each in caught) == (warns and dist.get_rank() > 0)
+    loop(alone, None, [period, 4])
+    torch.testing.assert_close(model.state_dict(), alone.state_dict(), rtol=0, atol=2e-3)
+
+
+@layout
+def local_sgd_that_gathers_predictions() -> None:
+    """The ranks start with other seeds, communicate in each pass, and differ at each upload."""
+    local_sgd(Net(seed=dist.get_rank()), 3, gathers=True)
+
+
+@layout
+def local_sgd_with_a_mean_after_each_step() -> None:
+    local_sgd(Net(), 1)
+    local_sgd(Net(seed=dist.get_rank()), 1, gathers=True)
+
+
+@layout
+def local_sgd_with_a_period_longer_than_a_round() -> None:
+    local_sgd(Net(), 7, warns=True)
+
+
+def train_to_the_end(model: nn.Module, optimizer: Any, epoch: Callable[[heliotrope.Island], None]) -> None:
+    """With the default codecs and outer momentum, and two fragments. All ranks get the saved weights."""
+    ids = ids_of(dist.get_rank())
+    with hosted(12, innerSteps=4, fragments=2) as (link, host):
+        with heliotrope.join(link, model, optimizer, quiet=True, step_timeout_s=120) as island:
+            while not island.should_stop:
+                epoch(island)
+        saved: list[Any] = [
+            host and {name: each.clone() for name, each in load_file(host.final_model()).items()}
+        ]
+        dist.broadcast_object_list(saved)
+    result = Net()
+    result.load_state_dict(saved[0])
+    assert loss_of(result(ids), ids) < loss_of(Net()(ids), ids)
+
+
+def one_step(model: nn.Module, optimizer: Any) -> None:
+    step_of(model, ids_of(dist.get_rank()))()
+    optimizer.step()
+    optimizer.zero_grad()
+
+
+@layout
+def local_sgd_of_accelerate() -> None:
+    from accelerate import Accelerator
+    from accelerate.local_sgd import LocalSGD
+
+    accelerator, model = Accelerator(cpu=True), Net()
+    model, optimizer = accelerator.prepare(model, ADAM(model.parameters()))
+    with LocalSGD(accelerator, model, local_sgd_steps=3) as local:
+        assert local.enabled
+        train_to_the_end(model, optimizer, lambda _: [one_step(model, optimizer), local.step()][0])
+
+
+@layout
+def post_local_sgd() -> None:
+    """After a warm-up with DDP, pairs of ranks average their gradients, and all average their weights."""
+    model, (pair, _) = nn.parallel.DistributedDataParallel(Net()), dist.new_subgroups(2)
+    state = post_local.PostLocalSGDState(None, pair, start_localSGD_iter=3)
+    model.register_comm_hook(state, post_local.post_localSGD_hook)
+    optimizer = PostLocalSGDOptimizer(ADAM(model.parameters()), PeriodicModelAverager(3, warmup_steps=3))
+    train_to_the_end(model, optimizer, lambda _: one_step(model, optimizer))
+
+
+@layout
+def local_sgd_of_a_compiled_model() -> None:
+    """DDP broadcasts the buffer in the first pass. The first upload precedes the first mean."""
+    net, steps = Net(), count(1)
+    net.register_buffer("table", torch.ones(8), persistent=False)
+    wrapped = nn.parallel.DistributedDataParallel(net)
+    model, optimizer = torch.compile(wrapped, backend="eager"), ADAM(net.parameters())
+
+    def epoch(_: heliotrope.Island) -> None:
+        one_step(model, optimizer)
+        if next(steps) % 8 == 0:
+            average_weights(net)
+
+    with wrapped.no_sync():
+        train_to_the_end(model, optimizer, epoch)
+
+
+@layout
+def gossip() -> None:
+    """Each rank moves toward its neighbor after every step, so no two are ever equal."""
+    model, rank = Net(), dist.get_rank()
+    optimizer = ADAM(model.parameters())
+
+    def epoch(_: heliotrope.Island) -> None:
+        one_step(model, optimizer)
+        for each in (parameter.detach() for parameter in model.parameters()):
+            sending = dist.isend(each.clone(), (rank + 1) % 4)
+            dist.recv(theirs := torch.empty_like(each), (rank - 1) % 4)
+            sending.wait()
+            each.lerp_(theirs, 0.5)
+
+    train_to_the_end(model, optimizer, epoch)
+
+
+def uneven_epochs(optimizer_of: Callable[..., Any], batches: list[int]) -> None:
+    model, methods = nn.parallel.DistributedDataParallel(Net()), dict(vars(Join))
+    optimizer = optimizer_of(model.parameters())
+
+    def epoch(island: heliotrope.Island) -> None:
+        with Join([model, optimizer]) if isinstance(optimizer, ZeroRedundancyOptimizer) else model.join():
+            for _ in range(batches[dist.get_rank()]):
+                assert island.may_train()
+                one_step(model, optimizer)
+            if batches[dist.get_rank()] > min(batches) and not island.should_stop:
+                with pytest.raises(HelioError, match=r"uneven inputs.*Save checkpoints after"):
+                    island.state_dict()
+        island.state_dict()
+
+    train_to_the_end(model, optimizer, epoch)
+    assert dict(vars(Join)) == methods
+
+
+@layout
+def uneven_inputs() -> None:
+    """Rank 0 runs out first. The ranks' Adam states then differ, and so do their later steps."""
+    uneven_epochs(ADAM, [3, 5, 4, 5])
+
+
+@layout
+def uneven_inputs_with_a_sharded_optimizer() -> None:
+    uneven_epochs(partial(ZeroRedundancyOptimizer, optimizer_class=torch.optim.Adam, lr=1e-2), [5, 1, 4, 3])
+
+
+@layout
+def unequal_starts_with_one_batch_that_gather_predictions() -> None:
+    model = Net(seed=dist.get_rank())
+    model.register_forward_hook(lambda _, __, logits: [exchanged(logits), None][1])
+    with hosted(**AVERAGE) as (link, host):
+        train(link, model, averaging(model, ids_of(0)))
+        require_result(host, model, TOKENS)
+    require_like_one_process(model, 1, ADAM)
+
+
+@layout
+def placeholder_losses() -> None:
+    """Each row has the ranks' losses in one report, and then the island's."""
+    nan = float("nan")
+    for reports in (
+        [([-1, -1, 2.5, 3.0], 2.5), ([-1, -1, 2.0, 3.5], 2.75)],
+        [([-1, nan, 0, -0.25], -0.25), ([-1, nan, 0, -1], -1)],
+        [([-1, -1, 200, 202], 201)],
+        [([-1.5, -2.5, -0.5, 0.5], -1)],
+        [([0, 0, 0, 0], 0)],
+    ):
+        parallel = DataParallel(Net(), [], Ranks(60))
+        for losses, expected in reports:
+            assert parallel.combined(Work(1, float(losses[dist.get_rank()]))).loss == expected
 
 
 @layout
@@ -403,10 +630,11 @@ def pipeline_then_hybrid() -> None:
     piece = PipelineStage(stage, int(is_last), 2, torch.device("cpu"), group=mesh["pp"].get_group())
     schedule = ScheduleGPipe(piece, 2, loss_fn=loss_of)
 
-    def backward() -> torch.Tensor | None:
+    def backward() -> torch.Tensor:
         losses: list[torch.Tensor] = []
         schedule.step(target=ids, losses=losses) if is_last else schedule.step(ids)
-        return sum(losses) / 2 if is_last else None
+        # The first stage reports torchtitan's placeholder.
+        return sum(losses) / 2 if is_last else torch.tensor([-1.0])
 
     with hosted() as (link, host):
         train(link, stage, backward, steps=2, name="pipeline")

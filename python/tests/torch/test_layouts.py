@@ -18,6 +18,7 @@ NAMES = [
     *("refusals", "strided_shards", "shards_that_start_equal", "pipeline_then_hybrid"),
     *("unsynchronized_statistics", "unequal_starts", "tensor_parallel_with_ddp"),
     *("unequal_starts_with_one_batch_and_a_closure", "unequal_starts_of_sub_meshes"),
+    *("local_sgd_that_gathers_predictions", "post_local_sgd", "uneven_inputs", "placeholder_losses"),
     *in_soak(
         [
             "tensor_parallel_with_reported_tokens",
@@ -28,6 +29,16 @@ NAMES = [
             "unequal_starts_in_a_run_that_has_a_model",
             "uneven_and_empty_shards",
             "tied_stages_and_an_empty_one",
+            "experts_with_other_seeds",
+            "own_heads_on_a_common_trunk",
+            "stages_with_one_name",
+            "local_sgd_with_a_mean_after_each_step",
+            "local_sgd_with_a_period_longer_than_a_round",
+            "local_sgd_of_accelerate",
+            "local_sgd_of_a_compiled_model",
+            "gossip",
+            "uneven_inputs_with_a_sharded_optimizer",
+            "unequal_starts_with_one_batch_that_gather_predictions",
         ]
     ),
 ]

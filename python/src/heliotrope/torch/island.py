@@ -29,8 +29,9 @@ from heliotrope.torch.opacus import PrivateLoop
 from heliotrope.torch.optimizers import StepCall, ZeroStep, after_closure
 from heliotrope.torch.polling import Poller
 from heliotrope.torch.ranks import Ranks
-from heliotrope.torch.stages import Stages
+from heliotrope.torch.stages import Stages, stages_of
 from heliotrope.torch.tokens import FixedCounter, TokenCounter
+from heliotrope.torch.uneven_inputs import UnevenInputs
 from heliotrope.torch.user_checkpoint import ShardedState
 from heliotrope.torch.user_loop import Measure, State, UserLoop
 
@@ -182,6 +183,7 @@ class Island:
         self._poller: Poller | None = None
         # Whether the run's first model waits for the first step, which must prove the ranks to be replicas.
         self._is_held = False
+        self._uneven: UnevenInputs | None = None
 
     def __enter__(self) -> Island:
         parts = self._parts
@@ -198,6 +200,8 @@ class Island:
         except BaseException as error:
             self._leave(error)
             raise
+        if self._user_loop is not None and parts.ranks.size > 1:
+            self._uneven = UnevenInputs(stages_of(self._user_loop.model), parts.ranks)
         if parts.optimizers:
             self._hooks = [each.register_step_pre_hook(self._before_step) for each in parts.optimizers]
             # Hook the last optimizer, so that all of them have stepped.
@@ -294,8 +298,11 @@ class Island:
             return
         self._require_entered()
         assert self._poller is not None
-        self._prove()
         parts.counter.stepped()
+        # A step without all ranks adds its tokens to the next one.
+        if self._has_idle_ranks():
+            return
+        self._prove()
         self._sample("stepped")
         if not self._has_read_rate:
             self._read_rate()
@@ -305,7 +312,7 @@ class Island:
 
     def may_train(self, *, wait: bool = True) -> bool:
         """Whether the energy policy and the run allow training. With `wait`, blocks until they do."""
-        if self._parts is None or self.should_stop or self._is_held:
+        if self._parts is None or self.should_stop or self._is_held or self._has_idle_ranks():
             return True
         return self._poll(self._work(), timeout_s=math.inf if wait else 0.0)
 
@@ -327,7 +334,17 @@ class Island:
         """A `Stateful` for `torch.distributed.checkpoint`, in which each rank saves its own part."""
         return ShardedState(lambda: self._take_state(full=False), self.load_state_dict)
 
+    def _has_idle_ranks(self) -> bool:
+        return self._uneven is not None and self._uneven.has_idle_ranks()
+
     def _take_state(self, *, full: bool) -> State:
+        if self._has_idle_ranks():
+            raise HelioError(
+                "HELIO-1006",
+                "The island's state was requested inside a join context with uneven inputs, after a rank "
+                "had run out of batches.",
+                "Save checkpoints after the `with model.join():` block.",
+            )
         loop = self._user_loop
         if loop is None:
             return {}
@@ -343,7 +360,7 @@ class Island:
 
     def _prove(self, *, may_wait: bool = False) -> None:
         loop = self._user_loop
-        if loop is not None and not loop.is_proven:
+        if loop is not None and not loop.is_proven and not self._has_idle_ranks():
             loop.prove(may_wait=may_wait)
             if self._is_held and loop.is_proven:
                 self._connect()
@@ -409,7 +426,10 @@ class Island:
             hook.remove()
         parts.counter.close()
         is_stopped = error is None or isinstance(error, KeyboardInterrupt)
+        uneven, self._uneven = self._uneven, None
         try:
+            if uneven is not None:
+                uneven.close(has_failed=error is not None)
             parts.loop.leave(error)
             if parts.process is not None:
                 parts.process.close(

@@ -234,7 +234,7 @@ class Loop(ABC):
         require_manifest(self._named, assignment.fragments)
         return TensorHoldings(self._named, self._model)
 
-    def _before_read(self) -> None:  # noqa: B027
+    def _before_read(self, fragment: int) -> None:  # noqa: B027
         """Hook before an upload. Raises HelioError if the local model no longer matches the run's."""
 
     def _after_take(self, fragment: int) -> None:  # noqa: B027
@@ -263,7 +263,7 @@ class Loop(ABC):
         _platform.trim_heap()
 
     def _read(self, fragment: int, into: Floats | None = None) -> bool:
-        self._before_read()
+        self._before_read(fragment)
         self._holdings.refresh()
         if self._ranks.size == 1:
             return self._of_model.read(fragment, into)

@@ -134,6 +134,8 @@ def stepping_optimizers(model: nn.Module, optimizer: Any) -> list[torch.optim.Op
 
 def _innermost(optimizer: Any) -> torch.optim.Optimizer:
     """Unwrap the optimizers of accelerate, Lightning and Opacus. Opacus calls its own once per noisy step."""
+    if is_of_library(optimizer, "torch", "PostLocalSGDOptimizer"):
+        return _innermost(optimizer.optim)
     if is_opacus(optimizer, "DPOptimizer"):
         return _innermost(optimizer.original_optimizer)
     if is_of_library(optimizer, "deepspeed", "DeepSpeedOptimizer"):

@@ -11,10 +11,12 @@ import torch.distributed as dist
 # The collectives with which loops log, and the size of what they log, such as a loss, a score and a count.
 _LOGGING_METHODS = ("allgather", "allreduce", "barrier", "broadcast", "reduce")
 _MAX_LOGGED_VALUES = 3
+# Gloo does not count these.
+_POINT_TO_POINT = ("recv", "send")
 
 
 class Partners:
-    """Counts every collective but barriers and those of a few scalars.
+    """Counts all communication but barriers, a few scalars and DDP's buffers.
 
     Backends count collectives without their sizes, so `ProcessGroup`'s methods are wrapped until `close`.
     """
@@ -24,9 +26,12 @@ class Partners:
         self.restart()
         # C++ would take a wrapper for the override of a Python subclass, and call it recursively.
         is_native = all(type(group) is dist.ProcessGroup for group in self._counts)
-        self._methods = {name: vars(dist.ProcessGroup)[name] for name in _LOGGING_METHODS if is_native}
-        for name in self._methods:
-            setattr(dist.ProcessGroup, name, self._discounting(getattr(dist.ProcessGroup, name)))
+        names = (*_LOGGING_METHODS, *_POINT_TO_POINT) if is_native else ()
+        self._originals: list[tuple[object, str, object]] = []
+        for name in names:
+            self._wrap(dist.ProcessGroup, name, _is_logged)
+        # DDP broadcasts its buffers with this. A compiled model shows no start of its pass after that.
+        self._wrap(dist, "_broadcast_coalesced", lambda _: True)
 
     def restart(self) -> None:
         self._counts = {group: _count(group) for group in self._groups()}
@@ -37,21 +42,24 @@ class Partners:
         return {rank for group in used for rank in dist.get_process_group_ranks(group)}
 
     def close(self) -> None:
-        while self._methods:
-            setattr(dist.ProcessGroup, *self._methods.popitem())
+        while self._originals:
+            setattr(*self._originals.pop())
 
     def _groups(self) -> list[dist.ProcessGroup]:
         return [group for group in dist.distributed_c10d._world.pg_map if group is not self._ignored]
 
-    def _discounting(self, method: Callable[..., Any]) -> Any:
+    def _wrap(self, owner: object, name: str, is_ignored: Callable[[object], bool]) -> None:
+        self._originals.append((owner, name, vars(owner)[name]))
+        method = getattr(owner, name)
+
         def call(group: dist.ProcessGroup, *arguments: Any, **keywords: Any) -> Any:
             is_unused = _count(group) == self._counts.get(group)
             work = method(group, *arguments, **keywords)
-            if is_unused and _is_logged([*arguments, *keywords.values()]):
-                self._counts[group] = _count(group)
+            if is_unused:
+                self._counts[group] = _count(group) if is_ignored([*arguments, *keywords.values()]) else None
             return work
 
-        return torch.compiler.disable(call)  # type: ignore[no-untyped-call]
+        setattr(owner, name, torch.compiler.disable(call))  # type: ignore[no-untyped-call]
 
 
 def _is_logged(value: object) -> bool:

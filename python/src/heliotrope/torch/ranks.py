@@ -104,6 +104,12 @@ class Ranks:
             self._with_timeout(lambda: dist.all_reduce(numbers, group=self._group))
         return numbers.tolist()
 
+    def post_number(self, number: int) -> None:
+        """Take part in :meth:`gathered_numbers` without waiting for the other ranks."""
+        numbers = torch.zeros(self.size, dtype=torch.int64)
+        numbers[self.rank] = number
+        self._with_timeout(lambda: dist.all_reduce(numbers, group=self._group, async_op=True))
+
     def together(self, work: Callable[[], None]) -> None:
         """Run `work` on all ranks.
 

@@ -1,14 +1,16 @@
-"""Proves that the ranks of an island hold equal values wherever they claim to hold the same ones.
+"""Keeps the copies of a tensor on an island's ranks interchangeable, or refuses the loop.
 
-The exchange reads each value from one rank and writes it to all that hold it. Plain tensor-parallel shards,
-experts and pipeline stages that reuse a name would overwrite each other.
+The exchange reads each value from one rank and writes it to all that hold it. Replicas that differ, as in
+local SGD, are averaged first. Plain tensor-parallel shards, experts and pipeline stages that reuse a name
+would overwrite each other; `replica_evidence.py` identifies them.
 """
 
 from __future__ import annotations
 
 import math
+import warnings
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 import numpy as np
@@ -20,15 +22,13 @@ from heliotrope.torch.model_state import ModelState
 from heliotrope.torch.parameters import listed
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.regions import Region, Shape, shape_of
+from heliotrope.torch.replica_evidence import ReplicaEvidence, sketch_of
 from heliotrope.torch.stages import SAME_NAMES
 from heliotrope.torch.stored import Stored, stored
 
 # Replicas that compute their own gradients drift apart by rounding. Shards differ as much as they move.
 _MAX_DRIFT = 0.01
 _ROUNDING = 1e-6
-# A prime, so that the sums do not follow the columns of a matrix.
-_SUMS = 1021
-_SKETCH = 32
 
 _SHARDS = (
     "Make tensor-parallel shards and experts DTensors (parallelize_module, or DTensor.from_local). "
@@ -46,7 +46,7 @@ class _Claim:
 
 
 class Replicas:
-    """All methods are collectives, and raise HELIO-2003 on all ranks."""
+    """Methods that compare or average are collectives, and raise HELIO-2003 on all ranks."""
 
     def __init__(self, state: ModelState, ranks: Ranks) -> None:
         self._state, self._ranks = state, ranks
@@ -84,24 +84,83 @@ class Replicas:
         self._has_twins = any(ranks.gathered(bool(self._twins)))
         self._previous: dict[str, np.ndarray] = {}
         self._moved: dict[str, float] = defaultdict(float)
+        self.evidence = ReplicaEvidence(state, {}, (), ranks)
+        # False until :meth:`prove`, if copies started with different values.
+        self.is_proven = True
 
-    def compare_at_start(self) -> dict[str, int]:
+    def compare_at_start(self) -> None:
         """Check all parameters and constant buffers, before the island sends anything.
 
-        :returns: for `UnequalStart`, the trained tensors that differ and may still be replicas
+        Trained tensors that differ get the values of their first rank, as they would get the run's.
         """
-        return self._compare(self._tensors(), is_start=True)
+        differing = self._differing(self._tensors())
+        self._refuse([name for name in differing if not self._may_differ(name)], is_start=True)
+        self._equalize(differing, averages=False)
+        # A DTensor declares its replicas.
+        copies = {
+            name: first
+            for name, first in self._first.items()
+            if self._may_differ(name)
+            and first not in (self._ranks.rank, *stored(self._state.trained[name]).mesh_ranks())
+        }
+        self.evidence = ReplicaEvidence(self._state, copies, differing, self._ranks)
+        self.is_proven = not self.evidence.has_unequal_start
+
+    def prove(self) -> None:
+        """After the first backward pass, refuse the shards that :meth:`compare_at_start` has made equal."""
+        self._refuse(self.evidence.symmetric_shards(), is_start=True)
+        self.is_proven = True
 
     def remember(self) -> None:
         """Note the weights that training starts from."""
         self._previous = self._sketches(self._state.trained)
 
-    def require_equal(self) -> None:
-        """Check the trained parameters. Reads each replicated tensor once, on its device."""
-        self._compare(self._state.trained, is_start=False)
+    def average(self, names: Collection[str]) -> None:
+        """Before an upload of `names`, check all trained tensors and average those of `names` that differ."""
+        evidence, differing = self.evidence, self._differing(self._state.trained)
+        evidence.uploading()
+        unaveraged = [name for name in differing if name in evidence.unaveraged]
+        shards = [name for name in unaveraged if name in evidence.dependent]
+        self._refuse(shards or [name for name in differing if not self._may_differ(name)], is_start=False)
+        if unaveraged:
+            warnings.warn(
+                f"Ranks {self._first[unaveraged[0]]} and {self._ranks.rank} train {listed(unaveraged)} "
+                "separately, so the island averages them before each upload. That is correct for local SGD. "
+                "Give other tensors a different name on each rank.",
+                stacklevel=1,
+            )
+            evidence.unaveraged &= evidence.dependent
+        self._equalize([name for name in differing if name in names], averages=True)
+        self._average_statistics()
 
     @torch.no_grad()
-    def average_statistics(self) -> None:
+    def _equalize(self, differing: list[str], *, averages: bool) -> None:
+        """Give all copies of a tensor their mean, or else the values of their first rank."""
+        ranks = self._ranks
+        every = ranks.gathered([(name, self._first[name]) for name in differing])
+        for name, first in sorted({pair for pairs in every for pair in pairs}):
+            if self._first.get(name) != first:
+                continue
+            local = stored(self._state.trained[name]).local()
+            values = local.to("cpu", copy=True, memory_format=torch.contiguous_format)
+            if ranks.rank == first:
+                claim = self._claims[first][name]
+                others = [rank for rank, each in enumerate(self._claims) if each.get(name) == claim][1:]
+                if averages:
+                    theirs = torch.empty_like(values)
+                    for rank in others:
+                        ranks.receive(theirs, rank)
+                        values += theirs
+                    values /= 1 + len(others)
+                ranks.exchange([(values, rank) for rank in others], [])
+            else:
+                if averages:
+                    ranks.send(values, first)
+                ranks.receive(values, first)
+            local.copy_(values)
+
+    @torch.no_grad()
+    def _average_statistics(self) -> None:
         """Each data-parallel rank tracks the running statistics of its own batches."""
         state = self._state
         if self._ranks.size == 1 or not any(each.statistic for each in state.exchanged.values()):
@@ -141,33 +200,34 @@ class Replicas:
         # Read only now, so that the device is awaited once.
         return {name: each.cpu().numpy() for name, each in zip(names, sketches, strict=True)}
 
-    def _compare(self, tensors: Mapping[str, torch.Tensor], *, is_start: bool) -> dict[str, int]:
+    def _differing(self, tensors: Mapping[str, torch.Tensor]) -> list[str]:
+        """The tensors that differ from those of their first rank. Reads each copy once, on its device."""
         if not (self._is_needed or self._has_twins):
-            return {}
+            return []
         own = self._sketches(tensors)
         every = self._ranks.gathered(own)
         for name in own.keys() & self._previous.keys():
             self._moved[name] = max(self._moved[name], _norm(own[name] - self._previous[name]))
         self._previous = own
-        differing = {
-            name: rank
+        if self._has_twins:
+            self._ranks.together(lambda: self._require_untied(own, every))
+            self._has_twins = any(self._ranks.gathered(bool(self._twins)))
+        return [
+            name
             for name, rank in self._first.items()
             if name in own
             and _norm(own[name] - every[rank][name])
             > _MAX_DRIFT * self._moved[name] + _ROUNDING * _norm(own[name])
-        }
+        ]
 
+    def _refuse(self, shards: list[str], *, is_start: bool) -> None:
         def check() -> None:
-            if wrong := [name for name in differing if not (is_start and self._may_start_unequal(name))]:
-                raise not_replicas(wrong, (differing[wrong[0]], self._ranks.rank), is_start=is_start)
-            self._require_untied(own, every)
+            if shards:
+                raise _not_replicas(shards, (self._first[shards[0]], self._ranks.rank), is_start=is_start)
 
         self._ranks.together(check)
-        if self._has_twins:
-            self._has_twins = any(self._ranks.gathered(bool(self._twins)))
-        return differing
 
-    def _may_start_unequal(self, name: str) -> bool:
+    def _may_differ(self, name: str) -> bool:
         """The run overwrites only trained tensors. ZeRO's partitions show no gradients of their own."""
         if name not in self._state.trained or name in self._whole:
             return False
@@ -199,7 +259,7 @@ class Replicas:
                 )
 
 
-def not_replicas(names: list[str], ranks: tuple[int, int], *, is_start: bool) -> HelioError:
+def _not_replicas(names: list[str], ranks: tuple[int, int], *, is_start: bool) -> HelioError:
     where = f"ranks {ranks[0]} and {ranks[1]}"
     if is_start:
         return HelioError(
@@ -209,24 +269,11 @@ def not_replicas(names: list[str], ranks: tuple[int, int], *, is_start: bool) ->
         )
     return HelioError(
         "HELIO-2003",
-        f"Training has made {listed(names)} differ between {where}, so they are not replicas. No update was "
-        "sent.",
-        f"If they should be, average their gradients, as DDP does. {_SHARDS} Then start a new run, because "
-        "the model's tensors change.",
+        f"Training has made {listed(names)} differ between {where}, which compute each step together, so "
+        "they look like shards. No update was sent.",
+        f"For replicas, average their gradients, or their weights before the first upload. {_SHARDS} Then "
+        "start a new run, because the model's tensors change.",
     )
-
-
-def sketch_of(tensor: torch.Tensor) -> torch.Tensor:
-    """A linear projection of all values onto a few numbers, which roughly preserves distances."""
-    flat = (torch.view_as_real(tensor) if tensor.is_complex() else tensor).reshape(-1).float()
-    body = len(flat) - len(flat) % _SUMS
-    sums = flat.new_zeros(_SKETCH**2)
-    sums[:_SUMS] = flat[:body].view(-1, _SUMS).sum(0)
-    sums[: len(flat) - body] += flat[body:]
-    # Masks hold infinities.
-    sums = sums.nan_to_num(0.0, 1e30, -1e30)
-    weights = torch.arange(len(sums), dtype=torch.float32, device=sums.device).square().cos()
-    return (sums * weights).view(-1, _SKETCH).sum(0)
 
 
 def _norm(values: np.ndarray) -> float:

@@ -26,7 +26,6 @@ from heliotrope.torch.parameters import MASTER_WEIGHTS, listed, local_tensor, no
 from heliotrope.torch.ranks import Ranks
 from heliotrope.torch.replicas import Replicas
 from heliotrope.torch.stored import Stored
-from heliotrope.torch.unequal_start import UnequalStart
 from heliotrope.torch.user_checkpoint import UserCheckpointLoop
 
 # Evaluates the held-out batches whose index modulo `of` is `part`. Returns the summed loss and the number of
@@ -62,9 +61,7 @@ class UserLoop(UserCheckpointLoop):
         self._optimized = named.keys() - set(not_optimized(named, optimizers))
         self._foreign = self._foreign_tensors()
         self._replicas = Replicas(self._state, ranks)
-        self._start: UnequalStart | None = None
         self._merges: KeptMerges | None = None
-        self._is_transparent = False
         self._outer: Mapping[str, Any] = {}
         # The run's step when this island joined.
         self._first_place: int | None = None
@@ -74,15 +71,20 @@ class UserLoop(UserCheckpointLoop):
         self.shard = 0, 1
         # FedProx (Li et al. 2020): the coefficient, and the global parameters that each step is pulled
         # toward.
-        self._pull = 0.0
+        self._proximal_mu = 0.0
         self._anchors: dict[str, list[torch.Tensor]] = {}
         # Registered here, because the run's settings may arrive while the optimizer calls its hooks.
         self._hooks = [
-            each.register_step_pre_hook(self._pull_back)
+            each.register_step_pre_hook(self._add_proximal_gradient)
             for each in optimizers
             if not isinstance(each, HookedStep)
         ]
         self._measure = measure
+
+    @property
+    def model(self) -> nn.Module:
+        """With its wrappers."""
+        return self._given[0]
 
     def renew(self, base_url: str, data_offer: Mapping[str, Any]) -> None:
         """Nothing to do: the user's loop loads its own data."""
@@ -96,37 +98,40 @@ class UserLoop(UserCheckpointLoop):
 
     def entering(self) -> None:
         """Start the checks, before the island connects. A collective."""
-        self._start = UnequalStart(self._state, self._replicas.compare_at_start(), self._ranks)
-        self._is_transparent = bool(self._optimizers) and all(map(is_transparent, self._optimizers))
-        self._merges = KeptMerges(self._state.trained, is_transparent=self._is_transparent)
+        self._replicas.compare_at_start()
+        is_plain = bool(self._optimizers) and all(map(is_transparent, self._optimizers))
+        self._merges = KeptMerges(self._state.trained, is_transparent=is_plain)
 
     @property
     def is_proven(self) -> bool:
         """False until :meth:`prove` if the ranks started with different weights."""
-        return self._start is None or self._start.is_proven
+        return self._replicas.is_proven
 
     def prove(self, *, may_wait: bool) -> None:
         """Check the first gradients. With `may_wait`, do nothing if there are none yet. A collective."""
-        assert self._start is not None
-        if may_wait and not self._start.has_gradients():
+        if may_wait and not self._replicas.evidence.has_gradients():
             return
         # The loop may have loaded other weights since they were described.
         self._description = None
-        self._start.require_replicas(are_gradients_final=self._is_transparent)
+        self._replicas.prove()
 
     def entered(self) -> None:
         """The model has the weights that it trains from. A collective."""
         self._replicas.remember()
 
     def sample(self, moment: Moment) -> None:
+        """A collective at the moment `stepped`."""
         if self._merges is not None:
             self._merges.sample(moment)
+        if moment == "stepping":
+            self._replicas.evidence.stepping()
+        elif moment == "stepped":
+            self._replicas.evidence.stepped()
 
     def close(self) -> None:
         super().close()
         self.data_parallel.close()
-        if self._start is not None:
-            self._start.close()
+        self._replicas.evidence.close()
         for hook in self._hooks:
             hook.remove()
         for optimizer in self._optimizers:
@@ -160,8 +165,8 @@ class UserLoop(UserCheckpointLoop):
         self._state.watch()
         self.shard = assignment.shard_index, assignment.shard_count
         self._outer = assignment.job["outer"]
-        self._pull = self._outer.get("proximal", 0.0)
-        if self._pull > 0 and any(isinstance(each, HookedStep) for each in self._optimizers):
+        self._proximal_mu = self._outer.get("proximal", 0.0)
+        if self._proximal_mu > 0 and any(isinstance(each, HookedStep) for each in self._optimizers):
             raise HelioError(
                 "HELIO-4006",
                 "The run sets outer.proximal (FedProx), which DeepSpeed and torchtitan islands lack.",
@@ -182,7 +187,7 @@ class UserLoop(UserCheckpointLoop):
         self._held = StoredHoldings(find, refresh_copies)
         return self._held
 
-    def _before_read(self) -> None:
+    def _before_read(self, fragment: int) -> None:
         def require_healthy() -> None:
             self._require_optimized()
             self._state.require_unchanged()
@@ -191,8 +196,10 @@ class UserLoop(UserCheckpointLoop):
                 self._merges.require_kept(self._outer["innerSteps"], accepts_any_start=accepts_any_start)
 
         self._ranks.together(require_healthy)
-        self._replicas.require_equal()
-        self._replicas.average_statistics()
+        self._replicas.average({name.removeprefix(self._prefix) for name in self._names[fragment]})
+
+    def _after_take(self, fragment: int) -> None:
+        self._replicas.evidence.merged()
 
     def _require_optimized(self) -> None:
         """Raises HELIO-2003 unless the model and the optimizers still use the parameters that joined."""
@@ -220,12 +227,12 @@ class UserLoop(UserCheckpointLoop):
         return sum(id(tensor) not in own for group in groups for tensor in group["params"])
 
     def _anchors_of(self, name: str) -> Sequence[torch.Tensor]:
-        if self._pull > 0 and name not in self._anchors:
+        if self._proximal_mu > 0 and name not in self._anchors:
             self._anchors[name] = [each.clone() for each in self._held.values(name)]
         return self._anchors.get(name, ())
 
     @torch.no_grad()
-    def _pull_back(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
+    def _add_proximal_gradient(self, optimizer: torch.optim.Optimizer, *_: Any) -> None:
         if not self._anchors:
             return
         mine = {id(p) for group in optimizer.param_groups for p in group["params"]}
@@ -234,7 +241,7 @@ class UserLoop(UserCheckpointLoop):
             if id(held.tensor) in mine and held.tensor.grad is not None:
                 gradients = held.views(local_tensor(held.tensor.grad))
                 for gradient, values, anchor in zip(gradients, self._held.values(name), anchors, strict=True):
-                    gradient.add_(values - anchor, alpha=self._pull)
+                    gradient.add_(values - anchor, alpha=self._proximal_mu)
 
     def _own_parameters(self) -> dict[str, nn.Parameter]:
         return self._given[1]

@@ -124,6 +124,12 @@ it('a new run records an older reader for tool calls only if that renders all of
   }
 });
 
+it('a new run does not render more than 1 MiB of tool calls for that', async () => {
+  const versionWith = async (bytes: number) =>
+    (await read('long.jsonl', recordOf('{"minutes": 1}').replace('{', `{${' '.repeat(bytes)}`))).newRunVersion();
+  expect([await versionWith(2 ** 19), await versionWith(2 ** 20)]).toEqual([3, 5]);
+});
+
 it("a model's call keeps its numbers on the way to the client", () => {
   const written = `<tool_call>{"name": "f", "arguments": ${ARGUMENTS[0]}}</tool_call>`;
   const { calls } = readToolCalls(written, JSON.parse(TOOLS))!;

@@ -11,8 +11,11 @@ import { shapeOf } from './record-rows.ts';
 const MAX_SHAPES = 64;
 /** All versions read plain text alike, so a pretraining corpus is not scanned further. */
 const MAX_PLAIN_TEXTS = 20_000;
-/** Each conversation with tools is rendered twice, because its values decide. Larger data get the newest version. */
-const MAX_STRUCTURED_BYTES = 2 ** 22;
+/**
+ * Each conversation with tools is rendered with both versions, because its values decide. That takes up to 6 s per MiB
+ * with Qwen's templates, so larger data get the newest version.
+ */
+const MAX_STRUCTURED_BYTES = 2 ** 20;
 /** Earlier versions round these in Parquet files. Both sides of the comparison read one converted copy. */
 const LONG_INTEGER = /^-?\d{16,}$/;
 

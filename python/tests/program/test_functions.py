@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -209,3 +210,6 @@ def test_a_run_on_a_host_of_many_runs_is_awaited() -> None:
         job = heliotrope.submit(SMALL_RUN, data=NOVEL)
         with started("join", job.invitation):
             assert job.wait().folder == Path("runs/tested").absolute()
+        shutil.copytree(job.wait(out="first"), "runs/tested/earlier-model")
+        shutil.copy("runs/tested/run.yaml", "runs/tested/earlier-model")
+        assert (job.wait(out="second").folder / "earlier-model/model.safetensors").exists()

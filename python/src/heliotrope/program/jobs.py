@@ -18,6 +18,7 @@ _FINAL_STATES = ("succeeded", "stopped", "cancelled", "failed", "finished", "int
 # Each poll starts the program, so the interval grows with the time waited.
 _MIN_POLL_S, _MAX_POLL_S = 1, 60
 _UNREACHABLE = 3
+_EARLIER_MODEL = "earlier-model"
 
 
 class Job:
@@ -64,7 +65,12 @@ class Job:
         if is_run and self._host is None and out is None:
             return Result(self._runs / self.id, status)
         if is_run and self._host is None:
-            return Result(Result(self._runs / self.id, status).export("transformers", out), status)
+            folder = Result(self._runs / self.id, status).export("transformers", out)
+            earlier = self._runs / self.id / _EARLIER_MODEL
+            if any(earlier.glob("model.safetensors*")):
+                copy = Result(earlier, status).export("transformers", folder / _EARLIER_MODEL)
+                progress.say(f"An earlier model is in {copy}")
+            return Result(folder, status)
         # An extended job has another model, and a cell that is run again needs no second download.
         default = self._runs / ".downloads" / f"{self.id}-{status.get('endedAtS') or 0:.0f}"
         if out is None and default.exists():

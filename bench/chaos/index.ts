@@ -14,21 +14,21 @@ import { lossGap, MAX_LOSS_GAP_PERCENT } from './loss-gap.ts';
 import { auditMerges, type MergeAudit } from './merge-audit.ts';
 import { oneFaultyFigures } from './one-faulty.ts';
 import { Processes, type Setup } from './processes.ts';
-import { randomScheduleFigures } from './random-schedules.ts';
+import { faultyFigures, soundFigures } from './random-fleets.ts';
 import { uptimeMs } from './uptime.ts';
 
 /**
  * `npm run chaos -- [--minutes N] [--seed S] [--json FILE] [--only PART] [--strategy NAME] [--settings FILE]`: kills,
  * suspends and disconnects real processes during training with the default settings, or with another strategy or the
  * run-file keys in FILE. There are fifteen runs; N is the duration of an undisturbed one.
- * The part `schedules` runs in virtual time instead, for the range `--seeds FIRST-LAST`.
+ * The parts `sound` and `schedules` run in virtual time instead, for the range `--seeds FIRST-LAST`.
  * An interrupted benchmark resumes after its last finished run. Exits with status 1 if a merge was lost or duplicated.
  */
 const { values } = parseArgs({
   options: {
     minutes: { type: 'string', default: '2' },
     seed: { type: 'string', default: '1' },
-    seeds: { type: 'string', default: '5000-5069' },
+    seeds: { type: 'string' },
     json: { type: 'string' },
     only: { type: 'string', multiple: true, default: [] },
     strategy: { type: 'string' },
@@ -207,8 +207,9 @@ async function part(name: string, measure: () => Promise<readonly Figure[]>): Pr
 }
 
 const wanted = (name: string): boolean => values.only.length === 0 || values.only.includes(name);
-if (wanted('schedules')) figures.push(...randomScheduleFigures(values.seeds));
-const needsPace = values.only.length === 0 || values.only.some((name) => name !== 'schedules');
+if (wanted('sound')) figures.push(...(await soundFigures(values.seeds)));
+if (wanted('schedules')) figures.push(...(await faultyFigures(values.seeds)));
+const needsPace = values.only.length === 0 || values.only.some((name) => name !== 'sound' && name !== 'schedules');
 
 if (needsPace) console.error(`seed ${SEED}; target duration of an undisturbed run: ${MINUTES} min`);
 async function measurePace(): Promise<readonly Figure[]> {

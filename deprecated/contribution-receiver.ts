@@ -1,9 +1,9 @@
-import { isConsistent, maxUpdateNorm } from '../src/coordinator/core/claims.ts';
 import type { Event } from '../src/coordinator/core/events.ts';
-import { lateOf } from '../src/coordinator/core/late-updates.ts';
+import { islandOf } from '../src/coordinator/core/membership/roster.ts';
+import { isConsistent, maxUpdateNorm } from '../src/coordinator/core/merge/claims.ts';
+import { lateOf } from '../src/coordinator/core/merge/late-updates.ts';
 import { has } from '../src/coordinator/core/persistent-map.ts';
-import { islandOf } from '../src/coordinator/core/roster.ts';
-import { acceptsUpload, isAwaited } from '../src/coordinator/core/schedule.ts';
+import { acceptsUpload, isAwaited } from '../src/coordinator/core/schedule/schedule.ts';
 import type { FragmentState, RunSettings, RunState } from '../src/coordinator/core/state.ts';
 import type { Butterfly } from '../src/coordinator/features/butterfly/server-exchange.ts';
 import type { RelaySums } from '../src/coordinator/features/relay/server-sums.ts';

@@ -1,8 +1,8 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { RunMetrics } from '../src/coordinator/api/metrics.ts';
 import type { ControlMessage, Effect, RunRecord } from '../src/coordinator/core/events.ts';
-import { islandOf } from '../src/coordinator/core/roster.ts';
-import { fragmentCursorOf } from '../src/coordinator/core/schedule.ts';
+import { islandOf } from '../src/coordinator/core/membership/roster.ts';
+import { fragmentCursorOf } from '../src/coordinator/core/schedule/schedule.ts';
 import type { RunState } from '../src/coordinator/core/state.ts';
 import type { Butterfly } from '../src/coordinator/features/butterfly/server-exchange.ts';
 import type { RelaySums } from '../src/coordinator/features/relay/server-sums.ts';

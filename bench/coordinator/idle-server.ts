@@ -1,4 +1,4 @@
-import { allIslands } from '../../src/coordinator/core/roster.ts';
+import { allIslands } from '../../src/coordinator/core/membership/roster.ts';
 import { hosted } from '../../test/coordinator/hosted.ts';
 import { wideLimits } from './wide-limits.ts';
 

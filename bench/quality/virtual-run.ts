@@ -3,7 +3,7 @@
  * changes one thing at a time: messages arrive instantly, and the only delays and losses are those in the options.
  */
 
-import type { MeasuredLink } from '../../src/coordinator/core/overlap.ts';
+import type { MeasuredLink } from '../../src/coordinator/core/schedule/overlap.ts';
 import type { RunSettings } from '../../src/coordinator/core/state.ts';
 import { NO_TOTALS } from '../../src/energy/accounting/index.ts';
 import { upCodecsOf } from '../../src/outer/up-codecs.ts';

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import type { RlRecord } from '../../src/coordinator/core/rl-state.ts';
+import type { RlRecord } from '../../src/coordinator/core/feature-state/rl-state.ts';
 import type { ServeLine } from '../../src/report/records.ts';
 import type { Summary } from '../../src/report/summary.ts';
 import { answersOf, httpDevice } from '../../test/services/http-device.ts';

@@ -12,7 +12,7 @@ import {
   CHECKPOINT_BYTES_PER_PARAMETER,
   diskIntervalMs,
   MAX_REPLAYED_MERGES,
-} from '../../src/coordinator/core/intervals.ts';
+} from '../../src/coordinator/core/lifecycle/intervals.ts';
 import { PACKAGE_FOLDER } from '../../src/util/package.ts';
 import { FigureCache } from '../common/figure-cache.ts';
 import type { Figure } from '../common/figures.ts';

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { siteQualitySchema } from '../coordinator/core/site-quality.ts';
+import { siteQualitySchema } from '../coordinator/core/validation/site-quality.ts';
 import { islandShareSchema } from '../coordinator/features/energy/run-energy.ts';
 import { engineReportSchema } from '../protocol/engine-report.ts';
 import { linkQualitySchema } from '../protocol/link-quality.ts';

@@ -89,7 +89,7 @@ const NOT_VALIDATED = offWith(
   'sites hold out none of their text, so there is no validation loss',
   NONE,
   {
-    reportedIn: 'src/coordinator/core/evaluation.ts',
+    reportedIn: 'src/coordinator/core/validation/evaluation.ts',
   },
 );
 

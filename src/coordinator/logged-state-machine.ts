@@ -1,6 +1,6 @@
 import type { Effect, Event } from './core/events.ts';
-import { deadlineMs } from './core/merging.ts';
-import { timedOutPulls } from './core/pull.ts';
+import { deadlineMs } from './core/merge/merging.ts';
+import { timedOutPulls } from './core/merge/pull.ts';
 import { isOver, type RunState, trainedMsOf } from './core/state.ts';
 import type { ServerOptions } from './server/options.ts';
 import { transition } from './state-machine.ts';

@@ -1,11 +1,11 @@
 import type { OuterRates } from '../outer/strategies.ts';
 import { HelioError } from '../util/errors.ts';
-import { applyMerge } from './core/apply-merge.ts';
 import type { Effect, RunRecord } from './core/events.ts';
-import { admit, leave } from './core/membership.ts';
+import { afterMerge, initialState } from './core/lifecycle/phases.ts';
+import { admit, leave } from './core/membership/membership.ts';
+import { islandOf } from './core/membership/roster.ts';
+import { applyMerge } from './core/merge/apply-merge.ts';
 import { keysOf } from './core/persistent-map.ts';
-import { afterMerge, initialState } from './core/phases.ts';
-import { islandOf } from './core/roster.ts';
 import { type RunSettings, type RunState, trainedMsOf } from './core/state.ts';
 import { upgradeState } from './core/state-upgrade.ts';
 import { Transition } from './core/transition.ts';

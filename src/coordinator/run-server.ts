@@ -13,7 +13,7 @@ import { RunMetrics } from './api/metrics.ts';
 import { resumeStatusOf } from './api/resume-status.ts';
 import { verificationStatusOf } from './api/verification-status.ts';
 import type { Effect, Event, RunRecord } from './core/events.ts';
-import { islandOf } from './core/roster.ts';
+import { islandOf } from './core/membership/roster.ts';
 import type { RunSettings, RunState } from './core/state.ts';
 import type { RunEnergy } from './features/energy/run-energy.ts';
 import type { PlanView } from './features/energy/server-planner.ts';

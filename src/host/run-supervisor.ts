@@ -1,5 +1,5 @@
 import type { IncomingMessage } from 'node:http';
-import { allIslands } from '../coordinator/core/roster.ts';
+import { allIslands } from '../coordinator/core/membership/roster.ts';
 import type { HostPort } from '../listener/port.ts';
 import { Refused } from '../listener/refused.ts';
 import { MODEL_AWAITED, RefusedForNow } from '../protocol/refusal.ts';

@@ -7,7 +7,7 @@ import type { Sampling } from './sampling.ts';
 /** The settings of an outer strategy. DiLoCo, FedAvg and Decoupled DiLoCo differ only in these. */
 export interface OuterSettings {
   /**
-   * `measured`: rounds follow measured times, with `innerSteps` as their minimum (`coordinator/core/round-plan.ts`).
+   * `measured`: rounds follow measured times, with `innerSteps` as their minimum (`coordinator/core/schedule/round-plan.ts`).
    * `fixed`: no decision depends on speed. Undefined: rounds have `innerSteps` steps, but slow links are adapted to.
    */
   readonly schedule?: 'measured' | 'fixed' | undefined;
@@ -58,7 +58,7 @@ export interface OuterSettings {
   readonly overlapSteps: number;
   /**
    * An island whose measured link would keep it waiting trains on during each merge, and keeps those steps
-   * (`coordinator/core/overlap.ts`).
+   * (`coordinator/core/schedule/overlap.ts`).
    */
   readonly adaptiveOverlap?: boolean | undefined;
   /** Pass a run of one island to the next with its optimizer state (`protocol/hand-over.ts`). */

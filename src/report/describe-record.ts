@@ -1,5 +1,5 @@
 import { sourceLossesText } from '../api-schemas/source-text.ts';
-import type { ScheduleRecord } from '../coordinator/core/schedule-state.ts';
+import type { ScheduleRecord } from '../coordinator/core/schedule/schedule-state.ts';
 import type { CodeTried } from '../net/lan/opaque-server.ts';
 import { epsilonText } from '../privacy/ledger/totals.ts';
 import { bitRate } from '../protocol/link-quality.ts';

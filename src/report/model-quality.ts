@@ -1,4 +1,4 @@
-import type { LimitedLoss } from '../coordinator/core/evaluation-state.ts';
+import type { LimitedLoss } from '../coordinator/core/validation/evaluation-state.ts';
 import { count, percent } from '../util/format.ts';
 import type { Summary } from './summary.ts';
 

@@ -1,4 +1,4 @@
-import type { RlRecord } from '../coordinator/core/rl-state.ts';
+import type { RlRecord } from '../coordinator/core/feature-state/rl-state.ts';
 import { count, integer } from '../util/format.ts';
 import type { Summary } from './summary.ts';
 

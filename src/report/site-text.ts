@@ -1,4 +1,4 @@
-import type { SiteQuality, SiteResult } from '../coordinator/core/site-quality.ts';
+import type { SiteQuality, SiteResult } from '../coordinator/core/validation/site-quality.ts';
 import { byName, count, integer, percent } from '../util/format.ts';
 import { sanitized } from '../util/terminal-text.ts';
 

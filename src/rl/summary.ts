@@ -1,5 +1,5 @@
-import { INITIAL_RL_STATE } from '../coordinator/core/rl-state.ts';
-import { allIslands } from '../coordinator/core/roster.ts';
+import { INITIAL_RL_STATE } from '../coordinator/core/feature-state/rl-state.ts';
+import { allIslands } from '../coordinator/core/membership/roster.ts';
 import type { RunState } from '../coordinator/core/state.ts';
 import type { Job } from '../protocol/run-file/run-file.ts';
 import type { Summary } from '../report/summary.ts';

@@ -2,7 +2,7 @@ import path from 'node:path';
 import { z } from 'zod';
 import { taskScoreSchema } from '../api-schemas/task-scores.ts';
 import { workSchema } from '../api-schemas/work.ts';
-import { siteQualitySchema } from '../coordinator/core/site-quality.ts';
+import { siteQualitySchema } from '../coordinator/core/validation/site-quality.ts';
 import { islandShareSchema, runEnergySchema } from '../coordinator/features/energy/run-energy.ts';
 import { modelMetricsSchema } from '../model-metrics/metrics.ts';
 import type { Summary } from '../report/summary.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { dataParallelBytes } from '../../src/coordinator/api/run-totals.ts';
-import { mapIslands } from '../../src/coordinator/core/roster.ts';
+import { mapIslands } from '../../src/coordinator/core/membership/roster.ts';
 import type { RunState } from '../../src/coordinator/core/state.ts';
 import { STRATEGIES } from '../../src/outer/strategies.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { Aggregation } from '../../src/coordinator/aggregation/aggregation.ts';
-import { copiesLoneUpdate, ratesOf, roundStepsOf } from '../../src/coordinator/core/merge-rates.ts';
+import { copiesLoneUpdate, ratesOf, roundStepsOf } from '../../src/coordinator/core/merge/merge-rates.ts';
 import type { RunSettings } from '../../src/coordinator/core/state.ts';
 import { fineTuneRates } from '../../src/outer/elastic.ts';
 import { packWhole } from '../../src/outer/encoded-fragment.ts';

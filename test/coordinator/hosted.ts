@@ -6,7 +6,7 @@ import { WebSocket } from 'ws';
 import { parseRunFile, resolveJob } from '../../src/config/run-file.ts';
 import { type MergeHosting, WorkerAggregation } from '../../src/coordinator/aggregation/worker-aggregation.ts';
 import type { RunRecord } from '../../src/coordinator/core/events.ts';
-import { initialState } from '../../src/coordinator/core/phases.ts';
+import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
 import type { RunSettings } from '../../src/coordinator/core/state.ts';
 import { RunServer } from '../../src/coordinator/run-server.ts';
 import type { JoinRequest } from '../../src/coordinator/server/join-requests.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { Effect, Event } from '../../src/coordinator/core/events.ts';
-import { initialState } from '../../src/coordinator/core/phases.ts';
+import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
 import { transition } from '../../src/coordinator/state-machine.ts';
 import { NO_PROGRESS } from '../../src/protocol/messages.ts';

@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest';
 import { describe as worldOf } from '../../src/api/simulate.ts';
 import type { Event, RunRecord } from '../../src/coordinator/core/events.ts';
-import { plannedOverlapOf } from '../../src/coordinator/core/overlap.ts';
-import { initialState } from '../../src/coordinator/core/phases.ts';
-import { stepsUntilDue } from '../../src/coordinator/core/schedule.ts';
+import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
+import { plannedOverlapOf } from '../../src/coordinator/core/schedule/overlap.ts';
+import { stepsUntilDue } from '../../src/coordinator/core/schedule/schedule.ts';
+import { divideSteps } from '../../src/coordinator/core/schedule/step-shares.ts';
 import type { RunSettings } from '../../src/coordinator/core/state.ts';
-import { divideSteps } from '../../src/coordinator/core/step-shares.ts';
 import { LoggedStateMachine } from '../../src/coordinator/logged-state-machine.ts';
 import { transition } from '../../src/coordinator/state-machine.ts';
 import type { RunStore } from '../../src/coordinator/store/run-store.ts';

@@ -1,14 +1,18 @@
-import { isConfirmed, isRefuted } from '../../src/coordinator/core/confirmation.ts';
-import { Directions } from '../../src/coordinator/core/directions.ts';
-import type { ValidatedModel } from '../../src/coordinator/core/divergence-state.ts';
 import type { Effect, Event, RunRecord } from '../../src/coordinator/core/events.ts';
-import { endsDamaged, isLastResort } from '../../src/coordinator/core/final-model.ts';
-import { initialState } from '../../src/coordinator/core/phases.ts';
-import type { TrainingProgress } from '../../src/coordinator/core/rollback.ts';
-import { islandOf } from '../../src/coordinator/core/roster.ts';
-import { stepsUntilDue } from '../../src/coordinator/core/schedule.ts';
-import { lossBeside } from '../../src/coordinator/core/site-losses.ts';
-import { progressAtBest, progressAtStart, returnedFromSpike } from '../../src/coordinator/core/spike-recovery.ts';
+import { isConfirmed, isRefuted } from '../../src/coordinator/core/faults/confirmation.ts';
+import { Directions } from '../../src/coordinator/core/faults/directions.ts';
+import type { ValidatedModel } from '../../src/coordinator/core/faults/divergence-state.ts';
+import { endsDamaged, isLastResort } from '../../src/coordinator/core/faults/final-model.ts';
+import type { TrainingProgress } from '../../src/coordinator/core/faults/rollback.ts';
+import { lossBeside } from '../../src/coordinator/core/faults/site-losses.ts';
+import {
+  progressAtBest,
+  progressAtStart,
+  returnedFromSpike,
+} from '../../src/coordinator/core/faults/spike-recovery.ts';
+import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
+import { islandOf } from '../../src/coordinator/core/membership/roster.ts';
+import { stepsUntilDue } from '../../src/coordinator/core/schedule/schedule.ts';
 import { isOver, type RunSettings, type RunState } from '../../src/coordinator/core/state.ts';
 import { transition } from '../../src/coordinator/state-machine.ts';
 import { scalesOf } from '../../src/outer/merge.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { allIslands, islandOf } from '../../src/coordinator/core/roster.ts';
+import { allIslands, islandOf } from '../../src/coordinator/core/membership/roster.ts';
 import type { RunSettings } from '../../src/coordinator/core/state.ts';
 import { recover } from '../../src/coordinator/recovery.ts';
 import type { History } from '../../src/coordinator/store/run-store.ts';

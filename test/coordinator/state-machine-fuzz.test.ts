@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
 import type { Event } from '../../src/coordinator/core/events.ts';
-import { initialState } from '../../src/coordinator/core/phases.ts';
+import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
 import type { RunSettings, RunState } from '../../src/coordinator/core/state.ts';
 import { transition } from '../../src/coordinator/state-machine.ts';
 import { NO_TOTALS } from '../../src/energy/accounting/index.ts';

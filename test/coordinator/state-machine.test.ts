@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
 import { islandStatusOf } from '../../src/coordinator/api/island-status.ts';
 import type { RunRecord } from '../../src/coordinator/core/events.ts';
+import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
+import { allIslands, emptyRoster, islandOf } from '../../src/coordinator/core/membership/roster.ts';
 import { entriesOf } from '../../src/coordinator/core/persistent-map.ts';
-import { initialState } from '../../src/coordinator/core/phases.ts';
-import { allIslands, emptyRoster, islandOf } from '../../src/coordinator/core/roster.ts';
-import { isAwaited, isFreshEnough } from '../../src/coordinator/core/schedule.ts';
+import { isAwaited, isFreshEnough } from '../../src/coordinator/core/schedule/schedule.ts';
 import { transition } from '../../src/coordinator/state-machine.ts';
 import { seededRandom } from '../../src/util/random.ts';
 import { settingsFor, World, type WorldOptions } from './world.ts';

@@ -1,5 +1,5 @@
+import { allIslands, canUpload, islandOf } from '../../src/coordinator/core/membership/roster.ts';
 import { entriesOf, entryOf, has, keysOf } from '../../src/coordinator/core/persistent-map.ts';
-import { allIslands, canUpload, islandOf } from '../../src/coordinator/core/roster.ts';
 import type { Island, RunState } from '../../src/coordinator/core/state.ts';
 
 /** Compares the state's counters with a scan over all islands. @throws Error if they differ */

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
-import { initialState } from '../../src/coordinator/core/phases.ts';
+import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';
 import { IslandSession } from '../../src/island/runtime.ts';
 import { ReconnectingConnection } from '../../src/island/transport/reconnecting-connection.ts';

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
-import { initialState } from '../../src/coordinator/core/phases.ts';
-import { islandOf } from '../../src/coordinator/core/roster.ts';
+import { initialState } from '../../src/coordinator/core/lifecycle/phases.ts';
+import { islandOf } from '../../src/coordinator/core/membership/roster.ts';
 import type { OwnerRules } from '../../src/island/core/platform.ts';
 import { OwnerRulesEnforcer } from '../../src/island/features/energy/owner-rules.ts';
 import { openWebSocket } from '../../src/island/node/transport/web-socket-wire.ts';

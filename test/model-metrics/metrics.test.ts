@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import type { EvaluationPart } from '../../src/coordinator/core/evaluation-state.ts';
-import { siteTotalsOf } from '../../src/coordinator/core/site-totals.ts';
+import type { EvaluationPart } from '../../src/coordinator/core/validation/evaluation-state.ts';
+import { siteTotalsOf } from '../../src/coordinator/core/validation/site-totals.ts';
 import { compareOutputs } from '../../src/model-metrics/comparison.ts';
 import { type ClassificationMetrics, metricsOf, metricsOfTotals } from '../../src/model-metrics/metrics.ts';
 import { confusionMatrix } from '../../src/model-metrics/text.ts';

@@ -4,9 +4,9 @@
  * job and no coming failure.
  */
 
-import { diskIntervalMs } from '../../../src/coordinator/core/intervals.ts';
-import { loneRoundMs } from '../../../src/coordinator/core/round-plan.ts';
-import { MIN_EXCHANGE_UPLOADS } from '../../../src/coordinator/core/timing.ts';
+import { diskIntervalMs } from '../../../src/coordinator/core/lifecycle/intervals.ts';
+import { loneRoundMs } from '../../../src/coordinator/core/schedule/round-plan.ts';
+import { MIN_EXCHANGE_UPLOADS } from '../../../src/coordinator/core/schedule/timing.ts';
 import { backupIntervalMs } from '../../../src/coordinator/features/hand-over/server-uploads.ts';
 import { SUSTAINABLE_WEB_DESIGN } from '../../../src/energy/accounting/index.ts';
 import { EmissionsHistory, HOUR_S, type Outlook } from '../../../src/energy/queue/outlook.ts';

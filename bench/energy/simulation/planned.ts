@@ -1,4 +1,4 @@
-import { initialState } from '../../../src/coordinator/core/phases.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import type { RunSettings } from '../../../src/coordinator/core/state.ts';
 import { EnergyPlanner } from '../../../src/coordinator/features/energy/server-planner.ts';
 import { type Policy, type SiteForecast, shareOf } from '../../../src/energy/policy/index.ts';

@@ -2,7 +2,7 @@
 
 import { randomUUID } from 'node:crypto';
 import path from 'node:path';
-import type { SiteQuality } from '../../coordinator/core/site-quality.ts';
+import type { SiteQuality } from '../../coordinator/core/validation/site-quality.ts';
 import type { IslandShare, RunEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import { Grants } from '../../host/auth/grants.ts';
 import { lastServed, readServed } from '../../listener/addresses.ts';

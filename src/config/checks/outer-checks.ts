@@ -1,4 +1,4 @@
-import { dueStepOf } from '../../coordinator/core/schedule.ts';
+import { dueStepOf } from '../../coordinator/core/schedule/schedule.ts';
 import { MAX_WEIGHT_RATIO } from '../../outer/example-weights.ts';
 import { keepsSecond, OUTER_OPTIMIZERS } from '../../outer/outer-optimizer.ts';
 import { type OuterSettings, sendsWhole, sparseCodecOf } from '../../outer/settings.ts';

@@ -1,8 +1,8 @@
 import { createRoute, type OpenAPIHono, z } from '@hono/zod-openapi';
 import { json } from '../../net/openapi.ts';
 import { receiptSchema } from '../../protocol/receipts.ts';
+import { allIslands, countOf } from '../core/membership/roster.ts';
 import { keysOf } from '../core/persistent-map.ts';
-import { allIslands, countOf } from '../core/roster.ts';
 import type { RunState } from '../core/state.ts';
 import type { ServerOptions } from '../server/options.ts';
 import type { RunStore } from '../store/run-store.ts';

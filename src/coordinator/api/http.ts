@@ -10,9 +10,9 @@ import { type LinkQuality, linkQualitySchema } from '../../protocol/link-quality
 import { type ExplainedStatus, explainedStatusSchema } from '../../protocol/status.ts';
 import { isSameSecret } from '../../util/constant-time.ts';
 import { HelioError } from '../../util/errors.ts';
-import { allIslands } from '../core/roster.ts';
-import { siteQualitySchema } from '../core/site-quality.ts';
+import { allIslands } from '../core/membership/roster.ts';
 import { type Island, isOver, type RunSettings, type RunState, runStepOf } from '../core/state.ts';
+import { siteQualitySchema } from '../core/validation/site-quality.ts';
 import {
   type EnergyFactors,
   islandShare,

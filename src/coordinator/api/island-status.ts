@@ -2,8 +2,9 @@ import type { IslandMessage } from '../../protocol/messages.ts';
 import { stepText } from '../../protocol/run-file/endless.ts';
 import { type ExplainedStatus, explainedStatus } from '../../protocol/status.ts';
 import { integer } from '../../util/format.ts';
+import { suspensionOf } from '../core/faults/suspension.ts';
+import { isPicked } from '../core/membership/sampling.ts';
 import { entryOf } from '../core/persistent-map.ts';
-import { isPicked } from '../core/sampling.ts';
 import {
   type Island,
   isOver,
@@ -13,8 +14,7 @@ import {
   runStepOf,
   STANDBY,
 } from '../core/state.ts';
-import { suspensionOf } from '../core/suspension.ts';
-import { assignedWorkOf } from '../core/work-ledger.ts';
+import { assignedWorkOf } from '../core/work/work-ledger.ts';
 import { hasUsualLink } from '../features/butterfly/merge.ts';
 import { CATCHING_UP } from '../features/slow-links/backpressure.ts';
 

@@ -1,8 +1,8 @@
 import type { ExplainedStatus } from '../../protocol/status.ts';
 import { abbreviatedList, count, roughly } from '../../util/format.ts';
-import { waitsWithoutIslands } from '../core/absence.ts';
-import { gatherTimeoutMs } from '../core/gathering.ts';
-import { allIslands } from '../core/roster.ts';
+import { gatherTimeoutMs } from '../core/lifecycle/gathering.ts';
+import { waitsWithoutIslands } from '../core/membership/absence.ts';
+import { allIslands } from '../core/membership/roster.ts';
 import type { RunSettings, RunState } from '../core/state.ts';
 
 /**

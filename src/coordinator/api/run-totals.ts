@@ -1,6 +1,6 @@
 import { reportedLoss } from '../../protocol/messages.ts';
-import { totalProgress } from '../core/membership.ts';
-import { allIslands } from '../core/roster.ts';
+import { totalProgress } from '../core/membership/membership.ts';
+import { allIslands } from '../core/membership/roster.ts';
 import { type Island, type RunState, runStepOf } from '../core/state.ts';
 import type { RunEnergy } from '../features/energy/run-energy.ts';
 

@@ -7,17 +7,17 @@ import type { Contributor, MaskingKey, Sum } from '../../protocol/secure-sum.ts'
 import type { SiteMetrics } from '../../protocol/site-metrics.ts';
 import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
 import type { ExplainedStatus, Reason } from '../../protocol/status.ts';
-import type { ConductEvent, ConductRecord, Cosines } from './conduct-state.ts';
-import type { ValidatedModel } from './divergence-state.ts';
-import type { EnergyClaim, EnergyRejection } from './energy-state.ts';
-import type { Evaluation, LimitedLoss } from './evaluation-state.ts';
-import type { HandOverEffect, HandOverEvent } from './hand-over-state.ts';
-import type { RlEvent, RlRecord } from './rl-state.ts';
-import type { TrainingProgress } from './rollback.ts';
-import type { RollbackRecord, VerificationEvent } from './rollback-state.ts';
-import type { ScheduleRecord } from './schedule-state.ts';
-import type { MeasuredSite } from './site-quality.ts';
+import type { ConductEvent, ConductRecord, Cosines } from './faults/conduct-state.ts';
+import type { ValidatedModel } from './faults/divergence-state.ts';
+import type { TrainingProgress } from './faults/rollback.ts';
+import type { RollbackRecord, VerificationEvent } from './faults/rollback-state.ts';
+import type { EnergyClaim, EnergyRejection } from './feature-state/energy-state.ts';
+import type { HandOverEffect, HandOverEvent } from './feature-state/hand-over-state.ts';
+import type { RlEvent, RlRecord } from './feature-state/rl-state.ts';
+import type { ScheduleRecord } from './schedule/schedule-state.ts';
 import type { Island, KnownRelay, LocalFragmentState, MergedUpdate, Phase, RunState } from './state.ts';
+import type { Evaluation, LimitedLoss } from './validation/evaluation-state.ts';
+import type { MeasuredSite } from './validation/site-quality.ts';
 
 /**
  * The state machine's inputs (events) and outputs (effects, and records for the run's history). Events are stored and

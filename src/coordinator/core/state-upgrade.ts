@@ -1,7 +1,7 @@
-import { UNKNOWN_PACE } from './claims.ts';
+import { recounted } from './membership/roster.ts';
+import { UNKNOWN_SHARD } from './membership/shards.ts';
+import { UNKNOWN_PACE } from './merge/claims.ts';
 import { emptyMap, has, keysOf, mapFrom, type PersistentMap, valuesOf } from './persistent-map.ts';
-import { recounted } from './roster.ts';
-import { UNKNOWN_SHARD } from './shards.ts';
 import type { ArrivedUpdate, EarlyDue, FragmentState, Island, PendingCheckpoint, RunState } from './state.ts';
 import { NEVER_MS } from './transition.ts';
 

@@ -7,21 +7,21 @@ import type { Role } from '../../protocol/rl.ts';
 import type { MaskingKey, Sum } from '../../protocol/secure-sum.ts';
 import type { SlowLinkSettings } from '../../protocol/slow-link.ts';
 import { type ExplainedStatus, explainedStatus, type Reason } from '../../protocol/status.ts';
-import type { Conduct, Cosines, OpenRunSettings, Suspension } from './conduct-state.ts';
-import type { DivergenceWatch } from './divergence-state.ts';
-import type { IslandEnergy } from './energy-state.ts';
-import type { Evaluation, LimitedLoss, TimedOutRequest } from './evaluation-state.ts';
-import type { HandOverState } from './hand-over-state.ts';
-import type { NormSample } from './norm-outliers.ts';
+import type { Conduct, Cosines, OpenRunSettings, Suspension } from './faults/conduct-state.ts';
+import type { DivergenceWatch } from './faults/divergence-state.ts';
+import type { NormSample } from './faults/norm-outliers.ts';
+import type { Rollback, VerificationStage } from './faults/rollback-state.ts';
+import type { IslandEnergy } from './feature-state/energy-state.ts';
+import type { HandOverState } from './feature-state/hand-over-state.ts';
+import type { RlState } from './feature-state/rl-state.ts';
+import type { NextShard } from './membership/shards.ts';
 import type { PersistentMap } from './persistent-map.ts';
-import type { RlState } from './rl-state.ts';
-import type { Rollback, VerificationStage } from './rollback-state.ts';
-import type { MeasuredSchedule, MeasuredSettings, RoundEnd } from './schedule-state.ts';
-import type { NextShard } from './shards.ts';
-import type { SiteQuality } from './site-quality.ts';
-import type { SiteTotals } from './site-totals.ts';
-import type { MixtureSettings, SourceLosses } from './source-losses.ts';
-import type { DataOrder, MergedWork, RangeSupport, WorkSettings, WorkState } from './work-state.ts';
+import type { MeasuredSchedule, MeasuredSettings, RoundEnd } from './schedule/schedule-state.ts';
+import type { Evaluation, LimitedLoss, TimedOutRequest } from './validation/evaluation-state.ts';
+import type { SiteQuality } from './validation/site-quality.ts';
+import type { SiteTotals } from './validation/site-totals.ts';
+import type { MixtureSettings, SourceLosses } from './validation/source-losses.ts';
+import type { DataOrder, MergedWork, RangeSupport, WorkSettings, WorkState } from './work/work-state.ts';
 
 /** A run's settings and state, as plain JSON. Checkpoints store it, so field names and values must not change. */
 

@@ -1,6 +1,6 @@
 import type { ControlMessage, Effect, RunRecord } from './events.ts';
+import { canUpload, islandOf, withIsland } from './membership/roster.ts';
 import { has } from './persistent-map.ts';
-import { canUpload, islandOf, withIsland } from './roster.ts';
 import type { FragmentState, Island, MergedUpdate, Pulling, RunSettings, RunState } from './state.ts';
 
 /** Stands in for an infinite time, which JSON cannot represent. */

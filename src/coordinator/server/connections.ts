@@ -10,7 +10,7 @@ import { refusal } from '../../protocol/refusal.ts';
 import { departureCode } from '../../protocol/released-sentences.ts';
 import { runKindOf } from '../../protocol/run-file/run-kind.ts';
 import { HelioError } from '../../util/errors.ts';
-import { returnDelay } from '../core/absence.ts';
+import { returnDelay } from '../core/membership/absence.ts';
 import type { FeatureContext } from './context.ts';
 import { faultOf, internalError } from './fault.ts';
 import type { ServerFeature } from './feature.ts';

@@ -1,8 +1,8 @@
 import { rateLimitKey } from '../../net/address.ts';
 import { HelioError } from '../../util/errors.ts';
 import { integer } from '../../util/format.ts';
-import { freeNames } from '../core/membership.ts';
-import { islandOf } from '../core/roster.ts';
+import { freeNames } from '../core/membership/membership.ts';
+import { islandOf } from '../core/membership/roster.ts';
 import type { RunState } from '../core/state.ts';
 
 /** About 3,500 names of a new run. A school or a relay has many honest islands behind one address. */

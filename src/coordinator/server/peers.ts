@@ -5,10 +5,10 @@ import type { LinkQuality } from '../../protocol/link-quality.ts';
 import { refusal } from '../../protocol/refusal.ts';
 import type { Reason } from '../../protocol/status.ts';
 import { HelioError } from '../../util/errors.ts';
-import { type Delivery, deliveryOver, mergeBytesOf } from '../core/download-time.ts';
 import type { ControlMessage, Event } from '../core/events.ts';
-import { HeartbeatMonitor, timeoutReason } from '../core/heartbeats.ts';
-import { relaySumName } from '../core/weights.ts';
+import { HeartbeatMonitor, timeoutReason } from '../core/membership/heartbeats.ts';
+import { relaySumName } from '../core/merge/weights.ts';
+import { type Delivery, deliveryOver, mergeBytesOf } from '../core/schedule/download-time.ts';
 import type { ServerOptions } from './options.ts';
 import {
   bytesFrom,

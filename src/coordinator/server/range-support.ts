@@ -1,6 +1,6 @@
 import { assignsWork } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
-import type { RangeSupport } from '../core/work-state.ts';
+import type { RangeSupport } from '../core/work/work-state.ts';
 import type { CheckMethod } from './work-checks.ts';
 
 /** Lets islands of every release take part in a run whose coordinator assigns the work. */

@@ -7,9 +7,9 @@ import { TokenBucket } from '../../net/limits.ts';
 import type { RequestHandler } from '../../net/listener.ts';
 import { DATA_PATH, type DataOffer, rowRequestOf, type WebFile } from '../../protocol/delivery.ts';
 import { HelioError } from '../../util/errors.ts';
-import { joinRejection } from '../core/membership.ts';
-import { islandOf } from '../core/roster.ts';
-import { shardOf } from '../core/shards.ts';
+import { joinRejection } from '../core/membership/membership.ts';
+import { islandOf } from '../core/membership/roster.ts';
+import { shardOf } from '../core/membership/shards.ts';
 import { isOver, type RunState, runStepOf } from '../core/state.ts';
 import { type DataIndex, type DataPart, type DataSource, partOf } from './data-source.ts';
 

@@ -5,7 +5,7 @@ import type { IslandMessage } from '../../protocol/messages.ts';
 import { slicesHash, type UploadBegin } from '../../protocol/slices.ts';
 import { HelioError } from '../../util/errors.ts';
 import type { SlicedUpload } from '../aggregation/worker-aggregation.ts';
-import { acceptsUpload, mayBeAwaited } from '../core/schedule.ts';
+import { acceptsUpload, mayBeAwaited } from '../core/schedule/schedule.ts';
 import type { DirectTransfers } from '../store/blobs.ts';
 import type { FeatureContext } from './context.ts';
 import type { Peer } from './peer.ts';

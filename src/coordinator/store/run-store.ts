@@ -1,7 +1,7 @@
-import type { ValidatedModel } from '../core/divergence-state.ts';
 import type { Effect, Event } from '../core/events.ts';
-import type { TrainingProgress } from '../core/rollback.ts';
-import { islandOf } from '../core/roster.ts';
+import type { ValidatedModel } from '../core/faults/divergence-state.ts';
+import type { TrainingProgress } from '../core/faults/rollback.ts';
+import { islandOf } from '../core/membership/roster.ts';
 import type { MergedUpdate, RunSettings, RunState } from '../core/state.ts';
 import type { Bucket } from './downsample.ts';
 import type { MergeLog } from './merge-log.ts';

@@ -5,11 +5,11 @@ import type { IslandDetail, IslandView, Site } from '../../api-schemas/islands.t
 import { islandStatusOf } from '../../coordinator/api/island-status.ts';
 import { dataParallelBytes, meanLoss, workMergesOf } from '../../coordinator/api/run-totals.ts';
 import { RUN_VERIFIES, verificationStatusOf } from '../../coordinator/api/verification-status.ts';
-import { tokenCounter } from '../../coordinator/core/computed-tokens.ts';
-import { isUnconfirmed } from '../../coordinator/core/confirmation.ts';
-import { totalProgress } from '../../coordinator/core/membership.ts';
-import { allIslands, islandOf } from '../../coordinator/core/roster.ts';
+import { isUnconfirmed } from '../../coordinator/core/faults/confirmation.ts';
+import { totalProgress } from '../../coordinator/core/membership/membership.ts';
+import { allIslands, islandOf } from '../../coordinator/core/membership/roster.ts';
 import { type Island, isOver, nextMergeStepOf, type RunState, runStepOf } from '../../coordinator/core/state.ts';
+import { tokenCounter } from '../../coordinator/core/work/computed-tokens.ts';
 import { islandShare } from '../../coordinator/features/energy/run-energy.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';
 import type { Override } from '../../energy/policy/index.ts';

@@ -123,7 +123,7 @@ export type WaitSettings = Pick<
   'overlapSteps' | 'graceS' | 'carryOver' | 'exactOverlap' | 'localShare' | 'secureAggregation' | 'sampling'
 >;
 
-/** The most work that a coordinator is sure to credit for one update (`coordinator/core/claims.ts`). */
+/** The most work that a coordinator is sure to credit for one update (`coordinator/core/merge/claims.ts`). */
 const MAX_ROUNDS_PER_UPDATE = 4;
 
 /**

@@ -1,10 +1,10 @@
 import { deleteBlobs } from '../../coordinator/aggregation/transient-blobs.ts';
-import { isRefuted } from '../../coordinator/core/confirmation.ts';
-import { isBetter, staysAsFallback } from '../../coordinator/core/divergence.ts';
-import type { ValidatedModel } from '../../coordinator/core/divergence-state.ts';
-import { endsDamaged } from '../../coordinator/core/final-model.ts';
-import { isDiscarded, type TrainingProgress } from '../../coordinator/core/rollback.ts';
-import { lossBeside, outdates } from '../../coordinator/core/site-losses.ts';
+import { isRefuted } from '../../coordinator/core/faults/confirmation.ts';
+import { isBetter, staysAsFallback } from '../../coordinator/core/faults/divergence.ts';
+import type { ValidatedModel } from '../../coordinator/core/faults/divergence-state.ts';
+import { endsDamaged } from '../../coordinator/core/faults/final-model.ts';
+import { isDiscarded, type TrainingProgress } from '../../coordinator/core/faults/rollback.ts';
+import { lossBeside, outdates } from '../../coordinator/core/faults/site-losses.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { Pins, RunStore, Snapshot } from '../../coordinator/store/run-store.ts';

@@ -1,10 +1,10 @@
 import type { StatePieces } from '../../coordinator/aggregation/state-pieces.ts';
 import { deleteBlobs } from '../../coordinator/aggregation/transient-blobs.ts';
 import type { WorkerAggregation } from '../../coordinator/aggregation/worker-aggregation.ts';
-import { initialState } from '../../coordinator/core/phases.ts';
-import { returnedTo, type TrainingProgress, trainingProgressOf } from '../../coordinator/core/rollback.ts';
-import type { RollbackRecord } from '../../coordinator/core/rollback-state.ts';
-import { progressAtBest, progressAtStart, returnedFromSpike } from '../../coordinator/core/spike-recovery.ts';
+import { returnedTo, type TrainingProgress, trainingProgressOf } from '../../coordinator/core/faults/rollback.ts';
+import type { RollbackRecord } from '../../coordinator/core/faults/rollback-state.ts';
+import { progressAtBest, progressAtStart, returnedFromSpike } from '../../coordinator/core/faults/spike-recovery.ts';
+import { initialState } from '../../coordinator/core/lifecycle/phases.ts';
 import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
 import type { RollbackControl } from '../../coordinator/features/rollback/server.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';

@@ -1,7 +1,7 @@
 /** Completes a mixture once the run's length is known, and guards its order when the run resumes. */
 import { isDeepStrictEqual } from 'node:util';
-import type { MixtureSettings } from '../../coordinator/core/source-losses.ts';
 import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
+import type { MixtureSettings } from '../../coordinator/core/validation/source-losses.ts';
 import type { PreparedSource, TextPreparation } from '../../data-loading/preparation.ts';
 import { sourceJobs } from '../../protocol/run-file/mixture.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';

@@ -1,5 +1,5 @@
 import type { SourceResult, SourceUsage } from '../../api-schemas/sources.ts';
-import type { SourceLosses } from '../../coordinator/core/source-losses.ts';
+import type { SourceLosses } from '../../coordinator/core/validation/source-losses.ts';
 import type { Preparation, PreparedSource } from '../../data-loading/preparation.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { scheduleOf, usageOf } from './mixture-schedule.ts';

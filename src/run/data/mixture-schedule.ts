@@ -3,7 +3,7 @@
  * With DPO, a row stands for a pair. Step `k` of the run reads the rows from `k * batchSize` on.
  */
 import type { SourceUsage } from '../../api-schemas/sources.ts';
-import type { Stage } from '../../coordinator/core/source-losses.ts';
+import type { Stage } from '../../coordinator/core/validation/source-losses.ts';
 import { allNamedData } from '../../data-loading/data-access.ts';
 import { isRemoteData } from '../../data-loading/data-files.ts';
 import { cacheKeyOf, isHubDataset } from '../../data-loading/hub-dataset-files.ts';

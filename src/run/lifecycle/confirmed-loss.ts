@@ -1,7 +1,7 @@
 /** An open run delivers a best model, and reports a final loss, only if a second island or the host confirms it. */
 
-import { isConfirmed, isUnconfirmed } from '../../coordinator/core/confirmation.ts';
-import { isLastResort } from '../../coordinator/core/final-model.ts';
+import { isConfirmed, isUnconfirmed } from '../../coordinator/core/faults/confirmation.ts';
+import { isLastResort } from '../../coordinator/core/faults/final-model.ts';
 import type { RunServer } from '../../coordinator/run-server.ts';
 import { isLanguage } from '../../ml/models/model.ts';
 import type { Summary } from '../../report/summary.ts';

@@ -5,10 +5,10 @@
 
 import { mkdir, rm } from 'node:fs/promises';
 import path from 'node:path';
-import type { ValidatedModel } from '../../coordinator/core/divergence-state.ts';
+import type { ValidatedModel } from '../../coordinator/core/faults/divergence-state.ts';
+import { MIN_RISE } from '../../coordinator/core/faults/site-losses.ts';
+import { allIslands } from '../../coordinator/core/membership/roster.ts';
 import { entryOf } from '../../coordinator/core/persistent-map.ts';
-import { allIslands } from '../../coordinator/core/roster.ts';
-import { MIN_RISE } from '../../coordinator/core/site-losses.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';

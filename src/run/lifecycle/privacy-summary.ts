@@ -1,8 +1,9 @@
 /** The privacy loss in a run's summary. Where the host may have missed a release, it reports an upper bound. */
-import { totalProgress } from '../../coordinator/core/membership.ts';
-import { allIslands } from '../../coordinator/core/roster.ts';
+
+import { spentEpsilon } from '../../coordinator/core/lifecycle/stop-rules.ts';
+import { totalProgress } from '../../coordinator/core/membership/membership.ts';
+import { allIslands } from '../../coordinator/core/membership/roster.ts';
 import type { Island, RunState } from '../../coordinator/core/state.ts';
-import { spentEpsilon } from '../../coordinator/core/stop-rules.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import type { Summary } from '../../report/summary.ts';
 

@@ -7,7 +7,7 @@ import path from 'node:path';
 import { storedJobOf } from '../../config/run-file.ts';
 import type { Totals } from '../../coordinator/api/run-totals.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
-import { allIslands } from '../../coordinator/core/roster.ts';
+import { allIslands } from '../../coordinator/core/membership/roster.ts';
 import { runStepOf } from '../../coordinator/core/state.ts';
 import { RunServer } from '../../coordinator/run-server.ts';
 import type { BlobStore } from '../../coordinator/store/blobs.ts';

@@ -1,5 +1,5 @@
-import { totalProgress } from '../../coordinator/core/membership.ts';
-import { allIslands } from '../../coordinator/core/roster.ts';
+import { totalProgress } from '../../coordinator/core/membership/membership.ts';
+import { allIslands } from '../../coordinator/core/membership/roster.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';

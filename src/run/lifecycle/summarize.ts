@@ -1,8 +1,8 @@
 import { dataParallelBytes, meanLoss, workMergesOf } from '../../coordinator/api/run-totals.ts';
-import { tokenCounter } from '../../coordinator/core/computed-tokens.ts';
-import { totalProgress } from '../../coordinator/core/membership.ts';
-import { allIslands } from '../../coordinator/core/roster.ts';
+import { totalProgress } from '../../coordinator/core/membership/membership.ts';
+import { allIslands } from '../../coordinator/core/membership/roster.ts';
 import { type RunState, runStepOf } from '../../coordinator/core/state.ts';
+import { tokenCounter } from '../../coordinator/core/work/computed-tokens.ts';
 import { islandShare, type RunEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import type { Ending } from '../../coordinator/run-server.ts';
 import type { Machine } from '../../coordinator/server/peer.ts';

@@ -1,7 +1,7 @@
 /** The islands that a run has banned, whose unpaid work a rental rejects. */
 
 import { islandStatusOf } from '../../coordinator/api/island-status.ts';
-import { allIslands } from '../../coordinator/core/roster.ts';
+import { allIslands } from '../../coordinator/core/membership/roster.ts';
 import { recover } from '../../coordinator/recovery.ts';
 import { isHeld, type Transaction } from '../../coordinator/store/database.ts';
 import type { ExplainedStatus } from '../../protocol/status.ts';

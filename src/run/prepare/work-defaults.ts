@@ -1,6 +1,6 @@
 /** How a run's islands share its steps, and the data order that a resumed run must keep. */
 import type { RunSettings } from '../../coordinator/core/state.ts';
-import { changedKeyOf, type DataOrder } from '../../coordinator/core/work-state.ts';
+import { changedKeyOf, type DataOrder } from '../../coordinator/core/work/work-state.ts';
 import { assignsWork, totalStepsOf } from '../../protocol/run-file/job.ts';
 import type { Job } from '../../protocol/run-file/run-file.ts';
 import { HelioError } from '../../util/errors.ts';

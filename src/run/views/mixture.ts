@@ -1,5 +1,5 @@
 import type { RunQuality } from '../../api-schemas/quality.ts';
-import type { SourceLosses } from '../../coordinator/core/source-losses.ts';
+import type { SourceLosses } from '../../coordinator/core/validation/source-losses.ts';
 import { sourcesOf } from '../../protocol/run-file/mixture.ts';
 import { sourceResults } from '../data/mixture-results.ts';
 import { scheduleOf } from '../data/mixture-schedule.ts';

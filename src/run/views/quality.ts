@@ -1,5 +1,5 @@
 import type { RunQuality } from '../../api-schemas/quality.ts';
-import type { SourceLosses } from '../../coordinator/core/source-losses.ts';
+import type { SourceLosses } from '../../coordinator/core/validation/source-losses.ts';
 import { rlViewOf } from '../../rl/view.ts';
 import { type EndedSummary, readSummary } from '../../run-folder/summary-file.ts';
 import { mixtureViewOf } from './mixture.ts';

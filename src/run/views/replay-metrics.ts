@@ -1,8 +1,8 @@
 import { runTotals } from '../../coordinator/api/run-totals.ts';
 import type { RunRecord } from '../../coordinator/core/events.ts';
-import { totalProgress } from '../../coordinator/core/membership.ts';
-import { withSiteResult } from '../../coordinator/core/site-quality.ts';
+import { totalProgress } from '../../coordinator/core/membership/membership.ts';
 import type { Island } from '../../coordinator/core/state.ts';
+import { withSiteResult } from '../../coordinator/core/validation/site-quality.ts';
 import { runEnergy } from '../../coordinator/features/energy/run-energy.ts';
 import { Downsampler } from '../../coordinator/store/downsample.ts';
 import type { RunStore } from '../../coordinator/store/run-store.ts';

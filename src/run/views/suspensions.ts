@@ -1,6 +1,6 @@
 import type { Run } from '../../api-schemas/runs.ts';
+import { suspensionsOf } from '../../coordinator/core/faults/suspension.ts';
 import type { RunState } from '../../coordinator/core/state.ts';
-import { suspensionsOf } from '../../coordinator/core/suspension.ts';
 
 /** A machine that retries under new names all night would otherwise fill the page. */
 const MAX_LISTED = 50;

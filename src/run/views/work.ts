@@ -1,9 +1,9 @@
 /** Relates the coordinator's count of merged steps to the run's data and plan. */
 
 import { MAX_LISTED_ISLANDS, type Work } from '../../api-schemas/work.ts';
-import { islandOf } from '../../coordinator/core/roster.ts';
+import { islandOf } from '../../coordinator/core/membership/roster.ts';
 import { type RunState, runStepOf } from '../../coordinator/core/state.ts';
-import { type TrainedWork, trainedWorkOf } from '../../coordinator/core/trained-work.ts';
+import { type TrainedWork, trainedWorkOf } from '../../coordinator/core/work/trained-work.ts';
 import type { Ending } from '../../coordinator/run-server.ts';
 import { targetUpdates } from '../../outer/sampling.ts';
 import { isEndless } from '../../protocol/run-file/endless.ts';

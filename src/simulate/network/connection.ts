@@ -1,5 +1,5 @@
-import type { Hop } from '../../coordinator/core/download-time.ts';
-import type { MeasuredLink } from '../../coordinator/core/overlap.ts';
+import type { Hop } from '../../coordinator/core/schedule/download-time.ts';
+import type { MeasuredLink } from '../../coordinator/core/schedule/overlap.ts';
 import { MIN_SAMPLE_BYTES, smoothedRate } from '../../protocol/stream-rate.ts';
 import type { Timeline } from '../core/timeline.ts';
 import type { Pipe } from './pipe.ts';

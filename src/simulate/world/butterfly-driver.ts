@@ -1,5 +1,5 @@
 import type { Effect, Event } from '../../coordinator/core/events.ts';
-import { islandOf, trainingNames } from '../../coordinator/core/roster.ts';
+import { islandOf, trainingNames } from '../../coordinator/core/membership/roster.ts';
 import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
 import { directIslands, hasUsualLink } from '../../coordinator/features/butterfly/merge.ts';
 import { REPROBE_MS, Reduction, Stragglers } from '../../coordinator/features/butterfly/reduction.ts';

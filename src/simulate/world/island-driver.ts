@@ -1,4 +1,4 @@
-import { returnDelay } from '../../coordinator/core/absence.ts';
+import { returnDelay } from '../../coordinator/core/membership/absence.ts';
 import { rangePositionOf } from '../../island/core/assigned-work.ts';
 import { dataLeadOf, isNewerVersion } from '../../island/core/rounds.ts';
 import { type IslandEffect, type IslandEvent, type IslandState, newIsland } from '../../island/core/state.ts';

@@ -1,6 +1,6 @@
-import type { Hop } from '../../coordinator/core/download-time.ts';
 import type { Event } from '../../coordinator/core/events.ts';
-import type { MeasuredLink } from '../../coordinator/core/overlap.ts';
+import type { Hop } from '../../coordinator/core/schedule/download-time.ts';
+import type { MeasuredLink } from '../../coordinator/core/schedule/overlap.ts';
 import type { FragmentCursor, Global, InboundMessage, Merged, RoundTerms } from '../../island/core/state.ts';
 import type { EncodedFragment } from '../../protocol/frame.ts';
 import type { Connection } from '../network/connection.ts';

@@ -1,6 +1,6 @@
 /** Protocol messages of a simulated coordinator, which has no keys, data or model files. */
 
-import { fragmentCursorOf } from '../../coordinator/core/schedule.ts';
+import { fragmentCursorOf } from '../../coordinator/core/schedule/schedule.ts';
 import type { RunSettings, RunState } from '../../coordinator/core/state.ts';
 import { fallbackCodecs } from '../../coordinator/features/slow-links/adaptive-compression.ts';
 import type { FragmentCursor, InboundMessage, Welcome } from '../../island/core/state.ts';

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { islandStatusOf } from '../../../src/coordinator/api/island-status.ts';
 import type { RunRecord } from '../../../src/coordinator/core/events.ts';
-import { islandOf } from '../../../src/coordinator/core/roster.ts';
+import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { settingsFor, World, type WorldOptions } from '../world.ts';
 

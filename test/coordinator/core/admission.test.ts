@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { requireOwnKey } from '../../../src/coordinator/core/admission.ts';
-import { allIslands } from '../../../src/coordinator/core/roster.ts';
+import { requireOwnKey } from '../../../src/coordinator/core/membership/admission.ts';
+import { allIslands } from '../../../src/coordinator/core/membership/roster.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { settingsFor, World } from '../world.ts';
 

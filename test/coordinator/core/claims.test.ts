@@ -1,4 +1,6 @@
 import { describe, expect, it } from 'vitest';
+import type { Event } from '../../../src/coordinator/core/events.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import {
   boundedClaim,
   dueFromMs,
@@ -7,9 +9,7 @@ import {
   maxUpdateNorm,
   medianPace,
   UNKNOWN_PACE,
-} from '../../../src/coordinator/core/claims.ts';
-import type { Event } from '../../../src/coordinator/core/events.ts';
-import { initialState } from '../../../src/coordinator/core/phases.ts';
+} from '../../../src/coordinator/core/merge/claims.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { LIES, type LieName } from '../liars.ts';

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import { isBetter } from '../../../src/coordinator/core/divergence.ts';
 import type { Effect, Event } from '../../../src/coordinator/core/events.ts';
-import { islandOf } from '../../../src/coordinator/core/roster.ts';
+import { isBetter } from '../../../src/coordinator/core/faults/divergence.ts';
+import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
 import type { RunSettings } from '../../../src/coordinator/core/state.ts';
 import { LoggedStateMachine } from '../../../src/coordinator/logged-state-machine.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';

@@ -1,5 +1,5 @@
 import type { Effect, Event } from '../../../src/coordinator/core/events.ts';
-import { initialState } from '../../../src/coordinator/core/phases.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import type { RunSettings, RunState } from '../../../src/coordinator/core/state.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 

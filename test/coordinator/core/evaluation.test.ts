@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { RunRecord } from '../../../src/coordinator/core/events.ts';
-import { islandOf } from '../../../src/coordinator/core/roster.ts';
+import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
 import { STRATEGIES } from '../../../src/outer/strategies.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { LIES, type LieName } from '../liars.ts';

@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
-import { HeartbeatMonitor, heartbeatTimeoutOf } from '../../../src/coordinator/core/heartbeats.ts';
+import { HeartbeatMonitor, heartbeatTimeoutOf } from '../../../src/coordinator/core/membership/heartbeats.ts';
 import { type Hosted, hosted, Puppet } from '../hosted.ts';
 
 const TICK_MS = 250;

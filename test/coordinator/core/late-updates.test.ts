@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { Aggregation } from '../../../src/coordinator/aggregation/aggregation.ts';
 import type { Effect, Event } from '../../../src/coordinator/core/events.ts';
-import { initialState } from '../../../src/coordinator/core/phases.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import { encodeNumbers } from '../../../src/outer/codecs/numbers.ts';
 import type { OuterSettings } from '../../../src/outer/settings.ts';

@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import type { Event } from '../../../src/coordinator/core/events.ts';
-import { joinRejection } from '../../../src/coordinator/core/membership.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
+import { joinRejection } from '../../../src/coordinator/core/membership/membership.ts';
+import { allIslands, islandOf } from '../../../src/coordinator/core/membership/roster.ts';
 import { entriesOf } from '../../../src/coordinator/core/persistent-map.ts';
-import { initialState } from '../../../src/coordinator/core/phases.ts';
-import { allIslands, islandOf } from '../../../src/coordinator/core/roster.ts';
 import type { RunState } from '../../../src/coordinator/core/state.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import { checkTallies } from '../tallies.ts';

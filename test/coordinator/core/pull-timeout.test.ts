@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it } from 'vitest';
 import type { Event } from '../../../src/coordinator/core/events.ts';
-import { initialState } from '../../../src/coordinator/core/phases.ts';
-import { timedOutPulls } from '../../../src/coordinator/core/pull.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
+import { timedOutPulls } from '../../../src/coordinator/core/merge/pull.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import { encodeFrames, joined } from '../../../src/protocol/frame.ts';
 import { contentHash } from '../../../src/protocol/hash.ts';

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
+import { isDiscarded, returnedTo, trainingProgressOf } from '../../../src/coordinator/core/faults/rollback.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import { has } from '../../../src/coordinator/core/persistent-map.ts';
-import { initialState } from '../../../src/coordinator/core/phases.ts';
-import { isDiscarded, returnedTo, trainingProgressOf } from '../../../src/coordinator/core/rollback.ts';
 import { settingsFor } from '../world.ts';
 import { Driver } from './driver.ts';
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { Event } from '../../../src/coordinator/core/events.ts';
-import { initialState } from '../../../src/coordinator/core/phases.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import type { Sampling } from '../../../src/outer/sampling.ts';
 import type { OuterSettings } from '../../../src/outer/settings.ts';

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import type { Event } from '../../../src/coordinator/core/events.ts';
-import { initialState } from '../../../src/coordinator/core/phases.ts';
-import { acceptsUpload, isAwaited } from '../../../src/coordinator/core/schedule.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
+import { acceptsUpload, isAwaited } from '../../../src/coordinator/core/schedule/schedule.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import { settingsFor } from '../world.ts';
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { Event } from '../../../src/coordinator/core/events.ts';
-import { initialState } from '../../../src/coordinator/core/phases.ts';
-import { allIslands } from '../../../src/coordinator/core/roster.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
+import { allIslands } from '../../../src/coordinator/core/membership/roster.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import { settingsFor } from '../world.ts';
 

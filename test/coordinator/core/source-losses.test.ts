@@ -1,6 +1,10 @@
 import { expect, it } from 'vitest';
-import type { EvaluationPart } from '../../../src/coordinator/core/evaluation-state.ts';
-import { combineSources, evaluatorLosses, recheckSources } from '../../../src/coordinator/core/source-losses.ts';
+import type { EvaluationPart } from '../../../src/coordinator/core/validation/evaluation-state.ts';
+import {
+  combineSources,
+  evaluatorLosses,
+  recheckSources,
+} from '../../../src/coordinator/core/validation/source-losses.ts';
 
 const mixture = {
   sources: [

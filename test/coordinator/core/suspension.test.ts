@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { isUnconfirmed } from '../../../src/coordinator/core/confirmation.ts';
-import { endsDamaged } from '../../../src/coordinator/core/final-model.ts';
-import { joinRejection } from '../../../src/coordinator/core/membership.ts';
-import { lossBeside } from '../../../src/coordinator/core/site-losses.ts';
+import { isUnconfirmed } from '../../../src/coordinator/core/faults/confirmation.ts';
+import { endsDamaged } from '../../../src/coordinator/core/faults/final-model.ts';
+import { lossBeside } from '../../../src/coordinator/core/faults/site-losses.ts';
+import { joinRejection } from '../../../src/coordinator/core/membership/membership.ts';
 import { type RunSettings, runStepOf } from '../../../src/coordinator/core/state.ts';
 import { requireRunData } from '../../../src/coordinator/server/run-data.ts';
 import type { DifferentialPrivacy } from '../../../src/outer/settings.ts';

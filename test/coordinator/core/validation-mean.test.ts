@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { combineParts } from '../../../src/coordinator/core/evaluation-answers.ts';
-import type { EvaluationPart } from '../../../src/coordinator/core/evaluation-state.ts';
+import { combineParts } from '../../../src/coordinator/core/validation/evaluation-answers.ts';
+import type { EvaluationPart } from '../../../src/coordinator/core/validation/evaluation-state.ts';
 import { describeRecord } from '../../../src/report/describe-record.ts';
 import { seededRandom } from '../../../src/util/random.ts';
 import { LIES } from '../liars.ts';

@@ -1,4 +1,4 @@
-import { allIslands } from '../../../src/coordinator/core/roster.ts';
+import { allIslands } from '../../../src/coordinator/core/membership/roster.ts';
 import { type Fault, type Fleet, fleetWith, soundFleet } from './fleets.ts';
 import { type Outcome, simulate } from './simulated-run.ts';
 

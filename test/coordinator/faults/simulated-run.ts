@@ -1,9 +1,9 @@
-import { maxUpdateNorm } from '../../../src/coordinator/core/claims.ts';
-import { Directions } from '../../../src/coordinator/core/directions.ts';
 import type { Effect, Event, RunRecord } from '../../../src/coordinator/core/events.ts';
-import { initialState } from '../../../src/coordinator/core/phases.ts';
-import { islandOf } from '../../../src/coordinator/core/roster.ts';
-import { stepsUntilDue } from '../../../src/coordinator/core/schedule.ts';
+import { Directions } from '../../../src/coordinator/core/faults/directions.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
+import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
+import { maxUpdateNorm } from '../../../src/coordinator/core/merge/claims.ts';
+import { stepsUntilDue } from '../../../src/coordinator/core/schedule/schedule.ts';
 import { isOver, type RunSettings, type RunState, runStepOf } from '../../../src/coordinator/core/state.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import { learningRateAt } from '../../../src/island/core/layout.ts';

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterEach, describe, expect, it } from 'vitest';
 import { WorkerAggregation } from '../../../src/coordinator/aggregation/worker-aggregation.ts';
-import { islandOf } from '../../../src/coordinator/core/roster.ts';
+import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
 import { faultOf } from '../../../src/coordinator/server/fault.ts';
 import { type Identity, newIdentity } from '../../../src/protocol/identity.ts';
 import { HelioError } from '../../../src/util/errors.ts';

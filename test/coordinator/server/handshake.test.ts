@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { WorkerAggregation } from '../../../src/coordinator/aggregation/worker-aggregation.ts';
-import { islandOf } from '../../../src/coordinator/core/roster.ts';
+import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
 import { JoinRequests } from '../../../src/coordinator/server/join-requests.ts';
 import { NewNames } from '../../../src/coordinator/server/new-names.ts';
 import type { Hello, Peer } from '../../../src/coordinator/server/peer.ts';

@@ -5,7 +5,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, expect, it, vi } from 'vitest';
 import { mergeThreads } from '../../../src/coordinator/aggregation/merge-threads.ts';
-import { lateOf } from '../../../src/coordinator/core/late-updates.ts';
+import { lateOf } from '../../../src/coordinator/core/merge/late-updates.ts';
 import { entryOf } from '../../../src/coordinator/core/persistent-map.ts';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import { connectionLimits } from '../../../src/net/limits.ts';

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from 'vitest';
-import { islandOf } from '../../../src/coordinator/core/roster.ts';
+import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
 import { hosted, Puppet } from '../hosted.ts';
 
 it('an island that sends heartbeats but does not read is dropped, while one that reads stays', async () => {

@@ -1,5 +1,5 @@
 import { afterEach, expect, it } from 'vitest';
-import { islandOf } from '../../../src/coordinator/core/roster.ts';
+import { islandOf } from '../../../src/coordinator/core/membership/roster.ts';
 import type { Peer } from '../../../src/coordinator/server/peer.ts';
 import { UpdateReceiver } from '../../../src/coordinator/server/update-receiver.ts';
 import { type Content, encodeFrames, joined } from '../../../src/protocol/frame.ts';

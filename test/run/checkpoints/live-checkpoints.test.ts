@@ -5,7 +5,7 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { readRunFile } from '../../../src/config/run-file.ts';
 import { WorkerAggregation } from '../../../src/coordinator/aggregation/worker-aggregation.ts';
 import type { RunRecord } from '../../../src/coordinator/core/events.ts';
-import { initialState } from '../../../src/coordinator/core/phases.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import type { RunSettings } from '../../../src/coordinator/core/state.ts';
 import { FileBlobs } from '../../../src/coordinator/store/file-blobs.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';

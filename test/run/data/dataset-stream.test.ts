@@ -5,7 +5,7 @@ import { getCACertificates, setDefaultCACertificates } from 'node:tls';
 import { gunzipSync } from 'node:zlib';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { resolveRunFile } from '../../../src/config/run-file.ts';
-import { initialState } from '../../../src/coordinator/core/phases.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import { requireTextReader } from '../../../src/coordinator/server/text-readers.ts';
 import { SqlRunStore } from '../../../src/coordinator/store/sql-store.ts';
 import { openSqlite } from '../../../src/coordinator/store/sqlite.ts';

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import { bundleRun } from '../../../src/client/run-bundle.ts';
 import { readRunFile, resolveRunFile, writeRunFile } from '../../../src/config/run-file.ts';
 import { submittedJob } from '../../../src/config/submitted-run.ts';
-import { initialState } from '../../../src/coordinator/core/phases.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import { requireTextReader } from '../../../src/coordinator/server/text-readers.ts';
 import { decodeTokens, isMasked } from '../../../src/data/token-stream.ts';
 import { openValidationText } from '../../../src/data-loading/job-data.ts';

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../../src/config/run-file.ts';
 import type { Event } from '../../../src/coordinator/core/events.ts';
-import { initialState } from '../../../src/coordinator/core/phases.ts';
+import { initialState } from '../../../src/coordinator/core/lifecycle/phases.ts';
 import { transition } from '../../../src/coordinator/state-machine.ts';
 import { NO_PROGRESS } from '../../../src/protocol/messages.ts';
 import { privacySummary } from '../../../src/run/lifecycle/privacy-summary.ts';

@@ -1,13 +1,13 @@
 import type { OuterSettings } from '../../../outer/settings.ts';
 import { MAX_CHUNKS } from '../../../protocol/butterfly.ts';
 import type { Event } from '../../core/events.ts';
-import { lateOf } from '../../core/late-updates.ts';
-import { merge } from '../../core/merging.ts';
+import { canUpload } from '../../core/membership/roster.ts';
+import { lateOf } from '../../core/merge/late-updates.ts';
+import { merge } from '../../core/merge/merging.ts';
+import { mergeInputs, nameInSum, withMergeWeights, withoutLost } from '../../core/merge/weights.ts';
 import { entriesOf, entryOf, has, keysOf, mapFrom, valuesOf } from '../../core/persistent-map.ts';
-import { canUpload } from '../../core/roster.ts';
 import type { Island, MergedUpdate, Pulling } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
-import { mergeInputs, nameInSum, withMergeWeights, withoutLost } from '../../core/weights.ts';
 
 /**
  * Merge decisions for `outer.topology: butterfly`. Islands that can reach each other keep their updates and sum them

@@ -5,7 +5,7 @@ import type { Gather, Listens, Offer, PeerAddress } from '../../../protocol/butt
 import type { Content, Packed, Transfer } from '../../../protocol/frame.ts';
 import { HelioError } from '../../../util/errors.ts';
 import type { Effect, Event } from '../../core/events.ts';
-import { allIslands, islandOf } from '../../core/roster.ts';
+import { allIslands, islandOf } from '../../core/membership/roster.ts';
 import type { RunState } from '../../core/state.ts';
 import type { ServerOptions } from '../../server/options.ts';
 import type { Peer } from '../../server/peer.ts';

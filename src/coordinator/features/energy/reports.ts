@@ -1,9 +1,9 @@
 import { drawnWh, NO_TOTALS } from '../../../energy/accounting/index.ts';
 import type { EnergyTotals } from '../../../protocol/energy.ts';
 import { explainedStatus } from '../../../protocol/status.ts';
-import type { EnergyAccount, EnergyClaim, EnergyRejection } from '../../core/energy-state.ts';
-import { type IslandEnergy, islandTotals } from '../../core/energy-state.ts';
 import type { Event } from '../../core/events.ts';
+import type { EnergyAccount, EnergyClaim, EnergyRejection } from '../../core/feature-state/energy-state.ts';
+import { type IslandEnergy, islandTotals } from '../../core/feature-state/energy-state.ts';
 import type { Transition } from '../../core/transition.ts';
 
 /**

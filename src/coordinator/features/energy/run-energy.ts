@@ -10,8 +10,8 @@ import {
 } from '../../../energy/accounting/index.ts';
 import type { EnergyTotals, UnreportedEnergy } from '../../../protocol/energy.ts';
 import type { Progress } from '../../../protocol/messages.ts';
-import { islandTotals } from '../../core/energy-state.ts';
-import { totalProgress } from '../../core/membership.ts';
+import { islandTotals } from '../../core/feature-state/energy-state.ts';
+import { totalProgress } from '../../core/membership/membership.ts';
 import type { Island } from '../../core/state.ts';
 
 /**

@@ -13,8 +13,8 @@ import type { CoordinatorMessage } from '../../../protocol/messages.ts';
 import type { Job } from '../../../protocol/run-file/run-file.ts';
 import { explainedStatus } from '../../../protocol/status.ts';
 import type { RunRecord } from '../../core/events.ts';
+import { islandOf } from '../../core/membership/roster.ts';
 import { has } from '../../core/persistent-map.ts';
-import { islandOf } from '../../core/roster.ts';
 import type { RunSettings, RunState } from '../../core/state.ts';
 import type { Peer } from '../../server/peer.ts';
 

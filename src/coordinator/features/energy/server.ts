@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Traffic } from '../../../net/traffic-counter.ts';
-import { allIslands, islandOf } from '../../core/roster.ts';
+import { allIslands, islandOf } from '../../core/membership/roster.ts';
 import type { RunState } from '../../core/state.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';

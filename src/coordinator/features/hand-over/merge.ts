@@ -1,12 +1,17 @@
-import { awaitWork } from '../../core/assign-work.ts';
-import { startingAt } from '../../core/claims.ts';
-import { releaseEvaluation, wakeEvaluation } from '../../core/evaluation.ts';
 import type { Event } from '../../core/events.ts';
-import { type HandOverEvent, type HandOverState, NO_HAND_OVERS, type Turn } from '../../core/hand-over-state.ts';
+import {
+  type HandOverEvent,
+  type HandOverState,
+  NO_HAND_OVERS,
+  type Turn,
+} from '../../core/feature-state/hand-over-state.ts';
+import { canUpload, islandOf, trainingNames } from '../../core/membership/roster.ts';
+import { startingAt } from '../../core/merge/claims.ts';
 import { keysOf } from '../../core/persistent-map.ts';
-import { canUpload, islandOf, trainingNames } from '../../core/roster.ts';
 import { type Island, STANDBY } from '../../core/state.ts';
 import { type MergeHooks, NEVER_MS, type Transition } from '../../core/transition.ts';
+import { releaseEvaluation, wakeEvaluation } from '../../core/validation/evaluation.ts';
+import { awaitWork } from '../../core/work/assign-work.ts';
 
 /**
  * Decides which islands train a run that hands over (`outer.handOver`). The others are on standby: they have the model

@@ -6,7 +6,7 @@ import {
   statePartBytes,
 } from '../../../protocol/hand-over.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { diskIntervalMs } from '../../core/intervals.ts';
+import { diskIntervalMs } from '../../core/lifecycle/intervals.ts';
 import type { Peer } from '../../server/peer.ts';
 import type { OptimizerStateStore } from './server-state-store.ts';
 

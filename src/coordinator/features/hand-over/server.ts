@@ -1,9 +1,9 @@
 import { maxStateBytes, STATE_PART_BYTES } from '../../../protocol/hand-over.ts';
 import { contentHash } from '../../../protocol/hash.ts';
 import { HelioError } from '../../../util/errors.ts';
+import { isDiscarded } from '../../core/faults/rollback.ts';
 import { has } from '../../core/persistent-map.ts';
-import { isDiscarded } from '../../core/rollback.ts';
-import { currentPlan } from '../../core/round-state.ts';
+import { currentPlan } from '../../core/schedule/round-state.ts';
 import { isOver } from '../../core/state.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';

@@ -1,11 +1,11 @@
 import type { Event, Region } from '../../core/events.ts';
-import { reopenLate } from '../../core/late-updates.ts';
-import { aggregateUpdates } from '../../core/merging.ts';
+import { canUpload } from '../../core/membership/roster.ts';
+import { reopenLate } from '../../core/merge/late-updates.ts';
+import { aggregateUpdates } from '../../core/merge/merging.ts';
+import { withMergeWeights, withoutLost } from '../../core/merge/weights.ts';
 import { entryOf, valuesOf, withoutEntry } from '../../core/persistent-map.ts';
-import { canUpload } from '../../core/roster.ts';
 import type { MergedUpdate, Pulling } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
-import { withMergeWeights, withoutLost } from '../../core/weights.ts';
 import { adaptRelayCodecs } from '../slow-links/adaptive-compression.ts';
 
 /**

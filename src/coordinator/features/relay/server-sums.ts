@@ -1,9 +1,9 @@
 import type { Content, Transfer } from '../../../protocol/frame.ts';
 import { RefusedForNow } from '../../../protocol/refusal.ts';
 import type { Effect, Event, Region } from '../../core/events.ts';
+import { relaySumName } from '../../core/merge/weights.ts';
 import { entryOf, type PersistentMap } from '../../core/persistent-map.ts';
 import type { ArrivedUpdate } from '../../core/state.ts';
-import { relaySumName } from '../../core/weights.ts';
 import type { ServerOptions } from '../../server/options.ts';
 import type { Peer } from '../../server/peer.ts';
 import type { Receipts } from '../../server/receipts.ts';

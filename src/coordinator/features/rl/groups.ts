@@ -1,6 +1,6 @@
 import type { Receipt } from '../../../protocol/receipts.ts';
 import { type Completion, countTokens, type ScoredGroup, type StepStatistics } from '../../../protocol/rl.ts';
-import type { RlRecord } from '../../core/rl-state.ts';
+import type { RlRecord } from '../../core/feature-state/rl-state.ts';
 import type { RlTask, TaskPrompt } from '../../server/rl-task.ts';
 
 /** An uploaded group with a valid signature. */

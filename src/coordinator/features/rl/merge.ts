@@ -1,5 +1,5 @@
-import { endRun, enterPhase } from '../../core/phases.ts';
-import { INITIAL_RL_STATE, type RlEvent } from '../../core/rl-state.ts';
+import { INITIAL_RL_STATE, type RlEvent } from '../../core/feature-state/rl-state.ts';
+import { endRun, enterPhase } from '../../core/lifecycle/phases.ts';
 import type { RunState } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
 

@@ -1,6 +1,6 @@
 import type { Role } from '../../../protocol/rl.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { allIslands, islandOf } from '../../core/roster.ts';
+import { allIslands, islandOf } from '../../core/membership/roster.ts';
 import type { RunState } from '../../core/state.ts';
 
 /**

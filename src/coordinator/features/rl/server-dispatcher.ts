@@ -9,7 +9,7 @@ import {
   rolloutClaim,
 } from '../../../protocol/rl.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { allIslands, islandOf } from '../../core/roster.ts';
+import { allIslands, islandOf } from '../../core/membership/roster.ts';
 import { runStepOf } from '../../core/state.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { Peer } from '../../server/peer.ts';

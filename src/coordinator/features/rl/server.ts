@@ -1,7 +1,7 @@
 import { DATA_PATH } from '../../../protocol/delivery.ts';
 import type { Role } from '../../../protocol/rl.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { islandOf } from '../../core/roster.ts';
+import { islandOf } from '../../core/membership/roster.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 import type { Hello, Peer } from '../../server/peer.ts';
@@ -10,7 +10,7 @@ import { RolloutDispatcher } from './server-dispatcher.ts';
 
 /**
  * Reinforcement learning. Learners are ordinary islands whose batches come from here. Rollout islands receive every
- * merge, but the core neither waits for them nor pulls them (`takesPart` in `core/roster.ts`).
+ * merge, but the core neither waits for them nor pulls them (`takesPart` in `core/membership/roster.ts`).
  *
  * ```text
  * prompts → rollout island → reward → RolloutBuffer → learner → verdicts → TrackRecord (receipts, bans)

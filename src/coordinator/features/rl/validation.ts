@@ -1,5 +1,5 @@
 import { countTokens } from '../../../protocol/rl.ts';
-import type { RlRecord } from '../../core/rl-state.ts';
+import type { RlRecord } from '../../core/feature-state/rl-state.ts';
 import type { RlTask, TaskPrompt } from '../../server/rl-task.ts';
 import { type Group, mean } from './groups.ts';
 

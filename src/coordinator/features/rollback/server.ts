@@ -33,7 +33,7 @@ const SERVICE_RESTART = 1012;
 
 /**
  * Delays the end of a run until its work is verified, and restarts it from a restore point after false work or a loss
- * spike (`core/rollback.ts`).
+ * spike (`core/faults/rollback.ts`).
  */
 export function rollbackFeature(
   context: FeatureContext,

@@ -10,13 +10,13 @@ import {
   trainedSteps,
 } from '../../../protocol/secure-sum.ts';
 import type { Event } from '../../core/events.ts';
-import { merge } from '../../core/merging.ts';
+import { sumsOf } from '../../core/membership/sampling.ts';
+import { merge } from '../../core/merge/merging.ts';
+import { discardRound } from '../../core/merge/updates.ts';
 import { entriesOf, entryOf, has, keysOf, valuesOf } from '../../core/persistent-map.ts';
-import { sumsOf } from '../../core/sampling.ts';
-import { trainingIslands } from '../../core/schedule.ts';
+import { trainingIslands } from '../../core/schedule/schedule.ts';
 import type { FragmentState, Island, Pulling, RunState } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
-import { discardRound } from '../../core/updates.ts';
 
 /**
  * Merge decisions for secure aggregation (`privacy/`). All participants are pulled together, because they share

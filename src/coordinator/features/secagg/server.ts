@@ -1,4 +1,4 @@
-import { requireMasking } from '../../core/admission.ts';
+import { requireMasking } from '../../core/membership/admission.ts';
 import type { Pulling } from '../../core/state.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';

@@ -4,8 +4,8 @@ import type { NumberCodecName } from '../../../protocol/codec-names.ts';
 import type { Manifest } from '../../../protocol/manifest.ts';
 import { MAX_UPLOAD_MERGES } from '../../../protocol/slow-link.ts';
 import type { Event } from '../../core/events.ts';
-import { allowsLateUpdates } from '../../core/late-updates.ts';
-import { currentPlan } from '../../core/round-state.ts';
+import { allowsLateUpdates } from '../../core/merge/late-updates.ts';
+import { currentPlan } from '../../core/schedule/round-state.ts';
 import type { Island, MergedUpdate, RunSettings } from '../../core/state.ts';
 import type { Transition } from '../../core/transition.ts';
 

@@ -1,11 +1,11 @@
 import { type OuterSettings, sendsWhole } from '../../../outer/settings.ts';
 import { explainedStatus } from '../../../protocol/status.ts';
 import { backoffMs } from '../../../util/backoff.ts';
-import { releaseEvaluation } from '../../core/evaluation.ts';
-import { leave } from '../../core/membership.ts';
+import { leave } from '../../core/membership/membership.ts';
 import { keysOf } from '../../core/persistent-map.ts';
 import type { Island } from '../../core/state.ts';
 import type { Transition } from '../../core/transition.ts';
+import { releaseEvaluation } from '../../core/validation/evaluation.ts';
 
 /**
  * Backpressure for islands whose downlink is slower than the stream of merges. Their work would be stale, so they stop

@@ -1,10 +1,15 @@
-import { allowsLateAfterTimeout, allowsLateUpdates, lateOf, requestLateUpdates } from '../../core/late-updates.ts';
+import {
+  allowsLateAfterTimeout,
+  allowsLateUpdates,
+  lateOf,
+  requestLateUpdates,
+} from '../../core/merge/late-updates.ts';
+import { isRetryDue } from '../../core/merge/pull.ts';
+import { withMergeWeights } from '../../core/merge/weights.ts';
 import { entriesOf, has, mapFrom } from '../../core/persistent-map.ts';
-import { isRetryDue } from '../../core/pull.ts';
-import { trainingIslands } from '../../core/schedule.ts';
+import { trainingIslands } from '../../core/schedule/schedule.ts';
 import type { Island, LateUpdate } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
-import { withMergeWeights } from '../../core/weights.ts';
 import { adaptUploads } from './adaptive-compression.ts';
 import { keepsUp } from './backpressure.ts';
 import { detectsSlowDownlinks, downlinkOf, handleSlowDownlinks } from './slow-downlinks.ts';

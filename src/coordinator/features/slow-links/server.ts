@@ -1,5 +1,5 @@
 import type { NumberCodecName } from '../../../protocol/codec-names.ts';
-import { islandOf } from '../../core/roster.ts';
+import { islandOf } from '../../core/membership/roster.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 import type { Peer } from '../../server/peer.ts';

@@ -1,11 +1,16 @@
 import { isAsynchronous } from '../../../outer/round-properties.ts';
 import type { OuterSettings } from '../../../outer/settings.ts';
-import type { Delivery } from '../../core/download-time.ts';
 import type { Downlink, Event } from '../../core/events.ts';
-import { allowsLateAfterTimeout, allowsLateUpdates, lateOf, requestLateUpdates } from '../../core/late-updates.ts';
+import { islandOf } from '../../core/membership/roster.ts';
+import {
+  allowsLateAfterTimeout,
+  allowsLateUpdates,
+  lateOf,
+  requestLateUpdates,
+} from '../../core/merge/late-updates.ts';
 import { has } from '../../core/persistent-map.ts';
-import { islandOf } from '../../core/roster.ts';
-import { trainingIslands } from '../../core/schedule.ts';
+import type { Delivery } from '../../core/schedule/download-time.ts';
+import { trainingIslands } from '../../core/schedule/schedule.ts';
 import type { Island, Roster } from '../../core/state.ts';
 import type { Transition } from '../../core/transition.ts';
 import { fallbackCodecs } from './adaptive-compression.ts';

@@ -1,6 +1,6 @@
 import { ANSWER_PART_BYTES } from '../../../protocol/step-checks.ts';
 import { HelioError } from '../../../util/errors.ts';
-import { islandOf } from '../../core/roster.ts';
+import { islandOf } from '../../core/membership/roster.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 import type { Peer } from '../../server/peer.ts';

@@ -1,7 +1,7 @@
 import { maxInnerSteps } from '../../../outer/settings.ts';
 import type { Transfer } from '../../../protocol/frame.ts';
-import { islandOf } from '../../core/roster.ts';
-import { shardOf } from '../../core/shards.ts';
+import { islandOf } from '../../core/membership/roster.ts';
+import { shardOf } from '../../core/membership/shards.ts';
 import type { FeatureContext } from '../../server/context.ts';
 import type { ServerFeature } from '../../server/feature.ts';
 import type { Peer } from '../../server/peer.ts';

@@ -1,20 +1,20 @@
-import { assignWork, awaitWork, leaveIdle, revokeWork } from '../../core/assign-work.ts';
-import { startingAt } from '../../core/claims.ts';
-import { forgetLate, hasArrivedLate, lateOf } from '../../core/late-updates.ts';
-import { isConnected, leave } from '../../core/membership.ts';
-import { plannedOverlapOf } from '../../core/overlap.ts';
+import { isConnected, leave } from '../../core/membership/membership.ts';
+import { canUpload } from '../../core/membership/roster.ts';
+import { startingAt } from '../../core/merge/claims.ts';
+import { forgetLate, hasArrivedLate, lateOf } from '../../core/merge/late-updates.ts';
 import { emptyMap, has, keysOf, mapFrom } from '../../core/persistent-map.ts';
-import { canUpload } from '../../core/roster.ts';
-import { currentPlan } from '../../core/round-state.ts';
-import { fragmentCursorOf } from '../../core/schedule.ts';
+import { plannedOverlapOf } from '../../core/schedule/overlap.ts';
+import { currentPlan } from '../../core/schedule/round-state.ts';
+import { fragmentCursorOf } from '../../core/schedule/schedule.ts';
 import { runStepOf } from '../../core/state.ts';
 import type { MergeHooks, Transition } from '../../core/transition.ts';
-import { assignedWorkOf, newWork, unassignedSteps, withoutAssignedWork } from '../../core/work-ledger.ts';
-import { changedKeyOf, type WorkState } from '../../core/work-state.ts';
+import { assignWork, awaitWork, leaveIdle, revokeWork } from '../../core/work/assign-work.ts';
+import { assignedWorkOf, newWork, unassignedSteps, withoutAssignedWork } from '../../core/work/work-ledger.ts';
+import { changedKeyOf, type WorkState } from '../../core/work/work-state.ts';
 
 /**
  * Assigns work between merges: to islands that start in the middle of a round, and to idle ones when the islands that
- * hold the remaining work have stopped. The work of a new round is assigned in `core/assign-work.ts`.
+ * hold the remaining work have stopped. The work of a new round is assigned in `core/work/assign-work.ts`.
  */
 export const workHooks: MergeHooks = {
   holdsBack(tx, name) {

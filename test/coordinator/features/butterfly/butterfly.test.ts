@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../../../src/config/run-file.ts';
+import { allIslands, islandOf } from '../../../../src/coordinator/core/membership/roster.ts';
 import { has } from '../../../../src/coordinator/core/persistent-map.ts';
-import { allIslands, islandOf } from '../../../../src/coordinator/core/roster.ts';
 import type { ButterflyExchange } from '../../../../src/island/features/butterfly/butterfly-exchange.ts';
 import type { DirectExchange } from '../../../../src/island/features/butterfly/direct-link.ts';
 import { encodeNumbers } from '../../../../src/outer/codecs/numbers.ts';

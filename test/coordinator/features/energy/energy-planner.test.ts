@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../../../src/config/run-file.ts';
 import type { Event, RunRecord } from '../../../../src/coordinator/core/events.ts';
-import { initialState } from '../../../../src/coordinator/core/phases.ts';
+import { initialState } from '../../../../src/coordinator/core/lifecycle/phases.ts';
 import type { RunState } from '../../../../src/coordinator/core/state.ts';
 import { upgradeState } from '../../../../src/coordinator/core/state-upgrade.ts';
 import { EnergyPlanner } from '../../../../src/coordinator/features/energy/server-planner.ts';

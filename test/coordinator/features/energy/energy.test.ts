@@ -1,9 +1,9 @@
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
-import { islandTotals } from '../../../../src/coordinator/core/energy-state.ts';
 import type { Effect, Event } from '../../../../src/coordinator/core/events.ts';
-import { initialState } from '../../../../src/coordinator/core/phases.ts';
-import { islandOf } from '../../../../src/coordinator/core/roster.ts';
+import { islandTotals } from '../../../../src/coordinator/core/feature-state/energy-state.ts';
+import { initialState } from '../../../../src/coordinator/core/lifecycle/phases.ts';
+import { islandOf } from '../../../../src/coordinator/core/membership/roster.ts';
 import type { RunState } from '../../../../src/coordinator/core/state.ts';
 import { upgradeState } from '../../../../src/coordinator/core/state-upgrade.ts';
 import { transition } from '../../../../src/coordinator/state-machine.ts';

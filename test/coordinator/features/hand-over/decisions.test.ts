@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import { islandStatusOf } from '../../../../src/coordinator/api/island-status.ts';
 import type { Effect, Event } from '../../../../src/coordinator/core/events.ts';
-import { initialState } from '../../../../src/coordinator/core/phases.ts';
-import { islandOf, trainingNames } from '../../../../src/coordinator/core/roster.ts';
-import { fragmentCursorOf } from '../../../../src/coordinator/core/schedule.ts';
+import { initialState } from '../../../../src/coordinator/core/lifecycle/phases.ts';
+import { islandOf, trainingNames } from '../../../../src/coordinator/core/membership/roster.ts';
+import { fragmentCursorOf } from '../../../../src/coordinator/core/schedule/schedule.ts';
 import { type RunSettings, runStepOf } from '../../../../src/coordinator/core/state.ts';
 import { transition } from '../../../../src/coordinator/state-machine.ts';
 import { NO_PROGRESS } from '../../../../src/protocol/messages.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../../../src/config/run-file.ts';
-import { allIslands, islandOf } from '../../../../src/coordinator/core/roster.ts';
+import { allIslands, islandOf } from '../../../../src/coordinator/core/membership/roster.ts';
 import { SecAggClient } from '../../../../src/island/features/secagg/client.ts';
 import { planNoise } from '../../../../src/privacy/differential/noise-plan.ts';
 import { newIdentity } from '../../../../src/protocol/identity.ts';

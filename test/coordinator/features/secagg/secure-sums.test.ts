@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it } from 'vitest';
 import { parseRunFile, resolveJob } from '../../../../src/config/run-file.ts';
-import { islandOf } from '../../../../src/coordinator/core/roster.ts';
+import { islandOf } from '../../../../src/coordinator/core/membership/roster.ts';
 import type { RunSettings } from '../../../../src/coordinator/core/state.ts';
 import { maskContext, SecAggClient } from '../../../../src/island/features/secagg/client.ts';
 import { openWebSocket } from '../../../../src/island/node/transport/web-socket-wire.ts';

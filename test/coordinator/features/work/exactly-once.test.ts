@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { trainingProgressOf } from '../../../../src/coordinator/core/rollback.ts';
-import { returnedFromSpike } from '../../../../src/coordinator/core/spike-recovery.ts';
+import { trainingProgressOf } from '../../../../src/coordinator/core/faults/rollback.ts';
+import { returnedFromSpike } from '../../../../src/coordinator/core/faults/spike-recovery.ts';
 import type { RunSettings } from '../../../../src/coordinator/core/state.ts';
-import { trainedWorkOf } from '../../../../src/coordinator/core/trained-work.ts';
-import { assignedWorkOf } from '../../../../src/coordinator/core/work-ledger.ts';
+import { trainedWorkOf } from '../../../../src/coordinator/core/work/trained-work.ts';
+import { assignedWorkOf } from '../../../../src/coordinator/core/work/work-ledger.ts';
 import { documentBatchesOf } from '../../../../src/data/batches.ts';
 import { streamOf } from '../../../../src/data/token-stream.ts';
 import { seededRandom } from '../../../../src/util/random.ts';

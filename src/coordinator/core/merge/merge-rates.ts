@@ -1,0 +1,67 @@
+import { effectiveIslands, elasticInnerSteps, fineTuneRates, isLone, PLAIN_AVERAGE } from '../../../outer/elastic.ts';
+import { innerStepsAt, isPlainRounds } from '../../../outer/settings.ts';
+import { adjustedRates, type OuterRates, outerRatesOf, rescaledRates } from '../../../outer/strategies.ts';
+import type { MergedUpdate, RunSettings } from '../state.ts';
+
+/**
+ * The outer settings that follow the islands in a merge. Recovery computes the rates of stored merges again, so they
+ * must never change for settings that a release has stored.
+ */
+
+/**
+ * The outer learning rate and momentum of a merge, if they differ from the run's: with other islands than planned
+ * (`outer.elastic`, `outer.adaptiveRates`), or with fewer rounds (`outer.schedule: measured`).
+ */
+export function ratesOf(
+  settings: RunSettings,
+  contributions: readonly Pick<MergedUpdate, 'weight'>[],
+  measuredRounds = Number.POSITIVE_INFINITY,
+): OuterRates | undefined {
+  const { outer, steps, expectedIslands, work, elasticFineTune } = settings;
+  if (!isPlainRounds(outer)) return undefined;
+  const weights = contributions.map(({ weight }) => weight).filter((weight) => weight > 0);
+  const present = Math.max(1, weights.length);
+  const islands = outer.elastic === true ? effectiveIslands(weights) : present;
+  const plannedRounds = steps / outer.innerSteps;
+  const stepsEach = outer.elastic === true && work?.totalSteps !== undefined ? work.totalSteps / present : steps;
+  const rounds = Math.min(measuredRounds, stepsEach / roundStepsOf(settings, 0, present));
+  if (elasticFineTune !== undefined) {
+    // The settings of a run for one island are already those of a lone island, and the user may have changed them.
+    if (isLone(islands)) return expectedIslands > 1 ? PLAIN_AVERAGE : undefined;
+    const planned = fineTuneRates(elasticFineTune, expectedIslands);
+    return rescaledRates(
+      outer,
+      planned,
+      fineTuneRates(elasticFineTune, islands, rounds, Math.round(stepsEach / rounds)),
+    );
+  }
+  const merged = outer.adaptiveRates === true ? Math.round(islands) : expectedIslands;
+  // Only values from the table depend on the number of rounds.
+  const followsTable =
+    outer.adaptiveRates !== false && outer.momentum === outerRatesOf(expectedIslands, plannedRounds).momentum;
+  return adjustedRates(
+    outer,
+    { planned: expectedIslands, merged },
+    plannedRounds,
+    followsTable ? rounds : plannedRounds,
+  );
+}
+
+/** Whether a merge of one island's update only copies its weights, apart from the codec's error. */
+export function copiesLoneUpdate(settings: RunSettings): boolean {
+  const elastic = settings.elasticFineTune && ratesOf(settings, [{ weight: 1 }]);
+  const { rate, momentum } = elastic ?? settings.outer;
+  return rate === 1 && momentum === 0;
+}
+
+/** The inner steps per island of a round that begins at `runStep`, before measured times lengthen it. */
+export const roundStepsOf = ({ outer, work }: RunSettings, runStep: number, islands: number): number =>
+  elasticInnerSteps({ elastic: outer.elastic, innerSteps: innerStepsAt(outer, runStep) }, work?.totalSteps, islands);
+
+/** The merges in which `islands` train as much as the planned islands do in `merges` rounds of `outer.innerSteps`. */
+export function equivalentMerges(settings: RunSettings, merges: number, runStep: number, islands: number): number {
+  const { outer, work, expectedIslands } = settings;
+  if (outer.elastic !== true || work?.totalSteps === undefined || islands === 0) return merges;
+  const steps = merges * innerStepsAt(outer, runStep) * expectedIslands;
+  return Math.max(1, Math.round(steps / (islands * roundStepsOf(settings, runStep, islands))));
+}

@@ -1,0 +1,340 @@
+import type { BaseStorage } from '../../../protocol/base-storage.ts';
+import type { Event } from '../events.ts';
+import { mayStopRun } from '../faults/confirmation.ts';
+import { hasOverflowed, judgeValidation, ranksModels, saveCandidate } from '../faults/divergence.ts';
+import { advanceProbation } from '../faults/probation.ts';
+import { isRestored } from '../faults/rollback.ts';
+import { withSecondOpinions } from '../faults/second-opinions.ts';
+import { blamesIslands, changeWatch, conductOf, hidesUpdates, watchOf } from '../faults/suspension.ts';
+import { confirmValidation } from '../faults/validation-check.ts';
+import { countTraining, trainingIslands } from '../schedule/schedule.ts';
+import type { RunState } from '../state.ts';
+import type { Transition } from '../transition.ts';
+import { acceptedAnswer, initialEvaluators, isPlausible, MAX_LOSS, outliers } from './evaluation-answers.ts';
+import {
+  ask,
+  evaluators,
+  expireRequests,
+  isLacking,
+  isOpen,
+  markSilent,
+  metricsShape,
+  recordLapse,
+  setParts,
+  withoutOvertaken,
+} from './evaluation-requests.ts';
+import type { Evaluation, EvaluationPart } from './evaluation-state.ts';
+import { limitStartDelay, recordDuration, recordLateDuration } from './evaluation-timeouts.ts';
+import { type MeasuredSite, withSiteResult } from './site-quality.ts';
+import { siteTotalsOf } from './site-totals.ts';
+import { combineSources, recheckSources } from './source-losses.ts';
+
+/**
+ * Starts a validation of the merged model. The held-out batches are split into parts and assigned to islands. An island
+ * that missed a merge is sent it first; messages arrive in order, so all parts requested between two merges evaluate
+ * the same model.
+ *
+ * No island can block the run: after a timeout another is asked, and if none answers, the evaluation is skipped. Late
+ * results still count. `evaluation-answers.ts` cross-checks the results, and `evaluation-timeouts.ts` tells slow
+ * islands from stuck ones.
+ */
+export function beginEvaluation(tx: Transition, label: Evaluation['label'], isExtra = false): void {
+  const { settings, state } = tx;
+  // Federated analytics has no model to evaluate.
+  if (settings.evaluation.parts === 0) return;
+  if (!isExtra) advanceProbation(tx);
+  const id = state.evaluations + 1;
+  const runStep = Math.min(...state.fragments.flatMap((f) => (f.isMomentum ? [] : f.runStep)));
+  const able = evaluators(tx).length;
+  const { own = false } = settings.evaluation;
+  const count = own ? Math.max(1, able) : settings.evaluation.parts;
+  const decides = settings.stop.loss !== undefined || settings.stop.patience !== undefined;
+  // Divergence and the best model are judged on the results of at least two islands.
+  const comparable = count / (settings.mixture?.sources.length ?? 1);
+  const needsSecond = ranksModels(settings) && comparable === 1 && able > 1;
+  const wanted = own ? 1 : needsSecond ? 2 : initialEvaluators(comparable, able, decides);
+  const part: EvaluationPart = { wanted, asked: [], answers: [], passed: [] };
+  tx.update({
+    evaluations: id,
+    evaluation: {
+      id,
+      label,
+      merges: state.merges,
+      runStep,
+      parts: Array.from({ length: count }, () => part),
+      untilMs: deadlineOf(tx),
+      nextLookMs: 0,
+      ...(isExtra && { isExtra }),
+    },
+  });
+  advanceEvaluation(tx);
+  saveCandidate(tx);
+}
+
+/**
+ * Validates the model as an island takes over an open run alone. The result is compared with the previous island's, the
+ * weights are saved, and a later rise of the loss has only one suspect. Also validates a restored model that at most one
+ * island had measured, so that nobody is blamed for its faults, and that of a federation, whose sites it links.
+ */
+export function validateOnTakeover(tx: Transition): void {
+  const { evaluation, islands, stopRequested } = tx.state;
+  const { first, loneIsland, reference, unvalidated } = watchOf(tx);
+  const { own = false } = tx.settings.evaluation;
+  const lacksResults = own || first === undefined || reference?.witness !== undefined;
+  const isUnchecked = isRestored(tx.state) && lacksResults && loneIsland === undefined;
+  const isDue = islands.training.size === 1 || (isUnchecked && islands.training.size > 1);
+  if (!isDue || evaluation !== null || stopRequested || !blamesIslands(tx)) return;
+  // Each validation of private data reveals a little more about them.
+  if (tx.settings.divergence === undefined || (own && (tx.settings.divergence.isNoisy || hidesUpdates(tx.settings))))
+    return;
+  const island = trainingIslands(tx.state).find(({ evaluates }) => evaluates);
+  if (island === undefined || island.name === loneIsland) return;
+  changeWatch(tx, { loneIsland: island.name });
+  const { results, minLoss } = conductOf(island);
+  const isKnown = (own ? minLoss : results) !== undefined && (reference?.witness ?? island.name) === island.name;
+  if (!isKnown || isRestored(tx.state) || (unvalidated?.size ?? 0) > 0) beginEvaluation(tx, 'during', true);
+}
+
+/** Minimum time without any answer after which an evaluation is abandoned, in heartbeat timeouts. */
+const MIN_HEARTBEAT_TIMEOUTS = 8;
+const deadlineOf = ({ nowMs, settings }: Transition): number =>
+  nowMs + Math.max(settings.gatherMs, MIN_HEARTBEAT_TIMEOUTS * settings.leaseMs);
+
+const NO_EVALUATOR =
+  "no connected island can evaluate the model: all joined with --no-evaluate, have no validation data, or the run's data are private and stay on the host's disk";
+
+const NO_SCORED_TOKENS =
+  'the validation data have no tokens to score: the prompts, or the text before the answers, fill the whole context';
+
+/** Advances the evaluation as far as possible. For most events this returns in O(1). */
+export function advanceEvaluation(tx: Transition): void {
+  const before = tx.state.evaluation;
+  if (before === null || tx.nowMs < before.nextLookMs) return;
+  if (hasOverflowed(tx, before, () => evaluators(tx).length)) {
+    const confirmation = confirmValidation(tx, { ...before, parts: [] });
+    if ('objection' in confirmation) return giveUp(tx, before, confirmation.objection);
+    giveUp(tx, before, `the loss is not finite or above ${MAX_LOSS}`);
+    // The last loss describes earlier weights, and must not become the run's result.
+    if (tx.settings.divergence === undefined) tx.update({ lastLoss: null, lastAccuracy: null });
+    return judgeValidation(tx, before, null, confirmation.witness);
+  }
+  if (tx.nowMs >= before.untilMs) {
+    if (!awaitsInitialLoss(tx, before)) return giveUp(tx, before, 'no island answered in time');
+    tx.update({ evaluation: { ...before, untilMs: deadlineOf(tx) } });
+  }
+  expireRequests(tx);
+  // While every part of the validation set is assigned, skip listing the evaluators, which is O(islands).
+  if (isUnderWay(tx.state.evaluation!)) return scheduleCheck(tx);
+  const able = evaluators(tx);
+  if (before.isPast === true) return concludePast(tx, able.length);
+  if (able.length === 0 && countTraining(tx.state) > 0) return giveUp(tx, before, NO_EVALUATOR);
+  ask(tx, able);
+  const { parts } = tx.state.evaluation!;
+  if (parts.some(isOpen)) return scheduleCheck(tx);
+  const doubted = withRechecks(tx, parts, able.length);
+  if (doubted.every((part, i) => part.wanted === parts[i]!.wanted)) return conclude(tx);
+  setParts(tx, doubted);
+  ask(tx, able);
+  if (tx.state.evaluation!.parts.some(isOpen)) return scheduleCheck(tx);
+  // No other island is available to cross-check the validation result.
+  conclude(tx);
+}
+
+/** A public run needs its initial loss, and gains nothing by starting with islands that still validate or hang. */
+const awaitsInitialLoss = ({ settings }: Transition, { label, parts }: Evaluation): boolean =>
+  label === 'before' && settings.open?.expectsOthers === true && parts.some(({ asked }) => asked.length > 0);
+
+/**
+ * Handles a merge during an evaluation. Requests already sent still evaluate the previous model, as messages keep their
+ * order, but no new request can. They must be allowed to finish: with streamed fragments, no gap between merges may be
+ * long enough.
+ */
+export function overtakeEvaluation(tx: Transition): void {
+  const { evaluation } = tx.state;
+  if (evaluation !== null) tx.update({ evaluation: isUnderWay(evaluation) ? { ...evaluation, isPast: true } : null });
+}
+
+/** Finishes an evaluation that a merge has overtaken, or drops it if results are missing. */
+function concludePast(tx: Transition, islands: number): void {
+  const { parts } = tx.state.evaluation!;
+  const isWhole =
+    !parts.some(isOpen) && withRechecks(tx, parts, islands).every((part, i) => part.wanted === parts[i]!.wanted);
+  // No island can evaluate another's private data, so a partial result is accepted.
+  const isGood = isWhole || (tx.settings.evaluation.own === true && parts.some(({ answers }) => answers.length > 0));
+  if (isGood) conclude(tx);
+  else tx.update({ evaluation: null });
+}
+
+/** Requests second opinions, except on private data. */
+const withRechecks = (tx: Transition, parts: readonly EvaluationPart[], islands: number): readonly EvaluationPart[] =>
+  tx.settings.evaluation.own === true
+    ? parts
+    : withSecondOpinions(tx, recheckSources(tx.settings.mixture, parts, islands, tokensKnown(tx)), islands);
+
+/** Whether every part is assigned and some results are pending. */
+const isUnderWay = ({ parts }: Evaluation): boolean => parts.some(isOpen) && !parts.some(isLacking);
+
+export function wakeEvaluation(tx: Transition): void {
+  const { evaluation } = tx.state;
+  if (evaluation !== null && evaluation.nextLookMs > 0) tx.update({ evaluation: { ...evaluation, nextLookMs: 0 } });
+}
+
+function scheduleCheck(tx: Transition): void {
+  const evaluation = tx.state.evaluation!;
+  const deadlines = evaluation.parts.flatMap(({ asked }) => asked.map(({ untilMs }) => untilMs));
+  tx.update({ evaluation: { ...evaluation, nextLookMs: Math.min(evaluation.untilMs, ...deadlines) } });
+}
+
+/** Cancels the requests of an island that left, so that others are asked. It may be asked again if it returns. */
+export function releaseEvaluation(tx: Transition, island: string): void {
+  const { evaluation } = tx.state;
+  if (evaluation === null) return;
+  const concerns = ({ asked }: EvaluationPart): boolean => asked.some((request) => request.island === island);
+  if (!evaluation.parts.some(concerns)) return;
+  setParts(
+    tx,
+    evaluation.parts.map((part) =>
+      concerns(part) ? { ...part, asked: part.asked.filter((request) => request.island !== island) } : part,
+    ),
+  );
+  wakeEvaluation(tx);
+}
+
+/** Accepts one result per part from each island that was asked for it. */
+export function answerEvaluation(tx: Transition, event: Event & { readonly kind: 'evaluated' }): void {
+  recordLateDuration(tx, event);
+  const { evaluation } = tx.state;
+  const part = evaluation?.parts[event.part];
+  if (evaluation === null || part === undefined || evaluation.id !== event.evaluation) return;
+  const { island, lossSum, tokens, correct = null, base } = event;
+  const request = part.asked.find((asked) => asked.island === island);
+  const wasAsked = request !== undefined || part.passed.includes(island);
+  if (!wasAsked || part.answers.some((answer) => answer.island === island)) return;
+  const asked = part.asked.filter((other) => other !== request);
+  const metrics = metricsShape(tx, evaluation) && event.metrics;
+  const answer = { island, lossSum, tokens, correct, ...(metrics && { metrics }), ...(base && { base }) };
+  if (isPlausible(answer)) {
+    if (request !== undefined) recordDuration(tx, request, answer);
+    const answered = { ...part, asked, answers: [...part.answers, answer] };
+    const isOpenStart = evaluation.label === 'before' && tx.settings.open !== undefined;
+    const parts = evaluation.parts.with(event.part, isOpenStart ? withoutOvertaken(answered, request) : answered);
+    tx.update({ evaluation: { ...evaluation, parts, untilMs: deadlineOf(tx) } });
+    if (isOpenStart) limitStartDelay(tx, evaluation);
+  } else {
+    setParts(tx, evaluation.parts.with(event.part, { ...part, asked, passed: [...part.passed, island] }));
+    recordLapse(tx, island, `a loss of ${lossSum} over ${tokens} tokens is impossible`);
+    const { divergence, skipsOverflow = false } = tx.settings;
+    if ((divergence !== undefined || skipsOverflow) && lossSum > MAX_LOSS * tokens) {
+      const overflowed = [...new Set([...(evaluation.overflowed ?? []), island])];
+      tx.update({ evaluation: { ...tx.state.evaluation!, overflowed } });
+    }
+  }
+  wakeEvaluation(tx);
+}
+
+/** The token count of each part in the previous evaluation. */
+const tokensKnown = ({ state, settings }: Transition): readonly number[] =>
+  state.partTokens.length === settings.evaluation.parts ? state.partTokens : [];
+
+function conclude(tx: Transition): void {
+  const given = tx.state.evaluation!;
+  const confirmation = confirmValidation(tx, given);
+  if ('objection' in confirmation) {
+    // The last loss describes earlier weights, and must not become the run's result.
+    if (given.label === 'after' && tx.state.lastLossMerges !== given.merges)
+      tx.update({ lastLoss: null, lastAccuracy: null });
+    return giveUp(tx, given, confirmation.objection);
+  }
+  markSilent(tx, given);
+  const { evaluation, witness } = confirmation;
+  const { parts: all, label, runStep, merges } = evaluation;
+  // With private data, a part has no result if the island that holds the data has left.
+  const parts = all.filter(({ answers }) => answers.length > 0);
+  const result = combineSources(tx.settings.mixture, all, tx.settings.evaluation.own);
+  if (result === undefined) return giveUp(tx, evaluation, NO_SCORED_TOKENS);
+  const { loss, tokens, accuracy, robustLoss, limited, sourceLosses } = result;
+  const apart = new Set(parts.flatMap(outliers).map(({ island }) => island));
+  for (const island of apart) recordLapse(tx, island, 'its result differs from that of other islands');
+  tx.update({
+    evaluation: null,
+    partTokens: parts.map((part) => acceptedAnswer(part).tokens),
+    lastLoss: loss,
+    lastRobustLoss: robustLoss,
+    lastLimited: limited ?? null,
+    lastAccuracy: accuracy,
+    lastLossMerges: merges,
+    ...(sourceLosses && { lastSourceLosses: sourceLosses }),
+    // The extra validation of an interrupted run does not count for early stopping: a resumed run ends at the same merge.
+    ...(tx.state.checkpoint?.thenStop === true || evaluation.isExtra || !mayStopRun(tx)
+      ? {}
+      : { lowest: lowestAfter(tx.state.lowest, robustLoss) }),
+    ...(label === 'before' && sourceLosses && { firstSourceLosses: sourceLosses }),
+    ...(label === 'before' || (runStep === 0 && evaluation.isExtra)
+      ? { firstLoss: loss, firstAccuracy: accuracy }
+      : {}),
+  });
+  const shape = metricsShape(tx, evaluation);
+  if (shape !== undefined) tx.update({ siteTotals: siteTotalsOf(parts, shape, merges) });
+  const sites = recordSiteResults(tx, parts, label);
+  tx.record({
+    kind: 'evaluation',
+    label,
+    runStep,
+    loss,
+    tokens,
+    ...(accuracy === null ? {} : { accuracy }),
+    ...(limited === undefined ? {} : { limited }),
+    ...(sourceLosses && { sourceLosses }),
+    ...basesOf(parts),
+    ...(sites.length === 0 ? {} : { sites }),
+  });
+  judgeValidation(tx, evaluation, { loss, accuracy, ...(sourceLosses && { sourceLosses }) }, witness);
+}
+
+/** Further formats would add nothing: two already mean that no single model was validated. */
+const MAX_BASES = 4;
+
+function basesOf(parts: readonly EvaluationPart[]): { readonly bases?: readonly BaseStorage[] } {
+  const bases = parts.map(acceptedAnswer).flatMap(({ tokens, base }) => (tokens === 0 ? [] : [base]));
+  if (!bases.every((base) => base !== undefined)) return {};
+  return { bases: [...new Map(bases.map((base) => [JSON.stringify(base), base])).values()].slice(0, MAX_BASES) };
+}
+
+const lowestAfter = (lowest: RunState['lowest'], loss: number): NonNullable<RunState['lowest']> =>
+  lowest === undefined || loss < lowest.loss
+    ? { loss, validations: 0 }
+    : { ...lowest, validations: lowest.validations + 1 };
+
+function giveUp(tx: Transition, evaluation: Evaluation, reason: string): void {
+  const { label, runStep } = evaluation;
+  markSilent(tx, evaluation);
+  tx.update({ evaluation: null });
+  tx.record({ kind: 'evaluation-given-up', label, runStep, reason });
+}
+
+/**
+ * Stores each federation site's validation result. Nothing is stored under differential privacy: a site's loss leaks
+ * information that ε does not cover.
+ *
+ * @returns the results for the evaluation record; empty if the data is shared or differentially private
+ */
+export function recordSiteResults(
+  tx: Transition,
+  parts: readonly EvaluationPart[],
+  label: Evaluation['label'],
+): readonly MeasuredSite[] {
+  const { evaluation, outer } = tx.settings;
+  if (evaluation.own !== true || outer.differentialPrivacy !== undefined) return [];
+  const sites = parts
+    .flatMap(({ answers }) => answers)
+    .filter(({ tokens }) => tokens > 0)
+    .map(({ island, lossSum, tokens, correct }) => ({
+      island,
+      loss: lossSum / tokens,
+      examples: tokens,
+      accuracy: correct === null ? null : correct / tokens,
+    }));
+  for (const site of sites)
+    tx.island(site.island, { measured: withSiteResult(tx.islandOf(site.island).measured, site, label) });
+  return sites;
+}
